@@ -1,7 +1,7 @@
 """The cache of everything that grows with the number of clients or secrets. All caches of a process share one budget.
 
-A hit is a plain `dict.get`, which records nothing. When the budget is used up, the largest cache loses a few random entries. So
-the hit rate falls gradually for any order of requests, and a scan of many secrets does not evict the policies.
+A hit is a plain `dict.get`, which records nothing. When the budget is used up, the largest cache loses a few random entries.
+So the hit rate falls gradually for any order of requests, and a scan of many secrets does not evict the policies.
 
 Any entry can vanish at any time, also through another thread. Why: docs/internals/adr/0039-one-cache-budget.md.
 """
@@ -121,7 +121,7 @@ class Cache(dict[K, V]):
 
     def sample(self, share: int) -> list[K]:
         """Return one of `share` keys; each has the same chance."""
-        return list(self)[randrange(share) :: share]  # noqa: S311  # no secret
+        return list(self)[randrange(share) :: share]
 
     def shrink(self, size_bytes: int) -> int:
         """Drop random entries of this total size, or all; return their number."""

@@ -167,19 +167,18 @@ def policy() -> Iterator[Figure]:
     """Check a path against compiled policies."""
     text = "\n".join(f'path "secret/data/team{n}/*" {{ capabilities = ["read"] }}' for n in range(50))
     acl = Acl.compile([parse_policy("bench", text)])
-    yield _measure("policy", "check, 50 rules, cached", lambda: acl.check("secret/data/team7/x", Operation.READ))
+    yield _measure("policy", "check, 50 rules", lambda: acl.check("secret/data/team7/x", Operation.READ))
 
 
 def token() -> Iterator[Figure]:
-    """Look up a service token: for the first time after a change, and repeatedly without changes."""
+    """Look up a service token."""
     loop = asyncio.new_event_loop()
     serving = started_vault()
     fake = loop.run_until_complete(serving.__aenter__())
     text = auth_of(loop.run_until_complete(fake.write("auth/token/create", {"policies": ["default"]}))).client_token
     view = fake.vault.view(fake.vault.serving_keys(), fake.store.reading())
-    tokens, caches = tokens_of(view), fake.pipeline.caches
+    tokens = tokens_of(view)
     yield _measure("token", "lookup", lambda: tokens.lookup(view.area(AREA_TOKENS), text, view.now_ns))
-    yield _measure("token", "lookup, cached", lambda: tokens.lookup(caches.tokens(view), text, view.now_ns))
     loop.run_until_complete(serving.__aexit__(None, None, None))
     loop.close()
 

@@ -50,8 +50,7 @@ class Records:
     def recall(self, path: str, as_type: type[T]) -> T | None:
         """Return the record at `path` like `get`, but cached while it stays the same; for frequently read records.
 
-        With `bytes`, it is the raw record. The caller must not change the result or its contents. All records of a path must
-        have the same type.
+        With `bytes`, it is the raw record. The caller must not change the result or its contents.
         """
         return self.directory.derived(path, _decoders[as_type])
 

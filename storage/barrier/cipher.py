@@ -10,16 +10,17 @@ The barrier stores nothing and knows no paths; `tree` and `tables` do. Sealing t
 Layout: docs/internals/storage.md.
 """
 
-import re
+from collections import defaultdict
 from collections.abc import Callable
-from functools import lru_cache, partial
+from functools import partial
 from hashlib import blake2b
 from io import BytesIO
-from typing import Final
+from typing import Any, Final
 
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
+from conclave.caching import Cache, Memo
 from conclave.storage.barrier.keyring import NONCE_BYTES, Keyring
 from conclave.storage.barrier.nonces import next_nonce
 from conclave.storage.barrier.sorted_names import SortedNamesCache
@@ -34,19 +35,9 @@ HEADER_BYTES: Final = 1 + 4 + NONCE_BYTES
 RECORD_OVERHEAD_BYTES: Final = HEADER_BYTES + 16
 COPIED_BYTES_MAX: Final = 16 << 10
 """Up to this size, it is cheaper to copy a ciphertext than to use a view of its record."""
-DIRECTORIES_CACHED_MAX: Final = 65_536
-MARKERS_CACHED_MAX: Final = 16_384
-"""How many directory ids, and how many storage keys of markers, are cached."""
-LOCATIONS_CACHED_MAX: Final = 4_096
-"""How many storage keys of frequently read records are cached."""
 CACHED_PATH_CHARACTERS_MAX: Final = 256
-"""Longer paths are not cached, to bound the memory of the caches."""
-NAMES_CACHED_MAX: Final = 32_768
-"""How many names are cached; when the cache is full, it is emptied."""
-DERIVED_CACHED_MAX: Final = 8_192
-"""How many decoded records are cached; when the cache is full, it is emptied."""
-DERIVED_BYTES_CACHED_MAX: Final = 32 * 1024 * 1024
-"""The most bytes of encrypted records whose decoded form is cached. Decoded, they take several times that much memory."""
+"""Longer paths are not cached, because clients choose them, and could evict much with few requests."""
+_PATH_BYTES: Final = 220  # the memory of a cached path or name, without its characters
 NO_RECORD_PATH: Final = "a record's path must not be empty nor end in a slash"
 _PREFIX: Final = slice(HEADER_BYTES - NONCE_BYTES)  # of a record: its version and key term
 _NONCE: Final = slice(_PREFIX.stop, HEADER_BYTES)
@@ -61,7 +52,11 @@ _PERSON_ROW: Final = b"conclave.row"
 
 
 class Barrier:
-    """Encrypts and decrypts records, and hashes names, with one keyring."""
+    """Encrypts and decrypts records, and hashes names, with one keyring.
+
+    Attributes:
+        caches: of decrypted data, one for each function that derives it. They are dropped at a seal, also a namespace's.
+    """
 
     def __init__(self, keyring: Keyring, encryption_count: int = 0) -> None:
         """Hold a keyring.
@@ -73,13 +68,11 @@ class Barrier:
         self._use(keyring, encryption_count)
         # Most operations use a directory of an earlier one; a hit saves one hash per level.
         # The caches must not refer to this object: the cycle would keep the keys in memory until a garbage collection.
-        self._descend = lru_cache(DIRECTORIES_CACHED_MAX)(partial(_descend, keyring.name_key))
-        self._marker_key = lru_cache(MARKERS_CACHED_MAX)(partial(_location, keyring.name_key))
-        self._recalled = lru_cache(LOCATIONS_CACHED_MAX)(partial(_record_location, keyring.name_key))
+        self._directory_ids = Memo(partial(_descend, keyring.name_key), _size_of_path)
+        self._marker_keys = Memo(partial(_location, keyring.name_key), _size_of_path)
         self._child_hash = blake2b(digest_size=ID_BYTES, key=keyring.name_key, person=_PERSON_CHILD)
-        self._names: dict[bytes, str] = {}
-        self._derived: dict[bytes, tuple[bytes, object]] = {}
-        self._derived_bytes = 0
+        self._names: Cache[bytes, str] = Cache()
+        self.caches: defaultdict[object, Cache[Any, Any]] = defaultdict(Cache)
         self.sorted_names = SortedNamesCache()
         self.timings = Timings()
 
@@ -179,67 +172,26 @@ class Barrier:
     def note_name(self, child_key: bytes, name: str) -> None:
         """Cache the name of a record, so that listings need not decrypt the record again."""
         if len(name) <= CACHED_PATH_CHARACTERS_MAX:
-            if len(self._names) >= NAMES_CACHED_MAX:
-                self._names.clear()
-            self._names[child_key] = name
-
-    def derived_at(self, location: bytes, record: bytes) -> object | None:
-        """Return the cached decoded form of an encrypted record, if the record is unchanged (nonces make each one unique)."""
-        noted = self._derived.get(location)
-        return noted[1] if noted is not None and noted[0] == record else None
-
-    def note_derived(self, location: bytes, record: bytes, derived: object) -> None:
-        """Cache the decoded form of an encrypted record."""
-        earlier = self._derived.pop(location, None)
-        if earlier is not None:
-            self._derived_bytes -= len(earlier[0])
-        if len(self._derived) >= DERIVED_CACHED_MAX or self._derived_bytes + len(record) > DERIVED_BYTES_CACHED_MAX:
-            self.forget_derived()
-        self._derived[location] = (record, derived)
-        self._derived_bytes += len(record)
-
-    def forget_derived(self) -> None:
-        """Empty the cache of decoded records."""
-        self._derived.clear()
-        self._derived_bytes = 0
+            self._names.put(child_key, name, _PATH_BYTES + len(name))
 
     def forget_plaintext(self) -> None:
         """Empty all caches with records, names or paths, because a namespace was sealed."""
-        self.forget_derived()
-        self._names.clear()
-        self.sorted_names.clear()
-        self.forget_paths()
-
-    def forget_paths(self) -> None:
-        """Empty the caches of hashed paths, which are cheap to fill again."""
-        for cache in (self._descend, self._marker_key, self._recalled):
-            cache.cache_clear()
+        for cache in (self.caches, self._names, self.sorted_names, self._directory_ids, self._marker_keys):
+            cache.clear()
 
     def descend(self, directory_id: bytes, path: str) -> bytes:
         """Return the id of the directory at `path` below another; `path` is "" or ends in a slash."""
         if not path:
             return directory_id
         if len(path) > CACHED_PATH_CHARACTERS_MAX:
-            return _descend(self._name_key, directory_id, path)
-        return self._descend(directory_id, path)
+            return _descend(self._name_key, (directory_id, path))
+        return self._directory_ids[directory_id, path]
 
     def marker_key(self, directory_id: bytes, path: str) -> bytes:
-        """Return the storage key of the marker of the directory at `path`, which ends in a slash, below another."""
+        """Return the storage key of a directory's marker ("a/b/") or of a bucket, below another directory."""
         if len(path) > CACHED_PATH_CHARACTERS_MAX:
-            return _location(self._name_key, directory_id, path)
-        return self._marker_key(directory_id, path)
-
-    def recalled_key(self, directory_id: bytes, path: str, bucketing: re.Pattern[str] | None = None) -> bytes:
-        """Return the storage key of the record at `path` below a directory; cached, for frequently read records.
-
-        `bucketing` is that of the `tree.Directory`.
-
-        Raises:
-            ValueError: the path is empty or ends in a slash.
-        """
-        if len(path) > CACHED_PATH_CHARACTERS_MAX:
-            return _record_location(self._name_key, directory_id, path, bucketing)
-        return self._recalled(directory_id, path, bucketing)
+            return _location(self._name_key, (directory_id, path))
+        return self._marker_keys[directory_id, path]
 
     def row_key(self, table_id: bytes, time_ns: int, ident: bytes) -> bytes:
         """Return the storage key of a table's row: table id (16), time (8, big endian), keyed hash of `ident` (16)."""
@@ -270,24 +222,22 @@ def _encryptor(cipher: AESGCM, prefix: bytes) -> Callable[[bytes, bytes], bytes]
     return encrypt
 
 
-def _descend(name_key: bytes, directory_id: bytes, path: str) -> bytes:
+def _descend(name_key: bytes, place: tuple[bytes, str]) -> bytes:
+    directory_id, path = place
     for name in path.encode().split(b"/")[:-1]:
         directory_id = _hash(name_key, directory_id, name + b"/", _PERSON_DIRECTORY)
     return directory_id
 
 
-def _location(name_key: bytes, directory_id: bytes, path: str) -> bytes:
+def _location(name_key: bytes, place: tuple[bytes, str]) -> bytes:
+    directory_id, path = place
     cut = path.rfind("/", 0, len(path) - 1) + 1
-    parent_id = _descend(name_key, directory_id, path[:cut])
+    parent_id = _descend(name_key, (directory_id, path[:cut]))
     return parent_id + _hash(name_key, parent_id, path[cut:].encode(), _PERSON_CHILD)
 
 
-def _record_location(name_key: bytes, directory_id: bytes, path: str, bucketing: re.Pattern[str] | None) -> bytes:
-    if not path or path.endswith("/"):
-        raise ValueError(NO_RECORD_PATH)
-    key = _location(name_key, directory_id, path)
-    bucketed = bucketing and bucketing.match(path, path.rfind("/") + 1)
-    return in_bucket(key, _location(name_key, key[:ID_BYTES], bucketed[1])) if bucketed else key
+def _size_of_path(place: tuple[bytes, str], _hashed: bytes) -> int:
+    return _PATH_BYTES + len(place[1])
 
 
 def _hash(name_key: bytes, parent_id: bytes, name: bytes, person: bytes) -> bytes:

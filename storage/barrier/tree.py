@@ -23,7 +23,7 @@ from collections.abc import Set as AbstractSet
 from time import perf_counter
 from typing import Final, Protocol, TypeAlias, TypeVar
 
-from conclave.storage.barrier.cipher import NO_RECORD_PATH, Barrier, in_bucket
+from conclave.storage.barrier.cipher import CACHED_PATH_CHARACTERS_MAX, NO_RECORD_PATH, Barrier, in_bucket
 from conclave.storage.barrier.sorted_names import LARGE_NAMES, LargeListing, SortedNames
 from conclave.storage.errors import Corrupt, LimitExceeded
 from conclave.storage.follower import Follower
@@ -37,6 +37,9 @@ Real paths are much shorter."""
 PIECE_RECORDS: Final = 512
 """Records per step of an operation that takes several."""
 _LENGTH_BYTES: Final = 2
+_DERIVED_BYTES: Final = 400
+_DERIVED_FACTOR: Final = 6
+"""A cached record takes about that many bytes, and this many for each of its own."""
 
 _Names: TypeAlias = list[str]
 T = TypeVar("T")
@@ -124,20 +127,22 @@ class Directory:
 
         Args:
             path: as for `get`.
-            derive: a pure function, always the same one for a path. All callers share its result.
+            derive: a pure function; each has its own cache, so it must be long-lived. All callers share its result.
 
         Raises:
             Corrupt, ValueError: as `get`.
         """
-        key = self._barrier.recalled_key(self.id, path, self._bucketing)
+        cache, place = self._barrier.caches[derive], (self.id, path)
+        known: tuple[bytes, bytes | None, T | None] | None = cache.get(place)
+        key = self._locate(path)[0] if known is None else known[0]
         record = self._view.get(key)
-        if record is None:
-            return None
-        known = self._barrier.derived_at(key, record)
-        if known is None:
-            known = derive(self._decrypt(key, record, path[path.rfind("/") + 1 :].encode()))
-            self._barrier.note_derived(key, record, known)
-        return known  # type: ignore[return-value]  # what `derive` returned
+        if known is not None and known[1] == record:  # Its nonce makes each version unique.
+            return known[2]
+        value = None if record is None else derive(self._decrypt(key, record, self._locate(path)[1]))
+        if record is not None or len(path) <= CACHED_PATH_CHARACTERS_MAX:
+            size_bytes = _DERIVED_BYTES + len(path) + len(record or b"") * _DERIVED_FACTOR
+            cache.put(place, (key, record, value), size_bytes)
+        return value
 
     def exists(self, path: str) -> bool:
         """Whether there is a record at `path`, or with a slash at its end, a directory that has children.
@@ -329,7 +334,7 @@ class Directory:
             name = last.encode()
             key = self._barrier.child_key(parent_id, name)
             if self._bucketing is not None and (bucketed := self._bucketing.match(last)):
-                key = in_bucket(key, self._barrier.recalled_key(parent_id, bucketed[1]))
+                key = in_bucket(key, self._barrier.marker_key(parent_id, bucketed[1]))
             self._last_path, self._last_location = path, (key, name)
         return self._last_location
 

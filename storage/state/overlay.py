@@ -31,10 +31,11 @@ from collections.abc import Callable, Collection, Container, Iterable, Iterator,
 from collections.abc import Set as AbstractSet
 from contextlib import closing
 from heapq import nsmallest
-from itertools import chain, islice, takewhile
+from itertools import chain, count, islice, takewhile
 from typing import Final, TypeAlias, overload
 from weakref import WeakValueDictionary
 
+from conclave.caching import Cache, Memo
 from conclave.storage.follower import Follower
 from conclave.storage.state.ranges import KeyRange, Pairs, first_records
 from conclave.storage.state.store import Applied, Staging, StateReader, StateStore
@@ -51,8 +52,8 @@ REPLAY_BYTES: Final = 64 << 20
 """The size of entries, including overwritten ones, at which a flush is due: a restart has to replay them."""
 SAMPLED_RECORDS_MIN: Final = 256
 """The least number of records among which `has_records` chooses the one that it remembers."""
-REMEMBERED_MAX: Final = 4096
-"""The number of directories for which `has_records` remembers a record."""
+VERSION_BITS: Final = 64
+"""Enough for each of `Overlay.versions`."""
 OUTCOMES_MAX: Final = 16_384
 OUTCOME_BYTES_MAX: Final = 32 << 20
 OUTCOME_AGE_NS_MAX: Final = 120 * 10**9
@@ -63,6 +64,7 @@ _Layer: TypeAlias = defaultdict[bytes, dict[bytes, bytes | None]]  # prefix -> k
 KeyCallback: TypeAlias = Callable[[int, bytes], None]
 WriteSetCallback: TypeAlias = Callable[[int, WriteSet], None]
 _BEHIND_ALL: Final = b"\xff" * 64  # behind a prefix: greater than every key under it, as these are shorter
+_versions: Final = count(1)
 
 
 class _Batch:
@@ -153,6 +155,7 @@ class Overlay:
         staging_since: the index of the entry that began the staged state; 0 if there is none.
         swapped_at: the index of the last swap since this object was created or the state was replaced; 0 if there was none.
         followers: by 16-byte prefix. Each is told of the committed changes under it, as long as anything else refers to it.
+        versions: a number for each 16-byte prefix. A committed change under it gives it one that this process has never used.
     """
 
     def __init__(self, state: StateStore, *, keeps_outcomes: bool = True) -> None:
@@ -161,6 +164,7 @@ class Overlay:
         self._key_callbacks: dict[bytes, list[KeyCallback]] = {}
         self._write_set_callbacks: list[WriteSetCallback] = []
         self.followers: MutableMapping[bytes, Follower] = WeakValueDictionary()
+        self.versions: Memo[bytes, int] = Memo(lambda _: next(_versions), lambda *_: _RECORD_OVERHEAD_BYTES)
         self._load()
 
     def _load(self) -> None:
@@ -182,7 +186,7 @@ class Overlay:
         self._update_layers()
         self._dirty_since_seconds: float | None = None
         self._is_flush_wanted = False
-        self._remembered: dict[bytes, bytes] = {}  # for `has_records`: a record of each directory; it may be gone
+        self._remembered: Cache[bytes, bytes] = Cache()  # for `has_records`: a record of each directory; it may be gone
         self._reset_followers()
         self._outcomes = _Outcomes(applied.index + 1)
 
@@ -421,11 +425,9 @@ class Overlay:
         found = self.keys(prefix, uncommitted=uncommitted, limit=SAMPLED_RECORDS_MIN + 2 * len(without))
         left = [key for key in found if key not in without]
         if not left:
-            self._remembered.pop(prefix, None)
+            self._remembered.drop(prefix)
             return False
-        if len(self._remembered) >= REMEMBERED_MAX:
-            self._remembered.clear()
-        self._remembered[prefix] = left[len(left) // 2]
+        self._remembered.put(prefix, left[len(left) // 2], _RECORD_OVERHEAD_BYTES)
         return True
 
     def has_marker(self, key: bytes) -> bool:
@@ -495,6 +497,7 @@ class Overlay:
         return unsubscribe
 
     def _reset_followers(self) -> None:
+        self.versions.clear()
         for follower in self.followers.values():
             follower.reset()
 
@@ -508,15 +511,21 @@ class Overlay:
                 follower.note_delete(key)
 
     def _publish(self, index: int, write_set: WriteSet) -> None:
-        if self.followers:  # first, because a callback may list a directory
+        versions, followed, reported = self.versions, self._key_callbacks, []
+        for key in write_set.deletes + [key for key, _ in write_set.puts]:  # so an entry's row of events comes last
+            prefix = key[:PREFIX_BYTES]
+            if prefix in versions:
+                versions.drop(prefix)
+            if prefix in followed:
+                reported.append(key)
+        if self.followers:
             self._tell_followers(write_set)
+        # Callbacks come last, because they may read through the caches.
         for on_write_set in tuple(self._write_set_callbacks):
             on_write_set(index, write_set)
-        followed = self._key_callbacks
-        for key in write_set.deletes + [key for key, _ in write_set.puts]:  # so an entry's row of events comes last
-            if key[:PREFIX_BYTES] in followed:
-                for on_key in tuple(followed[key[:PREFIX_BYTES]]):
-                    on_key(index, key)
+        for key in reported:
+            for on_key in tuple(followed.get(key[:PREFIX_BYTES], ())):
+                on_key(index, key)
 
     # -- flushing --
 

@@ -6,10 +6,10 @@ It is an LMDB file without a name, so nothing remains after a crash, and nothing
 import contextlib
 import itertools
 import tempfile
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from collections.abc import Set as AbstractSet
 from pathlib import Path
-from typing import Final
+from typing import Final, TypeVar
 
 import lmdb
 from typing_extensions import override
@@ -18,6 +18,8 @@ from conclave.storage.environment import MAP_BYTES
 from conclave.storage.errors import Full, LimitExceeded
 from conclave.storage.state.transaction import Transaction
 from conclave.storage.state.writeset import ENTRY_BYTES_MAX
+
+T = TypeVar("T")
 
 RECORD_BYTES_MAX: Final = ENTRY_BYTES_MAX - 64
 """Of a key with its value: each record must fit into a log entry, together with the entry's own fields."""
@@ -89,6 +91,14 @@ class Scratch(Transaction):
         if key not in self._buffer:  # The next records of its directory ask again.
             self._buffer[key] = self._lmdb.get(key)
         return self._buffer[key] is not None
+
+    @override
+    def version_of(self, prefixes: Collection[bytes]) -> int:
+        return 0
+
+    @override
+    def record(self, function: Callable[[], T]) -> tuple[T, None]:
+        return function(), None
 
     @override
     def followers(self) -> None:

@@ -60,7 +60,7 @@ COPY_MARKER: Final = "COPIED"
 """An empty file in the same place; see `StateStore.is_copy`."""
 RECENT_RECORDS_MAX: Final = 256
 RECENT_BYTES_MAX: Final = 4096
-"""Limits of the record cache. Most requests read the same few: a role, a configuration, a directory's marker."""
+"""The first records read after a flush are kept. Most requests read the same few: a configuration, a marker."""
 
 
 class Applied(msgspec.Struct, frozen=True, array_like=True):
@@ -299,9 +299,7 @@ class LmdbState(StateStore):
             value = self._view.get(key, db=self._tables[table])
         except lmdb.Error as error:
             raise self._failed(error) from error
-        if value is None or len(value) <= RECENT_BYTES_MAX:
-            if len(recent) >= RECENT_RECORDS_MAX:
-                recent.clear()
+        if len(recent) < RECENT_RECORDS_MAX and (value is None or len(value) <= RECENT_BYTES_MAX):
             recent[key] = value
         return value
 

@@ -5,17 +5,23 @@ saw is committed once `overlay.last_proposed_index`, as of its end, has been app
 on the event loop, so its view cannot change.
 """
 
-from collections.abc import Collection, Iterable, MutableMapping
+from collections.abc import Callable, Collection, Iterable, MutableMapping
 from collections.abc import Set as AbstractSet
-from typing import Final, NoReturn, Protocol
+from typing import Final, NoReturn, Protocol, TypeVar
 
+from msgspec import Struct
 from typing_extensions import override
 
+from conclave.caching import Memo
 from conclave.storage.errors import NotWritable, TransactionClosed
 from conclave.storage.follower import Follower
-from conclave.storage.state.overlay import PREFIX_BYTES, merged
+from conclave.storage.state.overlay import PREFIX_BYTES, VERSION_BITS, merged
 from conclave.storage.state.writeset import WriteSet
 
+T = TypeVar("T")
+
+TAG_BYTES: Final = 16
+"""An encrypted record ends with its authentication tag, which differs for each version."""
 _NONE: Final[AbstractSet[bytes]] = frozenset()
 _READ_ONLY: Final = "cannot write in a read-only transaction"
 _CLOSED: Final = "cannot write in a transaction whose step has ended"
@@ -26,6 +32,7 @@ class Underlying(Protocol):
 
     swapped_at: int
     followers: MutableMapping[bytes, Follower]
+    versions: Memo[bytes, int]
 
     def get(self, key: bytes, *, uncommitted: bool) -> bytes | None: ...
     def keys(
@@ -36,6 +43,13 @@ class Underlying(Protocol):
     def has_marker(self, key: bytes) -> bool: ...
     def proposes_under(self, prefix: bytes) -> bool: ...
     def proposed_keys(self, prefix: bytes) -> AbstractSet[bytes]: ...
+
+
+class Reads(Struct, gc=False):
+    """The reads of a function, with their results."""
+
+    tags: dict[bytes, bytes | None] = {}  # by storage key; None: there was no record
+    listings: list[tuple[bytes, bytes, int | None, list[bytes]]] = []  # see `Transaction.keys`
 
 
 class _ClosedChanges(dict[bytes, dict[bytes, bytes | None]]):
@@ -54,7 +68,7 @@ class Transaction:
         events: the encoded events of its changes. They get their storage key only when they are proposed.
     """
 
-    __slots__ = ("_changes", "_last_put", "_overlay", "_swapped_at", "events", "is_writable")
+    __slots__ = ("_changes", "_last_put", "_overlay", "_reads", "_swapped_at", "events", "is_writable")
 
     def __init__(self, overlay: Underlying, *, uncommitted: bool) -> None:
         """Begin. With `uncommitted`, the transaction sees proposed changes and may write; otherwise neither."""
@@ -63,6 +77,7 @@ class Transaction:
         self._swapped_at = overlay.swapped_at
         self._changes: dict[bytes, dict[bytes, bytes | None]] = {}  # by prefix; None: deleted
         self._last_put = b""
+        self._reads: Reads | None = None  # during `record`; any access that `confirms` cannot repeat resets it
         self.events: list[bytes] = []
 
     @property
@@ -80,24 +95,64 @@ class Transaction:
         """The directories and tables with changes of this transaction."""
         return self._changes.keys()
 
-    def may_see_uncommitted(self, prefix: bytes) -> bool:
-        """Whether a writing transaction has changes, or something is proposed under a 16-byte prefix."""
-        return self.has_changes or self._overlay.proposes_under(prefix)
+    def version_of(self, prefixes: Collection[bytes]) -> int:
+        """Return a number that changes with each record directly under these 16-byte prefixes.
+
+        It is 0 if the caller must read the records: this transaction may see uncommitted ones, or records its reads.
+        """
+        overlay = self._overlay
+        if self._reads is not None or (
+            self.is_writable and (self._changes or any(map(overlay.proposes_under, prefixes)))
+        ):
+            return 0
+        version = 0
+        for prefix in prefixes:
+            version = version << VERSION_BITS | overlay.versions[prefix]
+        return version
+
+    def record(self, function: Callable[[], T]) -> tuple[T, Reads | None]:
+        """Call a function; return its result and its reads. These are None if it did more than `get` and `keys`."""
+        outer, self._reads = self._reads, Reads()
+        try:
+            return function(), self._reads
+        finally:
+            inner: Reads | None = self._reads
+            self._reads = inner and outer
+            if outer is not None and inner is not None:
+                outer.tags |= inner.tags
+                outer.listings += inner.listings
+
+    def confirms(self, reads: Reads) -> bool:
+        """Repeat some reads, and tell whether all have the same result."""
+        for key, tag in reads.tags.items():
+            value = self.get(key)
+            if (value and value[-TAG_BYTES:]) != tag:
+                return False
+        return not reads.listings or all(
+            self.keys(prefix, start, limit) == found for prefix, start, limit, found in reads.listings
+        )
 
     def get(self, key: bytes) -> bytes | None:
         """Return a key's value as this transaction sees it."""
-        if self._changes:
-            own = self._changes.get(key[:PREFIX_BYTES])
-            if own is not None and key in own:
-                return own[key]
-        return self._overlay.get(key, uncommitted=self.is_writable)
+        own = self._changes.get(key[:PREFIX_BYTES]) if self._changes else None
+        value = own[key] if own is not None and key in own else self._overlay.get(key, uncommitted=self.is_writable)
+        if self._reads is not None:
+            self._reads.tags[key] = value and value[-TAG_BYTES:]
+        return value
 
     def is_committed(self, key: bytes) -> bool:
         """Whether a key has a committed value. This is in no read set, so no change may depend on it."""
+        self._reads = None
         return self._overlay.get(key, uncommitted=False) is not None
 
     def keys(self, prefix: bytes, start: bytes = b"", limit: int | None = None) -> list[bytes]:
         """Return the keys under a 16-byte prefix from `start` on, in order, as this transaction sees them."""
+        found = self._keys(prefix, start, limit)
+        if self._reads is not None:
+            self._reads.listings.append((prefix, start, limit, list(found)))
+        return found
+
+    def _keys(self, prefix: bytes, start: bytes, limit: int | None) -> list[bytes]:
         own = self._changes.get(prefix)
         if own is None:
             return self._overlay.keys(prefix, uncommitted=self.is_writable, start=start, limit=limit)
@@ -109,10 +164,12 @@ class Transaction:
     def last_key(self, prefix: bytes) -> bytes | None:
         """Return the greatest key of an ordered table that this transaction has not changed; see `Overlay.last_key`."""
         assert prefix not in self._changes, "own changes would be ignored"
+        self._reads = None
         return self._overlay.last_key(prefix, uncommitted=self.is_writable)
 
     def has_records(self, prefix: bytes) -> bool:
         """Whether there is any record under a 16-byte prefix, as this transaction sees it."""
+        self._reads = None
         own = self._changes.get(prefix, {})
         if own.get(self._last_put) is not None:  # what writes a record often deletes others beside it
             return True
@@ -122,19 +179,22 @@ class Transaction:
 
     def has_marker(self, key: bytes) -> bool:
         """Whether a directory's marker exists, for a transaction that puts it otherwise."""
+        self._reads = None
         own = self._changes.get(key[:PREFIX_BYTES])
         return own[key] is not None if own is not None and key in own else self._overlay.has_marker(key)
 
     def committed(self) -> "Transaction":
         """Return a transaction that sees only committed data. Its reads are in no read set."""
+        self._reads = None
         return Transaction(self._overlay, uncommitted=False)
 
     def followers(self) -> MutableMapping[bytes, Follower] | None:
-        """Return `Overlay.followers`; None if there is no overlay."""
-        return self._overlay.followers
+        """Return `Overlay.followers`; None if there is no overlay, or listings must be recorded."""
+        return self._overlay.followers if self._reads is None else None
 
     def unsettled_keys(self, prefix: bytes) -> AbstractSet[bytes]:
         """Return the keys under a 16-byte prefix at which this transaction may see something that is not committed."""
+        self._reads = None
         if not self.is_writable:
             return _NONE
         proposed, own = self._overlay.proposed_keys(prefix), self._changes.get(prefix)
@@ -164,6 +224,7 @@ class Transaction:
             NotWritable: this transaction reads only, or is closed.
         """
         self.require_writable()
+        self._reads = None
         self.events.append(event)
 
     def adopt(self, puts: Iterable[tuple[bytes, bytes]], deletes: Iterable[bytes], events: Iterable[bytes]) -> None:
@@ -202,4 +263,5 @@ class Transaction:
     def _set(self, key: bytes, value: bytes | None) -> None:
         if not self.is_writable:
             raise NotWritable(_READ_ONLY)
+        self._reads = None
         self._changes.setdefault(key[:PREFIX_BYTES], {})[key] = value

@@ -603,7 +603,7 @@ class JobRunner:
         info = mount.info(view.limits.default_lease_ttl_seconds, view.limits.max_lease_ttl_seconds)
         plan = Plan(engine, None, {}, Location(mount.path, mount, "", view.namespace), info)
         request = Request(str(uuid.uuid4()), Operation.UPDATE, mount.path, namespace=view.namespace.path)
-        context = RequestContext(plan, request, view, None, pipeline.caches, pipeline.runtime)
+        context = RequestContext(plan, request, view, None, pipeline.runtime)
         context.run_step = partial(self._step, mount)
         context.earliest_task_ns = view.now_ns + TASK_PAUSE_NS
         return context

@@ -1,6 +1,6 @@
 """Checks of the client of a request, for the core's own engines."""
 
-from conclave.core.context.permissions import acl_of, check_token_use, find_token, rejection_of_unknown, rights_of
+from conclave.core.context.permissions import check_token_use, find_token, grant_of, rejection_of_unknown, rights_of
 from conclave.core.context.request_context import RequestContext
 from conclave.core.events.emitting import is_recording
 from conclave.core.policy.acl import Acl
@@ -46,9 +46,9 @@ def acl_of_caller(ctx: RequestContext, below: StateView | None = None) -> Acl | 
         raise rejection_of_unknown(view, ctx.request.token)
     if not view.namespace.is_within(record.namespace_id):
         raise PermissionDenied("permission denied")
-    rights = rights_of(ctx.view.above(record.namespace_id), record.entity_id)
-    check_token_use(record, ctx.request.remote_address, rights)
-    return acl_of(view, record, rights)
+    grant = grant_of(view, record)
+    check_token_use(record, ctx.request.remote_address, grant.rights)
+    return grant.acl_in(view, record.namespace_id)
 
 
 def token_of_caller(ctx: RequestContext) -> tuple[TokenRecord, StateView]:

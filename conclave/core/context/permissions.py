@@ -11,6 +11,7 @@ from conclave.core.policy.acl import Acl, AclBelow
 from conclave.core.policy.policies import Policy, PolicyStore, Rule
 from conclave.core.routing.namespaces import Namespace
 from conclave.core.state.clock import rules_ahead_ns
+from conclave.core.state.derived import Derived
 from conclave.core.state.view import AREA_IDENTITY, AREA_POLICIES, AREA_TOKENS, StateView
 from conclave.core.tokens.store import TokenRecord, Tokens
 from conclave.formats.text import clean_value
@@ -29,18 +30,82 @@ _WRAPPING_POLICY: Final = Policy(
 )
 
 
+_NAME_BYTES: Final = 80
+_ACL_BYTES: Final = 1000
+_RULE_BYTES: Final = 60
+"""The memory of a policy's name, of an empty ACL, and of each of its rules."""
+
+
+class Grant(Struct, frozen=True, gc=False):
+    """What a token's policies and entity give it in its own namespace."""
+
+    rights: EntityRights
+    policies: tuple[str, ...]  # the effective ones
+    acl: Acl
+    rejection: tuple[str, ...] = ()  # the messages for each request, if the policies cannot be filled in for the entity
+
+    def acl_in(self, view: StateView, owner_id: str) -> Acl:
+        """Return the permissions in the namespace of `view`; `owner_id` is the token's.
+
+        Raises:
+            PermissionDenied: a value of the entity is not allowed in a policy's path.
+        """
+        if self.rejection:
+            raise PermissionDenied(*self.rejection)
+        if owner_id == view.namespace.id:
+            return self.acl
+        return acl_within(self.acl, view.above(owner_id).namespace, view.namespace)
+
+
+def grant_of(view: StateView, record: TokenRecord) -> Grant:
+    """Return the current grant of a token of any namespace."""
+    if record.namespace_id != view.namespace.id:
+        view = view.above(record.namespace_id)
+    key = (record.entity_id, *record.policies)
+    grant = _GRANTS.get(view, key)
+    if grant.acl.ahead_ns is not None and grant.acl.is_outdated(view.now_ns, rules_ahead_ns(view)):
+        return _GRANTS.compute(view, key)
+    return grant
+
+
+def _new_grant(view: StateView, key: tuple[str, ...]) -> Grant:
+    entity_id, own = key[0], key[1:]
+    rights = _new_rights(view, entity_id)
+    policies = _combined(own, rights)
+    try:
+        return Grant(rights, policies, acl_inputs_of(view, policies, entity_id).compile(view))
+    except PermissionDenied as error:
+        return Grant(rights, policies, Acl.compile(()), tuple(error.messages))
+
+
+def _size_of_grant(grant: Grant) -> int:
+    return _ACL_BYTES + _RULE_BYTES * grant.acl.size + grant.acl.characters + _size_of_names(grant.policies)
+
+
+def _size_of_names(names: tuple[str, ...]) -> int:
+    return _NAME_BYTES * len(names) + sum(map(len, names))
+
+
 def rights_of(view: StateView, entity_id: str) -> EntityRights:
     """Return the current state of an entity, for its tokens."""
-    if not entity_id:
-        return NOBODY
+    return _RIGHTS.get(view, entity_id) if entity_id else NOBODY
+
+
+def _new_rights(view: StateView, entity_id: str) -> EntityRights:
     return Identities(view.area(AREA_IDENTITY), view.random, view.now_ns).rights(entity_id)
+
+
+_GRANTS: Final = Derived(_new_grant, (AREA_IDENTITY, AREA_POLICIES), _size_of_grant)
+_RIGHTS: Final = Derived(_new_rights, (AREA_IDENTITY,), lambda rights: _size_of_names(rights.policies))
 
 
 def policies_of(record: TokenRecord, rights: EntityRights) -> tuple[str, ...]:
     """Return the effective policies of a token: its own, and those of its entity."""
-    if not rights.policies:
-        return tuple(record.policies)
-    return tuple(sorted({*record.policies, *rights.policies}))
+    return _combined(record.policies, rights)
+
+
+def _combined(own: Iterable[str], rights: EntityRights) -> tuple[str, ...]:
+    return tuple(sorted({*own, *rights.policies}) if rights.policies else own)
 
 
 def check_token_use(record: TokenRecord, remote_address: str, rights: EntityRights) -> None:
@@ -97,11 +162,9 @@ def acl_inputs_of(view: StateView, policies: tuple[str, ...], entity_id: str) ->
         raise PermissionDenied(f"1 error occurred:\n\t* error parsing templated policy: {error}\n\n") from None
 
 
-def acl_of(view: StateView, record: TokenRecord, rights: EntityRights) -> Acl:
-    """Return the current permissions of a token in the namespace of `view`, for this state of its entity."""
-    owner = view.above(record.namespace_id)
-    acl = acl_inputs_of(owner, policies_of(record, rights), record.entity_id).compile(view)
-    return acl_within(acl, owner.namespace, view.namespace)
+def acl_of(view: StateView, record: TokenRecord) -> Acl:
+    """Return the current permissions of a token in the namespace of `view`; raises like `Grant.acl_in`."""
+    return grant_of(view, record).acl_in(view, record.namespace_id)
 
 
 def acl_within(acl: Acl, owner: Namespace, namespace: Namespace) -> Acl:

@@ -15,7 +15,7 @@ from msgspec import Struct, structs
 from typing_extensions import override
 
 from conclave.core.context.attempts import Attempt
-from conclave.core.context.caches import Caches
+from conclave.core.context.permissions import acl_of
 from conclave.core.context.plans import Plan
 from conclave.core.events.emitting import is_recording, stored_form
 from conclave.core.identity.templates import TemplateEntity, fill_text, template_entity_of
@@ -148,7 +148,6 @@ class RequestContext(FeatureGates, MountContext):
         request: Request,
         view: StateView,
         token_record: TokenRecord | None,
-        caches: Caches,
         runtime: Runtime,
         attempt: Attempt | None = None,
     ) -> None:
@@ -161,7 +160,6 @@ class RequestContext(FeatureGates, MountContext):
         self.attempt = attempt
         self.runtime = runtime
         self.warnings: list[str] = []
-        self._caches = caches
 
     def for_mount(self, mount: Mount) -> "RequestContext":
         """Return the context of this request with another mount and its storage. It cannot begin leases."""
@@ -169,7 +167,7 @@ class RequestContext(FeatureGates, MountContext):
         plan = structs.replace(
             self.plan, info=mount.info(limits.default_lease_ttl_seconds, limits.max_lease_ttl_seconds)
         )
-        other = RequestContext(plan, self.request, self.view, self.token_record, self._caches, self.runtime)
+        other = RequestContext(plan, self.request, self.view, self.token_record, self.runtime)
         other.warnings = self.warnings
         other._other_mount = mount
         other.run_step = lambda step: self.atomically(lambda inner: step(core_context(inner).for_mount(mount)))
@@ -226,7 +224,7 @@ class RequestContext(FeatureGates, MountContext):
     @property
     def acl(self) -> Acl | None:
         """The permissions of the client's token; None in an unauthenticated operation."""
-        return None if self.token_record is None else self._caches.acl(self.view, self.token_record)
+        return None if self.token_record is None else acl_of(self.view, self.token_record)
 
     @override
     def fill_identity(self, text: str, forbidden: str = "") -> str | None:

@@ -44,8 +44,16 @@ class TemplateEntity:
         self, entity: Entity, aliases: Callable[[], Sequence[Alias]], groups: Callable[[], Sequence[GroupHead]]
     ) -> None:
         self.entity = entity
-        self.aliases = cache(aliases)
-        self.groups = cache(groups)
+        self._read_aliases = aliases
+        self._read_groups = groups
+
+    @cached_property
+    def aliases(self) -> Callable[[], Sequence[Alias]]:
+        return cache(self._read_aliases)
+
+    @cached_property
+    def groups(self) -> Callable[[], Sequence[GroupHead]]:
+        return cache(self._read_groups)
 
     @cached_property
     def groups_by_id(self) -> Mapping[str, GroupHead]:

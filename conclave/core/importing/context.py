@@ -13,7 +13,6 @@ from typing import Any, Final, NamedTuple
 
 from typing_extensions import override
 
-from conclave.core.context.caches import Caches
 from conclave.core.context.plans import Plan
 from conclave.core.context.request_context import RequestContext, Runtime
 from conclave.core.importing.read_back import changed_settings
@@ -186,7 +185,7 @@ class MountImport(RequestContext, ImportContext):
         info = mount.info(view.limits.default_lease_ttl_seconds, view.limits.max_lease_ttl_seconds)
         plan = Plan(engine, None, {}, Location(mount.path, mount, "", view.namespace), info)
         request = Request("", Operation.UPDATE, mount.path, namespace=namespace.path)
-        super().__init__(plan, request, view, None, Caches(), namespace.run.runtime)
+        super().__init__(plan, request, view, None, namespace.run.runtime)
         self.namespace = namespace
         self.run = namespace.run
         self.record = mount
@@ -219,7 +218,7 @@ class MountImport(RequestContext, ImportContext):
 
     def _read_back(self, path: str, records: tuple[Record, ...]) -> None:
         """Remember an object that differs; later records of the mount may still complete it."""
-        if changed_settings(self, self._caches, path, records) != []:
+        if changed_settings(self, path, records) != []:
             self._differing.append((path, records))
             if len(self._differing) >= FINDINGS_MAX:
                 self.report_differences()
@@ -231,7 +230,7 @@ class MountImport(RequestContext, ImportContext):
         for each in report.skipped + report.changed if self._differing else ():
             said[each.path] = f"{said.get(each.path, '')} {each.reason} {each.remedy}"
         for path, records in self._differing:
-            names = changed_settings(self, self._caches, path, records)
+            names = changed_settings(self, path, records)
             if names is None:
                 self.note(path, "a read of it fails after the import, so its clients may fail, too", RECREATE)
             elif unnamed := [name for name in names if name not in said.get(self._prefix + path, "")]:

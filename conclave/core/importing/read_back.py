@@ -11,7 +11,6 @@ from typing import Any
 import msgspec
 from typing_extensions import override
 
-from conclave.core.context.caches import Caches
 from conclave.core.context.request_context import RequestContext
 from conclave.core.importing.values import is_empty
 from conclave.core.request.pipeline import call_handler
@@ -28,7 +27,7 @@ class _ReadContext(RequestContext):
         """Record nothing, because no client has read it."""
 
 
-def changed_settings(mount: RequestContext, caches: Caches, path: str, records: Sequence[Record]) -> list[str] | None:
+def changed_settings(mount: RequestContext, path: str, records: Sequence[Record]) -> list[str] | None:
     """Return the names of the settings that a read shows with other values; None if the read fails."""
     engine = mount.plan.engine
     assert engine is not None, "every imported mount has one"
@@ -36,7 +35,7 @@ def changed_settings(mount: RequestContext, caches: Caches, path: str, records: 
     if read is None or read.declaration.writes or read.declaration.calls_outside:
         return []
     request = Request("", Operation.READ, mount.request.path + path, namespace=mount.request.namespace)
-    context = _ReadContext(mount.plan, request, mount.view, None, caches, mount.runtime)
+    context = _ReadContext(mount.plan, request, mount.view, None, mount.runtime)
     try:
         response = call_handler(engine, read.declaration, read.arguments, request, context)
     except Exception:  # noqa: BLE001  # A client would get an error, too. The report names the object.

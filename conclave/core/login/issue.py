@@ -166,9 +166,13 @@ def kept_names(names: Sequence[str] | None) -> list[str] | None:
     return None if names is None or sum(map(len, names)) > GROUP_CHARACTERS_MAX else list(names)
 
 
+def _no_logins(_record: bytes) -> "_KnownLogins":
+    return _KnownLogins()
+
+
 def _known_logins(storage: Records) -> _KnownLogins:
     """Return the cache of the identities' current generation; it is dropped with that record."""
-    known = storage.directory.derived(GENERATION, lambda _: _KnownLogins())
+    known = storage.directory.derived(GENERATION, _no_logins)
     return {} if known is None else known
 
 

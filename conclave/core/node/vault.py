@@ -226,6 +226,7 @@ class Vault(LocalNode):
         if self.keys is None:
             return
         self.active_since_ns = None
+        self.keys.barrier.forget_plaintext()  # A waiting request may still refer to the barrier.
         self.keys = None
         self.http_rules.cookie_key = b""
         self.store.barrier = None

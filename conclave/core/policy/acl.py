@@ -19,8 +19,9 @@ Source: Vault's page "Policies"; precedence measured on a real server, and compa
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import lru_cache
-from operator import itemgetter
+from operator import attrgetter, itemgetter
 from typing import Any, Final
+from weakref import WeakKeyDictionary
 
 from msgspec import Struct
 from typing_extensions import override
@@ -28,15 +29,9 @@ from typing_extensions import override
 from conclave.core.policy.parameter_rules import parameters_fit
 from conclave.core.policy.policies import Policy, Rule, Scalar
 from conclave.core.policy.rule_tree import Branch, descend, rule_tree
-from conclave.core.state.doorkeeper import RepeatCache
 from conclave.formats.globs import matches_glob
 from conclave.sdk.engine import Operation
 from conclave.sdk.names import ROOT
-
-CACHED_PATHS_MAX: Final = 1024
-"""Paths per Acl whose matching rule is cached."""
-CACHED_PATH_CHARACTERS_MAX: Final = 256
-"""Longer paths are not cached, because clients choose them, and could fill the memory."""
 
 _LIST: Final = Operation.LIST
 _SCAN: Final = Operation.SCAN
@@ -78,17 +73,15 @@ class Permissions(Struct, frozen=True):
 
 
 class Acl:
-    """The permissions of a token. Immutable except for a cache; shared by all tokens with the same policies."""
+    """The permissions of a token. Immutable; shared by all tokens with the same policies and entity."""
 
     __slots__ = (
-        "_cache",
-        "_depth",
+        "_by_start",
         "_exact",
         "_lengths",
         "_patterns",
-        "_prefixes",
         "_reach",
-        "_segmented",
+        "_since_ns",
         "_subscribed",
         "_tree",
         "ahead_ns",
@@ -96,32 +89,30 @@ class Acl:
         "is_root",
     )
 
-    def __init__(
-        self, exact: dict[str, Permissions], patterns: dict[str, Permissions], *, is_root: bool, expires_ns: int = 0
-    ) -> None:
-        """Use `compile`. The first matching pattern applies."""
-        self._exact = exact
-        self._patterns = patterns
-        self._prefixes: dict[str, tuple[int, Permissions]] = {}  # with their positions in that order
-        self._segmented: list[tuple[int, _Segments, Permissions]] = []  # those with `+`
-        for place, (path, permissions) in enumerate(patterns.items()):
-            if _has_segment_wildcard(path):
-                self._segmented.append((place, _Segments(path), permissions))
-            else:
-                self._prefixes[path[:-1]] = place, permissions
-        self._depth = max((pattern.count for _, pattern, _ in self._segmented), default=0)
-        self._lengths = sorted({len(prefix) for prefix in self._prefixes}, reverse=True)
-        self._cache: RepeatCache[str, Permissions | None] = RepeatCache(CACHED_PATHS_MAX)
+    def __init__(self, rules: "_Rules", *, is_root: bool, expires_ns: int = 0) -> None:
+        """Use `compile`."""
+        self._exact = rules.by_path
+        self._patterns: dict[str, Permissions] = {}  # the first matching one applies
+        self._by_start: dict[str, list[_Pattern]] = {}
+        for pattern in sorted(rules.patterns.values(), key=attrgetter("precedence"), reverse=True):
+            self._patterns[pattern.path] = self._exact.pop(pattern.path)
+            self._by_start.setdefault(pattern.start, []).append(pattern)
+        self._lengths = tuple(dict.fromkeys(map(len, self._by_start)))  # descending
         self._reach: _Reach | None = None  # created on demand, as the next ones
         self._tree: Branch | None = None
         self._subscribed: list[str] | None = None
+        self._since_ns = 0
         self.is_root = is_root
         self.expires_ns = expires_ns
         self.ahead_ns: int | None = None  # that of `compile`, if any policy or rule has an expiry
 
-    @staticmethod
+    @classmethod
     def compile(
-        policies: Sequence[Policy], fill: Callable[[str], str | None] | None = None, now_ns: int = 0, ahead_ns: int = 0
+        cls,
+        policies: Sequence[Policy],
+        fill: Callable[[str], str | None] | None = None,
+        now_ns: int = 0,
+        ahead_ns: int = 0,
     ) -> "Acl":
         """Compile policies. The result is valid until `expires_ns`, unless that is 0.
 
@@ -132,29 +123,31 @@ class Acl:
             now_ns: the time; expired rules are omitted.
             ahead_ns: `now_ns` minus the wall clock, because the expiry of a rule is a date.
         """
-        merged: dict[str, Permissions] = {}
-        expiries = {policy.expires_ns for policy in policies} | {
-            rule.expires_ns + ahead_ns for policy in policies for rule in policy.rules if rule.expires_ns
-        }
+        rules, expiries, is_root = _Rules(), set(), False
         for policy in policies:
+            is_root |= policy.name == ROOT
+            expiries.add(policy.expires_ns)
             if 0 < policy.expires_ns <= now_ns:
                 continue
-            for rule in policy.rules:
+            fixed, variable = _parts_of(policy)
+            rules.extend(fixed)
+            for rule in variable:
+                expiries.add(rule.expires_ns and rule.expires_ns + ahead_ns)
                 if 0 < rule.expires_ns <= now_ns - ahead_ns:
                     continue
                 path = rule.path if not rule.is_templated else fill(rule.path) if fill is not None else None
                 if path is not None:
-                    merged[path] = _merge(merged.get(path), rule)
-        exact = {path: permissions for path, permissions in merged.items() if not is_pattern(path)}
-        patterns = {path: merged[path] for path in sorted(filter(is_pattern, merged), key=_precedence, reverse=True)}
-        expires_ns = min((each for each in expiries if each > now_ns), default=0)
-        acl = Acl(exact, patterns, is_root=any(policy.name == ROOT for policy in policies), expires_ns=expires_ns)
-        acl.ahead_ns = ahead_ns if any(expiries) else None
+                    rules.add(path, rule)
+        acl = cls(rules, is_root=is_root)
+        if any(expiries):
+            acl.ahead_ns = ahead_ns
+            acl.expires_ns = min((each for each in expiries if each > now_ns), default=0)
+            acl._since_ns = max((each for each in expiries if each <= now_ns), default=0)
         return acl
 
     def is_outdated(self, now_ns: int, ahead_ns: int) -> bool:
-        """Tell whether a rule has expired since `compile`, or the wall clock was set."""
-        return 0 < self.expires_ns <= now_ns or self.ahead_ns not in (None, ahead_ns)
+        """Tell whether other rules have expired than at `compile`, or the wall clock was set."""
+        return 0 < self.expires_ns <= now_ns or now_ns < self._since_ns or self.ahead_ns not in (None, ahead_ns)
 
     def check(
         self,
@@ -226,6 +219,11 @@ class Acl:
         """The number of rules."""
         return len(self._exact) + len(self._patterns)
 
+    @property
+    def characters(self) -> int:
+        """The length of all rules' paths."""
+        return sum(map(len, self._exact)) + sum(map(len, self._patterns))
+
     def capabilities(self, path: str) -> list[str]:
         """Return the sorted capabilities at a path; ["deny"] for none, ["root"] for all."""
         if self.is_root:
@@ -261,33 +259,23 @@ class Acl:
         return descend([self._tree], folder)
 
     def _find(self, path: str) -> Permissions | None:
-        cached = self._cache.get(path, _MISSING)
-        if not isinstance(cached, _Missing):
-            return cached
-        found = self._decide(path)
-        if len(path) <= CACHED_PATH_CHARACTERS_MAX:
-            self._cache.offer(path, found)
-        return found
-
-    def _decide(self, path: str) -> Permissions | None:
         without_slash = path.removesuffix("/")
-        exact = self._exact.get(path) or self._exact.get(without_slash)
-        return exact or self._match(path) or (self._match(without_slash) if without_slash != path else None)
+        if without_slash == path:
+            return self._exact.get(path) or self._match(path)
+        return (
+            self._exact.get(path) or self._exact.get(without_slash) or self._match(path) or self._match(without_slash)
+        )
 
     def _match(self, path: str) -> Permissions | None:
-        """Return the permissions of the first matching pattern.
-
-        The longest prefix comes first, so prefixes are looked up by length; only patterns with `+` are searched one by one.
-        """
-        prefixes = (self._prefixes.get(path[:length]) for length in self._lengths)
-        first, permissions = next(filter(None, prefixes), (len(self._patterns), None))
-        segments = path.split("/", self._depth)
-        for place, pattern, permitted in self._segmented:
-            if place > first:
-                break
-            if pattern.matches(segments):
-                return permitted
-        return permissions
+        """Return the permissions of the first matching pattern. Only patterns with the same start are searched one by one."""
+        segments = None
+        for length in self._lengths:
+            if length > len(path):
+                continue
+            for pattern in self._by_start.get(path[:length], ()):
+                if pattern.segments is None or pattern.segments.matches(segments := segments or path.split("/")):
+                    return self._patterns[pattern.path]
+        return None
 
 
 class AclBelow(Acl):
@@ -296,7 +284,7 @@ class AclBelow(Acl):
     __slots__ = ("_outer", "_prefix")
 
     def __init__(self, outer: Acl, prefix: str) -> None:
-        super().__init__({}, {}, is_root=outer.is_root, expires_ns=outer.expires_ns)
+        super().__init__(_Rules(), is_root=outer.is_root, expires_ns=outer.expires_ns)
         self._outer = outer
         self._prefix = prefix
 
@@ -328,13 +316,6 @@ class AclBelow(Acl):
 
 def _shown(permissions: Permissions) -> list[str]:
     return ["deny"] if permissions.is_denied or not permissions.capabilities else sorted(permissions.capabilities)
-
-
-class _Missing:
-    """Marks a path that was not looked up yet; None means that no rule matches."""
-
-
-_MISSING: Final = _Missing()
 
 
 def covering(rule_paths: Iterable[str], requested: str) -> list[str]:
@@ -407,12 +388,21 @@ class _Segments:
         self._wanted = self._literals(segments)
 
     def matches(self, segments: list[str]) -> bool:
-        """Whether a path matches; it must have been split at its first `count` slashes at least."""
+        """Whether the segments of a path match."""
         if len(segments) < self.count or self._literals(segments) != self._wanted:
             return False
         if not self._is_open:
             return len(segments) == self.count
         return self._last == "+" or segments[self.count - 1].startswith(self._last)
+
+
+class _Pattern(Struct, frozen=True, gc=False):
+    """A rule's path with a wildcard."""
+
+    path: str
+    precedence: tuple[int, bool, int, int, str]
+    start: str  # before the first wildcard
+    segments: _Segments | None  # None: each path with that start matches
 
 
 def _no_literals(_segments: list[str]) -> None:
@@ -462,20 +452,74 @@ def _overlaps(rule_path: str, prefix: str) -> bool:
 # -- merging --
 
 
-def _merge(before: Permissions | None, rule: Rule) -> Permissions:
-    if before is None:
-        before = _plain(rule.capabilities)
-    event_types = before.event_types | rule.event_types if rule.event_types else before.event_types
-    if before.is_plain and rule.is_plain and not event_types:
-        return before if before.capabilities >= rule.capabilities else _plain(before.capabilities | rule.capabilities)
-    capabilities = before.capabilities | rule.capabilities
-    allowed = _merge_parameters(before.allowed, rule.allowed_parameters or {})
-    denied = _merge_parameters(before.denied, rule.denied_parameters or {})
-    required = before.required | {name.lower() for name in rule.required_parameters}
-    shortest = _least(before.min_wrapping_ttl_seconds, rule.min_wrapping_ttl_seconds)
-    longest = _least(before.max_wrapping_ttl_seconds, rule.max_wrapping_ttl_seconds)
-    is_plain = not (allowed or denied or required or shortest or longest)
-    return Permissions(capabilities, allowed, denied, frozenset(required), shortest, longest, is_plain, event_types)
+class _Rules(Struct, gc=False):
+    """Merged rules."""
+
+    by_path: dict[str, Permissions] = {}
+    patterns: dict[str, _Pattern] = {}
+
+    def add(self, path: str, rule: Rule) -> None:
+        permissions, before = _permissions_of(rule), self.by_path.get(path)
+        self.by_path[path] = permissions if before is None else _merge(before, permissions)
+        if before is None and is_pattern(path):
+            precedence = _precedence(path)
+            segments = _Segments(path) if _has_segment_wildcard(path) else None
+            self.patterns[path] = _Pattern(path, precedence, path[: precedence[0]], segments)
+
+    def extend(self, other: "_Rules") -> None:
+        own, more = self.by_path, other.by_path
+        shared = {path: _merge(own[path], more[path]) for path in own.keys() & more.keys()}
+        own |= more
+        own |= shared
+        self.patterns |= other.patterns
+
+
+_parts: Final[WeakKeyDictionary[Policy, tuple[_Rules, tuple[Rule, ...]]]] = WeakKeyDictionary()
+
+
+def _parts_of(policy: Policy) -> tuple[_Rules, tuple[Rule, ...]]:
+    """Return the rules that are the same for each token and time, merged once for all of them; and the other rules."""
+    parts = _parts.get(policy)
+    if parts is None:
+        fixed, variable = _Rules(), []
+        for rule in policy.rules:
+            if rule.expires_ns or rule.is_templated:
+                variable.append(rule)
+            else:
+                fixed.add(rule.path, rule)
+        parts = _parts[policy] = fixed, tuple(variable)
+    return parts
+
+
+def _permissions_of(rule: Rule) -> Permissions:
+    if rule.is_plain and not rule.event_types:
+        return _plain(rule.capabilities)
+    return Permissions(
+        rule.capabilities,
+        rule.allowed_parameters or {},
+        rule.denied_parameters or {},
+        frozenset(name.lower() for name in rule.required_parameters),
+        rule.min_wrapping_ttl_seconds,
+        rule.max_wrapping_ttl_seconds,
+        rule.is_plain,
+        rule.event_types,
+    )
+
+
+def _merge(one: Permissions, other: Permissions) -> Permissions:
+    is_plain = one.is_plain and other.is_plain
+    if is_plain and not (one.event_types or other.event_types):
+        return _plain(one.capabilities | other.capabilities)
+    return Permissions(
+        one.capabilities | other.capabilities,
+        _merge_parameters(one.allowed, other.allowed),
+        _merge_parameters(one.denied, other.denied),
+        one.required | other.required,
+        _least(one.min_wrapping_ttl_seconds, other.min_wrapping_ttl_seconds),
+        _least(one.max_wrapping_ttl_seconds, other.max_wrapping_ttl_seconds),
+        is_plain,
+        one.event_types | other.event_types,
+    )
 
 
 @lru_cache(1024)

@@ -6,8 +6,8 @@
     }
 
 A document is HCL or JSON, possibly in base64. The parser is pure and strict: unknown keys and capabilities are errors, with
-Vault's messages. `core/policy/acl.py` combines the rules. A document is parsed when it is written. A long one is stored
-with its rules; each node that needs a short one parses it again.
+Vault's messages. `core/policy/acl.py` combines the rules. A document is parsed when it is written, and stored
+with its rules. Each process parses the documents of releases that did not store them.
 
 Vault's words for features that this server lacks are stored if they only grant something, and rejected if they restrict.
 
@@ -133,7 +133,7 @@ _ENDS_NS: Final = property(attrgetter("expires_ns"))
 """The name of that field in release 0.1.1."""
 
 
-class Rule(Struct, frozen=True, omit_defaults=True):
+class Rule(Struct, frozen=True, omit_defaults=True, gc=False):
     """The content of one `path` block. It is stored by the names of its fields."""
 
     path: str  # without a leading slash: "secret/data/+/x*"
@@ -161,7 +161,7 @@ class Rule(Struct, frozen=True, omit_defaults=True):
         return "{{" in self.path
 
 
-class Policy(Struct, frozen=True, eq=False, dict=True):
+class Policy(Struct, frozen=True, eq=False, dict=True, weakref=True):
     """A parsed document. No two instances are equal, so a new version can be recognized without comparing the rules."""
 
     name: str
@@ -191,7 +191,9 @@ class StoredPolicy(Struct, frozen=True, array_like=True, dict=True):
     def parsed(self) -> Policy:
         """The parsed document. It was valid when it was written, perhaps by a version with fewer checks."""
         if self.packed_rules:
-            rules = msgspec.json.decode(zlib.decompress(self.packed_rules), type=tuple[Rule, ...])
+            rules = _decode_rules(zlib.decompress(self.packed_rules))
+            for rule in rules:
+                structs.force_setattr(rule, "capabilities", _one_of_each(rule.capabilities))
             return Policy(self.name, rules, self.expires_ns)
         parsed = parse_policy(self.name, self.text, allows_colons=True)
         return structs.replace(parsed, expires_ns=self.expires_ns)
@@ -202,10 +204,11 @@ class Document(Struct, frozen=True):
 
     text: str
     rules: tuple[Rule, ...]
-    packed_rules: bytes  # of a long text, as compressed JSON: its first use cannot wait for a thread
+    packed_rules: bytes  # as compressed JSON, which is much faster to read than the text
 
 
 ROOT_POLICY: Final = Policy(ROOT, ())
+_decode_rules: Final = msgspec.json.Decoder(tuple[Rule, ...]).decode
 
 
 # -- the language --
@@ -254,8 +257,8 @@ def read_document(text: str) -> Document:
 
 
 def pack_rules(text: str, rules: tuple[Rule, ...]) -> bytes:
-    """Return the rules to store with a text; empty if it is short, or if a record cannot hold both."""
-    packed = zlib.compress(msgspec.json.encode(rules)) if len(text) > hcl.CLIENT_TOKENS_MAX else b""
+    """Return the rules to store with a text; empty if a record cannot hold both."""
+    packed = zlib.compress(msgspec.json.encode(rules))
     return packed if len(text.encode()) + len(packed) <= VALUE_BYTES_MAX else b""
 
 
@@ -402,7 +405,7 @@ def _capabilities(path: str, item: hcl.Item) -> frozenset[str]:
 
 
 @lru_cache(1024)
-def _one_of_each(capabilities: tuple[str, ...]) -> frozenset[str]:
+def _one_of_each(capabilities: tuple[str, ...] | frozenset[str]) -> frozenset[str]:
     """Return a shared set for all rules with the same capabilities, because there may be thousands."""
     return frozenset(capabilities)
 
@@ -510,8 +513,8 @@ class PolicyStore:
 
     def create_defaults(self, now_ns: int) -> None:
         """Write the built-in policies of a new cluster or namespace."""
-        self._storage.put(DEFAULT, StoredPolicy(DEFAULT, DEFAULT_POLICY, 1, now_ns))
-        self._storage.put(CEILING, StoredPolicy(CEILING, CEILING_POLICY, 1, now_ns))
+        for name, text in ((DEFAULT, DEFAULT_POLICY), (CEILING, CEILING_POLICY)):
+            self.put(StoredPolicy(name, text, 1, now_ns, packed_rules=read_document(text).packed_rules))
 
     def read(self, name: str) -> StoredPolicy | None:
         """Return a policy's document; None if it does not exist."""

@@ -65,7 +65,7 @@ class Preparer:
         self._is_leading = is_leading
         self._runtime = PreparingRuntime(borrow)
         self._tokens: list[tuple[str, ...]] = []
-        self._completion = Completion(pipeline.caches, lambda *labels: self._tokens.append(labels), self._runtime)
+        self._completion = Completion(lambda *labels: self._tokens.append(labels), self._runtime)
         self._skips: dict[int, int] = {}  # by the hash of a path
 
     def wants(self, plan: Plan, request: Request) -> bool:
@@ -118,7 +118,7 @@ class Preparer:
     def _execute(self, request: Request, basis: Basis) -> Prepared:
         pipeline, barrier, recorder, began_seconds = self._pipeline, basis.barrier, basis.recorder, time.perf_counter()
         now_ns = max(basis.now_ns + self.clock_shift_ns, basis.overlay.now_ns)
-        watched = WatchedOverlay(basis.overlay, busy_area=area_id(barrier, AREA_TOKENS))
+        watched = WatchedOverlay(basis.overlay)
         watched.read_set.areas.add(area_id(barrier, AREA_AUDIT))
         root = pipeline.view(Transaction(watched, uncommitted=True), barrier, now_ns)
         plan, request, view = pipeline.planner.route(request, root)

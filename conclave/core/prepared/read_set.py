@@ -13,10 +13,8 @@ from typing_extensions import override
 
 from conclave.core.request.authorization import NeedsLeader
 from conclave.storage.state.overlay import Overlay
-from conclave.storage.state.transaction import Transaction, Underlying
+from conclave.storage.state.transaction import TAG_BYTES, Reads, Transaction, Underlying
 
-TAG_BYTES: Final = 16
-"""An encrypted record ends with its authentication tag, which differs for each version."""
 AREAS_MAX: Final = 4096
 """Limit of the areas whose last change is remembered."""
 
@@ -33,18 +31,14 @@ class ReadSet(Struct, array_like=True, gc=False):
 
 
 class WatchedOverlay(Underlying):
-    """The committed state, for a transaction that writes. Its reads are recorded, instead of seeing proposals.
+    """The committed state, for a transaction that writes. Its reads are recorded, instead of seeing proposals."""
 
-    Args:
-        busy_area: an area that changes too often to be in a read set as a whole, so writes must bypass its cache.
-    """
-
-    def __init__(self, overlay: Overlay, busy_area: bytes = b"") -> None:
+    def __init__(self, overlay: Overlay) -> None:
         self.read_set = ReadSet(overlay.applied_index)
         self.swapped_at = overlay.swapped_at
         self.followers = overlay.followers
+        self.versions = overlay.versions
         self._overlay = overlay
-        self._busy_area = busy_area
 
     @override
     def get(self, key: bytes, *, uncommitted: bool) -> bytes | None:
@@ -84,8 +78,6 @@ class WatchedOverlay(Underlying):
     @override
     def proposes_under(self, prefix: bytes) -> bool:
         """Caches call this before they serve a writing transaction."""
-        if prefix == self._busy_area:
-            return True
         self.read_set.areas.add(prefix)
         return False
 
@@ -113,13 +105,8 @@ class ReadSetCheck:
             return False
         if any(area in changed or overlay.proposes_under(area) for area in read_set.areas):
             return False
-        for key, tag in read_set.tags.items():
-            value = batch.get(key)
-            if (value and value[-TAG_BYTES:]) != tag:
-                return False
-        for prefix, start, limit, found in read_set.listings:
-            if batch.keys(prefix, start, limit) != found:
-                return False
+        if not batch.confirms(Reads(read_set.tags, read_set.listings)):
+            return False
         for prefix, without, was_occupied in read_set.occupancies:
             if prefix in changed or overlay.has_records(prefix, uncommitted=True, without=set(without)) != was_occupied:
                 return False

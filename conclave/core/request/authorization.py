@@ -9,8 +9,7 @@ from functools import partial
 from msgspec import structs
 
 from conclave.core.audit.records import Subject
-from conclave.core.context.caches import Caches
-from conclave.core.context.permissions import check_token_use, find_token, rejection_of_unknown
+from conclave.core.context.permissions import Grant, check_token_use, find_token, grant_of, rejection_of_unknown
 from conclave.core.context.plans import Plan
 from conclave.core.context.request_context import RequestContext, Runtime
 from conclave.core.leases.revocation import note_cubbyhole, tokens_of, use_token
@@ -35,12 +34,10 @@ class Authorizer:
     """Authorizes the requests of one node.
 
     Args:
-        caches: of tokens and compiled policies.
         runtime: for the contexts in which engines tell create from update.
     """
 
-    def __init__(self, caches: Caches, runtime: Runtime) -> None:
-        self._caches = caches
+    def __init__(self, runtime: Runtime) -> None:
         self._runtime = runtime
 
     def authorize(self, plan: Plan, request: Request, view: StateView) -> TokenRecord | None:
@@ -54,9 +51,10 @@ class Authorizer:
         if not plan.is_authenticated:
             return None
         record = self._identify(request, view)
+        grant = _usable_grant(request, view, record)
         if record.num_uses > 0 and not view.transaction.is_writable:
             raise NeedsLeader
-        self._check_policies(plan, request, view, record)
+        self._check_policies(plan, request, view, record, grant)
         is_left = plan.only_creates and not view.transaction.is_writable
         if is_left and not self._exists(plan, request, view, record):
             raise NeedsLeader
@@ -86,8 +84,7 @@ class Authorizer:
             unspent = structs.replace(authorized, num_uses=0)
             if not is_valid(view.above(record.namespace_id).area(AREA_TOKENS), unspent, view.now_ns):
                 raise invalid_token()
-            self._check_token_use(request, view, record)
-        self._check_policies(plan, request, view, record)
+        self._check_policies(plan, request, view, record, _usable_grant(request, view, record))
         return record
 
     def count_use(self, plan: Plan, request: Request, view: StateView) -> None:
@@ -100,13 +97,13 @@ class Authorizer:
         if record is None:
             return
         with contextlib.suppress(PermissionDenied):
-            self._check_token_use(request, view, record)
+            _usable_grant(request, view, record)
             use_token(view, record)
 
     def _find_token(self, request: Request, view: StateView) -> TokenRecord | None:
         if view.namespace.id:
             return find_token(view, request.token)
-        record = tokens_of(view).lookup(self._caches.tokens(view), request.token, view.now_ns)
+        record = tokens_of(view).lookup(view.area(AREA_TOKENS), request.token, view.now_ns)
         if record is None and namespace_id_in(
             request.token
         ):  # its policies will reject, and the audit log will name it
@@ -121,15 +118,10 @@ class Authorizer:
             if request.path in UNWRAPPING_PATHS and not request.parameters().get("token"):
                 raise PermissionDenied(wrapping.NOTHING_GIVEN)
             raise rejection_of_unknown(view, request.token)
-        self._check_token_use(request, view, record)
         return record
 
-    def _check_token_use(self, request: Request, view: StateView, record: TokenRecord) -> None:
-        if record.entity_id or record.bound_cidrs:  # any other token is good in all hands
-            check_token_use(record, request.remote_address, self._caches.rights_of_token(view, record))
-
-    def _check_policies(self, plan: Plan, request: Request, view: StateView, record: TokenRecord) -> None:
-        acl = self._caches.acl(view, record)
+    def _check_policies(self, plan: Plan, request: Request, view: StateView, record: TokenRecord, grant: Grant) -> None:
+        acl = grant.acl_in(view, record.namespace_id)
         if acl.is_root:
             return
         declared = plan.declaration
@@ -149,7 +141,7 @@ class Authorizer:
         """Distinguish create from update for policies; None if the engine does not."""
         if request.operation is not Operation.UPDATE or plan.engine is None or plan.declaration is None:
             return None
-        context = RequestContext(plan, request, view, record, self._caches, self._runtime)
+        context = RequestContext(plan, request, view, record, self._runtime)
         return plan.engine.exists(context, plan.location.relative_path)
 
     def known_token(self, plan: Plan, request: Request, view: StateView) -> TokenRecord | None:
@@ -161,7 +153,7 @@ class Authorizer:
         operation = request.operation
         if token is not None and self._exists(plan, request, view, token) is False:
             operation = Operation.CREATE
-        policies = () if token is None else self._caches.policies(view, token)
+        policies = () if token is None else grant_of(view, token).policies if token.entity_id else tuple(token.policies)
         mount, namespace = plan.location.mount, plan.location.namespace
         clear_keys = () if plan.declaration is None else plan.declaration.audited_in_clear
         version = "" if mount is None else view.version_of(mount)
@@ -177,6 +169,14 @@ class Authorizer:
             version,
             ahead_ns=view.ahead_ns,
         )
+
+
+def _usable_grant(request: Request, view: StateView, record: TokenRecord) -> Grant:
+    """Return the grant of a valid token; raises like `check_token_use`."""
+    grant = grant_of(view, record)
+    if record.bound_cidrs or not grant.rights.is_good:
+        check_token_use(record, request.remote_address, grant.rights)
+    return grant
 
 
 def _fills_cubbyhole(plan: Plan) -> bool:

@@ -4,7 +4,7 @@ from collections.abc import Callable
 from functools import partial
 from http import HTTPStatus
 
-from conclave.core.context.caches import Caches
+from conclave.core.context import permissions
 from conclave.core.context.plans import Plan
 from conclave.core.context.request_context import Runtime
 from conclave.core.login import issue
@@ -24,9 +24,8 @@ class Completion:
         count_token: gets the labels of each new token, for the metrics.
     """
 
-    def __init__(self, caches: Caches, count_token: Callable[..., None], runtime: Runtime) -> None:
+    def __init__(self, count_token: Callable[..., None], runtime: Runtime) -> None:
         self.second_factors = SecondFactors()
-        self._caches = caches
         self._add_to_count = count_token
         self._runtime = runtime
 
@@ -68,7 +67,7 @@ class Completion:
         self, view: StateView, mount: Mount, info: MountInfo, login: Login, path: str, remote_address: str
     ) -> tuple[Auth, list[str]]:
         """Create the token of a login that has passed all checks."""
-        rights_of = partial(self._caches.rights, view)
+        rights_of = partial(permissions.rights_of, view)
         auth, warnings = issue.complete_login(
             view,
             info,

@@ -80,8 +80,8 @@ class Pipeline:
         self.lockouts = Lockouts()
         self.metrics = Metrics()
         self.planner = Planner(self.caches, self.metrics)
-        self.authorizer = Authorizer(self.caches, runtime)
-        self.completion = Completion(self.caches, self.metrics.count_token, runtime)
+        self.authorizer = Authorizer(runtime)
+        self.completion = Completion(self.metrics.count_token, runtime)
 
     def install_system(self, system: Engine) -> None:
         """Add the engine of `sys/`, which needs the node and this pipeline."""
@@ -140,7 +140,7 @@ class Pipeline:
             raise plan.rejection()
         assert plan.engine is not None, "a plan without an engine has a rejection"
         assert plan.declaration is not None, "a plan without a handler has a rejection"
-        context = RequestContext(plan, request, view, token, self.caches, self.runtime, attempt)
+        context = RequestContext(plan, request, view, token, self.runtime, attempt)
         claimed = self.lockouts.check(context)
         times, began_seconds = plan.times, time.perf_counter()
         try:
@@ -181,7 +181,7 @@ class Pipeline:
         assert plan.engine is not None, "a preparable plan has an engine"
         assert plan.declaration is not None, "and a handler"
         token = self._authorize(plan, request, view, audit)
-        context = RequestContext(plan, request, view, token, self.caches, runtime)
+        context = RequestContext(plan, request, view, token, runtime)
         call = call_handler if self.observer is None else self.observer.call_handler
         result = call(plan.engine, plan.declaration, plan.arguments, request, context)
         if not isinstance(result, Response):
@@ -238,7 +238,7 @@ class Pipeline:
         request = context.request
         plan, view = self.planner.replan(context.plan, request, view)
         record = self.authorizer.reauthorize(plan, request, view, context.token_record)
-        inner = RequestContext(plan, request, view, record, self.caches, self.runtime, context.attempt)
+        inner = RequestContext(plan, request, view, record, self.runtime, context.attempt)
         inner.warnings = context.warnings  # of the whole request
         try:
             response = step(inner)
@@ -265,7 +265,7 @@ class Pipeline:
         """Return the role that a login names; empty for other requests."""
         if plan.is_authenticated or plan.engine is None or not plan.engine.has_roles:
             return ""
-        context = RequestContext(plan, request, view, None, self.caches, self.runtime)
+        context = RequestContext(plan, request, view, None, self.runtime)
         try:
             return plan.engine.login_role(context, plan.location.relative_path)
         except RequestError:  # the handler rejects it for the same reason, with an audit record

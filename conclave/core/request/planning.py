@@ -11,13 +11,12 @@ from msgspec import structs
 
 from conclave.core.context.caches import Caches
 from conclave.core.context.plans import Plan
-from conclave.core.policy.acl import CACHED_PATH_CHARACTERS_MAX
 from conclave.core.request import namespace_routing
 from conclave.core.routing.locations import Location
 from conclave.core.routing.mounts import SYSTEM_PATH
 from conclave.core.routing.router import no_handler
 from conclave.core.state.router_cache import router_for
-from conclave.core.state.view import AREA_MOUNTS, StateView
+from conclave.core.state.view import StateView
 from conclave.sdk.engine import Declaration, Engine, Match, MountInfo, Operation, Request
 from conclave.sdk.errors import RequestError, Sealed, UnsupportedOperation, unsupported_path
 from conclave.sdk.registry import NotLoaded
@@ -64,14 +63,7 @@ class Planner:
 
     def plan(self, request: Request, view: StateView) -> Plan:
         """Return the plan of a request. Impossible ones are planned as rejections, because the token is checked first."""
-        key = (request.operation, request.path)
-        usable = self._caches.usable(view, AREA_MOUNTS)
-        plan = self._caches.plans.get(key) if usable else None
-        if plan is None:
-            plan = self._plan(request, view)
-            if usable and not plan.lacks_engine and len(request.path) <= CACHED_PATH_CHARACTERS_MAX:
-                self._caches.plans.offer(key, plan)
-        assert isinstance(plan, Plan), "the cache contains only plans"
+        plan = self._caches.plan(request, view, self._plan)
         if request.path in self.open_paths and not (request.needs_token or view.namespace.id):
             plan = structs.replace(plan, is_authenticated=False)
         if (request.wrap_ttl_seconds or request.is_for_leader) and not plan.is_local:

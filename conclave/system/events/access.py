@@ -13,7 +13,7 @@ from typing import Final, Generic, NamedTuple, TypeVar
 
 from typing_extensions import override
 
-from conclave.core.context.caches import Caches
+from conclave.core.context.permissions import acl_of
 from conclave.core.context.plans import Plan
 from conclave.core.local_node import LocalNode
 from conclave.core.policy.acl import Acl
@@ -66,8 +66,7 @@ class Checker:
 
     def __init__(self, node: LocalNode) -> None:
         self._node = node
-        self._caches = Caches()  # They do not follow the feed, so they cache no records: only compiled policies.
-        self._authorizer = Authorizer(self._caches, node.pipeline.runtime)
+        self._authorizer = Authorizer(node.pipeline.runtime)
 
     def check(self, plan: Plan, request: Request, types: Collection[str]) -> Access:
         """Return what the token of a subscription may see now.
@@ -83,11 +82,11 @@ class Checker:
         record = self._authorizer.reauthorize(plan, request, view, None)
         assert record is not None, "a subscription needs a token"
         if len(types) > 1:  # A rule for `kv*` also covers the path `kv,lease*`.
-            allows = partial(self._caches.acl(view, record).check, parameters=request.parameters)
+            allows = partial(acl_of(view, record).check, parameters=request.parameters)
             if not all(allows(SUBSCRIPTIONS + each, Operation.READ) for each in types):
                 raise permission_denied()
         home = view.above(record.namespace_id)
-        acl = self._caches.acl(home, record)
+        acl = acl_of(home, record)
         until_ns = min(valid_until_ns(home.area(AREA_TOKENS), record) or NEVER_NS, acl.expires_ns or NEVER_NS)
         return Access(acl, home.namespace.path, until_ns, transaction.read)
 
@@ -139,6 +138,10 @@ class _NotingTransaction(Transaction):
     def __init__(self, overlay: Overlay) -> None:
         super().__init__(overlay, uncommitted=False)
         self.read: set[bytes] = set()
+
+    @override
+    def version_of(self, prefixes: Collection[bytes]) -> int:
+        return 0  # so that caches repeat their reads
 
     @override
     def get(self, key: bytes) -> bytes | None:

@@ -398,7 +398,7 @@ def _acl_of_valid(ctx: RequestContext, record: TokenRecord | None) -> Acl:
     rights = rights_of(ctx.view.above(record.namespace_id), record.entity_id) if record is not None else None
     if record is None or rights is None or not rights.is_good or not is_known_to_caller(ctx, record):
         raise InvalidRequest("1 error occurred:\n\t* invalid token\n\n")
-    return acl_of(ctx.view, record, rights)
+    return acl_of(ctx.view, record)
 
 
 def _capabilities(acl: Acl, paths: list[str]) -> Response | Later:

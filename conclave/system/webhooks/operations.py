@@ -154,7 +154,7 @@ class WebhookOperations(Engine):
         policies = PolicyStore(ctx.view.area(AREA_POLICIES), ctx.now_ns)
         for missing in (policy for policy in webhook.policies if not policies.exists(policy)):
             ctx.warn(f"the policy {missing!r} does not exist, and allows no events")
-        if ctx.token_record and may_see_nothing(ctx.view, ctx.token_record, self.lifecycle.vault.pipeline.caches):
+        if ctx.token_record and may_see_nothing(ctx.view, ctx.token_record):
             ctx.warn('this token has the capability "subscribe" on no path, so the webhook gets no events')
         if len(webhook.writers) > 1:
             ctx.warn("the webhook gets only events that all its writers may see; replace_writers=true replaces them")
@@ -206,7 +206,7 @@ class WebhookOperations(Engine):
         progress, revision = progress_of(ctx.view, webhook.id), WebhookStore(ctx.view).registration(webhook).revision
         state, error = "retrying" if progress.failures else "active", progress.error
         try:
-            acls_of(webhook, ctx.view, self.lifecycle.vault.pipeline.caches)
+            acls_of(webhook, ctx.view)
         except PermissionDenied as rejection:
             state, error = "blocked", str(rejection)
         if webhook.is_paused or progress.is_gone(revision):

@@ -10,7 +10,7 @@ write of the same URL, because forms and scripts send back all that they have re
 
 from typing import Final
 
-from conclave.core.context.caches import Caches
+from conclave.core.context.permissions import acl_of, grant_of
 from conclave.core.policy.acl import Acl
 from conclave.core.state.view import StateView
 from conclave.core.tokens.store import TokenRecord
@@ -29,25 +29,25 @@ def with_writer(writers: list[Writer], token: TokenRecord) -> list[Writer]:
     return [*others, new]
 
 
-def acls_of(webhook: Webhook, view: StateView, caches: Caches) -> list[Acl]:
+def acls_of(webhook: Webhook, view: StateView) -> list[Acl]:
     """Return the permissions in the webhook's namespace, of which an event must satisfy all.
 
     Raises:
         PermissionDenied: a token of a writer would be rejected.
     """
     tokens = [_token_of(writer) for writer in webhook.writers]
-    if not all(caches.rights_of_token(view, token).is_good for token in tokens):
+    if not all(grant_of(view, token).rights.is_good for token in tokens):
         raise PermissionDenied(
             "the entity of a writer is disabled or deleted; write the webhook with replace_writers=true"
         )
     if webhook.policies:
         tokens.append(_token_of(Writer(view.namespace.id, webhook.policies, "", "")))
-    return [caches.acl(view, token) for token in tokens]
+    return [acl_of(view, token) for token in tokens]
 
 
-def may_see_nothing(view: StateView, token: TokenRecord, caches: Caches) -> bool:
+def may_see_nothing(view: StateView, token: TokenRecord) -> bool:
     """Tell whether a token has no rule with the capability `subscribe`."""
-    return not caches.acl(view.above(token.namespace_id), token).subscribed_paths
+    return not acl_of(view.above(token.namespace_id), token).subscribed_paths
 
 
 def _token_of(writer: Writer) -> TokenRecord:

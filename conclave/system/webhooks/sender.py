@@ -289,7 +289,7 @@ class Sender:
         if not self._ahead:
             return 0
         cursor, event = self._ahead[0]
-        acls = acls_of(settings.webhook, view, self._node.pipeline.caches)
+        acls = acls_of(settings.webhook, view)
         if not all(acl.may_subscribe(event.path, event.type) for acl in acls):
             self._pass(self._ahead.popleft()[0], 1)
             return 0

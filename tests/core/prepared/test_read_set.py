@@ -93,10 +93,10 @@ def test_a_missing_marker_is_no_premise():
     assert premises_of(lambda local: local.has_marker(LAST)) == ReadSet(1)
 
 
-def test_a_cache_makes_its_area_a_premise_unless_it_is_the_busy_one():
-    overlay = WatchedOverlay(filled(Overlay), busy_area=OTHER)
+def test_a_cache_makes_its_area_a_premise():
+    overlay = WatchedOverlay(filled(Overlay))
 
-    assert (overlay.proposes_under(AREA), overlay.proposes_under(OTHER)) == (False, True)
+    assert Transaction(overlay, uncommitted=True).version_of([AREA])
     assert overlay.read_set.areas == {AREA}
 
 

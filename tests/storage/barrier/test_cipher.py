@@ -15,7 +15,6 @@ from hypothesis.strategies import binary, integers
 from conclave.storage.barrier.cipher import (
     CACHED_PATH_CHARACTERS_MAX,
     COPIED_BYTES_MAX,
-    NAMES_CACHED_MAX,
     RECORD_OVERHEAD_BYTES,
     RECORDS_PER_KEY_MAX,
     Barrier,
@@ -152,7 +151,7 @@ def test_long_paths_lead_to_the_same_place_and_are_not_remembered(barrier: Barri
     path = "x/" * 1000
 
     assert barrier.descend(barrier.descend(LOCATION[:16], path), path) == barrier.descend(LOCATION[:16], path + path)
-    assert barrier._descend.cache_info().currsize == 0
+    assert len(barrier._directory_ids) == 0
 
 
 def test_a_barrier_that_nobody_uses_is_gone_at_once_with_all_it_remembers() -> None:
@@ -165,16 +164,11 @@ def test_a_barrier_that_nobody_uses_is_gone_at_once_with_all_it_remembers() -> N
     assert remains() is None
 
 
-def test_only_so_many_names_are_remembered_and_no_long_ones(barrier: Barrier) -> None:
+def test_no_long_names_are_remembered(barrier: Barrier) -> None:
     barrier.note_name(b"long", "x" * (CACHED_PATH_CHARACTERS_MAX + 1))
-    for number in range(NAMES_CACHED_MAX):
-        barrier.note_name(number.to_bytes(32, "big"), "name")
-    assert barrier.name_at(b"long") is None
-    assert barrier.name_at(bytes(32)) == "name"
-
     barrier.note_name(b"one more", "name")
 
-    assert barrier.name_at(bytes(32)) is None
+    assert barrier.name_at(b"long") is None
     assert barrier.name_at(b"one more") == "name"
 
 

@@ -7,7 +7,8 @@ import pytest
 from hypothesis import given
 from hypothesis.strategies import lists, sampled_from, tuples
 
-from conclave.storage.barrier.cipher import DERIVED_BYTES_CACHED_MAX, Barrier
+from conclave.caching import BUDGET
+from conclave.storage.barrier.cipher import Barrier
 from conclave.storage.barrier.keyring import Keyring
 from conclave.storage.barrier.tree import DEPTH_MAX, NAME_BYTES_MAX, Directory
 from conclave.storage.errors import Corrupt, LimitExceeded
@@ -122,35 +123,26 @@ def test_the_same_record_is_opened_once_and_each_view_sees_its_own() -> None:
 def test_what_is_remembered_of_large_records_is_bounded_by_their_size() -> None:
     barrier = Barrier(BARRIER.keyring)
     root = Directory(DictView(), barrier, ROOT)
-    count = DERIVED_BYTES_CACHED_MAX // 500_000 + 2
-    value = bytes(500_000)
+    count = BUDGET.limit_bytes // 500_000 + 2
+
     for number in range(count):
-        root.put(str(number), value)
-    made: list[int] = []
+        root.put(str(number), bytes(500_000))
+        root.derived(str(number), len)
 
-    def derive(value: bytes) -> int:
-        made.append(len(value))
-        return len(value)
-
-    for number in (*range(count), count - 1, 0):
-        root.derived(str(number), derive)
-
-    assert len(made) == count + 1  # the last is still remembered, the first is not
+    assert 0 < len(barrier.caches[len]) < count / 2
 
 
 def test_a_record_that_changes_again_and_again_takes_no_room_of_others() -> None:
     barrier = Barrier(BARRIER.keyring)
     root = Directory(DictView(), barrier, ROOT)
-    root.put("kept", b"1")
-    root.derived("kept", bytes.hex)
-    for _ in range(DERIVED_BYTES_CACHED_MAX // 900_000 + 2):
+    sizes = set()
+
+    for _ in range(3):
         root.put("changing", bytes(900_000))
         root.derived("changing", len)
+        sizes.add(barrier.caches[len].size_bytes)
 
-    made: list[bytes] = []
-    root.derived("kept", made.append)
-
-    assert made == []
+    assert len(sizes) == 1
 
 
 def test_a_record_that_was_changed_is_not_what_was_remembered() -> None:

@@ -57,4 +57,5 @@ def test_only_a_limited_number_of_small_records_is_cached(tmp_path: Path) -> Non
         for number in range(RECENT_RECORDS_MAX):
             state.get(key(3 + number))
 
-        assert state.get(key(0)) is not small
+        assert state.get(key(0)) is small
+        assert len(state._recent[0]) == RECENT_RECORDS_MAX

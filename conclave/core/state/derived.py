@@ -1,0 +1,79 @@
+"""Cached results that depend on several records, such as the permissions of a token.
+
+A result is stored with everything that its function has read. It is valid for any transaction in which these reads give the
+same results, so nothing invalidates it: not a change, a dropped proposal or a restore. While its areas are unchanged,
+the reads are not even repeated.
+"""
+
+from collections.abc import Callable, Hashable
+from functools import partial
+from typing import Final, Generic, TypeVar
+
+from msgspec import Struct
+
+from conclave.core.state.view import StateView
+from conclave.storage.state.transaction import Reads
+
+K = TypeVar("K", bound=Hashable)
+V = TypeVar("V")
+
+REPEATED_READS_MAX: Final = 8
+"""A write repeats this many reads instead of relying on the areas, so that other changes in them are no conflict."""
+_ENTRY_BYTES: Final = 700
+_READ_BYTES: Final = 170
+
+
+class _Entry(Struct, Generic[V], gc=False):
+    value: V
+    reads: Reads
+    read_count: int
+    area_ids: tuple[bytes, ...]
+    version: int = 0  # of the areas, when the reads were last confirmed; 0: none
+
+
+class Derived(Generic[K, V]):
+    """A function of a namespace's records, with its results in the barrier's caches.
+
+    Args:
+        function: depends only on its key, and on the records that it gets or lists. All callers share its result, which must
+            not refer to the view. A call that writes or raises is not cached.
+        areas: each change of those records also changes a record directly in one of these.
+        size_of: estimates the memory of a result, in bytes.
+    """
+
+    def __init__(
+        self, function: Callable[[StateView, K], V], areas: tuple[str, ...], size_of: Callable[[V], int]
+    ) -> None:
+        self._function = function
+        self._areas = areas
+        self._size_of = size_of
+
+    def get(self, view: StateView, key: K) -> V:
+        """Return the function's result for the records of `view`."""
+        namespace, transaction = view.namespace, view.transaction
+        entry: _Entry[V] | None = view.barrier.caches[self].get((namespace.uuid, key))
+        if entry is None or (namespace.seal_ids and view.is_sealed):
+            return self.compute(view, key)
+        version = self._version(view, entry)
+        if not version or version != entry.version:
+            if not transaction.confirms(entry.reads):
+                return self.compute(view, key)
+            entry.version = version or entry.version
+        return entry.value
+
+    def compute(self, view: StateView, key: K) -> V:
+        """Call the function, and replace its cached result."""
+        value, reads = view.transaction.record(partial(self._function, view, key))
+        if reads is not None:
+            count = len(reads.tags) + sum(1 + len(found) for *_, found in reads.listings)
+            entry = _Entry(value, reads, count, tuple(view.area(name).directory.id for name in self._areas))
+            entry.version = self._version(view, entry)
+            size_bytes = _ENTRY_BYTES + count * _READ_BYTES + self._size_of(value)
+            view.barrier.caches[self].put((view.namespace.uuid, key), entry, size_bytes)
+        return value
+
+    @staticmethod
+    def _version(view: StateView, entry: _Entry[V]) -> int:
+        if view.transaction.is_writable and entry.read_count <= REPEATED_READS_MAX:
+            return 0
+        return view.transaction.version_of(entry.area_ids)

@@ -18,12 +18,10 @@ def rfc3339(time_ns: int) -> str:
     Only dates are cached. For random reads of 100,000 secrets, a cache of 4,096 complete strings would cost 5 of 87 µs per
     read; for 1,000 secrets, it would save 0.3 of 74 µs.
     """
-    seconds, nanoseconds = divmod(time_ns, NANOSECONDS)
-    days, seconds = divmod(seconds, SECONDS_OF_A_DAY)
-    minutes, seconds = divmod(seconds, 60)
-    hours, minutes = divmod(minutes, 60)
-    fraction = f".{nanoseconds:09d}".rstrip("0") if nanoseconds else ""
-    return f"{_date(days)}T{_TWO_DIGITS[hours]}:{_TWO_DIGITS[minutes]}:{_TWO_DIGITS[seconds]}{fraction}Z"
+    seconds = time_ns // NANOSECONDS
+    fraction = str(NANOSECONDS + time_ns % NANOSECONDS)[1:].rstrip("0")
+    hour, minute, second = _TWO_DIGITS[seconds // 3600 % 24], _TWO_DIGITS[seconds // 60 % 60], _TWO_DIGITS[seconds % 60]
+    return f"{_date(seconds // SECONDS_OF_A_DAY)}T{hour}:{minute}:{second}{fraction and '.'}{fraction}Z"
 
 
 def parse_deadline(text: str) -> int:

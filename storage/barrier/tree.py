@@ -79,7 +79,7 @@ class View(Protocol):
 class Directory:
     """One directory with everything below it. Paths are relative to it, without a leading slash."""
 
-    __slots__ = ("_barrier", "_bucketing", "_last_location", "_last_path", "_view", "id")
+    __slots__ = ("_barrier", "_bucketing", "_last", "_view", "id")
 
     def __init__(
         self, view: View, barrier: Barrier, directory_id: bytes, bucketing: re.Pattern[str] | None = None
@@ -93,8 +93,10 @@ class Directory:
         self._view = view
         self._barrier = barrier
         self._bucketing = bucketing
-        self._last_path: str | None = None  # A write often follows a read of the same record.
-        self._last_location = (b"", b"")
+        self._last: tuple[str | None, tuple[bytes, bytes]] = (
+            None,
+            (b"", b""),
+        )  # A write often follows a read of its record.
         self.id = directory_id
 
     def directory(self, path: str) -> "Directory":
@@ -326,7 +328,8 @@ class Directory:
 
     def _locate(self, path: str) -> tuple[bytes, bytes]:
         """Return storage key and name of a record ("a/b")."""
-        if path != self._last_path:
+        last_path, location = self._last
+        if path != last_path:
             parent, slash, last = path.rpartition("/")
             if not last:
                 raise ValueError(NO_RECORD_PATH)
@@ -335,8 +338,9 @@ class Directory:
             key = self._barrier.child_key(parent_id, name)
             if self._bucketing is not None and (bucketed := self._bucketing.match(last)):
                 key = in_bucket(key, self._barrier.marker_key(parent_id, bucketed[1]))
-            self._last_path, self._last_location = path, (key, name)
-        return self._last_location
+            location = key, name
+            self._last = path, location
+        return location
 
     def _locate_marker(self, path: str) -> tuple[bytes, bytes]:
         """Return storage key and name of a directory's marker ("a/b/")."""

@@ -9,31 +9,29 @@ from typing import Final, TypeAlias, TypeVar
 from conclave.caching import Cache
 from conclave.core.context.plans import Plan
 from conclave.core.routing.router import Router
-from conclave.core.state.doorkeeper import Doorkeeper
 from conclave.core.state.router_cache import NamespaceRouterCache, RouterCache, new_router
 from conclave.core.state.view import AREA_MOUNTS, StateView, area_id
-from conclave.sdk.engine import Operation, Request
+from conclave.sdk.engine import Operation
 from conclave.storage.barrier.cipher import CACHED_PATH_CHARACTERS_MAX, Barrier
 from conclave.storage.state.overlay import Overlay
 
 T = TypeVar("T")
 P = TypeVar("P")
 CACHED_PLANS_MAX: Final = 8_192
-REPEATED_PATHS: Final = 512
-"""A plan is cached if its path is requested twice among about this many others."""
 _PLAN_BYTES: Final = 800
 
-_PlanKey: TypeAlias = tuple[str, Operation, str]
+PlanKey: TypeAlias = tuple[str, Operation, str, bool]
+"""A namespace's id, an operation, a path, and whether that is only the start of the planned path."""
 
 
 class Caches:
     """The caches of one process; empty and unused while it is sealed."""
 
     def __init__(self) -> None:
-        self.plans: Cache[_PlanKey, tuple[Plan, tuple[bytes], int]] = Cache()  # with the mounts' area and its version
-        self._doorkeeper = Doorkeeper(REPEATED_PATHS)
+        self.plans: Cache[PlanKey, tuple[Plan, tuple[bytes], int]] = Cache()  # with the mounts' area and its version
         self._routes = RouterCache()
         self._namespace_routes = NamespaceRouterCache()
+        self.reader: StateView | None = None  # see `Pipeline.committed`
         self._overlay: Overlay | None = None
         self._unsubscribe: Callable[[], None] | None = None
 
@@ -55,11 +53,13 @@ class Caches:
     def clear(self) -> None:
         """Empty the caches after a snapshot has replaced the state."""
         self.plans.clear()
+        self.reader = None
         self._routes = RouterCache()
         self._namespace_routes.clear()
 
     def forget_unused(self) -> None:
-        """Drop the routers that deleted namespaces would leave behind; called regularly."""
+        """Drop what deleted mounts and namespaces would leave behind; called regularly."""
+        self.reader = None
         self._namespace_routes.forget_unused()
 
     def _mount_changed(self, _index: int, key: bytes) -> None:
@@ -73,27 +73,26 @@ class Caches:
             return self._namespace_routes.router(view, self._overlay)
         return self._routes.router(view)
 
-    def plan(self, request: Request, view: StateView, new_plan: Callable[[Request, StateView], Plan]) -> Plan:
-        """Return the result of `new_plan`, which depends only on the namespace, its mounts, the operation and the path."""
-        namespace = view.namespace
-        key = (namespace.id, request.operation, request.path)
+    def plan_at(self, key: PlanKey, view: StateView) -> Plan | None:
+        """Return a cached plan, unless the namespace or its mounts have changed."""
         known = self.plans.get(key)
-        if known is not None:
-            plan, areas, version = known
-            if view.transaction.version_of(areas) == version and plan.location.namespace is namespace:
-                return plan
-        plan = new_plan(request, view)
-        if self._doorkeeper.has_seen(key) and self._may_keep(plan):
-            areas = (view.area(AREA_MOUNTS).directory.id,)
-            if version := view.transaction.version_of(areas):
-                self.plans.put(key, (plan, areas, version), _PLAN_BYTES + 3 * len(request.path))
-        return plan
+        if known is None:
+            return None
+        plan, areas, version = known
+        return (
+            plan
+            if plan.location.namespace is view.namespace and view.transaction.version_of(areas) == version
+            else None
+        )
 
-    def _may_keep(self, plan: Plan) -> bool:
-        """The paths of a sealable namespace must not outlast its seal."""
-        if self._overlay is None or plan.lacks_engine or plan.location.namespace.seal_ids:
-            return False
-        return len(plan.location.path) <= CACHED_PATH_CHARACTERS_MAX
+    def keep_plan(self, key: PlanKey, view: StateView, plan: Plan) -> None:
+        """Cache a plan if that is safe. The paths of a sealable namespace must not outlast its seal."""
+        length = len(plan.location.path)
+        if self._overlay is None or plan.lacks_engine or view.namespace.seal_ids or length > CACHED_PATH_CHARACTERS_MAX:
+            return
+        areas = (view.area(AREA_MOUNTS).directory.id,)
+        if version := view.transaction.version_of(areas):
+            self.plans.put(key, (plan, areas, version), _PLAN_BYTES + 3 * length + len(key[2]))
 
 
 def bounded_put(cache: dict[T, P], key: T, value: P, size_max: int) -> None:

@@ -49,7 +49,8 @@ class Dispatcher:
         if match is not None:
             self._local.serve_sealed(match, request, done)
             return
-        plan, routed, view = planner.route(request, node.view(node.serving_keys(), node.store.reading()))
+        root = node.pipeline.committed(node.store.overlay, node.serving_keys().barrier, node.store.now_ns())
+        plan, routed, view = planner.route(request, root)
         if node.pipeline.observer is not None:
             node.pipeline.observer.planned(plan, request)
         if plan.is_loading:

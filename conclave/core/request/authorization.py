@@ -4,7 +4,6 @@ A token is found in its own namespace. Its policies are relative to that namespa
 """
 
 import contextlib
-from functools import partial
 
 from msgspec import structs
 
@@ -130,7 +129,7 @@ class Authorizer:
             request.operation,
             parameters=request.parameters,
             sudo_needed=declared is not None and declared.sudo,
-            exists=partial(self._exists, plan, request, view, record),
+            exists=lambda: self._exists(plan, request, view, record),
             wrap_ttl_seconds=request.wrap_ttl_seconds or None,
             is_granted=declared is not None and declared.is_granted and view.namespace.is_within(record.namespace_id),
         )

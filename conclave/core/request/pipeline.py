@@ -41,6 +41,7 @@ from conclave.sdk.fields.marks import check_marks
 from conclave.sdk.registry import Registry
 from conclave.storage.barrier.cipher import Barrier
 from conclave.storage.errors import LimitExceeded
+from conclave.storage.state.overlay import Overlay
 from conclave.storage.state.transaction import Transaction
 from conclave.telemetry.metrics import Metrics, Times
 
@@ -93,15 +94,24 @@ class Pipeline:
         return StateView(
             transaction,
             barrier,
-            now_ns=now_ns,
-            ahead_ns=self.ahead_ns,
-            random=os.urandom,
-            limits=self.limits,
-            engines=self.engines,
-            methods=self.methods,
-            router_of=self.caches.router,
-            namespace_keys=self.namespace_keys,
+            now_ns,
+            os.urandom,
+            self.limits,
+            self.engines,
+            self.methods,
+            self.caches.router,
+            self.namespace_keys,
+            self.ahead_ns,
         )
+
+    def committed(self, overlay: Overlay, barrier: Barrier, now_ns: int) -> StateView:
+        """Return the committed state. All these views share one transaction, so they need not open directories again."""
+        first = self.caches.reader
+        if first is None or first.barrier is not barrier or first.transaction.is_outdated:
+            first = self.caches.reader = self.view(Transaction(overlay, uncommitted=False), barrier, now_ns)
+        view = self.view(first.transaction, barrier, now_ns)
+        view.directories = first.directories
+        return view
 
     # -- the path of a request --
 
@@ -329,9 +339,9 @@ def call_handler(
     if declaration.fields is None:
         return handler(context, **arguments)  # type: ignore[no-any-return]  # checked by whoever declares an operation
     body, unknown = decode_fields(declaration.fields, request)
-    unknown = [name for name in unknown if name not in arguments]  # some clients repeat the path's fields in the body
-    if unknown:
-        context.advise(f"Endpoint ignored these unrecognized parameters: [{' '.join(unknown)}]")
+    # Some clients repeat the path's fields in the body.
+    if unknown and (ignored := [name for name in unknown if name not in arguments]):
+        context.advise(f"Endpoint ignored these unrecognized parameters: [{' '.join(ignored)}]")
     check_marks(context, body)
     return handler(context, **arguments, body=body)  # type: ignore[no-any-return]  # as above
 

@@ -15,6 +15,7 @@ from conclave.core.request import namespace_routing
 from conclave.core.routing.locations import Location
 from conclave.core.routing.mounts import SYSTEM_PATH
 from conclave.core.routing.router import no_handler
+from conclave.core.state.doorkeeper import Doorkeeper
 from conclave.core.state.router_cache import router_for
 from conclave.core.state.view import StateView
 from conclave.sdk.engine import Declaration, Engine, Match, MountInfo, Operation, Request
@@ -24,6 +25,8 @@ from conclave.storage.errors import StorageError
 from conclave.telemetry.metrics import Metrics
 
 STILL_LOADING: Final = "this node is still loading the engine of this mount; try again"
+REPEATED_PATHS: Final = 128
+"""A plan is cached if its path is requested twice among about this many others."""
 
 
 class Planner:
@@ -36,6 +39,7 @@ class Planner:
     def __init__(self, caches: Caches, metrics: Metrics) -> None:
         self.open_paths: frozenset[str] = frozenset()
         self._caches = caches
+        self._doorkeeper = Doorkeeper(REPEATED_PATHS)
         self._metrics = metrics
         self._while_sealed: dict[str, dict[Operation, Declaration]] = {}
         self._before_init: dict[tuple[str, Operation], Declaration] = {}
@@ -63,11 +67,27 @@ class Planner:
 
     def plan(self, request: Request, view: StateView) -> Plan:
         """Return the plan of a request. Impossible ones are planned as rejections, because the token is checked first."""
-        plan = self._caches.plan(request, view, self._plan)
+        key = (view.namespace.id, request.operation, request.path, False)
+        plan = self._caches.plan_at(key, view)
+        if plan is None:
+            plan = self._plan_like_another(request, view)
+            if self._doorkeeper.has_seen(key):
+                self._caches.keep_plan(key, view, plan)
         if request.path in self.open_paths and not (request.needs_token or view.namespace.id):
             plan = structs.replace(plan, is_authenticated=False)
         if (request.wrap_ttl_seconds or request.is_for_leader) and not plan.is_local:
             return structs.replace(plan, writes=True, only_creates=False)
+        return plan
+
+    def _plan_like_another(self, request: Request, view: StateView) -> Plan:
+        """Plan a new path. Most have the mount and the handler of the last one with the same first segment."""
+        key = (view.namespace.id, request.operation, request.path.partition("/")[0], True)
+        other = self._caches.plan_at(key, view)
+        plan = None if other is None else _for_path(other, request)
+        if plan is None:
+            plan = self._plan(request, view)
+            if plan.declaration is not None:
+                self._caches.keep_plan(key, view, plan)
         return plan
 
     def _plan(self, request: Request, view: StateView) -> Plan:
@@ -178,6 +198,24 @@ class Planner:
         if declared is None:
             raise UnsupportedOperation
         return Match(declared, {}) if declared.while_sealed else None
+
+
+def _for_path(plan: Plan, request: Request) -> Plan | None:
+    """Return a plan with another path; None unless that has the same mount and handler. Mounts are not nested."""
+    mount, path = plan.location.mount, request.path
+    if mount is None or plan.engine is None or not path.startswith(mount.path) or path.endswith("/"):
+        return None
+    relative_path = path[len(mount.path) :]
+    try:
+        match = plan.engine.match(relative_path, request.operation)
+    except UnsupportedOperation:
+        return None
+    if match is None or match.declaration is not plan.declaration:
+        return None
+    location = Location(path, mount, relative_path, plan.location.namespace)
+    return structs.replace(
+        plan, arguments=match.arguments, location=location, may_leave=namespace_routing.may_move(path)
+    )
 
 
 def _without_engine(

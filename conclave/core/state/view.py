@@ -90,9 +90,9 @@ class StateView(Times):
     """
 
     __slots__ = (
-        "_directories",
         "ahead_ns",
         "barrier",
+        "directories",
         "engines",
         "limits",
         "methods",
@@ -110,7 +110,6 @@ class StateView(Times):
         self,
         transaction: Transaction,
         barrier: Barrier,
-        *,
         now_ns: int,
         random: Callable[[int], bytes],
         limits: Limits,
@@ -131,7 +130,7 @@ class StateView(Times):
         self.namespace = ROOT_NAMESPACE
         self.namespace_keys = namespace_keys
         self.router_of = router_of
-        self._directories: dict[str, Records] = {}  # by the area's name, or the mount's id
+        self.directories: dict[str, Records] = {}  # by the area's name, or the mount's id
 
     def engines_of(self, mount: Mount) -> Engines:
         """Return the table in which a mount's `engine_key` is looked up."""
@@ -156,19 +155,19 @@ class StateView(Times):
 
     def area(self, name: str) -> Records:
         """Return the directory of one area (`AREA_…`)."""
-        records = self._directories.get(name)
+        records = self.directories.get(name)
         if records is None:
-            records = self._directories[name] = Records(
+            records = self.directories[name] = Records(
                 Directory(self.transaction, self.barrier, area_id(self.barrier, name), _BUCKETINGS.get(name))
             )
         return records
 
     def mount_storage(self, uuid: str) -> Records:
         """Return the directory of a mount's own data, by the mount's id, so that moving a mount only moves its record."""
-        records = self._directories.get(uuid)
+        records = self.directories.get(uuid)
         if records is None:
             directory_id = self.barrier.descend(ROOT, f"{AREA_LOGICAL}/{uuid}/")
-            records = self._directories[uuid] = Records(Directory(self.transaction, self.barrier, directory_id))
+            records = self.directories[uuid] = Records(Directory(self.transaction, self.barrier, directory_id))
         return records
 
     @property
@@ -243,14 +242,14 @@ class NamespaceView(StateView):
         super().__init__(
             root.transaction,
             root.barrier,
-            now_ns=root.now_ns,
-            ahead_ns=root.ahead_ns,
-            random=root.random,
-            limits=root.limits,
-            engines=root.engines,
-            methods=root.methods,
-            router_of=root.router_of,
-            namespace_keys=root.namespace_keys,
+            root.now_ns,
+            root.random,
+            root.limits,
+            root.engines,
+            root.methods,
+            root.router_of,
+            root.namespace_keys,
+            root.ahead_ns,
         )
         self.namespace = namespace
         self._root = root
@@ -259,13 +258,13 @@ class NamespaceView(StateView):
     @override
     def area(self, name: str) -> Records:
         """Return the directory of one of `NAMESPACE_AREAS`."""
-        records = self._directories.get(name)
+        records = self.directories.get(name)
         if records is None:
             assert name in NAMESPACE_AREAS, "other areas exist in the root namespace only"
             cipher = self.cipher if name in _SEALABLE_AREAS else None
             directory = self._directory(f"namespace/{self.namespace.uuid}/{name}/", cipher, _BUCKETINGS.get(name))
             above = partial(_area_above, self._root, name)
-            records = self._directories[name] = NamespaceRecords(directory, self.namespace.id, above)
+            records = self.directories[name] = NamespaceRecords(directory, self.namespace.id, above)
         return records
 
     @override

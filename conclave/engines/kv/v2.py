@@ -210,7 +210,7 @@ class Kv(Engine):
             return Response(Raw(b'{"data":null,"metadata":' + about + b"}"), status=404)
         data = data_of(ctx.storage, path, secret, number)
         ctx.note_use(reports.VERSIONED, path)
-        return Response(Raw(b'{"data":' + data + b',"metadata":' + about + b"}"))
+        return Response(Raw(b'{"data":%b,"metadata":%b}' % (data, about)))
 
     @operation("data/{path...}", update=Write, body_bytes_max=SENT_BYTES_MAX)
     def write(self, ctx: Context, path: str, body: Write) -> Response:

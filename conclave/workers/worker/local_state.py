@@ -15,7 +15,6 @@ from conclave.core.state.http_settings import HttpRules
 from conclave.core.state.view import Limits, StateView
 from conclave.storage.barrier.cipher import Barrier
 from conclave.storage.barrier.keyring import Keyring
-from conclave.storage.state.transaction import Transaction
 from conclave.workers.ipc.config_sync import VaultRules
 from conclave.workers.ipc.lease_page import Status
 from conclave.workers.worker.mirror import Mirror
@@ -87,7 +86,7 @@ class LocalState:
         self.has_read_lease = mirror.has_read_lease(status, boot_ns / 1e9)
         self.is_leading = boot_ns / 1e9 < status.lease_until_seconds
         self._now_ns = max(self._now_ns, boot_ns + status.clock_offset_ns, mirror.overlay.now_ns)
-        return self.pipeline.view(Transaction(mirror.overlay, uncommitted=False), self.barrier, self._now_ns)
+        return self.pipeline.committed(mirror.overlay, self.barrier, self._now_ns)
 
     def basis(self) -> Basis:
         """Return the same state for a prepared write; raises like `view`."""

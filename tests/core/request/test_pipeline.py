@@ -269,7 +269,7 @@ async def test_no_cache_keeps_the_longest_paths_that_clients_can_think_of() -> N
 
         caches = fake.pipeline.caches
         for path, is_kept in ((short, True), (long, False)):
-            assert (("", Operation.READ, path) in caches.plans) == is_kept
+            assert (("", Operation.READ, path, False) in caches.plans) == is_kept
 
 
 # -- answers --

@@ -102,6 +102,9 @@ class Runtime(Protocol):
     def cluster_version(self) -> int:
         """The lowest protocol version among the members."""
 
+    def require_leader(self) -> None:
+        """Leave the request to the leader, if a worker or a standby is preparing it."""
+
     async def in_thread(self, work: Callable[[], T], requester: Requester = NODE) -> T:
         """Run a computation in a thread."""
 

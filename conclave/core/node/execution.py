@@ -328,6 +328,10 @@ class Execution(Executor, Runtime):
         return self._node.membership.cluster_version()
 
     @override
+    def require_leader(self) -> None:
+        pass
+
+    @override
     async def in_thread(self, work: Callable[[], T], requester: Requester = NODE) -> T:
         return await self._threads.run(work, requester)
 

@@ -19,7 +19,7 @@ from typing import Final
 import msgspec
 from msgspec import Struct
 
-from conclave.core.quotas.lease_counts import LeaseQuotas
+from conclave.core.quotas.lease_counts import LeaseQuota, LeaseQuotas
 from conclave.core.routing.namespaces import namespace_id_in
 from conclave.core.state.token_buckets import BUCKETED_LEASE
 from conclave.core.state.view import AREA_LEASE_QUOTAS, AREA_LEASES, AREA_OVERDUE, StateView
@@ -119,26 +119,36 @@ class Leases:
             self.keep(lease)
 
     def _schedule(self, lease: LeaseRecord) -> None:
+        self._store(lease)
+        self._count(self._counted_by(lease), 1)
+
+    def _store(self, lease: LeaseRecord) -> None:
         self.keep(lease)
         row = f"{lease.id}\0{lease.role}" if namespace_id_in(lease.id) else lease.id
         self._expiry.put(lease.expires_ns, lease.id.encode(), row.encode())
-        self._count(lease, 1)
 
     def unschedule(self, lease: LeaseRecord) -> None:
         """Remove the row of a lease, if it has one."""
-        if not lease.expires_ns or lease.is_revoking:
-            return
-        if namespace_id_in(lease.id) and not self._expiry.has(lease.expires_ns, lease.id.encode()):
-            return  # it has expired while its namespace was sealed
-        self._expiry.delete(lease.expires_ns, lease.id.encode())
-        self._count(lease, -1)
+        if self._delete_row(lease):
+            self._count(self._counted_by(lease), -1)
 
-    def _count(self, lease: LeaseRecord, change: int) -> None:
+    def _delete_row(self, lease: LeaseRecord) -> bool:
+        if not lease.expires_ns or lease.is_revoking:
+            return False
+        if namespace_id_in(lease.id) and not self._expiry.has(lease.expires_ns, lease.id.encode()):
+            return False  # it has expired while its namespace was sealed
+        self._expiry.delete(lease.expires_ns, lease.id.encode())
+        return True
+
+    def _counted_by(self, lease: LeaseRecord) -> LeaseQuota | None:
+        """Return the quota whose count includes the row of a lease."""
         quota = self.quotas.of(lease.path, lease.role)
-        if quota is None:
-            return
-        cursor = self.quotas.cursor
-        if cursor is None or self._expiry.key_of(lease.expires_ns, lease.id.encode()) < cursor:
+        if quota is None or (cursor := self.quotas.cursor) is None:
+            return quota
+        return quota if self._expiry.key_of(lease.expires_ns, lease.id.encode()) < cursor else None
+
+    def _count(self, quota: LeaseQuota | None, change: int) -> None:
+        if quota is not None:
             self.quotas.add(quota, change)
 
     def count_step(self, limit: int = COUNTED_MAX) -> int:
@@ -179,9 +189,13 @@ class Leases:
 
     def renew(self, lease: LeaseRecord, expires_ns: int, now_ns: int) -> LeaseRecord:
         """Change the expiry of a lease, and return its new record."""
-        self.unschedule(lease)
         renewed = msgspec.structs.replace(lease, expires_ns=expires_ns, renewed_ns=now_ns)
-        self._schedule(renewed)
+        before = self._counted_by(lease) if self._delete_row(lease) else None
+        after = self._counted_by(renewed)
+        self._store(renewed)
+        if before != after:  # Usually the count stays, so prepared renewals do not conflict.
+            self._count(before, -1)
+            self._count(after, 1)
         return renewed
 
     def remove(self, lease_id: str) -> None:

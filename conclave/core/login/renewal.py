@@ -15,7 +15,7 @@ Source: Vault's page "Tokens"; messages measured on a real server.
 """
 
 from collections.abc import Awaitable, Coroutine
-from typing import Any, TypeAlias
+from typing import Any, Final, TypeAlias
 
 from msgspec import structs
 
@@ -41,6 +41,10 @@ from conclave.sdk.engine import (
 )
 from conclave.sdk.errors import InvalidRequest
 
+PREPARED_LIFETIME_NS_MIN: Final = 10**9
+"""Only the leader renews a token that expires sooner. A prepared write may be `validation.AGE_NS_MAX` old at its commit,
+and must not revive a token that has expired meanwhile."""
+
 Confirmation: TypeAlias = Response | Coroutine[Any, Any, Step]
 """The return value of a handler: the response, or a coroutine with a last step."""
 
@@ -65,14 +69,16 @@ def renew(ctx: RequestContext, record: TokenRecord, text: str, increment_seconds
         raise InvalidRequest("invalid lease ID")
     if not record.is_renewable:
         raise InvalidRequest("lease is not renewable")
+    if record.expires_ns - ctx.now_ns < PREPARED_LIFETIME_NS_MIN:
+        ctx.runtime.require_leader()
     try:
         mount = _method_mount(ctx, record)
-        parameters = _own_parameters(ctx, record) if mount is None else _confirm(ctx, mount, record)
+        origin = ctx if mount is None else ctx.for_mount(mount)
+        parameters = _own_parameters(ctx, record) if mount is None else _confirm(origin, mount, record)
     except InvalidRequest as error:
         raise _rejected(error) from None
     if isinstance(parameters, Awaitable):
         return _renew_later(parameters, record, text, increment_seconds)
-    origin = ctx if mount is None else ctx.for_mount(mount)
     return _renewed(ctx, origin.mount, parameters, record, text, increment_seconds)
 
 
@@ -189,13 +195,14 @@ def _confirm(ctx: RequestContext, mount: Mount, record: TokenRecord) -> Renewal:
         NotLoaded: this node cannot use the method.
     """
     issued = IssuedToken(record.path.removeprefix(mount.path), record.policies, record.meta or {}, record.evidence)
-
-    def confirm() -> Renewal:
-        return ctx.view.methods.require(mount.engine_key).renewal(ctx.for_mount(mount), issued)
+    methods, key = ctx.view.methods, mount.engine_key
 
     async def confirm_when_loaded() -> TokenParameters | None:
         await ctx.view.load_engines([mount])
-        parameters = confirm()
+        parameters = methods.require(key).renewal(ctx, issued)
         return await parameters if isinstance(parameters, Awaitable) else parameters
 
-    return confirm_when_loaded() if ctx.view.is_loading(mount) else confirm()
+    is_loading = methods.is_loading(key)
+    if is_loading or key in methods.plugins or "renewal" not in methods.require(key).preparable:
+        ctx.runtime.require_leader()  # It may have another version of a plugin.
+    return confirm_when_loaded() if is_loading else methods.require(key).renewal(ctx, issued)

@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
-from conclave.core.context.caches import CACHED_PLANS_MAX, bounded_put
+from conclave.caching import Cache
 from conclave.core.context.plans import Plan
 from conclave.core.prepared.messages import PreparedWrite
 from conclave.core.prepared.read_set import WatchedOverlay
@@ -30,6 +30,7 @@ from conclave.storage.state.writeset import WriteSet
 SKIPS_PER_FAILURE: Final = 2
 """Writes to a path that are left to the leader after a failed preparation, so that contention wastes little work."""
 SKIPS_MAX: Final = 64
+_SKIPS_BYTES: Final = 40
 
 
 class Basis(NamedTuple):
@@ -66,7 +67,7 @@ class Preparer:
         self._runtime = PreparingRuntime(borrow)
         self._tokens: list[tuple[str, ...]] = []
         self._completion = Completion(lambda *labels: self._tokens.append(labels), self._runtime)
-        self._skips: dict[int, int] = {}  # by the hash of a path
+        self._skips: Cache[int, int] = Cache()  # by the hash of a path
 
     def wants(self, plan: Plan, request: Request) -> bool:
         """Tell whether to prepare this write."""
@@ -75,9 +76,12 @@ class Preparer:
         observer = self._pipeline.observer
         if observer is not None and observer.is_recording(request) and not self._is_leading():
             return False  # The leader cannot observe the single requests of a standby's batch.
-        skips = self._skips.pop(hash(request.path), 0)
+        key = hash(request.path)
+        skips = self._skips.get(key, 0)
         if skips > 1:
-            self._skips[hash(request.path)] = skips - 1
+            self._skips.put(key, skips - 1, _SKIPS_BYTES)
+        elif skips:
+            self._skips.drop(key)
         return not skips
 
     def prepare(self, request: Request, basis: Basis) -> Prepared:
@@ -111,7 +115,7 @@ class Preparer:
 
     def _wasted(self, request: Request, *, has_borrowed: bool) -> None:
         key = hash(request.path)
-        bounded_put(self._skips, key, min(SKIPS_MAX, self._skips.get(key, 0) + SKIPS_PER_FAILURE), CACHED_PLANS_MAX)
+        self._skips.put(key, min(SKIPS_MAX, self._skips.get(key, 0) + SKIPS_PER_FAILURE), _SKIPS_BYTES)
         if has_borrowed:  # The copy may lack a new key.
             self._runtime.forget_copies()
 

@@ -6,12 +6,12 @@ from typing import NoReturn, TypeAlias, TypeVar, cast
 
 from msgspec import Struct
 
+from conclave.caching import Cache
 from conclave.cluster.features import PROTOCOL
-from conclave.core.context.caches import bounded_put
 from conclave.core.prepared.messages import decode_copy
 from conclave.core.request.authorization import NeedsLeader
 from conclave.core.uses.notes import Notes
-from conclave.sdk.connectors.resources import OPEN_MAX, Copy
+from conclave.sdk.connectors.resources import Copy
 from conclave.sdk.engine import MountInfo, Resource
 
 S = TypeVar("S", bound=Struct)
@@ -35,7 +35,7 @@ class PreparingRuntime:
         self.borrowed: list[tuple[str, str, bytes]] = []
         self.uses: Notes | None = None
         self._borrow = borrow
-        self._copies: dict[tuple[str, str], Copy] = {}
+        self._copies: Cache[tuple[str, str], Copy] = Cache()
         self._asked: set[tuple[str, str]] = set()
 
     @property
@@ -58,7 +58,7 @@ class PreparingRuntime:
     def _keep(self, key: tuple[str, str], settings_type: type[Struct], message: bytes) -> None:
         self._asked.discard(key)
         if copy := decode_copy(message, settings_type):
-            bounded_put(self._copies, key, copy, OPEN_MAX)
+            self._copies.put(key, copy, 4 * len(message))  # Decoded, it is several times as large.
 
     def forget_copies(self) -> None:
         """Drop the copies, which may be outdated."""

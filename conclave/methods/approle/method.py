@@ -163,7 +163,7 @@ class AppRole(Engine):
     reported = (roles_in("role/", is_lower_case=True),)
     importer = "conclave.methods.approle.importing:AppRoleImporter"
     unlisted = ("role/{role_name}/{field}",)
-    preparable = frozenset({"login"})
+    preparable = frozenset({"login", "renewal"})
     has_roles = True
     swept = "secret/"
 

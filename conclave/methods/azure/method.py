@@ -90,6 +90,7 @@ class Azure(RoleMethod):
     """Login with managed identities and service principals of Azure."""
 
     type = "azure"
+    preparable = frozenset({"renewal"})
     importer = "conclave.methods.azure.importing:AzureImporter"
     feature = Feature.PROVIDERS
     calls_outside = True

@@ -83,7 +83,7 @@ class Jwt(RoleMethod):
 
     type = "jwt"
     importer = "conclave.methods.jwt.importing:JwtImporter"
-    preparable = frozenset({"login"})
+    preparable = frozenset({"login", "renewal"})
     calls_outside = True
     swept = "ended/"
     role_type = Role

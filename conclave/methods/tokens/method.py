@@ -155,7 +155,7 @@ class TokenMethod(Engine):
     type = "token"
     reported = (REPORTED_ROLES,)
     importer = "conclave.methods.tokens.importing:TokenImporter"
-    preparable = frozenset({"create", "create_orphan", "create_by_role"})
+    preparable = frozenset({"create", "create_orphan", "create_by_role", "renew", "renew_self", "renew_accessor"})
 
     @operation("create", update=Create, returns_auth="new")
     def create(self, ctx: RequestContext, body: Create) -> renewal.Confirmation:

@@ -81,6 +81,7 @@ class Userpass(Engine):
     """Users with passwords."""
 
     type = "userpass"
+    preparable = frozenset({"renewal"})
     importer = "conclave.methods.userpass.importing:UserpassImporter"
     unlisted = ("users/{username}/policies",)
 

@@ -39,7 +39,8 @@ class Engine:
     """The names of writing handlers that compute for much longer than a read takes; see `core/request/pacing.py`."""
     preparable: ClassVar[frozenset[str]] = frozenset()
     """The names of writing handlers that a worker or a standby may execute. They must have no effect outside their
-    transaction, because they run a second time on the leader if a record that they have read changes before the commit."""
+    transaction, because they run a second time on the leader if a record that they have read changes before the commit.
+    A built-in auth method may also name `renewal`."""
     calls_outside: ClassVar[bool] = False
     """Whether it works with external systems. Its coroutines then end by the request's deadline. If a mount with
     pending work in such a system is disabled, its records are kept until that is done."""

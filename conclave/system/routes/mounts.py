@@ -45,12 +45,13 @@ from conclave.crypto.primitives import new_uuid
 from conclave.formats.durations import parse_seconds
 from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine import Engine, Feature, Later, Response, Step, operation
-from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied, Unavailable, unsupported_path
+from conclave.sdk.errors import InvalidRequest, NotFound, Unavailable, unsupported_path
 from conclave.sdk.fields.bodies import convert_fields
 from conclave.sdk.fields.marks import check_marks, common, ignored, ignored_until, keeps_omitted
 from conclave.sdk.hints import hints
 from conclave.sdk.names import table_path_of
 from conclave.system.lifecycle import Lifecycle
+from conclave.system.routes.preflight import described_for_clients
 
 DESCRIBED_AT_ONCE: Final = 128
 """How many mounts are described before yielding to the event loop: about 2 ms."""
@@ -253,7 +254,7 @@ class MountOperations(Engine):
         def show(mount: Mount) -> None:
             table = tables["auth" if mount.is_auth else "secret"]
             if acl is not None and acl.reaches(mount.path):
-                table[mount.table_path] = _described_for_clients(ctx, mount)
+                table[mount.table_path] = described_for_clients(ctx, mount)
             elif mount.listing_visibility == "unauth":
                 table[mount.table_path] = {
                     "description": mount.description,
@@ -262,30 +263,6 @@ class MountOperations(Engine):
                 }
 
         return _after_each(ctx.view.router.mounts, show, Response(tables))
-
-    @operation("internal/ui/mounts/{path...}", read=True, authenticated=False)
-    def preflight(self, ctx: RequestContext, path: str) -> Response:
-        """Describe the mount that a path belongs to, if the caller's token reaches anything in it."""
-        view, within = namespace_routing.descend(ctx.view, path.strip("/"))
-        acl = acl_of_caller(ctx, view)
-        if acl is None:
-            raise PermissionDenied("permission denied")
-        mount = view.router.locate(within).mount
-        if mount is None or not acl.reaches(mount.path):
-            raise PermissionDenied(
-                "preflight capability check returned 403, please ensure client's policies grant access to path "
-                f'"{path.strip("/")}/"'
-            )
-        below = view.namespace.path.removeprefix(ctx.view.namespace.path)
-        return Response(_described_for_clients(ctx, mount) | {"path": below + mount.table_path})
-
-
-def _described_for_clients(ctx: RequestContext, mount: Mount) -> dict[str, Any]:
-    """Describe a mount with the lifetimes in effect, where sys/mounts shows 0 for the system's."""
-    described, limits = mount.describe(ctx.view.version_of(mount)), ctx.view.limits
-    described["config"]["default_lease_ttl"] = mount.default_lease_ttl_seconds or limits.default_lease_ttl_seconds
-    described["config"]["max_lease_ttl"] = mount.max_lease_ttl_seconds or limits.max_lease_ttl_seconds
-    return described
 
 
 def _table(ctx: RequestContext) -> MountTable:

@@ -31,6 +31,7 @@ from conclave.system.routes.passwords import PasswordOperations
 from conclave.system.routes.plugins import PluginOperations
 from conclave.system.routes.policies import CapabilityOperations, PolicyOperations
 from conclave.system.routes.policy_checks import PolicyCheckOperations
+from conclave.system.routes.preflight import PreflightOperations
 from conclave.system.routes.provided import Diagnostics, Watch, no_configuration, no_log
 from conclave.system.routes.quotas import QuotaOperations
 from conclave.system.routes.raft import RaftOperations
@@ -50,6 +51,7 @@ class System(
     SealOperations,
     RaftOperations,
     HealthOperations,
+    PreflightOperations,
     MountOperations,
     CapabilityOperations,
     PolicyOperations,

@@ -12,7 +12,6 @@ from conclave.api.listener_context import render_metrics
 from conclave.core.local_node import Event
 from conclave.core.request.pipeline import Pipeline
 from conclave.sdk.engine import Operation
-from conclave.system.routes.policies import CapabilityOperations
 from conclave.workers.ipc.channel import LENGTH_BYTES, Channel
 from conclave.workers.ipc.config_sync import rules_of
 from conclave.workers.ipc.ring import MEMORY_BYTES
@@ -21,7 +20,7 @@ from conclave.workers.pool.host import Host
 from conclave.workers.worker.local_state import LocalState
 from conclave.workers.worker.mirror import Mirror
 from conclave.workers.worker.runtime import WorkerRuntime
-from conclave.workers.worker.serving import Serving
+from conclave.workers.worker.serving import Serving, WorkerSystem
 from tests.clients import Client, client
 from tests.support.fakes import request_for, until
 
@@ -70,7 +69,7 @@ class Worker(Client):
         self.channel, theirs = Channel(), Channel()
         runtime = WorkerRuntime()
         pipeline = Pipeline(fake.pipeline.engines, fake.pipeline.methods, runtime)
-        pipeline.install_system(CapabilityOperations())
+        pipeline.install_system(WorkerSystem())
         mirror = Mirror(memory, lambda: fake.overlay._state)
         self.local = LocalState(
             mirror, pipeline, fake.clock.wall_ns, lambda number: self.local.use(number, self._rules)

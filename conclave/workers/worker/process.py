@@ -27,7 +27,6 @@ from conclave.engines import REGISTRY as ENGINES
 from conclave.methods import REGISTRY as METHODS
 from conclave.storage.state.store import LmdbState
 from conclave.storage.timings import Timings
-from conclave.system.routes.policies import CapabilityOperations
 from conclave.telemetry.memory import release_memory
 from conclave.telemetry.stack_dumps import log_stacks
 from conclave.workers.ipc import config_sync, connections, messages
@@ -36,7 +35,7 @@ from conclave.workers.ipc.reports import LogSender, take_report
 from conclave.workers.worker.local_state import LocalState
 from conclave.workers.worker.mirror import Mirror
 from conclave.workers.worker.runtime import WorkerRuntime
-from conclave.workers.worker.serving import Serving
+from conclave.workers.worker.serving import Serving, WorkerSystem
 
 log = logging.getLogger(__name__)
 
@@ -81,7 +80,7 @@ class Worker:
         runtime = self._runtime = WorkerRuntime()
         plugins.add(first.plugins)  # a fork server that was started again has none
         pipeline = Pipeline(ENGINES, METHODS, runtime)
-        pipeline.install_system(CapabilityOperations())
+        pipeline.install_system(WorkerSystem())
         self._local = LocalState(mirror, pipeline, boot_ns, self._await_config)
         self._traces = first.traces
         serving = self._serving = Serving(self._local, self._channel)

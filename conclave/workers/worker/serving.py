@@ -32,6 +32,8 @@ from conclave.core.state.view import StateView
 from conclave.sdk.engine import Later, Request, Response
 from conclave.sdk.errors import RequestError, forget_frames
 from conclave.storage.errors import LimitExceeded, StorageError
+from conclave.system.routes.policies import CapabilityOperations
+from conclave.system.routes.preflight import PreflightOperations
 from conclave.workers.ipc.channel import Channel
 from conclave.workers.ipc.messages import DONE, Barrier, Borrow, Commit, Count, Record, Relay, Reply, Verdict
 from conclave.workers.ipc.streams import Offers, Pulled
@@ -63,6 +65,10 @@ class _Unconfirmed(NamedTuple):
     position: tuple[int, int, int]
 
 
+class WorkerSystem(CapabilityOperations, PreflightOperations):
+    """The part of `sys/` that workers serve."""
+
+
 class Serving:
     """The `api.handler.Handler` of a worker.
 
@@ -76,7 +82,7 @@ class Serving:
         self._pipeline = local.pipeline
         self._channel = channel
         system = local.pipeline.engines[SYSTEM_ENGINE]
-        self._system_paths = {SYSTEM_PATH + declared.pattern for declared in system.declarations()}
+        self._system_paths = tuple(SYSTEM_PATH + each.pattern.partition("{")[0] for each in system.declarations())
         self.preparer = Preparer(local.pipeline, self._borrow, lambda: local.is_leading)
         self._pacer = Pacer(local.http_rules.send_responses)
         self._slow_log = SlowLog(time.monotonic, self._place_of)
@@ -109,7 +115,7 @@ class Serving:
 
     def _is_for_main(self, request: Request) -> bool:
         """Tell whether the path is in a part of `sys/` that this process lacks."""
-        return request.path.startswith(SYSTEM_PATH) and request.path not in self._system_paths
+        return request.path.startswith(SYSTEM_PATH) and not request.path.startswith(self._system_paths)
 
     def _place_of(self, request: Request) -> Place:
         try:

@@ -56,6 +56,7 @@ def worker(caplog):
         (Operation.LIST, "secret/metadata/"),
         (Operation.READ, "auth/token/lookup-self"),
         (Operation.UPDATE, "sys/capabilities-self", {"paths": [PATH]}),
+        *((Operation.READ, f"sys/internal/ui/mounts/{each}") for each in (PATH, "sys", "identity", "auth/token")),
     ],
 )
 def test_a_read_on_the_leader_needs_no_message(worker, asked):

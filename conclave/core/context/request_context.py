@@ -102,6 +102,11 @@ class Runtime(Protocol):
     def cluster_version(self) -> int:
         """The lowest protocol version among the members."""
 
+    def prefetched(
+        self, context: "RequestContext", inputs: object, call: Callable[[MountContext], Awaitable[S]], as_type: type[S]
+    ) -> S | None:
+        """Implement `MountContext.prefetched`."""
+
     def require_leader(self) -> None:
         """Leave the request to the leader, if a worker or a standby is preparing it."""
 
@@ -406,6 +411,10 @@ class RequestContext(FeatureGates, MountContext):
     @override
     def resource(self, name: str, settings: S, make: Callable[[S], R]) -> R:
         return self.runtime.leader_services.resource(self.mount, name, settings, make)
+
+    @override
+    def prefetched(self, inputs: object, call: Callable[[MountContext], Awaitable[S]], as_type: type[S]) -> S | None:
+        return self.runtime.prefetched(self, inputs, call, as_type)
 
     @override
     async def call(self, work: Callable[[], T]) -> T:

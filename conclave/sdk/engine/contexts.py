@@ -238,6 +238,17 @@ class MountContext(Context, Protocol):
     async def call(self, work: Callable[[], T]) -> T:
         """Run a blocking call to an external system in a thread. Threads cannot be stopped, so it needs a timeout."""
 
+    def prefetched(self, inputs: object, call: Callable[[MountContext], Awaitable[S]], as_type: type[S]) -> S | None:
+        """Let the worker or standby of a `preparable` handler make its one call, and return the result.
+
+        The handler stops here, and runs again after the call. None, only on the leader: it must make the call itself.
+
+        Args:
+            inputs: everything that the result depends on, for msgpack. A result for other inputs is not used.
+            call: changes nothing, and uses its context only for resources. If it raises or is slow, the leader takes over.
+            as_type: of the result.
+        """
+
     def fill_identity(self, text: str, forbidden: str = "") -> str | None:
         """Return a string with its `{{identity.…}}` templates filled for the client's entity; None if one has no value.
 

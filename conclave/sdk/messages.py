@@ -78,6 +78,7 @@ class Request(Struct, omit_defaults=True):
     trace_parent: str = ""  # the span of the worker or standby that passes it on; older nodes ignore it
     stream: Stream | None = None
     seconds_max: float = REQUEST_SECONDS_MAX  # its listener's `max_request_duration`; older nodes ignore it
+    prefetched: bytes = b""  # see `core/prepared/prefetch.py`; older nodes ignore it
 
     @property
     def is_forwarding_refused(self) -> bool:

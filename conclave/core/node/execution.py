@@ -18,6 +18,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final, TypeVar
 
+from msgspec import Struct
 from typing_extensions import override
 
 from conclave.cluster.errors import ClusterError, NoQuorum, NotLeader, Overloaded
@@ -30,6 +31,7 @@ from conclave.core.local_node import Event, LocalNode
 from conclave.core.node.forwarding import UNKNOWN_OUTCOME, Executor, Reply
 from conclave.core.node.response_cache import ResponseCache
 from conclave.core.node.runner import Runner
+from conclave.core.prepared import receipts
 from conclave.core.request import outcomes, wrapping
 from conclave.core.request.outcomes import LOST_IN_THE_MIDST, Outcome
 from conclave.core.request.request_audit import RequestAudit
@@ -43,6 +45,7 @@ from conclave.storage.state.transaction import Transaction
 
 log = logging.getLogger(__name__)
 
+S = TypeVar("S", bound=Struct)
 T = TypeVar("T")
 Settled = Callable[[Outcome | Reply], None]
 """Called once with the result of a request."""
@@ -326,6 +329,10 @@ class Execution(Executor, Runtime):
     @override
     def cluster_version(self) -> int:
         return self._node.membership.cluster_version()
+
+    @override
+    def prefetched(self, context: RequestContext, inputs: object, call: object, as_type: type[S]) -> S | None:
+        return receipts.result_in(context, inputs, as_type)
 
     @override
     def require_leader(self) -> None:

@@ -18,7 +18,9 @@ from conclave.core.node.forwarding import NO_LEADER, UNKNOWN_OUTCOME, Forwarder,
 from conclave.core.node.runner import STOPPING, Runner
 from conclave.core.node.submissions import Submissions
 from conclave.core.node.validation import Validation
+from conclave.core.prepared.prefetch import Prefetcher
 from conclave.core.prepared.preparer import Basis, Prepared, Preparer
+from conclave.core.prepared.runtime import NeedsPrefetch
 from conclave.core.request.authorization import NeedsLeader
 from conclave.core.request.deferred_audit import Recorder
 from conclave.core.request.outcomes import Done, Outcome
@@ -43,6 +45,7 @@ class Writes:
         self._validation = validation
         self.submissions = Submissions(node, validation, forwarder)
         self.preparer = Preparer(node.pipeline, self.submissions.borrow)
+        self._prefetcher = Prefetcher(node.spawn)
 
     def pace(self, plan: Plan, request: Request, done: Done) -> None:
         """Start a write now, or in a later iteration of the event loop if there is a burst of them."""
@@ -64,10 +67,13 @@ class Writes:
             done(Unavailable(STOPPING))
         elif self._node.is_active:
             self._execution.execute(request, b"", partial(self._executed, plan, request, done))
-        elif (prepared := self._prepare(plan, request)) is not None:
-            self.submissions.submit(prepared.write, partial(self._submitted, prepared, request, done))
-        else:
+        elif (prepared := self._prepare(plan, request)) is None:
             self._hand_over(plan, request, done)
+        elif isinstance(prepared, NeedsPrefetch):
+            resume = partial(self._runner.run, partial(self._resume, plan), request, done)
+            self._prefetcher.start(prepared, request, resume)
+        else:
+            self.submissions.submit(prepared.write, partial(self._submitted, prepared, request, done))
 
     def _executed(self, plan: Plan, request: Request, done: Done, outcome: Outcome | Reply) -> None:
         if not isinstance(outcome, Reply):
@@ -79,7 +85,7 @@ class Writes:
 
     # -- on a standby --
 
-    def _prepare(self, plan: Plan, request: Request) -> Prepared | None:
+    def _prepare(self, plan: Plan, request: Request) -> Prepared | NeedsPrefetch | None:
         """Execute a write on this node's state; return None if the leader has to."""
         node, broker = self._node, self._runner.broker
         if not (node.store.gate.is_open and self.preparer.wants(plan, request) and self.submissions.is_possible):
@@ -91,6 +97,8 @@ class Writes:
             return self.preparer.prepare(
                 request, Basis(node.store.overlay, barrier, node.store.now_ns(), rules_id, recorder)
             )
+        except NeedsPrefetch as need:
+            return need
         except (NeedsLeader, RequestError, LimitExceeded):  # This state may be outdated, so only the leader rejects.
             return None
         except Exception as error:  # noqa: BLE001  # The leader may still succeed, e.g. if a record is corrupt here.

@@ -12,6 +12,7 @@ from conclave.caching import Cache
 from conclave.core.context.plans import Plan
 from conclave.core.prepared.messages import PreparedWrite
 from conclave.core.prepared.read_set import WatchedOverlay
+from conclave.core.prepared.receipts import NO_RESULT
 from conclave.core.prepared.runtime import Borrow, PreparingRuntime
 from conclave.core.request.authorization import NeedsLeader
 from conclave.core.request.completion import Completion
@@ -73,6 +74,8 @@ class Preparer:
         """Tell whether to prepare this write."""
         if not plan.is_preparable or request.wrap_ttl_seconds or request.is_forwarding_rejected:
             return False
+        if request.prefetched == NO_RESULT:
+            return False
         observer = self._pipeline.observer
         if observer is not None and observer.is_recording(request) and not self._is_leading():
             return False  # The leader cannot observe the single requests of a standby's batch.
@@ -89,6 +92,7 @@ class Preparer:
 
         Raises:
             NeedsLeader, RequestError: the leader must execute it.
+            NeedsPrefetch: it can be prepared after a call.
         """
         barrier, runtime = basis.barrier, self._runtime
         runtime.borrowed, self._tokens = [], []

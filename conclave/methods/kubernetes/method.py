@@ -1,7 +1,10 @@
 """The operations of the kubernetes auth method."""
 
 import logging
-from typing import Annotated, Final
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
+from functools import partial
+from typing import Annotated, Final, TypeAlias
 
 from msgspec import Meta, Struct
 from typing_extensions import override
@@ -15,9 +18,11 @@ from conclave.sdk import (
     Feature,
     InvalidRequest,
     IssuedToken,
+    Later,
     Login,
     MountContext,
     PermissionDenied,
+    Renewal,
     Response,
     Step,
     Storage,
@@ -130,11 +135,45 @@ class TokenLogin(Struct):
     jwt: Annotated[str, Meta(description="The token of the pod's service account.")] = ""
 
 
+class _Review(Struct, frozen=True, array_like=True):
+    """The cluster's decision on a pod."""
+
+    rejection: str = ""
+    alias_metadata: dict[str, str] = {}
+
+    def check(self) -> None:
+        if self.rejection:
+            raise PermissionDenied(self.rejection)
+
+
+_Call: TypeAlias = Callable[[MountContext], Awaitable[_Review]]
+
+
+class _Pod(Struct, frozen=True):
+    """A pod's token that has passed the local checks, with all that its review depends on."""
+
+    config: Config
+    role: Role
+    text: str
+    claims: Claims
+    reads_annotations: bool = False
+
+    async def review(self, ctx: MountContext) -> _Review:
+        """Ask the cluster; raise `Unavailable` if that fails."""
+        reviewer = _reviewer(ctx, self.config, self.text)
+        try:
+            await reviewer.check(self.role, self.text, self.claims)
+            return _Review("", await reviewer.alias_metadata(account_of(self.claims)) if self.reads_annotations else {})
+        except PermissionDenied as rejection:
+            return _Review(str(rejection) or DENIED)
+
+
 class Kubernetes(RoleMethod):
     """Login with the tokens of Kubernetes service accounts."""
 
     type = "kubernetes"
     importer = "conclave.methods.kubernetes.importing:KubernetesImporter"
+    preparable = frozenset({"login", "renewal"})
     calls_outside = True
     role_type = Role
     reported = (
@@ -195,7 +234,7 @@ class Kubernetes(RoleMethod):
     # -- logins --
 
     @operation("login", update=TokenLogin, authenticated=False)
-    async def login(self, ctx: MountContext, body: TokenLogin) -> Response:
+    def login(self, ctx: MountContext, body: TokenLogin) -> Response | Later:
         """Log in with the token of a service account."""
         if not body.role:
             raise InvalidRequest("missing role")
@@ -207,56 +246,80 @@ class Kubernetes(RoleMethod):
             raise InvalidRequest(f'invalid role name "{body.role[:200]}"')
         config = _configured(ctx)
         check_origin(ctx, role.parameters)
-        claims = _claims(ctx, config, role, text, ctx.wall_ns / 1e9)
-        account = account_of(claims)
-        reviewer = await _reviewer(ctx, config, text)
-        try:
-            await reviewer.check(role, text, claims)
-            annotated = await reviewer.alias_metadata(account) if config.reads_annotations else {}
-        except Unavailable:  # the log has the reason
-            raise PermissionDenied(DENIED) from None
-
-        def confirm(storage: Storage) -> None:
-            check_unchanged(storage, "config", config)
-            check_unchanged(storage, role_path(body.role), role)
-
-        named = f"{account.namespace}/{account.name}"
-        login = Login(
-            alias_name=named if role.alias_name_source == BY_NAME else account.uid,
-            display_name=named.replace("/", "-"),
-            parameters=role.parameters,
-            metadata=_metadata(account) | {"role": body.role},
-            alias_metadata=annotated | _metadata(account),
-            confirm=confirm,
-            evidence=text,
-            role=body.role,
-        )
-        return Response(login=login)
+        pod = _Pod(config, role, text, _claims(ctx, config, role, text, ctx.wall_ns / 1e9), config.reads_annotations)
+        review = ctx.prefetched((config, role, text), pod.review, _Review)
+        return _login_later(ctx, body.role, pod) if review is None else _login(body.role, pod, review)
 
     @override
     def login_role(self, ctx: Context, path: str) -> str:
         return decode_fields(TokenLogin, ctx.request)[0].role if path == "login" else ""
 
-    async def renewal(self, ctx: MountContext, token: IssuedToken) -> TokenParameters:
+    def renewal(self, ctx: MountContext, token: IssuedToken) -> Renewal:
         """Check the role and the pod's token again, and return the role's current token parameters."""
-        try:
+        with _rejecting_renewal(token):
             role = role_at_renewal(ctx, token, Role)
             check_same_policies(token, role.parameters)
-            config = _configured(ctx)
-            with within(RENEWAL_SECONDS_MAX):
-                if token.evidence:
-                    claims = _claims(ctx, config, role, token.evidence, now_seconds=None)
-                    await (await _reviewer(ctx, config, token.evidence)).check(role, token.evidence, claims)
-                else:
-                    await _check_imported(ctx, config, role, token)
-        except Unavailable:
-            ctx.warn(_UNREVIEWED)
-        except (InvalidRequest, PermissionDenied) as rejection:
-            account = token.metadata.get("service_account_name", "")
-            raise PermissionDenied(
-                f'failed to validate token and secret still exist for "{account}" during renewal: {rejection}'
-            ) from None
+            config, text = _configured(ctx), token.evidence
+            if text:
+                call: _Call = _Pod(config, role, text, _claims(ctx, config, role, text, now_seconds=None)).review
+            else:
+                call = partial(_review_imported, config, role, token)
+            review = ctx.prefetched((config, role, token), call, _Review)
+            if review is None:
+                return _renew_later(ctx, token, role, call)
+            review.check()
         return role.parameters
+
+
+async def _login_later(ctx: MountContext, role_name: str, pod: _Pod) -> Response:
+    try:
+        review = await pod.review(ctx)
+    except Unavailable:  # the log has the reason
+        raise PermissionDenied(DENIED) from None
+    return _login(role_name, pod, review)
+
+
+def _login(role_name: str, pod: _Pod, review: _Review) -> Response:
+    review.check()
+
+    def confirm(storage: Storage) -> None:
+        check_unchanged(storage, "config", pod.config)
+        check_unchanged(storage, role_path(role_name), pod.role)
+
+    account = account_of(pod.claims)
+    named = f"{account.namespace}/{account.name}"
+    login = Login(
+        alias_name=named if pod.role.alias_name_source == BY_NAME else account.uid,
+        display_name=named.replace("/", "-"),
+        parameters=pod.role.parameters,
+        metadata=_metadata(account) | {"role": role_name},
+        alias_metadata=review.alias_metadata | _metadata(account),
+        confirm=confirm,
+        evidence=pod.text,
+        role=role_name,
+    )
+    return Response(login=login)
+
+
+async def _renew_later(ctx: MountContext, token: IssuedToken, role: Role, call: _Call) -> TokenParameters:
+    try:
+        with _rejecting_renewal(token), within(RENEWAL_SECONDS_MAX):
+            (await call(ctx)).check()
+    except Unavailable:
+        ctx.warn(_UNREVIEWED)
+    return role.parameters
+
+
+@contextmanager
+def _rejecting_renewal(token: IssuedToken) -> Iterator[None]:
+    """Give a rejection the words of Vault."""
+    try:
+        yield
+    except (InvalidRequest, PermissionDenied) as rejection:
+        account = token.metadata.get("service_account_name", "")
+        raise PermissionDenied(
+            f'failed to validate token and secret still exist for "{account}" during renewal: {rejection}'
+        ) from None
 
 
 def _checked(sent: WriteConfig) -> Config:
@@ -364,21 +427,25 @@ def _check_account(role: Role, account: Account) -> None:
         raise PermissionDenied(OTHER_NAMESPACE)
 
 
-async def _check_imported(ctx: MountContext, config: Config, role: Role, token: IssuedToken) -> None:
+async def _review_imported(config: Config, role: Role, token: IssuedToken, ctx: MountContext) -> _Review:
     """Check the account in the metadata of a token from Vault, which does not keep the pod's token for a review."""
     account = Account(*(token.metadata.get(f"service_account_{part}", "") for part in ("namespace", "name")))
-    _check_account(role, account)
-    if not role.allows_namespace(account.namespace):
-        reviewer = await _reviewer(ctx, config, "")
-        if reviewer.has_own_token:  # Otherwise, nothing may read the labels.
-            await reviewer.check_labels(role, account.namespace)
+    try:
+        _check_account(role, account)
+        if not role.allows_namespace(account.namespace):
+            reviewer = _reviewer(ctx, config, "")
+            if reviewer.has_own_token:  # Otherwise, nothing may read the labels.
+                await reviewer.check_labels(role, account.namespace)
+    except PermissionDenied as rejection:
+        return _Review(str(rejection) or DENIED)
+    return _Review()
 
 
-async def _reviewer(ctx: MountContext, config: Config, text: str) -> Reviewer:
+def _reviewer(ctx: MountContext, config: Config, text: str) -> Reviewer:
     """Return the reviewer for a client's token."""
     pod = PodCredentials()
     if not config.ignores_pod and not (config.authorities_pem and config.reviewer_token):
-        pod = await ctx.call(_pod_credentials)
+        pod = _pod_credentials()
         if ctx.request.namespace and not is_pod_cluster(config.address):  # the address may be a team's own server
             pod = PodCredentials(pod.authorities_pem)
     settings = HttpSettings(config.address, authorities_pem=config.authorities_pem or pod.authorities_pem)

@@ -4,8 +4,8 @@
         account = await find_account()
 
 The last call decides: a provider is unhealthy if that call failed or was slow. A provider that rejects credentials is
-healthy. Only the leader calls providers, so only its `sys/health`, metrics and log report them. The state is an open
-resource of the mount, and is dropped with the mount or when the node loses leadership.
+healthy. Only the leader's `sys/health` and metrics report providers; it repeats the failed calls of others. The state is
+an open resource of the mount, and is dropped with the mount or when the node loses leadership.
 """
 
 import logging

@@ -52,7 +52,7 @@ class PodCredentials(Struct, frozen=True):
 
 
 def pod_credentials() -> PodCredentials:
-    """Read the credentials of this pod, which Kubernetes renews every hour. Must not run on the event loop.
+    """Read the credentials of this pod, which Kubernetes renews every hour. Their volume is in memory.
 
     Raises:
         InvalidRequest: there are none.

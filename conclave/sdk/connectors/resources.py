@@ -117,6 +117,11 @@ class ResourcePool:
         for key in [key for key in self._opened if mount_uuid in ("", key[0])]:
             self._close(self._opened.pop(key))
 
+    async def aclose(self) -> None:
+        """Close all resources, and wait for that."""
+        while self._opened:
+            await _closed(self._opened.popitem()[1].resource)
+
     def reopen(self, mount_uuid: str) -> None:
         """Close the resources of a mount, except lasting ones; each is opened again at its next use."""
         for key, opened in list(self._opened.items()):

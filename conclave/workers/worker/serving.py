@@ -11,15 +11,17 @@ commit has an effect, so any step may give up and relay the request. The main pr
 import asyncio
 import logging
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
 from functools import partial
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from msgspec import structs
 
 from conclave.core.audit.records import Subject
 from conclave.core.context.plans import Plan
+from conclave.core.prepared.prefetch import Prefetcher
 from conclave.core.prepared.preparer import Preparer
+from conclave.core.prepared.runtime import NeedsPrefetch
 from conclave.core.request import outcomes
 from conclave.core.request.authorization import NeedsLeader
 from conclave.core.request.deferred_audit import DeferredAudit
@@ -84,6 +86,7 @@ class Serving:
         system = local.pipeline.engines[SYSTEM_ENGINE]
         self._system_paths = tuple(SYSTEM_PATH + each.pattern.partition("{")[0] for each in system.declarations())
         self.preparer = Preparer(local.pipeline, self._borrow, lambda: local.is_leading)
+        self._prefetcher = Prefetcher(self._spawn)
         self._pacer = Pacer(local.http_rules.send_responses)
         self._slow_log = SlowLog(time.monotonic, self._place_of)
         self._reads: list[_Unconfirmed] = []  # these wait for the next barrier
@@ -223,10 +226,14 @@ class Serving:
             if subject is None:
                 return result
             return self._release(_Read(request, done, subject, view.wall_ns, self._version), result)
-        task = asyncio.create_task(self._finish(_Read(request, done, subject, view.wall_ns, self._version), result))
+        self._spawn(self._finish(_Read(request, done, subject, view.wall_ns, self._version), result))
+        return None
+
+    def _spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        task = asyncio.create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
-        return None
+        return task
 
     @property
     def _version(self) -> tuple[int, int]:
@@ -262,7 +269,11 @@ class Serving:
 
     def _write(self, request: Request, done: Done) -> None:
         preparer = self.preparer
-        prepared = preparer.prepare(request, self._local.basis())
+        try:
+            prepared = preparer.prepare(request, self._local.basis())
+        except NeedsPrefetch as need:
+            self._prefetcher.start(need, request, partial(self.attempt, self._dispatch, request, done))
+            return
 
         def replied(reply: Reply) -> None:
             if reply.verdict is Verdict.REDO:

@@ -17,7 +17,6 @@ Rules it enforces:
 import asyncio
 import contextlib
 import importlib.util
-import logging
 import os
 import re
 import ssl
@@ -36,6 +35,7 @@ from conclave.formats.pem import authorities
 from conclave.formats.redaction import redacted, shown_address
 from conclave.sdk.connectors.deadlines import seconds_left
 from conclave.sdk.connectors.external_calls import external_call
+from conclave.sdk.connectors.http_pool import ConnectionPool, PoolClosed
 from conclave.sdk.errors import InvalidRequest, RequestError, Unavailable
 
 if TYPE_CHECKING:
@@ -152,9 +152,9 @@ class HttpClient:
         self._settings = settings
         self._address = settings.address.rstrip("/")
         self._shown = shown_address(self._address)
-        self._client: httpx.AsyncClient | None = None
+        self._pool: ConnectionPool | None = None
+        self._last_url: tuple[str, httpx.URL] | None = None  # with its path
         self._opening = asyncio.Lock()
-        # Calls wait here, and not in the library's pool, which goes through all waiting calls at each event.
         self._places = asyncio.Semaphore(CONNECTIONS_MAX)
 
     def check(self) -> None:
@@ -165,11 +165,11 @@ class HttpClient:
         """
         _tls_context(self._settings)
 
-    async def _opened(self) -> "httpx.AsyncClient":
+    async def _opened(self) -> ConnectionPool:
         async with self._opening:
-            if self._client is None:
-                self._client = await asyncio.to_thread(_new_client, self._settings)
-            return self._client
+            if self._pool is None:
+                self._pool = await asyncio.to_thread(_new_pool, self._settings)
+            return self._pool
 
     async def call(
         self,
@@ -194,14 +194,13 @@ class HttpClient:
             ConnectionLost: `with_retries` can repeat the call.
             Unavailable: the system times out, or sends too much.
         """
-        client = await self._opened()
+        pool = self._pool or await self._opened()
         import httpx  # noqa: PLC0415
 
         content, sent = value, dict(headers or {})
         if value is not None and not isinstance(value, bytes):
             content = msgspec.json.encode(value)
             sent.setdefault("Content-Type", "application/json")
-        tls = {"sni_hostname": self._settings.server_name or None}
         if not (seconds := seconds_left()):
             raise NotSent(f"the request has no time left to call {self._shown}")
         try:
@@ -209,20 +208,16 @@ class HttpClient:
                 asyncio.timeout(seconds),
                 self._places,
                 external_call("http", method if method in _METHODS else "other") as call,
-                client.stream(
-                    method, self._address + path, content=content, data=form, headers=sent, extensions=tls
-                ) as reply,
+                pool.stream(self._request(method, path, content, form, sent)) as reply,
             ):
                 call.http_status = reply.status_code
                 body = await (self._body(reply) if self._settings.keeps_body else _drop_body(reply))
-                return Reply(reply.status_code, reply.reason_phrase, body, dict(reply.headers))
+                return Reply(reply.status_code, reply.reason_phrase, body, dict(reply.headers.items()))
         except httpx.ConnectTimeout:
             raise NotSent(f"{self._shown} does not respond within {CALL_SECONDS_MAX:g} seconds") from None
         except (TimeoutError, httpx.TimeoutException):
             raise Unavailable(f"{self._shown} does not respond within {seconds:.3g} seconds") from None
-        except RuntimeError:
-            if not client.is_closed:
-                raise
+        except PoolClosed:
             raise Unavailable(f"the settings of {self._shown} have just been changed; try again") from None
         except httpx.InvalidURL:  # its message quotes a part, which may be that of a password
             raise Unavailable(f"{self._shown}: {_INVALID_ADDRESS}") from None
@@ -231,6 +226,21 @@ class HttpClient:
         except (httpx.HTTPError, OSError, zlib.error) as error:
             is_hidden = isinstance(error, httpx.RemoteProtocolError) and not self._settings.keeps_body
             raise _kind_of(error)(f"{self._shown}: {_NOT_HTTP if is_hidden else cause_of(error)}") from None
+
+    def _request(
+        self, method: str, path: str, content: bytes | None, form: Mapping[str, str] | None, headers: Mapping[str, str]
+    ) -> "httpx.Request":
+        import httpx  # noqa: PLC0415
+
+        if self._last_url is None or self._last_url[0] != path:
+            self._last_url = path, httpx.URL(self._address + path)
+        settings, url, given = self._settings, self._last_url[1], set(map(str.lower, headers))
+        usual = {"Accept": "*/*", "Accept-Encoding": "identity", "User-Agent": f"python-httpx/{httpx.__version__}"}
+        sent = {name: text for name, text in usual.items() if name.lower() not in given} | dict(headers)
+        extensions = {"sni_hostname": settings.server_name or None, "timeout": {"connect": CALL_SECONDS_MAX}}
+        request = httpx.Request(method, url, content=content, data=form, headers=sent, extensions=extensions)
+        login = (settings.username, settings.password) if settings.username else (url.username, url.password)
+        return next(httpx.BasicAuth(*login).auth_flow(request)) if any(login) else request
 
     async def _body(self, reply: "httpx.Response") -> bytes:
         """Read a body. The library would decompress each piece completely, whatever its size."""
@@ -253,8 +263,8 @@ class HttpClient:
 
     async def aclose(self) -> None:
         """Close the connections."""
-        if self._client is not None:
-            await self._client.aclose()
+        if self._pool is not None:
+            await self._pool.aclose()
 
 
 class HttpClients:
@@ -315,29 +325,18 @@ def _unsendable(headers: Mapping[str, str]) -> str:
     return "the address or a header"
 
 
-def _new_client(settings: HttpSettings) -> "httpx.AsyncClient":
-    """Return a client that is not connected yet. The first takes a second of a busy machine: not on the event loop."""
-    from http.cookiejar import CookieJar, DefaultCookiePolicy  # noqa: PLC0415
-
+def _new_pool(settings: HttpSettings) -> ConnectionPool:
+    """Return a pool that is not connected yet. The first takes a second of a busy machine: not on the event loop."""
     import httpx  # noqa: PLC0415
 
-    logging.getLogger("httpx").setLevel(logging.WARNING)  # it would log every request
     if importlib.util.find_spec("sniffio") is None:
         # httpcore tries this optional import four times in each call, and Python would search its path each time.
         sys.modules["sniffio"] = None  # type: ignore[assignment]  # None marks a module as missing
-    return httpx.AsyncClient(
-        auth=(settings.username, settings.password) if settings.username else None,
-        verify=_tls_context(settings)
-        if settings.address.lower().startswith("https:")
-        else False,  # reading them takes long
-        timeout=httpx.Timeout(None, connect=CALL_SECONDS_MAX),
-        limits=httpx.Limits(max_connections=CONNECTIONS_MAX, max_keepalive_connections=4),
-        follow_redirects=False,
-        cookies=CookieJar(DefaultCookiePolicy(allowed_domains=())),
-        headers={"Accept-Encoding": "identity"},
-        proxy=_proxy(settings.address) if settings.uses_proxy else None,
-        trust_env=False,
-    )
+    is_secure = settings.address.lower().startswith("https:")
+    # Reading the authorities takes long. A context without any trusts nobody.
+    tls = _tls_context(settings) if is_secure else ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    proxy = _proxy(settings.address) if settings.uses_proxy else None
+    return ConnectionPool(lambda: httpx.AsyncHTTPTransport(verify=tls, proxy=proxy, trust_env=False))
 
 
 def _proxy(address: str) -> "httpx.Proxy | None":

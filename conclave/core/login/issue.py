@@ -6,17 +6,15 @@ path of the login, so `sys/leases/revoke-prefix/auth/userpass/` revokes all toke
 Source: Vault's page "Tokens", "Token time-to-live, periodic tokens, and explicit max TTLs".
 """
 
-from collections.abc import Callable, Sequence
-from hashlib import blake2b
-from typing import Final, NamedTuple, TypeAlias
+from collections.abc import Sequence
+from typing import Final, NamedTuple
 
 from msgspec import UNSET, msgpack
 
-from conclave.core.context.caches import bounded_put
 from conclave.core.context.permissions import RESPONSE_WRAPPING, policies_of
 from conclave.core.identity.entities import NOBODY, EntityRights, Identities
-from conclave.core.identity.groups import GENERATION
 from conclave.core.leases.revocation import register_token, tokens_of
+from conclave.core.state.derived import Derived
 from conclave.core.state.view import AREA_IDENTITY, AREA_TOKENS, StateView
 from conclave.core.tokens.store import BATCH, SERVICE, TokenRecord, with_default
 from conclave.core.tokens.ttl import least, lifetime
@@ -24,10 +22,7 @@ from conclave.sdk.engine import Auth, Login, MountInfo, TokenParameters
 from conclave.sdk.errors import InvalidRequest, PermissionDenied
 from conclave.sdk.fields.cidrs import check_cidrs, contains
 from conclave.sdk.names import ROOT, table_path_of
-from conclave.sdk.records import Records
 
-KNOWN_LOGINS_MAX: Final = 4096
-"""Limit of a namespace's logins whose entity is cached: about 1 MB."""
 GROUP_CHARACTERS_MAX: Final = 8192
 """Limit of the group names in a token's record, because thousands of records are cached."""
 
@@ -44,7 +39,7 @@ class ResumedLogin(Login, frozen=True):
     """A login that has waited for a second factor. Its groups were set then, and a later login may have changed them."""
 
 
-_KnownLogins: TypeAlias = dict[bytes, LoginEntity]
+_NAME_BYTES: Final = 100
 _encode = msgpack.Encoder().encode
 _TYPES = {"": SERVICE, "service": SERVICE, "default-service": SERVICE, "batch": BATCH, "default-batch": BATCH}
 _AS_THE_MOUNT_SAYS = ("", "default")
@@ -57,7 +52,6 @@ def complete_login(
     login: Login,
     path: str,
     remote_address: str,
-    rights_of: Callable[[str], EntityRights],
     *,
     cluster_version: int,
 ) -> tuple[Auth, list[str]]:
@@ -70,7 +64,6 @@ def complete_login(
         login: the result of the auth method.
         path: of the request: "auth/userpass/login/bob".
         remote_address: where it came from.
-        rights_of: returns the current state of an entity in this transaction.
         cluster_version: decides the form of the token.
 
     Raises:
@@ -86,7 +79,7 @@ def complete_login(
         raise InvalidRequest(f'cannot assign policy "{RESPONSE_WRAPPING}"')
     is_batch = token_type == BATCH
     lived = lifetime(parameters, mount, created_ns=view.now_ns, now_ns=view.now_ns)
-    entity_id, rights, groups = entity_of(view, mount.accessor, login, rights_of)
+    entity_id, rights, groups = entity_of(view, mount.accessor, login)
     text, record = tokens_of(view).create(
         view.area(AREA_TOKENS),
         now_ns=view.now_ns,
@@ -133,47 +126,37 @@ def _longest(parameters: TokenParameters, mount: MountInfo) -> int:
     return least(mount.max_lease_ttl_seconds, parameters.max_ttl_seconds, parameters.explicit_max_ttl_seconds)
 
 
-def entity_of(
-    view: StateView, mount_accessor: str, login: Login, rights_of: Callable[[str], EntityRights]
-) -> LoginEntity:
+def entity_of(view: StateView, mount_accessor: str, login: Login) -> LoginEntity:
     """Return the entity of a login, a new one for an unknown name, and set its external groups at the mount.
 
-    The result is cached until any identity changes, so a repeated login reads one record, whatever its groups.
+    If that changes nothing, the result is cached. So a repeated login reads few records, whatever its groups.
     """
     if not login.alias_name:
         return LoginEntity("", NOBODY, None)
-    storage = view.area(AREA_IDENTITY)
     told = login.metadata if login.alias_metadata is None else dict(login.alias_metadata)
-    is_resumed = isinstance(login, ResumedLogin)
-    key = blake2b(_encode((mount_accessor, login.alias_name, told, login.groups, is_resumed)), digest_size=32).digest()
-    known = _known_logins(storage)
-    if key in known:
-        return known[key]
-    identities = Identities(storage, view.random, view.wall_ns)
-    entity = identities.logged_in(mount_accessor, login.alias_name, told, login.parameters.alias_metadata)
-    names = login.groups if is_resumed else identities.follow_groups(mount_accessor, entity.id, login.groups or ())
-    rights = rights_of(entity.id)
+    custom, is_resumed = login.parameters.alias_metadata, isinstance(login, ResumedLogin)
+    return _ENTITIES.get(view, _encode((mount_accessor, login.alias_name, told, custom, login.groups, is_resumed)))[0]
+
+
+def _resolve_entity(view: StateView, key: bytes) -> tuple[LoginEntity, int]:
+    """Do the work of `entity_of`. Also return the memory of the key and the result, in bytes."""
+    mount_accessor, name, told, custom, groups, is_resumed = msgpack.decode(key)
+    identities = Identities(view.area(AREA_IDENTITY), view.random, view.wall_ns)
+    entity = identities.logged_in(mount_accessor, name, told, custom)
+    names = groups if is_resumed else identities.follow_groups(mount_accessor, entity.id, groups or ())
+    rights = identities.rights(entity.id)
     if not rights.is_good:
         raise PermissionDenied("permission denied")
-    found = LoginEntity(entity.id, rights, kept_names(names))
-    if _known_logins(storage) is known:  # This login has changed nothing.
-        bounded_put(known, key, found, KNOWN_LOGINS_MAX)
-    return found
+    size_bytes = 2 * len(key) + _NAME_BYTES * (1 + len(rights.policies) + len(names or ()))
+    return LoginEntity(entity.id, rights, kept_names(names)), size_bytes
+
+
+_ENTITIES: Final = Derived(_resolve_entity, (AREA_IDENTITY,), lambda found: found[1])
 
 
 def kept_names(names: Sequence[str] | None) -> list[str] | None:
     """Return the names of external groups for a token's record; None if they are unknown or too long."""
     return None if names is None or sum(map(len, names)) > GROUP_CHARACTERS_MAX else list(names)
-
-
-def _no_logins(_record: bytes) -> "_KnownLogins":
-    return _KnownLogins()
-
-
-def _known_logins(storage: Records) -> _KnownLogins:
-    """Return the cache of the identities' current generation; it is dropped with that record."""
-    known = storage.directory.derived(GENERATION, _no_logins)
-    return {} if known is None else known
 
 
 def auth_of(record: TokenRecord, text: str, lease_seconds: int, rights: EntityRights = NOBODY) -> Auth:

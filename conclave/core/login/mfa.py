@@ -13,12 +13,10 @@ Source: Vault's page "Login MFA"; JSON measured on a real server.
 
 import hashlib
 from collections.abc import Iterable, Mapping, Sequence
-from functools import partial
 from typing import Any, Final, TypeAlias
 
 from msgspec import Struct, structs
 
-from conclave.core.context.permissions import rights_of
 from conclave.core.identity.entities import Identities
 from conclave.core.identity.mfa import RECORDS_MAX, TOTP, Authenticator, Method, MfaRecords
 from conclave.core.login import issue, tickets
@@ -94,7 +92,7 @@ class SecondFactors:
             login.confirm(storage)
         if not any(each.is_personal or each.covers(mount) for each in _records(view).enforcements().values()):
             return None
-        entity_id, _, groups = issue.entity_of(view, mount.accessor, login, partial(rights_of, view))
+        entity_id, _, groups = issue.entity_of(view, mount.accessor, login)
         demands = _demands(view, mount, entity_id)
         if not demands:
             return None

@@ -19,9 +19,9 @@ from typing import Any, Final, TypeAlias
 
 from msgspec import structs
 
-from conclave.core.context.permissions import rights_of
+from conclave.core.context.permissions import grant_of, rights_of
 from conclave.core.context.request_context import RequestContext, core_context
-from conclave.core.identity.entities import Identities
+from conclave.core.identity.entities import EntityRights, Identities
 from conclave.core.leases.revocation import renew_token, tokens_of
 from conclave.core.login.issue import auth_of, kept_names
 from conclave.core.routing.mounts import TOKEN_PATH, Mount
@@ -122,9 +122,16 @@ def _renewed(
         increment_seconds=increment_seconds,
     )
     groups = _follow_groups(ctx, mount, parameters, record)
+    rights = rights_for(ctx, record)
     renewed = renew_token(ctx.view, structs.replace(record, groups=groups), left.expires_ns)
-    rights = rights_of(ctx.view, renewed.entity_id)
     return Response(auth=auth_of(renewed, text, left.ttl_seconds, rights), warnings=list(left.warnings))
+
+
+def rights_for(ctx: RequestContext, record: TokenRecord) -> EntityRights:
+    """Return the state of a token's entity. That of the client's own token is cached since its authorization."""
+    if record is ctx.token_record:
+        return grant_of(ctx.view, record).rights
+    return rights_of(ctx.view.above(record.namespace_id), record.entity_id)
 
 
 def _follow_groups(

@@ -1,10 +1,8 @@
 """Completes the response of a handler within its transaction: the token of a login, the allowed headers, and wrapping."""
 
 from collections.abc import Callable
-from functools import partial
 from http import HTTPStatus
 
-from conclave.core.context import permissions
 from conclave.core.context.plans import Plan
 from conclave.core.context.request_context import Runtime
 from conclave.core.login import issue
@@ -67,7 +65,6 @@ class Completion:
         self, view: StateView, mount: Mount, info: MountInfo, login: Login, path: str, remote_address: str
     ) -> tuple[Auth, list[str]]:
         """Create the token of a login that has passed all checks."""
-        rights_of = partial(permissions.rights_of, view)
         auth, warnings = issue.complete_login(
             view,
             info,
@@ -75,7 +72,6 @@ class Completion:
             login,
             path,
             remote_address,
-            rights_of,
             cluster_version=self._runtime.cluster_version,
         )
         self._count_token(auth, mount, view)

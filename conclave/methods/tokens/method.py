@@ -613,10 +613,9 @@ def _describe(ctx: RequestContext, record: TokenRecord, text: str) -> Response:
         data["role"] = record.role
     if record.bound_cidrs:
         data["bound_cidrs"] = record.bound_cidrs
-    owner = ctx.view.above(record.namespace_id)
     if record.namespace_id:
-        data["namespace_path"] = owner.namespace.path
-    identity_policies = rights_of(owner, record.entity_id).policies
+        data["namespace_path"] = ctx.view.above(record.namespace_id).namespace.path
+    identity_policies = renewal.rights_for(ctx, record).policies
     if identity_policies:
         data["identity_policies"] = list(identity_policies)
         data["external_namespace_policies"] = {}  # Groups have no members from other namespaces.

@@ -1,12 +1,10 @@
 """What a login makes of the mount that it came by."""
 
 from collections.abc import Iterator
-from functools import partial
 from unittest.mock import patch
 
 import pytest
 
-from conclave.core.context.permissions import rights_of
 from conclave.core.login.issue import LoginEntity, entity_of
 from conclave.sdk.engine import Login, TokenParameters
 from conclave.sdk.errors import PermissionDenied
@@ -43,20 +41,21 @@ def log_in(vault: Client, groups: list[str], **metadata: str) -> LoginEntity:
     login, results = Login("bob", "bob", TokenParameters(), metadata, groups=groups), []
     for _ in range(3):
         view = vault.fake.view()
-        results.append(entity_of(view, accessor_of(vault), login, partial(rights_of, view)))
+        results.append(entity_of(view, accessor_of(vault), login))
         vault.commit(view)
     assert results == results[:1] * 3
     return results[0]
 
 
-def test_a_repeated_login_reads_one_record_of_the_identities(vault: Client) -> None:
-    expected, accessor, view = log_in(vault, ["a", "b"]), accessor_of(vault), vault.fake.view()
-    login = Login("bob", "bob", TokenParameters(), {}, groups=["a", "b"])
+def test_a_repeated_login_with_many_groups_reads_no_record(vault: Client) -> None:
+    groups = list("abcdefghij")
+    expected, accessor, view = log_in(vault, groups), accessor_of(vault), vault.fake.view()
+    login = Login("bob", "bob", TokenParameters(), {}, groups=groups)
 
     with patch.object(Overlay, "get", autospec=True, side_effect=Overlay.get) as get:
-        assert entity_of(view, accessor, login, partial(rights_of, view)) == expected
+        assert entity_of(view, accessor, login) == expected
 
-    assert get.call_count == 1
+    assert get.call_count == 0
 
 
 def test_a_repeated_login_follows_its_groups_and_their_aliases(vault: Client) -> None:
@@ -91,7 +90,7 @@ def test_the_entity_of_an_uncommitted_login_is_not_cached(vault: Client) -> None
     vault.write("identity/entity", {"name": "other"})
     dropped, login = vault.fake.view(), Login("bob", "bob", TokenParameters(), {}, groups=[])
 
-    lost = {entity_of(dropped, accessor_of(vault), login, partial(rights_of, dropped))[0] for _ in range(3)}
+    lost = {entity_of(dropped, accessor_of(vault), login)[0] for _ in range(3)}
 
     assert log_in(vault, [])[0] not in lost
 

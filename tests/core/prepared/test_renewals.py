@@ -83,3 +83,15 @@ def test_the_leader_renews_for_a_method_that_does_not_allow_preparing(worker, au
     monkeypatch.setattr(AppRole, "preparable", frozenset({"login"}))
 
     assert (auth_of(worker.write(RENEW, token=auth.client_token)).lease_duration, worker.sent) == (100, RELAYED)
+
+
+@pytest.mark.parametrize("is_login", [False, True])
+def test_changes_of_other_entities_and_policies_are_no_conflict(worker, auth, is_login):
+    request = ("auth/approle/login", worker.approle()) if is_login else (RENEW,)
+    for number in range(2):  # without and with cached results
+        worker.hold(*request, token=auth.client_token)
+
+        worker.main.write(f"identity/entity/name/other{number}")
+        worker.main.write(f"sys/policies/acl/other{number}", {"policy": 'path "a" { capabilities = ["read"] }'})
+
+        assert (auth_of(worker.finish()).entity_id, worker.sent) == (auth.entity_id, PREPARED)

@@ -2,13 +2,11 @@
 
 import asyncio
 from collections.abc import Iterator
-from functools import partial
 from typing import Any
 
 import pytest
 
 from conclave.cluster.features import PROTOCOL
-from conclave.core.context.permissions import rights_of
 from conclave.core.identity.entities import Identities
 from conclave.core.login.issue import entity_of
 from conclave.core.state.view import AREA_IDENTITY, StateView
@@ -67,7 +65,7 @@ def log_in(vault: Client, names: str, groups: tuple[str, ...] = ("g",), namespac
         root = vault.fake.view()
         view = root.within(root.namespaces.descend(root.namespace, namespace)[0])
         login = Login(name, name, TokenParameters(), groups=groups)
-        ids.append(entity_of(view, mount["accessor"], login, partial(rights_of, view))[0])
+        ids.append(entity_of(view, mount["accessor"], login)[0])
         vault.commit(root)
     return sorted(ids)
 

@@ -37,7 +37,7 @@ GROUPS_ABOVE_MAX: Final = 1000
 REWRITTEN_BYTES_MAX: Final = 128 * 1024
 """Limit of group data rewritten in one step for removed members, because other requests wait, and an entry has a limit."""
 GENERATION: Final = "generation"
-"""A record that changes with every change of an identity, so that caches only need to watch this one."""
+"""A record that changes with every change of an identity, and with it the version of the area (`core/state/derived.py`)."""
 
 INTERNAL: Final = "internal"
 EXTERNAL: Final = "external"

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
 import msgspec
-from msgspec import Raw, Struct
+from msgspec import Raw, Struct, structs
 
 from conclave.sdk.fields.bodies import decode_as_sent
 
@@ -25,7 +25,7 @@ class Converted(Struct, frozen=True):
 
 
 def as_jsonx(record: Mapping[str, Any]) -> bytes:
-    """Convert a record; it may contain JSON text (`Raw`) and `Converted` objects."""
+    """Convert a record; it may contain JSON text (`Raw`), `Converted` objects, and structs that omit None."""
     return b"".join(_members(record))
 
 
@@ -37,6 +37,8 @@ def _members(value: Mapping[str, Any]) -> Iterator[bytes]:
 def _element(value: Any, attribute: bytes = b"") -> Iterator[bytes]:
     if isinstance(value, Raw):
         value = decode_as_sent(bytes(value))  # A fraction remains `Raw`.
+    elif isinstance(value, Struct) and not isinstance(value, Converted):
+        value = {name: each for name, each in structs.asdict(value).items() if each is not None}
     if value is None:
         yield b"<json:null%b />" % attribute
     elif isinstance(value, dict | Converted):

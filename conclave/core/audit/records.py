@@ -2,14 +2,15 @@
 
 This module selects the fields, and passes the secret ones through `hashing.py`.
 
-The common part of a request's two records is computed once, and the data of its token is cached, because most of the work is
-hashing.
+The common part of a request's two records is encoded once. Nothing is cached by token: with many clients, most would miss.
 
 Source: Vault's page "Audit devices"; the records have the form of a real server's.
 """
 
 from base64 import b64encode
 from collections.abc import Collection, Mapping
+from datetime import UTC, datetime
+from functools import lru_cache
 from hashlib import sha256
 from typing import Any, Final
 
@@ -20,12 +21,11 @@ from conclave.core.audit.hashing import Hashers, hidden
 from conclave.core.audit.jsonx import Converted, as_jsonx
 from conclave.core.routing.mounts import RUNNING_VERSION, Mount
 from conclave.core.routing.namespaces import ROOT_NAMESPACE, Namespace
-from conclave.core.state.doorkeeper import RepeatCache
 from conclave.core.tokens.store import USES_SPENT, TokenRecord
 from conclave.formats.durations import NANOSECONDS
 from conclave.formats.redaction import redacted
 from conclave.formats.timestamps import rfc3339
-from conclave.sdk.engine import AuditedHeader, Auth, Operation, Request, Response
+from conclave.sdk.engine import Auth, Operation, Request, Response
 from conclave.sdk.errors import (
     InvalidRequest,
     NotFound,
@@ -42,20 +42,9 @@ from conclave.sdk.names import ROOT_NAME
 Hashed = Mapping[str, Raw] | Converted
 """The fields of a request, with every string hashed, and encoded for one device."""
 
-TOKENS_CACHED_MAX: Final = 1024
-"""Tokens whose hashed data each device caches."""
 encode: Final = msgspec.json.Encoder().encode
-
-
-class AuditedToken(Struct, frozen=True):
-    """The data of a permitted token, as one device writes it."""
-
-    record: TokenRecord | None
-    policies: tuple[str, ...]
-    token: str  # hashed, as the next one
-    accessor: str
-    client_id: str
-    auth: Raw
+_OPERATIONS: Final = {each: (each.value, each.is_listing) for each in Operation}  # The attributes of an enum are slow.
+_ROOT_NAMESPACE: Final = {"id": ROOT_NAME}
 
 
 class Style(Hashers, frozen=True, eq=False):
@@ -64,14 +53,10 @@ class Style(Hashers, frozen=True, eq=False):
     Attributes:
         elides_lists: whether a listing's names are replaced by their number.
         is_jsonx: whether records are XML.
-        audited_tokens: cached data of tokens, by their records' names.
     """
 
     elides_lists: bool = False
     is_jsonx: bool = False
-    audited_tokens: RepeatCache[str, AuditedToken] = msgspec.field(
-        default_factory=lambda: RepeatCache(TOKENS_CACHED_MAX)
-    )
 
     def line(self, record: dict[str, Any]) -> bytes:
         """Encode a record, without the line break."""
@@ -84,11 +69,72 @@ class Style(Hashers, frozen=True, eq=False):
         return {name: Raw(encode(value)) for name, value in fields.items()}
 
 
-class Shown(Struct, frozen=True):
+class _Policy(Struct, gc=False):
+    name: str
+    namespace_id: str
+    type: str = "acl"
+
+
+class _Auth(Struct, omit_defaults=True, gc=False):
+    """The member `auth`. Here and below, None is omitted."""
+
+    client_token: str
+    accessor: str | None = None
+    display_name: str | None = None
+    policies: Collection[str] | None = None
+    token_policies: list[str] | None = None
+    metadata: dict[str, str] | None = None
+    entity_id: str | None = None
+    policy_results: dict[str, Any] | None = None
+    remaining_uses: int | None = None
+    token_type: str | None = None
+    token_ttl: int | None = None
+    token_issue_time: datetime | None = None
+
+
+class _Request(Struct, omit_defaults=True, gc=False):
+    """The member `request`."""
+
+    id: str
+    operation: str
+    client_id: str | None = None
+    mount_point: str | None = None
+    mount_type: str | None = None
+    mount_accessor: str | None = None
+    mount_running_version: str | None = None
+    mount_class: str | None = None
+    client_token: str | None = None
+    client_token_accessor: str | None = None
+    namespace: dict[str, str] | None = None
+    path: str | None = None
+    data: Any = None
+    wrap_ttl: int | None = None
+    remote_address: str | None = None
+    remote_port: int | None = None
+    headers: dict[str, list[str]] | None = None
+
+
+class _Response(Struct, omit_defaults=True, gc=False):
+    """The member `response`."""
+
+    auth: dict[str, Any] | None = None
+    mount_point: str | None = None
+    mount_type: str | None = None
+    mount_accessor: str | None = None
+    mount_running_plugin_version: str | None = None
+    mount_class: str | None = None
+    secret: dict[str, str] | None = None
+    data: Any = None
+    wrap_info: Any = None
+    warnings: list[str] | None = None
+
+
+class Shown(Struct, frozen=True, gc=False):
     """The common part of a request's records, for one device."""
 
     auth: Raw
-    request: Raw | dict[str, Any]  # the latter for jsonx
+    request: Raw | _Request  # the latter for jsonx
+    fields: _Request
 
 
 class Subject(Struct, frozen=True):
@@ -127,7 +173,7 @@ def request_record(
     """
     shown = _shown(subject, style, hashed, is_allowed=error is None)
     record: dict[str, Any] = {
-        "time": rfc3339(now_ns),
+        "time": _time(now_ns),
         "type": "request",
         "auth": shown.auth,
         "request": shown.request,
@@ -141,36 +187,48 @@ def response_record(
     subject: Subject, now_ns: int, style: Style, outcome: Response | RequestError, *, is_admitted: bool = True
 ) -> dict[str, Any]:
     """Return the record of a response before it is sent."""
-    response: dict[str, Any] = {}
-    given: dict[str, Any] | None = None
-    clear = (*subject.clear_keys, *subject.mount.audit_non_hmac_response_keys) if subject.mount is not None else ()
-    if isinstance(outcome, Response):
-        if outcome.auth is not None and outcome.auth.mfa_requirement is None:
-            given = response["auth"] = _given_auth(outcome.auth, style)
-        response |= _mount(subject, "mount_running_plugin_version")
-        if outcome.lease is not None:
-            response["secret"] = {"lease_id": outcome.lease.lease_id} if outcome.lease.lease_id else {}
-        if outcome.data is not None:
-            response["data"] = _response_data(subject, outcome, style, clear)
-        if outcome.wrap_info is not None:
-            response["wrap_info"] = hidden(msgspec.to_builtins(outcome.wrap_info), style, _WRAP_CLEAR)
-        if outcome.warnings:
-            response["warnings"] = [redacted(warning) for warning in outcome.warnings]
-    else:
-        response |= _mount(subject, "mount_running_plugin_version")
-        if not _is_nothing(outcome):
-            response["data"] = hidden(dict(outcome.data), style, clear) | {"error": style.hide(_error_text(outcome))}
-    shown = _shown(subject, style, is_allowed=is_admitted)
+    shown = subject.shown.get((style, is_admitted)) or _shown(subject, style, is_allowed=is_admitted)
+    of = shown.fields
+    response = _Response(
+        None, of.mount_point, of.mount_type, of.mount_accessor, of.mount_running_version, of.mount_class
+    )
     record: dict[str, Any] = {
-        "time": rfc3339(now_ns),
+        "time": _time(now_ns),
         "type": "response",
-        "auth": shown.auth if given is None or subject.token is not None else given,  # after a login: the new identity
+        "auth": shown.auth,
         "request": shown.request,
         "response": response,
     }
-    if isinstance(outcome, RequestError) and not _is_nothing(outcome):
+    clear = (*subject.clear_keys, *subject.mount.audit_non_hmac_response_keys) if subject.mount is not None else ()
+    if isinstance(outcome, Response):
+        if outcome.auth is not None and outcome.auth.mfa_requirement is None:
+            response.auth = _given_auth(outcome.auth, style)
+            if subject.token is None:  # after a login: the new identity
+                record["auth"] = response.auth
+        if outcome.lease is not None:
+            response.secret = {"lease_id": outcome.lease.lease_id} if outcome.lease.lease_id else {}
+        if outcome.data is not None:
+            response.data = _response_data(subject, outcome, style, clear)
+        if outcome.wrap_info is not None:
+            response.wrap_info = hidden(msgspec.to_builtins(outcome.wrap_info), style, _WRAP_CLEAR)
+        if outcome.warnings:
+            response.warnings = [redacted(warning) for warning in outcome.warnings]
+    elif not _is_nothing(outcome):
+        response.data = hidden(dict(outcome.data), style, clear) | {"error": style.hide(_error_text(outcome))}
         record["error"] = _legible_error(outcome, style)
     return record
+
+
+def _time(now_ns: int) -> str:
+    """Do the same as `rfc3339`, faster for the present."""
+    digits = str(now_ns).zfill(10)
+    fraction = digits[-9:].rstrip("0")
+    return f"{_second(digits[:-9])}.{fraction}Z" if fraction else rfc3339(now_ns)
+
+
+@lru_cache(maxsize=2)
+def _second(digits: str) -> str:
+    return rfc3339(int(digits) * NANOSECONDS).removesuffix("Z")
 
 
 def _is_nothing(outcome: RequestError) -> bool:
@@ -197,68 +255,32 @@ def _legible_error(error: RequestError, style: Style) -> str:
 
 
 def _shown(subject: Subject, style: Style, hashed: Hashed | None = None, *, is_allowed: bool = True) -> Shown:
-    shown = subject.shown.get((style, is_allowed))
-    if shown is None:
-        audited = _audited_token(subject, style) if is_allowed else _new_audited_token(subject, style, is_allowed=False)
-        request = _request(subject, style, audited, hashed)
-        shown = subject.shown[style, is_allowed] = Shown(
-            audited.auth, request if style.is_jsonx else Raw(encode(request))
-        )
+    request = _request(subject, style, hashed)
+    auth = Raw(encode(_auth(subject, request, is_allowed=is_allowed)))
+    shown = subject.shown[style, is_allowed] = Shown(auth, request if style.is_jsonx else Raw(encode(request)), request)
     return shown
 
 
-def _audited_token(subject: Subject, style: Style) -> AuditedToken:
-    record = subject.token
-    name = record.name if record is not None else ""  # a batch token has none, and is decoded for each request
-    known = style.audited_tokens.get(name)
-    if known is not None and known.record is record and known.policies == subject.policies:
-        return known
-    audited = _new_audited_token(subject, style, is_allowed=True)
-    if name:
-        style.audited_tokens.offer(name, audited)
-    return audited
-
-
-def _new_audited_token(subject: Subject, style: Style, *, is_allowed: bool) -> AuditedToken:
-    record = subject.token
-    token = style.hide(subject.request.token) if subject.request.token else ""
-    accessor = style.hide_accessor(record.accessor) if record is not None and record.accessor else ""
-    auth = Raw(encode(_auth(subject, token, accessor, is_allowed=is_allowed)))
-    return AuditedToken(
-        record, subject.policies, token, accessor, client_id(record) if record is not None else "", auth
-    )
-
-
-def _auth(subject: Subject, hidden_token: str, hidden_accessor: str, *, is_allowed: bool) -> dict[str, Any]:
+def _auth(subject: Subject, request: _Request, *, is_allowed: bool) -> _Auth | dict[str, Any]:
     token = subject.token
     if token is None:
         return ({"policy_results": {"allowed": True}} if is_allowed else {}) | {"token_type": "default"}
-    auth: dict[str, Any] = {"client_token": hidden_token}
-    if hidden_accessor:  # a batch token has none
-        auth["accessor"] = hidden_accessor
-    auth |= {
-        "display_name": token.display_name,
-        "policies": list(subject.policies) or token.policies,
-        "token_policies": token.policies,
-    }
-    if token.meta:
-        auth["metadata"] = token.meta
-    if token.entity_id:
-        auth["entity_id"] = token.entity_id
+    policies = subject.policies or token.policies
+    auth = _Auth(
+        request.client_token or "", request.client_token_accessor, token.display_name, policies, token.policies
+    )
+    auth.metadata = token.meta or None
+    auth.entity_id = token.entity_id or None
     if is_allowed:
-        granting = [
-            {"name": name, "namespace_id": token.namespace_id or ROOT_NAME, "type": "acl"}
-            for name in subject.policies or token.policies
-        ]
-        auth["policy_results"] = {"allowed": True, "granting_policies": granting}
+        granting = [_Policy(name, token.namespace_id or ROOT_NAME) for name in policies]
+        auth.policy_results = {"allowed": True, "granting_policies": granting}
     else:
-        auth["policy_results"] = {"allowed": False}
+        auth.policy_results = {"allowed": False}
     if token.num_uses:  # the current use was already subtracted, and is shown as remaining
-        auth["remaining_uses"] = 1 if token.num_uses == USES_SPENT else token.num_uses + is_allowed
-    auth["token_type"] = token.type
-    if token.ttl_seconds:
-        auth["token_ttl"] = token.ttl_seconds
-    auth["token_issue_time"] = rfc3339((token.created_ns - subject.ahead_ns) // NANOSECONDS * NANOSECONDS)
+        auth.remaining_uses = 1 if token.num_uses == USES_SPENT else token.num_uses + is_allowed
+    auth.token_type = token.type
+    auth.token_ttl = token.ttl_seconds or None
+    auth.token_issue_time = datetime.fromtimestamp((token.created_ns - subject.ahead_ns) // NANOSECONDS, UTC)
     return auth
 
 
@@ -282,49 +304,33 @@ def _given_auth(auth: Auth, style: Style) -> dict[str, Any]:
     return given
 
 
-def _request(subject: Subject, style: Style, audited: AuditedToken, hashed: Hashed | None) -> dict[str, Any]:
-    request = subject.request
-    shown: dict[str, Any] = {"id": request.id, "operation": subject.operation.value}
-    if audited.client_id:
-        shown["client_id"] = audited.client_id
-    shown |= _mount(subject, "mount_running_version")
-    if audited.token:
-        shown["client_token"] = audited.token
-    if audited.accessor:
-        shown["client_token_accessor"] = audited.accessor
-    namespace = subject.namespace
-    shown["namespace"] = {"id": namespace.id, "path": namespace.path} if namespace.id else {"id": ROOT_NAME}
-    is_list = subject.operation.is_listing
-    shown["path"] = request.path if not is_list or request.path.endswith("/") else request.path + "/"
-    clear = subject.mount.audit_non_hmac_request_keys if subject.mount is not None else ()
-    if hashed is not None and not clear:
-        shown["data"] = hashed
-    elif data := request_data(request):
-        shown["data"] = hidden(data, style, clear)
-    if request.wrap_ttl_seconds:
-        shown["wrap_ttl"] = request.wrap_ttl_seconds
-    shown["remote_address"] = request.remote_address
-    shown["remote_port"] = request.remote_port
-    if request.headers:
-        shown["headers"] = {name: _header(header, style) for name, header in sorted(request.headers.items())}
+def _request(subject: Subject, style: Style, hashed: Hashed | None) -> _Request:
+    request, token, mount, namespace = subject.request, subject.token, subject.mount, subject.namespace
+    operation, is_listing = _OPERATIONS[subject.operation]
+    shown = _Request(request.id, operation)
+    if mount is not None:
+        shown.mount_point, shown.mount_type, shown.mount_accessor = mount.path, mount.type, mount.accessor
+        shown.mount_running_version = subject.version
+        shown.mount_class = "auth" if mount.is_auth else "secret"
+    if request.token:
+        shown.client_token = style.hide(request.token)
+    if token is not None:
+        shown.client_id = client_id(token)
+        if token.accessor:  # a batch token has none
+            shown.client_token_accessor = style.hide_accessor(token.accessor)
+    shown.namespace = {"id": namespace.id, "path": namespace.path} if namespace.id else _ROOT_NAMESPACE
+    shown.path = request.path + "/" if is_listing and not request.path.endswith("/") else request.path
+    if request.body or request.query:
+        clear = mount.audit_non_hmac_request_keys if mount is not None else ()
+        shown.data = hashed if hashed is not None and not clear else hidden(request_data(request), style, clear) or None
+    shown.wrap_ttl = request.wrap_ttl_seconds or None
+    shown.remote_address, shown.remote_port = request.remote_address, request.remote_port
+    if headers := request.headers:
+        shown.headers = {}
+        for name in sorted(headers):
+            header = headers[name]
+            shown.headers[name] = hidden(header.values, style) if header.is_hashed else header.values
     return shown
-
-
-def _header(header: AuditedHeader, style: Style) -> list[str]:
-    return [style.hide(value) for value in header.values] if header.is_hashed else header.values
-
-
-def _mount(subject: Subject, version_key: str) -> dict[str, Any]:
-    mount = subject.mount
-    if mount is None:
-        return {}
-    return {
-        "mount_point": mount.path,
-        "mount_type": mount.type,
-        "mount_accessor": mount.accessor,
-        version_key: subject.version,
-        "mount_class": "auth" if mount.is_auth else "secret",
-    }
 
 
 def request_data(request: Request) -> dict[str, Any]:

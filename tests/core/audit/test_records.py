@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 from hypothesis import given
-from hypothesis.strategies import binary, text
+from hypothesis.strategies import binary, integers, text
 from msgspec import Raw, json, structs
 
 from conclave.core.audit.hashing import PREFIX, hasher, hidden
@@ -13,6 +13,7 @@ from conclave.core.audit.records import Style, Subject, encode, request_record, 
 from conclave.core.login.issue import auth_of
 from conclave.core.request import outcomes
 from conclave.core.tokens.store import USES_SPENT, TokenRecord
+from conclave.formats.timestamps import rfc3339
 from conclave.sdk.engine import AuditedHeader, Lease, Operation, Request, Response
 from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied, RequestError, Unavailable
 
@@ -84,7 +85,7 @@ def test_each_device_writes_in_its_own_style() -> None:
     assert raw["auth"]["client_token"] == raw["request"]["client_token"] == "hvs.secret"
 
 
-def test_what_is_remembered_of_a_token_counts_for_the_same_record_and_policies_alone() -> None:
+def test_a_changed_token_is_recorded_as_it_is_now() -> None:
     style, before = raw_style(), token_record()
     after = token_record(policies=["other"], display_name="changed")
 
@@ -95,7 +96,6 @@ def test_what_is_remembered_of_a_token_counts_for_the_same_record_and_policies_a
     ]
 
     assert texts == [("", ["default"])] * 3 + [("", ["default", "more"]), ("changed", ["other"])] * 2
-    assert style.audited_tokens["name"].record is after
 
 
 def test_batch_tokens_are_told_apart_and_have_no_accessor() -> None:
@@ -230,7 +230,7 @@ def test_the_words_of_an_unavailable_system_are_hashed() -> None:
 def test_a_warning_has_no_credential() -> None:
     record = response_record(subject(token_record()), 1, STYLE, Response(warnings=["http://a:canary@host is down"]))
 
-    assert record["response"]["warnings"] == ["http://host is down"]
+    assert shown(record)["response"]["warnings"] == ["http://host is down"]
 
 
 def test_the_data_of_a_forwarded_error_is_hashed() -> None:
@@ -239,4 +239,20 @@ def test_the_data_of_a_forwarded_error_is_hashed() -> None:
 
     record = response_record(subject(token_record()), 1, STYLE, outcomes.decode(outcomes.encode(error)))
 
-    assert record["response"]["data"] == {"common_name": STYLE.hide("ann"), "error": STYLE.hide("refused")}
+    assert shown(record)["response"]["data"] == {"common_name": STYLE.hide("ann"), "error": STYLE.hide("refused")}
+
+
+def test_the_strings_of_a_tuple_are_hashed() -> None:
+    record = response_record(subject(token_record()), 1, STYLE, Response({"names": ("canary",)}))
+
+    assert shown(record)["response"]["data"] == {"names": [STYLE.hide("canary")]}
+
+
+@given(seconds=integers(0, 1 << 33), nanoseconds=integers(0, 10**9))
+def test_times_have_the_form_of_the_api(seconds: int, nanoseconds: int) -> None:
+    created_ns = seconds * 10**9
+
+    record = shown(request_record(subject(token_record(created_ns=created_ns)), created_ns + nanoseconds, STYLE))
+
+    assert record["time"] == rfc3339(created_ns + nanoseconds)
+    assert record["auth"]["token_issue_time"] == rfc3339(created_ns)

@@ -227,5 +227,6 @@ nav:
           - "0035: conditions rank the members for leadership": internals/adr/0035-node-health.md
           - "0036: members compare digests of key ranges": internals/adr/0036-state-digests.md
           - "0037: the cluster's time is only for expiry": internals/adr/0037-clocks.md
+          - "0038: workers append to audit files under a lock": internals/adr/0038-workers-write-audit-files.md
           - "0039: caches share one budget": internals/adr/0039-one-cache-budget.md
           - "0040: prepared writes prefetch their calls": internals/adr/0040-prefetched-calls.md

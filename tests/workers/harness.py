@@ -9,6 +9,7 @@ import msgspec
 
 from conclave.api.handler import outcome_of
 from conclave.api.listener_context import render_metrics
+from conclave.core.audit.shared_file import Slots
 from conclave.core.local_node import Event
 from conclave.core.request.pipeline import Pipeline
 from conclave.sdk.engine import Operation
@@ -17,6 +18,7 @@ from conclave.workers.ipc.config_sync import rules_of
 from conclave.workers.ipc.ring import MEMORY_BYTES
 from conclave.workers.pool.feed import Feed
 from conclave.workers.pool.host import Host
+from conclave.workers.worker.audit_files import AuditFiles
 from conclave.workers.worker.local_state import LocalState
 from conclave.workers.worker.mirror import Mirror
 from conclave.workers.worker.runtime import WorkerRuntime
@@ -72,7 +74,11 @@ class Worker(Client):
         pipeline.install_system(WorkerSystem())
         mirror = Mirror(memory, lambda: fake.overlay._state)
         self.local = LocalState(
-            mirror, pipeline, fake.clock.wall_ns, lambda number: self.local.use(number, self._rules)
+            mirror,
+            pipeline,
+            fake.clock.wall_ns,
+            lambda number: self.local.use(number, self._rules),
+            AuditFiles(Slots(fake.vault.audit_broker.share())),
         )
         self.wire = Wire(theirs)
         self.channel.connection_made(self.wire)

@@ -245,7 +245,7 @@ def test_no_secret_is_in_files_arguments_environments_or_shared_memory(cluster, 
     for secret in (value.encode(), cluster.token.encode(), unseal_key, *keys_in(node.data, unseal_key)):
         for form in (secret, secret.hex().encode(), base64.b64encode(secret)):
             assert not any(form in content for content in contents)
-    assert shared == {"memfd:conclave-feed (deleted)", "lock.mdb"}
+    assert shared == {"memfd:conclave-audit (deleted)", "memfd:conclave-feed (deleted)", "lock.mdb"}
 
 
 def keys_in(directory, unseal_key):

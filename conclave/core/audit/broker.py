@@ -1,37 +1,42 @@
 """Audit devices: their configuration, and the rule that every served request must be recorded.
 
 The devices are replicated records. Each node opens them itself, so a standby that serves a read records it, too. A request
-is recorded before it is served, and its response before it is sent. If there are devices, but none accepts a record, the
-request is rejected: an unrecorded response would be worse than none. Only `ESSENTIAL_OPERATIONS` continue while all fail.
+is recorded before it has an effect, and its response before it is sent. If there are devices, but none accepts a record,
+the request is rejected: an unrecorded response would be worse. Only `ESSENTIAL_OPERATIONS` continue while all fail.
 
 Area `audit`: `<path>`, one record per device. Source: Vault's page "Audit devices".
 """
 
 import asyncio
+import contextlib
 import logging
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
+from hashlib import blake2s
 from pathlib import Path
 from types import MappingProxyType
 from typing import Final, TypeAlias
 from urllib.parse import quote
 
-from msgspec import Struct
+from msgspec import Struct, msgpack
 
 from conclave.cluster.health import Health
-from conclave.core.audit.devices import Chain, Device, DeviceBusy, DeviceFailed
+from conclave.core.audit.batches import BatchLines, count_batch
+from conclave.core.audit.devices import Chain, Device, DeviceBusy, DeviceFailed, joined
 from conclave.core.audit.file_device import DISCARD, FileDevice
 from conclave.core.audit.hashing import hasher
 from conclave.core.audit.large_records import HashedRequests
 from conclave.core.audit.monitor import ORDINARY_BYTES_MAX, DeviceMonitor, outage_start, report
 from conclave.core.audit.options import destination, file_mode, is_jsonx, is_switched_on, write_seconds_max
 from conclave.core.audit.records import Style, Subject, request_record, response_record
+from conclave.core.audit.shared_file import SharedFile, Slots
 from conclave.core.audit.socket_device import PATIENCE_SECONDS, SocketDevice
 from conclave.core.audit.syslog_device import SyslogDevice
 from conclave.core.audit.threaded_file import ThreadedFile
+from conclave.formats.pem import memory_file
 from conclave.sdk.engine import Operation, Request, Response, Storage
-from conclave.sdk.errors import InternalError, InvalidRequest, RequestError, Unavailable
+from conclave.sdk.errors import InternalError, InvalidRequest, RequestError, Unavailable, forget_frames
 from conclave.telemetry.metrics import Counter, Metrics, Summary
 
 log = logging.getLogger(__name__)
@@ -71,6 +76,15 @@ class AuditDevice(Struct, array_like=True, frozen=True):
     def is_chained(self) -> bool:
         """Whether its records get the field `chain`."""
         return is_switched_on(self.options, "chain") and not is_jsonx(self.options)
+
+    @property
+    def prefix(self) -> bytes:
+        """The text before each record."""
+        return self.options.get("prefix", "").encode()
+
+    def tag(self) -> bytes:
+        """Return an id that changes with any setting."""
+        return blake2s(msgpack.encode(self, order="deterministic"), digest_size=16).digest()
 
     def style(self) -> Style:
         is_raw = is_switched_on(self.options, "log_raw")
@@ -127,6 +141,7 @@ class _Open(Struct):
     monitor: DeviceMonitor
     forbidden: Sequence[Path]
     device: Device | None = None
+    shared: SharedFile | None = None
 
     def opened(self) -> Device:
         """Return the device; raise `DeviceFailed` if it still cannot be opened."""
@@ -137,16 +152,49 @@ class _Open(Struct):
                 raise DeviceFailed(str(error)) from None
         return self.device
 
-    def take(self, line: bytes, *, is_verification: bool) -> None:
-        """Write a line.
+    def take(self, lines: list[bytes], *, is_verification: bool = False) -> None:
+        """Write records.
 
         Raises:
-            DeviceFailed: it was not accepted.
+            DeviceFailed: they were not accepted.
         """
-        if self.chain is None:
-            self.opened().write(line)
-        else:
-            self.chain.write(self.opened(), line, is_verification=is_verification)
+        shared = self.shared
+        if shared is not None:
+            shared.lock()
+        try:
+            if self.chain is None:
+                self.opened().write(joined(lines, self.record.prefix))
+            else:
+                self.chain.write(self.opened(), lines, is_verification=is_verification)
+        finally:
+            if shared is not None:
+                shared.unlock(may_grant=not self.monitor.is_failing)
+
+    def take_batch(self, lines: list[bytes]) -> bool:
+        """Write several records at once; return False if they must be tried one by one."""
+        if not (isinstance(self.device, ThreadedFile) and self.device.is_regular):
+            return False
+        try:
+            self.take(lines)
+        except DeviceFailed:
+            return False
+        return True
+
+    @contextlib.contextmanager
+    def without_workers(self, *, is_final: bool = False) -> Iterator[DeviceFailed | None]:
+        """Keep workers from the file and the chain. Yield the failure if one still hangs in its write."""
+        if self.shared is None:
+            yield None
+            return
+        try:
+            self.shared.lock()
+        except DeviceFailed as error:
+            yield error
+            return
+        try:
+            yield None
+        finally:
+            self.shared.unlock(may_grant=not (is_final or self.monitor.is_failing))
 
 
 class AuditBroker:
@@ -159,6 +207,7 @@ class AuditBroker:
 
     Attributes:
         new_chain: returns the chain for a chained device.
+        write_waiting: records the served reads, before their devices or runs end.
     """
 
     new_chain: Callable[[AuditDevice], Chain]
@@ -172,7 +221,9 @@ class AuditBroker:
     ) -> None:
         self.forbidden = forbidden
         self.metrics = Metrics()
-        self._now_ns = now_ns
+        self.now_ns = now_ns
+        self.write_waiting: Callable[[], None] = lambda: None
+        self._slots: Slots | None = None
         self._seconds = seconds
         self._open: dict[str, _Open] = {}
         self._hashed = HashedRequests()
@@ -198,12 +249,14 @@ class AuditBroker:
 
     def use(self, devices: Sequence[AuditDevice]) -> None:
         """Use exactly these devices: open new ones, and close removed ones."""
+        self.write_waiting()
         self._is_list_unknown = False
         wanted = {device.path: device for device in devices}
         for path in [path for path, opened in self._open.items() if wanted.get(path) != opened.record]:
             closed = self._open.pop(path)
-            if closed.chain is not None:
-                closed.chain.end_run()
+            with closed.without_workers(is_final=True):
+                if closed.chain is not None:
+                    closed.chain.end_run()
             if closed.device is not None:
                 closed.device.close()
         for path, record in wanted.items():
@@ -219,7 +272,8 @@ class AuditBroker:
         for path, opened in self._open.items():
             if isinstance(opened.device, ThreadedFile):
                 try:
-                    opened.device.reopen()
+                    with opened.without_workers():
+                        opened.device.reopen()
                 except DeviceFailed as error:
                     log.error("cannot open an audit device", extra={"device": path, "reason": str(error)})  # noqa: TRY400
             elif opened.device is not None:
@@ -229,13 +283,35 @@ class AuditBroker:
 
     def end_runs(self) -> None:
         """End the run of each chained device, so that its last record gets a checkpoint."""
+        self.write_waiting()
         for opened in self._open.values():
             if opened.chain is not None:
-                opened.chain.end_run()
+                with opened.without_workers():
+                    opened.chain.end_run()
 
     def close(self) -> None:
         """Close every device."""
         self.use([])
+
+    # -- workers (`shared_file.py`) --
+
+    def share(self) -> int:
+        """Let workers write to files from the next check on; return the descriptor for their `Slots`."""
+        if self._slots is None:
+            self._slots = Slots(memory_file("conclave-audit"))
+        return self._slots.descriptor
+
+    def _assign_slot(self, opened: _Open) -> None:
+        if self._slots is not None and opened.shared is None and isinstance(file := opened.opened(), ThreadedFile):
+            slot = self._slots.free([each.shared.slot for each in self._open.values() if each.shared is not None])
+            opened.shared = None if slot is None else SharedFile(slot, opened.record.tag(), file, opened.chain)
+
+    def follow_workers(self) -> None:
+        """Count the records that workers have added to the chains."""
+        for opened in self._open.values():
+            if opened.chain is not None:
+                with opened.without_workers():
+                    pass
 
     # -- health (`monitor.py`) --
 
@@ -245,15 +321,23 @@ class AuditBroker:
             self._next_check.cancel()
         self._next_check = asyncio.get_running_loop().call_later(CHECK_SECONDS, self.check) if self._open else None
         for opened in self._open.values():
-            try:
-                opened.opened().check(has_failed=opened.monitor.is_failing)
-            except DeviceBusy:
-                continue
-            except DeviceFailed as error:
-                opened.monitor.failed(error, self._seconds())
-            else:
-                opened.monitor.passed(self._seconds())
+            with opened.without_workers() as failure:
+                if failure is None:
+                    self._check(opened)
+                else:
+                    opened.monitor.failed(failure, self._seconds())
         self._report_soon()
+
+    def _check(self, opened: _Open) -> None:
+        try:
+            opened.opened().check(has_failed=opened.monitor.is_failing)
+        except DeviceBusy:
+            return
+        except DeviceFailed as error:
+            opened.monitor.failed(error, self._seconds())
+        else:
+            opened.monitor.passed(self._seconds())
+            self._assign_slot(opened)
 
     def _monitors(self) -> list[DeviceMonitor]:
         return [opened.monitor for opened in self._open.values()]
@@ -278,7 +362,7 @@ class AuditBroker:
 
     def response_lines(self, subject: Subject, outcome: Response) -> Lines:
         """Return the records of a large response, in a thread, for `response`."""
-        now_ns = self._now_ns()
+        now_ns = self.now_ns()
         styles = [opened.style for opened in list(self._open.values())]
         return {style: style.line(response_record(subject, now_ns, style, outcome)) for style in styles}
 
@@ -300,7 +384,7 @@ class AuditBroker:
             InternalError: there are devices, but none has accepted the record.
             Unavailable: the list of devices is unknown.
         """
-        now_ns, metrics = self._now_ns(), self.metrics
+        now_ns, metrics = self.now_ns(), self.metrics
         self._write(
             lambda _path, style: style.line(
                 request_record(subject, now_ns, style, error, self._hashed.get(subject.request, style))
@@ -323,7 +407,7 @@ class AuditBroker:
         Raises:
             InternalError, Unavailable: as for `request`.
         """
-        now_ns, metrics = self._now_ns(), self.metrics
+        now_ns, metrics = self.now_ns(), self.metrics
         self._write(
             lambda _path, style: (
                 lines.get(style)
@@ -348,6 +432,29 @@ class AuditBroker:
 
         self._write(line, self.metrics.audit_response, self.metrics.audit_response_failure)
 
+    def write_batch(self, lines: BatchLines, read_count: int, *, is_taken: bool = False) -> dict[int, RequestError]:
+        """Write the records of reads; return the errors of the rejected ones, by their positions.
+
+        `is_taken`: a worker has written them to the devices that `lines` lacks.
+        """
+        if self._is_list_unknown:
+            return {read: Unavailable(UNKNOWN_DEVICES) for read in range(read_count)}
+        metrics, began_seconds = self.metrics, time.perf_counter()
+        left = [path for path, each in lines.items() if not self._open[path].take_batch(each)]
+        is_taken |= len(left) < len(lines)
+        errors: dict[int, RequestError] = {}
+        for read in range(read_count if left else 0):
+            try:
+                for at, failures in enumerate(
+                    (metrics.audit_request_failure, metrics.audit_response_failure), 2 * read
+                ):
+                    self._offer(left, partial(_line_at, lines, at), failures, None, is_taken=is_taken)
+            except RequestError as error:
+                forget_frames(error)
+                errors[read] = error
+        count_batch(metrics, read_count, began_seconds)
+        return errors
+
     def _write(
         self, line_for: Callable[[str, Style], bytes], times: Summary, failures: Counter, subject: Subject | None = None
     ) -> None:
@@ -356,21 +463,35 @@ class AuditBroker:
         if not self._open:
             return
         began_seconds = time.perf_counter()
-        has_been_taken = is_busy = False
+        try:
+            self._offer(self._open, line_for, failures, subject)
+        finally:
+            times.observe((time.perf_counter() - began_seconds) * 1e3)
+
+    def _offer(
+        self,
+        paths: Iterable[str],
+        line_for: Callable[[str, Style], bytes],
+        failures: Counter,
+        subject: Subject | None,
+        *,
+        is_taken: bool = False,
+    ) -> None:
+        """Write one record to these devices; raises like `request`."""
+        is_busy = False
         is_verification = subject is not None and subject.request.path in VERIFICATION_PATHS
-        for path, opened in self._open.items():
-            line = b""
+        for path in paths:
+            opened, line = self._open[path], b""
             try:
-                line = line_for(path, opened.style) + b"\n"
-                opened.take(line, is_verification=is_verification)
-                has_been_taken = True
+                line = line_for(path, opened.style)
+                opened.take([line], is_verification=is_verification)
+                is_taken = True
             except DeviceFailed as error:
                 failures.add()
                 is_busy |= isinstance(error, DeviceBusy) and len(line) <= ORDINARY_BYTES_MAX
                 opened.monitor.failed(error, self._seconds(), len(line))
                 self._report_soon()
-        times.observe((time.perf_counter() - began_seconds) * 1e3)
-        if not has_been_taken:
+        if not is_taken:
             self._reject(subject, is_busy=is_busy)
 
     def _reject(self, subject: Subject | None, *, is_busy: bool) -> None:
@@ -381,6 +502,10 @@ class AuditBroker:
         if not _serves_unrecorded(subject):
             is_recent = since_seconds is None or self._seconds() - since_seconds < HAND_OVER_SECONDS
             raise (NotRecordedYet if is_recent else InternalError)(NOT_RECORDED)
+
+
+def _line_at(lines: BatchLines, position: int, path: str, _style: Style) -> bytes:
+    return lines[path][position]
 
 
 def _serves_unrecorded(subject: Subject | None) -> bool:
@@ -431,7 +556,7 @@ def probe(
     subject: Subject,
     forbidden: Sequence[Path],
     now_ns: int,
-    write_chained: Callable[[Device, bytes], None] | None = None,
+    write_chained: Callable[[Device, list[bytes]], None] | None = None,
 ) -> None:
     """Open a new device and write a test record, so that wrong options are rejected at once. It may block.
 
@@ -443,11 +568,11 @@ def probe(
     device = open_device(record.type, record.options, forbidden, patience_seconds=PROBE_SECONDS_MAX)
     try:
         style = record.style()
-        line = style.line(request_record(subject, now_ns, style)) + b"\n"
+        line = style.line(request_record(subject, now_ns, style))
         if write_chained is None:
-            device.write(line)
+            device.write(line + b"\n")
         else:
-            write_chained(device, line)
+            write_chained(device, [line])
     except DeviceFailed as error:
         raise InvalidRequest(str(error)) from None
     finally:

@@ -1,6 +1,9 @@
 """The interface of audit devices, which write records without interpreting them. `broker.py` opens them."""
 
-from typing import Protocol
+from typing import Protocol, TypeAlias
+
+Tail: TypeAlias = tuple[int, bytes]
+"""The number and the MAC of the last record of a run."""
 
 
 class DeviceFailed(Exception):
@@ -23,7 +26,7 @@ class Device(Protocol):
     """Receives records, one line each."""
 
     def write(self, line: bytes) -> None:
-        """Write a line.
+        """Write a line; a regular file also takes several from `joined`.
 
         Raises:
             DeviceFailed: the line may not have been written completely.
@@ -44,8 +47,19 @@ class Device(Protocol):
 class Chain(Protocol):
     """Links the records of one device (`chain/writer.py`)."""
 
-    def write(self, device: Device, line: bytes, *, is_verification: bool) -> None:
-        """Write a line with its link; raises like `Device.write`. `is_verification`: it is about `audit verify`."""
+    def write(self, device: Device, lines: list[bytes], *, is_verification: bool) -> None:
+        """Write records with their links; raises like `Device.write`. `is_verification`: they are about `audit verify`."""
+
+    def position(self) -> tuple[bytes, Tail] | None:
+        """Return the label and the tail of the present run, for a worker that continues it."""
+
+    def advance(self, tail: Tail) -> None:
+        """Count the records that workers have added to the present run."""
 
     def end_run(self) -> None:
         """End the present series of records."""
+
+
+def joined(lines: list[bytes], prefix: bytes) -> bytes:
+    """Return records with their line breaks, for a device that puts its prefix before the first."""
+    return (b"\n" + prefix).join(lines) + b"\n"

@@ -1,4 +1,4 @@
-"""The audit device `file`: each record is a single `write` in append mode.
+"""The audit device `file`: each record, or batch of records, is a single `write` in append mode.
 
 It never writes into the server's own data directory, nor to a file that is not an audit log. So the permission to enable
 audit devices does not include overwriting the server's files.
@@ -38,7 +38,7 @@ PIECE_BYTES: Final = 1 << 16
 LOCAL_FILE_SYSTEMS: Final = frozenset(
     {b"btrfs", b"ext2", b"ext3", b"ext4", b"f2fs", b"overlay", b"tmpfs", b"xfs", b"zfs"}
 )
-_OPEN_FLAGS: Final = os.O_APPEND | os.O_CLOEXEC | os.O_NOFOLLOW | os.O_NONBLOCK
+OPEN_FLAGS: Final = os.O_APPEND | os.O_CLOEXEC | os.O_NOFOLLOW | os.O_NONBLOCK
 
 
 class FileDevice(Device):
@@ -57,6 +57,7 @@ class FileDevice(Device):
         is_pipe: whether it has a reader: a pipe, socket or terminal.
         is_local: whether it is on one of `LOCAL_FILE_SYSTEMS`.
         write_count: rises with each piece that is written.
+        may_be_torn: a worker has failed in its write, so the next write must look at the end of the file.
     """
 
     def __init__(
@@ -67,6 +68,7 @@ class FileDevice(Device):
         self._prefix = prefix
         self._forbidden = forbidden
         self.write_count = 0
+        self.may_be_torn = False
         self._descriptor = -1
         self._is_torn = False  # the last line is incomplete
         self.reopen()
@@ -81,25 +83,30 @@ class FileDevice(Device):
         self._is_torn = self._is_torn if self._is_shared else is_torn
         self._lock = line_lock(self._descriptor) if self._is_shared else threading.Lock()
         self._is_terminal = os.isatty(self._descriptor)
+        self._id = file_id_of(self._descriptor)
         if before >= 0:
             os.close(before)
+
+    def shareable_id(self) -> tuple[int, int] | None:
+        """Return the id of the file if another process can open it and append a line."""
+        return None if self._is_shared or self._is_torn or self.may_be_torn else self._id
 
     @override
     def write(self, line: bytes) -> None:
         if self._path == DISCARD:
             return
-        data = self._prefix + line
-        if self._is_torn:
-            data = b"\n" + data
         written = 0
         try:
+            if self.may_be_torn:
+                self._is_torn, self.may_be_torn = not self._is_shared and _lacks_line_break(self._descriptor), False
+            data = (b"\n" + self._prefix if self._is_torn else self._prefix) + line
             with self._lock:
                 while written < len(data):
                     written += self._write(data[written : written + PIECE_BYTES if self.is_pipe else None])
                     self.write_count += 1
         except OSError as error:
-            if written:
-                self._take_back(written)
+            if written and (self._is_shared or not take_back(self._descriptor, written)):
+                self._is_torn, self.may_be_torn = True, not self._is_shared  # A batch may break between two lines.
             failure = LineTorn if written and self._is_torn else DeviceFailed
             raise failure(f"cannot write the audit log: {error.strerror}") from error
         self._is_torn = False
@@ -160,17 +167,6 @@ class FileDevice(Device):
         if not has_space:
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
-    def _take_back(self, written: int) -> None:
-        """Remove the partial line after a full disk; if that fails, start the next record on a new line."""
-        if self._is_shared:
-            self._is_torn = True
-            return
-        try:
-            status = os.fstat(self._descriptor)
-            os.ftruncate(self._descriptor, status.st_size - written)
-        except OSError:
-            self._is_torn = True
-
     @override
     def close(self) -> None:
         if self._descriptor >= 0:
@@ -197,6 +193,21 @@ class FileDevice(Device):
         except (InvalidRequest, OSError):
             os.close(descriptor)
             raise
+
+
+def file_id_of(descriptor: int) -> tuple[int, int]:
+    """Return the device and the inode of a file."""
+    status = os.fstat(descriptor)
+    return status.st_dev, status.st_ino
+
+
+def take_back(descriptor: int, written: int) -> bool:
+    """Remove the bytes of a partial write, as on a full disk; return whether that was possible."""
+    try:
+        os.ftruncate(descriptor, os.fstat(descriptor).st_size - written)
+    except OSError:
+        return False
+    return True
 
 
 def check_file(name: str, prefix: bytes, forbidden: Sequence[Path]) -> None:
@@ -244,7 +255,7 @@ def _file_system(descriptor: int) -> bytes:
 
 def _flags(path: Path) -> int:
     """Return how to open a file. A FIFO that this process could read would accept records without another reader."""
-    return _OPEN_FLAGS | (os.O_WRONLY if path.is_fifo() else os.O_RDWR)
+    return OPEN_FLAGS | (os.O_WRONLY if path.is_fifo() else os.O_RDWR)
 
 
 def _check_place(path: Path, forbidden: Sequence[Path]) -> None:
@@ -271,4 +282,9 @@ def _is_torn_log(descriptor: int, name: str, prefix: bytes) -> bool:
     found = os.pread(descriptor, max(map(len, starts)), 0)
     if not any(found.startswith(start) or start.startswith(found) for start in starts):
         raise InvalidRequest(f"{name!r} exists and is not an audit log; choose another file")
-    return os.pread(descriptor, 1, status.st_size - 1) != b"\n"
+    return _lacks_line_break(descriptor)
+
+
+def _lacks_line_break(descriptor: int) -> bool:
+    size = os.fstat(descriptor).st_size
+    return size > 0 and os.pread(descriptor, 1, size - 1) != b"\n"

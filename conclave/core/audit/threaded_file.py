@@ -29,11 +29,24 @@ PIPE_SHARE: Final = 0.25
 THREADED_PER_SECOND: Final = 50
 """Each takes 0.1 ms, but a millisecond or more on an overloaded machine."""
 BURST_SECONDS: Final = 1.0
-"""The unused part of that rate is saved for this long."""
+"""The unused part of that rate is saved for this long, and so is an excess."""
 SLOW_SECONDS: Final = 0.25
 SLOW_HOLD_SECONDS: Final = 30.0
 """After a slow call, the thread writes every record for this long."""
 NO_RESPONSE: Final = "the disk or the reader of the audit log accepts no data"
+
+
+class Rate:
+    """Tells whether writes are rare enough for the thread."""
+
+    def __init__(self) -> None:
+        self._due_seconds = 0.0
+
+    def is_low(self, count: int, now_seconds: float) -> bool:
+        """Count some writes; return whether the earlier ones were within `THREADED_PER_SECOND`."""
+        due_seconds = max(self._due_seconds, now_seconds - BURST_SECONDS)
+        self._due_seconds = min(due_seconds, now_seconds + BURST_SECONDS) + count / THREADED_PER_SECOND
+        return due_seconds <= now_seconds
 
 
 class ThreadedFile(Device):
@@ -47,9 +60,9 @@ class ThreadedFile(Device):
     def __init__(self, open_file: Callable[[], FileDevice], seconds_max: float, *, is_strict: bool) -> None:
         self._is_strict = is_strict
         self._slow_until_seconds = 0.0
-        self._due_seconds = 0.0  # when the thread gets its next record
+        self._rate = Rate()
         self._open_file = open_file
-        self._seconds_max = seconds_max
+        self.seconds_max = seconds_max
         self._file: FileDevice | None = None
         self._calls: SimpleQueue[Callable[[FileDevice], None] | None] = SimpleQueue()
         self._results: SimpleQueue[DeviceFailed | None] = SimpleQueue()
@@ -62,11 +75,8 @@ class ThreadedFile(Device):
     @override
     def write(self, line: bytes) -> None:
         now_seconds = time.monotonic()
-        if now_seconds >= self._due_seconds:
-            self._due_seconds = max(self._due_seconds, now_seconds - BURST_SECONDS) + 1 / THREADED_PER_SECOND
-        elif self._write_directly(line, now_seconds):
-            return
-        self._call(lambda file: file.write(line))
+        if self._rate.is_low(1, now_seconds) or not self._write_directly(line, now_seconds):
+            self._call(lambda file: file.write(line))
 
     def _write_directly(self, line: bytes, now_seconds: float) -> bool:
         file = self._file
@@ -74,15 +84,39 @@ class ThreadedFile(Device):
             return False
         if file.is_pipe:
             return file.write_if_ready(line)
-        if self._is_strict or not file.is_local or now_seconds < self._slow_until_seconds:
+        if self._needs_limit(file, now_seconds):
             return False
         file.write(line)
         self._note_duration(now_seconds)
         return True
 
+    def _needs_limit(self, file: FileDevice, now_seconds: float) -> bool:
+        return self._is_strict or not file.is_local or now_seconds < self._slow_until_seconds
+
     def _note_duration(self, began_seconds: float) -> None:
-        if (now_seconds := time.monotonic()) - began_seconds >= SLOW_SECONDS:
-            self._slow_until_seconds = now_seconds + SLOW_HOLD_SECONDS
+        if time.monotonic() - began_seconds >= SLOW_SECONDS:
+            self.note_slow_write()
+
+    def note_slow_write(self) -> None:
+        """Apply the time limit to every write for a while."""
+        self._slow_until_seconds = time.monotonic() + SLOW_HOLD_SECONDS
+
+    def suspect_torn_line(self) -> None:
+        """Note that a worker may have left an incomplete line."""
+        if self._file is not None:
+            self._file.may_be_torn = True
+
+    @property
+    def is_regular(self) -> bool:
+        """Whether it is an open regular file."""
+        return self._file is not None and not self._file.is_pipe
+
+    def shareable_id(self) -> tuple[int, int] | None:
+        """Return the id of the file if workers may append to it now."""
+        file = self._file
+        if file is None or self._is_pending or self._needs_limit(file, time.monotonic()):
+            return None
+        return file.shareable_id()
 
     @override
     def check(self, *, has_failed: bool) -> None:
@@ -114,7 +148,7 @@ class ThreadedFile(Device):
 
     def _wait(self) -> DeviceFailed | None:
         """Wait for a slow call. The recent waits for a pipe add up, or a slow reader could stall the caller for ever."""
-        steps, limit_seconds, began_seconds = self._steps, self._seconds_max, time.monotonic()
+        steps, limit_seconds, began_seconds = self._steps, self.seconds_max, time.monotonic()
         if self._file is not None and self._file.is_pipe:
             limit_seconds *= PIPE_SHARE
         else:
@@ -134,7 +168,7 @@ class ThreadedFile(Device):
         if self._results.empty():
             if (count := self._write_count()) != self._progress[0]:
                 self._progress = (count, time.monotonic())
-            is_stalled = time.monotonic() - self._progress[1] >= self._seconds_max
+            is_stalled = time.monotonic() - self._progress[1] >= self.seconds_max
             raise (DeviceFailed if is_stalled else DeviceBusy)(NO_RESPONSE)
         self._results.get()
         self._is_pending = False

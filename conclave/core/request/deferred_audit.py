@@ -1,4 +1,4 @@
-"""Formats audit records that another process writes: the main process for a worker, or the leader for a standby.
+"""Audit records that follow the handler: those of a worker's read, and those of a prepared write, which the leader writes.
 
 Both records of a request travel together. Before they are written, the request has had no effect and no response has left.
 """
@@ -47,7 +47,7 @@ class Recorder:
     """The audit devices of one configuration."""
 
     def __init__(self, styles: Mapping[str, Style]) -> None:
-        self._styles = styles
+        self.styles = styles
 
     @staticmethod
     def is_too_large(request: Request) -> bool:
@@ -62,7 +62,7 @@ class Recorder:
         """
         if isinstance(outcome, Response) and is_large_response(outcome):
             raise NeedsLeader
-        styles = self._styles.items()
+        styles = self.styles.items()
         return RecordPair(
             {path: style.line(request_record(subject, began_ns, style)) for path, style in styles},
             {path: style.line(response_record(subject, ended_ns, style, outcome)) for path, style in styles},

@@ -71,3 +71,13 @@ class RequestAudit(Audit):
                 outcome.download.close()
             return error
         return outcome
+
+
+class ReadAudit(RequestAudit):
+    """Leaves both records of an authorized read to `Runner.respond_to_read`, so that they can join a batch."""
+
+    began_ns = 0
+
+    @override
+    def authorized(self, describe: Describe, token: TokenRecord | None) -> None:
+        self._describe, self.subject, self.began_ns = describe, describe(token), self._broker.now_ns()

@@ -5,8 +5,8 @@ from typing import Final, TypeAlias
 
 from msgspec import Struct
 
+from conclave.core.audit.batches import BatchLines
 from conclave.core.prepared.messages import PreparedWrite
-from conclave.core.request.deferred_audit import RecordPair
 from conclave.core.uses.notes import Note
 from conclave.sdk.engine import Request
 
@@ -56,10 +56,12 @@ class Barrier(_Message):
 
 
 class Record(_Message):
-    """Write the audit records of a read."""
+    """Write the audit records of reads. The reply has the encoded errors of the rejected ones, by their positions."""
 
     generation: int
-    records: RecordPair
+    lines: BatchLines
+    read_count: int
+    is_taken: bool  # by a device that the worker writes itself
 
 
 class Commit(_Message):

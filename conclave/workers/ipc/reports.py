@@ -23,6 +23,7 @@ class Report(Struct, array_like=True):
     in_flight: list[InFlight]
     shed_count: int
     shortage: Shortage
+    audited: tuple[Samples, Samples]  # requests and responses
 
 
 def take_report(metrics: Metrics, timings: Timings, rules: HttpRules, shortage: Shortage) -> Report:
@@ -33,12 +34,15 @@ def take_report(metrics: Metrics, timings: Timings, rules: HttpRules, shortage: 
         counts[name], timing.count = timing.count, 0
     in_flight = [structs.replace(each, request=structs.replace(each.request, body=b"")) for each in rules.in_flight()]
     shed_count, metrics.requests_shed.value = metrics.requests_shed.value, 0
-    return Report(metrics.take_requests(), counts, in_flight, shed_count, shortage)
+    audited = metrics.audit_request.take(), metrics.audit_response.take()
+    return Report(metrics.take_requests(), counts, in_flight, shed_count, shortage, audited)
 
 
 def add_report(report: Report, metrics: Metrics, timings: Timings) -> None:
     """Add a worker's report to the metrics of the main process."""
     metrics.add_requests(report.samples)
+    metrics.audit_request.add(report.audited[0])
+    metrics.audit_response.add(report.audited[1])
     metrics.requests_shed.add(report.shed_count)
     for name, count in report.record_counts.items():
         getattr(timings, name).count += count

@@ -42,7 +42,7 @@ class Child:
         self.shortage = Shortage()
         self._open = contextlib.ExitStack()
 
-    async def start(self, fork_server: ForkServer, listeners: Listeners) -> None:
+    async def start(self, fork_server: ForkServer, listeners: Listeners, audit_slots: int) -> None:
         """Have the process forked; it then waits for its first configuration. Call `end` in any case.
 
         The listeners get the connections that it returns.
@@ -57,7 +57,7 @@ class Child:
                 one, other = socket.socketpair(type=kind)
                 ours.append(self._open.enter_context(one))
                 theirs.append(passed.enter_context(other).fileno())
-            fork_server.order(Descriptors._make([*theirs, fork_server.memory]))
+            fork_server.order(Descriptors._make([*theirs, fork_server.memory, audit_slots]))
         channel, config_sync, self._connections = ours
         self._connections.setblocking(False)
         async with asyncio.timeout(START_SECONDS_MAX):

@@ -3,6 +3,8 @@
 import logging
 from functools import partial
 
+import msgspec
+
 from conclave.api.listener_context import MetricsPage
 from conclave.core.node.vault import Vault
 from conclave.core.request import outcomes
@@ -94,13 +96,8 @@ class Host:
         if record.generation != self._feed.generation:
             reply(REDO)
             return
-        try:
-            self._vault.audit_broker.request_lines(record.records.request)
-            self._vault.audit_broker.write_response_lines(record.records.response)
-        except RequestError as error:
-            reply(rejection(error))
-        else:
-            reply(DONE)
+        errors = self._vault.audit_broker.write_batch(record.lines, record.read_count, is_taken=record.is_taken)
+        reply(Reply(Verdict.DONE, msgspec.msgpack.encode({at: outcomes.encode(each) for at, each in errors.items()})))
 
     def _note_uses(self, message: messages.Used, reply: Replied) -> None:
         uses = self._vault.pipeline.runtime.uses

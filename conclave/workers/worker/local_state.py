@@ -17,6 +17,7 @@ from conclave.storage.barrier.cipher import Barrier
 from conclave.storage.barrier.keyring import Keyring
 from conclave.workers.ipc.config_sync import VaultRules
 from conclave.workers.ipc.lease_page import Status
+from conclave.workers.worker.audit_files import AuditFiles
 from conclave.workers.worker.mirror import Mirror
 
 FOLLOW_SECONDS: Final = 0.05
@@ -44,10 +45,16 @@ class LocalState:
     """
 
     def __init__(
-        self, mirror: Mirror, pipeline: Pipeline, boot_ns: Callable[[], int], await_config: Callable[[int], None]
+        self,
+        mirror: Mirror,
+        pipeline: Pipeline,
+        boot_ns: Callable[[], int],
+        await_config: Callable[[int], None],
+        audit_files: AuditFiles,
     ) -> None:
         self.mirror = mirror
         self.pipeline = pipeline
+        self.audit_files = audit_files
         self.generation = 0
         self.barrier: Barrier | None = None
         self.recorder: Recorder | None = None
@@ -121,6 +128,7 @@ class LocalState:
         self.recorder = (
             Recorder({each.path: each.style() for each in rules.audit_devices}) if rules.audit_devices else None
         )
+        self.audit_files.use(rules.audit_devices, self.barrier)
         self._rules_id = b"" if self.barrier is None else rules_id(self.barrier, pipeline.limits, rules.audit_devices)
         self.rate_limits.use(rules.rate_limits)
         self.rate_limits.configure(rules.quota_settings)

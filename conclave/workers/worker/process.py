@@ -21,6 +21,7 @@ from conclave import plugins
 from conclave.api.listener import Listeners
 from conclave.api.listener_context import Passage
 from conclave.cluster.timing import boot_ns
+from conclave.core.audit.shared_file import Slots
 from conclave.core.request.pipeline import Pipeline
 from conclave.core.routing.engines import ON_DEMAND, Engines
 from conclave.engines import REGISTRY as ENGINES
@@ -32,6 +33,7 @@ from conclave.telemetry.stack_dumps import log_stacks
 from conclave.workers.ipc import config_sync, connections, messages
 from conclave.workers.ipc.channel import Channel, Replied
 from conclave.workers.ipc.reports import LogSender, take_report
+from conclave.workers.worker.audit_files import AuditFiles
 from conclave.workers.worker.local_state import LocalState
 from conclave.workers.worker.mirror import Mirror
 from conclave.workers.worker.runtime import WorkerRuntime
@@ -47,6 +49,7 @@ class Descriptors(NamedTuple):
     config_sync: int
     connections: int
     memory: int
+    audit_slots: int
 
 
 def preload() -> None:
@@ -81,7 +84,9 @@ class Worker:
         plugins.add(first.plugins)  # a fork server that was started again has none
         pipeline = Pipeline(ENGINES, METHODS, runtime)
         pipeline.install_system(WorkerSystem())
-        self._local = LocalState(mirror, pipeline, boot_ns, self._await_config)
+        self._local = LocalState(
+            mirror, pipeline, boot_ns, self._await_config, AuditFiles(Slots(descriptors.audit_slots))
+        )
         self._traces = first.traces
         serving = self._serving = Serving(self._local, self._channel)
         self._channel.handlers = {
@@ -164,6 +169,7 @@ class Worker:
         if used := self._runtime.take_uses():
             self._channel.tell(used)
         local = self._local
+        local.audit_files.close_unused()
         timings = Timings() if local.barrier is None else local.barrier.timings
         report = take_report(local.pipeline.metrics, timings, local.http_rules, self._listeners.capacity.shortage)
         reply(messages.Reply(messages.Verdict.DONE, msgspec.msgpack.encode(report)))

@@ -4,7 +4,7 @@
     preparable write      ─▶ rate limit ─▶ handler ─▶ commit by the leader ─▶ response
     anything else         ─▶ the main process
 
-Rate limit, barrier, audit records and commit each take a message; a read on the leader usually needs none. No step before the
+Rate limit, barrier and commit each take a message; a read on the leader usually needs none. No step before the
 commit has an effect, so any step may give up and relay the request. The main process also reports corrupt records.
 """
 
@@ -13,10 +13,12 @@ import logging
 import time
 from collections.abc import Callable, Coroutine
 from functools import partial
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
-from msgspec import structs
+from msgspec import Struct, structs
 
+from conclave.core.audit.batches import ReadBatch
+from conclave.core.audit.large_records import is_large_response
 from conclave.core.audit.records import Subject
 from conclave.core.context.plans import Plan
 from conclave.core.prepared.prefetch import Prefetcher
@@ -37,9 +39,10 @@ from conclave.storage.errors import LimitExceeded, StorageError
 from conclave.system.routes.policies import CapabilityOperations
 from conclave.system.routes.preflight import PreflightOperations
 from conclave.workers.ipc.channel import Channel
-from conclave.workers.ipc.messages import DONE, Barrier, Borrow, Commit, Count, Record, Relay, Reply, Verdict
+from conclave.workers.ipc.messages import DONE, Barrier, Borrow, Commit, Count, Relay, Reply, Verdict
 from conclave.workers.ipc.streams import Offers, Pulled
 from conclave.workers.worker.local_state import LocalState
+from conclave.workers.worker.recording import Recording, WorkerRead
 
 log = logging.getLogger(__name__)
 
@@ -48,17 +51,7 @@ APPLY_SECONDS: Final = 0.001
 _RESULTS: Final = {Verdict.DONE: "committed", Verdict.REJECTED: "rejected", Verdict.REDO: "repeated"}
 
 
-class _Read(NamedTuple):
-    """An authorized read whose response cannot leave at once."""
-
-    request: Request
-    done: Done
-    subject: Subject | None
-    began_ns: int
-    version: tuple[int, int]
-
-
-class _Unconfirmed(NamedTuple):
+class _Unconfirmed(Struct):
     """A read that waits for a barrier. Its route holds while `position` is that of the local state."""
 
     request: Request
@@ -90,6 +83,7 @@ class Serving:
         self._pacer = Pacer(local.http_rules.send_responses)
         self._slow_log = SlowLog(time.monotonic, self._place_of)
         self._reads: list[_Unconfirmed] = []  # these wait for the next barrier
+        self._batch = ReadBatch(Recording(local, channel, self._relay).record)
         self._tasks: set[asyncio.Task[None]] = set()
 
     def handle(self, request: Request, done: Done) -> None:
@@ -142,7 +136,7 @@ class Serving:
             plan.rejection is not None
             or plan.is_local
             or (routed is not request and self._is_for_main(routed))
-            or (local.recorder is not None and local.recorder.is_too_large(request))
+            or (request.body and local.recorder is not None and local.recorder.is_too_large(request))
             or (plan.writes and not self.preparer.wants(plan, request))
         ):
             self._relay(request, done)
@@ -198,11 +192,11 @@ class Serving:
                     read.done(outcomes.decode(reply.data))
             return
         is_current = self._local.follow()
-        for request, done, route, position in waiting:
-            if is_current and position == self._position:
-                self.attempt(partial(self._read, *route), request, done)
+        for read in waiting:
+            if is_current and read.position == self._position:
+                self.attempt(partial(self._read, *read.route), read.request, read.done)
             else:
-                self.attempt(partial(self._dispatch, is_confirmed=True), request, done)
+                self.attempt(partial(self._dispatch, is_confirmed=True), read.request, read.done)
 
     @property
     def _position(self) -> tuple[int, int, int]:
@@ -223,10 +217,9 @@ class Serving:
             result = error
         subject = audit.subject
         if isinstance(result, (Response, RequestError)):
-            if subject is None:
-                return result
-            return self._release(_Read(request, done, subject, view.wall_ns, self._version), result)
-        self._spawn(self._finish(_Read(request, done, subject, view.wall_ns, self._version), result))
+            return result if subject is None else self._release(subject, view.wall_ns, result, request, done)
+        release = partial(self._release, subject, view.wall_ns)
+        self._spawn(self._finish(result, release, self._version, request, done))
         return None
 
     def _spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
@@ -240,7 +233,14 @@ class Serving:
         """Changes with the rules, and when the mirror starts again; a read must not span either."""
         return self._local.generation, self._local.mirror.resets
 
-    async def _finish(self, read: _Read, work: Later) -> None:
+    async def _finish(
+        self,
+        work: Later,
+        release: Callable[[Outcome, Request, Done], Outcome | None],
+        version: tuple[int, int],
+        request: Request,
+        done: Done,
+    ) -> None:
         outcome: Outcome
         try:
             outcome = await work
@@ -248,21 +248,20 @@ class Serving:
             forget_frames(error)
             outcome = error
         except Exception as error:  # noqa: BLE001  # the edge of a request
-            self._give_up(read.request, read.done, error if read.version == self._version else NeedsLeader())
+            self._give_up(request, done, error if version == self._version else NeedsLeader())
             return
         self._local.status()
-        self.attempt(lambda *_: self._release(read, outcome), read.request, read.done)
+        self.attempt(partial(release, outcome) if version == self._version else self._relay, request, done)
 
-    def _release(self, read: _Read, outcome: Outcome) -> Outcome | None:
+    def _release(
+        self, subject: Subject | None, began_ns: int, outcome: Outcome, request: Request, done: Done
+    ) -> Outcome | None:
         """Return the outcome of a read, or have it recorded first."""
-        if read.version != self._version:
-            raise NeedsLeader
-        if read.subject is None or self._local.recorder is None:
+        if subject is None:
             return outcome
-        records = self._local.recorder.record(read.subject, outcome, read.began_ns, self._local.wall_ns())
-        self._channel.request(
-            Record(self._local.generation, records), partial(self._conclude, read.request, read.done, outcome)
-        )
+        if isinstance(outcome, Response) and is_large_response(outcome):
+            raise NeedsLeader  # The main process hashes it in a thread.
+        self._batch.add(WorkerRead(subject, began_ns, outcome, done, request, self._local.generation))
         return None
 
     # -- writes --

@@ -326,8 +326,8 @@ async def test_the_leader_writes_the_audit_records_once(tmp_path):
 @pytest.mark.parametrize(("failing", "is_written"), [(b'"type":"request"', False), (b'"type":"response"', True)])
 @on_loop
 async def test_a_write_that_is_not_recorded_gets_no_response(tmp_path, monkeypatch, failing, is_written):
-    def take(_device, line, **_):
-        if failing in line:
+    def take(_device, lines, **_):
+        if failing in b"".join(lines):
             raise DeviceFailed("the disk is full")
 
     async with pair() as nodes:

@@ -13,7 +13,7 @@ server = ForkServer()
 ours, theirs = socket.socketpair()
 {}
 channel, config_sync = (socket.socketpair()[0] for _ in range(2))
-server.order(Descriptors(channel.fileno(), config_sync.fileno(), theirs.fileno(), server.memory))
+server.order(Descriptors(channel.fileno(), config_sync.fileno(), theirs.fileno(), server.memory, server.memory))
 {}
 os.wait()
 server.close()

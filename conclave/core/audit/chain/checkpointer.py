@@ -171,6 +171,7 @@ class Checkpointer(Keeper):
         self._node.audit_broker.metrics.audit_checkpoint.add()
 
     def _due(self) -> list[Checkpoint]:
+        self._node.audit_broker.follow_workers()
         now_ns = self._node.store.wall_ns()
         known = [*self._ended, *filter(None, (run.checkpoint(now_ns) for run in self._running))]
         self._committed = {each.run: self._committed.get(each.run, 0) for each in known}

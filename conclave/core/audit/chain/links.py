@@ -77,6 +77,30 @@ class Link(NamedTuple):
         return self.previous[:_RUN_DIGITS], int(self.previous[_RUN_DIGITS:], 16)
 
 
+class Linker:
+    """Adds the field to the records of a device with this prefix."""
+
+    def __init__(self, key: bytes, prefix: bytes) -> None:
+        self._new_mac = keyed_hash(key).copy
+        self._new_digest = sha256(prefix).copy
+        self._prefix_bytes = len(prefix)
+
+    def linked(
+        self, lines: list[bytes], label: bytes, tail: tuple[int, bytes]
+    ) -> tuple[list[bytes], tuple[int, bytes]]:
+        """Return JSON objects with the field, and the new tail. `label` is LOG.NODE.RUN; a tail is NUMBER and MAC."""
+        (number, mac), linked = tail, []
+        for line in lines:
+            number += 1
+            hashed = line[:-1] + b',"chain":"%b.%d.%d.%b.' % (label, number, self._prefix_bytes + len(line) - 1, mac)
+            digest, keyed = self._new_digest(), self._new_mac()
+            digest.update(hashed)
+            keyed.update(digest.digest())
+            mac = keyed.hexdigest().encode()
+            linked.append(b"".join((hashed, mac, b'"}')))  # Formatting would copy the record twice.
+        return linked, (number, mac)
+
+
 def link_of(line: bytes) -> Link | None:
     """Return the field at the end of a line without its line break; None if it has none."""
     at = line.rfind(FIELD_START)

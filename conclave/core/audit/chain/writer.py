@@ -5,14 +5,13 @@ the checkpoint of a running chain. Otherwise each verification of a copy would m
 """
 
 from collections.abc import Callable
-from hashlib import sha256
 from typing import Protocol
 
 from msgspec import structs
 from typing_extensions import override
 
-from conclave.core.audit.chain.links import Checkpoint, keyed_hash, link_to, node_tag
-from conclave.core.audit.devices import Chain, Device, LineTorn, WriteTimedOut
+from conclave.core.audit.chain.links import Checkpoint, Linker, link_to, node_tag
+from conclave.core.audit.devices import Chain, Device, LineTorn, Tail, WriteTimedOut, joined
 
 
 class Run:
@@ -26,32 +25,30 @@ class Run:
 
     def __init__(self, key: bytes, start: Checkpoint, previous: Checkpoint | None, prefix: bytes) -> None:
         self._start = start
-        self._new_mac = keyed_hash(key).copy
-        self._new_digest = sha256(prefix).copy
-        self._prefix_bytes = len(prefix)
-        self._field = f',"chain":"{start.log}.{node_tag(start.node_id)}.{start.run}.%d.%d.%b.'.encode()
-        self._last = self._due = (0, link_to(previous))  # number and MAC
+        self._linker = Linker(key, prefix)
+        self._prefix = prefix
+        self.label = f"{start.log}.{node_tag(start.node_id)}.{start.run}".encode()
+        self.tail = self._due = (0, link_to(previous))
 
-    def write(self, device: Device, line: bytes, *, is_verification: bool = False) -> None:
-        """Write a JSON object and its line break, with one more field.
+    def write(self, device: Device, lines: list[bytes], *, is_verification: bool = False) -> None:
+        """Write JSON objects, each with one more field.
 
         Raises:
-            DeviceFailed: the record is not part of the run.
+            DeviceFailed: the records are not part of the run.
         """
-        number, previous = self._last
-        hashed = line[:-2] + self._field % (number + 1, self._prefix_bytes + len(line) - 2, previous)
-        digest, keyed = self._new_digest(), self._new_mac()
-        digest.update(hashed)
-        keyed.update(digest.digest())
-        mac = keyed.hexdigest().encode()
-        device.write(b"".join((hashed, mac, b'"}\n')))  # Formatting would copy the record twice.
-        self._last = (number + 1, mac)
+        linked, tail = self._linker.linked(lines, self.label, self.tail)
+        device.write(joined(linked, self._prefix))
+        self.advance(tail, is_verification=is_verification)
+
+    def advance(self, tail: Tail, *, is_verification: bool = False) -> None:
+        """Count written records."""
+        self.tail = tail
         if not is_verification:
-            self._due = self._last
+            self._due = tail
 
     def checkpoint(self, now_ns: int, *, is_final: bool = False) -> Checkpoint | None:
         """Return the checkpoint for the records so far; None if there are none."""
-        number, mac = self._last if is_final else self._due
+        number, mac = self.tail if is_final else self._due
         return structs.replace(self._start, records=number, mac=mac.decode(), time_ns=now_ns) if number else None
 
 
@@ -76,16 +73,26 @@ class Writer(Chain):
         self._run: Run | None = None
 
     @override
-    def write(self, device: Device, line: bytes, *, is_verification: bool) -> None:
+    def write(self, device: Device, lines: list[bytes], *, is_verification: bool) -> None:
         run = self._run
         if run is None:
             run = self._run = self._new_run()
         try:
-            run.write(device, line, is_verification=is_verification)
+            run.write(device, lines, is_verification=is_verification)
         except (LineTorn, WriteTimedOut):
             self.end_run()  # A verifier accepts a torn or uncounted line only before the start of a run.
             raise
         if not self._keeper.is_awake and not is_verification:
+            self._keeper.wake()
+
+    @override
+    def position(self) -> tuple[bytes, Tail] | None:
+        return None if self._run is None else (self._run.label, self._run.tail)
+
+    @override
+    def advance(self, tail: Tail) -> None:
+        if self._run is not None:
+            self._run.advance(tail)
             self._keeper.wake()
 
     @override

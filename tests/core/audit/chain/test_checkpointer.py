@@ -187,7 +187,7 @@ def test_the_header_of_a_syslog_daemon_is_not_hashed(tmp_path):
         daemon.bind(str(tmp_path / "log"))
         device = SyslogDevice("AUTH", "vault", b"@cee:", str(tmp_path / "log"))
         run = Run(b"key", Checkpoint("s00000000", "syslog/", "n1", "1" * 20, 0, "", 0), None, b"@cee:")
-        run.write(device, b'{"time":"2027-01-01T00:00:00Z"}\n')
+        run.write(device, [b'{"time":"2027-01-01T00:00:00Z"}'])
         device.close()
         line = b"host " + daemon.recv(4096) + b"\n"
     proof = Proof(b"key", [run.checkpoint(0)])

@@ -1,0 +1,194 @@
+"""Lets workers append to the file of a device. Each such device has a slot in shared memory, with a lock.
+
+* A process writes only while it holds the lock. The kernel releases the lock of a process that ends.
+* The main process owns the file: it opens, rotates, checks and repairs it, and starts and ends the runs of its chain. While
+  nothing is wrong, the slot has a grant, which names the file and the run.
+* A worker writes only under a grant (`workers/worker/audit_files.py`). It leaves every failure to the main process.
+
+The memory has no key and no record. Why: docs/internals/adr/0038-workers-write-audit-files.md.
+"""
+
+import contextlib
+import fcntl
+import logging
+import mmap
+import os
+import signal
+import struct
+import time
+from collections.abc import Collection
+from pathlib import Path
+from typing import Final
+
+from conclave.core.audit.devices import Chain, DeviceFailed, Tail
+from conclave.core.audit.threaded_file import NO_RESPONSE, ThreadedFile
+
+log = logging.getLogger(__name__)
+
+SLOTS: Final = 32
+"""Twice the limit of devices, because a hung worker may hold the slot of a removed one."""
+SLOT_BYTES: Final = 128
+SPINS: Final = 16
+PAUSE_SECONDS: Final = 0.0001
+"""A lock cannot have a time limit, so it is polled: at first without a pause, because a write takes microseconds."""
+STEP_SECONDS: Final = 0.025
+"""The main process counts its waiting in steps, so that a pause of the whole node is no timeout."""
+
+UNUSED, WRITING, WRITTEN, WRITTEN_SLOWLY = range(4)
+"""What workers have done since the main process had the lock. The next holder finds WRITING only after a failure."""
+
+_GRANT: Final = struct.Struct("=16sQQ48p")  # the device's tag, the file's device and inode, the label of the run
+_TAIL: Final = struct.Struct("=Q32s")
+_STATE_AT: Final = _GRANT.size + _TAIL.size
+_FLOCK: Final = struct.Struct("hhqqi4x")  # fcntl(2)
+
+
+class Slot:
+    """The shared state of one device. Only `revoke` may change it without the lock."""
+
+    def __init__(self, descriptor: int, memory: mmap.mmap, offset: int) -> None:
+        self._descriptor = descriptor
+        self._memory = memory
+        self._offset = offset
+
+    def try_lock(self) -> bool:
+        """Take the lock if it is free."""
+        try:
+            fcntl.lockf(self._descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB, 1, self._offset)
+        except OSError:
+            return False
+        return True
+
+    def wait_for_lock(self, seconds_max: float) -> bool:
+        """Block until this process has the lock; return False at the time limit."""
+        if any(self.try_lock() for _ in range(SPINS)):
+            return True
+        until_seconds = time.monotonic() + seconds_max
+        while time.monotonic() < until_seconds:
+            time.sleep(PAUSE_SECONDS)
+            if self.try_lock():
+                return True
+        return False
+
+    def unlock(self) -> None:
+        fcntl.lockf(self._descriptor, fcntl.LOCK_UN, 1, self._offset)
+
+    def holder(self) -> int:
+        """Return the id of the other process that has the lock; 0 if there is none."""
+        found = fcntl.fcntl(self._descriptor, fcntl.F_GETLK, _FLOCK.pack(fcntl.F_WRLCK, 0, self._offset, 1, 0))
+        return int(_FLOCK.unpack(found)[-1])
+
+    def granted(self) -> tuple[bytes, tuple[int, int], bytes]:
+        """Return the arguments of `grant`."""
+        tag, device, inode, label = _GRANT.unpack_from(self._memory, self._offset)
+        return tag, (device, inode), label
+
+    def grant(self, tag: bytes, file_id: tuple[int, int], label: bytes) -> None:
+        """Let workers append to this file, and continue the run with this label."""
+        # `pack_into` would first erase the tag, which workers search without the lock.
+        self._memory[self._offset : self._offset + _GRANT.size] = _GRANT.pack(tag, *file_id, label)
+
+    def revoke(self) -> None:
+        self.grant(b"", (0, 0), b"")
+
+    @property
+    def tail(self) -> Tail:
+        return _TAIL.unpack_from(self._memory, self._offset + _GRANT.size)
+
+    @tail.setter
+    def tail(self, tail: Tail) -> None:
+        _TAIL.pack_into(self._memory, self._offset + _GRANT.size, *tail)
+
+    @property
+    def state(self) -> int:
+        return self._memory[self._offset + _STATE_AT]
+
+    @state.setter
+    def state(self, state: int) -> None:
+        self._memory[self._offset + _STATE_AT] = state
+
+
+class Slots:
+    """The slots of a node, in a file in memory. Closing any descriptor of that file would release this process's locks."""
+
+    def __init__(self, descriptor: int) -> None:
+        self.descriptor = descriptor
+        os.ftruncate(descriptor, SLOTS * SLOT_BYTES)
+        self._memory = mmap.mmap(descriptor, 0)
+        self._slots = [Slot(descriptor, self._memory, number * SLOT_BYTES) for number in range(SLOTS)]
+
+    def find(self, tag: bytes) -> Slot | None:
+        """Return the slot with a grant for a device. The caller must check that again under the lock."""
+        offset = self._memory.find(tag)
+        return None if offset < 0 else self._slots[offset // SLOT_BYTES]
+
+    def free(self, used: Collection[Slot]) -> Slot | None:
+        """Return a slot for a new device."""
+        for slot in self._slots:
+            if slot not in used and slot.try_lock():
+                slot.state = UNUSED
+                slot.unlock()
+                return slot
+        return None
+
+
+class SharedFile:
+    """The main process's side of a slot. It holds the lock during every use of the file or the chain."""
+
+    def __init__(self, slot: Slot, tag: bytes, file: ThreadedFile, chain: Chain | None) -> None:
+        self.slot = slot
+        self._tag = tag
+        self._file = file
+        self._chain = chain
+        self._is_blocked = False
+
+    def lock(self) -> None:
+        """Take the lock, and learn what workers have written.
+
+        Raises:
+            DeviceFailed: a worker hangs in its write. Only the first call waits for the time limit.
+        """
+        slot, chain = self.slot, self._chain
+        self._is_blocked = not (slot.try_lock() or self._wait())
+        if self._is_blocked:
+            slot.revoke()
+            raise DeviceFailed(NO_RESPONSE)
+        if (state := slot.state) == UNUSED:
+            return
+        slot.state = UNUSED
+        if state == WRITING:
+            self._file.suspect_torn_line()
+            if chain is not None:
+                chain.end_run()
+            return
+        if state == WRITTEN_SLOWLY:
+            self._file.note_slow_write()
+        if chain is not None:
+            chain.advance(slot.tail)
+
+    def unlock(self, *, may_grant: bool) -> None:
+        """Renew or revoke the grant, and release the lock."""
+        slot, file_id = self.slot, self._file.shareable_id() if may_grant else None
+        if file_id is not None and self._chain is None:
+            slot.grant(self._tag, file_id, b"")
+        elif file_id is not None and self._chain is not None and (position := self._chain.position()):
+            label, slot.tail = position
+            slot.grant(self._tag, file_id, label)
+        else:
+            slot.revoke()
+        slot.unlock()
+
+    def _wait(self) -> bool:
+        for _ in range(0 if self._is_blocked else round(self._file.seconds_max / STEP_SECONDS)):
+            if self.slot.wait_for_lock(STEP_SECONDS):
+                return True
+            self._kill_stopped_holder()
+        return False
+
+    def _kill_stopped_holder(self) -> None:
+        """Its lock cannot be taken from it, because it would finish its write whenever it continues."""
+        with contextlib.suppress(OSError):
+            pid = self.slot.holder()
+            if pid > 0 and Path(f"/proc/{pid}/stat").read_bytes().rpartition(b") ")[2].startswith(b"T"):
+                log.error("a stopped worker blocks the audit log, and is killed", extra={"worker": pid})
+                os.kill(pid, signal.SIGKILL)

@@ -1,0 +1,113 @@
+"""Appends a worker's audit records to the files that the main process shares (`core/audit/shared_file.py`).
+
+Such a write has no time limit. So at a low load, the records go to the main process, which has one.
+"""
+
+import contextlib
+import os
+import time
+from collections.abc import Sequence
+from typing import Final
+
+from conclave.core.audit.batches import BatchLines
+from conclave.core.audit.broker import AuditDevice
+from conclave.core.audit.chain.links import Linker
+from conclave.core.audit.devices import joined
+from conclave.core.audit.file_device import OPEN_FLAGS, file_id_of, take_back
+from conclave.core.audit.options import destination
+from conclave.core.audit.shared_file import WRITING, WRITTEN, WRITTEN_SLOWLY, Slot, Slots
+from conclave.core.audit.threaded_file import SLOW_SECONDS, Rate
+from conclave.storage.barrier.cipher import Barrier
+
+LOCK_SECONDS_MAX: Final = 0.02
+"""After this wait, the main process gets the records, and deals with the holder of the lock."""
+
+
+class AuditFiles:
+    """The file devices of one worker."""
+
+    def __init__(self, slots: Slots) -> None:
+        self._slots = slots
+        self._rate = Rate()
+        self._files: dict[str, _File] = {}
+
+    def use(self, devices: Sequence[AuditDevice], barrier: Barrier | None) -> None:
+        """Adopt the devices of a configuration."""
+        for file in self._files.values():
+            file.close()
+        self._files = {
+            each.path: _File(each, barrier.audit_chain_key(), self._slots)
+            for each in devices
+            if each.type == "file" and barrier is not None
+        }
+
+    def write(self, lines: BatchLines, record_count: int) -> BatchLines:
+        """Write to the devices that allow it; return the lines of the others."""
+        if self._rate.is_low(record_count, time.monotonic()):
+            return lines
+        files = self._files
+        return {path: each for path, each in lines.items() if not (path in files and files[path].write(each))}
+
+    def close_unused(self) -> None:
+        """Close the files without a grant. A rotated file keeps its space while it is open."""
+        for file in self._files.values():
+            file.close_if_unused()
+
+
+class _File:
+    def __init__(self, device: AuditDevice, chain_key: bytes, slots: Slots) -> None:
+        self._slots = slots
+        self._tag = device.tag()
+        self._path = destination(device.type, device.options)
+        self._prefix = device.prefix
+        self._linker = Linker(chain_key, self._prefix) if device.is_chained else None
+        self._descriptor = -1
+        self._id: tuple[int, int] | None = None
+
+    def write(self, lines: list[bytes]) -> bool:
+        slot = self._slots.find(self._tag)
+        if slot is None or not (slot.try_lock() or slot.wait_for_lock(LOCK_SECONDS_MAX)):
+            return False
+        try:
+            tag, file_id, label = slot.granted()
+            is_granted = tag == self._tag and slot.state not in (WRITING, WRITTEN_SLOWLY)
+            return is_granted and (file_id == self._id or self._open(file_id)) and self._append(slot, label, lines)
+        finally:
+            slot.unlock()
+
+    def _append(self, slot: Slot, label: bytes, lines: list[bytes]) -> bool:
+        tail = None
+        if self._linker is not None:
+            lines, tail = self._linker.linked(lines, label, slot.tail)
+        data, began_seconds = self._prefix + joined(lines, self._prefix), time.monotonic()
+        slot.state = WRITING
+        try:
+            written = os.write(self._descriptor, data)
+        except OSError:
+            written = 0
+        if written == len(data):
+            if tail is not None:
+                slot.tail = tail
+        elif written and not take_back(self._descriptor, written):
+            return False  # The state makes the main process end the line.
+        slot.state = WRITTEN if time.monotonic() - began_seconds < SLOW_SECONDS else WRITTEN_SLOWLY
+        return written == len(data)
+
+    def _open(self, file_id: tuple[int, int]) -> bool:
+        """Open the file that the main process has checked; its path may lead to another by now."""
+        self.close()
+        with contextlib.suppress(OSError):
+            self._descriptor = os.open(self._path, OPEN_FLAGS | os.O_WRONLY)
+            self._id = file_id_of(self._descriptor)
+        return self._id == file_id
+
+    def close_if_unused(self) -> None:
+        slot = self._slots.find(self._tag)
+        if slot is None or slot.granted()[1] != self._id:
+            self.close()
+
+    def close(self) -> None:
+        if self._descriptor >= 0:
+            with contextlib.suppress(OSError):
+                os.close(self._descriptor)
+        self._descriptor, self._id = -1, None

@@ -1,0 +1,201 @@
+"""A worker appends to the audit files of the main process."""
+
+import asyncio
+import contextlib
+import os
+import signal
+import subprocess
+import sys
+
+import pytest
+from msgspec import Raw
+
+from conclave.core.audit import batches, file_device, threaded_file
+from conclave.core.audit.broker import NOT_RECORDED
+from conclave.core.audit.shared_file import WRITING, Slots
+from conclave.sdk.engine import Engine, Operation, Response, operation
+from conclave.workers.worker import audit_files
+from tests.clients import rejection
+from tests.core.audit.chain.logs import enable, proof_of
+from tests.support.fakes import data_of
+from tests.workers.harness import recorded, started_worker
+from tests.workers.processes import open_files
+
+PATH, BOTH = "secret/data/a", ["request", "response"]
+HOLD = "import fcntl, sys; fcntl.lockf(int(sys.argv[1]), fcntl.LOCK_EX, 1); print(flush=True); sys.stdin.read()"
+
+
+class Broken(Engine):
+    """Its response cannot be recorded."""
+
+    type = "broken"
+
+    @operation("value", read=True)
+    def read(self, _ctx):
+        """Return invalid JSON."""
+        return Response(Raw(b"{"))
+
+
+@pytest.fixture
+def file(tmp_path):
+    return tmp_path / "audit.log"
+
+
+@pytest.fixture
+def worker(monkeypatch):
+    """One under a high load, on a fast local disk."""
+    monkeypatch.setattr(threaded_file.Rate, "is_low", lambda *_: False)
+    monkeypatch.setattr(file_device, "_file_system", lambda _: b"ext4")
+    for module in (threaded_file, audit_files):
+        monkeypatch.setattr(module, "SLOW_SECONDS", 60)
+    with started_worker({"broken": Broken()}) as started:
+        started.main.write(PATH, {"data": {"v": 1}})
+        yield started
+
+
+def messages_of_read(worker):
+    worker.data(PATH)
+    return worker.sent
+
+
+def finding(worker, *files):
+    return worker.run(proof_of(worker.fake)).first(*(each.read_bytes() for each in files))
+
+
+def together(worker, paths, *, in_main):
+    async def read_all():
+        return await asyncio.gather(
+            *(worker.fake.read(each) if in_main else worker.begin(Operation.READ, each) for each in paths)
+        )
+
+    return worker.run(read_all())
+
+
+@contextlib.contextmanager
+def lock_holder(worker):
+    descriptor = worker.fake.vault.audit_broker.share()
+    command = [sys.executable, "-c", HOLD, str(descriptor)]
+    with subprocess.Popen(command, pass_fds=[descriptor], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as holder:
+        try:
+            holder.stdout.readline()
+            yield holder
+        finally:
+            holder.kill()
+
+
+@pytest.mark.parametrize("prefix", ["", "audit: "])
+def test_both_processes_continue_one_chain_without_a_message(worker, file, prefix):
+    worker.run(enable(worker.fake, file, prefix=prefix))
+
+    for in_main in (False, True, False):
+        together(worker, [PATH] * (batches.READS_MAX + 1), in_main=in_main)
+    lines = file.read_bytes().splitlines(keepends=True)
+
+    assert worker.sent == []
+    assert sum(PATH.encode() in line for line in lines) == 6 * (batches.READS_MAX + 1)
+    assert finding(worker, file) is None
+    assert worker.run(proof_of(worker.fake)).first(b"".join(lines[:-1]))[0] == "cut off"
+
+
+def test_a_file_with_a_time_limit_is_written_by_the_main_process(worker, file, tmp_path):
+    records = worker.audit(tmp_path / "shared")
+    worker.main.write("sys/audit/strict", {"type": "file", "options": {"file_path": str(file), "write_timeout": "9s"}})
+
+    assert (messages_of_read(worker), records(PATH), recorded(file, PATH)) == (["Record"], BOTH, BOTH)
+
+
+def test_a_slow_write_ends_the_sharing(worker, file, monkeypatch):
+    worker.audit(file)
+    monkeypatch.setattr(audit_files, "SLOW_SECONDS", 0)
+
+    assert [messages_of_read(worker) for _ in range(3)] == [[], ["Record"], ["Record"]]
+
+
+def test_a_rotated_file_is_closed_and_gets_no_more_records(worker, file):
+    worker.run(enable(worker.fake, file))
+    worker.data(PATH)
+    old = file.rename(file.with_name("old"))
+
+    worker.run(worker.fake.vault.audit_broker.reopen())
+    worker.local.audit_files.close_unused()
+
+    assert str(old) not in open_files(os.getpid()).values()
+    assert (messages_of_read(worker), recorded(old, PATH), recorded(file, PATH)) == ([], BOTH, BOTH)
+    assert finding(worker, old, file) is None
+
+
+def test_another_file_at_the_path_is_not_written(worker, file):
+    worker.audit(file)
+    old = file.rename(file.with_name("old"))
+    file.write_text("precious")
+
+    assert (messages_of_read(worker), recorded(old, PATH), file.read_text()) == (["Record"], BOTH, "precious")
+
+
+@pytest.mark.parametrize("can_truncate", [True, False])
+def test_a_full_disk_rejects_the_read_and_leaves_an_intact_log(worker, file, monkeypatch, can_truncate):
+    def full(*_arguments):
+        raise OSError(28, "No space left on device")
+
+    worker.run(enable(worker.fake, file))
+    with monkeypatch.context() as disk:
+        disk.setattr(
+            os, "write", lambda to, data, write=os.write: write(to, data[:99]) if data[:2] == b'{"' else full()
+        )
+        disk.setattr(os, "ftruncate", os.ftruncate if can_truncate else full)
+        assert NOT_RECORDED in rejection(worker.read(PATH))
+
+    assert [each.name for each in worker.fake.vault.health.conditions] == ["audit"]
+    assert finding(worker, file) is None
+
+
+@pytest.mark.parametrize("torn", [b"", b'{"time":"20'])
+def test_a_worker_that_is_stopped_in_its_write_is_killed(worker, file, torn):
+    worker.run(enable(worker.fake, file))
+    broker = worker.fake.vault.audit_broker
+    with lock_holder(worker) as holder:
+        Slots(broker.share()).find(broker.devices[0].tag()).state = WRITING
+        file.write_bytes(file.read_bytes() + torn)
+        holder.send_signal(signal.SIGSTOP)
+
+        worker.data(PATH)
+
+        assert holder.wait() == -signal.SIGKILL
+    assert messages_of_read(worker) == []
+    assert {line.count(b'{"time":') for line in file.read_bytes().splitlines()} == {1}
+    assert finding(worker, file) is None
+
+
+def test_a_worker_that_hangs_in_its_write_fails_only_that_device(worker, file, tmp_path):
+    records = worker.audit(file)
+    worker.main.write("sys/audit/other", {"type": "file", "options": {"file_path": str(tmp_path / "other")}})
+
+    with lock_holder(worker):
+        worker.data(PATH)
+        assert [each.name for each in worker.fake.vault.health.conditions] == ["audit_device"]
+    worker.data(PATH)
+
+    assert (records(PATH), recorded(tmp_path / "other", PATH)) == (BOTH, BOTH * 2)
+
+
+@pytest.mark.parametrize("in_main", [True, False])
+def test_a_read_that_cannot_be_recorded_fails_alone(worker, file, in_main):
+    worker.main.write("sys/mounts/broken", {"type": "broken"})
+    records = worker.audit(file)
+
+    good, bad = together(worker, [PATH, "broken/value"], in_main=in_main)
+
+    assert data_of(good)
+    assert rejection(bad)
+    assert (records(PATH), records("broken/value")) == (BOTH, ["request"])
+
+
+@pytest.mark.parametrize(("in_main", "expected"), [(True, BOTH), (False, [])])
+def test_a_read_just_before_a_seal_is_recorded_or_rejected(worker, file, monkeypatch, in_main, expected):
+    records, add = worker.audit(file), batches.ReadBatch.add
+    monkeypatch.setattr(batches.ReadBatch, "add", lambda *given: (add(*given), worker.fake.vault.seal()))
+
+    (outcome,) = together(worker, [PATH], in_main=in_main)
+
+    assert records(PATH) == expected
+    assert expected or rejection(outcome).startswith("Sealed")

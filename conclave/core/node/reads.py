@@ -18,7 +18,6 @@ from conclave.core.node.runner import STOPPING, Runner
 from conclave.core.node.writes import Writes
 from conclave.core.request.authorization import NeedsLeader
 from conclave.core.request.outcomes import Done, Outcome
-from conclave.core.request.request_audit import RequestAudit
 from conclave.core.state.view import StateView
 from conclave.sdk.engine import Later, Request
 from conclave.sdk.errors import RequestError, Unavailable
@@ -72,7 +71,7 @@ class Reads:
         """Serve a request from `view`; return False if the leader must do that instead."""
         if not self._node.store.gate.is_open:
             return False
-        runner, audit = self._runner, RequestAudit(self._runner.broker)
+        runner, audit = self._runner, self._runner.audit_for_read(plan, routed)
         result: Outcome | Later
         try:
             result = self._node.pipeline.serve(plan, routed, view, audit)
@@ -82,7 +81,7 @@ class Reads:
             result = runner.error_of(error, request.id)
             if is_corruption(error) and not self._node.is_active:
                 return False  # The leader has the same data.
-        runner.respond(request, result, partial(runner.record, audit, done))
+        runner.respond_to_read(request, result, audit, done)
         return True
 
     # -- read barriers --

@@ -178,7 +178,7 @@ class Pool:
         while not self._is_stopping:
             child = Child()
             try:
-                await child.start(self._fork_server, self._listeners)
+                await child.start(self._fork_server, self._listeners, self._vault.audit_broker.share())
                 await self._host(child, ready)
             except OSError as error:
                 # The reason is enough for an operator; log.exception would add a traceback.

@@ -10,6 +10,7 @@ lists them. `health/` and `worker_faults.py` have more. Beside what `history.jud
 * a node ended by itself or raised a false alarm, or the states differ at the end,
 * a worker process was not replaced or ended without a fault, or workers carried too little of the load,
 * no leader has committed a write that a standby had prepared,
+* the audit log does not verify, or lacks a request,
 * a subscriber did not get exactly the writes, in order (`tests.e2e.events.deliveries`).
 """
 
@@ -32,6 +33,7 @@ from msgspec import Struct, field
 from conclave.storage.environment import LMDB_FILE
 from conclave.storage.state.store import TABLES
 from tests.e2e.events.subscribers import Subscribers
+from tests.e2e.processes.audit_watch import AuditWatch, working_directory
 from tests.e2e.processes.faults import AuditDisk, SickDisk, SmallDisk, WallClock, rot, wipe
 from tests.e2e.processes.health.watches import AlarmWatch, TokenWatch, differing_states
 from tests.e2e.processes.history import judge, judge_unfinished
@@ -63,6 +65,7 @@ HARM_SECONDS: Final = 2.0
 DELAY_SECONDS: Final = 0.04
 BALLAST_PATH: Final = "cubbyhole/ballast"
 BALLAST_BYTES: Final = 256 << 10
+AUDIT_DISK: Final = "small"
 AUDIT_DISK_BYTES: Final = 256 << 20
 """A minute of the fastest load."""
 
@@ -123,9 +126,8 @@ class NodeRuntime(Struct, frozen=True):
     def mount_audit_disks(self, nodes: list[Node], stack: contextlib.ExitStack) -> None:
         """Give each node a disk for its audit log, before it starts."""
         for node in nodes:
-            disk = self.audit_disks[node.name] = AuditDisk(node.directory / f"audit-{node.name}", AUDIT_DISK_BYTES)
+            disk = self.audit_disks[node.name] = AuditDisk(working_directory(node) / AUDIT_DISK, AUDIT_DISK_BYTES)
             stack.callback(disk.close)
-            node.working_directory = disk.directory
 
     def environment(self, name: str) -> dict[str, str]:
         """Return what a node's process has to know of them."""
@@ -156,6 +158,7 @@ class Run:
         self.alarms = AlarmWatch()
         self.tokens = TokenWatch(cluster)
         self.subscribers: Subscribers | None = None
+        self.audit: AuditWatch | None = None
         self.places = load.places
         self.chooser = chooser
         self.harm_seconds = HARM_SECONDS
@@ -165,6 +168,12 @@ class Run:
         self.observed_at = 0.0
         self.detail = ""
         self.began_at = time.monotonic()
+
+    def start_audit(self) -> None:
+        """Enable a chained device, which must record every later request."""
+        self.audit = AuditWatch(self.cluster)
+        self.audit.enable()
+        self.load.is_audited = True
 
     # -- the frame of every fault --
 
@@ -408,6 +417,7 @@ class Run:
         """Let a fourth node join, vote and answer clients, and remove it again."""
         nodes = self.cluster.nodes
         node = Node(self.cluster.directory, FOURTH, more_environment=self.runtime.environment(FOURTH))
+        working_directory(node)
         with self.fault("fourth node", node):
             nodes.append(node)
             node.start()
@@ -468,6 +478,9 @@ class Run:
         (self.notes if is_covered else self.complaints).append(line)
         seconds = time.monotonic() - self.began_at
         history = self.load.history
+        if self.audit is not None:
+            self.complaints += self.audit.complaints(history)
+            self.notes.append(f"{len(history.responded)} requests were looked up in the audit log")
         reads, versions = asyncio.run(read_everything(self.places, self.cluster.token, self._written_keys()))
         history.operations += reads
         complaints = [*judge(history, versions), *self._bounds(), *self.tokens.complaints("at the end")]
@@ -638,6 +651,8 @@ def under_load(cluster: Cluster, seed: int, *, has_subscribers: bool) -> Iterato
     """Start a cluster, subscribers and a load on it, and end them."""
     with contextlib.ExitStack() as stack:
         stack.callback(cluster.stop)
+        for node in cluster.nodes:
+            working_directory(node)
         cluster.start()
         for path, body in {
             f"{MOUNT}/config": {"max_versions": VERSIONS_MAX},

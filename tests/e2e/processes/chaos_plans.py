@@ -148,6 +148,7 @@ def chaos(run: R, schedule: Schedule, kinds: Mapping[str, Callable[[R], None]] =
         run.notes.append(f"left out for lack of mounts, libfaketime or workers: {', '.join(left_out)}")
     names = [name for name in chosen if name not in absent]
     assert names, "this run can have none of the chosen faults"
+    run.start_audit()
     for name in schedule.draw(names, run.chooser, lambda: time.monotonic() - run.began_at):
         _wait_a_moment(run)
         kinds[name](run)

@@ -42,6 +42,7 @@ class History:
         self.failures: list[Moment] = []
         self.surprises: list[Moment] = []
         self.responses: Counter[str] = Counter()
+        self.responded: dict[int, str] = {}  # the methods of requests with a known outcome, by their correlation ids
 
     def wrote(self, operation: Operation, version: int) -> None:
         """Record a write that was acknowledged as a version of its key."""

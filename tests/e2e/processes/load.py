@@ -12,6 +12,7 @@ expected is a surprise, and fails the run.
 
 import asyncio
 import gc
+import itertools
 import json
 import random
 import threading
@@ -89,7 +90,9 @@ class Connection:
             await self.close()
             self.place = place
 
-    async def request(self, method: str, path: str, fields: Any = None, token: str = "") -> tuple[int, Any]:
+    async def request(
+        self, method: str, path: str, fields: Any = None, token: str = "", correlation_id: int = 0
+    ) -> tuple[int, Any]:
         """Send one request and return status and answer.
 
         Raises:
@@ -101,6 +104,7 @@ class Connection:
             f"{method} /v1/{path} HTTP/1.1",
             "Host: conclave",
             f"X-Vault-Token: {token}",
+            *([f"X-Correlation-Id: {correlation_id}"] if correlation_id else []),
             f"Content-Length: {len(body)}",
             "\r\n",
         )
@@ -225,6 +229,7 @@ class Load:
 
     Attributes:
         has_role: whether the cluster has the AppRole `ROLE`; then half of the tokens come from logins.
+        is_audited: whether new requests get a correlation id, and count for `History.responded`.
         unaudited: the nodes that may respond with 500 because no audit device works; the outcome is then unknown.
     """
 
@@ -237,7 +242,8 @@ class Load:
         self.canary = canary
         self._seed = seed
         self.clients = clients
-        self.has_role = False
+        self.has_role = self.is_audited = False
+        self.correlation_ids = itertools.count(1)
         self.unaudited: set[str] = set()
         self._numbers = 0
         self._ends = threading.Event()
@@ -428,8 +434,9 @@ class Client:
             NotSent, Unanswered: see there.
         """
         unaudited = self.load.unaudited
+        number = next(self.load.correlation_ids) if self.load.is_audited else 0
         try:
-            status, response = await self.connection.request(method, path, fields, token or self.load.token)
+            status, response = await self.connection.request(method, path, fields, token or self.load.token, number)
         except NotSent:
             self.history.responses[UNREACHED] += 1
             raise
@@ -447,6 +454,8 @@ class Client:
             raise Unanswered("500 no audit device")
         assert self.connection.tally is not None
         self.connection.tally.responses += 1
+        if number:
+            self.history.responded[number] = method
         return status, response
 
     def _surprised(self, what: str) -> None:

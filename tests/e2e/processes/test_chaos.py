@@ -68,7 +68,8 @@ def test_members_wires_and_logs_may_fail_at_the_same_time_as_clients_write(tmp_p
 def test_workers_may_be_killed_and_frozen_while_clients_write(tmp_path: Path) -> None:
     with running(tmp_path, seed=5, has_wires=False, workers=4) as run:
         run.harm_seconds = HARM_SECONDS
-        for fault in (kill_worker, freeze_worker, freeze_node):
+        run.start_audit()
+        for fault in (kill_worker, freeze_worker, freeze_node, Run.kill):
             fault(run)
         verdict = run.finish()
 

@@ -1,13 +1,15 @@
 """Faults for nodes with worker processes. `Run.kill` and `Run.freeze` hit only the main process."""
 
+import contextlib
 import os
+import re
 import signal
 from collections.abc import Callable
 from typing import Final
 
 from tests.e2e.processes.chaos import Run
 from tests.e2e.processes.worker_watch import has_state, workers_of
-from tests.support.harness import wait_until
+from tests.support.harness import Node, wait_until
 from tests.workers.processes import children
 
 
@@ -55,7 +57,16 @@ def freeze_worker(run: Run) -> None:
     with run.fault("freeze worker", node):
         os.kill(victim, signal.SIGSTOP)
         run.observe()
-        os.kill(victim, signal.SIGCONT)
+        _continue(run, node, victim)
+
+
+def _continue(run: Run, node: Node, worker: int) -> None:
+    """A worker that was stopped in a write to the audit log has been killed."""
+    with contextlib.suppress(ProcessLookupError):
+        os.kill(worker, signal.SIGCONT)
+    if re.search(rf"a stopped worker blocks the audit log.*\b{worker}\b", node.log.read_text()):
+        run.workers.ended[node.name] += 1
+        run.workers.wait_complete(node, without=worker)
 
 
 def freeze_node(run: Run) -> None:

@@ -9,7 +9,7 @@ from typing import Final
 
 from conclave.cluster.health import Check
 from conclave.storage.wal.file_log import SEGMENT_BYTES_MAX
-from tests.e2e.processes.chaos import Run
+from tests.e2e.processes.chaos import AUDIT_DISK, Run
 from tests.e2e.processes.faults import AuditDisk
 from tests.e2e.processes.health.conditions import (
     eventually,
@@ -30,9 +30,16 @@ NO_FILES: Final = 8
 
 
 def fill_audit_disk(run: Run) -> None:
-    """Enable an audit device, and fill its disk on one node."""
+    """Change to an audit device on a small disk, and fill that on one node."""
+    assert run.audit is not None
     cluster, disks = run.cluster, run.runtime.audit_disks
-    cluster.insist(cluster.leader(), "PUT", DEVICE_PATH, AuditDisk.DEVICE)
+    cluster.insist(
+        cluster.leader(),
+        "PUT",
+        DEVICE_PATH,
+        {"type": "file", "options": {"file_path": f"{AUDIT_DISK}/{AuditDisk.FILE}"}},
+    )
+    run.audit.disable()
     node = run.any_node()
     with run.fault("full audit disk", node):
         run.load.unaudited = {each.name for each in cluster.nodes}  # The others pass on the responses of a leader.
@@ -46,9 +53,19 @@ def fill_audit_disk(run: Run) -> None:
         disks[node.name].free()
         wait_resumed(run, node)
     run.load.unaudited = set()
+    run.audit.enable()
     cluster.insist(node, "DELETE", DEVICE_PATH)
     for disk in disks.values():
+        run.audit.read(disk.directory / AuditDisk.FILE)
         (disk.directory / AuditDisk.FILE).write_bytes(b"")
+
+
+def rotate_audit_file(run: Run) -> None:
+    """Rename a node's audit file, and send SIGHUP."""
+    assert run.audit is not None
+    node = run.any_node()
+    with run.fault("audit rotation", node):
+        run.audit.rotate(node)
 
 
 def hold_connections(run: Run) -> None:
@@ -101,6 +118,7 @@ def _limited_files(node: Node, count: int) -> Iterator[None]:
 
 RESOURCE_FAULTS: Final[dict[str, Callable[[Run], None]]] = {
     "fill-audit-disk": fill_audit_disk,
+    "rotate-audit-file": rotate_audit_file,
     "hold-connections": hold_connections,
     "take-descriptors": take_descriptors,
 }

@@ -38,8 +38,10 @@ PIECE_RECORDS: Final = 512
 """Records per step of an operation that takes several."""
 _LENGTH_BYTES: Final = 2
 _DERIVED_BYTES: Final = 400
-_DERIVED_FACTOR: Final = 6
+_DERIVED_FACTOR: Final = 5
 """A cached record takes about that many bytes, and this many for each of its own."""
+_MISSING: Final = "missing"
+"""Missing records have a cache of their own, so that invalid tokens evict each other rather than valid ones."""
 
 _Names: TypeAlias = list[str]
 T = TypeVar("T")
@@ -134,16 +136,19 @@ class Directory:
         Raises:
             Corrupt, ValueError: as `get`.
         """
-        cache, place = self._barrier.caches[derive], (self.id, path)
-        known: tuple[bytes, bytes | None, T | None] | None = cache.get(place)
+        caches, place = self._barrier.caches, (self.id, path)
+        known: tuple[bytes, bytes | None, T | None] | None = caches[derive].get(place) or caches[_MISSING].get(place)
         key = self._locate(path)[0] if known is None else known[0]
         record = self._view.get(key)
         if known is not None and known[1] == record:  # Its nonce makes each version unique.
             return known[2]
-        value = None if record is None else derive(self._decrypt(key, record, self._locate(path)[1]))
-        if record is not None or len(path) <= CACHED_PATH_CHARACTERS_MAX:
-            size_bytes = _DERIVED_BYTES + len(path) + len(record or b"") * _DERIVED_FACTOR
-            cache.put(place, (key, record, value), size_bytes)
+        if record is None:
+            caches[derive].drop(place)
+            if len(path) <= CACHED_PATH_CHARACTERS_MAX:
+                caches[_MISSING].put(place, (key, None, None), _DERIVED_BYTES + len(path))
+            return None
+        value = derive(self._decrypt(key, record, self._locate(path)[1]))
+        caches[derive].put(place, (key, record, value), _DERIVED_BYTES + len(path) + len(record) * _DERIVED_FACTOR)
         return value
 
     def exists(self, path: str) -> bool:

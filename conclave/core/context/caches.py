@@ -86,9 +86,14 @@ class Caches:
         )
 
     def keep_plan(self, key: PlanKey, view: StateView, plan: Plan) -> None:
-        """Cache a plan if that is safe. The paths of a sealable namespace must not outlast its seal."""
+        """Cache a plan, unless it lacks an engine, or its path must not outlast the seal of a namespace."""
         length = len(plan.location.path)
-        if self._overlay is None or plan.lacks_engine or view.namespace.seal_ids or length > CACHED_PATH_CHARACTERS_MAX:
+        if (
+            self._overlay is None
+            or plan.engine is None
+            or view.namespace.seal_ids
+            or length > CACHED_PATH_CHARACTERS_MAX
+        ):
             return
         areas = (view.area(AREA_MOUNTS).directory.id,)
         if version := view.transaction.version_of(areas):

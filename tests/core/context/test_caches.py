@@ -1,8 +1,10 @@
 """Caches: a result is kept for as long as the records behind it are the same."""
 
+import itertools
 import weakref
 
 import pytest
+from msgspec import structs
 
 from conclave.core.context.permissions import acl_of
 from conclave.core.policy.policies import PolicyStore
@@ -122,3 +124,31 @@ async def test_a_sealed_node_remembers_nothing() -> None:
         assert not any(each() for each in caches)
         await fake.unseal()
         assert isinstance(await fake.read("sys/mounts"), Response)
+
+
+@on_loop
+async def test_a_path_that_may_lead_into_a_namespace_is_not_cached_by_the_root():
+    async with started_vault() as fake:
+        for _ in range(3):
+            await fake.read("team/kv/name")
+
+        assert not fake.pipeline.caches.plans
+
+
+@on_loop
+async def test_a_new_path_is_planned_as_without_its_neighbours():
+    paths = ["secret/data/a", "secret/data/b/", "secret/metadata/a", "secret", "secret/none", "a/b/x", "a/c/x", "a/x"]
+    paths += ["sys/leases/renew/x", "sys/leases/renew", "auth/token/lookup", "auth/token/roles/a", "auth/token/roles/b"]
+    async with started_vault() as fake:
+        await fake.mount("a/b/", "kv")
+        await fake.mount("a/c/", "kv")
+        planner = fake.pipeline.planner
+
+        for operation, pair in itertools.product(Operation, itertools.permutations(paths, 2)):
+            fake.pipeline.caches.plans.clear()
+            first, second = (request_for(operation, path) for path in pair)
+            planner.plan(first, reading(fake))
+            plans = [plan(second, reading(fake)) for plan in (planner.plan, planner._plan)]
+
+            cached, uncached = (structs.replace(each, rejection=bool(each.rejection)) for each in plans)
+            assert cached == uncached

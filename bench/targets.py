@@ -29,6 +29,7 @@ class Benchmark(NamedTuple):
 
 
 _PEERS: Final = ("wrk", "vault")
+_PROGRAMS_BY_ARGUMENT: Final = {"--peer": _PEERS, "kubernetes": ("kube-apiserver",)}
 _SOME: Final = {"FIGURES": "--operations"}
 _GROWTH: Final = (
     "bench --growth secrets=1000,10000,100000,1000000 connections=1,4,16,64,256,1024 nodes=1,3,5 "
@@ -44,7 +45,13 @@ _ENGINES: Final = (
 BENCHMARKS: Final = {
     "": Benchmark("each layer and each operation", ["bench", "bench --large"], is_recorded=False),
     "check": Benchmark("fails if a layer has become slower", ["bench.check"], (), is_recorded=False),
-    "headline": Benchmark("the main requests, beside Vault and OpenBao", ["bench.comparisons.headline"], _PEERS, _SOME),
+    "fleet": Benchmark(
+        "500 applications with TLS and audit, beside Vault and OpenBao", ["bench.fleet"], ("vault", "kube-apiserver")
+    ),
+    "variants": Benchmark(
+        "the fleet's CPU at other sizes, in namespaces, and while rights change", ["bench.fleet.variants"], ()
+    ),
+    "headline": Benchmark("single operations, beside both", ["bench.comparisons.headline"], _PEERS, _SOME),
     "distance": Benchmark(
         "the same with 1 ms between the nodes", ["bench.comparisons.distance"], (*_PEERS, "ip"), _SOME
     ),
@@ -86,7 +93,8 @@ def main(words: Sequence[str]) -> int:
     if "--record" in commands[0]:
         commands.append(["bench.pages"])
     if "--help" not in arguments:
-        _provide(_PEERS if "--peer" in arguments else benchmark.programs, commands[0])
+        more = [program for word in arguments for program in _PROGRAMS_BY_ARGUMENT.get(word, ())]
+        _provide([*benchmark.programs, *more], commands[0])
     for command in commands:
         if status := subprocess.call([sys.executable, "-m", *command]):
             return status

@@ -1,12 +1,14 @@
 """The headline operations beside Vault and OpenBao, each program with its default configuration."""
 
 import argparse
+from collections.abc import Sequence
 from typing import Any, Final
 
 from bench.comparisons import running
 from bench.harness.clusters import DEFAULT, ONE_WORKER, PEERS
 from bench.reporting import requests_page, results
-from bench.suite.operations import BY_NAME
+from bench.reporting.tables import Table
+from bench.suite.operations import BY_NAME, Measured
 
 HEADLINE_OPERATIONS: Final = {
     "read": BY_NAME["kv-v2 read, leader"],
@@ -26,18 +28,33 @@ HEADLINE_OPERATIONS: Final = {
 def main() -> None:
     """Run the benchmark."""
     parser = running.new_parser("headline", __doc__, HEADLINE_OPERATIONS)
+    running.add_earlier(parser, "instead of the peers")
     arguments = running.parse(parser)
-    running.require_peers(parser)
+    if not arguments.earlier:
+        running.require_peers(parser)
     results.run("headline", arguments, _measure, DEFAULT.workers)
 
 
 def _measure(arguments: argparse.Namespace) -> dict[str, Any]:
     operations = [operation for key, operation in HEADLINE_OPERATIONS.items() if key in arguments.operations]
+    if earlier := running.earlier(arguments, DEFAULT.workers):
+        return {"tables": [_beside_earlier(running.measure_all([DEFAULT, *earlier], operations, arguments))]}
     measured = running.measure_all([DEFAULT, *PEERS, ONE_WORKER], operations, arguments)
     compared = requests_page.comparisons(measured)
     for table in (requests_page.costs(compared), requests_page.rates(compared)):
         print(table.as_text(), end="\n\n")
     return {"operations": measured}
+
+
+def _beside_earlier(measured: Sequence[Measured]) -> Table:
+    rows = []
+    for name, programs in requests_page.comparisons(measured):
+        ours, earlier = programs.values()
+        spread = max(each.rate_spread / each.rate for each in (ours, earlier))
+        cpu, earlier_cpu = (sum(each.node_cpu_microseconds) for each in (ours, earlier))
+        rates = ours.rate, earlier.rate, ours.rate / earlier.rate, f"{spread:.0%}"
+        rows.append((name, *rates, cpu, earlier_cpu, cpu / earlier_cpu))
+    return Table(("operation", "requests/s", "earlier", "ratio", "spread", "CPU, µs", "earlier", "ratio"), rows)
 
 
 if __name__ == "__main__":

@@ -5,6 +5,7 @@ import shutil
 import sys
 from collections.abc import Collection, Iterable, Sequence
 from functools import partial
+from pathlib import Path
 from typing import Final
 
 from bench.harness.clusters import PEERS, Host, Program, temporary_clusters
@@ -41,18 +42,18 @@ def parse(parser: argparse.ArgumentParser) -> argparse.Namespace:
     return arguments
 
 
-def add_earlier(parser: argparse.ArgumentParser) -> None:
+def add_earlier(parser: argparse.ArgumentParser, place: str = "in the same rounds") -> None:
     """Add `--earlier`, which `earlier` reads."""
-    parser.add_argument("--earlier", metavar="PROGRAM", help="another build's `conclave`, in the same rounds")
+    parser.add_argument("--earlier", metavar="PROGRAM", help=f"another build's `conclave`, {place}")
 
 
 def earlier(arguments: argparse.Namespace, workers: str) -> list[Program]:
     """Return the build that `--earlier` names, if any."""
     if not arguments.earlier:
         return []
-    if arguments.record or not shutil.which(arguments.earlier):
+    if arguments.record or not (found := shutil.which(arguments.earlier)):
         raise SystemExit("--earlier must name a program, and cannot be combined with --record")
-    return [Program("earlier", (arguments.earlier,), workers)]
+    return [Program("earlier", (str(Path(found).absolute()),), workers)]
 
 
 def require_peers(parser: argparse.ArgumentParser) -> None:

@@ -165,7 +165,12 @@ def temporary_cluster(program: Program, *, size: int = 3, has_tls: bool = False)
 
 @contextlib.contextmanager
 def temporary_clusters(
-    programs: Sequence[Program], *, size: int = 3, has_tls: bool = False, hosts: Sequence[Host] = ()
+    programs: Sequence[Program],
+    *,
+    size: int = 3,
+    has_tls: bool = False,
+    hosts: Sequence[Host] = (),
+    configure: Callable[[Node], None] = lambda _: None,
 ) -> Iterator[list[Cluster]]:
     """Yield a running cluster of each program. They start together, because a peer's nodes wait long before they vote."""
     with tempfile.TemporaryDirectory(prefix="conclave-bench-") as directory, contextlib.ExitStack() as stack:
@@ -173,6 +178,8 @@ def temporary_clusters(
         for number, program in enumerate(programs):
             clusters.append(Cluster(program, Path(directory, str(number)), size=size, has_tls=has_tls, hosts=hosts))
             stack.callback(clusters[-1].stop)
+            for node in clusters[-1].nodes:
+                configure(node)
         with ThreadPoolExecutor(len(clusters)) as threads:
             list(threads.map(Cluster.form, clusters))
         yield clusters

@@ -53,7 +53,25 @@ def children_of(pid: int) -> list[int]:
 
 def own_bytes(pid: int) -> int:
     """Return the memory that a process has written to, and shares with no other."""
-    return int(Path(f"/proc/{pid}/smaps_rollup").read_text().partition("Private_Dirty:")[2].split()[0]) * 1024
+    return _memory_bytes(pid, "Private_Dirty")
+
+
+def proportional_bytes(node: Node) -> int:
+    """Return the memory of a node and its workers, with shared pages divided among their processes (PSS)."""
+    return sum(_memory_bytes(pid, "Pss") for pid in node.pids())
+
+
+def _memory_bytes(pid: int, field: str) -> int:
+    return int(Path(f"/proc/{pid}/smaps_rollup").read_text().partition(f"\n{field}:")[2].split()[0]) * 1024
+
+
+def disk_bytes(node: Node) -> int:
+    """Return the disk space of a node's data directory."""
+    sectors = 0
+    for file in node.data.rglob("*"):
+        with contextlib.suppress(FileNotFoundError):  # The node has just deleted it.
+            sectors += file.stat().st_blocks
+    return sectors * SECTOR_BYTES
 
 
 def written_to_disk(directory: Path) -> int | None:

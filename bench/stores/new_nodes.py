@@ -8,6 +8,7 @@ from typing import Final
 
 from bench.harness.clusters import Cluster, NotReady, Program
 from bench.harness.preparing import enable
+from bench.harness.processes import disk_bytes
 from bench.reporting.tables import Row
 from bench.stores import filling
 from bench.stores.servers import StoreServer
@@ -39,7 +40,7 @@ def measure(program: Program, store: StoreServer, directory: Path, count: int) -
     cluster.key, cluster.token = founder.key, founder.token
     try:
         seconds = [_seconds_to_serve(cluster, node, filled) for node in cluster.nodes]
-        cache_bytes = sum(file.stat().st_blocks * 512 for file in cluster.nodes[0].data.rglob("*"))
+        cache_bytes = disk_bytes(cluster.nodes[0])
     finally:
         cluster.stop(signal.SIGTERM)
     sizes_bytes = (filled.state_bytes, store_bytes, cache_bytes)

@@ -16,7 +16,7 @@ from bench.harness import load
 from bench.harness.clusters import CONCLAVE, Cluster
 from bench.harness.load import LoadOptions, Target
 from bench.harness.preparing import VALUE, WRITE_BODY, enable, fill
-from bench.harness.processes import usage_of_node
+from bench.harness.processes import disk_bytes, usage_of_node
 from bench.suite.events import unseal_with_leases
 
 CONNECTIONS: Final = 16
@@ -68,8 +68,7 @@ def _secrets(plan: Plan, sizes: Sequence[int]) -> list[Point]:
             figures = _reads_and_writes(cluster, plan.seconds, held, beside, fewest)
             leader = cluster.leader()
             figures["memory, MB"] = usage_of_node(leader).resident_bytes / 1e6
-            disk = sum(file.stat().st_blocks * 512 for file in leader.data.rglob("*") if file.is_file())
-            figures["disk, MB"] = disk / 1e6
+            figures["disk, MB"] = disk_bytes(leader) / 1e6
             began = time.monotonic()
             saved = leader.exchange("GET", "sys/storage/raft/snapshot", token=cluster.token, seconds_max=300)
             figures["snapshot, s"] = time.monotonic() - began

@@ -1,0 +1,1 @@
+"""`python -m bench.fleet`: many applications, with TLS and an audit device. Start with `workloads.py`."""

@@ -1,0 +1,159 @@
+"""Measures workloads on several fleets, in alternating rounds.
+
+A turn directly follows a warm-up on the same connections, so it includes deferred work, such as flushes. It lasts until its
+last operation has ended. A wrong response of Conclave fails the run. A peer's is recorded, because OpenBao's standbys may
+serve stale data.
+"""
+
+import argparse
+import asyncio
+import os
+import random
+import shutil
+import statistics
+import time
+from collections.abc import Sequence
+from contextlib import AsyncExitStack, closing, nullcontext
+from typing import Final, NamedTuple
+
+import uvloop
+from msgspec import Struct
+
+from bench.comparisons.running import positive, say
+from bench.fleet.applications import Fleet
+from bench.fleet.client import Client, run_all
+from bench.fleet.service_accounts import kubernetes_logins
+from bench.fleet.workloads import KUBERNETES, WORKLOADS, Step, changing_rights
+from bench.harness.clusters import PEERS
+from bench.harness.load import LoadFailed
+from bench.harness.processes import cpu_seconds_of
+from bench.reporting import results
+from bench.suite.operations import WARM_UP_SECONDS
+
+ROUTINGS: Final = ("all", "leader")
+RESPONSE_SECONDS_MAX: Final = 60
+
+
+class Turn(NamedTuple):
+    """The figures of one turn. CPU times and bytes are for one operation."""
+
+    rate: float
+    p99_ms: float
+    cpu_microseconds: float
+    client_microseconds: float
+    audit_bytes: float
+
+
+class Series(Struct):
+    """The turns of one workload on one fleet, with one routing. `error` is the last failure, if any."""
+
+    workload: str
+    fleet: str
+    routing: str
+    turns: list[Turn] = []
+    error: str = ""
+
+    @property
+    def median(self) -> Turn:
+        return Turn(*map(statistics.median, zip(*self.turns, strict=True)))
+
+    @property
+    def spread(self) -> float:
+        """The range of the rates, as a share of their median."""
+        rates = [each.rate for each in self.turns]
+        return (max(rates) - min(rates)) / self.median.rate
+
+
+def new_parser(module: str, description: str | None) -> argparse.ArgumentParser:
+    """Return a parser with the arguments that `measure` reads."""
+    parser = results.new_parser(module, description)
+    add = parser.add_argument
+    add("--apps", type=positive, default=500, help="applications (%(default)s)")
+    add("--workloads", nargs="+", choices=WORKLOADS, default=list(WORKLOADS), help="%(default)s")
+    add("--routings", nargs="+", choices=ROUTINGS, default=list(ROUTINGS), help="nodes with clients %(default)s")
+    add("--clients", type=positive, default=48, help="each has one request at a time (%(default)s)")
+    add("--rounds", type=positive, default=3, help="of which the median counts (%(default)s)")
+    add("--seconds", type=positive, default=2, help="length of a turn (%(default)s)")
+    add("--warm-up", type=positive, default=5, help="seconds of reads before the first round (%(default)s)")
+    return parser
+
+
+def parse(parser: argparse.ArgumentParser) -> argparse.Namespace:
+    """Return the arguments of the command line."""
+    arguments = parser.parse_args()
+    if KUBERNETES in arguments.workloads and not shutil.which("kube-apiserver"):
+        parser.error("kube-apiserver is not on the PATH; `make bench NAME=fleet` installs it")
+    return arguments
+
+
+def measure(fleets: Sequence[Fleet], arguments: argparse.Namespace) -> list[Series]:
+    """Return a series for each workload, routing and fleet.
+
+    Raises:
+        LoadFailed: Conclave gave a wrong response.
+    """
+    for fleet in fleets:
+        add_turn(Series("reads", fleet.variant.name, "all"), fleet, arguments.clients, arguments.warm_up)
+    measured: list[Series] = []
+    for workload in arguments.workloads:
+        with kubernetes_logins(fleets) if workload == KUBERNETES else nullcontext():
+            measured += _measure_workload(workload, fleets, arguments)
+    return measured
+
+
+def _measure_workload(workload: str, fleets: Sequence[Fleet], arguments: argparse.Namespace) -> list[Series]:
+    order = [(Series(workload, each.variant.name, routing), each) for routing in arguments.routings for each in fleets]
+    for number in range(arguments.rounds):
+        for series, fleet in reversed(order) if number % 2 else order:
+            if not series.error:
+                os.sync()  # Otherwise this turn would wait for the audit log of the last one.
+                add_turn(series, fleet, arguments.clients, arguments.seconds)
+    for series, _ in order:
+        turns = ", ".join(f"{each.rate:,.0f}/s at {each.cpu_microseconds:,.0f} µs" for each in series.turns)
+        say(f"{workload}, {series.routing}: {series.fleet}: {series.error or turns}")
+    return [series for series, _ in order]
+
+
+def add_turn(series: Series, fleet: Fleet, clients: int, seconds: float) -> None:
+    """Measure one more turn of a series, or record a peer's error."""
+    try:
+        series.turns.append(uvloop.run(_measure_turn(series, fleet, clients, seconds)))
+    except (LoadFailed, OSError) as error:
+        series.error = str(error) or repr(error)
+        if fleet.variant.program not in PEERS:
+            raise LoadFailed(f"{series.fleet}, {series.workload}: {series.error}") from error
+
+
+async def _measure_turn(series: Series, fleet: Fleet, client_count: int, seconds: float) -> Turn:
+    leader, step = fleet.cluster.leader(), WORKLOADS[series.workload].step
+    nodes = [leader] if series.routing == "leader" else fleet.cluster.nodes
+    async with asyncio.timeout(seconds + RESPONSE_SECONDS_MAX), AsyncExitStack() as stack:
+        ports = (nodes[number % len(nodes)].api_port for number in range(client_count))
+        clients = [stack.enter_context(closing(Client(port))) for port in ports]
+        if fleet.variant.has_changes:
+            await stack.enter_async_context(changing_rights(fleet, leader.api_port))
+        await _run_load(fleet, step, clients, WARM_UP_SECONDS)
+        before = _counters(fleet)
+        latencies = await _run_load(fleet, step, clients, seconds)
+        after = _counters(fleet)
+    elapsed, cpu, client_cpu, audit = ((now - then) / len(latencies) for then, now in zip(before, after, strict=True))
+    return Turn(1 / elapsed, sorted(latencies)[len(latencies) * 99 // 100] * 1e3, cpu * 1e6, client_cpu * 1e6, audit)
+
+
+async def _run_load(fleet: Fleet, step: Step, clients: Sequence[Client], seconds: float) -> list[float]:
+    """Let each client repeat a step for random applications; return the seconds of each step."""
+    latencies: list[float] = []
+    deadline = time.monotonic() + seconds
+
+    async def repeat(client: Client) -> None:
+        while (began := time.monotonic()) < deadline or not latencies:
+            application = random.choice(fleet.applications)
+            await step(client, application, random.choice(application.tokens))
+            latencies.append(time.monotonic() - began)
+
+    await run_all(map(repeat, clients))
+    return latencies
+
+
+def _counters(fleet: Fleet) -> tuple[float, float, float, float]:
+    return time.monotonic(), sum(map(cpu_seconds_of, fleet.cluster.nodes)), time.process_time(), fleet.audit_bytes()

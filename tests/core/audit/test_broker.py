@@ -200,3 +200,12 @@ def test_a_file_that_an_older_member_cannot_open_is_not_enabled(tmp_path, name):
         outcome = vault.write("sys/audit/a", {"type": "file", "options": {"file_path": str(tmp_path / name)}})
 
     assert "or a FIFO" in rejection(outcome)
+
+
+def test_the_time_limit_applies_again_soon_after_a_high_load():
+    rate = threaded_file.Rate()
+
+    high = [rate.is_low(1, 100 + number / 1000) for number in range(10_000)]
+    low = [rate.is_low(1, 112 + number / 40) for number in range(1000)]
+
+    assert (all(high[:50]), any(high[60:]), all(low)) == (True, False, True)

@@ -3,12 +3,12 @@
 Source: RFC 5280, section 4.
 """
 
-from functools import lru_cache
 from typing import Final, TypeVar
 
 from cryptography import x509
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
+from conclave.caching import Memo
 from conclave.sdk.x509 import LIBRARY_ERRORS, Certificate, read_certificates
 
 E = TypeVar("E", bound=x509.ExtensionType)
@@ -19,12 +19,20 @@ _TEXT_TAGS: Final = {0x0C: "utf-8", 0x12: "ascii", 0x13: "ascii", 0x14: "latin-1
 """The encodings of ASN.1's string types, by tag."""
 
 
-@lru_cache(maxsize=1024)
+_BUNDLES: Final[Memo[str, tuple[Certificate, ...]]] = Memo(
+    lambda text: tuple(map(with_key, read_certificates(text.encode(), "certificate"))),
+    lambda text, certificates: len(text) + sum(map(parsed_bytes, certificates)),
+)
+
+
 def read_bundle(text: str) -> tuple[Certificate, ...]:
     """Return the certificates of a PEM text; none for an empty string. Raises one of `UNREADABLE`."""
-    if not text:
-        return ()
-    return tuple(map(with_key, read_certificates(text.encode(), "certificate")))
+    return _BUNDLES[text] if text else ()
+
+
+def parsed_bytes(certificate: Certificate) -> int:
+    """Estimate the memory of a parsed certificate."""
+    return 4096 + 4 * len(certificate.der)
 
 
 def with_key(certificate: Certificate) -> Certificate:

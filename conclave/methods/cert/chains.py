@@ -10,19 +10,20 @@ Source: RFC 5280, section 6.
 import hashlib
 from collections.abc import Sequence
 from datetime import datetime
-from functools import lru_cache
 from typing import TYPE_CHECKING, Final
 
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from cryptography.x509.oid import NameOID
 
+from conclave.caching import Memo
 from conclave.methods.cert.certificates import (
     UNREADABLE,
     allows_clients,
     extension,
     extension_bytes,
     is_authority,
+    parsed_bytes,
     read_bundle,
     text_in,
     with_key,
@@ -79,10 +80,10 @@ def trusted_chain(chain: Sequence[Certificate], role: Role, now: datetime) -> li
     store.set_time(now)
     try:
         for anchor in anchors:
-            store.add_cert(_for_openssl(anchor))
-        own, *others = map(_for_openssl, chain)
+            store.add_cert(_FOR_OPENSSL[anchor])
+        own, *others = (_FOR_OPENSSL[each] for each in chain)
         verified = crypto.X509StoreContext(store, own, others).get_verified_chain()
-        given = {_for_openssl(each).digest("sha256"): each for each in (*chain, *anchors)}
+        given = {_FOR_OPENSSL[each].digest("sha256"): each for each in (*chain, *anchors)}
         path = [given[each.digest("sha256")] for each in verified]
         hashes = {algorithm.name for each in path[:-1] if (algorithm := each.view.signature_hash_algorithm)}
     except (crypto.X509StoreContextError, crypto.Error, *UNREADABLE):
@@ -96,11 +97,13 @@ def _may_sign(certificate: Certificate) -> bool:
     return is_authority(certificate) or certificate.view.version is x509.Version.v1
 
 
-@lru_cache(maxsize=256)
 def _for_openssl(certificate: Certificate) -> "X509":
     from OpenSSL.crypto import FILETYPE_ASN1, load_certificate  # noqa: PLC0415  # as above
 
     return load_certificate(FILETYPE_ASN1, certificate.der)
+
+
+_FOR_OPENSSL: Final = Memo(_for_openssl, lambda certificate, _: 2 * parsed_bytes(certificate))
 
 
 async def meets_constraints(certificate: Certificate, role: Role) -> bool:

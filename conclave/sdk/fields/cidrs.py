@@ -7,9 +7,9 @@ into sorted ranges without overlaps, and searched by bisection.
 import ipaddress
 from bisect import bisect_right
 from collections.abc import Sequence
-from functools import lru_cache
 from typing import Final, TypeAlias
 
+from conclave.caching import Memo
 from conclave.formats.text import clean_value
 from conclave.sdk.errors import InvalidRequest
 
@@ -19,8 +19,6 @@ _Ranges: TypeAlias = tuple[list[int], list[int]]  # first and last addresses, in
 
 CIDRS_MAX: Final = 1024
 """Limit of ranges per list: more than the largest published address lists of cloud services."""
-LISTS_REMEMBERED_MAX: Final = 256
-"""Limit of cached parsed lists: 25 MB if all have the maximum length."""
 _MAPPED_PREFIX_LENGTH: Final = 96
 """The start of the IPv4 address in `::ffff:10.0.0.0/104`."""
 
@@ -56,17 +54,17 @@ def contains(cidrs: Sequence[str], address: str) -> bool:
         ip = _unmapped(ipaddress.ip_address(address))
     except ValueError:
         return False
-    return _includes(_ranges(tuple(cidrs))[ip.version], int(ip), int(ip))
+    return _includes(_RANGES[tuple(cidrs)][ip.version], int(ip), int(ip))
 
 
 def are_within(inner: Sequence[str], outer: Sequence[str]) -> bool:
     """Whether each inner range is contained in the outer ones; True if there are no outer ones."""
     if not outer:
         return True
-    allowed = _ranges(tuple(outer))
+    allowed = _RANGES[tuple(outer)]
     return all(
         _includes(allowed[version], first, last)
-        for version, (firsts, lasts) in _ranges(tuple(inner)).items()
+        for version, (firsts, lasts) in _RANGES[tuple(inner)].items()
         for first, last in zip(firsts, lasts, strict=True)
     )
 
@@ -77,7 +75,6 @@ def _includes(ranges: _Ranges, first: int, last: int) -> bool:
     return place >= 0 and last <= lasts[place]
 
 
-@lru_cache(maxsize=LISTS_REMEMBERED_MAX)
 def _ranges(cidrs: tuple[str, ...]) -> dict[int, _Ranges]:
     """Return the addresses of a list by IP version, as ranges that neither overlap nor touch."""
     merged: dict[int, _Ranges] = {4: ([], []), 6: ([], [])}
@@ -91,6 +88,9 @@ def _ranges(cidrs: tuple[str, ...]) -> dict[int, _Ranges]:
             firsts.append(first)
             lasts.append(last)
     return merged
+
+
+_RANGES: Final = Memo(_ranges, lambda cidrs, _: 700 + 170 * len(cidrs))
 
 
 def _interface(text: str) -> Interface:

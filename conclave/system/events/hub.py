@@ -10,6 +10,7 @@ Both readers work in short steps. Before each event, they check each subscriber 
 
 import asyncio
 import logging
+import sys
 from collections import deque
 from collections.abc import Callable, Coroutine, Iterable, Iterator
 from time import perf_counter
@@ -17,8 +18,8 @@ from typing import Any, Final
 
 from typing_extensions import override
 
+from conclave.caching import Cache
 from conclave.cluster.errors import ClusterError
-from conclave.core.context.caches import bounded_put
 from conclave.core.events.emitting import namespace_of, opened
 from conclave.core.events.log import Cursor, CursorExpired, EventLog
 from conclave.core.local_node import VAULT_IS_SEALED, Event
@@ -44,7 +45,6 @@ UNREAD_ROWS_MAX: Final = 8192
 """If the live reader lags by more, its subscribers catch up from the log."""
 PIECE_EVENTS: Final = 128
 """Events that are read at once for subscribers that are behind."""
-TOPICS_MAX: Final = 16_384
 STEPS_AT_ONCE: Final = 128
 SECONDS_AT_ONCE: Final = 0.002
 PAUSE_SECONDS_MAX: Final = 0.05
@@ -70,7 +70,7 @@ class Hub(Owner):
         self._checker = Checker(node)
         self._subscribers: dict[Subscriber, int] = {}  # with the tick of their heartbeats
         self._index: PatternIndex[Subscriber] = PatternIndex()
-        self._is_wanted: dict[bytes, bool] = {}  # by topic, until the index changes
+        self._is_wanted: Cache[bytes, bool] = Cache()  # by topic, until the index changes
         self._dependents: Dependents[Subscriber] = Dependents(node.store.overlay, self._records_changed)
         self._stale: set[Subscriber] = set()  # their access must be checked again
         self._next_expiry_ns = NEVER_NS
@@ -340,7 +340,7 @@ class Hub(Owner):
     def _note_topic(self, topic: bytes, notice: Notice) -> None:
         if topic not in self._is_wanted:
             is_wanted = self._index.has_members_in(notice.namespace.path + notice.event.directory, notice.event.type)
-            bounded_put(self._is_wanted, topic, is_wanted, TOPICS_MAX)
+            self._is_wanted.put(topic, is_wanted, sys.getsizeof(topic))
 
     def _push(self, subscriber: Subscriber, notice: Notice) -> None:
         if len(subscriber.waiting) >= WAITING_MAX:

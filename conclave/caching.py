@@ -35,13 +35,13 @@ class Budget:
     """The memory of a group of caches.
 
     Attributes:
-        evictions: how many entries were dropped for lack of memory.
+        on_evicted: gets the number of entries that were dropped for lack of memory.
     """
 
     def __init__(self, limit_bytes: int = DEFAULT_BYTES) -> None:
         self.limit_bytes = limit_bytes
         self.free_bytes = limit_bytes  # at least this; only `evict` counts removed entries
-        self.evictions = 0
+        self.on_evicted: Callable[[int], None] = lambda _count: None
         self._caches: WeakValueDictionary[int, Cache[object, object]] = WeakValueDictionary()
         self._lock = threading.RLock()
 
@@ -65,7 +65,7 @@ class Budget:
             spare_bytes = min(EVICTED_BYTES, self.limit_bytes // VICTIM_SHARE)
             while (free_bytes := self.limit_bytes - self.used_bytes) < spare_bytes:
                 largest = max(self._caches.values(), key=attrgetter("size_bytes"))
-                self.evictions += largest.shrink(min(spare_bytes - free_bytes, EVICTED_BYTES))
+                self.on_evicted(largest.shrink(min(spare_bytes - free_bytes, EVICTED_BYTES)))
             self.free_bytes = free_bytes
 
     def decay(self) -> None:

@@ -1,4 +1,4 @@
-"""The number of workers of a configuration.
+"""The number of workers of a configuration, and the memory of their caches.
 
 The default and "auto" count the cores that this process may use, within the CPU limit of its container or service. The
 default also respects the memory limit. Source: the kernel's documentation of control groups, versions 1 and 2.
@@ -17,6 +17,11 @@ from conclave.config.schema import DEFAULT_WORKERS_MAX, WORKERS_MAX, ServerConfi
 PROCESS_BYTES: Final = 512 << 20
 """The default has one process for this much of a memory limit. A worker takes about 30 MB, but a limit that was chosen for
 one process may have little room left."""
+CACHE_SHARE: Final = 8
+"""By default, the caches of a node get this part of its memory. The state needs room in the page cache."""
+DEFAULT_CACHE_BYTES_MIN: Final = 16 << 20
+DEFAULT_CACHE_BYTES_MAX: Final = 128 << 20
+"""Of one process. Pauses for resizing a cache or collecting garbage grow with it."""
 
 
 def worker_count(config: ServerConfig) -> int:
@@ -33,6 +38,14 @@ def worker_count(config: ServerConfig) -> int:
     # Two processes need more processor time than one, so a fraction of a core is no reason for another.
     limits = [*cpu_limits(root, math.floor), *(limit // PROCESS_BYTES for limit in memory_limits(root))]
     return max(1, min(DEFAULT_WORKERS_MAX, cores, *limits))
+
+
+def process_cache_bytes(config: ServerConfig, processes: int) -> int:
+    """Return the cache budget of each of a node's processes."""
+    if config.cache_bytes:
+        return config.cache_bytes // processes
+    memory_bytes = min([os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE"), *memory_limits(Path("/"))])
+    return min(max(memory_bytes // CACHE_SHARE // processes, DEFAULT_CACHE_BYTES_MIN), DEFAULT_CACHE_BYTES_MAX)
 
 
 def cpu_limits(root: Path, rounded: Callable[[float], int] = math.ceil) -> Iterator[int]:

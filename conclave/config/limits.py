@@ -13,7 +13,7 @@ from msgspec import Meta, structs
 
 from conclave.config.schema import CEREMONIES
 
-_OWN_KEYS: Final = frozenset({"interval", "retain"})
+_OWN_KEYS: Final = frozenset({"cache_bytes", "interval", "retain"})
 _NEVER_NEGATIVE: Final = frozenset(
     {"default_lease_ttl", "max_lease_ttl", "max_request_duration", "x_forwarded_for_hop_skips", "lockout_threshold"}
 )

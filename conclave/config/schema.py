@@ -590,6 +590,15 @@ class ServerConfig(Struct, frozen=True):
             "core, at most 4, and at most one per 512 MiB of a memory limit; connections then move to where they cost least."
         ),
     ] = ""
+    cache_bytes: Annotated[
+        int,
+        Meta(
+            ge=1 << 20,
+            le=1 << 50,
+            description="Memory for the [caches](../guides/operate/workers.md#caches) of all processes. 0: an eighth of the "
+            "memory limit, but 16 to 128 MiB for each process. Read again at SIGHUP.",
+        ),
+    ] = 0
     plugins: Annotated[
         tuple[str, ...],
         Meta(

@@ -30,7 +30,7 @@ class UnsupportedKey(Struct, frozen=True):
 
 _PLUGINS: Final = "programs for Vault or OpenBao cannot run here; name Python packages in the key plugins"
 _PULLED: Final = "metrics are read from sys/metrics; let Prometheus or a collector's Prometheus input read them"
-_CACHES: Final = "caches are bounded, and never stale: the log itself updates them"
+_CACHES: Final = "caches are never stale; cache_bytes limits their memory"
 _STANDBYS: Final = "every standby serves reads, and none of them is stale"
 _COMPACTION: Final = "the log is compacted as the state is written to disk"
 _AUTOPILOT: Final = "members are checked ten times a second"

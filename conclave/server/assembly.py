@@ -21,10 +21,11 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from conclave.api.listener import Listeners
+from conclave.caching import BUDGET
 from conclave.cluster.errors import ClusterError
 from conclave.cluster.timing import boot_ns
 from conclave.config.addresses import Addresses
-from conclave.config.cpu_count import worker_count
+from conclave.config.cpu_count import process_cache_bytes, worker_count
 from conclave.config.display import sanitized
 from conclave.config.schema import RaftStorage, ServerConfig
 from conclave.core.local_node import Event, StopPhase
@@ -158,6 +159,13 @@ class Server:
             )
             self._pool.traces = None if config.traces is None else (config.traces, node_id)
             self.node.on_read_lease = self._pool.feed.show_read_lease
+        self._size_caches(config)
+
+    def _size_caches(self, config: ServerConfig) -> None:
+        """Set the budget of this process; each worker gets the same."""
+        processes = 1 if self._pool is None else 1 + self._pool.child_count
+        BUDGET.resize(process_cache_bytes(config, processes))
+        self.metrics.cache_limit_bytes.set(BUDGET.limit_bytes * processes)
 
     async def start(self) -> None:
         """Start every part; if one fails, stop those before it.
@@ -264,6 +272,7 @@ class Server:
         pipeline.limits.max_lease_ttl_seconds = int(config.max_lease_ttl_seconds)
         pipeline.lockouts.use_settings_of(lockouts(config))
         pipeline.caches.clear()  # plans hold the effective lifetimes of their mount
+        self._size_caches(config)
         self.vault.publish(Event.RULES_CHANGED)
         self.lifecycle.unsafe_options = unsafe_options(config)
         self.system.diagnostics = diagnostics(config)

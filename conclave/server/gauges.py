@@ -10,6 +10,7 @@ import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
+from conclave.caching import BUDGET
 from conclave.cluster.health import Check
 from conclave.cluster.replica import NodeState, Peer, SnapshotStatus
 from conclave.core.leases.jobs import Jobs
@@ -48,6 +49,8 @@ class Gauges:
         vault.background.on_expired = metrics.lease_expiration.add
         vault.store.on_committed = self._committed
         vault.store.on_node_state = self._counting(vault.store.on_node_state)
+        BUDGET.on_evicted = metrics.cache_evictions.add
+        metrics.cache_used_bytes.follow(lambda: BUDGET.used_bytes)
         self._follow_consensus()
         self._follow_health()
         self._follow_records()

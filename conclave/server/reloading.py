@@ -23,6 +23,7 @@ log = logging.getLogger(__name__)
 RELOADED: Final = frozenset(
     {
         "audit",
+        "cache_bytes",
         "default_lease_ttl_seconds",
         "disable_user_lockout",
         "enable_unauthenticated_access",

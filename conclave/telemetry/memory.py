@@ -14,6 +14,8 @@ import time
 from collections.abc import Callable
 from typing import Final
 
+from conclave.caching import BUDGET
+
 CHECK_SECONDS: Final = 5
 CHANGED_BLOCKS_MIN: Final = 10_000
 """A check collects if the number of Python's memory blocks has changed by this much: about a megabyte."""
@@ -32,6 +34,7 @@ async def release_memory(forget_unused: Callable[[], None]) -> None:
     blocks = thawed_blocks = sys.getallocatedblocks()
     for check in itertools.count(1):
         await asyncio.sleep(CHECK_SECONDS)
+        BUDGET.decay()
         is_round = check % CHECKS_PER_ROUND == 0
         if is_round:
             forget_unused()

@@ -402,6 +402,9 @@ class Metrics:
         self.worker_restarts = Counter(
             "runtime.worker_restarts", "Worker processes that have exited and were replaced."
         )
+        self.cache_used_bytes = Gauge("cache.used_bytes", "Estimated memory of the caches of all processes.")
+        self.cache_limit_bytes = Gauge("cache.limit_bytes", "Memory that the caches of all processes may use.")
+        self.cache_evictions = Counter("cache.evictions", "Cache entries that were dropped for lack of memory.")
         self.gc_runs = Gauge("runtime.total_gc_runs", "Garbage collections since the start of the process.")
         self.gc_total_pause_ns = Gauge("runtime.total_gc_pause_ns", "Total duration of all garbage collections.")
         self.gc_pause_ns = Summary(

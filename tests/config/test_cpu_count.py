@@ -1,4 +1,4 @@
-"""conclave/config/cpu_count.py and the key `workers`."""
+"""conclave/config/cpu_count.py and the keys `workers` and `cache_bytes`."""
 
 import pytest
 
@@ -85,6 +85,35 @@ def test_the_default_is_one_process_on_other_systems(count, monkeypatch):
     monkeypatch.setattr("sys.platform", "darwin")
 
     assert count("") == 1
+
+
+@pytest.mark.parametrize(
+    ("line", "machine_mib", "limits_mib", "processes", "expected_mib"),
+    [
+        ("", 65536, [256], 1, 32),
+        ("cache_bytes = 0", 65536, [4096, 1024], 2, 64),
+        ("", 2048, [1 << 43], 4, 64),
+        ("", 65536, [], 2, 128),
+        ("", 65536, [256], 4, 16),
+        ("cache_size = 131072", 512, [], 1, 64),
+        (f'cache_bytes = "{1 << 30}"', 65536, [2048], 2, 512),
+    ],
+)
+def test_the_processes_share_a_cache_budget_that_follows_the_memory(
+    monkeypatch, tmp_path, line, machine_mib, limits_mib, processes, expected_mib
+):
+    (tmp_path / "a.hcl").write_text(RAFT + REST + line)
+    config = load([tmp_path / "a.hcl"], {}).config
+    monkeypatch.setattr("os.sysconf", {"SC_PHYS_PAGES": machine_mib, "SC_PAGE_SIZE": 1 << 20}.get)
+    monkeypatch.setattr(cpu_count, "memory_limits", lambda _: [each << 20 for each in limits_mib])
+
+    assert cpu_count.process_cache_bytes(config, processes) == expected_mib << 20
+
+
+@pytest.mark.parametrize("value", ["-1", "512", '"1GiB"', "true"])
+def test_a_cache_budget_in_another_unit_is_rejected_by_name(count, value):
+    with pytest.raises(ConfigError, match="cache_bytes"):
+        count(f"cache_bytes = {value}")
 
 
 def version_1(quota):

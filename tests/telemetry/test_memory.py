@@ -4,6 +4,7 @@ import asyncio
 import gc
 import weakref
 
+from conclave.caching import Cache
 from conclave.telemetry import memory
 from tests.support.fakes import on_loop
 
@@ -25,3 +26,17 @@ async def test_a_cycle_is_collected_within_a_round_and_a_long_pause_is_not_repea
 
     assert dropped() is None
     assert not any(each is kept for each in gc.get_objects())
+
+
+@on_loop
+async def test_cache_entries_leave_gradually(monkeypatch):
+    monkeypatch.setattr(memory, "CHECK_SECONDS", 0)
+    cache, round_ended = Cache(), asyncio.Event()
+    for key in range(1000):
+        cache.put(key, None, 0)
+
+    task = asyncio.create_task(memory.release_memory(round_ended.set))
+    await round_ended.wait()
+    task.cancel()
+
+    assert 500 < len(cache) < 1000

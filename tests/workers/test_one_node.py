@@ -82,6 +82,26 @@ def test_every_worker_shows_the_metrics_of_all(lines):
     assert metric(lines[1], "runtime_workers") == 3
 
 
+def test_the_caches_of_workers_follow_a_reloaded_budget(node, lines):
+    main, worker, _ = lines
+    main.ok("POST", "sys/auth/approle", {"type": "approle"})
+    for number in range(12):
+        ranges = ["127.0.0.1/32", *(f"10.{number}.{each}.0/24" for each in range(250))]
+        role = {"role_id": f"r{number}", "bind_secret_id": False, "token_bound_cidrs": ranges}
+        main.ok("POST", f"auth/approle/role/r{number}", role)
+        token = main.ok("POST", "auth/approle/login", {"role_id": f"r{number}"})["auth"]["client_token"]
+        for line in lines:
+            line.ok("GET", "auth/token/lookup-self", token=token)
+    assert metric(worker, "cache_used_bytes") > 1_200_000
+    assert metric(worker, "cache_evictions") == 0
+
+    node.configure(more_config="cache_bytes = 1050000")
+    main.ok("POST", "sys/config/reload/settings")
+
+    assert metric(worker, "cache_used_bytes") <= metric(worker, "cache_limit_bytes") == 1_050_000
+    assert metric(worker, "cache_evictions") > 0
+
+
 def test_a_rate_limit_counts_each_request_once(lines):
     lines[1].ok("POST", "sys/quotas/rate-limit/q", {"path": "secret/", "rate": 9, "interval": "1h"})
 

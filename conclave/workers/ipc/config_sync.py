@@ -53,6 +53,7 @@ class WorkerConfig(Struct, frozen=True):
     listeners: Sequence[ListenerState]
     state_directory: Path
     log_level: int
+    cache_bytes: int
     plugins: Sequence[EntryPoint] = ()
     traces: tuple[Traces, str] | None = None  # with the node's id
 

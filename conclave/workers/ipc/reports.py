@@ -7,6 +7,7 @@ import traceback
 from msgspec import Struct, structs
 
 from conclave.api.load.capacity import Shortage
+from conclave.caching import BUDGET
 from conclave.core.state.http_settings import HttpRules, InFlight
 from conclave.storage.timings import Timings
 from conclave.telemetry import logs
@@ -24,6 +25,8 @@ class Report(Struct, array_like=True):
     shed_count: int
     shortage: Shortage
     audited: tuple[Samples, Samples]  # requests and responses
+    cache_bytes: int
+    cache_evictions: int
 
 
 def take_report(metrics: Metrics, timings: Timings, rules: HttpRules, shortage: Shortage) -> Report:
@@ -35,7 +38,10 @@ def take_report(metrics: Metrics, timings: Timings, rules: HttpRules, shortage: 
     in_flight = [structs.replace(each, request=structs.replace(each.request, body=b"")) for each in rules.in_flight()]
     shed_count, metrics.requests_shed.value = metrics.requests_shed.value, 0
     audited = metrics.audit_request.take(), metrics.audit_response.take()
-    return Report(metrics.take_requests(), counts, in_flight, shed_count, shortage, audited)
+    evictions, metrics.cache_evictions.value = metrics.cache_evictions.value, 0
+    return Report(
+        metrics.take_requests(), counts, in_flight, shed_count, shortage, audited, BUDGET.used_bytes, evictions
+    )
 
 
 def add_report(report: Report, metrics: Metrics, timings: Timings) -> None:
@@ -44,6 +50,7 @@ def add_report(report: Report, metrics: Metrics, timings: Timings) -> None:
     metrics.audit_request.add(report.audited[0])
     metrics.audit_response.add(report.audited[1])
     metrics.requests_shed.add(report.shed_count)
+    metrics.cache_evictions.add(report.cache_evictions)
     for name, count in report.record_counts.items():
         getattr(timings, name).count += count
 

@@ -27,7 +27,7 @@ class Child:
         pid: 0 before its start and after its end.
         is_ready: whether it gets new connections.
         in_flight: its open requests, as of its last report.
-        shortage: from the same report.
+        shortage, cache_bytes: from the same report.
     """
 
     config_sync: asyncio.WriteTransport
@@ -40,6 +40,7 @@ class Child:
         self.is_ready = False
         self.in_flight: list[InFlight] = []
         self.shortage = Shortage()
+        self.cache_bytes = 0
         self._open = contextlib.ExitStack()
 
     async def start(self, fork_server: ForkServer, listeners: Listeners, audit_slots: int) -> None:

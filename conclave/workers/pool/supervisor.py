@@ -17,6 +17,7 @@ import msgspec
 from conclave import plugins
 from conclave.api.listener import DRAIN_SECONDS_MAX, Listeners
 from conclave.api.listener_context import render_metrics
+from conclave.caching import BUDGET
 from conclave.cluster.timing import boot_ns
 from conclave.config.schema import Traces
 from conclave.core.local_node import Event
@@ -63,7 +64,7 @@ class Pool:
         self, count: int, fork_server: ForkServer, vault: Vault, listeners: Listeners, state: LmdbState, *, adapts: bool
     ) -> None:
         self._is_sharing = count <= SHARING_WORKERS_MAX
-        self._child_count = count - self._is_sharing
+        self.child_count = count - self._is_sharing
         self._fork_server = fork_server
         self._vault = vault
         self._listeners = listeners
@@ -89,6 +90,9 @@ class Pool:
         vault.http_rules.listeners.append(lambda: (each for child in self._children for each in child.in_flight))
         vault.http_rules.poll_workers = self._gather
         vault.pipeline.metrics.workers.follow(lambda: self._is_sharing + sum(each.is_ready for each in self._children))
+        vault.pipeline.metrics.cache_used_bytes.follow(
+            lambda: BUDGET.used_bytes + sum(each.cache_bytes for each in self._children)
+        )
         listeners.capacity.worker_shortages = lambda: (child.shortage for child in self._children)
         listeners.share(self)
 
@@ -98,7 +102,7 @@ class Pool:
         Wait briefly for workers that were asked for, so that they get the first connections.
         """
         self.sync_config()
-        ready = [asyncio.Event() for _ in range(self._child_count)]
+        ready = [asyncio.Event() for _ in range(self.child_count)]
         self._keepers = [asyncio.create_task(self._keep(each), name="worker") for each in ready]
         if not self._adapts:
             await _until_set(ready, 4 * POLL_SECONDS)
@@ -117,7 +121,13 @@ class Pool:
         """Send keys and settings to all workers, if they have changed."""
         rules, level = config_sync.rules_of(self._vault), logging.getLogger().level
         current = config_sync.WorkerConfig(
-            rules, self._listeners.states(), self._state.directory, level, plugins.added(), self.traces
+            rules,
+            self._listeners.states(),
+            self._state.directory,
+            level,
+            BUDGET.limit_bytes,
+            plugins.added(),
+            self.traces,
         )
         if current != self._config:
             self._config = current
@@ -233,6 +243,7 @@ class Pool:
                 report, keys = msgspec.msgpack.decode(reply.data, type=Report), self._vault.keys
                 add_report(report, self._vault.pipeline.metrics, Timings() if keys is None else keys.barrier.timings)
                 child.in_flight, child.shortage = report.in_flight, report.shortage
+                child.cache_bytes = report.cache_bytes
 
         child.channel.request(Poll(self.has_spare_cores()), replied)
         return reported

@@ -20,6 +20,7 @@ import msgspec
 from conclave import plugins
 from conclave.api.listener import Listeners
 from conclave.api.listener_context import Passage
+from conclave.caching import BUDGET
 from conclave.cluster.timing import boot_ns
 from conclave.core.audit.shared_file import Slots
 from conclave.core.request.pipeline import Pipeline
@@ -87,6 +88,7 @@ class Worker:
         self._local = LocalState(
             mirror, pipeline, boot_ns, self._await_config, AuditFiles(Slots(descriptors.audit_slots))
         )
+        BUDGET.on_evicted = pipeline.metrics.cache_evictions.add
         self._traces = first.traces
         serving = self._serving = Serving(self._local, self._channel)
         self._channel.handlers = {
@@ -163,6 +165,7 @@ class Worker:
         self._runtime.record_uses(is_on=given.rules.records_uses)
         self._listeners.use(given.listeners)
         logging.getLogger().setLevel(given.log_level)
+        BUDGET.resize(given.cache_bytes)
 
     def _report(self, message: messages.Poll, reply: Replied) -> None:
         self._has_spare_cores = message.has_spare_cores

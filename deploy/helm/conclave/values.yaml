@@ -149,6 +149,7 @@ server:
   extraLabels: {}
   annotations: {}
   # The server runs one process per core of its CPU limit and per 512Mi of its memory limit, at most four.
+  # Its caches take up to an eighth of the memory limit.
   # VAULT_WORKERS in extraEnvironmentVars sets another number.
   resources: {}
   uid: 100

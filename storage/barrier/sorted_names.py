@@ -12,6 +12,8 @@ from collections.abc import Iterator, Sequence
 from collections.abc import Set as AbstractSet
 from typing import Final, Protocol
 
+from conclave.caching import BUDGET
+
 LARGE_NAMES: Final = 256
 """The size from which the names of a directory are cached."""
 READ_AT_ONCE: Final = 256
@@ -30,6 +32,8 @@ work, and bounds the memory of a directory that is no longer listed."""
 DIRECTORIES_MAX: Final = 256
 CACHED_BYTES_MAX: Final = 256 << 20
 """Limits of the cache: about 1,200,000 names of usual length."""
+BUDGET_FACTOR: Final = 2
+"""It also has at most this multiple of the cache budget. It is not part of that, because a miss can take seconds."""
 _NAME_OVERHEAD_BYTES: Final = 200  # the objects of name and storage key, and their entries in a dictionary and a list
 
 
@@ -266,8 +270,8 @@ class SortedNamesCache:
 
     def trim(self) -> None:
         """Drop the least recently used directories, until the cache is within its limits."""
-        cached = self._directories
-        while len(cached) > DIRECTORIES_MAX or sum(each.size_bytes for each in cached.values()) > CACHED_BYTES_MAX:
+        cached, bytes_max = self._directories, min(CACHED_BYTES_MAX, BUDGET_FACTOR * BUDGET.limit_bytes)
+        while len(cached) > DIRECTORIES_MAX or sum(each.size_bytes for each in cached.values()) > bytes_max:
             del cached[next(iter(cached))]
 
     def clear(self) -> None:

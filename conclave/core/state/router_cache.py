@@ -8,13 +8,14 @@ from collections import OrderedDict
 from collections.abc import Callable, Iterable
 from typing import Final
 
+from conclave.caching import BUDGET
 from conclave.core.routing.mounts import Mount, MountTable, record_name
 from conclave.core.routing.router import Router
 from conclave.core.state.view import AREA_MOUNTS, StateView
 from conclave.storage.state.overlay import Overlay
 
-NAMESPACES_MAX: Final = 2048
-"""Limit of the namespaces with a cached router: about 10 KB each, with a few mounts."""
+BUDGET_BYTES_PER_ROUTER: Final = 32 << 10
+"""One namespace's router is kept for this much of the cache budget. It takes about 10 KB, with a few mounts."""
 LOOKED_UP_SEGMENTS_MAX: Final = 3
 """Segments of a path that `router_for` tries one by one."""
 
@@ -78,7 +79,7 @@ class NamespaceRouterCache:
         """Return a router with the mounts of a namespace, as seen by the transaction of `view`."""
         uuid = view.namespace.uuid
         if uuid not in self._known:
-            if len(self._known) >= NAMESPACES_MAX:
+            while len(self._known) > BUDGET.limit_bytes // BUDGET_BYTES_PER_ROUTER:
                 self._drop_oldest()
             routes, area = RouterCache(), view.area(AREA_MOUNTS).directory.id
             self._known[uuid] = routes, overlay.subscribe(area, lambda _index, key: routes.mount_changed(key))

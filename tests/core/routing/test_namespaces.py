@@ -67,7 +67,7 @@ def test_the_depth_is_limited(teams: Teams) -> None:
 
 
 def test_a_dropped_router_is_built_again_with_the_present_mounts(teams: Teams, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(router_cache, "NAMESPACES_MAX", 1)
+    monkeypatch.setattr(router_cache, "BUDGET_BYTES_PER_ROUTER", 1 << 60)
     teams.vault.fake.pipeline.caches.clear()
     teams.vault.data("team/sys/mounts")
 

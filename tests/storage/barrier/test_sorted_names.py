@@ -8,6 +8,7 @@ import weakref
 
 import pytest
 
+from conclave.caching import Budget
 from conclave.core.prepared.read_set import WatchedOverlay
 from conclave.storage.barrier import sorted_names, tree
 from conclave.storage.barrier.cipher import Barrier
@@ -221,7 +222,9 @@ async def test_a_long_page_is_of_one_moment_although_it_is_copied_in_steps(monke
     assert await listed == before
 
 
-@pytest.mark.parametrize(("limit", "value"), [("DIRECTORIES_MAX", 2), ("CACHED_BYTES_MAX", 5000)])
+@pytest.mark.parametrize(
+    ("limit", "value"), [("DIRECTORIES_MAX", 2), ("CACHED_BYTES_MAX", 5000), ("BUDGET", Budget(2500))]
+)
 def test_the_least_recently_listed_directory_is_dropped(limit, value, monkeypatch, decrypted):
     monkeypatch.setattr(sorted_names, "DIRECTORIES_MAX", 9)
     monkeypatch.setattr(sorted_names, limit, value)

@@ -36,6 +36,7 @@ class Budget:
 
     Attributes:
         on_evicted: gets the number of entries that were dropped for lack of memory.
+        lock: held during each change of a cache, so that the sizes stay exact.
     """
 
     def __init__(self, limit_bytes: int = DEFAULT_BYTES) -> None:
@@ -43,16 +44,16 @@ class Budget:
         self.free_bytes = limit_bytes  # at least this; only `evict` counts removed entries
         self.on_evicted: Callable[[int], None] = lambda _count: None
         self._caches: WeakValueDictionary[int, Cache[object, object]] = WeakValueDictionary()
-        self._lock = threading.RLock()
+        self.lock = threading.RLock()
 
     def add(self, cache: "Cache[K, V]") -> None:
         """Count a cache for as long as it exists."""
-        with self._lock:
+        with self.lock:
             self._caches[id(cache)] = cache  # type: ignore[assignment]  # Entries are only removed here.
 
     @property
     def used_bytes(self) -> int:
-        with self._lock:
+        with self.lock:
             return sum(cache.size_bytes for cache in self._caches.values())
 
     def resize(self, limit_bytes: int) -> None:
@@ -61,7 +62,7 @@ class Budget:
 
     def evict(self) -> None:
         """Drop entries until there is room for a few more."""
-        with self._lock:
+        with self.lock:
             spare_bytes = min(EVICTED_BYTES, self.limit_bytes // VICTIM_SHARE)
             while (free_bytes := self.limit_bytes - self.used_bytes) < spare_bytes:
                 largest = max(self._caches.values(), key=attrgetter("size_bytes"))
@@ -70,7 +71,7 @@ class Budget:
 
     def decay(self) -> None:
         """Drop a few random entries of each cache, so that those of deleted tokens and secrets do not stay."""
-        with self._lock:
+        with self.lock:
             for cache in list(self._caches.values()):
                 for key in cache.sample(DECAY_SHARE):
                     cache.drop(key)
@@ -100,24 +101,27 @@ class Cache(dict[K, V]):
         if size_bytes * ENTRY_SHARE > budget.limit_bytes:
             self.drop(key)
             return
-        added_bytes = size_bytes - self._sizes.get(key, 0)
-        self[key] = value
-        self._sizes[key] = size_bytes
-        self.size_bytes += added_bytes
-        budget.free_bytes -= added_bytes
+        with budget.lock:
+            added_bytes = size_bytes - self._sizes.get(key, 0)
+            self[key] = value
+            self._sizes[key] = size_bytes
+            self.size_bytes += added_bytes
+            budget.free_bytes -= added_bytes
         if budget.free_bytes < 0:
             budget.evict()
 
     def drop(self, key: K) -> None:
         """Remove an entry, if it is there."""
-        size_bytes = self._sizes.pop(key, 0)
-        self.size_bytes -= size_bytes
-        self.pop(key, None)
+        with self._budget.lock:
+            size_bytes = self._sizes.pop(key, 0)
+            self.size_bytes -= size_bytes
+            self.pop(key, None)
 
     @override
     def clear(self) -> None:
-        super().clear()
-        self._sizes, self._victims, self.size_bytes = {}, [], 0
+        with self._budget.lock:
+            super().clear()
+            self._sizes, self._victims, self.size_bytes = {}, [], 0
 
     def sample(self, share: int) -> list[K]:
         """Return one of `share` keys; each has the same chance."""

@@ -35,7 +35,7 @@ class Rule(NamedTuple):
 TO_MAIN: Final = Rule(waiting_points=1, prompt_points=-1, score_to_move=16, score_to_reconnect=32)
 """More than half of the requests wait."""
 TO_WORKER: Final = Rule(waiting_points=-4, prompt_points=1, score_to_move=1024, score_to_reconnect=8192)
-"""Less than a fifth wait. Audited reads wait only in a worker; the high scores keep the cost of their moves near 1 %."""
+"""Less than a fifth wait. Some reads wait only in a worker; the high scores keep the cost of their moves near 1 %."""
 
 
 class MovableConnection(Connection):
@@ -62,14 +62,23 @@ class MovableConnection(Connection):
 
     @override
     def _serve(self, parsed: Request | HttpResponse, body: bytes, *, is_counted: bool = False) -> None:
+        self._when_idle = None
         if not self._is_plain and self._is_due() and not (self._is_last or self._received):
             self._is_last = self._must_reconnect = self._passage.send(None)
         super()._serve(parsed, body, is_counted=is_counted)
         if self._context.admission.requests.waiting:  # Then every request waits, in any process.
             return
+        if self._request is parsed:  # An audited read gets its response at the end of this iteration.
+            self._loop.call_soon(self._count, parsed)
+        else:
+            self._count(parsed)
+
+    def _count(self, parsed: Request | HttpResponse) -> None:
         points = self._rule.waiting_points if self._request is parsed else self._rule.prompt_points
         self._score = max(0, min(self._score_max, self._score + points))
-        self._when_idle = self._move if self._is_plain and self._is_due() else None
+        if self._is_plain and self._is_due() and not self.is_closing():
+            self._when_idle = self._move
+            self._advance()
 
     @override
     def _close(self) -> None:

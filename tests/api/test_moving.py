@@ -23,7 +23,7 @@ PROXY_HEADER = b"PROXY TCP4 10.0.0.1 10.0.0.2 1 2\r\n"
 
 
 class Process(FakeVault):
-    """Responds with its name; late to a path that starts with "write"."""
+    """Responds with its name; to "audited" at the end of the iteration, and to a path that starts with "write" later."""
 
     def __init__(self, name, settings):
         super().__init__()
@@ -32,7 +32,9 @@ class Process(FakeVault):
         self.listeners = Listeners(self, [settings])
 
     def handle(self, request, done):
-        self.is_late = request.path.startswith("write")
+        self.is_late = request.path.startswith(("write", "audited"))
+        if request.path.startswith("write"):
+            done = functools.partial(asyncio.get_running_loop().call_soon, done)
         super().handle(request, done)
 
 
@@ -133,6 +135,12 @@ async def test_a_writer_moves_to_the_main_process_and_back_when_it_reads():
     async with running() as node, at_worker(node) as client:
         assert await servers_of(client, ["write"] * (MOVE + 2)) == ["worker"] * MOVE + ["main"] * 2
         assert await servers_of(client, ["read"] * (reads + 2)) == ["main"] * reads + ["worker"] * 2
+
+
+@on_uvloop
+async def test_a_reader_whose_records_are_batched_goes_to_a_worker_and_stays():
+    async with running() as node, node.connect() as client:
+        assert await servers_of(client, ["audited"] * (1 + 2 * MOVE)) == ["main"] + ["worker"] * 2 * MOVE
 
 
 @on_uvloop

@@ -38,7 +38,7 @@ from conclave.api.protocol import cors, envelope
 from conclave.api.protocol.body import Body, Malformed
 from conclave.api.protocol.collecting import SMALL_BODY_BYTES, Collected
 from conclave.api.protocol.envelope import HeaderList, HttpResponse
-from conclave.api.protocol.head import Fault, Head, Headers, read_head
+from conclave.api.protocol.head import TOKEN_HEADER, Fault, Head, Headers, read_head
 from conclave.api.protocol.translate import (
     PREFIX,
     UI_PREFIX,
@@ -77,6 +77,7 @@ _CLOSE: Final = b"connection: close\r\n"
 _KEEP: Final = b"connection: keep-alive\r\n"
 _CONTINUE: Final = b"HTTP/1.1 100 Continue\r\n\r\n"
 _PAGE_METHODS: Final = frozenset({b"GET", b"HEAD"})
+_TOKEN: Final = TOKEN_HEADER.decode()
 _ASGI: Final = "asgi"
 _BRIDGES: Final = Registry["AsgiBridge"]({_ASGI: "conclave.api.asgi_bridge:AsgiBridge"})
 
@@ -319,7 +320,7 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
         if self._held_bytes:
             self._hold(0)
         if head.headers is not self._known:
-            self._read_request_headers(head.headers)
+            self._read_request_headers(head)
         self._method = head.method
         self._is_last = head.headers.is_last
         if self._context.update_rules is not None:
@@ -348,8 +349,11 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
         else:
             self._hold(len(self._received))
 
-    def _read_request_headers(self, headers: Headers) -> None:
-        self._known = headers
+    def _read_request_headers(self, head: Head) -> None:
+        headers = self._known = head.headers
+        if head.new_token and _TOKEN not in self._audited and _TOKEN not in self._passed:
+            self._request_headers = structs.replace(self._request_headers, token=head.new_token.decode())
+            return
         self._passed_names = self._audited_names = None
         self._request_headers = request_headers_of(headers.values)
         if self._context.client_of is not None:

@@ -8,8 +8,8 @@ lone LF, a missing, second or malformed `Host`, a space before a colon, a folded
 * A server may ignore `Upgrade`: the request is served as it is.
 * Of a repeated header, the first value counts, as in Go; repeated lists (`Connection`) are joined.
 
-Clients repeat the same header block on a connection, so each block is first compared with the previous one as bytes. Sources:
-RFC 9112; RFC 9110, sections 5, 7 and 10.
+Clients repeat the same header block on a connection, so each block is first compared with the previous one as bytes. It may
+differ in its length, or in its token if the client is a proxy. Sources: RFC 9112; RFC 9110, sections 5, 7 and 10.
 """
 
 import re
@@ -24,6 +24,7 @@ HEAD_BYTES_MAX: Final = 64 * 1024
 """Request line and headers together. Vault accepts 1 MiB, but no client comes close."""
 CHUNKED: Final = -1
 """The length of a chunked body."""
+TOKEN_HEADER: Final = b"x-vault-token"
 
 _END_OF_LINE: Final = b"\r\n"
 _END_OF_HEAD: Final = b"\r\n\r\n"
@@ -45,6 +46,7 @@ _BLOCK: Final = re.compile(rb" HTTP/1\.[0-9]\r\n(?:" + FIELD + rb")*\r\n")
 _HOST: Final = re.compile(rb"[!$%&'()*+,.:;=\[\]_~0-9A-Za-z-]*")
 _LENGTH_DIGITS_MAX: Final = 18
 _LENGTH: Final = re.compile(rb"\r\n[Cc]ontent-[Ll]ength: ([1-9][0-9]{0,8})\r\n")
+_TOKEN_FIELD: Final = re.compile(rb"\r\n[Xx]-[Vv]ault-[Tt]oken: ([!-~]+)\r\n")
 
 _SINGULAR: Final = frozenset({b"content-length", b"host"})
 """Headers that must not be repeated, even with an equal value."""
@@ -60,6 +62,7 @@ class Headers(Struct, frozen=True):
     is_last: bool  # the connection closes after the response
     is_old: bool  # HTTP/1.0: has no chunks, and keeps a connection open only on request
     expects_continue: bool  # the client sends the body only after a 100 response
+    has_repeats: bool  # some name occurs more than once
 
     def fields(self) -> list[tuple[bytes, bytes]]:
         """Return all headers in order, their names in lower case."""
@@ -68,12 +71,14 @@ class Headers(Struct, frozen=True):
 
     def all(self, name: bytes) -> list[bytes]:
         """Return every value of a header, in order; its name in lower case."""
-        return [value for each, value in self.fields() if each == name] if name in self.values else []
+        if name not in self.values:
+            return []
+        return [value for each, value in self.fields() if each == name] if self.has_repeats else [self.values[name]]
 
     def decoded(self, names: Collection[str]) -> dict[str, list[str]]:
         """Return the values of those headers that are present, by their names in lower case."""
         if ALL_HEADERS in names:
-            names = [name.decode("latin-1") for name in self.values if name != b"x-vault-token"]
+            names = [name.decode("latin-1") for name in self.values if name != TOKEN_HEADER]
         return {
             name: [value.decode("utf-8", "replace") for value in self.all(name.encode())]
             for name in names
@@ -87,6 +92,7 @@ class Head(Struct, frozen=True):
     query: bytes
     headers: Headers
     length: int  # the number of received bytes that it used
+    new_token: bytes = b""  # set if the headers differ from the previous ones only in this
 
 
 class Fault(Struct, frozen=True):
@@ -110,8 +116,11 @@ def read_head(received: bytes, known: Headers | None = None) -> Head | Fault | N
         line = _OTHER_FORMS.fullmatch(received, 0, version_start) if version_start > 0 else None
         if line is None:
             return _without_line(received, line_end, known)
+    new_token = b""
     if known is not None and received.startswith(known.block, version_start):
         headers = known
+    elif known is not None and (similar := _with_other(TOKEN_HEADER, _TOKEN_FIELD, received, version_start, known)):
+        headers, new_token = similar, similar.values[TOKEN_HEADER]
     else:
         read = _with_other_length(received, version_start, known) or _read_headers(received, version_start)
         if not isinstance(read, Headers):
@@ -120,7 +129,7 @@ def read_head(received: bytes, known: Headers | None = None) -> Head | Fault | N
     method, path, query = line.group(1, 2, 3)
     if path is None:
         path = line[4] or b"/"
-    return Head(method, path, query or b"", headers, version_start + len(headers.block))
+    return Head(method, path, query or b"", headers, version_start + len(headers.block), new_token)
 
 
 def _without_line(received: bytes, line_end: int, known: Headers | None) -> Head | Fault | None:
@@ -152,16 +161,19 @@ def _with_other_length(received: bytes, start: int, known: Headers | None) -> He
     """Return the headers if they differ from the previous ones only in the digits of a positive `Content-Length`."""
     if known is None or known.body_bytes <= 0:
         return None
-    old = _LENGTH.search(known.block)
-    new = None if old is None else _LENGTH.match(received, start + old.start())
-    if old is None or new is None:
+    headers = _with_other(b"content-length", _LENGTH, received, start, known)
+    return headers and structs.replace(headers, body_bytes=int(headers.values[b"content-length"]))
+
+
+def _with_other(name: bytes, field: re.Pattern[bytes], received: bytes, start: int, known: Headers) -> Headers | None:
+    """Return the headers if they differ from the previous ones only in the value of the field that the pattern matches."""
+    old = field.search(known.block)
+    if old is None or known.has_repeats or (new := field.match(received, start + old.start())) is None:
         return None
     block = known.block.replace(old[0], new[0])
     if start + len(block) > HEAD_BYTES_MAX or not received.startswith(block, start):
         return None
-    return structs.replace(
-        known, block=block, values=known.values | {b"content-length": new[1]}, body_bytes=int(new[1])
-    )
+    return structs.replace(known, block=block, values=known.values | {name: new[1]})
 
 
 def _read_headers(received: bytes, start: int) -> Headers | Fault | None:
@@ -174,7 +186,8 @@ def _read_headers(received: bytes, start: int) -> Headers | Fault | None:
             return _fault_of(received[: start + _VERSION_BYTES])
         return Fault(400, "malformed header")
     values: dict[bytes, bytes] = {}
-    for field in block.split(_END_OF_LINE)[1:-2]:
+    fields = block.split(_END_OF_LINE)[1:-2]
+    for field in fields:
         name, _, value = field.partition(b":")
         name, value = name.lower(), value.strip(b" \t")
         if name not in values:
@@ -183,10 +196,10 @@ def _read_headers(received: bytes, start: int) -> Headers | Fault | None:
             return Fault(400, f"more than one {name.decode()} header")
         elif name in _LISTS:
             values[name] += b"," + value
-    return _frame(block, values)
+    return _frame(block, values, has_repeats=len(values) < len(fields))
 
 
-def _frame(block: bytes, values: dict[bytes, bytes]) -> Headers | Fault:
+def _frame(block: bytes, values: dict[bytes, bytes], *, has_repeats: bool) -> Headers | Fault:
     """Determine the end of the message, and whether the connection closes after it."""
     is_old = block.startswith(b" HTTP/1.0")
     host = values.get(b"host")
@@ -200,7 +213,8 @@ def _frame(block: bytes, values: dict[bytes, bytes]) -> Headers | Fault:
     length = _body_bytes(values, is_old=is_old)
     if isinstance(length, Fault):
         return length
-    options = {option.strip(b" \t") for option in values.get(b"connection", b"").lower().split(b",")}
+    connection = values.get(b"connection")
+    options = [option.strip(b" \t") for option in connection.lower().split(b",")] if connection else []
     return Headers(
         block,
         values,
@@ -208,6 +222,7 @@ def _frame(block: bytes, values: dict[bytes, bytes]) -> Headers | Fault:
         is_last=b"close" in options or (is_old and b"keep-alive" not in options),
         is_old=is_old,
         expects_continue=bool(expected) and not is_old and length != 0,
+        has_repeats=has_repeats,
     )
 
 

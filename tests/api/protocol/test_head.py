@@ -6,6 +6,7 @@ import httptools
 import pytest
 from hypothesis import given
 from hypothesis.strategies import binary, builds, lists, sampled_from, text, tuples
+from msgspec import structs
 
 from conclave.api.protocol.body import Body
 from conclave.api.protocol.head import CHUNKED, HEAD_BYTES_MAX, Fault, Head, read_head
@@ -234,4 +235,25 @@ def test_the_previous_length_does_not_change_how_a_head_is_read(before: bytes, l
     assert isinstance(previous, Head)
 
     for received in (sent, sent[:-1], sent.replace(b": t", b": u"), sent.replace(b": a", b": b")):
-        assert read_head(received, previous.headers) == read_head(received)
+        assert read_after(previous, received) == read_head(received)
+
+
+@pytest.mark.parametrize(
+    "earlier", [b"", b"X-VAULT-TOKEN: first\r\n", b"X-Vault-Token: t\r\n", b"A: X-Vault-Token: t\r\n"]
+)
+@pytest.mark.parametrize("token", [b"u", b"longer", b"", b"u ", b"\xff", b"u\n", b"u\r\n", b"u\r\nContent-Length: 7"])
+def test_the_previous_token_does_not_change_how_a_head_is_read(earlier: bytes, token: bytes) -> None:
+    form = b"GET /v1/a HTTP/1.1\r\n" + earlier + b"X-Vault-Token: %b\r\nHost: a\r\n\r\n"
+    previous, sent = read_head(form % b"t"), form % token
+    assert isinstance(previous, Head)
+
+    for received in (sent, sent[:-1], sent.replace(b": a", b": b"), sent.replace(b"1.1", b"1.0")):
+        assert read_after(previous, received) == read_head(received)
+
+
+def read_after(previous: Head, received: bytes) -> Head | Fault | None:
+    head = read_head(received, previous.headers)
+    if isinstance(head, Head) and head.new_token:
+        assert head.headers.values == previous.headers.values | {b"x-vault-token": head.new_token}
+        return structs.replace(head, new_token=b"")
+    return head

@@ -30,6 +30,7 @@ from conclave.api.load.capacity import Intake, Occupant
 from conclave.api.moving import MovableConnection, NewConnection
 from conclave.api.protocol.proxy_headers import Networks
 from conclave.api.protocol.proxy_protocol import HEADER_BYTES_MAX, BadProxyHeader, read_header
+from conclave.api.sockets.tls import ticket_count
 from conclave.api.sockets.tls_transport import TlsTransport
 from conclave.sdk.errors import forget_frames
 
@@ -42,8 +43,7 @@ QUEUE_SECONDS_MAX: Final = 50.0
 LINGER_SECONDS_MAX: Final = 1.0
 """How long to read from a rejected client: closing earlier would discard the response before the client has read it."""
 
-_HANDSHAKE: Final = b"\x16"
-"""The first byte of TLS: a record of type handshake."""
+_HELLO_BYTES_MAX: Final = 4096
 _PLAIN_HTTP_BODY: Final = b'{"errors":["Client sent an HTTP request to an HTTPS server."]}\n'
 _PLAIN_HTTP: Final = (
     b"HTTP/1.1 400 Bad Request\r\ncontent-type: application/json\r\ncontent-length: %d\r\nconnection: close\r\n\r\n%b"
@@ -156,8 +156,9 @@ class Acceptor:
         accepted, is_passed_on = arrival.socket, False
         try:
             connection.set_client(await self._client(accepted, address))
-            is_passed_on = self._tls_context() is None or await _speaks_tls(accepted)
-            await (self._open(arrival, connection) if is_passed_on else _reject_plain_http(accepted))
+            hello = b"" if self._tls_context() is None else await _peek_hello(accepted)
+            is_passed_on = not hello[:1].isalpha()  # Anything that is neither TLS nor HTTP is left for TLS to reject.
+            await (self._open(arrival, connection, hello) if is_passed_on else _reject_plain_http(accepted))
         except (OSError, TimeoutError, BadProxyHeader) as error:  # ssl.SSLError is an OSError
             log.debug("a connection failed before HTTP", extra={"reason": str(error) or type(error).__name__})
             forget_frames(error)
@@ -181,13 +182,14 @@ class Acceptor:
             named = await _take_proxy_header(accepted)
         return named if named is not None and self._proxy.trusts(address[0]) else address
 
-    async def _open(self, arrival: "_Arrival", connection: Connection) -> None:
+    async def _open(self, arrival: "_Arrival", connection: Connection, hello: bytes) -> None:
         """Give the socket to the event loop, which closes it in any case."""
         loop, tls_context = asyncio.get_running_loop(), self._tls_context()
         if tls_context is None:
             arrival.is_opening = True
             await loop.connect_accepted_socket(lambda: connection, arrival.socket)
         else:
+            tls_context.num_tickets = ticket_count(hello)  # The session copies it before the first wait.
             await arrival.shake_hands(tls_context, connection)
 
 
@@ -254,13 +256,13 @@ async def _take_proxy_header(accepted: socket.socket) -> Address | None:
         taken += seen
 
 
-async def _speaks_tls(accepted: socket.socket) -> bool:
-    """Tell whether a client starts with TLS. Anything that is neither TLS nor HTTP is left for TLS to reject."""
+async def _peek_hello(accepted: socket.socket) -> bytes:
+    """Return the first bytes that a client sends to a TLS port."""
     async with asyncio.timeout(HANDSHAKE_SECONDS_MAX):
-        first = await _peek(accepted, 1)
+        first = await _peek(accepted, _HELLO_BYTES_MAX)
     if not first:
         raise ConnectionResetError("the client closed the connection before TLS")
-    return first == _HANDSHAKE or not first.isalpha()
+    return first
 
 
 async def _reject_plain_http(accepted: socket.socket) -> None:

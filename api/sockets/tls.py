@@ -1,10 +1,11 @@
 """A listener's TLS context, created from the configured files.
 
-The files may have any common text encoding (`formats/pem.py`), and are read once. An error names the setting and the file. A
-context is never modified: new files lead to a new context, so an incomplete renewal cannot affect connections. Source:
+The files may have any common text encoding (`formats/pem.py`), and are read once. An error names the setting and the file.
+New files lead to a new context, so an incomplete renewal cannot affect connections. Source:
 Vault's documentation of the listener; Go's names of cipher suites (crypto/tls).
 """
 
+import re
 import ssl
 from collections.abc import Callable, Sequence
 from pathlib import Path
@@ -38,6 +39,10 @@ _CIPHERS: Final = {
 }
 """OpenSSL's names for the cipher suites of TLS 1.2, by their names in Go and Vault."""
 _TLS13_CIPHERS: Final = frozenset({"TLS_AES_128_GCM_SHA256", "TLS_AES_256_GCM_SHA384", "TLS_CHACHA20_POLY1305_SHA256"})
+_RECORD_HEADER_BYTES: Final = 5
+_MESSAGE_HEADER_BYTES: Final = 4
+_PSK_MODES: Final = re.compile(rb"\x00\x2d\x00(?:\x02\x01|\x03\x02|\x04\x03)")
+"""The start of the extension `psk_key_exchange_modes`. A match in random bytes only costs a ticket."""
 
 
 class TlsSettings(Struct, frozen=True):
@@ -103,6 +108,16 @@ def new_context(
     _configure(requesting, settings, files)
     requesting.prepare(files.certificates, files.key, files.client_authorities, wants_certificates)
     return requesting
+
+
+def ticket_count(first_bytes: bytes) -> int:
+    """Return the number of TLS 1.3 session tickets for a client: none if its hello shows that it cannot resume.
+
+    Go's clients cannot by default. OpenSSL would send them two all the same. Source: RFC 8446, section 4.2.9.
+    """
+    message = first_bytes[_RECORD_HEADER_BYTES:]
+    is_whole = len(message) == _MESSAGE_HEADER_BYTES + int.from_bytes(message[1:_MESSAGE_HEADER_BYTES])
+    return 0 if is_whole and not _PSK_MODES.search(message) else 1
 
 
 def _configure(context: ssl.SSLContext, settings: TlsSettings, files: TlsFiles) -> None:

@@ -1,8 +1,11 @@
-"""Large messages and the end of a connection, through every kind of listener, on the server's event loop."""
+"""Large messages, sessions and the end of a connection, through every kind of listener, on the server's event loop."""
 
 import asyncio
+import contextlib
+import http.client
 import json
 import socket
+import ssl
 
 import pytest
 import uvloop
@@ -11,7 +14,7 @@ from conclave.api.acceptor import ProxyRules
 from conclave.api.listener import Listeners, ListenerSettings
 from conclave.api.protocol.proxy_headers import Networks
 from conclave.api.sockets.listening import UnixSocket
-from conclave.api.sockets.tls import TlsSettings
+from conclave.api.sockets.tls import TlsSettings, ticket_count
 from conclave.core.state.http_settings import HttpRules
 from tests.api.conftest import FakeVault
 from tests.api.sockets.test_client_certificates import CLIENT, SERVER, caller
@@ -74,3 +77,48 @@ def test_a_unix_socket_carries_large_messages(tmp_path, monkeypatch):
             exchange(connection)
 
     assert uvloop.run(last_request(ListenerSettings(unix=UnixSocket("api")), talk)).path == "b"
+
+
+@pytest.mark.parametrize("version", ["tls12", "tls13"])
+def test_a_client_resumes_its_session(tmp_path, version):
+    file, context, reused = str(SERVER.save(tmp_path / "server.pem")), caller(tmp_path), []
+
+    def talk(port):
+        session = None
+        for _ in range(3):
+            plain = socket.create_connection(("127.0.0.1", port), timeout=60)
+            with context.wrap_socket(plain, server_hostname="127.0.0.1", session=session) as connection:
+                connection.sendall(b"GET /v1/a HTTP/1.1\r\nHost: a\r\n\r\n")
+                connection.recv(4096)
+                session = connection.session
+                reused.append(connection.session_reused)
+
+    uvloop.run(last_request(ListenerSettings(tls=TlsSettings(file, file, max_version=version)), talk))
+
+    assert reused == [False, True, True]
+
+
+def test_only_a_whole_hello_without_modes_of_resumption_gets_no_ticket(tmp_path):
+    context, sent = caller(tmp_path), ssl.MemoryBIO()
+    with pytest.raises(ssl.SSLWantReadError):
+        context.wrap_bio(ssl.MemoryBIO(), sent, server_hostname="a").do_handshake()
+    hello = sent.read()
+    without = hello.replace(b"\x00\x2d\x00", b"\xff\xff\x00")
+
+    assert [ticket_count(each) for each in (hello, without, without[:-1], without[:3])] == [1, 0, 1, 1]
+
+
+@pytest.mark.parametrize("name", ["host", "x-vault-token"])
+def test_each_request_of_a_connection_has_its_own_token(name):
+    rules = HttpRules()
+    rules.audited_headers, rules.passed_headers = {name: True}, {name}
+
+    def talk(port):
+        with contextlib.closing(http.client.HTTPConnection("127.0.0.1", port, timeout=60)) as connection:
+            for token in ("first", "second"):
+                connection.request("GET", "/v1/a", headers={"Host": "second", "X-Vault-Token": token})
+                connection.getresponse().read()
+
+    request = uvloop.run(last_request(ListenerSettings(), talk, rules))
+
+    assert [request.token] == request.headers[name].values == request.passed_headers[name] == ["second"]

@@ -152,7 +152,7 @@ def broadcast_append(raft: Raft) -> None:
 def send_append(raft: Raft, peer: int, *, send_if_empty: bool = True) -> bool:
     """Send a peer its next entries, or a snapshot if they are compacted; return whether anything was sent."""
     progress = raft.tracker.progress[peer]
-    if progress.is_paused:
+    if progress.is_paused or (not send_if_empty and progress.next == raft.log.last_index() + 1):
         return False
     previous = progress.next - 1
     try:

@@ -64,7 +64,7 @@ class AppendJobs:
         elif job.snapshot is not None:
             self._installing = job
             self._snapshot_offered(job)
-        else:
+        elif job.must_sync or job.responses:  # A commit index alone is not written.
             self._write(job)
 
     def resume(self) -> None:

@@ -61,6 +61,14 @@ def test_what_a_job_promised_is_said_when_it_is_durable_and_not_before() -> None
     assert disk.durable == [1, 2]
 
 
+def test_a_commit_index_alone_does_not_reach_the_writer() -> None:
+    disk = Disk()
+
+    disk.jobs.add(AppendJob(HardState(1, 0, 5), (), None, (), must_sync=False))
+
+    assert disk.pending == []
+
+
 def test_nothing_is_written_while_a_snapshot_is_installed_and_then_all_in_order() -> None:
     disk = Disk()
     offer = job(10, OFFER)

@@ -1,7 +1,6 @@
 """An HTTPS client that checks each response, and takes little of the cores that it shares with the servers.
 
 wrk cannot replace it: its scripts do not know which request a response belongs to, and cannot close a connection.
-TLS is pyOpenSSL's, because a handshake of `ssl` with OpenSSL 3.0 takes twice the CPU time.
 """
 
 import asyncio
@@ -12,6 +11,7 @@ from typing import Any, Final, TypeVar
 
 import httptools
 import msgspec
+from cryptography.hazmat.primitives.asymmetric import ec
 from OpenSSL import SSL
 
 from bench.harness.load import LoadFailed
@@ -25,6 +25,8 @@ TLS_RECORD_BYTES_MAX: Final = 16_384
 
 # Verifying certificates costs the servers nothing, and would take CPU time from them. No session is resumed.
 _TLS: Final = SSL.Context(SSL.TLS_CLIENT_METHOD)
+# A machine may prefer P-384, which is much slower than the X25519 of Go's clients. pyOpenSSL cannot choose X25519.
+_TLS.set_tmp_ecdh(ec.SECP256R1())
 
 
 class Client:

@@ -4,7 +4,7 @@ Decoded records are cached by the barrier (`Records.recall`), and permissions by
 """
 
 from collections.abc import Callable
-from typing import Final, TypeAlias, TypeVar
+from typing import Final, TypeAlias
 
 from conclave.caching import Cache
 from conclave.core.context.plans import Plan
@@ -15,9 +15,6 @@ from conclave.sdk.engine import Operation
 from conclave.storage.barrier.cipher import CACHED_PATH_CHARACTERS_MAX, Barrier
 from conclave.storage.state.overlay import Overlay
 
-T = TypeVar("T")
-P = TypeVar("P")
-CACHED_PLANS_MAX: Final = 8_192
 _PLAN_BYTES: Final = 800
 
 PlanKey: TypeAlias = tuple[str, Operation, str, bool]
@@ -98,10 +95,3 @@ class Caches:
         areas = (view.area(AREA_MOUNTS).directory.id,)
         if version := view.transaction.version_of(areas):
             self.plans.put(key, (plan, areas, version), _PLAN_BYTES + 3 * length + len(key[2]))
-
-
-def bounded_put(cache: dict[T, P], key: T, value: P, size_max: int) -> None:
-    """Add an entry; a full cache is emptied first, which is cheaper than tracking the order of use."""
-    if len(cache) >= size_max:
-        cache.clear()
-    cache[key] = value

@@ -4,12 +4,9 @@ Caching everything would cost more than it saves: each entry takes memory, and d
 For random reads of 100,000 secrets, caching the plans of all paths costs 5 of 90 µs per read.
 """
 
-from typing import Final, TypeVar
+from typing import Final
 
 _MARKS: Final = 255
-
-K = TypeVar("K")
-V = TypeVar("V")
 
 
 class Doorkeeper:
@@ -21,7 +18,7 @@ class Doorkeeper:
     is a Bloom filter that is cleared from time to time.
 
     Args:
-        places: size of the table; about twice the size of the cache.
+        places: size of the table; a key is forgotten after about this many others.
     """
 
     __slots__ = ("_marks", "_places")
@@ -38,25 +35,3 @@ class Doorkeeper:
             return True
         self._marks[place] = mark
         return False
-
-
-class RepeatCache(dict[K, V]):
-    """A dictionary that stores only keys that are offered repeatedly.
-
-    Args:
-        size_max: limit of entries; when it is exceeded, all are dropped.
-    """
-
-    __slots__ = ("_doorkeeper", "_size_max")
-
-    def __init__(self, size_max: int) -> None:
-        super().__init__()
-        self._size_max = size_max
-        self._doorkeeper = Doorkeeper(2 * size_max)
-
-    def offer(self, key: K, value: V) -> None:
-        """Store a value if its key was offered before."""
-        if self._doorkeeper.has_seen(key):
-            if len(self) >= self._size_max:
-                self.clear()
-            self[key] = value

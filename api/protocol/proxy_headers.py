@@ -6,20 +6,18 @@ Source: Vault's documentation of the listener, `x_forwarded_for_…`.
 """
 
 from collections.abc import Sequence
-from functools import lru_cache
 from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network
-from typing import Final, TypeAlias
+from sys import getsizeof
+from typing import TypeAlias
 
 from msgspec import Struct
 
 from conclave.api.protocol.proxy_protocol import plain_address
+from conclave.caching import Memo
 from conclave.sdk.errors import InvalidRequest
 
 Address: TypeAlias = tuple[str, int]
 """An address and a port."""
-
-_KNOWN_MAX: Final = 1024
-"""Proxies whose authorization is cached; a cluster has only a few."""
 
 
 class Networks:
@@ -27,7 +25,7 @@ class Networks:
 
     def __init__(self, texts: Sequence[str]) -> None:
         self._networks: list[IPv4Network | IPv6Network] = [ip_network(text, strict=False) for text in texts]
-        self.holds = lru_cache(maxsize=_KNOWN_MAX)(self._holds)
+        self.holds = Memo(self._holds, lambda text, _: getsizeof(text)).__getitem__
 
     def __eq__(self, other: object) -> bool:
         return isinstance(other, Networks) and other._networks == self._networks

@@ -19,7 +19,7 @@ from conclave.core.node.writes import Writes
 from conclave.core.request.authorization import NeedsLeader
 from conclave.core.request.outcomes import Done, Outcome
 from conclave.core.state.view import StateView
-from conclave.sdk.engine import Later, Request
+from conclave.sdk.engine import Later, Request, Response
 from conclave.sdk.errors import RequestError, Unavailable
 from conclave.storage.errors import is_corruption
 
@@ -52,23 +52,25 @@ class Reads:
 
     def serve(self, plan: Plan, routed: Request, view: StateView, request: Request, done: Done) -> None:
         """Serve a read. `routed` is the request with its path within the namespace of `view`."""
-        node, term = self._node, self._node.leading_term
+        node = self._node
         if not node.replica.has_read_lease():
             self._wait(_Read(request, done, (plan, routed, view), node.store.overlay.applied_index))
             return
-
-        def release(outcome: Outcome) -> None:
-            if node.leading_term == term and node.replica.has_read_lease():  # This node has led without interruption.
-                done(outcome)
-            else:
-                self._wait(_Read(request, done))
-
         node.pacer.read_count += 1
-        if not self._read(plan, routed, view, request, release):
+        if not self._read(plan, routed, view, request, done, lease_term=node.leading_term):
             self._writes.start(plan, request, done)
 
-    def _read(self, plan: Plan, routed: Request, view: StateView, request: Request, done: Done) -> bool:
-        """Serve a request from `view`; return False if the leader must do that instead."""
+    def _read(
+        self,
+        plan: Plan,
+        routed: Request,
+        view: StateView,
+        request: Request,
+        done: Done,
+        *,
+        lease_term: int | None = None,
+    ) -> bool:
+        """Serve a request from `view`, after a barrier or under a term's read lease; return False if the leader must."""
         if not self._node.store.gate.is_open:
             return False
         runner, audit = self._runner, self._runner.audit_for_read(plan, routed)
@@ -81,8 +83,19 @@ class Reads:
             result = runner.error_of(error, request.id)
             if is_corruption(error) and not self._node.is_active:
                 return False  # The leader has the same data.
+        if lease_term is not None:
+            # A later commit does not outdate a finished read that only waits for its audit records.
+            is_confirmed = isinstance(result, (Response, RequestError)) and self._node.replica.has_read_lease()
+            done = partial(self._release, lease_term, is_confirmed, request, done)
         runner.respond_to_read(request, result, audit, done)
         return True
+
+    def _release(self, term: int, is_confirmed: bool, request: Request, done: Done, outcome: Outcome) -> None:
+        """Pass on an outcome if this node has led without interruption; otherwise read again."""
+        if self._node.leading_term == term and (is_confirmed or self._node.replica.has_read_lease()):
+            done(outcome)
+        else:
+            self._wait(_Read(request, done))
 
     # -- read barriers --
 

@@ -97,7 +97,8 @@ class Slot:
 
     @tail.setter
     def tail(self, tail: Tail) -> None:
-        _TAIL.pack_into(self._memory, self._offset + _GRANT.size, *tail)
+        # One copy, because the main process also uses the tail of a killed worker.
+        self._memory[self._offset + _GRANT.size : self._offset + _STATE_AT] = _TAIL.pack(*tail)
 
     @property
     def state(self) -> int:
@@ -156,15 +157,14 @@ class SharedFile:
         if (state := slot.state) == UNUSED:
             return
         slot.state = UNUSED
+        if chain is not None:
+            chain.advance(slot.tail)
         if state == WRITING:
             self._file.suspect_torn_line()
             if chain is not None:
                 chain.end_run()
-            return
-        if state == WRITTEN_SLOWLY:
+        elif state == WRITTEN_SLOWLY:
             self._file.note_slow_write()
-        if chain is not None:
-            chain.advance(slot.tail)
 
     def unlock(self, *, may_grant: bool) -> None:
         """Renew or revoke the grant, and release the lock."""

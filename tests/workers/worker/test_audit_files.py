@@ -166,6 +166,19 @@ def test_a_worker_that_is_stopped_in_its_write_is_killed(worker, file, torn):
     assert finding(worker, file) is None
 
 
+def test_the_records_before_the_death_of_a_writing_worker_get_a_checkpoint(worker, file):
+    worker.run(enable(worker.fake, file))
+    broker = worker.fake.vault.audit_broker
+    worker.data(PATH)
+    Slots(broker.share()).find(broker.devices[0].tag()).state = WRITING
+
+    proof = worker.run(proof_of(worker.fake))
+
+    lines = file.read_bytes().splitlines(keepends=True)
+    assert proof.verify(b"".join(lines)).valid
+    assert not proof.verify(b"".join(line for line in lines if PATH.encode() not in line)).valid
+
+
 def test_a_worker_that_hangs_in_its_write_fails_only_that_device(worker, file, tmp_path):
     records = worker.audit(file)
     worker.main.write("sys/audit/other", {"type": "file", "options": {"file_path": str(tmp_path / "other")}})

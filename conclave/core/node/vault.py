@@ -223,6 +223,7 @@ class Vault(LocalNode):
 
     def seal(self) -> None:
         """Discard all keys; nothing more is read with them."""
+        self.audit_broker.write_waiting()  # A chain needs the keys to start a run.
         if self.keys is None:
             return
         self.active_since_ns = None

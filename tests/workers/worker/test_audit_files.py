@@ -212,3 +212,15 @@ def test_a_read_just_before_a_seal_is_recorded_or_rejected(worker, file, monkeyp
 
     assert records(PATH) == expected
     assert expected or rejection(outcome).startswith("Sealed")
+
+
+def test_a_read_just_before_a_seal_can_start_a_run(worker, file, monkeypatch):
+    worker.run(enable(worker.fake, file))
+    worker.call(worker.fake.vault.audit_broker.end_runs)
+    add = batches.ReadBatch.add
+    monkeypatch.setattr(batches.ReadBatch, "add", lambda *given: (add(*given), worker.fake.vault.seal()))
+
+    (outcome,) = together(worker, [PATH], in_main=True)
+
+    assert data_of(outcome)
+    assert recorded(file, PATH) == BOTH

@@ -25,22 +25,26 @@ PAUSE_SECONDS_MAX: Final = 0.02
 THAW_CHECKS_MIN: Final = 720
 THAW_GROWTH: Final = 1.25
 """Frozen objects may become cycles, too. They are examined at most once an hour, if the process has grown by this factor."""
+CACHED_BYTES_PER_BLOCK: Final = 64
+"""The growth of the caches is no reason for that long pause. This converts their size to blocks, rather too many."""
 
 _trim: Final = getattr(ctypes.CDLL(None), "malloc_trim", None)  # other C libraries lack it
 
 
 async def release_memory(forget_unused: Callable[[], None]) -> None:
     """Run until cancelled; `forget_unused` drops the cache entries."""
-    blocks = thawed_blocks = sys.getallocatedblocks()
+    blocks = thawed_blocks = first_blocks = sys.getallocatedblocks()
     for check in itertools.count(1):
         await asyncio.sleep(CHECK_SECONDS)
         BUDGET.decay()
         is_round = check % CHECKS_PER_ROUND == 0
         if is_round:
             forget_unused()
-        if check % THAW_CHECKS_MIN == 0 and blocks > thawed_blocks * THAW_GROWTH:
+        cached_blocks = BUDGET.used_bytes // CACHED_BYTES_PER_BLOCK
+        if check % THAW_CHECKS_MIN == 0 and blocks > (thawed_blocks + cached_blocks) * THAW_GROWTH:
             gc.unfreeze()
-            blocks = thawed_blocks = _collect()
+            blocks = _collect()
+            thawed_blocks = max(first_blocks, blocks - cached_blocks)
         elif is_round or abs(sys.getallocatedblocks() - blocks) >= CHANGED_BLOCKS_MIN:
             blocks = _collect()
 

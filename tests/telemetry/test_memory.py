@@ -3,6 +3,9 @@
 import asyncio
 import gc
 import weakref
+from unittest.mock import Mock
+
+import pytest
 
 from conclave.caching import Cache
 from conclave.telemetry import memory
@@ -40,3 +43,20 @@ async def test_cache_entries_leave_gradually(monkeypatch):
     task.cancel()
 
     assert 500 < len(cache) < 1000
+
+
+@pytest.mark.parametrize(("cached_bytes", "thaws"), [(0, 1), (64 << 20, 0)])
+@on_loop
+async def test_frozen_objects_are_examined_only_after_growth_outside_the_caches(monkeypatch, cached_bytes, thaws):
+    monkeypatch.setattr(memory, "CHECK_SECONDS", 0)
+    monkeypatch.setattr(memory, "THAW_CHECKS_MIN", 2)
+    monkeypatch.setattr(memory, "BUDGET", Mock(used_bytes=cached_bytes))
+    monkeypatch.setattr(memory, "gc", Mock())
+    monkeypatch.setattr("sys.getallocatedblocks", Mock(side_effect=[250_000] + [1_000_000] * 100))
+    round_ended = asyncio.Event()
+
+    task = asyncio.create_task(memory.release_memory(round_ended.set))
+    await round_ended.wait()
+    task.cancel()
+
+    assert memory.gc.unfreeze.call_count == thaws

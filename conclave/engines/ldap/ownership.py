@@ -81,12 +81,12 @@ def single_changes(changes: Iterable[EntryChange], spared: Container[str] = ()) 
                 yield replace(change, changes=[part])
 
 
-async def check_absent(session: Session, creation: Iterable[EntryChange], password: str) -> set[int]:
+async def check_absent(session: Session, creation: Sequence[EntryChange], password: str) -> set[int]:
     """Raise the directory's rejection in advance if an entry or value that is to be added exists.
 
     Return the indexes of the changes for which the engine may not search. A directory reports a hidden entry as missing.
     """
-    unchecked = set()
+    unchecked: set[int] = set()
     replaced: set[str] = set()  # Earlier changes decide about these entries and attributes.
     for index, change in ((index, part) for index, each in enumerate(creation) for part in single_changes([each])):
         if change.kind != "modify":
@@ -94,6 +94,8 @@ async def check_absent(session: Session, creation: Iterable[EntryChange], passwo
             is_new = dn and _name(dn) not in replaced and (change.kind == "add" or _name(dn) != _name(change.dn))
             if is_new and not await _check_entry(session, dn, has_new_parent=_name(_parent(dn)) in replaced):
                 unchecked.add(index)
+            if change.kind == "rename":  # Searches under the new name do not find the entry's values and children yet.
+                unchecked.update(range(index + 1, len(creation)))
             replaced |= {_name(change.dn), _name(dn)}
             continue
         (part,) = change.changes

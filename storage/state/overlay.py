@@ -158,6 +158,8 @@ class Overlay:
         versions: a number for each 16-byte prefix. A committed change under it gives it one that this process has never used.
     """
 
+    has_read_set = False  # see `Transaction`
+
     def __init__(self, state: StateStore, *, keeps_outcomes: bool = True) -> None:
         self._state = state
         self._keeps_outcomes = keeps_outcomes

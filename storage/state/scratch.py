@@ -40,6 +40,7 @@ class Scratch(Transaction):
     """
 
     __slots__ = ("_buffer", "_buffered_bytes", "_environment", "_lmdb", "_undo", "_unwritten_bytes")
+    has_read_set = False
 
     def __init__(self, directory: Path) -> None:
         self.is_writable = True

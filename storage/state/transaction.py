@@ -30,6 +30,7 @@ _CLOSED: Final = "cannot write in a transaction whose step has ended"
 class Underlying(Protocol):
     """What a transaction reads: an `Overlay`, which documents these members, or a substitute."""
 
+    has_read_set: bool
     swapped_at: int
     followers: MutableMapping[bytes, Follower]
     versions: Memo[bytes, int]
@@ -84,6 +85,11 @@ class Transaction:
     def is_outdated(self) -> bool:
         """Whether a restored state has replaced the one that this transaction saw."""
         return self._swapped_at != self._overlay.swapped_at
+
+    @property
+    def has_read_set(self) -> bool:
+        """Whether it belongs to a prepared write, which fails if anything that it has read changes."""
+        return self._overlay.has_read_set
 
     @property
     def has_changes(self) -> bool:

@@ -33,6 +33,8 @@ class ReadSet(Struct, array_like=True, gc=False):
 class WatchedOverlay(Underlying):
     """The committed state, for a transaction that writes. Its reads are recorded, instead of seeing proposals."""
 
+    has_read_set = True
+
     def __init__(self, overlay: Overlay) -> None:
         self.read_set = ReadSet(overlay.applied_index)
         self.swapped_at = overlay.swapped_at

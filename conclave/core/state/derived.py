@@ -18,7 +18,7 @@ K = TypeVar("K", bound=Hashable)
 V = TypeVar("V")
 
 REPEATED_READS_MAX: Final = 8
-"""A write repeats this many reads instead of relying on the areas, so that other changes in them are no conflict."""
+"""A prepared write repeats this many reads instead of relying on the areas, so that other changes in them are no conflict."""
 _ENTRY_BYTES: Final = 700
 _READ_BYTES: Final = 170
 
@@ -74,6 +74,7 @@ class Derived(Generic[K, V]):
 
     @staticmethod
     def _version(view: StateView, entry: _Entry[V]) -> int:
-        if view.transaction.is_writable and entry.read_count <= REPEATED_READS_MAX:
+        transaction = view.transaction
+        if transaction.is_writable and transaction.has_read_set and entry.read_count <= REPEATED_READS_MAX:
             return 0
-        return view.transaction.version_of(entry.area_ids)
+        return transaction.version_of(entry.area_ids)

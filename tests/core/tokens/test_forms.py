@@ -175,7 +175,7 @@ def puts_of(vault, create):
 def test_the_cost_of_a_login(vault):
     puts, read_count = puts_of(vault, lambda: log_in(vault))
 
-    assert (len(puts), read_count) == (3, 8)  # One read looks for the mount's lockouts.
+    assert (len(puts), read_count) == (3, 7)  # One read looks for the mount's lockouts.
     assert sum(len(key + value) for key, value in puts) < 700
 
 
@@ -185,7 +185,7 @@ def test_the_cost_of_a_child_token(vault):
 
     puts, read_count = puts_of(vault, lambda: as_token(vault, parent, "create", {"policies": ["parent"], "ttl": "1h"}))
 
-    assert (len(puts), read_count) == (4, 7)
+    assert (len(puts), read_count) == (4, 8)  # One read looks for revoked prefixes.
     assert sum(len(key + value) for key, value in puts) < 750
 
 

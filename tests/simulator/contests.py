@@ -10,6 +10,7 @@ from typing import Any, Final, TypeAlias
 from conclave.cluster.replica import NodeState
 from conclave.core.node.validation import AGE_NS_MAX
 from conclave.core.request.outcomes import Outcome
+from conclave.core.state.derived import REPEATED_READS_MAX
 from conclave.sdk.engine import Operation, Response
 from conclave.sdk.errors import Sealed, Unavailable
 from conclave.sdk.importing.record import time_ns_of
@@ -78,9 +79,9 @@ class Client:
             raise Unsettled
         return outcome
 
-    async def new_token(self, policy: str, uses: int = 0) -> str:
+    async def new_token(self, policy: str, uses: int = 0, others: Sequence[str] = ()) -> str:
         """Create a token, and give the standbys some time to learn of it."""
-        made = await self.arrange("auth/token/create", {"policies": [policy], "num_uses": uses})
+        made = await self.arrange("auth/token/create", {"policies": [policy, *others], "num_uses": uses})
         await asyncio.sleep(self.world.random.uniform(0.0, 0.2))
         return str(auth_of(made).client_token)
 
@@ -167,7 +168,9 @@ async def revocation(client: Client) -> None:
 async def policy_change(client: Client) -> None:
     """A permission ends with the change of its policy."""
     await client.arrange("sys/policies/acl/changing", MAY_WRITE)
-    token = await client.new_token("changing")
+    # With few policies, the leader checks their records; with many, their area.
+    others = [f"other-{number}" for number in range(REPEATED_READS_MAX if client.rounds % 3 else 0)]
+    token = await client.new_token("changing", others=others)
     await client.send(f"secret/data/{client.name}-before", VALUE, token)  # The standby caches the permission.
     await client.arrange("sys/policies/acl/changing", MAY_READ)
     client.expect_successes([await client.send(f"secret/data/{client.name}", VALUE, token)], 0, "forbidden writes")

@@ -26,7 +26,7 @@ class InMemory(httpx.BaseTransport):
         return httpx.Response(response.status_code, headers=response.headers, content=await response.aread())
 
     async def _application(self, scope, receive, send):
-        headers = Headers(b"", {}, 0, is_last=False, is_old=False, expects_continue=False)
+        headers = Headers(b"", {}, 0, is_last=False, is_old=False, expects_continue=False, has_repeats=False)
         caller = Caller(("127.0.0.1", 50000), (), headers, None, has_tls=False)
         await self._endpoint({**scope, "state": {"caller": caller}}, receive, send)
 

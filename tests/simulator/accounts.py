@@ -17,6 +17,7 @@ from msgspec import Struct
 from conclave.core.leases.store import leases_of
 from conclave.crypto.primitives import new_base62
 from conclave.sdk.engine import Engine, HeldLease, Lease, MountContext, Operation, Response, operation
+from conclave.sdk.messages import REQUEST_SECONDS_MAX
 from tests.simulator.nodes.faults import Faults
 from tests.simulator.nodes.loop import Stuck, current_process
 from tests.simulator.nodes.server import Server
@@ -28,8 +29,8 @@ from tests.support.fakes import data_of
 PLAY_SECONDS: Final = 12.0
 CLIENTS: Final = 4
 TTLS: Final = (3, 8, 15)
-SETTLE_SECONDS: Final = 40.0
-"""By then a lease without an account, or an account without a lease, counts as forgotten."""
+SETTLE_SECONDS: Final = REQUEST_SECONDS_MAX + 30.0
+"""By then a lease without an account, or an account without a lease, counts as forgotten. A lost call takes long."""
 
 
 class Directory:
@@ -234,5 +235,5 @@ async def _story(world: AccountWorld, play_seconds: float) -> None:
     await world.wait_until(world.is_balanced, SETTLE_SECONDS, "accounts and leases do not agree")
     await world.wait(2 * max(TTLS))
     await world.wait_until(
-        lambda: not world.directory.accounts and not world.leases(), 10, "accounts outlive their leases"
+        lambda: not world.directory.accounts and not world.leases(), SETTLE_SECONDS, "accounts outlive their leases"
     )

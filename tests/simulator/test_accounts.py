@@ -21,6 +21,11 @@ def test_accounts_and_leases_agree_whatever_dies(seed: int) -> None:
 
 
 @pytest.mark.slow
+def test_a_seed_with_accounts_can_be_replayed() -> None:
+    assert play(2, play_seconds=2) == play(2, play_seconds=2)
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "name",
     [

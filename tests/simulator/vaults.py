@@ -28,6 +28,8 @@ from conclave.engines import REGISTRY as ENGINES
 from conclave.methods import REGISTRY as METHODS
 from conclave.sdk.engine import Engine, Operation, Response
 from conclave.sdk.errors import InvalidRequest, RequestError, Sealed, Unavailable
+from conclave.storage.barrier import cipher
+from conclave.storage.barrier.keyring import NONCE_BYTES
 from conclave.storage.barrier.seal import ROOT_KEY_KEY, unwrap_root_key
 from conclave.storage.errors import WrongKey
 from conclave.storage.state.memory import MemoryState
@@ -149,7 +151,11 @@ class VaultWorld(World):
 
     def run(self, story: Coroutine[Any, Any, None]) -> None:
         """Run a story in which the seed also decides tokens, ids and the order of storage keys."""
-        with replaced(os, "urandom", self._secrets.randbytes):
+        with (
+            replaced(os, "urandom", self._secrets.randbytes),
+            # Blocks of nonces expire by the real clock, which would then decide all later random bytes.
+            replaced(cipher, "next_nonce", lambda: os.urandom(NONCE_BYTES)),
+        ):
             super().run(story)
 
     async def ask(

@@ -65,7 +65,7 @@ class Slot:
             return True
         until_seconds = time.monotonic() + seconds_max
         while time.monotonic() < until_seconds:
-            time.sleep(PAUSE_SECONDS)
+            time.sleep(PAUSE_SECONDS)  # A blocking `lockf` has no time limit.
             if self.try_lock():
                 return True
         return False

@@ -162,7 +162,7 @@ class Rule(Struct, frozen=True, omit_defaults=True, gc=False):
 
 
 class Policy(Struct, frozen=True, eq=False, dict=True, weakref=True):
-    """A parsed document. No two instances are equal, so a new version can be recognized without comparing the rules."""
+    """A parsed document. No two instances are equal, so `acl.py` finds its merged rules without comparing them."""
 
     name: str
     rules: tuple[Rule, ...]

@@ -230,7 +230,7 @@ class HttpClient:
     def _request(
         self, method: str, path: str, content: bytes | None, form: Mapping[str, str] | None, headers: Mapping[str, str]
     ) -> "httpx.Request":
-        import httpx  # noqa: PLC0415
+        import httpx  # noqa: PLC0415  # slow to import
 
         if self._last_url is None or self._last_url[0] != path:
             self._last_url = path, httpx.URL(self._address + path)

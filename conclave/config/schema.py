@@ -434,6 +434,10 @@ class Snapshots(Struct, frozen=True):
         float, Meta(ge=1, le=SNAPSHOT_INTERVAL_SECONDS_MAX, description="The time between two snapshots.")
     ] = field(default=SNAPSHOT_INTERVAL_SECONDS, name="interval")
     retain: Annotated[int, Meta(ge=1, le=SNAPSHOTS_RETAINED_MAX, description="How many of the newest are kept.")] = 7
+    allowed_paths: Annotated[
+        tuple[str, ...],
+        Meta(description="The directories in which `local` archives may lie; all nodes must share them."),
+    ] = ()
 
 
 class Webhooks(Struct, frozen=True):
@@ -536,6 +540,9 @@ class ServerConfig(Struct, frozen=True):
         Traces | None, Meta(description="Turns on [traces](../guides/operate/traces.md); needs the extra `traces`.")
     ] = None
     snapshots: Annotated[Snapshots, Meta(description="Backups that the node saves by itself.")] = Snapshots()
+    pause_jobs: Annotated[
+        bool, Meta(description="For restore drills: no revocations, rotations or webhooks reach external systems.")
+    ] = False
     webhooks: Annotated[Webhooks, Meta(description="The addresses that webhooks may call.")] = Webhooks()
     audit: Annotated[
         tuple[AuditDevice, ...], Meta(description="Audit devices; the same on every node. Read again at SIGHUP.")

@@ -11,7 +11,7 @@ COPY . .
 # What `conclave version` shows. The build does not see the repository; without this argument the image names no commit.
 ARG CONCLAVE_REVISION=
 # The extras of pyproject.toml, also for the Debian package. Fewer of them make a smaller image.
-ARG EXTRAS=clouds,databases,etcd,kubernetes,ldap,seals,traces
+ARG EXTRAS=clouds,databases,etcd,kubernetes,ldap,s3,seals,traces
 # A machine with a package index or authority of its own hands them in as secrets, which stay out of every layer.
 RUN --mount=type=secret,id=pip,target=/etc/pip.conf,required=false \
     --mount=type=secret,id=ca,target=/etc/ssl/pip-ca.pem,required=false \

@@ -74,3 +74,15 @@ class InvalidSealConfig(StorageError):
 
 class SnapshotMismatch(StorageError):
     """A chunk does not belong to the snapshot that is being installed; the installation starts again."""
+
+
+class ObjectStoreError(StorageError):
+    """The directory or bucket of an archive has failed, or its settings are invalid."""
+
+
+class ConditionUnsupported(ObjectStoreError):
+    """A bucket rejects conditional writes."""
+
+
+class NotArchived(StorageError):
+    """An archive does not have the state of the requested time."""

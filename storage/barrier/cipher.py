@@ -203,6 +203,11 @@ def in_bucket(key: bytes, bucket_key: bytes) -> bytes:
     return bucket_key[:_BUCKET_END] + key[_BUCKET_END:]
 
 
+def key_term_of(record: bytes) -> int:
+    """Return the key term that an encrypted record names."""
+    return int.from_bytes(record[1 : _PREFIX.stop], "big")
+
+
 def _prefix_of(key_term: int) -> bytes:
     return bytes([RECORD_VERSION]) + key_term.to_bytes(4, "big")
 

@@ -32,7 +32,7 @@ import msgspec
 from msgspec import Struct
 
 from conclave.storage.errors import Corrupt, SnapshotMismatch, WrongKey
-from conclave.storage.snapshot.stored_gzip import Packer, Unpacker
+from conclave.storage.snapshot.stored_gzip import Packer, Readable, Unpacker
 from conclave.storage.snapshot.stream import CHUNK_BYTES_MAX, Manifest, Pairs, Progress, RecordCheck, Stream, advance
 from conclave.storage.state.ranges import RecordSource
 
@@ -51,6 +51,8 @@ REGULAR_FILE: Final = b"0"
 LENGTH_BYTES: Final = 4
 META_VERSION: Final = 1
 """The `Version` in `meta.json` of a state that every release can read; later states have their cluster version there."""
+SEAL_LOCATION: Final = hashlib.blake2b(b"snapshot sums", digest_size=32, person=b"conclave.sums").digest()
+"""The associated data of the encrypted checksums, like the storage key of a record."""
 
 EncryptSums = Callable[[bytes], bytes]
 
@@ -238,8 +240,9 @@ class Checking:
         progress: the position after the last checked chunk.
     """
 
-    def __init__(self, source: IO[bytes], decrypt_sums: DecryptSums | None = None) -> None:
+    def __init__(self, source: Readable, decrypt_sums: DecryptSums | None = None) -> None:
         self.progress = Progress()
+        self._sums = self.encrypted_sums = b""
         self._decrypt_sums = decrypt_sums
         self._archive = _Archive(source)
         self._meta: Meta | None = None
@@ -266,7 +269,9 @@ class Checking:
         sums = self._archive.content(SUMS, SUMS_BYTES_MAX)
         if sums != _sums(written_meta, digest.hexdigest()):
             raise SnapshotMismatch("the snapshot's SHA-256 sums are not those of its parts")
-        self._check_keys(sums)
+        self._sums, self.encrypted_sums = sums, self._archive.last_content(ENCRYPTED_SUMS, SUMS_BYTES_MAX)
+        if self._decrypt_sums is not None:
+            self.check_keys(self._decrypt_sums)
         self._archive.check_trailer()
 
     def _check_stream(self, meta: Meta) -> None:
@@ -275,14 +280,12 @@ class Checking:
         if meta != _meta(self.progress.manifest, meta.configuration.servers, meta.size, meta.version):
             raise SnapshotMismatch(f"{META} describes another snapshot than {STATE}")
 
-    def _check_keys(self, sums: bytes) -> None:
-        encrypted = self._archive.last_content(ENCRYPTED_SUMS, SUMS_BYTES_MAX)
-        if self._decrypt_sums is None:
-            return
-        if not encrypted:
+    def check_keys(self, decrypt_sums: DecryptSums) -> None:
+        """Check `SHA256SUMS.sealed`, after the last record; raises like `verify_file`."""
+        if not self.encrypted_sums:
             raise WrongKey("the snapshot has no encrypted checksums, so its keys may not be those of this cluster")
-        opened = self._decrypt_sums(encrypted)
-        if opened is not None and opened != sums:
+        opened = decrypt_sums(self.encrypted_sums)
+        if opened is not None and opened != self._sums:
             raise SnapshotMismatch("the snapshot's encrypted checksums do not match")
 
 
@@ -299,7 +302,7 @@ def _decode_meta(written: bytes) -> Meta:
 class _Archive:
     """Reads the members of a snapshot file in order."""
 
-    def __init__(self, source: IO[bytes]) -> None:
+    def __init__(self, source: Readable) -> None:
         self._unpacked = Unpacker(source)
         self._next: TarInfo | None = None  # a header that was read, and not consumed yet
 

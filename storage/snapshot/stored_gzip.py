@@ -8,7 +8,7 @@ Sources: RFC 1952 (gzip); RFC 1951, section 3.2.4 (stored blocks).
 
 import struct
 import zlib
-from typing import IO, Final
+from typing import Final, Protocol
 
 from conclave.storage.errors import Corrupt
 
@@ -49,10 +49,14 @@ def _block_head(kind: int, size: int) -> bytes:
     return _BLOCK.pack(kind, size, size ^ BLOCK_BYTES_MAX)
 
 
+class Readable(Protocol):
+    def read(self, count: int, /) -> bytes: ...
+
+
 class Unpacker:
     """Reads such a file. The read that reaches the end also checks the trailer."""
 
-    def __init__(self, source: IO[bytes]) -> None:
+    def __init__(self, source: Readable) -> None:
         """Read from `source`, positioned at the start of the file; it need not be seekable."""
         self._source = source
         self._sum = self._size = 0

@@ -1,0 +1,179 @@
+"""A directory as an object store, usually on a network file system.
+
+* A file has mode 0600, and is synced before it gets its name. A hard link gives it that name only if the name is free.
+* Only `upload` creates the directory. If it vanishes with its bases, further segments must fail.
+* Each call runs in a daemon thread, so a hanging file system blocks neither other work nor the end of the process.
+"""
+
+import asyncio
+import contextlib
+import os
+import threading
+import time
+from collections.abc import AsyncGenerator, AsyncIterable, Callable, Sequence
+from concurrent.futures import Future
+from functools import partial
+from pathlib import Path
+from typing import Final, TypeVar
+
+from typing_extensions import override
+
+from conclave.formats.files import sync_directory
+from conclave.storage.archive.objects import PIECE_BYTES, ObjectStore, deadline
+from conclave.storage.archive.segment import SEGMENT_BYTES_MAX
+from conclave.storage.errors import ObjectStoreError
+
+T = TypeVar("T")
+
+THREADS_MAX: Final = 64
+"""Calls at a time, including those that hang beyond their deadline."""
+DELETES_MAX: Final = 200
+"""Files that are deleted within one deadline."""
+ABANDONED_SECONDS: Final = 3600
+"""An incomplete file that has not grown for this long was left by a crash."""
+_INCOMPLETE: Final = ".upload-{}.incomplete"
+
+
+class DirectoryStore(ObjectStore):
+    def __init__(self, path: Path) -> None:
+        self._path = path.absolute()
+        self._threads = threading.Semaphore(THREADS_MAX)
+
+    @override
+    def url(self, name: str = "") -> str:
+        return (self._path / name).as_uri()
+
+    @override
+    async def create(self, name: str, data: bytes) -> bool:
+        return await self._run("write", name, partial(self._create, name, data), len(data))
+
+    def _create(self, name: str, data: bytes) -> bool:
+        fresh = self._new_file()
+        try:
+            _append(fresh, data)
+            return self._publish(fresh, name, os.link)
+        finally:
+            fresh.unlink(missing_ok=True)
+
+    @override
+    async def upload(self, name: str, pieces: AsyncIterable[bytes]) -> None:
+        await self._run("write", "", self._prepare)
+        fresh, size_bytes = await self._run("write", "", self._new_file), 0
+        try:
+            async for piece in pieces:
+                size_bytes += len(piece)
+                await self._run("write", name, partial(_append, fresh, piece), len(piece))
+            await self._run("write", name, partial(self._publish, fresh, name, os.replace), size_bytes)
+        except BaseException:
+            self._start(fresh.unlink)
+            raise
+
+    def _prepare(self) -> None:
+        for directory in (*reversed(self._path.parents), self._path):
+            _make_directory(directory)
+        for file in self._path.glob(_INCOMPLETE.format("*")):
+            with contextlib.suppress(FileNotFoundError):
+                if file.stat().st_mtime < time.time() - ABANDONED_SECONDS:
+                    file.unlink()
+
+    def _new_file(self) -> Path:
+        fresh = self._path / _INCOMPLETE.format(os.urandom(8).hex())
+        fresh.touch(0o600, exist_ok=False)
+        return fresh
+
+    def _publish(self, fresh: Path, name: str, give_name: Callable[[Path, Path], None]) -> bool:
+        target = self._path / name
+        with fresh.open("r+b") as file:
+            os.fsync(file.fileno())
+        _make_directory(target.parent)
+        try:
+            give_name(fresh, target)
+        except FileExistsError:
+            return False
+        finally:  # An existing name may be that of an earlier attempt, which failed before this step.
+            sync_directory(target.parent)
+        return True
+
+    @override
+    async def read(self, name: str) -> bytes | None:
+        def content() -> bytes | None:
+            try:
+                return _read(self._path / name, 0, SEGMENT_BYTES_MAX)
+            except FileNotFoundError:
+                return None
+
+        return await self._run("read", name, content)
+
+    @override
+    async def stream(self, name: str) -> AsyncGenerator[bytes, None]:
+        offset = 0
+        while piece := await self._run("read", name, partial(_read, self._path / name, offset, PIECE_BYTES)):
+            offset += len(piece)
+            yield piece
+
+    @override
+    async def list(self, directory: str = "", *, after: str = "", before: str = "") -> dict[str, int]:
+        def sizes() -> dict[str, int]:
+            found = {}
+            with contextlib.suppress(FileNotFoundError), os.scandir(self._path / directory) as files:
+                for file in files:
+                    name = f"{directory}/{file.name}" if directory else file.name
+                    if after < name and (not before or name < before) and file.is_file():
+                        with contextlib.suppress(FileNotFoundError):
+                            found[name] = file.stat().st_size
+            return dict(sorted(found.items()))
+
+        return await self._run("list", directory, sizes)
+
+    @override
+    async def delete(self, names: Sequence[str]) -> None:
+        def unlink(start: int) -> None:
+            for name in names[start : start + DELETES_MAX]:
+                (self._path / name).unlink(missing_ok=True)
+
+        for start in range(0, len(names), DELETES_MAX):
+            await self._run("delete in", "", partial(unlink, start))
+
+    async def _run(self, verb: str, name: str, work: Callable[[], T], size_bytes: int = 0) -> T:
+        failure = f"cannot {verb} {self._path / name}"
+        try:
+            async with deadline(failure, size_bytes):
+                return await asyncio.wrap_future(self._start(work))
+        except OSError as error:
+            raise ObjectStoreError(f"{failure}: {(error.strerror or 'it failed').lower()}") from error
+
+    def _start(self, work: Callable[[], T]) -> Future[T]:
+        future: Future[T] = Future()
+        future.set_running_or_notify_cancel()
+
+        def run() -> None:
+            try:
+                future.set_result(work())
+            except Exception as error:  # noqa: BLE001  (the caller gets it)
+                future.set_exception(error)
+            finally:
+                self._threads.release()
+
+        if self._threads.acquire(blocking=False):
+            threading.Thread(target=run, name="archive", daemon=True).start()
+        else:
+            future.set_exception(ObjectStoreError(f"{self._path} does not respond"))
+        return future
+
+
+def _make_directory(path: Path) -> None:
+    if not path.exists():
+        path.mkdir(0o700, exist_ok=True)
+        sync_directory(path.parent)
+
+
+def _append(path: Path, data: bytes) -> None:
+    with path.open("r+b") as file:  # Unlike "a", this mode does not create a deleted file again.
+        file.seek(0, os.SEEK_END)
+        file.write(data)
+
+
+def _read(path: Path, offset: int, bytes_max: int) -> bytes:
+    with path.open("rb") as file:
+        file.seek(offset)
+        return file.read(min(bytes_max, os.fstat(file.fileno()).st_size))

@@ -1,0 +1,165 @@
+"""Reads the state that a snapshot file or a bundle holds. It needs no keys, but a caller that has them must `authenticate`.
+
+The keyring of the resulting state authenticates the whole file. A rotation or rekeying only adds key terms, and a restore,
+which can drop some, starts from a new base.
+"""
+
+import hashlib
+from collections.abc import Iterator
+from pathlib import Path
+from typing import IO, Final, Self
+
+from msgspec import Struct, structs
+
+from conclave.storage.archive.bundle import Contents, check_base, read_contents, read_segments
+from conclave.storage.archive.segment import Segment
+from conclave.storage.archive.sorting import SortedChanges
+from conclave.storage.barrier.cipher import Barrier, key_term_of
+from conclave.storage.barrier.keyring import Keyring
+from conclave.storage.errors import Corrupt, SnapshotMismatch, WrongKey
+from conclave.storage.snapshot.archive import SEAL_LOCATION, Checking, Meta
+from conclave.storage.snapshot.stream import Pairs
+from conclave.storage.state.store import Applied
+from conclave.storage.state.writeset import WriteSet
+
+STEP_BYTES: Final = 256 << 10
+"""Segments of about this size are read in one step."""
+
+
+class Replayed(Struct, frozen=True):
+    """The state of a file.
+
+    Attributes:
+        meta: of the base.
+        count: the number of records.
+        index, term, time_ns: of the last entry, with the cluster's time.
+        date_ns: the date that was fetched; `time_ns` for a plain snapshot.
+        version: the highest cluster version of its parts.
+        segments: their number; 0 for a plain snapshot.
+    """
+
+    meta: Meta
+    count: int
+    index: int
+    term: int
+    time_ns: int
+    date_ns: int
+    version: int
+    segments: int
+
+
+class Replay:
+    """The records of a file. It blocks on the disk, and one thread at a time uses it.
+
+    Args:
+        source: seekable; it stays open, and must not change.
+        directory: for a temporary file, which is at most as large as the segments.
+    """
+
+    def __init__(self, source: IO[bytes], directory: Path) -> None:
+        self._source = source
+        self._directory = directory
+        self._changes = SortedChanges(directory)
+        self._last: Segment | None = None  # once all changes are sorted
+        self._applied = Applied()
+        self._version = 0
+        self._checked: tuple[Checking, Replayed] | None = None
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        self._changes.close()
+
+    def records(self) -> Iterator[Pairs]:
+        """Yield the records in order, in short steps, some of them empty. They are valid only if the iteration ends.
+
+        Raises:
+            Corrupt, SnapshotMismatch: the file is damaged, or not a snapshot.
+            Full: the temporary file cannot be written.
+        """
+        contents = read_contents(self._source)
+        if contents is not None and self._last is None:
+            yield from self._sort(contents)
+            read_contents(self._source)
+        base = None if contents is None else _Part(self._source, contents.base_bytes)
+        checking, count = Checking(base or self._source), 0
+        records = (pairs for _, pairs in checking.records())
+        for pairs in records if base is None else self._changes.applied_to(records):
+            count += len(pairs)
+            yield pairs
+        meta, manifest = checking.result()
+        last = manifest.applied if base is None else self._applied
+        result = Replayed(meta, count, last.index, last.term, last.time_ns, last.time_ns, meta.version, 0)
+        if contents and base and self._last:
+            check_base(self._last.header.base, base.digest.digest())
+            if meta.index != self._last.header.base.index:
+                raise SnapshotMismatch(f"the base does not end at the entry that segment {contents.last_segment} names")
+            segments, version = contents.last_segment - contents.first_segment + 1, max(meta.version, self._version)
+            result = structs.replace(result, date_ns=contents.date_ns, version=version, segments=segments)
+        self._checked = checking, result
+
+    def result(self) -> Replayed:
+        """Describe the state, after a whole pass through `records`."""
+        assert self._checked is not None, "the records come first"
+        return self._checked[1]
+
+    def authenticate(self, keyring: Keyring) -> None:
+        """Check that the holder of a keyring wrote the file, after a whole pass through `records`.
+
+        Args:
+            keyring: the one among these records.
+
+        Raises:
+            WrongKey, SnapshotMismatch: the file was changed.
+        """
+        assert self._checked is not None, "the records come first"
+        checking, last = self._checked[0], self._last
+        try:
+            checking.check_keys(lambda sealed: Barrier(keyring).decrypt_record(SEAL_LOCATION, sealed))
+        except Corrupt as error:
+            raise WrongKey("the snapshot's seal does not open") from error
+        # A key that was retired before the base must not add to it.
+        if last and (last.header.key_term < key_term_of(checking.encrypted_sums) or not last.is_authentic(keyring)):
+            raise SnapshotMismatch(f"segment {last.header.number} has a wrong tag: it or an earlier object was changed")
+
+    def _sort(self, contents: Contents) -> Iterator[Pairs]:
+        progress, _ = next(Checking(_Part(self._source, contents.base_bytes)).records())
+        assert progress.manifest is not None, "the first chunk is the manifest"
+        self._changes.close()  # of a pass that did not end
+        self._changes, self._applied, step_bytes = SortedChanges(self._directory), progress.manifest.applied, 0
+        for segment in read_segments(self._source, contents):
+            self._add(segment, contents)
+            if (step_bytes := step_bytes + len(segment.encoded)) >= STEP_BYTES:
+                step_bytes = 0
+                yield []
+        self._last = segment
+
+    def _add(self, segment: Segment, contents: Contents) -> None:
+        index, term, time_ns = self._applied.index, self._applied.term, self._applied.time_ns
+        for entry in segment.entries:
+            if entry.date_ns > contents.date_ns or entry.index > contents.last_index:
+                break
+            if entry.index > index:
+                write_set = WriteSet.decode(entry.data)
+                self._changes.add(write_set, len(entry.data))
+                index, term, time_ns = entry.index, entry.term, max(time_ns, write_set.time_ns)
+        self._applied, self._version = Applied(index, term, time_ns), max(self._version, segment.header.version)
+
+
+class _Part:
+    """The next bytes of a file as a file of their own, with their SHA-256."""
+
+    def __init__(self, source: IO[bytes], size_bytes: int) -> None:
+        self._source = source
+        self._left_bytes = size_bytes
+        self.digest = hashlib.sha256()
+
+    def read(self, count: int, /) -> bytes:
+        piece = self._source.read(min(count, self._left_bytes))
+        self._left_bytes -= len(piece)
+        self.digest.update(piece)
+        return piece

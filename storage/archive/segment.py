@@ -1,0 +1,295 @@
+"""Segments: the numbered objects of an archive, each with the log entries since the previous one. Pure.
+
+    "CNCLSEG" | version (1 byte) | msgpack [header, entries] | tag (32) | SHA-256 of all that (32)
+
+Rules it enforces:
+
+* A header has the checksums of the previous segment and of the newest base. So the tag of one segment authenticates
+  everything that a replay up to it reads.
+* The tag's key term exists before the segment's first entry, so the keyring at any cut has it.
+* A *date* is a time of the wall clock, in nanoseconds since 1970. Dates never go back, except at a reset.
+"""
+
+import hashlib
+import hmac
+from collections.abc import Sequence
+from typing import Annotated, Final
+
+from msgspec import DecodeError, Meta, Raw, Struct, msgpack, structs
+
+from conclave.storage.barrier.cipher import key_term_of
+from conclave.storage.barrier.keyring import Keyring
+from conclave.storage.barrier.seal import CLEAR_KEYS
+from conclave.storage.errors import Corrupt, UnsupportedFormat, WrongKey
+from conclave.storage.state.writeset import VERSION, WriteSet
+
+ENTRIES_BYTES_MAX: Final = 4 << 20
+"""A writer ends a segment when the data of its entries reaches this size."""
+SEGMENT_BYTES_MAX: Final = 16 << 20
+"""The longest accepted segment: the smallest entries take three times the size of their data."""
+FILE_PREFIX: Final = r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,127}"
+BASE_NAME: Final = rf"\A({FILE_PREFIX})-([0-9]{{12}})-[0-9a-f]{{16}}\.snap\Z"
+_MAGIC: Final = b"CNCLSEG\x01"
+_HASH_BYTES: Final = 32
+
+_Count = Annotated[int, Meta(ge=0, le=(1 << 63) - 1)]
+
+
+class Entry(Struct, frozen=True, array_like=True, gc=False):
+    """An applied log entry. `data` is an encoded write set, or empty."""
+
+    index: _Count
+    term: _Count
+    date_ns: _Count
+    data: bytes
+
+
+class Position(Struct, frozen=True, array_like=True):
+    """The last entry that a segment covers. By `digest`, a writer tells whether its own log continues there."""
+
+    index: _Count
+    term: _Count
+    digest: bytes = b""
+
+
+class Base(Struct, frozen=True, array_like=True):
+    """A snapshot file in an archive. `next_segment` sets the fields from `segment` on.
+
+    Attributes:
+        checksum: its SHA-256.
+        index: of its last entry.
+        key_term: the active one in its keyring.
+        first_segment: where its replay begins. Segments continue during its upload, so this can be before `segment`.
+        segment: the first one that names it.
+        since_ns: the first date that is restored from it.
+        gap_since_ns: the start of a gap that ends at `since_ns`; 0 if there is none.
+        is_reset: whether it replaces the state, instead of following from the earlier entries.
+    """
+
+    name: Annotated[str, Meta(pattern=BASE_NAME)]
+    size_bytes: _Count
+    checksum: bytes
+    index: _Count
+    key_term: _Count
+    first_segment: _Count
+    segment: _Count = 0
+    since_ns: _Count = 0
+    gap_since_ns: _Count = 0
+    is_reset: bool = False
+
+
+class Header(Struct, frozen=True, array_like=True):
+    """The place of a segment in its archive. New fields go last, with defaults.
+
+    Attributes:
+        number: from 1.
+        owner: the id of the consensus cluster that wrote it.
+        claims: the numbers of all segments so far with a new owner.
+        previous: the previous segment's checksum.
+        version: the cluster version.
+        base: the newest one.
+        after_index, last: it covers the entries after the former, up to the latter. Those without data are left out.
+        since_ns, until_ns: the same as dates. No write that was acknowledged before `until_ns` is in a later segment.
+        key_term: of its tag.
+        next_key_term: of the next segment's tag, unless that names a new base.
+    """
+
+    number: _Count
+    owner: str
+    claims: tuple[_Count, ...]
+    previous: bytes
+    version: _Count
+    base: Base
+    after_index: _Count
+    last: Position
+    since_ns: _Count
+    until_ns: _Count
+    key_term: _Count
+    next_key_term: _Count
+
+    @property
+    def is_reset(self) -> bool:
+        """Whether its entries follow its base instead of the previous segment."""
+        return self.base.is_reset and self.base.segment == self.number
+
+
+class _Body(Struct, frozen=True, array_like=True):
+    header: Header
+    entries: Raw
+
+
+class _Outline(Struct, frozen=True, array_like=True, gc=False):
+    """A `WriteSet` whose changes stay encoded."""
+
+    time_ns: int
+    puts: Raw
+    deletes: Raw
+
+
+_decode_outline = msgpack.Decoder(_Outline).decode
+
+
+class Segment:
+    """The segment with these bytes, which was found under this number.
+
+    Raises:
+        Corrupt: it is damaged, has another number, or a newer version wrote it.
+    """
+
+    def __init__(self, encoded: bytes, number: int) -> None:
+        self.encoded, self.checksum = encoded, encoded[-_HASH_BYTES:]
+        content = memoryview(encoded)[:-_HASH_BYTES]
+        if not encoded.startswith(_MAGIC[:-1]) or hashlib.sha256(content).digest() != self.checksum:
+            raise Corrupt(f"segment {number} is damaged: its checksum is wrong")
+        if not encoded.startswith(_MAGIC):
+            raise UnsupportedFormat(f"segment {number} was written by a newer version of Conclave")
+        try:
+            body = msgpack.decode(content[len(_MAGIC) : -_HASH_BYTES], type=_Body)
+        except (DecodeError, UnicodeDecodeError, RecursionError) as error:
+            raise Corrupt(f"segment {number} is damaged: it does not decode") from error
+        self.header, self._entries = body.header, body.entries
+        if self.header.number != number:
+            raise Corrupt(f"segment {number} is misplaced: it has the content of segment {self.header.number}")
+        if not 1 <= self.header.base.first_segment <= self.header.base.segment <= number:
+            raise Corrupt(f"segment {number} is damaged: it names a later base")
+
+    @property
+    def entries(self) -> list[Entry]:
+        """The entries, decoded at each call; raises `Corrupt`."""
+        try:
+            return msgpack.decode(self._entries, type=list[Entry])
+        except (DecodeError, RecursionError) as error:
+            raise Corrupt(f"segment {self.header.number} is damaged: its entries do not decode") from error
+
+    def check_link(self, previous: "Segment") -> None:
+        """Raise `Corrupt` unless this segment was written after that one."""
+        if self.header.previous != previous.checksum:
+            raise Corrupt(
+                f"segment {self.header.number} does not follow segment {previous.header.number}: "
+                "one of them was changed, or belongs to another archive"
+            )
+
+    def is_authentic(self, keyring: Keyring) -> bool:
+        """Whether a key of this keyring made the tag."""
+        key = keyring.terms.get(self.header.key_term)
+        content, tag = memoryview(self.encoded)[: -2 * _HASH_BYTES], self.encoded[-2 * _HASH_BYTES : -_HASH_BYTES]
+        return key is not None and hmac.compare_digest(tag, _tag(key.key, hashlib.sha256(content).digest()))
+
+
+def entry_of(index: int, term: int, data: bytes, ahead_ns: int) -> Entry:
+    """Return an applied entry without its request id and its response, which can hold key shares. A staged one has no data.
+
+    Args:
+        ahead_ns: the cluster's time minus the wall clock, when the entry was applied.
+    """
+    if not data:
+        return Entry(index, term, 0, b"")
+    outline = _decode_outline(memoryview(data)[1:])
+    kept = data[:1] + msgpack.encode(outline) if data[0] == VERSION else b""
+    return Entry(index, term, outline.time_ns - ahead_ns, kept)
+
+
+def next_segment(
+    previous: Segment | None,
+    entries: Sequence[Entry],
+    keyring: Keyring,
+    *,
+    owner: str,
+    version: int,
+    until_ns: int,
+    last: Position,
+    base: Base | None = None,
+    reset_ns: int | None = None,
+) -> Segment:
+    """Return the segment that follows `previous`. Without entries it is a heartbeat, and with another owner a claim.
+
+    Args:
+        until_ns: see `Header`; raised to the date of the last entry.
+        base: a new one. Without a reset, `previous` must have reached its index.
+        reset_ns: the date of `base`, if the entries follow that instead of `previous`. Each claim needs it.
+
+    Raises:
+        WrongKey: the keyring lacks the key term for the tag.
+    """
+    header = _continued(previous, base) if reset_ns is None else _reset(previous, base, owner, reset_ns)
+    assert header.owner == owner, "a claim is a reset"
+    assert last.index >= header.after_index, "only a reset goes back in the log"
+    dated, date_ns = [], header.since_ns
+    for entry in entries:
+        assert header.after_index < entry.index <= last.index, "an entry is in one segment"
+        if entry.data:
+            date_ns = max(date_ns, entry.date_ns, header.since_ns + 1)
+            dated.append(Entry(entry.index, entry.term, date_ns, entry.data))
+    next_key_term = max(header.key_term, _last_key_term(dated))
+    header = structs.replace(
+        header, version=version, last=last, until_ns=max(until_ns, date_ns), next_key_term=next_key_term
+    )
+    return Segment(encode_segment(header, dated, keyring), header.number)
+
+
+def _continued(previous: Segment | None, base: Base | None) -> Header:
+    assert previous is not None, "an archive begins with a reset"
+    old = previous.header
+    if base is not None:
+        assert old.base.index <= base.index <= old.last.index, "a base serves each date of the segments that name it"
+        base = structs.replace(base, segment=old.number + 1, since_ns=old.until_ns)
+    base = base or old.base
+    return structs.replace(
+        old,
+        number=old.number + 1,
+        previous=previous.checksum,
+        base=base,
+        after_index=old.last.index,
+        since_ns=old.until_ns,
+        key_term=max(old.next_key_term, base.key_term),
+    )
+
+
+def _reset(previous: Segment | None, base: Base | None, owner: str, date_ns: int) -> Header:
+    assert base is not None, "a reset needs a base"
+    old = previous.header if previous else None
+    number, claims = (old.number + 1, old.claims) if old else (1, ())
+    gap_since_ns = old.until_ns if old and old.until_ns + 1 < date_ns else 0
+    return Header(
+        number=number,
+        owner=owner,
+        claims=claims if old and old.owner == owner else (*claims, number),
+        previous=previous.checksum if previous else b"",
+        version=0,
+        base=structs.replace(
+            base, first_segment=number, segment=number, since_ns=date_ns, gap_since_ns=gap_since_ns, is_reset=True
+        ),
+        after_index=base.index,
+        last=Position(base.index, 0),
+        since_ns=date_ns,
+        until_ns=date_ns,
+        key_term=base.key_term,
+        next_key_term=base.key_term,
+    )
+
+
+def _last_key_term(entries: Sequence[Entry]) -> int:
+    """Return the key term of the last record, or 0. The writer's active term can be newer than the entries."""
+    for entry in reversed(entries):
+        for key, value in reversed(WriteSet.decode(entry.data).puts):
+            if key not in CLEAR_KEYS:
+                return key_term_of(value)
+    return 0
+
+
+def encode_segment(header: Header, entries: Sequence[Entry], keyring: Keyring) -> bytes:
+    """Return the bytes of a segment; raises like `next_segment`."""
+    if header.key_term not in keyring.terms:
+        raise WrongKey(f"segment {header.number} needs key term {header.key_term}, which this cluster lacks")
+    body = msgpack.encode((header, entries))
+    digest = hashlib.sha256(_MAGIC)
+    digest.update(body)
+    tag = _tag(keyring.terms[header.key_term].key, digest.digest())
+    digest.update(tag)
+    encoded = b"".join((_MAGIC, body, tag, digest.digest()))
+    assert len(encoded) <= SEGMENT_BYTES_MAX, "a reader must accept each segment"
+    return encoded
+
+
+def _tag(key: bytes, digest: bytes) -> bytes:
+    return hashlib.blake2b(digest, digest_size=_HASH_BYTES, key=key, person=b"conclave.segment").digest()

@@ -63,7 +63,13 @@ FORM: Final = "application/x-www-form-urlencoded"
 METRICS_PATH: Final = "sys/metrics"
 MONITOR_PATH: Final = "sys/monitor"
 STREAMED_PATHS: Final = frozenset(
-    {"sys/import", MONITOR_PATH, "sys/storage/raft/snapshot", "sys/storage/raft/snapshot-force"}
+    {
+        "sys/import",
+        MONITOR_PATH,
+        "sys/storage/raft/snapshot",
+        "sys/storage/raft/snapshot-dry-run",
+        "sys/storage/raft/snapshot-force",
+    }
 )
 """Paths whose bodies are sent and received piece by piece, without a limit on the whole."""
 SPECIAL_PATHS: Final = STREAMED_PATHS | {METRICS_PATH}

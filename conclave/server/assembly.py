@@ -125,6 +125,7 @@ class Server:
         directory = self._storage.directory
         private = () if directory is None else (directory.resolve(),)
         self.vault = Vault(self.store, self.node, self.node, self.node, ENGINES, METHODS, limits, private)
+        self.vault.jobs.is_paused = config.pause_jobs
         self._timekeeper = Timekeeper(self.vault, clock, config.storage.data_directory)
         pipeline = self.vault.pipeline
         pipeline.lockouts = lockouts(config)

@@ -46,6 +46,11 @@ class Plan(Struct, frozen=True):
     lacks_engine: bool = False
     is_loading: bool = False
 
+    @property
+    def may_change_outside(self) -> bool:
+        """Whether its coroutine may change an external system. Logins only ask one."""
+        return self.writes and self.is_authenticated and self.engine is not None and self.engine.calls_outside
+
     def outside_seconds(self, request: Request) -> float:
         """Return how long a request may wait for external systems; 0 if its operation calls none."""
         if self.engine is None or self.declaration is None:

@@ -13,7 +13,7 @@ the response then waits for: a commit, the read lease or a read barrier. The ord
 import os
 import time
 from collections.abc import Coroutine, Mapping
-from contextlib import AbstractAsyncContextManager, nullcontext
+from contextlib import AbstractAsyncContextManager, closing, nullcontext
 from functools import partial
 from typing import Any, Final
 
@@ -210,8 +210,11 @@ class Pipeline:
     ) -> Response:
         """Run a coroutine and its last step, whose response is recorded in the same entry, and wrapped on request."""
         try:
-            async with _time_limit(context):
-                response = await work
+            with closing(work):
+                if context.plan.may_change_outside:
+                    self.runtime.leader_services.require_unpaused()
+                async with _time_limit(context):
+                    response = await work
         except TimeoutError:
             raise Unavailable(NO_RESPONSE) from None
         except SystemExit as error:

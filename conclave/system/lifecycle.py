@@ -23,6 +23,7 @@ from msgspec import Struct, structs
 import conclave
 from conclave.cluster.errors import ClusterError, JoinRejected, NoQuorum, NotAlone, NotLeader
 from conclave.cluster.replica import AutopilotRules, JoinTicket, NewMember, NodeState
+from conclave.core.background.job_runner import PAUSED
 from conclave.core.local_node import Event
 from conclave.core.node.vault import REMOVED, Vault
 from conclave.core.policy.policies import PolicyStore
@@ -33,6 +34,7 @@ from conclave.core.seal.rotation import rotate
 from conclave.core.seal.shares import encode_share
 from conclave.core.seal.unseal_public_key import current_public_key
 from conclave.core.state.autopilot_rules import read_rules
+from conclave.core.state.clock import note_restore
 from conclave.core.state.state_machine import RESTORING, ProposalResult, result_of
 from conclave.core.state.view import AREA_CLUSTER, AREA_MOUNTS, AREA_POLICIES, StateView, area_id
 from conclave.sdk.errors import InternalError, InvalidRequest, RequestError, Unavailable
@@ -294,6 +296,9 @@ class Lifecycle:
         warning = NOT_FOUNDED if self._is_half_founded else self._unsealer.warning
         status |= {"storage_type": self.node.storage_type, "removed_from_cluster": self.condition == "removed"}
         warnings = list(filter(None, (self.vault.membership.store_fault, warning)))
+        if self.vault.jobs.is_paused:
+            status["pause_jobs"] = True
+            warnings.append(PAUSED)
         return status | ({"warnings": warnings} if warnings else {})
 
     def announce(self) -> None:
@@ -518,7 +523,10 @@ class Lifecycle:
         view = vault.view(keys, transaction)
         view.area(AREA_CLUSTER).put(AUTHORITY_KEY, own)
         rotate(view, keys)
-        return await result_of(lambda done: vault.store.commit(transaction, done)) is ProposalResult.COMMITTED
+        note_restore(view)
+        result = await result_of(lambda done: vault.store.commit(transaction, done))
+        vault.background.wake()
+        return result is ProposalResult.COMMITTED
 
     # -- ceremonies --
 

@@ -1,4 +1,4 @@
-"""Background work: after the wall clock was set, schedules the `clock_task` of each mount whose engine has one.
+"""Background work: after the wall clock was set or a snapshot restored, schedules the `clock_task` of each mount.
 
 The end of a round is stored, so the next leader repeats an unfinished one.
 """
@@ -7,9 +7,9 @@ from typing import Final
 
 from conclave.cluster.clocks import TOLERANCE_NS
 from conclave.core.leases.jobs import Job, JobKind, Jobs
-from conclave.core.routing.mounts import SYSTEM_PATH, Mount
-from conclave.core.state.clock import NOTIFIED, store_offset, stored_offset_ns
-from conclave.core.state.view import AREA_MOUNTS, AREA_NAMESPACES, StateView
+from conclave.core.routing.mounts import FIXED_PATHS, Mount
+from conclave.core.state.clock import NOTIFIED, RESTORED, Restore, last_restore, store_offset, stored_offset_ns
+from conclave.core.state.view import AREA_CLUSTER, AREA_MOUNTS, AREA_NAMESPACES, StateView
 
 NOTIFIED_MAX: Final = 64
 """Mounts examined by one step."""
@@ -28,12 +28,16 @@ class ClockTasks:
     def __init__(self, ahead_ns: int) -> None:
         self.ahead_ns = ahead_ns
         self.is_waiting = False
+        self._restored_ns = 0
         self._places = [("", b"")]  # ids of namespaces, each with the position in its mounts
         self._cursor: bytes | None = b""  # in the list of namespaces; None at its end
 
     def step(self, root: StateView, limit: int) -> int:
         """Examine at most `limit` mounts; return 0 if nothing is left to do now."""
-        if abs(self.ahead_ns - stored_offset_ns(root, NOTIFIED)) < CHANGE_NS_MIN:
+        restore = last_restore(root)
+        if restore.time_ns != self._restored_ns:
+            self._restored_ns, self._places, self._cursor = restore.time_ns, [("", b"")], b""
+        if restore.is_notified and abs(self.ahead_ns - stored_offset_ns(root, NOTIFIED)) < CHANGE_NS_MIN:
             return 0
         if self._places:
             self._visit(root, limit)
@@ -42,6 +46,7 @@ class ClockTasks:
             self._places, self._cursor = [(each, b"") for each in ids], cursor or None
         else:
             store_offset(root, NOTIFIED, self.ahead_ns)
+            root.area(AREA_CLUSTER).put(RESTORED, Restore(restore.time_ns))
         return int(not self.is_waiting)
 
     def _visit(self, root: StateView, limit: int) -> None:
@@ -52,7 +57,7 @@ class ClockTasks:
             return
         area = view.area(AREA_MOUNTS)
         names, cursor = area.directory.list_piece("", start, limit=limit)
-        mounts = [mount for name in names if (mount := area.get(name, Mount)) and mount.path != SYSTEM_PATH]
+        mounts = [mount for name in names if (mount := area.get(name, Mount)) and mount.path not in FIXED_PATHS]
         self.is_waiting = any(map(view.is_loading, mounts))
         if self.is_waiting or cursor:
             self._places.append((namespace_id, start if self.is_waiting else cursor))

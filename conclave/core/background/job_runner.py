@@ -4,6 +4,7 @@
 * An unreachable system is tried again with one job at a time, within seconds. Its other jobs wait, without writes.
 * If a system rejects a job, that job is retried after 1, 2, 4 … seconds, at most ten minutes.
 * The entry that removes a job also records its result. If that entry is lost, the job is run again.
+* With `pause_jobs`, the jobs of engines that call external systems wait, without writes.
 
 The runner knows when the first job of each queue is due, initially from the state, then from the feed. It stops when this
 node loses leadership; the next leader continues from the state, and rolls back pending leases.
@@ -27,7 +28,7 @@ from conclave.core.context.plans import Plan
 from conclave.core.context.request_context import WRITE_OUTSIDE_STEP, RequestContext
 from conclave.core.events.emitting import is_recording
 from conclave.core.leases import secret_leases
-from conclave.core.leases.disabled_mounts import disabled_mount, disabled_mounts
+from conclave.core.leases.disabled_mounts import disabled_mounts, mount_of
 from conclave.core.leases.jobs import TABLE_JOBS, Job, JobKind, Jobs
 from conclave.core.leases.secret_leases import AREA_PENDING_LEASES
 from conclave.core.leases.store import LeaseRecord, leases_of
@@ -83,6 +84,11 @@ TASK_PAUSE_NS: Final = NANOSECONDS
 """The least time from a task to the next that it schedules, so that one that is overdue does not spin."""
 NOT_WRITTEN: Final = "leadership was lost, or too much is in flight; it is tried again by itself"
 GONE: Final = "its mount is not there any more"
+PAUSED: Final = "pause_jobs is set: this node changes nothing in external systems, and sends no webhooks"
+
+
+class Paused(InvalidRequest):
+    """The work would reach an external system from a copy of the cluster."""
 
 
 class LacksPlugin(str):
@@ -132,6 +138,7 @@ class JobRunner:
     """Runs the jobs of one node."""
 
     def __init__(self, node: LocalNode) -> None:
+        self.is_paused = False  # the key `pause_jobs`
         self._node = node
         self._resources = ResourcePool(node.spawn)
         self._calls = BlockingCalls()
@@ -201,11 +208,16 @@ class JobRunner:
             view = self._view()
             for mount_uuid in opened:
                 owner = view_of_mount(view, mount_uuid)
-                if owner.is_sealed or self._mount(mount_uuid, owner) is None:
+                if owner.is_sealed or mount_of(owner, mount_uuid) is None:
                     self._resources.close(mount_uuid)
         self._has_unused_resources = False
 
     # -- for engines --
+
+    def require_unpaused(self) -> None:
+        """Raise `Paused` if this node must leave external systems alone; before a job or request changes anything."""
+        if self.is_paused:
+            raise Paused(PAUSED)
 
     def expect(self, lease_id: str, seconds_max: float) -> None:
         """Register a pending lease of this task's request, until it calls `settle`."""
@@ -449,9 +461,9 @@ class JobRunner:
             log.info("a job could not be committed", extra={"reason": str(error)})
             queue.unreachable(self._node.store.now_ns())
             return NOT_WRITTEN
-        except Sealed:  # it waits, without writes
+        except (Sealed, Paused) as error:  # it waits, without writes
             queue.unreachable(self._node.store.now_ns())
-            return NAMESPACE_SEALED
+            return PAUSED if isinstance(error, Paused) else NAMESPACE_SEALED
         except NotLoaded as error:
             return LacksPlugin(await self._failed(job, ", ".join(error.messages), queue))
         except Unavailable as error:
@@ -479,6 +491,8 @@ class JobRunner:
             self._conclude(job, view)
             await self._commit(view)
             return
+        if context.engine.calls_outside:
+            self.require_unpaused()
         work = self._work(job, context)
         if work is None:  # an ordinary function: its changes share the job's entry
             self._conclude(job, view)
@@ -589,7 +603,7 @@ class JobRunner:
         view = view_of_mount(view, job.mount_uuid)
         if view.is_sealed:
             raise Sealed(NAMESPACE_SEALED)
-        mount = self._mount(job.mount_uuid, view)
+        mount = mount_of(view, job.mount_uuid)
         return None if mount is None else self.context(mount, view)
 
     def context(self, mount: Mount, view: StateView) -> RequestContext:
@@ -610,7 +624,7 @@ class JobRunner:
 
     async def load_engine(self, mount_uuid: str, view: StateView) -> None:
         """Wait for the import of a mount's engine, before its context is created."""
-        mount = None if view.is_sealed else self._mount(mount_uuid, view)
+        mount = None if view.is_sealed else mount_of(view, mount_uuid)
         if mount is not None and view.is_loading(mount):
             await view.load_engines([mount])
 
@@ -618,20 +632,19 @@ class JobRunner:
         """Return the context in which the engine of a mount works for a request to `sys/`.
 
         Raises:
-            RequestError: the mount no longer exists, or has no such engine.
+            RequestError: the mount no longer exists, has no such engine, or is paused.
         """
-        mount = self._mount(mount_uuid, view)
+        mount = mount_of(view, mount_uuid)
         if mount is None:
             raise InvalidRequest(GONE)
-        return self.context(mount, view)
+        context = self.context(mount, view)
+        if context.engine.calls_outside:
+            self.require_unpaused()
+        return context
 
     def mounts(self, view: StateView) -> Mapping[str, Mount]:
         """Return the mounts by their ids, including disabled ones with pending jobs."""
         return {**view.router.by_uuid} | {mount.uuid: mount for mount in disabled_mounts(view)}
-
-    @staticmethod
-    def _mount(mount_uuid: str, view: StateView) -> Mount | None:
-        return view.router.by_uuid.get(mount_uuid) or disabled_mount(view, mount_uuid)
 
 
 def _started(call: Callable[[], JobResult], view: StateView) -> JobResult:
@@ -654,6 +667,6 @@ def _started(call: Callable[[], JobResult], view: StateView) -> JobResult:
 
 def _record_of(job: Job, view: StateView) -> LeaseRecord | None:
     if job.kind is JobKind.PENDING:
-        return msgspec.msgpack.decode(job.data, type=LeaseRecord)
+        return secret_leases.pending_in(job)
     owner = view.view_of_id(job.name)  # not that of the mount, if the mount has moved
     return None if owner is None else leases_of(owner).lookup(job.name)

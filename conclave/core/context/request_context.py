@@ -27,7 +27,7 @@ from conclave.core.policy.acl import Acl
 from conclave.core.policy.passwords import DEFAULT_POLICY, generate_password, stored_policy
 from conclave.core.routing.locations import Location
 from conclave.core.routing.mounts import SYSTEM_PATH, Mount, MountTable, normalize
-from conclave.core.state.clock import cautious_wall_ns
+from conclave.core.state.clock import cautious_wall_ns, last_restore
 from conclave.core.state.view import AREA_MOUNTS, StateView
 from conclave.core.threads.pool import NODE, Requester
 from conclave.core.tokens.store import TokenRecord
@@ -67,6 +67,9 @@ WRITE_OUTSIDE_STEP: Final = (
 
 class LeaderServices(Protocol):
     """The leader's resources for engines that call external systems."""
+
+    def require_unpaused(self) -> None:
+        """Raise `InvalidRequest` if `pause_jobs` is set."""
 
     def expect(self, lease_id: str, seconds_max: float) -> None:
         """Register a pending lease, until its request reports whether the client got it."""
@@ -301,6 +304,11 @@ class RequestContext(FeatureGates, MountContext):
     @override
     def cautious_wall_ns(self) -> int:
         return cautious_wall_ns(self.view)
+
+    @property
+    @override
+    def restored_ns(self) -> int:
+        return last_restore(self.view).time_ns
 
     @property
     @override

@@ -30,6 +30,11 @@ def disabled_mount(view: StateView, mount_uuid: str) -> Mount | None:
     return view.area(AREA_DISABLED_MOUNTS).get(mount_uuid, Mount)
 
 
+def mount_of(view: StateView, mount_uuid: str) -> Mount | None:
+    """Return a mount of this namespace, enabled or disabled."""
+    return view.router.by_uuid.get(mount_uuid) or disabled_mount(view, mount_uuid)
+
+
 def disabled_mounts(view: StateView) -> list[Mount]:
     area = view.area(AREA_DISABLED_MOUNTS)
     names, _ = area.directory.list_piece(limit=LISTED_MAX)

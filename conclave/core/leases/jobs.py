@@ -34,7 +34,7 @@ RETRY_SECONDS_MAX: Final = 600
 """The longest pause between two attempts at a rejected operation."""
 DROPPED_MAX: Final = 1024
 """Jobs examined when some of a mount's are dropped."""
-_FAILING: Final = "failing"
+FAILING: Final = "failing"
 _ERROR_CHARACTERS_MAX: Final = 500
 
 
@@ -155,12 +155,12 @@ class Jobs:
 
     def count_failing(self, limit: int) -> int:
         """Return the number of repeatedly failing jobs of leases, at most `limit`."""
-        return self._storage.directory.count(_FAILING, limit=limit)
+        return self._storage.directory.count(FAILING, limit=limit)
 
     def failing(self, limit: int) -> list[Job]:
         """Return repeatedly failing jobs of leases, at most this many; the root namespace sees those of all."""
-        names, _ = self._storage.directory.list_piece(qualified(_FAILING, self._view.namespace.id), limit=limit)
-        paths = [self._storage.get(f"{_FAILING}/{name}") for name in names]
+        names, _ = self._storage.directory.list_piece(qualified(FAILING, self._view.namespace.id), limit=limit)
+        paths = [self._storage.get(f"{FAILING}/{name}") for name in names]
         found = [self.at(path.decode()) for path in paths if path is not None]
         return [job for job in found if job is not None]
 
@@ -169,4 +169,4 @@ class Jobs:
 
 
 def _failing_paths(job: Job) -> set[str]:
-    return {f"{qualified(_FAILING, each)}/{job.ident}" for each in ("", namespace_id_in(job.name))}
+    return {f"{qualified(FAILING, each)}/{job.ident}" for each in ("", namespace_id_in(job.name))}

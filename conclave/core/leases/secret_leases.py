@@ -109,9 +109,7 @@ def begin(view: StateView, record: LeaseRecord, request_seconds: float) -> None:
     """
     leases_of(view).quotas.check_capacity(record.path)
     record = msgspec.structs.replace(record, settles_ns=settles_after(view.now_ns + int(request_seconds * NANOSECONDS)))
-    if view.cipher is not None:
-        record = msgspec.structs.replace(record, data=view.cipher.encrypt(record.id.encode(), record.data))
-    view.root.area(AREA_PENDING_LEASES).put(last_part(record.id), record)
+    view.root.area(AREA_PENDING_LEASES).put(last_part(record.id), encrypted(view, record))
 
 
 def settles_after(ended_ns: int) -> int:
@@ -142,6 +140,13 @@ def activate_lease(view: StateView, lease: Lease, token: TokenRecord | None) -> 
             record, issued_ns=record.issued_ns + waited_ns, expires_ns=record.expires_ns + waited_ns
         )
     register(view, opened(view, record))
+
+
+def encrypted(view: StateView, record: LeaseRecord) -> LeaseRecord:
+    """Return a lease with the engine's data under the key of its namespace, for an area that all namespaces share."""
+    if view.cipher is None:
+        return record
+    return msgspec.structs.replace(record, data=view.cipher.encrypt(record.id.encode(), record.data))
 
 
 def opened(view: StateView, pending: LeaseRecord) -> LeaseRecord:
@@ -259,11 +264,21 @@ def roll_back_pending(view: StateView, names: Iterable[str], *, has_ended: bool 
             pending.delete(name)
             if has_ended:
                 record = msgspec.structs.replace(record, settles_ns=settles_after(view.now_ns))
-            data = msgspec.msgpack.encode(record)
-            job = Job(JobKind.PENDING, record.id, record.mount_uuid, view.now_ns, record.target, data=data)
-            Jobs(view).plan(job)
-            planned.append(job)
+            planned.append(plan_rollback(view, record))
     return planned
+
+
+def plan_rollback(view: StateView, pending: LeaseRecord) -> Job:
+    """Schedule the revocation of a lease that has no other record than this job."""
+    data = msgspec.msgpack.encode(pending)
+    job = Job(JobKind.PENDING, pending.id, pending.mount_uuid, view.now_ns, pending.target, data=data)
+    Jobs(view).plan(job)
+    return job
+
+
+def pending_in(job: Job) -> LeaseRecord:
+    """Return the lease of a job from `plan_rollback`."""
+    return msgspec.msgpack.decode(job.data, type=LeaseRecord)
 
 
 def renewed(lease: HeldLease, mount: MountInfo, options: LeaseOptions, now_ns: int) -> Lifetime:

@@ -31,6 +31,7 @@ ACCEPTED: Final = "clock-accepted"
 """The offset when an operator last declared the wall clocks right. A restore keeps it, like the cluster's time."""
 NOTIFIED: Final = "clock-notified"
 """The offset when the engines' clock tasks were last scheduled."""
+RESTORED: Final = "restored"
 GAPS: Final = "clock-gaps"
 """Recent periods without entries. Each was a stop of the cluster, or a start with clocks that were ahead."""
 GAP_NS_MIN: Final = 300 * 10**9
@@ -50,6 +51,22 @@ class _Gaps(Struct, array_like=True, frozen=True):
 
     ended_ns: int = 0  # of the last gap
     waiting: tuple[tuple[int, int], ...] = ()  # each length, with the time from which it counts
+
+
+class Restore(Struct, array_like=True, frozen=True):
+    """The record `RESTORED`: when the state last went back. New fields go last, with defaults."""
+
+    time_ns: int = 0
+    is_notified: bool = True  # the engines' clock tasks were scheduled since
+
+
+def last_restore(view: StateView) -> Restore:
+    return view.root.area(AREA_CLUSTER).recall(RESTORED, Restore) or Restore()
+
+
+def note_restore(view: StateView) -> None:
+    """Record that this state comes from a snapshot."""
+    view.root.area(AREA_CLUSTER).put(RESTORED, Restore(view.now_ns, is_notified=False))
 
 
 def _gaps(view: StateView) -> _Gaps:

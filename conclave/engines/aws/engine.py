@@ -6,12 +6,13 @@ import msgspec
 from typing_extensions import override
 
 from conclave.engines.aws import static_roles, users
-from conclave.engines.aws.config import ROOT_KEY, ConfigOperations, lease_times
+from conclave.engines.aws.config import ROOT_KEY, Config, ConfigOperations, lease_times
 from conclave.engines.aws.roles import IAM_USER, ROLES, RoleOperations, credential_type
 from conclave.engines.aws.sessions import Issue, Session, issue_session, warn_of_unused
 from conclave.providers.aws import ROOT_TASK
 from conclave.sdk import Feature, HeldLease, InvalidRequest, Lease, MountContext, Step, exists_in, hints, operation
 from conclave.sdk.engine.reports import roles_in
+from conclave.sdk.engine.restores import Compared, Loss
 
 REPORTED_ROLES: Final = roles_in("role/", area="roles/")
 
@@ -24,6 +25,16 @@ class Aws(ConfigOperations, RoleOperations, static_roles.StaticRoleOperations):
     importer = "conclave.engines.aws.importing:AwsImporter"
     feature = Feature.PROVIDERS
     calls_outside = True
+    compared = (
+        Compared(Loss.ROOT_CREDENTIALS, "config/root", Config, lambda config: [config.secret_key]),
+        Compared(
+            Loss.STATIC_CREDENTIALS,
+            "static-role/",
+            static_roles.StaticRole,
+            lambda role: [role.key],
+            lambda name, _: f"static-roles/{name}",
+        ),
+    )
     unlisted = ("sts/",)
 
     @operation("creds/{name}", read=Issue, update=Issue, writes=True)

@@ -10,6 +10,7 @@ from conclave.engines.azure.applications import APPLICATIONS, Application, Work
 from conclave.engines.azure.roles import ROLES, Role, WriteRole, changed, described, resolved
 from conclave.providers.azure.account import (
     ACCOUNT_PATH,
+    COMPARED_ACCOUNT,
     Account,
     AccountFields,
     account_of,
@@ -78,6 +79,7 @@ class Azure(Engine):
     importer = "conclave.engines.azure.importing:AzureImporter"
     feature = Feature.PROVIDERS
     calls_outside = True
+    compared = (COMPARED_ACCOUNT,)
 
     # -- configuration --
 

@@ -1,5 +1,6 @@
 """The operations of the database engine."""
 
+from operator import attrgetter
 from typing import Final
 
 from msgspec import structs
@@ -27,6 +28,7 @@ from conclave.engines.database.records import (
     ROLES,
     STATIC_ROLES,
     Account,
+    Connection,
     PreexistingAccount,
     Role,
     StaticRole,
@@ -53,6 +55,7 @@ from conclave.sdk.databases import NotReached
 from conclave.sdk.databases.pool import OPEN_MAX
 from conclave.sdk.databases.statements import has_statements
 from conclave.sdk.engine.reports import roles_in
+from conclave.sdk.engine.restores import Compared, Loss
 from conclave.sdk.fields.cron import is_new_form
 
 UNIQUE = "Role and Static Role names must be unique"
@@ -67,6 +70,16 @@ class Database(Engine):
     reported = (REPORTED_ROLES, REPORTED_STATIC_ROLES, *CHECKED)
     importer = "conclave.engines.database.importing:DatabaseImporter"
     calls_outside = True
+    compared = (
+        Compared(Loss.ROOT_CREDENTIALS, "config/", Connection, attrgetter("password", "next_password")),
+        Compared(
+            Loss.STATIC_CREDENTIALS,
+            "static-role/",
+            StaticRole,
+            attrgetter("password", "next_password"),
+            lambda name, _: f"static-roles/{name}",
+        ),
+    )
     swept = "spared/"
     plugins = DATABASES
 

@@ -5,17 +5,25 @@ from typing_extensions import override
 from conclave.engines.gcp.cleanups import CLEANUP_TASK, clean_up
 from conclave.engines.gcp.impersonated import IMPERSONATED_ACCOUNTS, REPORTED_IMPERSONATED, ImpersonatedOperations
 from conclave.engines.gcp.issuing import IssuingOperations
-from conclave.engines.gcp.records import REPORTED, ROLESETS, STATIC_ACCOUNTS
+from conclave.engines.gcp.records import REPORTED, ROLESETS, STATIC_ACCOUNTS, Account
 from conclave.engines.gcp.rolesets import RolesetOperations
 from conclave.engines.gcp.settings import ConfigOperations
 from conclave.engines.gcp.static_accounts import StaticAccountOperations
 from conclave.sdk import MountContext, exists_in
+from conclave.sdk.engine.restores import Compared, Loss
 
 
 class Gcp(IssuingOperations, ImpersonatedOperations, StaticAccountOperations, RolesetOperations, ConfigOperations):
     """Access tokens and keys of Google Cloud's service accounts."""
 
     type = "gcp"
+    compared = (
+        *ConfigOperations.compared,
+        *(
+            Compared(Loss.STATIC_CREDENTIALS, f"{kind}/", Account, lambda account: (account.email, account.token_key))
+            for kind in REPORTED
+        ),
+    )
     reported = (*REPORTED.values(), REPORTED_IMPERSONATED)
     importer = "conclave.engines.gcp.importing:GcpImporter"
     unlisted = ("token/", "key/", "rolesets", "static-accounts", "impersonated-accounts")

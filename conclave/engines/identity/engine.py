@@ -11,7 +11,9 @@ from conclave.engines.identity.lookup import LookupOperations
 from conclave.engines.identity.mfa_enforcements import MfaEnforcementOperations
 from conclave.engines.identity.mfa_methods import MfaMethodOperations
 from conclave.engines.identity.oidc import OidcOperations
+from conclave.engines.identity.oidc.records import Key
 from conclave.sdk import Storage
+from conclave.sdk.engine.restores import Compared, Loss
 
 
 class Identity(
@@ -27,6 +29,7 @@ class Identity(
     """Entities and groups, the users of the server."""
 
     type = "identity"
+    compared = (Compared(Loss.KEY_VERSIONS, "oidc/key/", Key, lambda key: [pair.private_der for pair in key.pairs]),)
     importer = "conclave.engines.identity.importing:IdentityImporter"
     unlisted = ("entity", "group", "oidc/provider/{name}/", "mfa/method/{method_id}")
     sets_any_header = True  # OAuth prescribes some.

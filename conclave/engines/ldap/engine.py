@@ -3,8 +3,8 @@
 import msgspec
 from typing_extensions import override
 
-from conclave.engines.ldap.accounts import run_password_task
-from conclave.engines.ldap.config import ROOT_ROTATION, ConfigOperations
+from conclave.engines.ldap.accounts import Account, run_password_task
+from conclave.engines.ldap.config import ROOT_ROTATION, Config, ConfigOperations
 from conclave.engines.ldap.dynamic_roles import (
     REPORTED_ROLES,
     DynamicLease,
@@ -17,6 +17,7 @@ from conclave.engines.ldap.ownership import CLAIM_SECONDS, CLAIMS, Claim
 from conclave.engines.ldap.static_roles import REPORTED_STATIC_ROLES, StaticRoleOperations
 from conclave.engines.ldap.upgrades import CHECKED
 from conclave.sdk import Context, HeldLease, Lease, MountContext, Step, Storage
+from conclave.sdk.engine.restores import Compared, Loss
 from conclave.sdk.formats import NANOSECONDS
 
 
@@ -27,6 +28,17 @@ class Ldap(ConfigOperations, StaticRoleOperations, DynamicRoleOperations, Librar
     reported = (REPORTED_ROLES, REPORTED_STATIC_ROLES, REPORTED_LIBRARIES, CHECKED)
     importer = "conclave.engines.ldap.importing:LdapImporter"
     calls_outside = True
+    compared = (
+        Compared(Loss.ROOT_CREDENTIALS, "config", Config, lambda config: (config.bindpass, config.next_password)),
+        Compared(
+            Loss.STATIC_CREDENTIALS,
+            "account/",
+            Account,
+            # The revocation of a dropped loan changes the password, too.
+            lambda account: (account.password, account.next_password, account.loan),
+            lambda _, account: f"{account.owner} ({account.username})",
+        ),
+    )
     swept = CLAIMS
 
     @override

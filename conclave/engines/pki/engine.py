@@ -18,9 +18,11 @@ from conclave.engines.pki.operations.listings import ListingOperations
 from conclave.engines.pki.operations.ocsp import OcspOperations
 from conclave.engines.pki.operations.revocation import RevocationOperations
 from conclave.engines.pki.store import crl
-from conclave.engines.pki.store.catalog import catalog_of
+from conclave.engines.pki.store.catalog import Catalog, catalog_of
+from conclave.engines.pki.store.inventory import Revocation
 from conclave.sdk import Feature, JobResult, MountContext
 from conclave.sdk.engine.reports import Checked
+from conclave.sdk.engine.restores import Compared, Loss
 from conclave.sdk.fields.role_templates import check_template_counts
 
 
@@ -44,6 +46,26 @@ class Pki(
 
     type = "pki"
     clock_task = "clock"
+    compared = (
+        *(
+            Compared(
+                Loss.REVOKED_CERTIFICATES,
+                directory,
+                Revocation,
+                lambda revocation: [revocation.authority],
+                lambda path, _: f"cert/{path.rpartition('/')[2]}",
+            )
+            for directory in ("revoked/", "revoked-dated/")
+        ),
+        Compared(
+            Loss.REVOKED_CERTIFICATES,
+            "catalog",
+            Catalog,
+            lambda catalog: [issuer.id for issuer in catalog.issuers.values() if issuer.revoked_ns],
+            lambda *_: "issuers",
+        ),
+        Compared(Loss.KEY_VERSIONS, "catalog", Catalog, lambda catalog: catalog.keys, lambda *_: "keys"),
+    )
     reported = (
         REPORTED_ROLES,
         expiring.ISSUED,

@@ -7,8 +7,10 @@ from conclave.engines.transit.crypt import CryptOperations
 from conclave.engines.transit.exports import ExportOperations
 from conclave.engines.transit.imports import ImportOperations
 from conclave.engines.transit.keys import KeyOperations
+from conclave.engines.transit.keyset import Key
 from conclave.engines.transit.rotation import RotationOperations
 from conclave.engines.transit.sign import SignOperations
+from conclave.sdk.engine.restores import Compared, Loss
 
 
 class Transit(
@@ -25,6 +27,15 @@ class Transit(
     """Encryption, signatures and hashes with keys that never leave the server."""
 
     type = "transit"
+    compared = (
+        Compared(
+            Loss.KEY_VERSIONS,
+            "key/",
+            Key,
+            lambda key: [version.key for version in key.versions.values()],
+            lambda name, _: f"keys/{name}",
+        ),
+    )
     unlisted = ("restore/",)
     importer = "conclave.engines.transit.importing:TransitImporter"
 

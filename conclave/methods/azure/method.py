@@ -10,6 +10,7 @@ from conclave.methods.azure.claims import Identity, TokenLogin, checked_login, i
 from conclave.methods.azure.roles import NO_PRINCIPALS, Role, WriteRole, changed, described
 from conclave.providers.azure.account import (
     ACCOUNT_PATH,
+    COMPARED_ACCOUNT,
     Account,
     AccountFields,
     account_of,
@@ -94,6 +95,7 @@ class Azure(RoleMethod):
     importer = "conclave.methods.azure.importing:AzureImporter"
     feature = Feature.PROVIDERS
     calls_outside = True
+    compared = (COMPARED_ACCOUNT,)
     role_type = Role
     role_fields = staticmethod(described)
 

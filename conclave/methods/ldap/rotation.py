@@ -12,12 +12,17 @@ from conclave.providers.ldap.settings import PASSWORD_CHARACTERS
 from conclave.sdk import Context, Engine, Feature, InvalidRequest, MountContext, Response, hints, operation
 from conclave.sdk.connectors.ldap_client import DirectorySettings, EntryChange, check_urls, password_changes
 from conclave.sdk.crypto import new_base62
+from conclave.sdk.engine.restores import Compared, Loss
 
 RACF_PASSWORD_CHARACTERS: Final = 8
 
 
 class RotationOperations(Engine):
     """The path `config/rotate-root`."""
+
+    compared = (
+        Compared(Loss.ROOT_CREDENTIALS, "config", Config, lambda config: (config.bindpass, config.next_password)),
+    )
 
     @operation("config/rotate-root", update=True)
     @hints(

@@ -17,6 +17,7 @@ from msgspec import Meta, Struct, structs
 from conclave.providers.azure.resource_ids import check_guid
 from conclave.sdk.connectors.http_client import check_address
 from conclave.sdk.engine import Context
+from conclave.sdk.engine.restores import Compared, Loss
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.marks import HIDDEN, NOT_SECRET, confidential
 from conclave.sdk.fields.root_rotation import RootRotation, described_rotation, reject_schedule
@@ -206,3 +207,8 @@ def _completed(ctx: Context, account: Account) -> Account:
     if account.client_secret and not account.client_id:
         raise InvalidRequest("client_secret needs client_id")
     return account
+
+
+COMPARED_ACCOUNT: Final = Compared(
+    Loss.ROOT_CREDENTIALS, ACCOUNT_PATH, Account, lambda account: [account.client_secret], lambda *_: "config"
+)

@@ -6,7 +6,7 @@ key deleted, by the request or else by a task. So the mount has a working key, w
 
 import asyncio
 from collections.abc import Collection, Sequence
-from typing import Annotated, Any, Final
+from typing import Annotated, Any, ClassVar, Final
 
 from msgspec import Meta, structs
 from typing_extensions import override
@@ -18,6 +18,7 @@ from conclave.sdk.connectors.deadlines import seconds_left, within
 from conclave.sdk.connectors.http_client import check_address
 from conclave.sdk.connectors.locks import locked
 from conclave.sdk.engine import Context, Engine, Feature, MountContext, Response, Step, operation
+from conclave.sdk.engine.restores import Compared, Loss
 from conclave.sdk.errors import InvalidRequest, RequestError, Unavailable
 from conclave.sdk.fields.marks import HIDDEN, MULTILINE, confidential
 from conclave.sdk.fields.root_rotation import RootRotation, described_rotation, reject_schedule
@@ -117,6 +118,9 @@ class GoogleMount(Engine):
     """An engine or auth method that calls Google."""
 
     calls_outside = True
+    compared: ClassVar[tuple[Compared, ...]] = (
+        Compared(Loss.ROOT_CREDENTIALS, ACCESS, Access, lambda access: [access.credentials], lambda *_: "config"),
+    )
     feature = Feature.PROVIDERS
 
     @operation("config/rotate-root", update=True)

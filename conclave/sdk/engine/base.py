@@ -12,6 +12,7 @@ from conclave.sdk.engine.contexts import Context, HeldLease, JobResult, MountCon
 from conclave.sdk.engine.declarations import Declaration, Match, compile_pattern, declared_on, generality
 from conclave.sdk.engine.reports import Reported
 from conclave.sdk.engine.responses import IssuedToken, Renewal
+from conclave.sdk.engine.restores import Compared
 from conclave.sdk.engine.storage import Storage
 from conclave.sdk.errors import InvalidRequest, unsupported_operation
 from conclave.sdk.jwt import PublicKey
@@ -30,11 +31,13 @@ class Engine:
     swept: ClassVar[str] = ""
     """A directory of its storage ("secret/") with records that expire; empty for none."""
     clock_task: ClassVar[str] = ""
-    """A task that is scheduled in each mount after the wall clock was set; empty for none."""
+    """A task that is scheduled in each mount after the wall clock was set, and after a restore; empty for none."""
     searchable: ClassVar[Searchable | None] = None
     """How `sys/search` finds its secrets; None if it does not. It then implements `summarize`."""
     reported: ClassVar[tuple[Reported, ...]] = ()
     """Its secrets, roles and certificates, for `sys/reports`."""
+    compared: ClassVar[tuple[Compared, ...]] = ()
+    """Its credentials, keys and revocations, which a restore names if it sets them back."""
     costly: ClassVar[frozenset[str]] = frozenset()
     """The names of writing handlers that compute for much longer than a read takes; see `core/request/pacing.py`."""
     preparable: ClassVar[frozenset[str]] = frozenset()

@@ -164,6 +164,11 @@ class MountContext(Context, Protocol):
         return self.wall_ns
 
     @property
+    def restored_ns(self) -> int:
+        """The cluster's time at the last restore, for counters that must not repeat; 0 if there was none."""
+        return 0
+
+    @property
     def headers(self) -> Mapping[str, Sequence[str]]:
         """The request headers that the mount passes on (`passthrough_request_headers`), names in lower case."""
 

@@ -32,7 +32,8 @@ from conclave.cluster.health import Check
 from conclave.formats.files import sync_directory
 from conclave.sdk.errors import RequestError, Unavailable
 from conclave.storage.errors import Corrupt, StorageError, is_corruption
-from conclave.system.backup.snapshots import CORRUPT_HERE, DISK_RESERVE_BYTES, Snapshots
+from conclave.system.backup.opening import DISK_RESERVE_BYTES
+from conclave.system.backup.snapshots import CORRUPT_HERE, Snapshots
 
 if TYPE_CHECKING:
     from conclave.core.node.vault import Vault

@@ -1,7 +1,7 @@
 """Saving the whole state to a file, and restoring it atomically on every node.
 
     save      read barrier ▸ flush ▸ one read transaction, streamed during further writes; on any node
-    restore   spool ▸ check everything ▸ freeze ▸ stage through the log ▸ swap; on the leader
+    restore   spool ▸ check everything (`opening.py`) ▸ copy ▸ freeze ▸ compare (`setbacks.py`) ▸ stage ▸ swap; on the leader
     found     spool ▸ check everything ▸ found a cluster with it (`founding.py`); on a node that is not initialised
 
 Rules it enforces:
@@ -33,29 +33,27 @@ import asyncio
 import contextlib
 import logging
 import os
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator
 from functools import partial
-from hashlib import blake2b
 from itertools import chain
 from pathlib import Path
-from typing import IO, TYPE_CHECKING, Final, TypeVar
+from typing import IO, TYPE_CHECKING, Final
 
 from msgspec import structs
 
 from conclave.cluster.errors import ClusterError, JoinRejected
-from conclave.cluster.features import Feature
 from conclave.cluster.replica import SnapshotStatus
 from conclave.core.seal.join_proofs import JOIN_KEY
 from conclave.core.seal.keys import Keys
 from conclave.core.seal.rekey_results import REKEY_RESULT
 from conclave.core.seal.unseal_public_key import UNSEAL_PUBLIC_KEY
-from conclave.core.state.clock import ACCEPTED, GAPS
+from conclave.core.state.clock import ACCEPTED, GAPS, note_restore
 from conclave.core.state.state_machine import RESTORING, ReplicatedState
 from conclave.core.state.view import AREA_CLUSTER, area_id
 from conclave.formats.durations import NANOSECONDS
-from conclave.sdk.errors import InternalError, InvalidRequest, RequestError, TooLarge, Unavailable
+from conclave.sdk.errors import InternalError, InvalidRequest, RequestError, Unavailable
 from conclave.storage.barrier.cipher import Barrier
-from conclave.storage.barrier.keyring import Keyring, unwrap_keyring, wrap_keyring
+from conclave.storage.barrier.keyring import Keyring, wrap_keyring
 from conclave.storage.barrier.seal import (
     CLEAR_KEYS,
     KEYRING_KEY,
@@ -65,41 +63,40 @@ from conclave.storage.barrier.seal import (
     check_clear_records,
 )
 from conclave.storage.errors import Corrupt, SnapshotMismatch, StorageError, WrongKey, is_corruption
-from conclave.storage.snapshot.archive import META_VERSION, Checking, Server, new_spool, write_file
+from conclave.storage.snapshot.archive import SEAL_LOCATION, Server, write_file
 from conclave.storage.snapshot.stream import SNAPSHOT_ID_BYTES, Pairs
 from conclave.storage.state.store import StateReader
 from conclave.storage.state.transaction import Transaction
-from conclave.storage.state.writeset import KEY_BYTES_MIN
 from conclave.system.backup.founding import bounded, found_with
+from conclave.system.backup.opening import (
+    StateCopy,
+    copy_of,
+    file_version,
+    paced,
+    receive,
+    rejecting,
+    replaying,
+    require_space,
+    verify,
+)
 from conclave.system.backup.salvage import SalvageReader
-from conclave.system.backup.staging import portions_of, replacing_state, without_events
+from conclave.system.backup.staging import next_chunk, portions_of, replacing_state, without_events
 from conclave.system.lifecycle import AUTHORITY_KEY, Lifecycle
 from conclave.system.unseal.pgp_keys import RECOVERY_KEYS_BACKUP, UNSEAL_KEYS_BACKUP
-from conclave.system.unseal.root_key_rotation import ROOT_KEYS, earlier_root_keys
+from conclave.system.unseal.root_key_rotation import ROOT_KEYS
 
 if TYPE_CHECKING:
     from conclave.core.node.vault import Vault
+    from conclave.storage.archive.replay import Replay
+    from conclave.system.backup.setbacks import Setbacks
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
-
-DISK_RESERVE_BYTES: Final = 256 << 20
-"""Disk space that a restore leaves free, because the log and the state continue to grow."""
-SPACE_CHECK_BYTES: Final = 16 << 20
-"""Number of uploaded bytes between two checks of the free space."""
 DOWNLOADS_MAX: Final = 4
 """Simultaneous downloads: each prevents the reuse of its pages."""
-KEY_BYTES_MAX: Final = 511
-"""The longest key in the state."""
 FIRST_MEMBER_BYTES: Final = 512
 """The position in a file before which only its compression has been checked."""
 
-FOREIGN: Final = (
-    "the snapshot was taken from a cluster with other keys, so it cannot be read here; restore it into a node of its "
-    "own cluster, or with -force (snapshot-force) into a new one: that replaces everything, including keys and shares, and "
-    "afterwards the shares of the snapshot's cluster unseal the node"
-)
 NOT_ALONE: Final = (
     "the snapshot was taken from a cluster with other keys, which the other members of this cluster could not open; "
     "remove them first (operator raft remove-peer), restore, and let them join again with wiped data directories; "
@@ -109,7 +106,6 @@ CORRUPT_HERE: Final = (
     "the state of this node is corrupt: save a snapshot on another node; if no node is healthy, "
     "`conclave operator raft snapshot save -salvage` saves the intact records"
 )
-NEWER: Final = "a newer version wrote this snapshot; upgrade every node of this cluster, then restore it"
 MAYBE_OF_VAULT: Final = "a snapshot of Vault or OpenBao needs `conclave operator import` instead"
 INTERRUPTED: Final = (
     "the restore was interrupted; run `conclave status`: if the node is not initialized, restore again; if it shows a "
@@ -120,8 +116,6 @@ OWN_RECORDS: Final = (JOIN_KEY, UNSEAL_PUBLIC_KEY, AUTHORITY_KEY, ROOT_KEYS, REK
 """The cluster's own records, which a restore does not replace."""
 SHARE_BACKUPS: Final = (UNSEAL_KEYS_BACKUP, RECOVERY_KEYS_BACKUP)
 """They stay with the shares. One that the cluster lacks was deleted on purpose, so the snapshot's is left out."""
-SEAL_LOCATION: Final = blake2b(b"snapshot sums", digest_size=32, person=b"conclave.sums").digest()
-"""The associated data of the encrypted checksums, like the storage key of a record."""
 
 
 class Snapshots:
@@ -198,7 +192,7 @@ class Snapshots:
             os.urandom(SNAPSHOT_ID_BYTES),
             servers=servers,
             encrypt_sums=lambda sums: barrier.encrypt_record(SEAL_LOCATION, sums),
-            version=_file_version(vault.membership.cluster_version()),
+            version=file_version(vault.membership.cluster_version()),
             check=partial(authenticate, barrier),
         )
         file = SavedFile(
@@ -210,11 +204,14 @@ class Snapshots:
 
     # -- restoring --
 
-    async def restore(self, upload: AsyncIterator[bytes], *, is_forced: bool = False) -> None:
-        """Replace this cluster's state by that of an uploaded file; on the leader.
+    async def restore(
+        self, upload: AsyncIterator[bytes], *, is_forced: bool = False, is_dry: bool = False
+    ) -> "Setbacks":
+        """Replace this cluster's state by that of an uploaded file, and return what that sets back; on the leader.
 
         Args:
             is_forced: accept a snapshot with other keys, after which this node is sealed.
+            is_dry: check and compare, and change nothing.
 
         Raises:
             InvalidRequest: it is not a snapshot, it is corrupt, or it has other keys and was not forced or this cluster has
@@ -223,17 +220,23 @@ class Snapshots:
             Unavailable: another restore is in progress, or leadership was lost; the message tells the outcome.
             NotLeader: this node does not lead; nothing has changed.
         """
-        try:
-            async with self._spooled(upload) as spool:
-                keys = self._vault.serving_keys()
-                count, keyring = await self._verify(spool, keys, is_forced=is_forced)
-                await self._bring_in(spool, keys, keyring)
-        except (Corrupt, SnapshotMismatch) as error:
-            raise InvalidRequest(str(error)) from error
-        except WrongKey as error:
-            log.warning("rejected a snapshot", extra={"reason": str(error)})
-            raise InvalidRequest(str(error) if is_forced else FOREIGN) from error
-        log.info("restored a snapshot", extra={"records": count, "other_keys": keyring is None})
+        vault, directory = self._vault, self.spool_directory
+        async with self._spooled(upload) as spool:
+            with rejecting(takes_other_keys=is_forced), replaying(vault, spool, directory) as replay:
+                keys = vault.serving_keys()
+                keyring = await verify(vault, replay, keys, takes_other_keys=is_forced)
+                if keyring is None:
+                    self._require_alone()
+                    setbacks = await (self._compare(None) if is_dry else self._replace_keys(replay, keys))
+                else:
+                    with contextlib.closing(await copy_of(vault, replay, keyring, directory)) as copy:
+                        await vault.store.in_thread(spool.close)
+                        require_space(directory, 2 * copy.scratch.size_bytes)  # in the log, and beside the live state
+                        setbacks = await (self._compare(copy) if is_dry else self._bring_in(copy, keys))
+                if not is_dry:
+                    fields = {"records": replay.result().count, "other_keys": keyring is None}
+                    log.info("restored a snapshot", extra=fields | setbacks.counts)
+        return setbacks
 
     async def found(self, upload: AsyncIterator[bytes], lifecycle: Lifecycle) -> None:
         """Initialise this node with an uploaded file. Until that is checked, an init or a join may come first, and wins.
@@ -246,18 +249,20 @@ class Snapshots:
         """
         lifecycle.require_new()
         async with self._spooled(bounded(upload, lifecycle.require_new)) as spool:
-            try:
-                count, _ = await self._verify(spool, None, is_forced=True)
-            except (Corrupt, SnapshotMismatch, WrongKey) as error:
-                is_foreign = spool.tell() < FIRST_MEMBER_BYTES  # The check has failed at the start of the file.
-                raise InvalidRequest(f"{error}; {MAYBE_OF_VAULT}" if is_foreign else str(error)) from error
-            with lifecycle.founding():
+            with rejecting(), replaying(self._vault, spool, self.spool_directory) as replay:
                 try:
-                    await found_with(self._vault.store, self._vault.membership, self._records(spool, Checking(spool)))
-                except JoinRejected as error:
-                    raise InvalidRequest(str(error)) from error
-                except (ClusterError, RequestError, StorageError) as error:
-                    raise Unavailable(INTERRUPTED.format(cause=error)) from error
+                    await verify(self._vault, replay, None, takes_other_keys=True)
+                except (Corrupt, SnapshotMismatch, WrongKey) as error:
+                    is_foreign = spool.tell() < FIRST_MEMBER_BYTES  # The check has failed at the start of the file.
+                    raise InvalidRequest(f"{error}; {MAYBE_OF_VAULT}" if is_foreign else str(error)) from error
+                count = replay.result().count
+                with lifecycle.founding():
+                    try:
+                        await found_with(self._vault.store, self._vault.membership, self._records(replay))
+                    except JoinRejected as error:
+                        raise InvalidRequest(str(error)) from error
+                    except (ClusterError, RequestError, StorageError) as error:
+                        raise Unavailable(INTERRUPTED.format(cause=error)) from error
         await self._keep_now()
         log.info("initialized from a snapshot", extra={"records": count})
 
@@ -266,35 +271,13 @@ class Snapshots:
         """Yield an upload as a file; one at a time."""
         if self._is_receiving:
             raise Unavailable(RESTORING)
-        spool = new_spool(self.spool_directory)
-        self._is_receiving = True
+        self._is_receiving, spool = True, None
         try:
-            await self._receive(upload, spool)
-            yield spool
+            yield (spool := await receive(self._vault, upload, self.spool_directory))
         finally:
             self._is_receiving = False
-            self._vault.store.in_thread_later(spool.close)
-
-    async def _receive(self, upload: AsyncIterator[bytes], spool: IO[bytes]) -> None:
-        """Store an upload until it can be checked completely."""
-        store = self._vault.store
-        received_bytes = unchecked_bytes = 0
-        async for piece in upload:
-            received_bytes += len(piece)
-            unchecked_bytes += len(piece)
-            if unchecked_bytes >= SPACE_CHECK_BYTES:
-                unchecked_bytes = 0
-                self._require_space(received_bytes)
-            try:
-                await store.in_thread(_writing(spool, piece))
-            except OSError as error:
-                raise TooLarge(f"the snapshot cannot be stored: {error.strerror}") from error
-        self._require_space(received_bytes)
-
-    def _require_space(self, received_bytes: int) -> None:
-        """Check that there is space for two more copies, in the log and beside the live state."""
-        if not has_space(self.spool_directory, 2 * received_bytes):
-            raise TooLarge("there is no space on this node's disk for the snapshot")
+            if spool is not None:
+                self._vault.store.in_thread_later(spool.close)
 
     async def check(self, file: IO[bytes]) -> int:
         """Verify a file as before a restore, and return its number of records.
@@ -303,57 +286,50 @@ class Snapshots:
             Corrupt, SnapshotMismatch: it is corrupt, or contains invalid records.
             WrongKey: its keys are not those of this cluster.
         """
-        count, _ = await self._verify(file, self._vault.serving_keys())
-        return count
+        with replaying(self._vault, file, self.spool_directory) as replay:
+            await verify(self._vault, replay, self._vault.serving_keys())
+            return replay.result().count
 
-    async def _verify(
-        self, spool: IO[bytes], keys: Keys | None, *, is_forced: bool = False
-    ) -> tuple[int, Keyring | None]:
-        """Verify a spooled file; return its number of records, and the keyring that opens them.
+    async def _records(self, replay: "Replay") -> AsyncIterator[Pairs]:
+        """Yield a file's records, chunk by chunk, without pauses, because writers wait for it."""
+        records = replay.records()
+        while (pairs := await self._vault.store.in_thread(lambda: next(records, None))) is not None:
+            yield without_events(pairs)
 
-        The keyring is None if the file was forced and has another cluster's keys.
+    async def _bring_in(self, copy: StateCopy, keys: Keys) -> "Setbacks":
+        """Stage a state of this cluster on every node, then swap."""
+        vault, store = self._vault, self._vault.store
+        with replacing_state(vault) as staging:
+            await staging.settle()
+            self._require_keys(keys)
+            keyring = copy.barrier.keyring.rotate(store.now_ns(), after=keys.barrier.keyring.active)
+            copy.barrier.replace_keyring(keyring)
+            own = own_records(store.writing(), keys, keyring)
+            setbacks = await self._compare(copy)
+            note_restore(copy.view())
+            staging.time_ns = lambda: copy.time_ns
+            await staging.run(portions_of(_chunks_of(copy), own))
+        return setbacks
 
-        Raises:
-            Corrupt, SnapshotMismatch: it is corrupt, or contains invalid records.
-            WrongKey: its keys are not those of this cluster, or its seal does not match them.
-        """
-        store = self._vault.store
-        earlier = () if keys is None else earlier_root_keys(self._vault.view(keys, store.reading()))
-        key_check = _KeyCheck(keys, earlier, takes_other_keys=is_forced)
-        checking = Checking(spool, key_check.decrypt_sums)
-        await store.in_thread(lambda: spool.seek(0))
-        async for _, pairs in _paced(store, checking.records()):
-            key_check.look(pairs)
-        meta, manifest = checking.result()
-        if meta.version > _file_version(self._vault.membership.cluster_version()):
-            raise SnapshotMismatch(NEWER)
-        return manifest.count, key_check.keyring()
+    async def _replace_keys(self, replay: "Replay", keys: Keys) -> "Setbacks":
+        """Do the same with another cluster's state, which seals this node."""
+        with replacing_state(self._vault, changes_keys=True) as staging:
+            self._require_keys(keys)
+            setbacks = await self._compare(None)
+            staging.before_swap = self._require_alone
+            staging.time_ns = lambda: replay.result().time_ns
+            await staging.run(portions_of(self._records(replay), {}))
+            await self._keep_now()
+        return setbacks
 
-    async def _records(self, spool: IO[bytes], checking: Checking) -> AsyncIterator[Pairs]:
-        """Yield a spooled file's records, chunk by chunk, without pauses, because writers wait for it."""
-        store = self._vault.store
-        await store.in_thread(lambda: spool.seek(0))
-        records = checking.records()
-        while (found := await store.in_thread(lambda: next(records, None))) is not None:
-            yield without_events(found[1])
+    async def _compare(self, copy: StateCopy | None) -> "Setbacks":
+        from conclave.system.backup.setbacks import find_setbacks  # noqa: PLC0415  (an idle node does not need it)
 
-    async def _bring_in(self, spool: IO[bytes], keys: Keys, keyring: Keyring | None) -> None:
-        """Stage a verified file on every node, then swap. Without a keyring, use the file's own keys, and seal this node."""
-        vault = self._vault
-        with replacing_state(vault, changes_keys=keyring is None) as staging:
-            if vault.serving_keys() is not keys:  # the results of the check may be outdated
-                raise Unavailable(RESTORING)
-            if keyring is None:
-                self._require_alone()
-                own: dict[bytes, bytes | None] = {}
-                staging.before_swap = self._require_alone
-            else:
-                own = own_records(vault.store.writing(), keys, keyring, vault.store.now_ns())
-            checking = Checking(spool)
-            staging.time_ns = lambda: checking.result()[1].applied.time_ns
-            await staging.run(portions_of(self._records(spool, checking), own))
-            if keyring is None:
-                await self._keep_now()
+        return await find_setbacks(self._vault, copy)
+
+    def _require_keys(self, keys: Keys) -> None:
+        if self._vault.serving_keys() is not keys:  # the results of the check may be outdated
+            raise Unavailable(RESTORING)
 
     def _require_alone(self) -> None:
         """Check that this node is the only member of its cluster, and that none is joining; the freeze keeps it so."""
@@ -369,10 +345,11 @@ class Snapshots:
             log.warning("the restored state is not on disk yet, only in the log", extra={"reason": str(error)})
 
 
-def has_space(directory: Path, needed_bytes: int) -> bool:
-    """Whether a disk can take this much, and still has its reserve."""
-    disk = os.statvfs(directory)
-    return disk.f_bavail * disk.f_frsize >= DISK_RESERVE_BYTES + needed_bytes
+async def _chunks_of(copy: StateCopy) -> AsyncIterator[Pairs]:
+    records = copy.scratch.pairs()
+    while chunk := next_chunk(records):
+        yield without_events(chunk)
+        await asyncio.sleep(0)
 
 
 def _temporary_directory() -> Path:
@@ -431,7 +408,7 @@ class SavedFile:
 
     async def _pieces(self) -> AsyncGenerator[bytes, None]:
         try:
-            async for piece in _paced(self._store, self._content):
+            async for piece in paced(self._store, self._content):
                 if self._store.gate.fault and not self.is_salvage:
                     raise Unavailable(CORRUPT_HERE)
                 yield piece
@@ -447,96 +424,14 @@ class SavedFile:
         self._store.in_thread_later(self._reader.close)
 
 
-async def _paced(store: ReplicatedState, pieces: Iterator[T]) -> AsyncIterator[T]:
-    """Iterate in the thread for reading, and pause after each piece for as long as it took: half of one core at most."""
-    loop = asyncio.get_running_loop()
-    while True:
-        began = loop.time()
-        piece = await store.in_thread(lambda: next(pieces, None))
-        if piece is None:
-            return
-        seconds = loop.time() - began
-        yield piece
-        await asyncio.sleep(seconds)
-
-
-class _KeyCheck:
-    """Checks whether this node can open a snapshot's records.
-
-    The snapshot contains its own keyring, wrapped by the root key. Its terms may differ from those of this cluster.
-
-    Args:
-        keys: of this cluster; None if there is none yet.
-        earlier: its previous root keys.
-        takes_other_keys: whether to accept another cluster's keyring, whose seal cannot be checked.
-    """
-
-    def __init__(self, keys: Keys | None, earlier: Sequence[bytes], *, takes_other_keys: bool) -> None:
-        self._keys = keys
-        self._root_keys = () if keys is None else (keys.root_key, *reversed(earlier))
-        self._takes_other_keys = takes_other_keys
-        self._clear: dict[bytes, bytes] = {}
-
-    def look(self, pairs: Pairs) -> None:
-        """Check the length of each record's key, and collect the records for unsealing."""
-        for key, value in pairs:
-            if not KEY_BYTES_MIN <= len(key) <= KEY_BYTES_MAX:
-                raise Corrupt("snapshot: a record has a key of a wrong length")
-            if key in CLEAR_KEYS:
-                self._clear[key] = value
-
-    def decrypt_sums(self, sealed: bytes) -> bytes | None:
-        """Open the encrypted checksums with the snapshot's own keyring; None if that belongs to another cluster."""
-        keyring = self.keyring()
-        if keyring is None:
-            return None
-        try:
-            return Barrier(keyring).decrypt_record(SEAL_LOCATION, sealed)
-        except Corrupt as error:
-            raise WrongKey("the snapshot's seal does not open") from error
-
-    def keyring(self) -> Keyring | None:
-        """Return the snapshot's keyring; None for an accepted one of another cluster.
-
-        Raises:
-            WrongKey: it does not belong to this cluster.
-            Corrupt: it belongs to another cluster, and no shares could unseal the state.
-        """
-        wrapped = self._clear.get(KEYRING_KEY)
-        if not wrapped:
-            raise WrongKey("the snapshot has no keyring")
-        keyring = self._opened(wrapped)
-        if keyring is None or self._keys is None:
-            if not self._takes_other_keys:
-                raise WrongKey("the snapshot's keyring belongs to another root key than those of this cluster")
-            check_clear_records(self._clear)
-            return None
-        if keyring.name_key != self._keys.barrier.keyring.name_key:
-            raise WrongKey("the snapshot's keyring has another name key")
-        return keyring
-
-    def _opened(self, wrapped: bytes) -> Keyring | None:
-        for root_key in self._root_keys:
-            with contextlib.suppress(WrongKey):
-                return unwrap_keyring(root_key, wrapped)
-        return None
-
-
-def _file_version(cluster_version: int) -> int:
-    """Return the version of a cluster's snapshots. Programs without this feature restore `META_VERSION` only."""
-    return cluster_version if cluster_version >= Feature.VERSIONED_SNAPSHOTS.version else META_VERSION
-
-
-def own_records(view: Transaction, keys: Keys, keyring: Keyring, now_ns: int) -> dict[bytes, bytes | None]:
+def own_records(view: Transaction, keys: Keys, keyring: Keyring) -> dict[bytes, bytes | None]:
     """Return the records that a restore keeps, by storage key; None for those that stay absent.
 
     Args:
         keys: of the current state.
-        keyring: the snapshot's; key terms of the state may be missing in it.
-        now_ns: the start of the new key term.
+        keyring: the snapshot's, with a new key term; those of the state may be missing in it.
     """
-    current, keyring = keys.barrier, keyring.rotate(now_ns, after=keys.barrier.keyring.active)
-    restored = Barrier(keyring)
+    current, restored = keys.barrier, Barrier(keyring)
     own: dict[bytes, bytes | None] = {
         key: value for key in (SEAL_CONFIG_KEY, ROOT_KEY_KEY) if (value := view.get(key)) is not None
     }
@@ -549,7 +444,3 @@ def own_records(view: Transaction, keys: Keys, keyring: Keyring, now_ns: int) ->
         elif name in SHARE_BACKUPS:
             own[key] = None
     return own
-
-
-def _writing(spool: IO[bytes], piece: bytes) -> Callable[[], object]:
-    return lambda: spool.write(piece)

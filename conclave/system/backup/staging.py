@@ -136,6 +136,17 @@ async def portions_of(records: AsyncIterator[Pairs], own: Mapping[bytes, bytes |
         yield portion
 
 
+def next_chunk(records: Iterator[tuple[bytes, bytes]]) -> Pairs:
+    """Return the next records, about as many as fit into one log entry."""
+    chunk, size_bytes = [], 0
+    for record in records:
+        chunk.append(record)
+        size_bytes += len(record[0]) + len(record[1])
+        if size_bytes >= STAGED_BYTES:
+            break
+    return chunk
+
+
 def without_events(pairs: Pairs) -> Pairs:
     """Drop the rows of the event log. No event tells of the changes by a new state, so no cursor may stay valid."""
     return [pair for pair in pairs if not pair[0].startswith(EVENT_TABLE)]

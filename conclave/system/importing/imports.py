@@ -17,7 +17,7 @@ import contextlib
 import logging
 import os
 import traceback
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Callable
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
@@ -39,8 +39,8 @@ from conclave.storage.barrier.cipher import Barrier
 from conclave.storage.errors import Full
 from conclave.storage.snapshot.stream import Pairs
 from conclave.storage.state.scratch import Scratch, no_space
-from conclave.system.backup.snapshots import has_space
-from conclave.system.backup.staging import STAGED_BYTES, Staging, portions_of, replacing_state, without_events
+from conclave.system.backup.opening import has_space
+from conclave.system.backup.staging import Staging, next_chunk, portions_of, replacing_state, without_events
 from conclave.system.importing.marker import require_first_import, shortened, write_marker
 from conclave.system.importing.spool import Spool
 from conclave.system.importing.translation import translate
@@ -215,7 +215,7 @@ class ImportJob:
         reader = store.overlay.open_reader()
         try:  # The store's own thread reads, because a stopping node waits for that one before it closes the state.
             records = await store.in_thread(reader.pairs)
-            while chunk := await store.in_thread(partial(_next_chunk, records)):
+            while chunk := await store.in_thread(partial(next_chunk, records)):
                 await self._in_thread(partial(scratch.extend, without_events(chunk)))
                 self._require_space(3 * received_bytes)
         finally:
@@ -250,7 +250,7 @@ class ImportJob:
 
     async def _chunks_of(self, scratch: Scratch) -> AsyncIterator[Pairs]:
         records = await self._in_thread(scratch.pairs)
-        while chunk := await self._in_thread(partial(_next_chunk, records)):
+        while chunk := await self._in_thread(partial(next_chunk, records)):
             yield chunk
             self._staged_count += len(chunk)
 
@@ -276,17 +276,6 @@ async def _next_piece(upload: AsyncIterator[bytes]) -> bytes | None:
             return await anext(upload, None)
     except TimeoutError:
         raise InvalidRequest(SILENT) from None
-
-
-def _next_chunk(records: Iterator[tuple[bytes, bytes]]) -> Pairs:
-    """Return the next records, about as many as fit into one log entry."""
-    chunk, size_bytes = [], 0
-    for record in records:
-        chunk.append(record)
-        size_bytes += len(record[0]) + len(record[1])
-        if size_bytes >= STAGED_BYTES:
-            break
-    return chunk
 
 
 def _translated(run: Import) -> dict[str, Any]:

@@ -9,6 +9,8 @@ other operation.
   stream their body mistake a redirect for success (observed with `bao`).
 * `snapshot-force` also accepts a state with other keys, if the node is the only member. The node is sealed before the
   response is sent; afterwards, the shares of the restored state unseal it.
+* A restore responds with an empty 204, which programs test for. With `?report=true`, it says what it has set back. The dry
+  run has a path of its own, because a server that ignored a parameter would restore.
 * A node that is not initialised takes a snapshot at both paths without a token, as it takes `sys/init`.
 
 Source: Vault's API page "sys/storage/raft"; recorded from a real server, which rejects invalid files with 500 instead of 400.
@@ -27,6 +29,7 @@ from conclave.system.backup.snapshots import Snapshots
 from conclave.system.lifecycle import Lifecycle
 
 NO_UPLOAD: Final = "the request's body must be a snapshot"
+NOT_WRAPPED: Final = "the report of a restore cannot be wrapped; it contains no secrets"
 
 
 class SaveParameters(Struct):
@@ -52,13 +55,18 @@ class SnapshotOperations(Engine):
 
     @operation("storage/raft/snapshot", update=True, is_local=True, before_init="initialize_from_snapshot")
     async def restore_snapshot(self, ctx: Context) -> Response:
-        """Restore the whole state from a file that was saved by this cluster."""
+        """Restore the whole state from a file that was saved by this cluster; `?report=true` returns what that sets back."""
         return await self._restore(ctx, is_forced=False)
 
     @operation("storage/raft/snapshot-force", update=True, is_local=True, before_init="initialize_from_snapshot")
     async def force_snapshot(self, ctx: Context) -> Response:
         """Restore the whole state from a file, even of a cluster with other keys."""
         return await self._restore(ctx, is_forced=True)
+
+    @operation("storage/raft/snapshot-dry-run", update=True, is_local=True, sudo=True)
+    async def try_snapshot(self, ctx: Context) -> Response:
+        """Say what the restore of a file would set back, and change nothing; `?force=true` accepts other keys."""
+        return await self._restore(ctx, is_forced=ctx.request.query.get("force") == "true", is_dry=True)
 
     async def initialize_from_snapshot(self, ctx: Context) -> Response:
         """Found a cluster with the state of a file."""
@@ -67,10 +75,14 @@ class SnapshotOperations(Engine):
         await self.snapshots.found(ctx.request.upload, self.lifecycle)
         return Response()
 
-    async def _restore(self, ctx: Context, *, is_forced: bool) -> Response:
+    async def _restore(self, ctx: Context, *, is_forced: bool, is_dry: bool = False) -> Response:
+        is_reported = is_dry or ctx.request.query.get("report") == "true"
+        if is_reported and ctx.request.wrap_ttl_seconds:  # Wrapping could fail after the restore has succeeded.
+            raise InvalidRequest(NOT_WRAPPED)
+
         async def restore(upload: AsyncIterator[bytes]) -> Response:
-            await self.snapshots.restore(upload, is_forced=is_forced)
-            return Response()
+            setbacks = await self.snapshots.restore(upload, is_forced=is_forced, is_dry=is_dry)
+            return Response(setbacks.describe(), warnings=setbacks.warnings()) if is_reported else Response()
 
         return await upload_to_leader(self.lifecycle.vault, ctx.request, restore)
 

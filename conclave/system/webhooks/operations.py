@@ -235,6 +235,7 @@ class WebhookOperations(Engine):
         from conclave.system.webhooks.receiver import Receiver  # noqa: PLC0415
 
         webhook = _existing(ctx, name)
+        ctx.runtime.leader_services.require_unpaused()
         if webhook.id in self.webhooks.tested:
             raise TooManyRequests("another test of this webhook is in progress")
         message, receiver = trial_message(ctx.view, name), Receiver(Url.parse(webhook.url), webhook.ca_cert)

@@ -1,4 +1,4 @@
-"""The webhooks of one node. Deliveries are imported and run only while it is active and a webhook exists."""
+"""The webhooks of one node. Deliveries are imported and run only while it is active, not paused, and a webhook exists."""
 
 from collections.abc import Callable
 from typing import TYPE_CHECKING
@@ -35,7 +35,7 @@ class Webhooks:
         if self._unsubscribe is not None:
             self._unsubscribe()
             self._unsubscribe = None
-        if self._vault.is_active and self._vault.store.gate.is_open:
+        if self._vault.is_active and self._vault.store.gate.is_open and not self._vault.jobs.is_paused:
             area = area_id(self._vault.serving_keys().barrier, AREA_REGISTRATIONS)
             self._unsubscribe = self._vault.store.overlay.subscribe(area, lambda _index, _key: self._follow(area))
             self._follow(area)

@@ -177,14 +177,14 @@ async def test_a_change_that_was_prepared_before_the_swap_is_rejected_behind_it(
 async def test_what_was_checked_with_keys_that_are_gone_is_not_restored(monkeypatch: pytest.MonkeyPatch) -> None:
     async with started_vault() as fake:
         content = await saved_before(fake)
-        verify = snapshots.Snapshots._verify
+        verify = snapshots.verify
 
-        async def sealed_behind(*given: Any, **named: Any) -> tuple[int, Keyring | None]:
+        async def sealed_behind(*given: Any, **named: Any) -> Keyring | None:
             found = await verify(*given, **named)
             fake.vault.seal()
             return found
 
-        monkeypatch.setattr(snapshots.Snapshots, "_verify", sealed_behind)
+        monkeypatch.setattr(snapshots, "verify", sealed_behind)
 
         assert isinstance(await restore(fake, content), Sealed)
         assert fake.overlay.swapped_at == 0

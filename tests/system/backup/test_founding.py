@@ -9,7 +9,7 @@ from conclave.sdk.engine import Operation, Response
 from conclave.sdk.errors import InvalidRequest, PermissionDenied, Sealed, TooLarge, Unavailable
 from conclave.storage.barrier.seal import SealConfig
 from conclave.storage.state.writeset import Stage
-from conclave.system.backup import founding, snapshots
+from conclave.system.backup import founding, opening
 from conclave.system.join.joiner import ContactedCluster
 from conclave.system.lifecycle import ALREADY_INITIALIZED, NOT_FOUNDED
 from tests.clients import rejection
@@ -94,14 +94,14 @@ async def test_a_snapshot_of_a_newer_version_is_rejected():
     async with old_and_new() as (old, _, new):
         old.replica.cluster_version = lambda: 1000
 
-        assert snapshots.NEWER in rejection(await upload(new, pieces_of(await saved(old))))
+        assert opening.NEWER in rejection(await upload(new, pieces_of(await saved(old))))
         assert not new.lifecycle.is_initialized
 
 
 @on_loop
 async def test_an_upload_beyond_the_free_space_is_rejected(monkeypatch):
     async with old_and_new() as (_, content, new):
-        monkeypatch.setattr(snapshots, "DISK_RESERVE_BYTES", 1 << 60)
+        monkeypatch.setattr(opening, "DISK_RESERVE_BYTES", 1 << 60)
 
         assert isinstance(await upload(new, pieces_of(content)), TooLarge)
 

@@ -14,8 +14,9 @@ from conclave.core.state.state_machine import RESTORING, SETTLE_SECONDS_MAX
 from conclave.sdk.engine import Response
 from conclave.sdk.errors import InvalidRequest, PermissionDenied, RequestError, TooLarge, Unavailable
 from conclave.storage.state.writeset import Stage
-from conclave.system.backup import snapshots
-from conclave.system.backup.snapshots import DOWNLOADS_MAX, FOREIGN
+from conclave.system.backup import opening, snapshots
+from conclave.system.backup.opening import FOREIGN
+from conclave.system.backup.snapshots import DOWNLOADS_MAX
 from conclave.system.backup.staging import BROKEN_OFF
 from tests.clients import auth_of, rejection
 from tests.support.fakes import data_of, on_loop, started_vault
@@ -198,7 +199,7 @@ async def test_a_file_is_restored_only_by_a_cluster_of_its_version_or_later(save
 
         outcome = await restore(fake, content, path=FORCE)
 
-        assert outcome == Response() if is_taken else rejection(outcome) == f"InvalidRequest: {snapshots.NEWER}"
+        assert outcome == Response() if is_taken else rejection(outcome) == f"InvalidRequest: {opening.NEWER}"
         assert (await value(fake) == "before") is is_taken
 
 
@@ -223,7 +224,7 @@ async def test_both_take_a_token_whose_policies_allow_it() -> None:
 async def test_an_upload_that_leaves_too_little_room_on_the_disk_is_rejected(monkeypatch: pytest.MonkeyPatch) -> None:
     async with started_vault() as fake:
         content = await saved(fake)
-        monkeypatch.setattr(snapshots, "DISK_RESERVE_BYTES", 1 << 62)
+        monkeypatch.setattr(opening, "DISK_RESERVE_BYTES", 1 << 62)
 
         assert isinstance(await restore(fake, content), TooLarge)
 

@@ -17,7 +17,7 @@ from conclave.sdk.engine import Operation, Response
 from conclave.sdk.errors import InvalidRequest
 from conclave.storage.state.scratch import RECORD_BYTES_MAX, Scratch
 from conclave.storage.state.writeset import Stage, WriteSet
-from conclave.system.backup import snapshots
+from conclave.system.backup import opening
 from conclave.system.importing import imports, marker
 from conclave.system.routes.imports import IN_PROGRESS, NOT_WRAPPED
 from tests.support.fakes import data_of, on_loop, request_for, started_standby, started_vault
@@ -359,7 +359,7 @@ async def test_a_disk_without_its_reserve_ends_each_phase(checks_passed, monkeyp
 
 @on_loop
 async def test_an_import_keeps_the_reserve_of_a_restore(monkeypatch):
-    monkeypatch.setattr(snapshots, "DISK_RESERVE_BYTES", 1 << 62)
+    monkeypatch.setattr(opening, "DISK_RESERVE_BYTES", 1 << 62)
     async with started_vault() as fake:
         assert str(await start(fake)) == imports.NO_SPACE
 

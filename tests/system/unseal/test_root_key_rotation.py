@@ -14,7 +14,7 @@ from conclave.core.state.view import AREA_CLUSTER
 from conclave.sdk.engine import Operation, Response
 from conclave.sdk.errors import InvalidRequest, Unavailable
 from conclave.storage.state.writeset import WriteSet
-from conclave.system.backup.snapshots import FOREIGN
+from conclave.system.backup.opening import FOREIGN
 from conclave.system.lifecycle import NO_PUBLIC_KEY
 from conclave.system.unseal.root_key_rotation import CHANGING, NOT_ACCEPTED, earlier_root_keys
 from tests.clients import rejection

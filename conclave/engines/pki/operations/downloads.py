@@ -4,6 +4,7 @@ Paths that end in `pem`, `der` or `raw`, and the short ones (`ca`, `crl`), retur
 others return JSON.
 """
 
+import asyncio
 from base64 import b64encode
 from collections.abc import Callable, Iterator
 from contextlib import suppress
@@ -17,16 +18,19 @@ from conclave.engines.pki.encoding.formats import written_der
 from conclave.engines.pki.operations.issuers import public_data
 from conclave.engines.pki.operations.revocation import revocation_times
 from conclave.engines.pki.store.catalog import CRL_SIGNING, DEFAULT, Issuer, catalog_of
+from conclave.engines.pki.store.crl import lowest_number
 from conclave.engines.pki.store.crl_store import DELTA, FULL, SMALL_PAGES_MAX, CrlStore, Published
 from conclave.engines.pki.store.inventory import REVOCATIONS, find_certificate
 from conclave.sdk import (
     Context,
     Engine,
+    Feature,
     Handler,
     InvalidRequest,
     Later,
     MountContext,
     Response,
+    Step,
     Unavailable,
     cooperatively,
     operation,
@@ -34,6 +38,10 @@ from conclave.sdk import (
 )
 from conclave.sdk.x509 import Certificate
 
+REBUILD_SECONDS_MAX: Final = 5
+RECENT_RESTORE_NS: Final = 600 * 10**9
+"""For so long after a restore, a download waits that long for the first new CRL."""
+_POLL_SECONDS: Final = 0.02
 JSON_CRL_BYTES_MAX: Final = 4 << 20
 """The largest CRL within JSON, about 100,000 entries: a response is encoded in one step. Files have no limit."""
 _CERTIFICATE_TYPES: Final = {"der": "application/pkix-cert", "pem": "application/pem-certificate-chain"}
@@ -204,6 +212,25 @@ def _crl_json(ctx: MountContext, issuer_ref: str, kind: str) -> Response | Later
 
 
 def _with_crl(
+    ctx: MountContext, store: CrlStore, kind: str, form: str, show: Callable[[bytes], Response]
+) -> Response | Later:
+    def is_set_back() -> bool:
+        crl = store.published(kind)
+        return crl is not None and crl.number < lowest_number(ctx)
+
+    async def after_rebuild() -> Response | Step:
+        for _ in range(int(REBUILD_SECONDS_MAX / _POLL_SECONDS)):
+            if is_set_back():
+                await asyncio.sleep(_POLL_SECONDS)
+        result = _published(ctx, store, kind, form, show)
+        return result if isinstance(result, Response) else await result
+
+    if ctx.now_ns - ctx.restored_ns < RECENT_RESTORE_NS and ctx.supports(Feature.TIME_RESET) and is_set_back():
+        return after_rebuild()  # by the clock task
+    return _published(ctx, store, kind, form, show)
+
+
+def _published(
     ctx: MountContext, store: CrlStore, kind: str, form: str, show: Callable[[bytes], Response]
 ) -> Response | Later:
     crl = store.published(kind)

@@ -2,7 +2,7 @@
 
 A small CRL is built in the step that makes it necessary. A large one is read cooperatively and signed in a thread, by
 the task `crl/<authority>`; revocations that arrive meanwhile share the next build. Of two concurrent builds, only the
-first to finish is published, so CRL numbers never repeat.
+first to finish is published, so CRL numbers never repeat. After a restore, they continue at its time in microseconds.
 """
 
 from collections.abc import Iterable, Sequence
@@ -43,12 +43,13 @@ FUTURE_SECONDS_MAX: Final = 10
 class _Build:
     """One build of a CRL, for the state at its start."""
 
-    def __init__(self, ctx: Context, issuer: Issuer, kind: str) -> None:
+    def __init__(self, ctx: MountContext, issuer: Issuer, kind: str) -> None:
         settings, now = crl_settings_of(ctx.storage), ctx.wall_ns // NANOSECONDS
         self._issuer = issuer
         self._key = private_key_of(ctx.storage, issuer.key_id)
         self._store = CrlStore(ctx.storage, issuer.authority)
         self._state = state = _state_of(ctx, self._store)
+        self._number = max(state.crl_number + 1, lowest_number(ctx))
         self._base = self._store.published(FULL) if kind == DELTA else None
         self._validity = now, now + parse_seconds(settings.expiry)
         self._is_disabled = settings.disable
@@ -75,7 +76,7 @@ class _Build:
         return await ctx.in_thread(lambda: self._sign(pages))
 
     def _sign(self, pages: Sequence[Entries]) -> "partial[Response]":
-        number, selection, start = self._state.crl_number + 1, self._selection, self._state.start
+        number, selection, start = self._number, self._selection, self._state.start
         if self._base is not None:
             return partial(self._publish, {DELTA: self._signed(number, selection, pages, self._base.number)}, start)
         if not self._is_disabled:  # later builds skip the leading pages that tidy has emptied
@@ -109,6 +110,11 @@ class _Build:
             path = f"issuer/{self._issuer.id}/crl" + ("/delta" if kind == DELTA else "")
             ctx.emit("pki/crl-rotate", path, issuer_id=self._issuer.id, crl_number=crls[kind].number)
         return Response()
+
+
+def lowest_number(ctx: MountContext) -> int:
+    """Return a number above those of all CRLs from before the last restore, also the lost ones (RFC 5280, section 5.2.3)."""
+    return ctx.restored_ns // 1000
 
 
 def _state_of(ctx: Context, store: CrlStore) -> CrlState:
@@ -187,7 +193,7 @@ def _signer(ctx: Context, authority: str) -> Issuer | None:
     return catalog_of(ctx.storage).representative(authority, CRL_SIGNING)
 
 
-def _due_build(ctx: Context, authority: str) -> _Build | None:
+def _due_build(ctx: MountContext, authority: str) -> _Build | None:
     issuer = _signer(ctx, authority)
     for kind, due in _due_times(ctx, authority).items():
         if issuer is not None and due * NANOSECONDS <= ctx.wall_ns:

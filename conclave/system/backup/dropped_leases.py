@@ -1,0 +1,96 @@
+"""Adds the revocations of the leases that a restore drops to the restored state, before it is staged.
+
+The snapshot may lack a lease's mount, connection or password. So the mount's live records are copied into a disabled mount
+with a new id (`core/leases/disabled_mounts.py`), and each lease becomes a rollback job of that mount. The swap commits them:
+a failed restore revokes nothing, and after a successful one, every leader retries until the account is gone. Then the copy is
+deleted. Earlier releases run these jobs, too.
+
+The copy of a namespace's mount never lies in the root namespace, whose mounts may use the node's own credentials. It keeps
+the key of a sealable namespace.
+"""
+
+from collections.abc import Iterator
+from typing import Final
+
+from msgspec import structs
+
+from conclave.core.background.namespace_lifecycle import begin_deletion, create
+from conclave.core.leases.disabled_mounts import keep_disabled
+from conclave.core.leases.secret_leases import encrypted, plan_rollback
+from conclave.core.leases.store import LeaseRecord
+from conclave.core.node.namespace_keys import fingerprint
+from conclave.core.routing.mounts import Mount
+from conclave.core.routing.namespaces import Namespace
+from conclave.core.state.mount_index import index_mount
+from conclave.core.state.view import AREA_UNSEALED, NamespaceView, StateView
+from conclave.crypto.primitives import new_uuid
+from conclave.sdk.records import Records
+
+PIECE_NAMES: Final = 64
+"""Names that are decrypted at once."""
+
+
+class DroppedLeases:
+    """The revocations of one restore; `restored` is the root namespace in a copy of the snapshot."""
+
+    def __init__(self, restored: StateView) -> None:
+        self._restored = restored
+        self._copies: dict[str, tuple[Namespace, str]] = {}  # the place and id of each, by the id of the live mount
+
+    def add(self, live: StateView, mount: Mount, lease: LeaseRecord) -> Iterator[None]:
+        """Plan the revocation of a lease, in short steps; `live` is the namespace of its mount."""
+        if mount.uuid not in self._copies:
+            yield from self._copy(live, mount)
+        namespace, uuid = self._copies[mount.uuid]
+        view = with_key(self._restored, namespace)
+        plan_rollback(view, encrypted(view, structs.replace(lease, mount_uuid=uuid)))
+
+    def _copy(self, live: StateView, mount: Mount) -> Iterator[None]:
+        view = with_key(self._restored, self._namespace_for(live))
+        copy = structs.replace(mount, uuid=new_uuid(view.random), passthrough_request_headers=[])
+        keep_disabled(view, copy)
+        index_mount(view, copy)
+        source, target = live.mount_storage(mount.uuid), view.mount_storage(copy.uuid)
+        for path in paths_below(source):
+            if (value := source.get(path)) is not None:
+                target.put(path, value)
+            yield None
+        self._copies[mount.uuid] = view.namespace, copy.uuid
+
+    def _namespace_for(self, live: StateView) -> Namespace:
+        """Return a mount's namespace in the restored state, or the nearest ancestor with the same key."""
+        for namespace in reversed(live.namespaces.lineage(live.namespace)):
+            if restored := self._restored.namespaces.get(namespace.id):
+                return restored
+            if namespace.seal is not None:
+                break
+        return self._substitute(namespace)
+
+    def _substitute(self, lost: Namespace) -> Namespace:
+        """Add a namespace that is being deleted. It gets another path, because the snapshot may use that of the lost one."""
+        root = self._restored
+        key = root.namespace_keys[lost.id] if lost.seal else None
+        namespace = create(root, f"dropped-{lost.id}", {}, lost.seal, key, ids=(lost.id, ""))
+        if key is not None:
+            root.area(AREA_UNSEALED).put(lost.id, fingerprint(key))
+        begin_deletion(with_key(root, namespace))
+        return namespace
+
+
+def with_key(root: StateView, namespace: Namespace) -> StateView:
+    """Return a namespace of a snapshot, with the key that this node holds today, even if it was sealed at that time."""
+    if not namespace.seal_ids:
+        return root.within(namespace)
+    return NamespaceView(root, namespace, root.namespace_keys.get(namespace.seal_ids[-1]))
+
+
+def paths_below(storage: Records, directory: str = "", *, skipped: str | tuple[()] = ()) -> Iterator[str]:
+    """Yield the paths of all records below a directory, unordered, but for those that start with `skipped`."""
+    cursor = b""
+    while True:
+        names, cursor = storage.directory.list_piece(directory, cursor, limit=PIECE_NAMES)
+        for name in names:
+            if not name.startswith(skipped):
+                yield from paths_below(storage, directory + name) if name.endswith("/") else [directory + name]
+        if not cursor:
+            return

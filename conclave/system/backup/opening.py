@@ -1,0 +1,244 @@
+"""Opens a snapshot, or a bundle from an archive: for a restore, a loaded snapshot or a check.
+
+    receive ▸ replay and verify ▸ stream the records, or keep them as a `StateCopy`
+
+Nothing of a file is used before it was read to its last byte, and authenticated if this node has its keys. The keyring of a
+file is opened with the root key of its time, which the state still has. Temporary files have no names. Reading uses at most
+half of one core.
+"""
+# ruff: noqa: PLC0415  (many nodes never open a snapshot)
+
+import asyncio
+import contextlib
+import logging
+import os
+from collections.abc import AsyncIterator, Iterator, Sequence
+from functools import partial
+from pathlib import Path
+from typing import IO, TYPE_CHECKING, Final, TypeVar
+
+from conclave.cluster.features import Feature
+from conclave.core.node.vault import Vault
+from conclave.core.routing.router import Router
+from conclave.core.seal.keys import Keys
+from conclave.core.state.router_cache import new_router
+from conclave.core.state.state_machine import ReplicatedState
+from conclave.core.state.view import StateView
+from conclave.sdk.errors import InvalidRequest, TooLarge
+from conclave.storage.barrier.cipher import Barrier
+from conclave.storage.barrier.keyring import Keyring, unwrap_keyring
+from conclave.storage.barrier.seal import CLEAR_KEYS, KEYRING_KEY, check_clear_records
+from conclave.storage.errors import Corrupt, Full, SnapshotMismatch, WrongKey
+from conclave.storage.snapshot.archive import META_VERSION, new_spool
+from conclave.storage.state.writeset import KEY_BYTES_MIN
+from conclave.system.unseal.root_key_rotation import earlier_root_keys
+
+if TYPE_CHECKING:
+    from conclave.storage.archive.replay import Replay, Replayed
+    from conclave.storage.state.scratch import Scratch
+
+log = logging.getLogger(__name__)
+
+T = TypeVar("T")
+
+DISK_RESERVE_BYTES: Final = 256 << 20
+"""Disk space that a restore leaves free, because the log and the state continue to grow."""
+SPACE_CHECK_BYTES: Final = 16 << 20
+"""Number of uploaded bytes between two checks of the free space."""
+KEY_BYTES_MAX: Final = 511
+"""The longest key in the state."""
+ROUTERS_MAX: Final = 64
+"""Namespaces of a copy whose routers are cached."""
+
+FOREIGN: Final = (
+    "the snapshot was taken from a cluster with other keys, so it cannot be read here; restore it into a node of its "
+    "own cluster, or with -force (snapshot-force) into a new one: that replaces everything, including keys and shares, and "
+    "afterwards the shares of the snapshot's cluster unseal the node"
+)
+NEWER: Final = "a newer version wrote this snapshot; upgrade every node of this cluster, then restore it"
+NO_SPACE: Final = "there is no space on this node's disk for the snapshot"
+
+
+class StateCopy:
+    """The state of a verified file, with its own barrier and caches; for the event loop.
+
+    Attributes:
+        index, time_ns: of its last entry.
+    """
+
+    def __init__(self, vault: Vault, scratch: "Scratch", keyring: Keyring, replayed: "Replayed") -> None:
+        self.scratch = scratch
+        self.barrier = Barrier(keyring)
+        self.index, self.time_ns = replayed.index, replayed.time_ns
+        self._vault = vault
+        self._routers: dict[str, Router] = {}
+
+    def view(self) -> StateView:
+        """Return its root namespace, at today's time. Writes change the copy; they must not change mounts that were read."""
+        view = self._vault.pipeline.view(self.scratch, self.barrier, self._vault.store.now_ns())
+        view.router_of = self._router
+        return view
+
+    def _router(self, view: StateView) -> Router:
+        if view.namespace.uuid not in self._routers:
+            if len(self._routers) >= ROUTERS_MAX:
+                self._routers.clear()
+            self._routers[view.namespace.uuid] = new_router(view)
+        return self._routers[view.namespace.uuid]
+
+    def close(self) -> None:
+        self.barrier.forget_plaintext()
+        self._routers.clear()
+        self.scratch.close()
+
+
+async def open_copy(vault: Vault, file: IO[bytes], directory: Path) -> StateCopy:
+    """Verify a file of this cluster, and return its state; raises like `rejecting`. The file may be closed afterwards."""
+    with rejecting(), replaying(vault, file, directory) as replay:
+        keyring = await verify(vault, replay, vault.serving_keys())
+        assert keyring is not None, "other keys are rejected"
+        return await copy_of(vault, replay, keyring, directory)
+
+
+async def receive(vault: Vault, upload: AsyncIterator[bytes], directory: Path) -> IO[bytes]:
+    """Store an upload in a file, which the caller closes with `in_thread_later`.
+
+    Raises:
+        TooLarge: the disk has no space for it and two more copies, as in the log and beside the live state.
+    """
+    spool, received_bytes, checked_bytes = new_spool(directory), 0, 0
+    with contextlib.ExitStack() as undo:
+        undo.callback(vault.store.in_thread_later, spool.close)
+        async for piece in upload:
+            received_bytes += len(piece)
+            if received_bytes - checked_bytes >= SPACE_CHECK_BYTES:
+                checked_bytes = received_bytes
+                require_space(directory, 2 * received_bytes)
+            try:
+                await vault.store.in_thread(partial(spool.write, piece))
+            except OSError as error:
+                raise TooLarge(f"the snapshot cannot be stored: {error.strerror}") from error
+        require_space(directory, 2 * received_bytes)
+        undo.pop_all()
+    return spool
+
+
+@contextlib.contextmanager
+def rejecting(*, takes_other_keys: bool = False) -> Iterator[None]:
+    """Translate the errors of a file for its client.
+
+    Raises:
+        InvalidRequest: it is not a snapshot, is corrupt, or has other keys.
+        TooLarge: the disk is full.
+    """
+    try:
+        yield
+    except (Corrupt, SnapshotMismatch) as error:
+        raise InvalidRequest(str(error)) from error
+    except WrongKey as error:
+        log.warning("rejected a snapshot", extra={"reason": str(error)})
+        raise InvalidRequest(str(error) if takes_other_keys else FOREIGN) from error
+    except Full as error:
+        raise TooLarge(NO_SPACE) from error
+
+
+@contextlib.contextmanager
+def replaying(vault: Vault, file: IO[bytes], directory: Path) -> Iterator["Replay"]:
+    """Yield the reader of a file, for the store's thread."""
+    from conclave.storage.archive.replay import Replay
+
+    replay = Replay(file, directory)
+    try:
+        yield replay
+    finally:
+        vault.store.in_thread_later(replay.close)
+
+
+async def verify(
+    vault: Vault, replay: "Replay", keys: Keys | None, *, takes_other_keys: bool = False
+) -> Keyring | None:
+    """Read a whole file, and return the keyring of its records; None for an accepted one of another cluster.
+
+    Args:
+        keys: of this cluster; None if there is none yet.
+
+    Raises:
+        Corrupt, SnapshotMismatch: it is corrupt, or contains invalid records.
+        WrongKey: its keys are not those of this cluster, or its seal does not match them.
+        Full: there is no space to replay it.
+    """
+    earlier = () if keys is None else earlier_root_keys(vault.view(keys, vault.store.reading()))
+    clear: dict[bytes, bytes] = {}
+    async for pairs in paced(vault.store, replay.records()):
+        for key, value in pairs:
+            if not KEY_BYTES_MIN <= len(key) <= KEY_BYTES_MAX:
+                raise Corrupt("snapshot: a record has a key of a wrong length")
+            if key in CLEAR_KEYS:
+                clear[key] = value
+    if not clear.get(KEYRING_KEY):
+        raise WrongKey("the snapshot has no keyring")
+    keyring = keys and _own_keyring(clear[KEYRING_KEY], keys, earlier)
+    if keyring is not None:
+        await vault.store.in_thread(partial(replay.authenticate, keyring))
+    elif takes_other_keys:
+        check_clear_records(clear)  # Otherwise, no shares could unseal the state.
+    else:
+        raise WrongKey("the snapshot's keyring belongs to another root key than those of this cluster")
+    if replay.result().version > file_version(vault.membership.cluster_version()):
+        raise SnapshotMismatch(NEWER)
+    return keyring
+
+
+def _own_keyring(wrapped: bytes, keys: Keys, earlier: Sequence[bytes]) -> Keyring | None:
+    for root_key in (keys.root_key, *reversed(earlier)):
+        try:
+            keyring = unwrap_keyring(root_key, wrapped)
+        except WrongKey:
+            continue
+        if keyring.name_key != keys.barrier.keyring.name_key:
+            raise WrongKey("the snapshot's keyring has another name key")
+        return keyring
+    return None
+
+
+async def copy_of(vault: Vault, replay: "Replay", keyring: Keyring, directory: Path) -> StateCopy:
+    """Return the state of a verified file."""
+    from conclave.storage.state.scratch import Scratch, no_space
+
+    with no_space(), contextlib.ExitStack() as undo:
+        scratch = undo.enter_context(contextlib.closing(Scratch(directory)))
+        async for pairs in paced(vault.store, replay.records()):
+            scratch.extend(pairs)
+            require_space(directory, 0)
+        undo.pop_all()
+    return StateCopy(vault, scratch, keyring, replay.result())
+
+
+def require_space(directory: Path, needed_bytes: int) -> None:
+    """Raise `TooLarge` unless `has_space`."""
+    if not has_space(directory, needed_bytes):
+        raise TooLarge(NO_SPACE)
+
+
+def has_space(directory: Path, needed_bytes: int) -> bool:
+    """Whether a disk can take this much, and still has its reserve."""
+    disk = os.statvfs(directory)
+    return disk.f_bavail * disk.f_frsize >= DISK_RESERVE_BYTES + needed_bytes
+
+
+async def paced(store: ReplicatedState, pieces: Iterator[T]) -> AsyncIterator[T]:
+    """Iterate in the thread for reading, and pause after each piece for as long as it took: half of one core at most."""
+    loop = asyncio.get_running_loop()
+    while True:
+        began = loop.time()
+        piece = await store.in_thread(lambda: next(pieces, None))
+        if piece is None:
+            return
+        seconds = loop.time() - began
+        yield piece
+        await asyncio.sleep(seconds)
+
+
+def file_version(cluster_version: int) -> int:
+    """Return the version of a cluster's snapshots. Programs without this feature restore `META_VERSION` only."""
+    return cluster_version if cluster_version >= Feature.VERSIONED_SNAPSHOTS.version else META_VERSION

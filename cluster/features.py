@@ -56,6 +56,7 @@ class Feature(Enum):
     GCP_RESOURCES = 6, "a gcp binding with this kind of resource name"
     AUDIT_SPECIAL_FILES = 6, "an audit device on /dev/stdout, /dev/stderr or a FIFO"
     STATE_DIGESTS = 6, "comparing the members' states"
+    LOADED_SNAPSHOTS = 6, "loaded snapshots"
     STATE_REPAIR = 6, "repairing a member's state"
     MONGODB_SETTINGS = 6, "this option of connection_url, or a password beside tls_certificate_key,"
     ED25519_KEY_BITS = 6, "key_bits in a pki role for Ed25519"

@@ -42,7 +42,14 @@ from conclave.core.routing.namespaces import namespace_id_in
 from conclave.core.state.mount_index import AREA_MOUNT_INDEX, view_of_mount
 from conclave.core.state.namespace_view import NAMESPACE_SEALED
 from conclave.core.state.state_machine import ProposalResult, result_of
-from conclave.core.state.view import AREA_DISABLED_MOUNTS, AREA_MOUNTS, AREA_UNSEALED, StateView, area_id
+from conclave.core.state.view import (
+    AREA_DISABLED_MOUNTS,
+    AREA_MOUNTS,
+    AREA_UNFINISHED_MOUNTS,
+    AREA_UNSEALED,
+    StateView,
+    area_id,
+)
 from conclave.formats.durations import NANOSECONDS
 from conclave.formats.redaction import redacted
 from conclave.sdk.connectors.deadlines import time_limit
@@ -604,6 +611,8 @@ class JobRunner:
         if view.is_sealed:
             raise Sealed(NAMESPACE_SEALED)
         mount = mount_of(view, job.mount_uuid)
+        if mount is None and view.root.area(AREA_UNFINISHED_MOUNTS).exists(job.mount_uuid):
+            raise Unavailable("the mount is still being recovered")
         return None if mount is None else self.context(mount, view)
 
     def context(self, mount: Mount, view: StateView) -> RequestContext:

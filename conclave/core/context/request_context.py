@@ -308,7 +308,8 @@ class RequestContext(FeatureGates, MountContext):
     @property
     @override
     def restored_ns(self) -> int:
-        return last_restore(self.view).time_ns
+        mount = self._own_mount()
+        return max(last_restore(self.view).time_ns, mount.created_ns if mount.is_recovered else 0)
 
     @property
     @override

@@ -102,6 +102,7 @@ class Mount(Struct, array_like=True, frozen=True):
     allowed_managed_keys: list[str] = []
     delegated_auth_accessors: list[str] = []
     is_versioned: bool = False  # of the type `generic`, whose option `version` had no effect in earlier releases
+    is_recovered: bool = False  # from a snapshot, at `created_ns`
 
     @property
     def is_auth(self) -> bool:

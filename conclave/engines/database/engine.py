@@ -67,6 +67,7 @@ class Database(Engine):
     """Accounts in PostgreSQL, MySQL, MariaDB, MongoDB, Redis and Valkey."""
 
     type = "database"
+    snapshot_reads = ("roles*", "static-creds/*", "static-roles*")
     reported = (REPORTED_ROLES, REPORTED_STATIC_ROLES, *CHECKED)
     importer = "conclave.engines.database.importing:DatabaseImporter"
     calls_outside = True

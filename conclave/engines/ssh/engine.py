@@ -13,6 +13,8 @@ class Ssh(PasswordOperations, RoleOperations, IssuerOperations, SigningOperation
 
     type = "ssh"
     compared = (Compared(Loss.KEY_VERSIONS, ISSUERS_PATH, Issuers, lambda issuers: issuers.by_id),)
+    snapshot_reads = ("config/*", "issuer*", "public_key", "roles*")
+    leased = ("otp/",)
     reported = (REPORTED_ROLES, CHECKED)
     importer = "conclave.engines.ssh.importing:SshImporter"
     unlisted = ("tidy/",)

@@ -82,6 +82,7 @@ class Totp(Engine):
     """Time-based one-time passwords (RFC 6238)."""
 
     type = "totp"
+    snapshot_reads = ("keys*",)
     importer = "conclave.engines.totp.importing:TotpImporter"
 
     @operation("keys/{name}", update=CreateKey, body_bytes_max=BODY_BYTES_MAX)

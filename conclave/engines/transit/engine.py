@@ -36,6 +36,7 @@ class Transit(
             lambda name, _: f"keys/{name}",
         ),
     )
+    snapshot_reads = ("config/*", "keys*")
     unlisted = ("restore/",)
     importer = "conclave.engines.transit.importing:TransitImporter"
 

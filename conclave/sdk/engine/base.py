@@ -61,6 +61,11 @@ class Engine:
     """Whether the matching pattern with the most literal characters applies, instead of the first in the source."""
     unlisted: ClassVar[tuple[str, ...]] = ()
     """The starts of patterns that the web interface does not offer: those for machines, or with pages elsewhere."""
+    snapshot_reads: ClassVar[tuple[str, ...]] = ()
+    """The patterns whose reads and lists also work in a loaded snapshot; `*` stands for any rest. Their handlers must only
+    show records: they generate nothing, and call no external system."""
+    leased: ClassVar[tuple[str, ...]] = ()
+    """Directories of its storage with records that belong to leases. A recovered mount does not get them."""
     _routes: ClassVar[list[tuple[str, str, dict[Operation, Declaration]]]]
     """The literal start of each pattern, the pattern, and its operations. It is compiled when a path first has that start."""
 

@@ -165,7 +165,7 @@ class MountContext(Context, Protocol):
 
     @property
     def restored_ns(self) -> int:
-        """The cluster's time at the last restore, for counters that must not repeat; 0 if there was none."""
+        """The cluster's time at the last restore or the mount's recovery, for counters that must not repeat; else 0."""
         return 0
 
     @property

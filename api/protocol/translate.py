@@ -8,7 +8,8 @@ Rejections are raised as request errors; `api/protocol/envelope.py` knows their 
   `sys/health` and the nonces of ACME. A GET with `?help` reads the help of its path.
 * Headers: `X-Vault-Token` or `Authorization: Bearer`, `X-Vault-Wrap-TTL`, `X-Vault-Namespace`,
   `X-Vault-Index` (only checked, because every read is up to date), forwarding, and those that ask for a stream of events.
-* A request about a loaded snapshot (Vault Enterprise) is rejected; otherwise it would read or overwrite the live record.
+* A loaded snapshot: `read_snapshot_id` in a read; `recover_snapshot_id` or `X-Vault-Recover-*` in a write. In any other
+  request they are rejected, because it would reach the live record.
 * The body: one JSON object, whatever its content type; a form is converted into one.
 
 Source: Vault's API documentation; features measured on a real server; RFC 3986.
@@ -40,7 +41,8 @@ from conclave.sdk.errors import (
     unsupported_operation,
 )
 from conclave.sdk.fields.bodies import FIELDS_BYTES_MAX
-from conclave.sdk.messages import Stream
+from conclave.sdk.messages import SnapshotAccess, Stream
+from conclave.sdk.recovery import NOT_IN_SNAPSHOTS
 
 PREFIX: Final = b"/v1/"
 UI_PREFIX: Final = b"/ui/"
@@ -69,6 +71,7 @@ STREAMED_PATHS: Final = frozenset(
         "sys/storage/raft/snapshot",
         "sys/storage/raft/snapshot-dry-run",
         "sys/storage/raft/snapshot-force",
+        "sys/storage/raft/snapshot-load",
     }
 )
 """Paths whose bodies are sent and received piece by piece, without a limit on the whole."""
@@ -85,16 +88,16 @@ _OPERATIONS: Final = {
     b"DELETE": Operation.DELETE,
     b"LIST": Operation.LIST,
     b"SCAN": Operation.SCAN,
+    b"RECOVER": Operation.RECOVER,
 }
 _DELETES_WITH_BODY: Final = frozenset({"sys/rekey/init", "sys/rekey-recovery-key/init"})
 """Vault's client sends the nonce of the rekeying that it cancels."""
-_SNAPSHOT_FIELDS: Final = {
-    Operation.READ: "read_snapshot_id",
-    Operation.LIST: "read_snapshot_id",
-    Operation.SCAN: "read_snapshot_id",
-    Operation.UPDATE: "recover_snapshot_id",
+_SNAPSHOT_FIELDS: Final = frozenset({"read_snapshot_id", "recover_snapshot_id", "recover_source_path"})
+_RECOVERY_HEADERS: Final = {
+    b"x-vault-recover-snapshot-id": "recover_snapshot_id",
+    b"x-vault-recover-source-path": "recover_source_path",
 }
-_NO_LOADED_SNAPSHOTS: Final = "unable to lock snapshot: loaded snapshots not supported"
+_SNAPSHOT_ID: Final = re.compile(r"[\w-]{1,64}")
 _TRUE: Final = frozenset({"1", "t", "T", "true", "TRUE", "True"})
 _FALSE: Final = frozenset({"0", "f", "F", "false", "FALSE", "False"})
 _PLAIN_SEGMENT: Final = rb"[A-Za-z0-9_~!$&'()*+,;=:@-][A-Za-z0-9_.~!$&'()*+,;=:@-]*"
@@ -118,6 +121,7 @@ class RequestHeaders(Struct, frozen=True):
     is_from_proxy: bool = False
     stream: Stream | None = None
     rejection: RequestError | None = None  # for an invalid header; raised once the path is known
+    implied_query: dict[str, str] | None = None  # headers that stand for fields of the query
 
 
 def request_of(
@@ -148,14 +152,14 @@ def request_of(
         pairs = _pairs(raw_query, STREAM_QUERY_FIELDS_MAX)
         stream = msgspec.structs.replace(stream, paths=tuple(value for name, value in pairs if name == "path"))
     operation = _operation(method, path, query)
-    if operation in _SNAPSHOT_FIELDS and query.get(_SNAPSHOT_FIELDS[operation]):
-        raise InvalidRequest(_NO_LOADED_SNAPSHOTS)
+    if request_headers.implied_query:
+        query |= request_headers.implied_query
     if "help" in query and operation is Operation.READ:
         del query["help"]
         path = HELP_PREFIX + path
     if request_headers.rejection is not None:
         raise request_headers.rejection
-    return Request(
+    request = Request(
         id=request_id,
         operation=operation,
         path=path,
@@ -173,6 +177,9 @@ def request_of(
         if request_headers.namespace
         else "",
     )
+    if query and not _SNAPSHOT_FIELDS.isdisjoint(query):
+        _take_snapshot_fields(request)
+    return request
 
 
 def take_body(request: Request, body: bytes, *, is_counted: bool = False) -> None:
@@ -263,6 +270,10 @@ def _decode_path(raw: bytes) -> str:
         path = unquote_to_bytes(raw).decode()
     except UnicodeDecodeError:
         raise InvalidRequest("the path is not valid UTF-8") from None
+    return _checked_path(path)
+
+
+def _checked_path(path: str) -> str:
     if not path.isprintable():
         raise InvalidRequest("the path contains a character that cannot be printed")
     segments = path.split("/")
@@ -325,6 +336,26 @@ def _take_flag(name: str, query: dict[str, str]) -> bool:
     return False
 
 
+def _take_snapshot_fields(request: Request) -> None:
+    """Move the fields about a loaded snapshot from the query to `request.snapshot`."""
+    read_id, recover_id, source = (request.query.pop(name, "") for name in sorted(_SNAPSHOT_FIELDS))
+    if not (read_id or recover_id or source):
+        return
+    if read_id and not (request.operation is Operation.READ or request.operation.is_listing):
+        raise InvalidRequest("read_snapshot_id is only for reads and lists")
+    if recover_id or source:
+        if request.operation not in (Operation.UPDATE, Operation.RECOVER):
+            raise InvalidRequest("a recovery needs the method PUT, POST or RECOVER")
+        request.operation = Operation.RECOVER
+    if not _SNAPSHOT_ID.fullmatch(read_id or recover_id):
+        raise InvalidRequest("the snapshot id is missing or invalid")
+    if request.path in SPECIAL_PATHS:
+        raise InvalidRequest(NOT_IN_SNAPSHOTS)
+    source = _checked_path(source.removeprefix("/") or source)
+    request.snapshot = SnapshotAccess(read_id or recover_id, source, request.namespace if source else "")
+    request.is_for_leader = True
+
+
 # -- headers --
 
 
@@ -341,8 +372,9 @@ def request_headers_of(headers: Mapping[bytes, bytes]) -> RequestHeaders:
             _check_index(headers[b"x-vault-index"])
     except InvalidRequest as error:
         rejection = error
-    if headers.get(b"x-vault-recover-snapshot-id"):
-        rejection = InvalidRequest(_NO_LOADED_SNAPSHOTS)
+    implied_query = None
+    if b"x-vault-recover-snapshot-id" in headers or b"x-vault-recover-source-path" in headers:
+        implied_query = {field: _text(headers[name]) for name, field in _RECOVERY_HEADERS.items() if headers.get(name)}
     return RequestHeaders(
         token=_token(headers),
         namespace=headers.get(b"x-vault-namespace", b""),
@@ -353,6 +385,7 @@ def request_headers_of(headers: Mapping[bytes, bytes]) -> RequestHeaders:
         is_from_proxy=b"Vault Proxy" in headers.get(b"user-agent", b""),
         stream=_stream(headers),
         rejection=rejection,
+        implied_query=implied_query,
     )
 
 

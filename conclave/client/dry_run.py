@@ -30,6 +30,8 @@ def policy_for(method: str, path: str, url: str) -> str:
     if method == "GET":
         granted = next((verb for verb in ("list", "scan") if f"{verb}=true" in query.split("&")), "read")
         capabilities = [granted]
+    elif "recover_snapshot_id=" in query:
+        capabilities = ["recover"]
     else:
         capabilities = {"DELETE": ["delete"], "PATCH": ["patch"]}.get(method, ["create", "update"])
     if is_protected(path):
@@ -60,6 +62,9 @@ _SUDO: Final = (
     "sys/rotate/",
     "sys/seal",
     "sys/step-down",
+    "sys/storage/raft/snapshot-auto/",
+    "sys/storage/raft/snapshot-load",
+    "sys/storage/raft/snapshot-load/",
 )
 """Paths (with a trailing slash: everything below) that also need "sudo"; Vault's page "Root protected API endpoints"."""
 

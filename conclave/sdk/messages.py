@@ -26,6 +26,7 @@ class Operation(StrEnum):
     DELETE = "delete"
     LIST = "list"
     SCAN = "scan"  # a recursive listing; OpenBao's method, or `?scan=true`
+    RECOVER = "recover"  # from a loaded snapshot; no engine declares it
 
     @property
     def is_listing(self) -> bool:
@@ -47,6 +48,15 @@ class Stream(Struct, frozen=True, omit_defaults=True):
     is_cross_origin: bool = False  # a page of another site opens the WebSocket; browsers apply no CORS to these
     last_event_id: str = ""
     paths: tuple[str, ...] = ()  # the values of `path` in the query, which may contain commas
+
+
+class SnapshotAccess(Struct, frozen=True, omit_defaults=True):
+    """The loaded snapshot that a request reads, or recovers from."""
+
+    snapshot_id: str
+    source_path: str = ""  # of a recovery; empty: the request's own path
+    source_namespace: str = ""  # the one that `source_path` starts in
+    is_in_folder: bool = False  # the request is a part of a folder's recovery
 
 
 class Request(Struct, omit_defaults=True):
@@ -79,6 +89,7 @@ class Request(Struct, omit_defaults=True):
     stream: Stream | None = None
     seconds_max: float = REQUEST_SECONDS_MAX  # its listener's `max_request_duration`; older nodes ignore it
     prefetched: bytes = b""  # see `core/prepared/prefetch.py`; older nodes ignore it
+    snapshot: SnapshotAccess | None = None  # only with `is_for_leader`; never sent to older nodes
 
     @property
     def is_forwarding_refused(self) -> bool:

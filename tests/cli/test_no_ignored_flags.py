@@ -34,10 +34,12 @@ WORDS = {
     "operator generate-root": [["-init"], ["x"]],
     "operator migrate": [["-config=missing.hcl"]],
     "operator raft join": [["provider=x"]],
+    "operator raft snapshot load": [["-archive=x"]],
     "operator rekey": [["-init"], ["x"]],
     "operator rotate-keys": [["-init"], ["x"]],
     "plugin info": [["auth", "x"]],
     "patch": [["p/x"], ["p/x", "a=b"]],
+    "recover": [["-snapshot-id=x", "p/x"]],
     "write": [["p/x"], ["p/x", "a=b"]],
 }
 """Words behind the flag that let each flag of a command matter; for others, as many arguments as it takes, two at most."""

@@ -83,8 +83,9 @@ class StaticCache:
             return self._forward(request)
         finally:  # the writer's next read may come before the event
             path = _path_of(request)
-            if request.method in ("PUT", "POST", "PATCH", "DELETE"):
-                is_general = _CHANGE_OF_RIGHTS.search(f"/{path}") is not None
+            if request.method in ("PUT", "POST", "PATCH", "DELETE", "RECOVER"):
+                # The recovery of a folder has a trailing slash.
+                is_general = path.endswith("/") or _CHANGE_OF_RIGHTS.search(f"/{path}") is not None
                 self._drop(lambda subject: is_general or path.endswith(subject.patterns[0].rpartition("/")[2]))
 
     def clear(self) -> None:

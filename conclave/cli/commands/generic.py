@@ -10,14 +10,16 @@ from conclave.cli.values import parse_data, parse_params
 from conclave.client.errors import EXIT_OK, CommandError, ServerError, UsageError
 
 _FORCE: Final = Flag("force", "Write without data.", Kind.BOOLEAN, aliases=("f",))
+_SNAPSHOT: Final = Flag("snapshot-id", "Read from this loaded snapshot instead of the live state.")
 _PAGE: Final = (
+    _SNAPSHOT,
     Flag("after", "Only names after this one."),
     Flag("limit", "At most this many names.", Kind.INTEGER, -1),
     Flag("detailed", "Show details of each name, if the server returns them.", Kind.BOOLEAN),
 )
 
 
-@command("read [options] PATH [K=V...]", *OUTPUT_FLAGS, arguments=(1, ANY_NUMBER))
+@command("read [options] PATH [K=V...]", *OUTPUT_FLAGS, _SNAPSHOT, arguments=(1, ANY_NUMBER))
 def read(call: Call) -> int:
     """Read data from a path.
 
@@ -28,6 +30,7 @@ def read(call: Call) -> int:
     """
     path = call.path_argument()
     params = parse_params(call.arguments[1:], call.stdin, call.warn)
+    params.update(_snapshot_query(call))
     with doing(f"Error reading {path}"):
         if call.format == "raw":
             call.out(call.client.request("GET", path, params=params).body.decode(errors="replace"))
@@ -108,12 +111,19 @@ def scan(call: Call) -> int:
 
 def _list(call: Call, verb: str) -> int:
     path = call.path_argument()
-    params = {name: call.flags.text(name) for name in ("after",) if call.flags.text(name)}
+    params = {name: call.flags.text(name) for name in ("after",) if call.flags.text(name)} | _snapshot_query(call)
     if call.flags.is_given("limit"):
         params["limit"] = str(call.flags.integer("limit"))
     with doing(f"Error {verb}ning {path}" if verb == "scan" else f"Error {verb}ing {path}"):
         secret = call.client.list_names(path, params, verb=verb)
     return show_names(call, secret, path)
+
+
+def _snapshot_query(call: Call) -> dict[str, str]:
+    snapshot_id = call.flags.text("snapshot-id")
+    if call.flags.is_given("snapshot-id") and not snapshot_id:  # The server would read the live state.
+        raise UsageError("-snapshot-id is empty")
+    return {"read_snapshot_id": snapshot_id} if snapshot_id else {}
 
 
 @command("unwrap [options] [TOKEN]", *OUTPUT_FLAGS, arguments=(0, 1))

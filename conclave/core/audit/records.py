@@ -112,6 +112,8 @@ class _Request(Struct, omit_defaults=True, gc=False):
     remote_address: str | None = None
     remote_port: int | None = None
     headers: dict[str, list[str]] | None = None
+    snapshot_id: str | None = None
+    recover_source_path: str | None = None  # from the root namespace
 
 
 class _Response(Struct, omit_defaults=True, gc=False):
@@ -325,6 +327,9 @@ def _request(subject: Subject, style: Style, hashed: Hashed | None) -> _Request:
         shown.data = hashed if hashed is not None and not clear else hidden(request_data(request), style, clear) or None
     shown.wrap_ttl = request.wrap_ttl_seconds or None
     shown.remote_address, shown.remote_port = request.remote_address, request.remote_port
+    if access := request.snapshot:
+        shown.snapshot_id = access.snapshot_id
+        shown.recover_source_path = access.source_namespace + access.source_path or None
     if headers := request.headers:
         shown.headers = {}
         for name in sorted(headers):

@@ -30,6 +30,7 @@ from conclave.sdk.fields.bodies import FIELDS_BYTES_MAX
 from conclave.storage.errors import LimitExceeded
 
 OLDER_LEADER: Final = "the active node has an older version, which cannot do this; try again once it is upgraded"
+OLDER_MEMBER: Final = "loaded snapshots can be used once every node of the cluster is upgraded"
 
 
 class Writes:
@@ -132,6 +133,8 @@ class Writes:
                 self._check_leader_has(Feature.FORWARDING_EXTENSIONS)
             if request.needs_token:  # An older leader with an open listener would accept any token.
                 self._check_leader_has(Feature.CEREMONY_TOKENS)
+            if request.snapshot and node.membership.cluster_version() < Feature.LOADED_SNAPSHOTS.version:
+                raise Unavailable(OLDER_MEMBER)  # noqa: TRY301  # If it leads, it serves the live record instead.
             if len(request.body) > FIELDS_BYTES_MAX and node.store.gate.is_open:
                 node.pipeline.reject_long(request, node.view(node.serving_keys(), node.store.reading()))
             seconds = plan.outside_seconds(request)
@@ -156,6 +159,10 @@ class Writes:
         if not address:
             return self._node.unavailable(NO_LEADER)
         fields = request.query | ({request.operation.value: "true"} if request.operation.is_listing else {})
+        if access := request.snapshot:
+            is_recovery = request.operation is Operation.RECOVER
+            fields["recover_snapshot_id" if is_recovery else "read_snapshot_id"] = access.snapshot_id
+            fields |= {"recover_source_path": access.source_path} if access.source_path else {}
         paths = {"path": request.stream.paths} if request.stream and request.stream.paths else {}
         query = f"?{urlencode(fields | paths, doseq=True)}" if fields else ""
         return Redirected(f"{address}/v1/{quote(request.path)}{query}")

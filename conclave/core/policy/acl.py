@@ -44,6 +44,7 @@ _CAPABILITY: Final = {
     Operation.DELETE: "delete",
     Operation.LIST: "list",
     Operation.SCAN: "scan",
+    Operation.RECOVER: "recover",
 }
 _CONSTRAINED: Final = frozenset({Operation.READ, Operation.CREATE, Operation.UPDATE, Operation.PATCH})
 """Operations whose parameters a rule can restrict; for others, they are ignored, as in Vault."""

@@ -63,11 +63,9 @@ _NEW_JSON_SPACE: Final = re.compile(r"[\x1c-\x1f\u1680\u2028\u2029\u205f]")
 _NEW_HEREDOC: Final = re.compile(r"<<-?[ \t]*\d")
 
 CAPABILITIES: Final = frozenset(
-    {"create", "read", "update", "patch", "delete", "list", "scan", "subscribe", "sudo", "deny"}
+    {"create", "read", "update", "patch", "delete", "list", "scan", "recover", "subscribe", "sudo", "deny"}
 )
-UNUSED_CAPABILITIES: Final = frozenset({"recover"})
-"""Vault's capability for loaded snapshots. No request needs it here."""
-_NEWER_CAPABILITIES: Final = UNUSED_CAPABILITIES | {"subscribe"}
+_NEWER_CAPABILITIES: Final = frozenset({"recover", "subscribe"})
 _RESTRICTIONS: Final = {
     "control_group": "requests cannot wait for approvals",
     "list_scan_response_keys_filter_path": "listings are not filtered",
@@ -398,7 +396,7 @@ def _legacy(path: str, item: hcl.Item) -> frozenset[str]:
 
 def _capabilities(path: str, item: hcl.Item) -> frozenset[str]:
     found = _strings(path, item)
-    wrong = next((each for each in found if each not in CAPABILITIES and each not in UNUSED_CAPABILITIES), None)
+    wrong = next((each for each in found if each not in CAPABILITIES), None)
     if wrong is not None:
         _reject(path, item, f'path "{path}": invalid capability "{wrong}"')
     return _one_of_each(tuple(found))

@@ -4,6 +4,7 @@ A request that cannot be served gets a plan, too. Its rejection waits until the 
 valid token learns nothing, not even whether a path exists.
 """
 
+from collections.abc import Callable
 from functools import partial
 from typing import Final
 
@@ -34,10 +35,12 @@ class Planner:
 
     Attributes:
         open_paths: the node's configuration serves these without a token.
+        plan_for_snapshot: adds the handler to the plan of a request about a loaded snapshot. Workers have none.
     """
 
     def __init__(self, caches: Caches, metrics: Metrics) -> None:
         self.open_paths: frozenset[str] = frozenset()
+        self.plan_for_snapshot: Callable[[Plan, Request], Plan] = lambda plan, _: plan
         self._caches = caches
         self._doorkeeper = Doorkeeper(REPEATED_PATHS)
         self._metrics = metrics
@@ -75,9 +78,16 @@ class Planner:
                 self._caches.keep_plan(key, view, plan)
         if request.path in self.open_paths and not (request.needs_token or view.namespace.id):
             plan = structs.replace(plan, is_authenticated=False)
-        if (request.wrap_ttl_seconds or request.is_for_leader) and not plan.is_local:
-            return structs.replace(plan, writes=True, only_creates=False)
+        if request.wrap_ttl_seconds or request.is_for_leader:
+            return self._for_leader(plan, request)
         return plan
+
+    def _for_leader(self, plan: Plan, request: Request) -> Plan:
+        if request.snapshot is None:
+            return plan if plan.is_local else structs.replace(plan, writes=True, only_creates=False)
+        # Nothing of the live handler remains, so no process can serve the request from the live state.
+        bare = Plan(None, None, {}, plan.location, plan.info, unsupported_path, writes=True, may_leave=plan.may_leave)
+        return self.plan_for_snapshot(bare, request)
 
     def _plan_like_another(self, request: Request, view: StateView) -> Plan:
         """Plan a new path. Most have the mount and the handler of the last one with the same first segment."""
@@ -192,7 +202,7 @@ class Planner:
             UnsupportedOperation: the path works in any state, but does not support this operation.
         """
         by_operation = self._while_sealed.get(request.path)
-        if by_operation is None or request.namespace:
+        if by_operation is None or request.namespace or request.snapshot:
             return None
         declared = by_operation.get(request.operation)
         if declared is None:

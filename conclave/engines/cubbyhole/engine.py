@@ -8,11 +8,12 @@ import msgspec
 from typing_extensions import override
 
 from conclave.core.tokens.cubbyholes import cubbyhole_of
-from conclave.sdk import Context, Engine, InvalidRequest, Later, NotFound, Page, Response, list_names, operation
+from conclave.sdk import Context, InvalidRequest, Later, NotFound, Page, Response, list_names, operation
 from conclave.sdk.fields.values import SENT_BYTES_MAX, stored_object
+from conclave.sdk.recovery import SecretStore
 
 
-class Cubbyhole(Engine):
+class Cubbyhole(SecretStore):
     """Secrets that belong to one token."""
 
     type = "cubbyhole"
@@ -22,6 +23,15 @@ class Cubbyhole(Engine):
     @override
     def exists(self, ctx: Context, path: str) -> bool | None:
         return bool(path) and not path.endswith("/") and ctx.storage.exists(_storage_path(ctx, path))
+
+    @override
+    def secret_at(self, ctx: Context, name: str) -> bytes | None:
+        return ctx.storage.get(_storage_path(ctx, name))
+
+    @override
+    def recover(self, ctx: Context, name: str, data: bytes, past: Context | None) -> Response:
+        ctx.storage.put(_storage_path(ctx, name), stored_object(data))
+        return Response()
 
     @operation("{path...}", read=True)
     def read(self, ctx: Context, path: str) -> Response:

@@ -10,7 +10,6 @@ from typing_extensions import override
 from conclave.engines.kv import reports, search
 from conclave.sdk import (
     Context,
-    Engine,
     InvalidRequest,
     Later,
     Lease,
@@ -24,10 +23,11 @@ from conclave.sdk import (
 )
 from conclave.sdk.fields.values import SENT_BYTES_MAX, stored_object
 from conclave.sdk.formats import parse_seconds
+from conclave.sdk.recovery import SecretStore
 from conclave.sdk.search import Summary
 
 
-class KvV1(Engine):
+class KvV1(SecretStore):
     """Unversioned secrets by path."""
 
     type = "kv"
@@ -43,6 +43,16 @@ class KvV1(Engine):
     @override
     def summarize(self, storage: Storage, directory: str, path: str, record: bytes) -> Summary:
         return search.summarize(storage, directory, path, record)
+
+    @override
+    def secret_at(self, ctx: Context, name: str) -> bytes | None:
+        return ctx.storage.get(f"data/{name}")
+
+    @override
+    def recover(self, ctx: Context, name: str, data: bytes, past: Context | None) -> Response:
+        ctx.storage.put(f"data/{name}", stored_object(data))
+        ctx.emit("kv-v1/write", name)
+        return Response()
 
     @operation("{path...}", read=True, invalidated_by=("kv-v1/write", "kv-v1/delete"))
     def read(self, ctx: Context, path: str) -> Response:

@@ -42,7 +42,6 @@ from conclave.engines.kv.records import (
 )
 from conclave.sdk import (
     Context,
-    Engine,
     InvalidRequest,
     Later,
     MountContext,
@@ -58,6 +57,7 @@ from conclave.sdk import (
 from conclave.sdk.fields.bodies import bounded, merge_patch
 from conclave.sdk.fields.values import SENT_BYTES_MAX, stored_json
 from conclave.sdk.formats import Seconds, SignedSeconds, format_duration, rfc3339
+from conclave.sdk.recovery import SecretStore
 from conclave.sdk.search import Summary
 
 DETAILED_MAX: Final = 256
@@ -161,13 +161,14 @@ _METADATA_NAMES: Final = frozenset(field.encode_name for field in msgspec.struct
 # -- the engine --
 
 
-class Kv(Engine):
+class Kv(SecretStore):
     """Versioned secrets by path."""
 
     type = "kv"
     importer = "conclave.engines.kv.importing:KvImporter"
     unlisted = ("data/", "delete/", "destroy/", "detailed-metadata", "metadata", "subkeys/", "undelete/", "{path...}")
     preparable = frozenset({"write", "patch"})
+    secrets_area = "data/"
     searchable = search.VERSIONED
     reported = (reports.VERSIONED,)
 
@@ -192,6 +193,26 @@ class Kv(Engine):
         """Continue the upgrade."""
         assert task == upgrade.TASK, "there is no other"
         await upgrade.run(ctx)
+
+    @override
+    def secret_at(self, ctx: Context, name: str) -> bytes | None:
+        secret = load(ctx, name) or _UNSET
+        newest = secret.versions.get(secret.current_version)
+        is_readable = newest is not None and newest.is_readable(ctx.now_ns)
+        return data_of(ctx.storage, name, secret, secret.current_version) if is_readable else None
+
+    @override
+    def recover(self, ctx: Context, name: str, data: bytes, past: Context | None) -> Response:
+        """Write a new version, without check-and-set. A removed secret also gets its settings back."""
+        _check_path(name)
+        secret = load_to_change(ctx, name)
+        if secret is None:
+            earlier = (load(past, name) if past else None) or _UNSET
+            settings = {each: getattr(earlier, each) for each in (*_STORED_NAMES.values(), "custom_metadata", "upkeep")}
+            secret = Secret(ctx.wall_ns, ctx.wall_ns, **settings)
+        secret = add_version(ctx, name, secret, load_config(ctx), data, "recover")
+        _emit_new_version(ctx, "kv-v2/data-write", name, secret)
+        return Response(_describe_version(ctx, secret, secret.current_version))
 
     # data
 

@@ -153,6 +153,7 @@ class MountOperations(Engine):
     """The mount tables' part of `sys/`; mixed into `System`, which provides the lifecycle."""
 
     type = "system-mounts"
+    snapshot_reads = ("mounts*", "internal/ui/mounts")
     lifecycle: Lifecycle
 
     @operation("mounts", read=True)
@@ -248,7 +249,7 @@ class MountOperations(Engine):
     @operation("internal/ui/mounts", read=True, authenticated=False)
     def visible_mounts(self, ctx: RequestContext) -> Response | Later:
         """List the mounts that the client's token has access to, and those that are visible without a token."""
-        acl = acl_of_caller(ctx)
+        acl = ctx.acl or acl_of_caller(ctx)  # The read of a snapshot is authenticated.
         tables: dict[str, dict[str, Any]] = {"auth": {}, "secret": {}}
 
         def show(mount: Mount) -> None:

@@ -4,6 +4,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from pathlib import Path
 from typing import Any
 
+from conclave.system.backup.recovery.service import Recovery
 from conclave.system.backup.snapshots import Snapshots
 from conclave.system.events.operations import EventOperations
 from conclave.system.lifecycle import Lifecycle
@@ -22,6 +23,7 @@ from conclave.system.routes.imports import ImportOperations
 from conclave.system.routes.inspection import InspectionOperations
 from conclave.system.routes.keyring import KeyringOperations
 from conclave.system.routes.leases import LeaseOperations
+from conclave.system.routes.loaded_snapshots import LoadedSnapshotOperations
 from conclave.system.routes.mfa import MfaOperations
 from conclave.system.routes.monitor import MonitorOperations
 from conclave.system.routes.mounts import MountOperations
@@ -86,6 +88,7 @@ class System(
     EventOperations,
     ReportOperations,
     ImportOperations,
+    LoadedSnapshotOperations,
 ):
     """The engine of `sys/`.
 
@@ -153,6 +156,7 @@ class System(
         self.diagnostics = diagnostics or Diagnostics()
         self.watch_log: Watch = no_log
         self.watchers = 0
+        self.recovery = Recovery(lifecycle.vault)
         self.webhooks = Webhooks(lifecycle.vault)
         self.reload_configuration: Callable[[str], Awaitable[None]] = no_configuration
         self.reporting = Reporting(lifecycle.vault)

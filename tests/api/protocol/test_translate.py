@@ -7,6 +7,7 @@ from hypothesis.strategies import binary, dictionaries, sampled_from
 from conclave.api.protocol.translate import clean_path, path_of, query_of, request_headers_of, request_of, take_body
 from conclave.sdk.engine import Operation, Request
 from conclave.sdk.errors import InvalidRequest, NotFound, Redirected, RequestError, UnsupportedContent
+from conclave.sdk.messages import SnapshotAccess
 
 REMOTE = ("127.0.0.1", 4711)
 
@@ -142,14 +143,35 @@ def test_too_many_query_fields_are_rejected() -> None:
         (b"GET", b"list=true&read_snapshot_id=a", {}),
         (b"SCAN", b"read_snapshot_id=a", {}),
         (b"PUT", b"recover_snapshot_id=a", {}),
+        (b"RECOVER", b"", {"x_vault_recover_snapshot_id": b"a"}),
         (b"POST", b"", {"x_vault_recover_snapshot_id": b"a"}),
     ],
 )
 def test_a_request_about_a_loaded_snapshot_does_not_reach_the_live_record(
     method: bytes, query: bytes, headers: dict[str, bytes]
 ) -> None:
-    with pytest.raises(InvalidRequest, match="loaded snapshots not supported"):
-        parse(method, b"/v1/kv/a", query, **headers)
+    request = parse(method, b"/v1/kv/a", query, **headers)
+
+    assert (request.snapshot, request.is_for_leader, request.query) == (SnapshotAccess("a"), True, {})
+    assert request.operation is not Operation.UPDATE
+
+
+@pytest.mark.parametrize(
+    ("method", "query"),
+    [
+        (b"PUT", b"read_snapshot_id=a"),
+        (b"DELETE", b"read_snapshot_id=a"),
+        (b"GET", b"recover_snapshot_id=a"),
+        (b"PATCH", b"recover_snapshot_id=a"),
+        (b"PUT", b"recover_source_path=kv/b"),
+        (b"PUT", b"recover_snapshot_id=a&recover_source_path=kv/../b"),
+        (b"PUT", b"recover_snapshot_id=a&recover_source_path=kv//b"),
+        (b"GET", b"read_snapshot_id=a%0Ab"),
+    ],
+)
+def test_snapshot_fields_that_do_not_fit_their_request_are_rejected(method: bytes, query: bytes) -> None:
+    with pytest.raises(InvalidRequest):
+        parse(method, b"/v1/kv/a", query)
 
 
 def test_an_empty_snapshot_id_names_no_snapshot() -> None:

@@ -1,0 +1,128 @@
+"""Loaded snapshots: load, unload, and recover a secret, a folder or a mount from one."""
+
+import time
+from collections import Counter
+from pathlib import Path
+from typing import Any, Final
+
+from conclave.cli.command import OUTPUT_FLAGS, Call, command, doing
+from conclave.cli.flags import Flag, Kind
+from conclave.cli.output import show_secret, show_written
+from conclave.client.errors import EXIT_OK, EXIT_SERVER, CommandError, ServerError, UsageError
+from conclave.client.responses import Secret, secret_of
+
+POLL_SECONDS: Final = 0.2
+_LOADED: Final = "sys/storage/raft/snapshot-load"
+
+
+@command(
+    "operator raft snapshot load [options] [FILE]",
+    *OUTPUT_FLAGS,
+    Flag("archive", "Load from the archive with this name in snapshot-auto, instead of a file."),
+    Flag("time", "With -archive: the time of the state, in RFC 3339; the newest by default."),
+    Flag("url", "With -archive: the URL of one of its bases."),
+    arguments=(0, 1),
+)
+def load(call: Call) -> int:
+    """Load a snapshot beside the live state, to read and recover from it.
+
+    It waits until the snapshot is ready. The active node keeps it for 72 hours.
+
+        $ conclave operator raft snapshot load backup.snap
+        $ conclave operator raft snapshot load -archive=hourly -time=2027-01-05T09:30:00Z -field=snapshot_id
+    """
+    with doing("Error loading the snapshot"):
+        status = secret_of(_start_loading(call))
+        while status.data and status.data.get("status") == "loading":
+            time.sleep(POLL_SECONDS)
+            status = secret_of(call.client.fetch("GET", f"{_LOADED}/{status.data['snapshot_id']}"))
+        if status.data and status.data.get("status") == "error":
+            raise ServerError(status.data["error"])
+    return show_secret(call, status)
+
+
+def _start_loading(call: Call) -> dict[str, Any]:
+    archive = call.flags.text("archive")
+    choice = {name: call.flags.text(name) for name in ("time", "url") if call.flags.is_given(name)}
+    if bool(archive) == bool(call.arguments) or (choice and not archive):
+        raise UsageError("Give either FILE or -archive; -time and -url need -archive")
+    if archive:
+        return call.client.fetch("POST", f"sys/storage/raft/snapshot-auto/snapshot-load/{archive}", choice)
+    source = Path(call.argument(0)).expanduser()
+    try:
+        with source.open("rb") as file:
+            return call.client.upload(_LOADED, file, source.stat().st_size).json()
+    except OSError as error:
+        raise CommandError(f"Error opening snapshot file: {source}: {error.strerror}") from error
+
+
+@command("operator raft snapshot unload [options] ID", *OUTPUT_FLAGS, arguments=(1, 1))
+def unload(call: Call) -> int:
+    """Unload a snapshot.
+
+    $ conclave operator raft snapshot unload "$ID"
+    """
+    with doing("Error unloading the snapshot"):
+        secret = call.client.delete(f"{_LOADED}/{call.path_argument()}")
+    return show_written(call, secret, f"Success! Unloaded the snapshot (if it was loaded): {call.path_argument()}")
+
+
+@command(
+    "recover [options] PATH",
+    *OUTPUT_FLAGS,
+    Flag("snapshot-id", "The loaded snapshot; required."),
+    Flag("from", "The path in the snapshot, if it is not PATH."),
+    Flag("recursive", "Recover all secrets below a folder. Newer secrets stay.", Kind.BOOLEAN),
+    arguments=(1, 1),
+)
+def recover(call: Call) -> int:
+    """Recover a secret, a folder or a disabled mount from a loaded snapshot.
+
+    It needs the capability "recover" on each path that it writes, and "read" on those of -from.
+
+        $ conclave recover -snapshot-id="$ID" secret/data/app
+        $ conclave recover -snapshot-id="$ID" -recursive secret/data/team/
+        $ conclave recover -snapshot-id="$ID" sys/mounts/transit
+    """
+    slash = "/" if call.flags.boolean("recursive") else ""
+    path, source = call.path_argument() + slash, call.flags.text("from").strip().strip("/")
+    query = {"recover_snapshot_id": call.flags.text("snapshot-id")}
+    if not query["recover_snapshot_id"]:
+        raise UsageError("-snapshot-id is required")
+    if call.flags.is_given("from") and not source:
+        raise UsageError("-from is empty")
+    if source:
+        query["recover_source_path"] = source + slash
+    is_mount = "/sys/mounts/" in f"/{path}"
+    if call.argument(0).endswith("/") and not (slash or is_mount):
+        raise UsageError("A folder needs -recursive")
+    with doing(f"Error recovering {path}"):
+        secret = _send(call, path, query)
+        if secret.data and "next" in secret.data:
+            return _finish_folder(call, path, query, secret.data)
+        while secret.data and secret.data.get("status") == "copying":
+            call.warn(f"{secret.data['records']} records copied")
+            secret = _send(call, path, query)
+    return show_written(call, secret, f"Success! Data recovered to: {path}")
+
+
+def _finish_folder(call: Call, path: str, query: dict[str, str], report: dict[str, Any]) -> int:
+    counts: Counter[str] = Counter()
+    while True:
+        counts.update(
+            {name: report[name] for name in ("recovered", "unchanged", "denied")}, failed=len(report["failed"])
+        )
+        for name, error in report["failed"].items():
+            call.warn(f"Error recovering {name}: {error}")
+        if not report["next"]:
+            break
+        call.warn(f"{report['next']} secrets done")
+        report = _send(call, path, query | {"after": report["next"]}).data
+    if counts["denied"]:
+        call.warn(f"Error recovering {path}: permission denied for {counts['denied']} of its secrets")
+    show_secret(call, Secret(data=dict(counts)))
+    return EXIT_SERVER if counts["denied"] or counts["failed"] else EXIT_OK
+
+
+def _send(call: Call, path: str, query: dict[str, str]) -> Secret:
+    return secret_of(call.client.fetch("PUT", path, params=query))

@@ -1,0 +1,95 @@
+"""The handlers of all requests that name a loaded snapshot.
+
+They replace the engine's handler in the plan. So the leader authorizes and audits such a request like any other, on the live
+state, and the snapshot's own tokens and policies are never read. Source: Vault's page "Recover a secret".
+"""
+
+from typing import Annotated, Final
+
+from msgspec import Meta, Struct, structs
+
+from conclave.core.context.plans import Plan
+from conclave.core.context.request_context import RequestContext
+from conclave.core.node.vault import Vault
+from conclave.core.request.pipeline import call_handler
+from conclave.formats.globs import matches_glob
+from conclave.sdk.engine import Declaration, Engine, Operation, Request, Response
+from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.fields.bodies import convert_fields
+from conclave.sdk.recovery import NOT_IN_SNAPSHOTS
+from conclave.system.backup.recovery.loaded import LoadedSnapshots
+from conclave.system.backup.recovery.mounts import MOUNTS, MountRecovery
+from conclave.system.backup.recovery.sources import Source, find_source
+from conclave.system.backup.recovery.stored_secrets import recover_folder, recover_secret
+
+WORK_SECONDS_MAX: Final = 25.0
+"""How long one request works on a folder or a mount. Common clients give up after 30 seconds."""
+_FILTERED_BY_POLICIES: Final = "sys/internal/ui/mounts"
+
+
+class Continuation(Struct):
+    """The query of a folder's recovery."""
+
+    after: Annotated[int, Meta(ge=0, description="`next` of the previous response.")] = 0
+
+
+class Recovery(Engine):
+    """Reads and recovers from the loaded snapshots of one node. It is never mounted."""
+
+    type = "recovery"
+    calls_outside = True  # So a standby waits until the request's deadline.
+
+    def __init__(self, vault: Vault) -> None:
+        self.loaded = LoadedSnapshots(vault)
+        self._vault = vault
+        self._mounts = MountRecovery(vault)
+        vault.pipeline.planner.plan_for_snapshot = self._plan
+
+    def _plan(self, plan: Plan, request: Request) -> Plan:
+        assert request.snapshot is not None, "the planner has checked that"
+        handler = "recover" if request.operation is Operation.RECOVER else "read"
+        is_granted = request.operation is Operation.READ and request.path == _FILTERED_BY_POLICIES
+        declared = Declaration("{snapshot}", request.operation, handler, writes=True, is_granted=is_granted)
+        arguments = {"snapshot_id": request.snapshot.snapshot_id}
+        return structs.replace(plan, engine=self, declaration=declared, arguments=arguments, rejection=None)
+
+    async def read(self, ctx: RequestContext, snapshot_id: str) -> Response:
+        """Run the engine's own handler of a read or list on a snapshot."""
+        with self.loaded.using(snapshot_id) as (_, past):
+            return await _read(await find_source(ctx, past))
+
+    async def recover(self, ctx: RequestContext, snapshot_id: str) -> Response:
+        """Recover a secret, a folder or a mount."""
+        path, now = ctx.request.path, self._vault.store.monotonic_seconds
+        until = now() + min(WORK_SECONDS_MAX, ctx.request.seconds_max / 2)
+        with self.loaded.using(snapshot_id) as (snapshot, past):
+            if ctx.location.mount is None:
+                raise InvalidRequest(f'nothing is mounted for "{path}"; enable a mount, or recover {MOUNTS}PATH')
+            await ctx.view.load_engines([ctx.location.mount])
+            source = await find_source(ctx, past)
+            if path.startswith(MOUNTS):
+                return await self._mounts.recover(ctx, source, snapshot, lambda: now() < until)
+            if path.endswith("/") != source.request.path.endswith("/"):
+                raise InvalidRequest("either both paths are folders and end in a slash, or neither")
+            if not path.endswith("/"):
+                return await ctx.conclude(recover_secret(ctx, source))
+            after = convert_fields(Continuation, ctx.request.query).after
+            return await recover_folder(ctx, source, self._vault.execution, after, lambda: now() < until)
+
+
+async def _read(source: Source) -> Response:
+    engine, request, path = source.engine, source.request, source.location.relative_path
+    match = engine.match(path.rstrip("/") if request.operation.is_listing else path, request.operation)
+    if match is None or not _only_shows_records(engine, match.declaration):
+        raise InvalidRequest(NOT_IN_SNAPSHOTS)
+    result = call_handler(engine, match.declaration, match.arguments, request, source)
+    response = result if isinstance(result, Response) else await result
+    assert isinstance(response, Response), "a read has no steps"
+    return response
+
+
+def _only_shows_records(engine: Engine, declared: Declaration) -> bool:
+    """Tell whether a read or list may run on a snapshot. It was authorized without `sudo`."""
+    if declared.writes or declared.calls_outside or declared.sudo:
+        return False
+    return any(matches_glob(each, declared.pattern) for each in engine.snapshot_reads)

@@ -1,0 +1,114 @@
+"""Finds a path in a loaded snapshot, and decides whether the client may use what was there.
+
+Today's policies name paths, and a path may have had another owner. So beyond the pipeline's check:
+
+* A token only reaches the past of its own namespace and those below; not that of an earlier namespace with the same name.
+* A path needs `sudo` if it was in another namespace, or its mount has moved, or the paths in that mount have changed.
+* A namespace that is locked or sealed today is so in the snapshot, too.
+"""
+
+from typing import Final
+
+from msgspec import structs
+from typing_extensions import override
+
+from conclave.core.context.permissions import acl_of
+from conclave.core.context.plans import Plan
+from conclave.core.context.request_context import RequestContext
+from conclave.core.policy.acl import Acl
+from conclave.core.request import namespace_routing
+from conclave.core.routing.locations import Location
+from conclave.core.routing.mounts import Mount
+from conclave.core.state.mount_index import view_of_mount
+from conclave.core.state.view import NamespaceView, StateView
+from conclave.sdk.engine import Operation
+from conclave.sdk.engine.reports import Stored
+from conclave.sdk.errors import NotFound, PermissionDenied, permission_denied
+
+NEEDS_SUDO: Final = (
+    "permission denied: the mount or namespace of this path has changed since the snapshot, so it needs sudo"
+)
+
+
+class Source(RequestContext):
+    """The context of an engine in a snapshot: the records of that time, and the client of today."""
+
+    def __init__(self, live: RequestContext, plan: Plan, view: StateView) -> None:
+        super().__init__(
+            plan, structs.replace(live.request, path=plan.location.path), view, live.token_record, live.runtime
+        )
+        self.warnings = live.warnings
+        self._live = live
+
+    @property
+    @override
+    def acl(self) -> Acl | None:
+        return self._live.acl
+
+    @override
+    def note_use(self, stored: Stored, name: str) -> None:
+        """Note nothing: the live secret was not read."""
+
+
+def source_path_of(ctx: RequestContext) -> str:
+    """Return the path that a request reads in its snapshot, from the root namespace."""
+    access = ctx.request.snapshot
+    assert access is not None, "only such requests are planned for this package"
+    return access.source_namespace + access.source_path or ctx.view.namespace.path + ctx.request.path
+
+
+def is_copy(ctx: RequestContext) -> bool:
+    """Tell whether a request recovers to another path."""
+    return source_path_of(ctx) != ctx.view.namespace.path + ctx.request.path
+
+
+async def find_source(ctx: RequestContext, past: StateView) -> Source:
+    """Return the context of a request's source in the snapshot with this root namespace.
+
+    Raises:
+        RequestError: nothing was mounted there, or the client may not use it.
+    """
+    assert ctx.token_record is not None, "snapshots need a token"
+    home, whole = ctx.view.above(ctx.token_record.namespace_id), source_path_of(ctx)
+    acl, path = acl_of(home, ctx.token_record), whole.removeprefix(home.namespace.path)
+    if not whole.startswith(home.namespace.path) or (is_copy(ctx) and not acl.check(path, Operation.READ)):
+        raise permission_denied()
+    today, _ = namespace_routing.descend(home, path)
+    start = past.namespaces.get(home.namespace.id)
+    if start is None or start.uuid != home.namespace.uuid:
+        raise NotFound("the namespace of this token is newer than the snapshot")
+    namespace, within = past.namespaces.descend(start, path)
+    cipher = today.within(namespace).cipher
+    view = NamespaceView(past, namespace, cipher.require_key() if cipher else None) if namespace.id else past
+    location = view.router.locate(within, namespace)
+    if namespace.uuid != today.namespace.uuid or (location.mount and has_changed(location.mount, today)):
+        ruled = path.rstrip("/") + "/" if ctx.request.operation.is_listing else path
+        if {"root", "sudo"}.isdisjoint(acl.capabilities(ruled)):
+            raise PermissionDenied(NEEDS_SUDO)
+    if location.mount is None:
+        raise NotFound(f'the snapshot has no mount for "{path}"')
+    await view.load_engines([location.mount])
+    return Source(ctx, plan_at(location, view), view)
+
+
+def has_changed(mount: Mount, today: StateView) -> bool:
+    """Tell whether today's policies know the secrets of an earlier mount by other paths.
+
+    Raises:
+        RequestError: it has moved into a namespace that is not open.
+    """
+    owner = view_of_mount(today, mount.uuid)
+    namespace_routing.check_open(owner)
+    same = owner.router.by_uuid.get(mount.uuid)
+    if same is not None and owner.namespace.id != today.namespace.id:
+        return True
+    current = [same] if same else [each for each in today.router.mounts if each.overlaps(mount.path)]
+    return any((each.path, each.engine_key) != (mount.path, mount.engine_key) for each in current)
+
+
+def plan_at(location: Location, view: StateView) -> Plan:
+    """Return a plan with the engine of a location's mount, and without a handler."""
+    mount, limits = location.mount, view.limits
+    assert mount is not None, "the caller has checked that"
+    info = mount.info(limits.default_lease_ttl_seconds, limits.max_lease_ttl_seconds)
+    return Plan(view.engines_of(mount).require(mount.engine_key), None, {}, location, info)

@@ -1,0 +1,132 @@
+"""Recovers a secret, or a folder of secrets.
+
+Each secret of a folder becomes a request of its own, so that policies and audit devices see it. Secrets that the snapshot
+lacks stay. Equal ones are not written, so a recovery can be repeated without pushing out old versions.
+"""
+
+import asyncio
+import uuid
+from collections.abc import Callable
+from typing import Final
+
+from msgspec import Struct, structs
+
+from conclave.core.context.request_context import RequestContext, core_context
+from conclave.core.node.forwarding import Executor, Reply
+from conclave.core.request.outcomes import LOST_IN_THE_MIDST, Outcome
+from conclave.sdk.engine import MountContext, Request, Response, Step
+from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied, Sealed, Unavailable
+from conclave.sdk.listing import Page, list_merged
+from conclave.sdk.recovery import SecretStore
+from conclave.system.backup.recovery.sources import Source, is_copy, plan_at
+
+SECRETS_AT_ONCE: Final = 16
+"""These share a disk sync."""
+FAILURES_MAX: Final = 100
+"""After this many, a response is sent, and the next request continues."""
+NOT_RECOVERABLE: Final = (
+    'only secrets of kv and cubbyhole ("secret/data/app"), and mounts ("sys/mounts/pki") can be recovered'
+)
+_UNCHANGED: Final = {"unchanged": True}
+
+
+def recover_secret(ctx: RequestContext, source: Source) -> Step:
+    """Return the step that writes the source to the request's path."""
+    (engine, name), (past_engine, past_name) = _secret_of(_target(ctx)), _secret_of(source)
+    if not name or not past_name:
+        raise InvalidRequest("the path of a folder ends in a slash")
+    data = past_engine.secret_at(source, past_name)
+    if data is None:
+        raise NotFound("the snapshot has no such secret, or the secret was deleted at that time")
+    past = source if engine is past_engine and name == past_name and not is_copy(ctx) else None
+    skips_equal = ctx.request.snapshot is not None and ctx.request.snapshot.is_in_folder
+
+    def write(step: MountContext) -> Response:
+        target = _target(core_context(step))
+        if target.engine is not engine:
+            raise Unavailable("the mount has changed its version; try again")
+        if skips_equal and engine.secret_at(target, name) == data:
+            return Response(_UNCHANGED)
+        return engine.recover(target, name, data, past)
+
+    return write
+
+
+def _target(ctx: RequestContext) -> RequestContext:
+    """Return the context of the live engine at a request's path."""
+    return RequestContext(plan_at(ctx.location, ctx.view), ctx.request, ctx.view, ctx.token_record, ctx.runtime)
+
+
+def _secret_of(ctx: RequestContext) -> tuple[SecretStore, str]:
+    engine, path = ctx.engine, ctx.location.relative_path
+    if not isinstance(engine, SecretStore) or not path.startswith(engine.secrets_area):
+        raise InvalidRequest(NOT_RECOVERABLE)
+    return engine, path.removeprefix(engine.secrets_area)
+
+
+class _Report(Struct):
+    """The response for a folder. `next` is a position, because the client may have no right to the name there."""
+
+    recovered: int = 0
+    unchanged: int = 0
+    denied: int = 0
+    failed: dict[str, str] = {}
+    next: str = ""
+
+    def count(self, path: str, outcome: Outcome | Reply) -> None:
+        if isinstance(outcome, Reply):
+            raise Unavailable(LOST_IN_THE_MIDST)
+        if isinstance(outcome, (Sealed, Unavailable)):
+            raise outcome
+        if isinstance(outcome, Response):
+            self.unchanged += outcome.data == _UNCHANGED
+            self.recovered += outcome.data != _UNCHANGED
+        elif isinstance(outcome, PermissionDenied):
+            self.denied += 1
+        elif not isinstance(outcome, NotFound):  # Otherwise it was deleted at that time.
+            self.failed[path] = ", ".join(outcome.messages)
+
+
+async def recover_folder(
+    ctx: RequestContext, source: Source, executor: Executor, after: int, has_time: Callable[[], bool]
+) -> Response:
+    """Recover the secrets below the source, except for the first `after` of them."""
+    _secret_of(_target(ctx))
+    names, report = await _names_below(source), _Report()
+    for start in range(after, len(names), SECRETS_AT_ONCE):
+        if start > after and (not has_time() or len(report.failed) >= FAILURES_MAX):
+            report.next = str(start)
+            break
+        requests = [_request_for(ctx.request, name) for name in names[start : start + SECRETS_AT_ONCE]]
+        outcomes = await asyncio.gather(*(_execute(executor, each) for each in requests))
+        for request, outcome in zip(requests, outcomes, strict=True):
+            report.count(request.path, outcome)
+    if report.denied or report.failed:
+        ctx.warn(f"Not all secrets were recovered: {report.denied} denied, {len(report.failed)} failed.")
+    return Response(structs.asdict(report))
+
+
+async def _names_below(source: Source) -> list[str]:
+    engine, folder = _secret_of(source)
+    if engine.searchable is None:
+        raise InvalidRequest("only folders of kv can be recovered")
+    scan = list_merged(source.storage, [each + folder for each in engine.searchable.directories], Page(), is_deep=True)
+    names: list[str] = (scan if isinstance(scan, Response) else await scan).data.get("keys", [])
+    if not names:
+        raise NotFound("the snapshot has no such folder")
+    return names
+
+
+def _request_for(folder: Request, name: str) -> Request:
+    access = folder.snapshot
+    assert access is not None, "a recovery has a snapshot"
+    access = structs.replace(access, source_path=access.source_path and access.source_path + name, is_in_folder=True)
+    return structs.replace(
+        folder, id=str(uuid.uuid4()), path=folder.path + name, query={}, wrap_ttl_seconds=0, snapshot=access
+    )
+
+
+async def _execute(executor: Executor, request: Request) -> Outcome | Reply:
+    settled: asyncio.Future[Outcome | Reply] = asyncio.get_running_loop().create_future()
+    executor.execute(request, b"", lambda outcome: None if settled.done() else settled.set_result(outcome))
+    return await settled

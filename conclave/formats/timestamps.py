@@ -1,5 +1,6 @@
 """Times in the form of Vault's API: RFC 3339 in UTC, with nanoseconds without trailing zeros."""
 
+import re
 import time
 from datetime import UTC, datetime
 from functools import lru_cache
@@ -9,6 +10,7 @@ from conclave.formats.durations import NANOSECONDS
 
 SECONDS_OF_A_DAY: Final = 86_400
 _LAST_SECOND: Final = 253_402_300_799  # of the year 9999
+_RFC3339: Final = r"([0-9]{4}-[0-9]{2}-[0-9]{2}[T ][0-9:]{8})(?:[.,]([0-9]+))?(Z|[-+][0-9]{2}:?[0-9]{2})"
 _TWO_DIGITS: Final = tuple(f"{number:02d}" for number in range(60))
 
 
@@ -22,6 +24,19 @@ def rfc3339(time_ns: int) -> str:
     fraction = str(NANOSECONDS + time_ns % NANOSECONDS)[1:].rstrip("0")
     hour, minute, second = _TWO_DIGITS[seconds // 3600 % 24], _TWO_DIGITS[seconds // 60 % 60], _TWO_DIGITS[seconds % 60]
     return f"{_date(seconds // SECONDS_OF_A_DAY)}T{hour}:{minute}:{second}{fraction and '.'}{fraction}Z"
+
+
+def parse_rfc3339(text: str) -> int:
+    """Return the exact nanoseconds since 1970 of a time with a zone.
+
+    Raises:
+        ValueError: it is not in RFC 3339.
+    """
+    found = re.fullmatch(_RFC3339, text.upper())
+    if found is None:
+        raise ValueError("expected a time with a zone, such as 2027-03-01T14:30:00Z")
+    seconds, fraction, zone = found.groups("")
+    return int(datetime.fromisoformat(seconds + zone).timestamp()) * NANOSECONDS + int(fraction[:9].ljust(9, "0"))
 
 
 def parse_deadline(text: str) -> int:

@@ -60,6 +60,20 @@ def call_seconds(monkeypatch):
     return shorten
 
 
+@pytest.fixture(scope="session")
+def s3():
+    from tests.support.buckets import s3_server  # noqa: PLC0415  # Most runs do not need botocore.
+
+    with s3_server() as server:
+        yield server
+
+
+@pytest.fixture
+def bucket(s3):
+    with s3.bucket() as empty:
+        yield empty
+
+
 @pytest.fixture
 def permissive_umask() -> Iterator[None]:
     """Let new files be readable by everybody, unless the code forbids it."""

@@ -53,6 +53,7 @@ CONDA = {
     "kubernetes-server=1.34 kubernetes-client=1.34 etcd": ["kube-apiserver", "kubectl"],
     "kubernetes-node=1.34": ["kubelet"],
     "kubernetes-helm=4": ["helm"],
+    "seaweedfs=4.18": ["weed"],
     "actionlint": ["actionlint"],
 }
 """Packages of conda-forge, and their programs. Their versions matter, so installed programs are not used."""

@@ -78,20 +78,21 @@ class Front:
 
     Args:
         forward: takes path, body and headers, and returns the status and text of the server behind it.
+        handler: reads the requests of another protocol, and calls `apply_rules`.
 
     Attributes:
         calls: the fields of each call, with `key` and `region` from its signature.
         stalled: set when a call is being stalled.
     """
 
-    def __init__(self, forward=None):
+    def __init__(self, forward=None, handler=None):
         self.calls = []
         self.stalled = threading.Event()
         self._forward = forward or (lambda *_: (400, error("InvalidAction")))
         self._rules = []
         self._lock = threading.Lock()
         self._mended = threading.Event()
-        self._server = _Server(("127.0.0.1", 0), _Handler)
+        self._server = _Server(("127.0.0.1", 0), handler or _Handler)
         self._server.front = self
         self.port = self._server.server_port
         self.address = f"http://127.0.0.1:{self.port}"
@@ -170,14 +171,16 @@ class Front:
     def respond(self, path, body, headers):
         signer = re.search(r"Credential=([^/]+)/\d+/([^/]+)", headers.get("Authorization", ""))
         call = dict(parse_qsl(body.decode(errors="replace"), keep_blank_values=True))
+        call |= {"key": signer[1] if signer else "", "region": signer[2] if signer else ""}
+        return self.apply_rules(call, lambda: self._forward(path, body, headers))
+
+    def apply_rules(self, call, forward):
         with self._lock:
-            self.calls.append(call | {"key": signer[1] if signer else "", "region": signer[2] if signer else ""})
+            self.calls.append(call)
             rules = [rule for rule in self._rules if rule.times and rule.action in (ANY, call.get("Action"))]
             if rules:
                 rules[-1].times -= 1
-        if rules:
-            return rules[-1].respond(lambda: self._forward(path, body, headers))
-        return self._forward(path, body, headers)
+        return rules[-1].respond(forward) if rules else forward()
 
 
 class _Server(ThreadingHTTPServer):

@@ -55,6 +55,7 @@ class Feature(Enum):
     RENEWABLE_HEADS = 6, "read leases that add nothing to the history of a store"
     GCP_RESOURCES = 6, "a gcp binding with this kind of resource name"
     AUDIT_SPECIAL_FILES = 6, "an audit device on /dev/stdout, /dev/stderr or a FIFO"
+    ARCHIVES = 6, "an archive"
     STATE_DIGESTS = 6, "comparing the members' states"
     LOADED_SNAPSHOTS = 6, "loaded snapshots"
     STATE_REPAIR = 6, "repairing a member's state"

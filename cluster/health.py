@@ -38,6 +38,7 @@ class Check(Enum):
     DATA_DISK = "data_disk", Severity.DEGRADED
     FILE_DESCRIPTORS = "file_descriptors", Severity.DEGRADED
     LEADER_CONNECTION = "leader_connection", Severity.DEGRADED
+    ARCHIVE = "archive", Severity.WARNING
     AUDIT_DEVICE = "audit_device", Severity.WARNING
     CLUSTER_TIME = "cluster_time", Severity.WARNING
     CONNECTIONS = "connections", Severity.WARNING

@@ -29,6 +29,14 @@ class NodeState(Enum):
     REMOVED = "removed"
 
 
+class ArchiveStatus(Struct, array_like=True, frozen=True):
+    """An archive as the active node announces it. Sent: new fields go last."""
+
+    name: str
+    state: str = "running"
+    newest_seconds: int = 0  # the last time that it can restore
+
+
 class SnapshotStatus(Struct, array_like=True, frozen=True):
     """The snapshot files that one node has saved. Times are seconds since 1970; 0: never. Sent: new fields go last."""
 
@@ -36,6 +44,8 @@ class SnapshotStatus(Struct, array_like=True, frozen=True):
     scheduled_seconds: int = 0  # the newest file of its schedule
     interval_seconds: float = 0.0  # 0: it has no schedule
     is_failing: bool = False  # the last scheduled attempt has failed
+    archived_index: int = 0  # no archive needs the entries up to this one any more
+    archives: tuple[ArchiveStatus, ...] = ()
 
 
 class Peer(Struct, frozen=True):
@@ -313,6 +323,10 @@ class Membership(Protocol):
     @property
     def discovery(self) -> Discovery | None:
         """The means to find peers that have moved; None if this node is not in a cluster."""
+
+    @property
+    def cluster_id(self) -> str:
+        """The id of the consensus cluster; empty if there is none. Unlike the id in sys/health, no snapshot carries it."""
 
     @property
     def committed_index(self) -> int:

@@ -392,6 +392,11 @@ class ExternalNode(ClusterNode):
 
     @property
     @override
+    def cluster_id(self) -> str:
+        return self._replica.head.cluster_id if self._replica.head else ""
+
+    @property
+    @override
     def committed_index(self) -> int:
         head = self._replica.head
         return max(self._machine.applied[0], 0 if head is None else head.committed)

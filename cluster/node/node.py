@@ -382,6 +382,11 @@ class Node(ClusterNode):
 
     @property
     @override
+    def cluster_id(self) -> str:
+        return self._identity.cluster_id if self._identity else ""
+
+    @property
+    @override
     def committed_index(self) -> int:
         return self._part.driver.commit_index if self._part is not None else self._log.hard_state[2]
 

@@ -421,6 +421,25 @@ class Metrics:
         self.snapshot_interval = Gauge(
             "autosnapshots.interval_seconds", "Interval of this node's schedule; 0 without one."
         )
+        self.archive_failing = LabelledGauge(
+            "autosnapshots.archive.failing", "1 while an archive fails; on the active node.", "name"
+        )
+        self.archive_paused = LabelledGauge("autosnapshots.archive.paused", "1 while an archive is paused.", "name")
+        self.archive_lag = LabelledGauge(
+            "autosnapshots.archive.lag_seconds", "Age of an archive's newest time; up to 60 when idle.", "name"
+        )
+        self.archive_oldest = LabelledGauge(
+            "autosnapshots.archive.oldest_time_seconds", "The first time that an archive restores.", "name"
+        )
+        self.archive_newest = LabelledGauge(
+            "autosnapshots.archive.newest_time_seconds", "The last time that an archive restores.", "name"
+        )
+        self.archive_verified = LabelledGauge(
+            "autosnapshots.archive.verified_time_seconds", "When a base was last verified.", "name"
+        )
+        self.archive_gaps = LabelledGauge(
+            "autosnapshots.archive.gaps", "Periods that an archive cannot restore.", "name"
+        )
 
     def count_token(self, *labels: str) -> None:
         """Count a new token, with the labels of `token_creation`."""

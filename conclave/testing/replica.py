@@ -51,6 +51,7 @@ class FakeReplica:
         self._waiting: list[tuple[int, int, bytes]] = []
         self.network: dict[str, FakeReplica] = {node_id: self}
         self.leader_id = ""
+        self.founded_id = ""
         self.handler: Callable[[bytes, str], Awaitable[bytes]] | None = None
         self.member_handler: Callable[[bytes, str], Awaitable[bytes]] | None = None
         self.announced: dict[str, Any] = {}
@@ -228,11 +229,16 @@ class FakeReplica:
                 is_sealed=self.network[name].announced.get("is_sealed"),
                 protocol=self.network[name].protocol,
                 unsealing=self.network[name].unsealing,
+                snapshots=self.network[name].snapshots,
             )
             for number, name in enumerate(sorted(self.network))
         ]
 
     discovery: Discovery | None = None
+
+    @property
+    def cluster_id(self) -> str:
+        return max(replica.founded_id for replica in self.network.values())
 
     @property
     def committed_index(self) -> int:
@@ -244,6 +250,7 @@ class FakeReplica:
 
     async def bootstrap(self, cluster_id: str) -> Mapping[str, bytes]:
         assert cluster_id
+        self.founded_id = cluster_id
         self.lead()
         return {"authority_key": self.authority}
 

@@ -86,7 +86,7 @@ class Worker(Client):
         self.serving = Serving(self.local, self.channel)
         metrics_page = partial(render_metrics, fake.pipeline.metrics)
         Host(fake.vault, self.feed, theirs, metrics_page)
-        fake.store.on_applied = self._applied
+        fake.store.on_applied.append(self._applied)
         fake.vault.subscribe(Event.RULES_CHANGED, self._brief)
         self._brief()
 

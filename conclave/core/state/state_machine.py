@@ -121,7 +121,7 @@ class ReplicatedState(StateMachine):
         self.on_node_state: Callable[[NodeState, int], None] = lambda _node_state, _term: None
         self.on_committed: Callable[[float], None] = lambda milliseconds: None  # noqa: ARG005  (told how long it took)
         self.on_replaced: Callable[[], None] = lambda: None
-        self.on_applied: Callable[[int, bytes], None] | None = None  # gets each index with its write set, if it has one
+        self.on_applied: list[Callable[[int, bytes], None]] = []  # get each index with its write set, if it has one
         self.on_corruption: Callable[[str], None] = lambda _: None  # gets a finding; an empty one after the repair
         self.on_reloaded: Callable[[], None] = lambda: None  # the state environment is another one
         self.observe_commit: Callable[..., None] | None = None  # `Observer.commit`
@@ -457,16 +457,16 @@ class ReplicatedState(StateMachine):
             self._end_corruption()
             self._last_row = b""
             self.on_replaced()  # before the response is sent
-        if self.on_applied is not None:
-            self.on_applied(index, data)
+        for subscriber in self.on_applied:
+            subscriber(index, data)
         self._settle(index, term)
 
     @override
     def apply_membership(self, index: int, term: int, membership: bytes) -> None:
         self._has_work.set()
         self.overlay.apply_membership(index, term, membership)
-        if self.on_applied is not None:
-            self.on_applied(index, b"")
+        for subscriber in self.on_applied:
+            subscriber(index, b"")
         self._settle(index, term)
 
     @override

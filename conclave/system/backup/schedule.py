@@ -13,7 +13,8 @@ Rules it enforces:
 * The log and the state may share the disk, so a snapshot is written only while enough space remains for them. An incomplete
   file is removed at once, and again at the start of the node.
 
-Each node with a schedule saves its own copies, because a copy may be lost with its disk.
+Each node with a schedule saves its own copies, because a copy may be lost with its disk. The bases of archives
+(`archiving/`) follow the same rules for timing, failures, retention and disk space.
 """
 
 import asyncio
@@ -21,9 +22,9 @@ import contextlib
 import datetime as dt
 import logging
 import os
-from collections.abc import Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from pathlib import Path
-from typing import IO, TYPE_CHECKING, Final
+from typing import IO, TYPE_CHECKING, Final, TypeVar
 
 from msgspec import Struct
 
@@ -39,6 +40,8 @@ if TYPE_CHECKING:
     from conclave.core.node.vault import Vault
 
 log = logging.getLogger(__name__)
+
+T = TypeVar("T")
 
 LOOK_SECONDS: Final = 1.0
 """How often to check whether a snapshot is due."""
@@ -94,7 +97,7 @@ class ScheduledSnapshots:
         self._snapshots = snapshots
         self._schedule = schedule
         self._utc_now = utc_now or (lambda: dt.datetime.fromtimestamp(vault.store.wall_ns() / 1e9, dt.UTC))
-        self._saved_seconds = vault.store.monotonic_seconds()  # of the last file, or the start
+        self._timer = Timer(schedule.interval_seconds, vault.store.monotonic_seconds)
 
     def start(self) -> None:
         """Start; it stops with the core.
@@ -112,17 +115,7 @@ class ScheduledSnapshots:
 
     async def _run(self) -> None:
         while True:
-            has_failed = False
-            try:
-                await self._save_if_due()
-            except (RequestError, ClusterError, StorageError, OSError) as error:
-                log.error("scheduled snapshot failed", extra={"reason": str(error)})  # noqa: TRY400  (its text says it)
-                if is_corruption(error) and not isinstance(error, DamagedFile):
-                    self._vault.store.note_corruption(error)
-                has_failed = True
-            except Exception:  # the edge of the loop: one failure must not end all backups
-                log.exception("scheduled snapshot failed")
-                has_failed = True
+            has_failed = bool(await failure_of(self._save_if_due(), "scheduled snapshot failed"))
             self._snapshots.report(is_failing=has_failed)
             self._vault.health.report(Check.SNAPSHOTS, FAILING if has_failed else "")
             await asyncio.sleep(RETRY_SECONDS if has_failed else LOOK_SECONDS)
@@ -134,7 +127,12 @@ class ScheduledSnapshots:
         newest = await self._vault.store.in_thread(lambda: self._newest(now))
         self._snapshots.report(scheduled_seconds=int(newest.timestamp()) if newest else 0)
         if self._vault.scrubber.rounds and self._is_due(now, newest):
-            await self.save()
+            try:
+                await self.save()
+            except StorageError as error:
+                if is_corruption(error) and not isinstance(error, DamagedFile):
+                    self._vault.store.note_corruption(error)
+                raise
 
     def is_due(self) -> bool:
         """Tell whether the newest file is older than the interval, or missing."""
@@ -142,9 +140,7 @@ class ScheduledSnapshots:
         return self._is_due(now, self._newest(now))
 
     def _is_due(self, now: dt.datetime, newest: dt.datetime | None) -> bool:
-        # A clock that passes the dates of existing files would otherwise never find the newest one old enough.
-        waited_seconds = self._vault.store.monotonic_seconds() - self._saved_seconds
-        return newest is None or max((now - newest).total_seconds(), waited_seconds) >= self._schedule.interval_seconds
+        return self._timer.is_due((now - newest).total_seconds() if newest else None)
 
     async def save(self) -> Path:
         """Save a snapshot, verify it, and remove old ones; return its path.
@@ -178,7 +174,7 @@ class ScheduledSnapshots:
         finally:
             self._vault.store.in_thread_later(opened.close)
             saved.close()
-        self._saved_seconds = self._vault.store.monotonic_seconds()
+        self._timer.restart()
         log.info("saved a scheduled snapshot", extra={"file": final.name, "size_bytes": size_bytes, "records": count})
         return final
 
@@ -213,9 +209,48 @@ class ScheduledSnapshots:
         count = names.index(final.name) + 1
         if future := names[count:]:
             log.warning("snapshots with a date in the future are kept", extra={"count": len(future), "file": future[0]})
-        for name in names[:count][: -self._schedule.retain_count]:
+        for name in expired(names[:count], self._schedule.retain_count):
             (final.parent / name).unlink(missing_ok=True)
         return final.stat().st_size
+
+
+class Timer:
+    """Tells when the next snapshot is due."""
+
+    def __init__(self, interval_seconds: float, monotonic_seconds: Callable[[], float]) -> None:
+        self._interval_seconds = interval_seconds
+        self._monotonic_seconds = monotonic_seconds
+        self.restart()
+
+    def restart(self) -> None:
+        """Note that a snapshot has been saved."""
+        self._saved_seconds = self._monotonic_seconds()
+
+    def is_due(self, age_seconds: float | None) -> bool:
+        """Decide by the age of the newest snapshot; None if there is none."""
+        # A clock that passes the dates of existing files would otherwise never find the newest one old enough.
+        waited_seconds = self._monotonic_seconds() - self._saved_seconds
+        return age_seconds is None or max(age_seconds, waited_seconds) >= self._interval_seconds
+
+
+async def failure_of(work: Awaitable[object], message: str, known: str = "") -> str:
+    """Run a step of a backup; return why it failed, or "". A reason other than the `known` one is logged."""
+    try:
+        await work
+    except (RequestError, ClusterError, StorageError, OSError) as error:
+        reason = str(error) or type(error).__name__
+        if reason != known:
+            log.error(message, extra={"reason": reason})  # noqa: TRY400  (its text says it)
+        return reason
+    except Exception:  # the edge of a loop: one failure must not end all backups
+        log.exception(message)
+        return "internal error; the node's log has the details"
+    return ""
+
+
+def expired(snapshots: Sequence[T], retain_count: int) -> Sequence[T]:
+    """Return the snapshots to delete, of those from the oldest up to the newest verified one."""
+    return snapshots[:-retain_count]
 
 
 def _is_ours(name: str) -> bool:

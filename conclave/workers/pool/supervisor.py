@@ -83,7 +83,7 @@ class Pool:
             vault.store.overlay,
             lambda: (vault.store.now_ns() - boot_ns(), vault.store.ahead_ns),
         )
-        vault.store.on_applied = self.feed.applied
+        vault.store.on_applied.append(self.feed.applied)
         vault.store.on_reloaded = self.feed.reloaded
         vault.subscribe(Event.RULES_CHANGED, self.sync_config)
         vault.subscribe(Event.CLOCK_STEERED, self.feed.publish)

@@ -2,7 +2,7 @@
 
 `Rotation` has the lock, the task and the events. `PasswordRotation` adds the steps for a secret that we choose:
 
-1. The next password is stored beside the current one, with a task that resumes the rotation.
+1. The next password is stored beside the current one, with a task that resumes the rotation, and is archived.
 2. The external system sets it. If that is rejected or not sent, the next password is discarded.
 3. The next password replaces the current one.
 
@@ -13,6 +13,7 @@ If step 2 is unconfirmed, either password may be valid, and reads fail until one
 * It is rejected, as by a password history, and neither password logs in from here. A third one is set.
 """
 
+import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager, suppress
@@ -87,6 +88,16 @@ class Rotation:
         """Emit the event, in the step that switches to the new credential or gives it up."""
         if self.event:
             step.emit(f"{self.event}-fail" if has_failed else self.event, self.path, **self.metadata)
+
+
+async def await_backup(ctx: MountContext) -> None:
+    """Wait briefly until a stored credential is archived, before the old one stops working.
+
+    Otherwise, a restore after a disaster could have only the old one. A failing archive does not prevent the rotation.
+    """
+    with suppress(TimeoutError):
+        async with asyncio.timeout(seconds_left() * (1 - _CALL_SHARE)):
+            await ctx.flush_archives()
 
 
 class Passwords(Struct, frozen=True):
@@ -314,6 +325,7 @@ class PasswordRotation(Rotation, ABC):
         return password
 
     async def _send(self, ctx: MountContext, password: str) -> None:
+        await await_backup(ctx)
         # If this is cancelled, the account has no notes, as on a new leader.
         all_notes = _notes(ctx)
         notes = all_notes.pop(self.task, None)

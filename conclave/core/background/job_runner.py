@@ -15,7 +15,7 @@ import contextlib
 import logging
 import uuid
 from collections import deque
-from collections.abc import Callable, Collection, Coroutine, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Coroutine, Mapping, Sequence
 from functools import partial
 from operator import countOf
 from typing import Any, Final, TypeVar
@@ -146,6 +146,7 @@ class JobRunner:
 
     def __init__(self, node: LocalNode) -> None:
         self.is_paused = False  # the key `pause_jobs`
+        self.flush_archives: Callable[[], Awaitable[None]] = lambda: asyncio.sleep(0)  # `sys/` sets it
         self._node = node
         self._resources = ResourcePool(node.spawn)
         self._calls = BlockingCalls()

@@ -77,6 +77,9 @@ class LeaderServices(Protocol):
     async def confirm(self, term: int) -> None:
         """Raise `Unavailable` unless this node still leads that term."""
 
+    def flush_archives(self) -> Awaitable[None]:
+        """Implement `MountContext.flush_archives`."""
+
     def resource(self, mount: MountInfo, name: str, settings: S, make: Callable[[S], R]) -> R:
         """Implement `MountContext.resource` for a mount."""
 
@@ -428,6 +431,10 @@ class RequestContext(FeatureGates, MountContext):
     @override
     async def call(self, work: Callable[[], T]) -> T:
         return await self.runtime.leader_services.call(self.mount, work)
+
+    @override
+    async def flush_archives(self) -> None:
+        await self.runtime.leader_services.flush_archives()
 
 
 def core_context(context: Context) -> RequestContext:

@@ -35,6 +35,7 @@ from conclave.sdk.connectors.retries import Backoff
 from conclave.sdk.engine import Context, MountContext, Response
 from conclave.sdk.errors import InvalidRequest, RequestError, Unavailable
 from conclave.sdk.rotation import Rotation as SharedRotation
+from conclave.sdk.rotation import await_backup
 
 log = logging.getLogger(__name__)
 
@@ -174,6 +175,7 @@ class RootKey(Struct, frozen=True):
         async with aclosing(AwsClient(self.load(ctx).with_key(new))) as client:
             await _once_accepted(lambda: client.iam("GetUser"))
             await ctx.atomically(switch)
+            await await_backup(ctx)
             await _once_accepted(lambda: delete_key(client, rotation.intent.username, rotation.old_id))
         await self._save(ctx, None)
 

@@ -34,6 +34,7 @@ from conclave.sdk.engine import Context, MountContext, Response
 from conclave.sdk.errors import InternalError, InvalidRequest
 from conclave.sdk.formats import NANOSECONDS
 from conclave.sdk.rotation import Rotation as SharedRotation
+from conclave.sdk.rotation import await_backup
 
 log = logging.getLogger(__name__)
 
@@ -152,6 +153,7 @@ async def _switch(ctx: MountContext, rotation: Rotation) -> None:
     old_key_id = rotation.old_key_id or _key_id_of(rotation.account.client_secret, others)
     await ctx.atomically(lambda step: _use(step, structs.replace(rotation, old_key_id=old_key_id)))
     if old_key_id:
+        await await_backup(ctx)
         await remove_password(azure, object_id, old_key_id)
     elif others:
         log.warning(_OLD_STAYS, extra={"mount": ctx.mount.path})

@@ -24,7 +24,7 @@ from conclave.sdk.fields.marks import HIDDEN, MULTILINE, confidential
 from conclave.sdk.fields.root_rotation import RootRotation, described_rotation, reject_schedule
 from conclave.sdk.formats import NANOSECONDS, Seconds, clean_value
 from conclave.sdk.hints import hints
-from conclave.sdk.rotation import RESUME_SECONDS, Rotation
+from conclave.sdk.rotation import RESUME_SECONDS, Rotation, await_backup
 
 ACCESS: Final = "access"
 ENDPOINT_CHARACTERS_MAX: Final = 1024
@@ -183,6 +183,7 @@ async def _remove_unused(ctx: MountContext, task: str) -> Step:
     google = Google(ctx, access)
     is_previous = access.previous is not None and access.previous.private_key_id == key.id
     if is_previous and access.credentials:
+        await await_backup(ctx)
         await google.exchange(
             access.credentials, [CLOUD_SCOPE], is_new=True, is_stored=lambda: access_of(ctx) == access
         )

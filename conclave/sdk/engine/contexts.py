@@ -243,6 +243,9 @@ class MountContext(Context, Protocol):
     async def call(self, work: Callable[[], T]) -> T:
         """Run a blocking call to an external system in a thread. Threads cannot be stopped, so it needs a timeout."""
 
+    async def flush_archives(self) -> None:
+        """Wait up to a few seconds until the committed steps are in the cluster's archives; see `rotation.await_backup`."""
+
     def prefetched(self, inputs: object, call: Callable[[MountContext], Awaitable[S]], as_type: type[S]) -> S | None:
         """Let the worker or standby of a `preparable` handler make its one call, and return the result.
 

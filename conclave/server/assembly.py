@@ -135,6 +135,7 @@ class Server:
         self.vault.subscribe(Event.STATE_REPLACED, self.declared_audit.reconcile)
         self.system = System(self.lifecycle, sanitized(config, where), directory, diagnostics(config))
         self.system.webhooks.rules = AddressRules(config.webhooks.allowed_addresses)
+        self.system.archives.allowed_paths = [Path(each) for each in config.snapshots.allowed_paths if each]
         pipeline.install_system(self.system)
         self.scheduled_snapshots = ScheduledSnapshots(self.vault, self.system.snapshots, schedule) if schedule else None
         self.metrics = pipeline.metrics
@@ -185,6 +186,7 @@ class Server:
                 await self._pool.start()
             self.store.start()
             self.vault.spawn(self._timekeeper.run())
+            self.system.archives.follow()
             await self.node.start()
             require_complete(self.config, self.lifecycle)
             self.lifecycle.announce()
@@ -240,6 +242,7 @@ class Server:
         await _bounded("the listeners", asyncio.gather(*draining), STOP_SECONDS_MAX)
         await self._run_steps(StopPhase.DRAINED)
         await _bounded("the core", self.vault.stop(), STOP_SECONDS_MAX)
+        await _bounded("the archives", self.system.archives.stop(), STOP_SECONDS_MAX)
         await _bounded("the node", self.node.stop(hand_over=False), STOP_SECONDS_MAX)
         await _bounded("the store", self.store.stop(), STOP_SECONDS_MAX)
         self._storage.close()

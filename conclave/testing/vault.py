@@ -62,7 +62,8 @@ class FakeVault:
             unsafe_options=UnsafeOptions(audit_creation=True),
             seals=seals,
         )
-        self.pipeline.install_system(System(self.lifecycle))
+        self.system = System(self.lifecycle)
+        self.pipeline.install_system(self.system)
         self.made: Initialized | None = None
         self.root = ""
 

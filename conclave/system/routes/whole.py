@@ -4,6 +4,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from pathlib import Path
 from typing import Any
 
+from conclave.system.backup.archiving.service import Archives
 from conclave.system.backup.recovery.service import Recovery
 from conclave.system.backup.snapshots import Snapshots
 from conclave.system.events.operations import EventOperations
@@ -12,6 +13,7 @@ from conclave.system.reports.operations import ReportOperations
 from conclave.system.reports.service import Reporting
 from conclave.system.routes.absent import AbsentOperations
 from conclave.system.routes.activity import ActivityOperations
+from conclave.system.routes.archives import ArchiveOperations
 from conclave.system.routes.audit import AuditOperations
 from conclave.system.routes.billing import BillingOperations
 from conclave.system.routes.ceremonies import CeremonyOperations
@@ -52,6 +54,7 @@ from conclave.system.webhooks.service import Webhooks
 class System(
     SealOperations,
     RaftOperations,
+    ArchiveOperations,
     HealthOperations,
     PreflightOperations,
     MountOperations,
@@ -161,3 +164,4 @@ class System(
         self.reload_configuration: Callable[[str], Awaitable[None]] = no_configuration
         self.reporting = Reporting(lifecycle.vault)
         self.snapshots = Snapshots(lifecycle.vault, spool_directory)
+        self.archives = Archives(lifecycle.vault, self.snapshots)

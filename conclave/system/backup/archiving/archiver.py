@@ -1,0 +1,172 @@
+"""A node's part in archiving: it buffers entries, and runs a writer for each archive while it is active.
+
+The leader announces how far all archives have come, and each node trims its buffer to that.
+"""
+
+import asyncio
+import contextlib
+from collections.abc import Callable, Sequence
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+from conclave.cluster.health import Check
+from conclave.cluster.replica import ArchiveStatus
+from conclave.core.local_node import Event
+from conclave.core.node.vault import Vault
+from conclave.formats.durations import NANOSECONDS
+from conclave.storage.archive.catalog import Archive
+from conclave.storage.errors import StorageError
+from conclave.system.backup.archiving.buffer import Buffer
+from conclave.system.backup.archiving.chain import Chain
+from conclave.system.backup.archiving.locations import open_archive
+from conclave.system.backup.archiving.settings import ArchiveSettings, read_archives
+from conclave.system.backup.archiving.status import Status
+from conclave.system.backup.archiving.writer import Writer
+from conclave.system.backup.schedule import LOOK_SECONDS, failure_of
+from conclave.system.backup.snapshots import Snapshots
+
+WAIT_SECONDS_MAX: Final = 3.0
+"""How long a rotation, a stop or a request for the status waits for an archive."""
+INHERITED: Final = (
+    "these settings come from another cluster, by a restore or a migration; take_over=true claims the archive"
+)
+PAUSED_JOBS: Final = "this node has pause_jobs; remove that, or claim the archive with take_over=true"
+
+
+class Archiver:
+    """The buffer and the writers of one node.
+
+    Attributes:
+        readers: the name of an archive for each download from it.
+    """
+
+    def __init__(self, vault: Vault, snapshots: Snapshots, allowed_paths: Sequence[Path]) -> None:
+        self.buffer = Buffer(vault.store)
+        self.readers: list[str] = []
+        self._vault = vault
+        self._snapshots = snapshots
+        self._allowed_paths = allowed_paths
+        self._writers: dict[str, Writer] = {}
+        self._reporter: asyncio.Task[None] | None = None  # while entries are buffered
+        self._last_uploads: set[asyncio.Task[str]] = set()
+        vault.subscribe(Event.STATE_DROPPED, self._state_dropped)
+        self._follow_metrics()
+
+    def follow(self, *, has_archives: bool) -> None:
+        """Adapt to the settings, and to this node's role."""
+        vault, wanted = self._vault, self._wanted()
+        for name in [name for name, writer in self._writers.items() if writer.status.settings != wanted.get(name)]:
+            if (chain := self._writers.pop(name).stop()) and chain.unsent:
+                task = asyncio.create_task(_send_last(chain))  # It outlasts the core's tasks.
+                self._last_uploads.add(task)
+                task.add_done_callback(self._last_uploads.discard)
+        if has_archives and self._reporter is None:
+            self.buffer.clear()
+            vault.store.on_applied.append(self.buffer.add)
+            self._reporter = vault.spawn(self._keep_reporting())
+        elif not has_archives and self._reporter is not None:
+            self.buffer.clear()
+            vault.store.on_applied.remove(self.buffer.add)
+            self._reporter.cancel()
+            self._reporter = None
+        for name in wanted.keys() - self._writers.keys():
+            self._start_writer(name, wanted[name])
+        asyncio.get_running_loop().call_soon(self._report)  # Consensus may be calling, and reacts to a node's health.
+
+    def _wanted(self) -> dict[str, ArchiveSettings]:
+        vault = self._vault
+        if vault.active_since_ns is None or vault.is_stopping:
+            return {}
+        try:
+            return read_archives(vault.view(vault.serving_keys(), vault.store.reading()))
+        except StorageError as error:
+            vault.failure(error)
+            return {}
+
+    def _start_writer(self, name: str, settings: ArchiveSettings) -> None:
+        status = Status(settings)
+        if settings.owner != self._vault.membership.cluster_id:
+            status.pause = INHERITED
+        elif self._vault.jobs.is_paused and not settings.ignores_pause:
+            status.pause = PAUSED_JOBS
+        self._writers[name] = Writer(
+            self._vault,
+            self._snapshots,
+            self.buffer,
+            status,
+            partial(self._open, settings),
+            lambda: name in self.readers,
+        )
+        self._writers[name].start()
+
+    async def _open(self, settings: ArchiveSettings) -> Archive:
+        await self.await_last_uploads()
+        return await open_archive(settings, self._allowed_paths)
+
+    def _state_dropped(self) -> None:
+        for writer in self._writers.values():
+            writer.state_dropped()
+        self.buffer.clear()
+
+    async def await_last_uploads(self) -> None:
+        """Wait for the last segments of the writers that have stopped."""
+        if self._last_uploads:
+            await asyncio.wait(self._last_uploads)
+
+    async def flush(self) -> None:
+        """See `Archives.flush`."""
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(WAIT_SECONDS_MAX):
+                await asyncio.gather(*(writer.flush() for writer in self._writers.values() if writer.keeps_up))
+
+    async def status(self, name: str) -> Status | None:
+        """Return the status of an archive, after a brief wait for a new writer; None if there is no writer."""
+        writer = self._writers.get(name)
+        if writer is None:
+            return None
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(WAIT_SECONDS_MAX):
+                await writer.is_known.wait()
+        self._report()
+        return writer.status if self._writers.get(name) is writer else await self.status(name)
+
+    async def _keep_reporting(self) -> None:
+        while True:
+            await asyncio.sleep(LOOK_SECONDS)
+            self._report()
+
+    def _report(self) -> None:
+        """Announce the archives, report their health, and trim the buffer."""
+        archives = tuple(
+            ArchiveStatus(name, writer.status.state, writer.status.newest_ns // NANOSECONDS)
+            for name, writer in self._writers.items()
+        )
+        needed = (writer.needed_index for writer in self._writers.values() if writer.writes_segments)
+        index = min(needed, default=self.buffer.last_index) if archives else 0
+        self._snapshots.report(archives=archives, archived_index=index)
+        state = min((each.state for each in archives if each.state != "running"), default="")
+        self._vault.health.report(
+            Check.ARCHIVE, state and f"an archive is {state}; sys/storage/raft/snapshot-auto/status/NAME has the reason"
+        )
+        if not archives:
+            peers = self._vault.membership.peers()
+            index = next((peer.snapshots.archived_index for peer in peers if peer.is_leader), 0)
+        self.buffer.trim(index)
+
+    def _follow_metrics(self) -> None:
+        def by_name(read: Callable[[Status], float]) -> Callable[[], dict[str, float]]:
+            return lambda: {name: read(writer.status) for name, writer in self._writers.items()}
+
+        metrics, wall_ns = self._vault.pipeline.metrics, self._vault.store.wall_ns
+        metrics.archive_failing.follow(by_name(lambda it: it.state == "failing"))
+        metrics.archive_paused.follow(by_name(lambda it: it.state == "paused"))
+        metrics.archive_lag.follow(by_name(lambda it: it.newest_ns and max(0, wall_ns() - it.newest_ns) / 1e9))
+        metrics.archive_oldest.follow(by_name(lambda it: it.oldest_ns // NANOSECONDS))
+        metrics.archive_newest.follow(by_name(lambda it: it.newest_ns // NANOSECONDS))
+        metrics.archive_verified.follow(by_name(lambda it: it.last_verified_ns // NANOSECONDS))
+        metrics.archive_gaps.follow(by_name(lambda it: len(it.gaps)))
+
+
+async def _send_last(chain: Chain) -> str:
+    return await failure_of(asyncio.wait_for(chain.send(), WAIT_SECONDS_MAX), "the last writes were not archived")

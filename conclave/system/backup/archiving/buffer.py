@@ -1,0 +1,85 @@
+"""The applied entries that are not archived yet. Every node keeps them, so that a new leader can continue an archive."""
+
+from collections import deque
+from itertools import islice
+from typing import Final
+
+from conclave.core.state.state_machine import ReplicatedState
+from conclave.storage.archive.segment import ENTRIES_BYTES_MAX, Entry, Position, entry_of
+from conclave.storage.state.writeset import KEY_BYTES_MIN
+
+BUFFER_BYTES_MAX: Final = 64 << 20
+"""Beyond this, the oldest entries are dropped, and an archive that lacks them gets a gap."""
+_ENTRY_OVERHEAD_BYTES: Final = 200
+
+
+class Buffer:
+    """Consecutive entries, up to the last applied one. Of the first, only the position counts.
+
+    Attributes:
+        changed_index: of the last entry that has records. The others have at most the time.
+    """
+
+    def __init__(self, store: ReplicatedState) -> None:
+        self._store = store
+        self.clear()
+
+    def clear(self) -> None:
+        """Start again at the present state."""
+        overlay = self._store.overlay
+        self.first_index = self.last_index = overlay.applied_index
+        self.changed_index = 0
+        self._entries = deque([(overlay.applied_term, overlay.now_ns, self._store.ahead_ns, b"")])
+        self._size_bytes = _ENTRY_OVERHEAD_BYTES
+
+    def add(self, index: int, data: bytes) -> None:
+        """Keep the entry that has just been applied. This is all that a write pays for the archives."""
+        if index != self.last_index + 1:
+            self.clear()
+            return
+        overlay = self._store.overlay
+        self._entries.append((overlay.applied_term, overlay.now_ns, self._store.ahead_ns, data))
+        self.last_index = index
+        if len(data) > KEY_BYTES_MIN:
+            self.changed_index = index
+        self._size_bytes += len(data) + _ENTRY_OVERHEAD_BYTES
+        while self._size_bytes > BUFFER_BYTES_MAX and self.first_index < index:
+            self.trim(self.first_index + 1)
+
+    def trim(self, index: int) -> None:
+        """Keep only what an archive needs that ends at this index."""
+        for _ in range(min(index, self.last_index) - self.first_index):
+            self._size_bytes -= len(self._entries.popleft()[-1]) + _ENTRY_OVERHEAD_BYTES
+            self.first_index += 1
+
+    def continues(self, position: Position) -> bool:
+        """Tell whether a position is in this node's history, and all later entries are here."""
+        return self.first_index <= position.index <= self.last_index and self._position(position.index) == position
+
+    def read(self, after_index: int) -> tuple[list[Entry], Position]:
+        """Return the entries for the next segment, and its last position."""
+        assert self.first_index <= after_index <= self.last_index, "the caller has asked `continues`"
+        entries, size_bytes, index = [], 0, after_index
+        for term, _, ahead_ns, data in islice(self._entries, after_index - self.first_index + 1, None):
+            index += 1
+            entries.append(entry_of(index, term, data, ahead_ns))
+            if (size_bytes := size_bytes + len(data)) >= ENTRIES_BYTES_MAX:
+                break
+        return entries, self._position(index)
+
+    @property
+    def last_date_ns(self) -> int:
+        """The wall clock of the last entry."""
+        _, time_ns, ahead_ns, _ = self._entries[-1]
+        return time_ns - ahead_ns
+
+    def _position(self, index: int) -> Position:
+        return position_of(index, *self._entries[index - self.first_index][:2])
+
+
+def position_of(index: int, term: int, time_ns: int) -> Position:
+    """Identify an entry. Index and term repeat if a store goes back, but not with the same nanosecond.
+
+    Unlike a hash of the entry, its time is known after a restart, and in a snapshot.
+    """
+    return Position(index, term, time_ns.to_bytes(8, "big"))

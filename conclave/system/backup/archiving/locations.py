@@ -1,0 +1,144 @@
+"""Opens the place of an archive, and checks it when it is configured."""
+
+import asyncio
+import os
+from collections.abc import AsyncIterable, AsyncIterator, Sequence
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+from msgspec import convert, structs
+from typing_extensions import override
+
+from conclave.sdk.errors import InvalidRequest
+from conclave.storage.archive.catalog import Archive
+from conclave.storage.archive.directory import DirectoryStore
+from conclave.storage.archive.objects import probe
+from conclave.storage.archive.s3 import S3Settings, S3Store
+from conclave.storage.errors import ObjectStoreError
+from conclave.system.backup.archiving.settings import ArchiveSettings
+from conclave.system.backup.schedule import NoSpace, require_space
+
+NOT_ALLOWED: Final = (
+    'path_prefix must be an absolute path without "..", and lie in a directory of allowed_paths, '
+    "in the snapshots block of the server's configuration"
+)
+OTHER_OWNER: Final = (
+    "the archive belongs to another cluster; choose another path_prefix, or claim it with take_over=true"
+)
+NO_CONDITIONS: Final = (
+    "this server ignores conditional writes (If-None-Match), so two writers could overwrite each other; "
+    "use another server, or set sync_interval=0 to store only full snapshots"
+)
+
+
+async def open_archive(settings: ArchiveSettings, allowed_paths: Sequence[Path]) -> Archive:
+    """Return the archive that the settings name, or raise `ObjectStoreError`."""
+    if settings.storage_type != "local":
+        bucket = await asyncio.to_thread(S3Store, convert(settings.aws, S3Settings), settings.path_prefix)
+        return Archive(bucket, settings.file_prefix)
+    path = Path(settings.path_prefix)
+    if not path.is_absolute() or ".." in path.parts or not settings.path_prefix.isprintable():
+        raise ObjectStoreError(NOT_ALLOWED)
+    directory = _LimitedDirectory(settings, allowed_paths)
+    await directory.resolve()
+    return directory.archive
+
+
+async def checked(
+    settings: ArchiveSettings, allowed_paths: Sequence[Path], *, cluster_id: str, is_paused: bool, takes_over: bool
+) -> ArchiveSettings:
+    """Try the place of changed settings, and return them with the findings. Another cluster's archive is only read.
+
+    Args:
+        is_paused: whether this node has `pause_jobs`. Then it may be a copy of the owner's disk, with the same id.
+
+    Raises:
+        InvalidRequest, StorageError: the place cannot be used.
+    """
+    archive = await open_archive(structs.replace(settings, local_max_space=0), allowed_paths)
+    head, url = await archive.head(), archive.store.url()
+    is_free = head is None or (head.header.owner == cluster_id and (settings.ignores_pause or not is_paused))
+    if is_free or takes_over:
+        settings = structs.replace(
+            settings,
+            url=url,
+            is_conditional=await probe(archive.store),
+            owner=cluster_id,
+            replaced_claim=head.header.claims[-1] if head and takes_over else 0,
+            ignores_pause=is_paused,
+        )
+    elif url != settings.url:
+        raise InvalidRequest(OTHER_OWNER)
+    if settings.sync_interval_seconds and not settings.is_conditional:
+        raise InvalidRequest(NO_CONDITIONS)
+    return settings
+
+
+class _LimitedDirectory(DirectoryStore):
+    """A directory that stays within `allowed_paths` and `local_max_space`, and leaves space for the node's own data."""
+
+    def __init__(self, settings: ArchiveSettings, allowed_paths: Sequence[Path]) -> None:
+        super().__init__(Path(settings.path_prefix))
+        self.archive = Archive(self, settings.file_prefix)
+        self._allowed_paths = allowed_paths
+        self._bytes_max = settings.local_max_space
+        self._stored_bytes: int | None = None  # None: to be measured
+        self._uploading_bytes = 0
+
+    async def resolve(self) -> None:
+        """Follow symbolic links, so that a directory has one URL; raises like `check`."""
+        self._path = Path(await self._run("use", "", lambda: os.path.realpath(self._path)))
+        await self.check()
+
+    async def check(self, wanted_bytes: int = 0) -> None:
+        """Raise `ObjectStoreError` unless this much may be written. A symbolic link can appear at any time."""
+        await self._run("use", "", partial(self._check_disk, wanted_bytes))
+        if not (wanted_bytes and self._bytes_max):
+            return
+        if self._stored_bytes is None:
+            sizes = await self.archive.bases() | await self.list(self.archive.segment_directory)
+            self._stored_bytes = sum(sizes.values())
+        if self._stored_bytes + self._uploading_bytes + wanted_bytes > self._bytes_max:
+            self._stored_bytes = None
+            raise ObjectStoreError(
+                f"the archive would exceed local_max_space, {self._bytes_max} bytes; raise that, or lower retain"
+            )
+
+    def _check_disk(self, wanted_bytes: int) -> None:
+        allowed = [os.path.realpath(each) for each in self._allowed_paths]
+        for directory in (self._path, self._path / self.archive.segment_directory):
+            if not any(map(Path(os.path.realpath(directory)).is_relative_to, allowed)):
+                raise ObjectStoreError(NOT_ALLOWED)
+        try:
+            if wanted_bytes:
+                require_space(self._path, wanted_bytes)
+        except NoSpace as error:
+            raise ObjectStoreError(str(error)) from error
+
+    @override
+    async def create(self, name: str, data: bytes) -> bool:
+        await self.check(len(data))
+        if self._stored_bytes is not None:
+            self._stored_bytes += len(data)
+        return await super().create(name, data)
+
+    @override
+    async def upload(self, name: str, pieces: AsyncIterable[bytes]) -> None:
+        async def counted() -> AsyncIterator[bytes]:
+            async for piece in pieces:
+                await self.check(len(piece))
+                self._uploading_bytes += len(piece)
+                yield piece
+
+        await self.check()
+        try:
+            await super().upload(name, counted())
+        finally:
+            self._stored_bytes, self._uploading_bytes = None, 0
+
+    @override
+    async def delete(self, names: Sequence[str]) -> None:
+        await self.check()
+        await super().delete(names)
+        self._stored_bytes = None

@@ -1,0 +1,116 @@
+"""The archives of one node, for the routes and the server. The other modules are imported only once an archive exists."""
+
+import contextlib
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from msgspec import Struct
+
+from conclave.cluster.replica import ArchiveStatus
+from conclave.core.local_node import Event, StopPhase
+from conclave.core.node.vault import Vault
+from conclave.core.state.view import StateView
+from conclave.sdk.errors import InvalidRequest
+from conclave.storage.errors import ObjectStoreError, StorageError
+from conclave.storage.state.overlay import PREFIX_BYTES
+from conclave.system.backup.archiving.settings import ARCHIVES_KEY, read_archives
+from conclave.system.backup.snapshots import Snapshots
+
+if TYPE_CHECKING:
+    from conclave.storage.archive.catalog import Archive
+    from conclave.system.backup.archiving.archiver import Archiver
+
+UNKNOWN_NAME: Final = "there is no snapshot-auto configuration with this name"
+
+
+class Archives:
+    """Follows the settings in a node's state.
+
+    Attributes:
+        allowed_paths: for local archives, from this node's configuration.
+        archiver: None until the state has had an archive.
+    """
+
+    def __init__(self, vault: Vault, snapshots: Snapshots) -> None:
+        self.allowed_paths: Sequence[Path] = ()
+        self.archiver: Archiver | None = None
+        self._vault = vault
+        self._snapshots = snapshots
+        vault.jobs.flush_archives = self.flush
+        for phase in (StopPhase.HANDING_OVER, StopPhase.DRAINED):
+            vault.stop_steps[phase]["archiving the last writes"] = self.flush
+        vault.store.overlay.subscribe(ARCHIVES_KEY[:PREFIX_BYTES], lambda _index, _key: self.follow())
+        for event in (Event.ACTIVE, Event.STANDBY, Event.STATE_REPLACED):
+            vault.subscribe(event, self.follow)
+
+    def follow(self) -> None:
+        """Start or stop what the state asks for. The server calls this before it replays the log."""
+        try:
+            has_archives = self._vault.store.overlay.get(ARCHIVES_KEY, uncommitted=False) is not None
+        except StorageError as error:
+            self._vault.failure(error)
+            has_archives = False
+        if has_archives and self.archiver is None:
+            from conclave.system.backup.archiving.archiver import Archiver  # noqa: PLC0415
+
+            self.archiver = Archiver(self._vault, self._snapshots, self.allowed_paths)
+        if self.archiver is not None:
+            self.archiver.follow(has_archives=has_archives)
+
+    async def flush(self) -> None:
+        """On the active node, wait briefly until the archives reach the present. It never fails."""
+        if self.archiver is not None:
+            await self.archiver.flush()
+
+    async def stop(self) -> None:
+        """Wait for the last uploads, after the core has stopped."""
+        if self.archiver is not None:
+            await self.archiver.await_last_uploads()
+
+    async def open(self, view: StateView, name: str) -> "Archive":
+        """Return an archive for reading, or raise `InvalidRequest`."""
+        from conclave.system.backup.archiving.locations import open_archive  # noqa: PLC0415
+
+        settings = read_archives(view).get(name)
+        if settings is None:
+            raise InvalidRequest(UNKNOWN_NAME)
+        try:
+            return await open_archive(settings, self.allowed_paths)
+        except ObjectStoreError as error:
+            raise InvalidRequest(str(error)) from error
+
+    @contextlib.contextmanager
+    def reading(self, name: str) -> Iterator[None]:
+        """Postpone the retention of an archive during a download."""
+        readers = self.archiver.readers if self.archiver else []
+        readers.append(name)
+        try:
+            yield
+        finally:
+            readers.remove(name)
+
+
+class Summary(Struct, frozen=True):
+    """What each node knows of an archive. `newest_seconds` is 0 without a base."""
+
+    name: str
+    storage_type: str
+    interval_seconds: int
+    sync_interval_seconds: float
+    state: str
+    newest_seconds: int
+    reason: str
+
+
+def summaries(vault: Vault, view: StateView) -> list[Summary]:
+    """Describe the archives as the leader has announced them."""
+    leaders = (peer for peer in vault.membership.peers() if peer.is_leader)
+    announced = {each.name: each for peer in leaders for each in peer.snapshots.archives}
+    found = []
+    for name, settings in sorted(read_archives(view).items()):
+        status = announced.get(name, ArchiveStatus(name))
+        intervals = settings.interval_seconds, settings.sync_interval_seconds
+        reason = "" if status.state == "running" else f"sys/storage/raft/snapshot-auto/status/{name} has the reason"
+        found.append(Summary(name, settings.storage_type, *intervals, status.state, status.newest_seconds, reason))
+    return found

@@ -1,0 +1,363 @@
+"""The writer of one archive, on the active node. Three tasks run beside each other, and no request waits for them.
+
+    segments    find the end of the archive ▸ reset it if the buffer does not continue there ▸ append the buffered entries
+    bases       due ▸ save ▸ verify ▸ let the next segment name it
+    retention   a new base ▸ list the bases ▸ delete the old ones
+
+A *reset* is a base that does not follow from earlier segments: the first one, and one after a claim, a restore, an import,
+lost entries or damage. The entries after it stay in the buffer until it is stored.
+
+A segment promises all writes that were acknowledged before its last date. So the writer reads the clock, then confirms its
+leadership. Once it has stopped leading, it appends only committed entries, with their own dates.
+"""
+
+import asyncio
+import contextlib
+import logging
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Final, NamedTuple
+
+from conclave.core.node.vault import Vault
+from conclave.formats.durations import NANOSECONDS
+from conclave.storage.archive.catalog import Archive
+from conclave.storage.archive.segment import Base, Entry, Header, Position, next_segment
+from conclave.storage.errors import Corrupt, SnapshotMismatch, WrongKey
+from conclave.system.backup.archiving.bases import Bases
+from conclave.system.backup.archiving.buffer import Buffer, position_of
+from conclave.system.backup.archiving.chain import TAKEN_OVER, Chain
+from conclave.system.backup.archiving.status import Status
+from conclave.system.backup.schedule import LOOK_SECONDS, RETRY_SECONDS, Timer, failure_of
+from conclave.system.backup.snapshots import Snapshots
+
+log = logging.getLogger(__name__)
+
+HEARTBEAT_SECONDS: Final = 60.0
+"""The time between the segments of an idle cluster."""
+CHECK_SECONDS: Final = 10.0
+"""How often to look for a claim. An idle cluster also notices a failing store that way."""
+SLOW_SECONDS: Final = 10.0
+"""An archive whose uploads take longer than this counts as failing."""
+SEGMENT_RETRY_SECONDS: Final = 3.0
+"""The longest pause after a failed segment."""
+CLOCK_STEP_NS_MAX: Final = 60 * NANOSECONDS
+"""If the wall clock goes back further, a reset lets the archive's dates go back, too."""
+SLOW: Final = f"the newest writes are not archived, because an upload takes more than {SLOW_SECONDS:.0f} seconds"
+
+
+class _Swap(NamedTuple):
+    """The last entry of a restore or an import, with the first date after the old state's segments."""
+
+    index: int
+    date_ns: int
+
+
+class Writer:
+    """Writes one archive with unchanged settings, during one term of leadership.
+
+    Args:
+        open_archive: repeated until it succeeds.
+        has_readers: tells whether retention has to wait.
+
+    Attributes:
+        needed_index: the buffer must keep the entries after this one.
+        is_known: set once the status describes the archive, or a fault.
+    """
+
+    def __init__(
+        self,
+        vault: Vault,
+        snapshots: Snapshots,
+        buffer: Buffer,
+        status: Status,
+        open_archive: Callable[[], Awaitable[Archive]],
+        has_readers: Callable[[], bool],
+    ) -> None:
+        self.status = status
+        self.needed_index = 0
+        self.is_known = asyncio.Event()
+        self._vault, self._snapshots, self._buffer = vault, snapshots, buffer
+        self._open_archive, self._has_readers = open_archive, has_readers
+        self._settings = status.settings
+        self._barrier = vault.serving_keys().barrier  # The node drops its keys before the last segment is made.
+        self._timer = Timer(self._settings.interval_seconds, vault.store.monotonic_seconds)
+        self._is_open = False
+        self._tasks: dict[str, asyncio.Task[None]] = {}
+        self._wake = asyncio.Event()
+        self._waiters: list[asyncio.Event] = []
+        self._next_base: Base | None = None  # verified, and not named yet
+        self._listed_base: Base | None = None  # the newest one at the last retention
+        self._swap: _Swap | None = None
+        self._checked_seconds = self._appended_seconds = float("-inf")
+        self._wants_heartbeat = True
+
+    @property
+    def writes_segments(self) -> bool:
+        """Whether it needs the buffer."""
+        return bool(self._settings.sync_interval_seconds) and not self.status.pause
+
+    @property
+    def keeps_up(self) -> bool:
+        """Whether a write can be expected to be archived soon."""
+        return self.writes_segments and not self.status.faults.get("segments")
+
+    def start(self) -> None:
+        """Start, unless the archive is paused."""
+        if self.status.pause:
+            self.is_known.set()
+        else:
+            self._start("segments", self._sync, SEGMENT_RETRY_SECONDS if self.writes_segments else RETRY_SECONDS)
+
+    def stop(self) -> Chain | None:
+        """Stop all work; return the chain if its last segments are worth an upload."""
+        self._cancel(*self._tasks)
+        for waiter in (self.is_known, *self._waiters):
+            waiter.set()
+        if not (self._is_open and self.keeps_up):
+            return None
+        self._append_rest()
+        return self._chain
+
+    def state_dropped(self) -> None:
+        """End the old state's segments, while its keyring and its entries are still there."""
+        self._cancel(*self._tasks)
+        tip = self._append_rest() if self._is_open else None
+        self._swap = _Swap(self._vault.store.overlay.swapped_at, tip.until_ns + 1) if tip else None
+        self.start()
+
+    async def flush(self) -> None:
+        """Wait for an attempt to archive everything up to now."""
+        self._waiters.append(waiter := asyncio.Event())
+        self._wake.set()
+        await waiter.wait()
+
+    # -- the tasks --
+
+    def _start(self, work: str, step: Callable[[], Awaitable[None]], retry_seconds: float = RETRY_SECONDS) -> None:
+        if work not in self._tasks:
+            self._tasks[work] = self._vault.spawn(self._repeat(work, step, retry_seconds))
+
+    def _cancel(self, *works: str) -> None:
+        self._next_base = None
+        for work in works:
+            if task := self._tasks.pop(work, None):
+                task.cancel()
+
+    async def _repeat(self, work: str, step: Callable[[], Awaitable[None]], retry_seconds: float) -> None:
+        status, pause_seconds = self.status, LOOK_SECONDS
+        while True:
+            fault = status.faults[work] = await failure_of(step(), "archiving failed", status.faults.get(work, ""))
+            status.consecutive_errors = status.consecutive_errors + bool(fault) if status.fault else 0
+            if self._is_open and self._chain.is_taken_over:
+                status.pause = TAKEN_OVER
+                self._cancel(*self._tasks)
+            if fault:
+                self.is_known.set()
+                await asyncio.sleep(pause_seconds)
+            elif work == "segments":
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout(min(self._settings.sync_interval_seconds or LOOK_SECONDS, LOOK_SECONDS)):
+                        await self._wake.wait()
+            else:
+                await asyncio.sleep(LOOK_SECONDS)
+            pause_seconds = min(2 * pause_seconds, retry_seconds) if fault else LOOK_SECONDS
+
+    # -- segments --
+
+    async def _sync(self) -> None:
+        self._wake.clear()
+        waiters, self._waiters = self._waiters, []
+        slow = asyncio.get_running_loop().call_later(SLOW_SECONDS, self._note_slowness)
+        try:
+            if self._swap:  # At once, because a base with later writes would leave a gap.
+                await self._reset()
+            await self._find_end()
+            if self.writes_segments:
+                await self._catch_up(is_forced=bool(waiters))
+                self._start("bases", self._renew_base)
+            elif self._own_tip() is None or self._is_base_due():
+                await self._reset()
+        finally:
+            slow.cancel()
+            for waiter in waiters:
+                waiter.set()
+
+    def _note_slowness(self) -> None:
+        if self.keeps_up:
+            log.warning("archiving is slow", extra={"url": self._settings.url})
+            self.status.faults["segments"] = SLOW
+
+    async def _find_end(self) -> None:
+        if not self._is_open:
+            archive = await self._open_archive()
+            self._chain = Chain(archive, self._settings)
+            self._bases = Bases(self._vault, self._snapshots.spool_directory, archive, self.status)
+            self._is_open = True
+        now_seconds = self._vault.store.monotonic_seconds()
+        if now_seconds - self._checked_seconds >= CHECK_SECONDS:
+            self._checked_seconds = now_seconds
+            await self._chain.check()
+        await self._chain.refresh()
+        await self._send()
+
+    async def _send(self) -> bool:
+        """Like `Chain.send`, and note how far the archive has come."""
+        try:
+            return await self._chain.send()
+        finally:
+            head = self._chain.head
+            is_own = head is not None and head.header.owner == self._settings.owner
+            self.status.head = head.header if head and is_own else None
+            if head and is_own and self._buffer.continues(head.header.last):
+                self.needed_index = head.header.last.index
+            if is_own and self._tasks and not self._vault.is_stopping:
+                self._start("retention", self._apply_retention)
+
+    async def _catch_up(self, *, is_forced: bool) -> None:
+        """Append segments until the archive has the entries that were applied before this call."""
+        wanted_index = self._buffer.last_index
+        while (tip := self._continued_tip()) is None or is_forced or self._is_segment_due(tip):
+            is_forced = True
+            until_ns = await self._confirmed_date_ns()
+            tip = self._continued_tip()
+            if tip is None or until_ns < tip.until_ns - CLOCK_STEP_NS_MAX:
+                await self._reset()
+                continue
+            # A heartbeat follows the last write, so that the moment after it can be restored.
+            self._wants_heartbeat = self._buffer.changed_index > tip.last.index
+            self._appended_seconds = self._vault.store.monotonic_seconds()
+            reached_index = self._append_entries(tip, until_ns)
+            if await self._send() and reached_index >= wanted_index:
+                return
+
+    def _is_segment_due(self, tip: Header) -> bool:
+        has_news = self._wants_heartbeat or self._buffer.changed_index > tip.last.index
+        pause_seconds = max(self._settings.sync_interval_seconds, 0 if has_news else HEARTBEAT_SECONDS)
+        # The task itself makes a short pause.
+        return pause_seconds <= max(LOOK_SECONDS, self._vault.store.monotonic_seconds() - self._appended_seconds)
+
+    def _own_tip(self) -> Header | None:
+        """Return the last segment, if it is this cluster's and its base is intact."""
+        tip = self._chain.tip
+        return tip.header if tip and tip.header.owner == self._settings.owner and not self._chain.is_broken else None
+
+    def _continued_tip(self) -> Header | None:
+        """Return the last segment, if buffered entries may follow it."""
+        tip = self._own_tip()
+        return tip if tip and self.writes_segments and self._buffer.continues(tip.last) else None
+
+    async def _confirmed_date_ns(self) -> int:
+        date_ns = self._vault.store.wall_ns()
+        if not self._vault.replica.has_read_lease():
+            await self._vault.replica.read_barrier()  # The loss of leadership cancels this task.
+        return date_ns
+
+    def _append_rest(self) -> Header | None:
+        """Turn all buffered entries into segments, and return the last; None if they do not continue the archive."""
+        try:
+            while (tip := self._continued_tip()) and tip.last.index < self._buffer.last_index:
+                self._append_entries(tip, self._buffer.last_date_ns)
+        except Exception:  # This runs while the log is applied, which an archive must not stop.
+            log.exception("archiving failed")
+            return None
+        return tip
+
+    def _append_entries(self, tip: Header, until_ns: int) -> int:
+        entries, last = self._buffer.read(tip.last.index)
+        base, self._next_base = self._next_base, None
+        self._append(entries, last, until_ns if last.index == self._buffer.last_index else 0, base)
+        return last.index
+
+    def _append(
+        self, entries: Sequence[Entry], last: Position, until_ns: int, base: Base | None, *, is_reset: bool = False
+    ) -> None:
+        try:
+            segment = next_segment(
+                self._chain.tip,
+                entries,
+                self._barrier.keyring,
+                owner=self._settings.owner,
+                version=self._vault.membership.cluster_version(),
+                until_ns=until_ns,
+                last=last,
+                base=base,
+                reset_ns=until_ns if is_reset else None,
+            )
+        except WrongKey:
+            self._chain.is_broken = True
+            raise
+        self._chain.unsent.append(segment)
+
+    # -- bases --
+
+    async def _reset(self) -> None:
+        self._cancel("bases")
+        store, swap, self._swap = self._vault.store, self._swap, None
+        self.needed_index, date_ns, ahead_ns = self._buffer.last_index, store.wall_ns(), store.ahead_ns
+        with contextlib.closing(await self._snapshots.save()) as saved:
+            await self._find_end()
+            head, applied = self._chain.head, saved.applied
+            base = await self._bases.upload(saved, head.header if head else None)
+        date_ns = max(date_ns, applied.time_ns - ahead_ns)
+        if swap and swap.index == applied.index:  # No state lies between the last segment and this base.
+            date_ns = min(date_ns, swap.date_ns)
+        if not self.writes_segments:
+            await self._bases.verify_new(base)
+        last = position_of(applied.index, applied.term, applied.time_ns)
+        while True:  # A claim competes with the segments of the previous owner.
+            await self._chain.refresh(is_forced=True)
+            await self._confirmed_date_ns()
+            self._append([], last, date_ns, base, is_reset=True)
+            if await self._send():
+                break
+        self._timer.restart()
+        if self.writes_segments and self.status.head and (since_ns := self.status.head.base.gap_since_ns):
+            log.warning(
+                "the archive has a gap", extra={"url": self._settings.url, "seconds": (date_ns - since_ns) / 1e9}
+            )
+
+    def _is_base_due(self) -> bool:
+        head = self.status.head
+        return self._timer.is_due((self._vault.store.wall_ns() - head.base.since_ns) / 1e9 if head else None)
+
+    async def _renew_base(self) -> None:
+        """Add a base if one is due. Damage leads to a reset, and is reported until a later comparison succeeds."""
+        head, faults = self.status.head, self.status.faults
+        if head is None or self._chain.is_broken or not self.keeps_up:
+            return
+        try:
+            if self._is_base_due():
+                await self._add_base(head)
+                faults["verification"] = ""
+            elif head.base.is_reset and head.base.name != self._bases.verified_name and not faults.get("verification"):
+                await self._bases.verify(head.base)
+        except (Corrupt, SnapshotMismatch, WrongKey) as error:
+            faults["verification"] = f"the archive failed its verification, and starts again with a new base: {error}"
+            self._chain.is_broken = True
+            raise
+
+    async def _add_base(self, head: Header) -> None:
+        with contextlib.closing(await self._snapshots.save()) as saved:
+            base = await self._bases.upload(saved, head)
+        await self._bases.verify_new(base, await self._flush_until(lambda it: it.last.index >= base.index))
+        self._next_base = base
+        await self._flush_until(lambda _: self._next_base is None and not self._chain.unsent)
+        self._timer.restart()
+
+    async def _flush_until(self, is_reached: Callable[[Header], bool]) -> Header:
+        while not (self.status.head and is_reached(self.status.head)):
+            await self.flush()
+        return self.status.head
+
+    # -- retention --
+
+    async def _apply_retention(self) -> None:
+        head = self.status.head
+        if head is None or head.base == self._listed_base:
+            return
+        periods = await self._chain.archive.periods()
+        self.status.bases = [period.base for period in periods]
+        self.is_known.set()
+        while self._has_readers():  # noqa: ASYNC110  (nothing is urgent)
+            await asyncio.sleep(LOOK_SECONDS)
+        await self._bases.delete_old(periods)
+        self._listed_base = head.base

@@ -1,0 +1,217 @@
+"""sys/storage/raft/snapshot-auto: the settings and the status of archives. `system/backup/archiving/` writes them.
+
+Source: Vault's API page "sys/storage/raft/snapshot-auto". `sync_interval` and `take_over` are additions.
+"""
+
+import re
+from typing import Annotated, Final
+
+from msgspec import Meta, Struct, msgpack, structs
+
+from conclave.core.context.request_context import RequestContext, core_context
+from conclave.core.node.forwarding import NO_LEADER
+from conclave.formats.duration_fields import Seconds
+from conclave.formats.durations import NANOSECONDS, parse_duration_ns
+from conclave.formats.text import clean_value
+from conclave.sdk.engine import Engine, Feature, Response, operation
+from conclave.sdk.errors import InvalidRequest, NotFound, Unavailable
+from conclave.sdk.fields.marks import NOT_SECRET, common, confidential, keeps_omitted
+from conclave.sdk.hints import hints
+from conclave.sdk.listing import Page, list_keys
+from conclave.storage.errors import StorageError
+from conclave.system.backup.archiving.service import Archives
+from conclave.system.backup.archiving.settings import ArchiveSettings, read_archives, store_archives
+from conclave.system.lifecycle import Lifecycle
+
+ARCHIVES_MAX: Final = 8
+SETTINGS_BYTES_MAX: Final = 16 << 10
+"""Of one archive; enough for a session token."""
+INTERVAL_SECONDS_MAX: Final = 366 * 86_400
+SYNC_SECONDS_MIN: Final = 0.01
+RETAIN_MAX: Final = 10_000
+_NAME: Final = re.compile(r"\w[\w.-]{0,127}", re.ASCII)
+_SECRETS: Final = ("aws_secret_access_key", "aws_session_token")
+
+
+@common("storage_type", "path_prefix", "interval", "retain", "aws_s3_bucket", "aws_s3_region")
+@keeps_omitted
+class ArchiveWrite(Struct):
+    """The changed settings. A request with both `storage_type` and `aws_s3_bucket` replaces all `aws_` settings."""
+
+    storage_type: Annotated[str | None, Meta(description="`local` or `aws-s3`; required.")] = None
+    path_prefix: Annotated[
+        str | None, Meta(description="The prefix in the bucket, or a directory within the server's `allowed_paths`.")
+    ] = None
+    file_prefix: Annotated[str | None, Meta(description="Starts each name; `vault-snapshot` by default.")] = None
+    interval: Annotated[Seconds | None, Meta(description="The time between two bases; required.")] = None
+    retain: Annotated[int | None, Meta(description="How many bases are kept, with their segments; 1 by default.")] = (
+        None
+    )
+    sync_interval: Annotated[
+        str | None, Meta(description="The time between two segments; `1s` by default. 0 stores only bases.")
+    ] = None
+    take_over: Annotated[bool, Meta(description="Claim an archive of another cluster, which then pauses.")] = False
+    local_max_space: Annotated[
+        int | None, Meta(description="The most bytes in the directory, including one more base; 0 for no limit.")
+    ] = None
+    aws_s3_bucket: Annotated[str | None, Meta(description="The bucket.")] = None
+    aws_s3_region: Annotated[str | None, Meta(description="The bucket's region.")] = None
+    aws_access_key_id: Annotated[
+        str | None, Meta(description="Without it, the node's environment or role is used."), NOT_SECRET
+    ] = None
+    aws_secret_access_key: Annotated[
+        str | None, Meta(description="The secret of that key."), confidential(set_if="aws_access_key_id")
+    ] = None
+    aws_session_token: Annotated[str | None, Meta(description="For a temporary key."), confidential()] = None
+    aws_s3_endpoint: Annotated[str | None, Meta(description="The address of a server other than AWS.")] = None
+    aws_s3_disable_tls: Annotated[bool | None, Meta(description="Use HTTP for that server.")] = None
+    aws_s3_force_path_style: Annotated[bool | None, Meta(description="Name the bucket in the path, not the host.")] = (
+        None
+    )
+    aws_s3_server_side_encryption: Annotated[bool | None, Meta(description="Let S3 also encrypt, with AES256.")] = None
+    aws_s3_enable_kms: Annotated[bool | None, Meta(description="Let S3 also encrypt, with KMS.")] = None
+    aws_s3_kms_key: Annotated[str | None, Meta(description="The id of the key in KMS."), NOT_SECRET] = None
+
+
+class ArchiveOperations(Engine):
+    """The part of `sys/` about archives; mixed into `System`."""
+
+    type = "system-archives"
+    lifecycle: Lifecycle
+    archives: Archives
+
+    @operation("storage/raft/snapshot-auto/config", list=Page, sudo=True)
+    @hints(title="Archives")
+    def list_archives(self, ctx: RequestContext, body: Page) -> Response:
+        """List the names of all archives."""
+        return list_keys(sorted(read_archives(ctx.view)), body)
+
+    @operation("storage/raft/snapshot-auto/config/{name}", read=True, sudo=True)
+    def read_archive(self, ctx: RequestContext, name: str) -> Response:
+        """Show the settings of an archive, without its secrets."""
+        settings = _existing(ctx, name)
+        sync_seconds = settings.sync_interval_seconds
+        shown = {
+            "file_prefix": settings.file_prefix,
+            "interval": settings.interval_seconds,
+            "path_prefix": settings.path_prefix,
+            "retain": settings.retain,
+            "storage_type": settings.storage_type,
+            "sync_interval": int(sync_seconds) if sync_seconds.is_integer() else sync_seconds,
+        }
+        if settings.storage_type == "local":
+            return Response(shown | {"local_max_space": settings.local_max_space})
+        return Response({key: value for key, value in settings.aws.items() if key not in _SECRETS} | shown)
+
+    @operation("storage/raft/snapshot-auto/config/{name}", update=ArchiveWrite, sudo=True)
+    async def write_archive(self, ctx: RequestContext, name: str, body: ArchiveWrite) -> Response:
+        """Create or change an archive. Its directory or bucket is tried first."""
+        from conclave.system.backup.archiving.locations import checked  # noqa: PLC0415
+
+        ctx.require(Feature.ARCHIVES)
+        if not _NAME.fullmatch(name):
+            raise InvalidRequest("an archive's name has at most 128 letters, digits, `_`, `-` and `.`")
+        vault, before = self.lifecycle.vault, read_archives(ctx.view).get(name)
+        try:
+            settings = await checked(
+                _changed(before or ArchiveSettings(), body),
+                self.archives.allowed_paths,
+                cluster_id=vault.membership.cluster_id,
+                is_paused=vault.jobs.is_paused,
+                takes_over=body.take_over,
+            )
+        except StorageError as error:
+            raise InvalidRequest(str(error)) from error
+        response = await ctx.conclude(lambda step: _store(core_context(step), name, before, settings))
+        if self.archives.archiver is not None:
+            await self.archives.archiver.status(name)  # So a small state is archived when the client continues.
+        return response
+
+    @operation("storage/raft/snapshot-auto/config/{name}", delete=True, sudo=True)
+    def delete_archive(self, ctx: RequestContext, name: str) -> Response:
+        """Stop writing to an archive. Its objects stay."""
+        archives = read_archives(ctx.view)
+        if archives.pop(name, None):
+            store_archives(ctx.view, archives)
+        return Response()
+
+    @operation("storage/raft/snapshot-auto/status/{name}", read=True, writes=True, sudo=True)
+    async def read_archive_status(self, ctx: RequestContext, name: str) -> Response:
+        """Show whether an archive is `running`, `paused` or `failing`, and which times it can restore."""
+        _existing(ctx, name)
+        status = await self.archives.archiver.status(name) if self.archives.archiver else None
+        if status is None:
+            raise Unavailable(NO_LEADER)
+        return Response(status.document())
+
+
+def _existing(ctx: RequestContext, name: str) -> ArchiveSettings:
+    settings = read_archives(ctx.view).get(name)
+    if settings is None:
+        raise NotFound
+    return settings
+
+
+def _changed(before: ArchiveSettings, body: ArchiveWrite) -> ArchiveSettings:
+    """Return the settings with the fields of a request, or raise `InvalidRequest`."""
+    sent = {
+        "storage_type": body.storage_type,
+        "path_prefix": body.path_prefix,
+        "file_prefix": body.file_prefix or None,
+        "interval_seconds": body.interval,
+        "sync_interval_seconds": _sync_seconds(body.sync_interval) if body.sync_interval else None,
+        "retain": body.retain,
+        "local_max_space": body.local_max_space,
+        "aws": _changed_aws(before, body) if (body.storage_type or before.storage_type) == "aws-s3" else {},
+        "revision": before.revision + 1,
+    }
+    settings = structs.replace(before, **{name: value for name, value in sent.items() if value is not None})
+    _validate(settings)
+    return settings if settings.location == before.location else structs.replace(settings, url="")
+
+
+def _sync_seconds(text: str) -> float:
+    """Keep the fraction, without which "500ms" would turn the segments off."""
+    try:
+        return float(text) if text[-1].isdigit() else parse_duration_ns(text) / NANOSECONDS
+    except ValueError:
+        raise InvalidRequest("sync_interval must be a duration, such as 1s") from None
+
+
+def _changed_aws(before: ArchiveSettings, body: ArchiveWrite) -> dict[str, str | bool]:
+    from conclave.storage.archive.s3 import S3Settings  # noqa: PLC0415
+
+    empty = structs.asdict(S3Settings(aws_s3_bucket=""))
+    sent = {name: value for name in empty if (value := getattr(body, name)) is not None}
+    sent = {name: clean_value(value) if isinstance(value, str) else value for name, value in sent.items()}
+    # Terraform omits a setting that was removed, and a client that writes what it has read omits the secrets.
+    aws = empty | ({} if body.storage_type and body.aws_s3_bucket else before.aws) | sent
+    is_same_key = aws["aws_access_key_id"] == before.aws.get("aws_access_key_id") and not body.aws_secret_access_key
+    return aws | {name: before.aws[name] if is_same_key else "" for name in _SECRETS} | sent
+
+
+def _validate(settings: ArchiveSettings) -> None:
+    if settings.storage_type not in {"local", "aws-s3"}:
+        raise InvalidRequest('storage_type must be "local" or "aws-s3"')
+    if not 1 <= settings.interval_seconds <= INTERVAL_SECONDS_MAX:
+        raise InvalidRequest("interval is required, from one second to one year")
+    if not SYNC_SECONDS_MIN <= (settings.sync_interval_seconds or 1) <= INTERVAL_SECONDS_MAX:
+        raise InvalidRequest("sync_interval is from 10ms to one year, or 0 for bases only")
+    if not 1 <= settings.retain <= RETAIN_MAX:
+        raise InvalidRequest(f"retain is from 1 to {RETAIN_MAX}")
+    if not 0 <= settings.local_max_space < 1 << 63:
+        raise InvalidRequest("local_max_space is a number of bytes, or 0 for no limit")
+    if len(msgpack.encode(settings)) > SETTINGS_BYTES_MAX:
+        raise InvalidRequest(f"the settings of an archive have at most {SETTINGS_BYTES_MAX} bytes")
+
+
+def _store(ctx: RequestContext, name: str, before: ArchiveSettings | None, settings: ArchiveSettings) -> Response:
+    others = read_archives(ctx.view)
+    if others.pop(name, None) != before:
+        raise Unavailable("another request has just changed this archive; try again")
+    if len(others) >= ARCHIVES_MAX:
+        raise InvalidRequest(f"a cluster has at most {ARCHIVES_MAX} archives")
+    if twin := next((other for other, each in others.items() if each.location == settings.location), None):
+        raise InvalidRequest(f"the archive {twin!r} already has this path_prefix and file_prefix")
+    store_archives(ctx.view, others | {name: settings})
+    return Response()

@@ -67,6 +67,7 @@ from conclave.storage.snapshot.archive import SEAL_LOCATION, Server, write_file
 from conclave.storage.snapshot.stream import SNAPSHOT_ID_BYTES, Pairs
 from conclave.storage.state.store import StateReader
 from conclave.storage.state.transaction import Transaction
+from conclave.system.backup.archiving.settings import ARCHIVES_KEY
 from conclave.system.backup.founding import bounded, found_with
 from conclave.system.backup.opening import (
     StateCopy,
@@ -135,7 +136,7 @@ class Snapshots:
 
     # -- saving --
 
-    def report(self, **changes: float) -> None:
+    def report(self, **changes: object) -> None:
         """Change fields of this node's `SnapshotStatus`, and tell the other members."""
         self._status = structs.replace(self._status, **changes)
         self._vault.peers.announce_snapshots(self._status)
@@ -198,7 +199,7 @@ class Snapshots:
         file = SavedFile(
             vault.store, reader, chain(salvage.measure() if salvage else (), content), self._open_files.discard
         )
-        file.is_salvage = is_salvage
+        file.is_salvage, file.key_term = is_salvage, barrier.keyring.active
         self._open_files.add(file)
         return file
 
@@ -384,6 +385,8 @@ class SavedFile:
         self._content = content
         self._closed = closed
         self._first_piece = b""
+        self.applied = reader.applied
+        self.key_term = 0  # the active one of its keyring
         self.is_salvage = False
         self.on_complete: Callable[[], None] = lambda: None
 
@@ -443,4 +446,6 @@ def own_records(view: Transaction, keys: Keys, keyring: Keyring) -> dict[bytes, 
             own[key] = restored.encrypt_record(key, current.decrypt_record(key, stored))
         elif name in SHARE_BACKUPS:
             own[key] = None
+    stored = view.get(ARCHIVES_KEY)
+    own[ARCHIVES_KEY] = stored and restored.encrypt_record(ARCHIVES_KEY, current.decrypt_record(ARCHIVES_KEY, stored))
     return own

@@ -4,13 +4,20 @@ Only the active node has them (`system/backup/recovery/`), so it also serves the
 Source: Vault's API page "sys/storage/raft/snapshot-load".
 """
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator
+from contextlib import aclosing, contextmanager
 from functools import partial
-from typing import IO
+from typing import IO, TYPE_CHECKING, Annotated, TypeAlias
 
+from msgspec import Meta, Struct
+
+from conclave.core.context.request_context import RequestContext
+from conclave.formats.timestamps import parse_rfc3339
 from conclave.sdk.engine import Context, Engine, Feature, Response, operation
-from conclave.sdk.errors import NotFound
+from conclave.sdk.errors import InvalidRequest, NotFound, Unavailable
 from conclave.sdk.listing import Page, list_details
+from conclave.storage.errors import ObjectStoreError, StorageError
+from conclave.system.backup.archiving.service import Archives
 from conclave.system.backup.opening import StateCopy, open_copy, receive
 from conclave.system.backup.recovery.loaded import NOT_LOADED
 from conclave.system.backup.recovery.service import Recovery
@@ -18,11 +25,24 @@ from conclave.system.backup.snapshots import Snapshots
 from conclave.system.lifecycle import Lifecycle
 from conclave.system.routes.snapshots import upload_to_leader
 
+if TYPE_CHECKING:
+    from conclave.storage.archive.catalog import Archive
+
+_Download: TypeAlias = Callable[[], AsyncGenerator[bytes, None]]
+
+
+class ArchivedState(Struct):
+    """A state in an archive; the newest by default."""
+
+    time: Annotated[str | None, Meta(description="The time of the state, in RFC 3339.")] = None
+    url: Annotated[str | None, Meta(description="A base of this archive, such as `last_snapshot_url`.")] = None
+
 
 class LoadedSnapshotOperations(Engine):
     """The part of `sys/` about loaded snapshots; mixed into `System`."""
 
     type = "system-loaded-snapshots"
+    archives: Archives
     lifecycle: Lifecycle
     recovery: Recovery
     snapshots: Snapshots
@@ -41,6 +61,15 @@ class LoadedSnapshotOperations(Engine):
             return Response(snapshot.describe(ctx.to_wall))
 
         return await upload_to_leader(vault, ctx.request, load)
+
+    @operation("storage/raft/snapshot-auto/snapshot-load/{name}", update=ArchivedState, sudo=True, calls_outside=True)
+    async def load_archived_snapshot(self, ctx: RequestContext, name: str, body: ArchivedState) -> Response:
+        """Load a state from an archive beside the live state."""
+        ctx.require(Feature.LOADED_SNAPSHOTS)
+        with self.recovery.loaded.adding() as snapshot, _archive_errors():
+            download = await self._find(await self.archives.open(ctx.view, name), body)
+            self.recovery.loaded.start(snapshot, partial(self._download, name, download))
+        return Response(snapshot.describe(ctx.to_wall))
 
     @operation("storage/raft/snapshot-load", list=Page, sudo=True, writes=True)
     def list_loaded_snapshots(self, ctx: Context, body: Page) -> Response:
@@ -62,8 +91,42 @@ class LoadedSnapshotOperations(Engine):
         self.recovery.loaded.unload(snapshot_id)
         return Response()
 
+    async def _find(self, archive: "Archive", wanted: ArchivedState) -> _Download:
+        from conclave.storage.archive.bundle import fetch  # noqa: PLC0415  (many nodes have no archive)
+
+        if wanted.url is not None and wanted.time is not None:
+            raise InvalidRequest("give either url or time")
+        if wanted.url is not None:  # It is only compared, so it cannot lead anywhere else.
+            base = next((each for each in await archive.bases() if archive.store.url(each) == wanted.url), None)
+            if base is None:
+                raise InvalidRequest("url is not that of a base in this archive")
+            return partial(archive.store.stream, base)
+        try:
+            date_ns = None if wanted.time is None else parse_rfc3339(wanted.time)
+        except ValueError as error:
+            raise InvalidRequest(f"invalid time: {error}") from None
+        await self.archives.flush()
+        return partial(fetch, archive, await archive.find(date_ns))
+
+    async def _download(self, name: str, download: _Download) -> StateCopy:
+        with self.archives.reading(name), _archive_errors():
+            async with aclosing(download()) as pieces:
+                file = await receive(self.lifecycle.vault, pieces, self.snapshots.spool_directory)
+        return await self._copy_of(file)
+
     async def _copy_of(self, file: IO[bytes]) -> StateCopy:
         try:
             return await open_copy(self.lifecycle.vault, file, self.snapshots.spool_directory)
         finally:
             self.lifecycle.vault.store.in_thread_later(file.close)
+
+
+@contextmanager
+def _archive_errors() -> Iterator[None]:
+    """Translate the errors of an archive, which say nothing about this node's own storage."""
+    try:
+        yield
+    except ObjectStoreError as error:
+        raise Unavailable(str(error)) from None
+    except StorageError as error:
+        raise InvalidRequest(str(error)) from None

@@ -51,6 +51,27 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has missed a scheduled snapshot."
           runbook: docs/guides/operate/troubleshooting.md#conclavesnapshotoverdue
+      - alert: ConclaveArchiveFailing
+        expr: max by (job, namespace, name) (vault_autosnapshots_archive_failing) == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "The archive {{ $labels.name }} is failing. A disaster could lose new writes."
+          runbook: docs/guides/operate/troubleshooting.md#conclavearchivefailing
+      - alert: ConclaveArchivePaused
+        expr: max by (job, namespace, name) (vault_autosnapshots_archive_paused) == 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "The archive {{ $labels.name }} is paused. This cluster does not write to it."
+          runbook: docs/guides/operate/troubleshooting.md#conclavearchivepaused
+      - alert: ConclaveArchiveStale
+        expr: max by (job, namespace, name) (vault_autosnapshots_archive_lag_seconds) > 25 * 3600
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The archive {{ $labels.name }} has nothing from the last 25 hours."
+          runbook: docs/guides/operate/troubleshooting.md#conclavearchivestale
       - alert: ConclaveStoreUnavailable
         expr: vault_store_available == 0
         for: 1m

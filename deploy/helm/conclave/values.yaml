@@ -90,7 +90,21 @@ server:
     keyShares: 5 # recovery keys, with automatic unseal
     keyThreshold: 3
     annotations: {}
-    resources: {} # also for the pod of `helm test`
+    resources: {} # also for the archive's job, and the pod of `helm test`
+
+  # Continuous backup to an S3-compatible bucket. A job stores these settings in the cluster, and needs a token for that:
+  # at the installation the root token of `init`, otherwise tokenSecret. Without one, nothing changes.
+  archive:
+    bucket: "" # turns it on
+    prefix: "" # one for each cluster; default: NAMESPACE/FULLNAME
+    region: us-east-1
+    endpoint: "" # of a service other than AWS: https://s3.example.com
+    interval: 1h # between bases; writes are archived each second
+    retain: 168 # bases
+    credentialsSecret: "" # with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY; default: the identity of the server's pods
+    tokenSecret: "" # with the key `token`
+    settings: {} # further fields of sys/storage/raft/snapshot-auto/config/default: {sync_interval: 5s}
+  pauseJobs: false # for a restore drill: no revocation, rotation or webhook reaches an external system, and `archive` is not applied
 
   # Default: RollingUpdate if pods have a volume, are not ready while sealed, and are three or unseal automatically.
   # On an external store they need no volume, and two are enough. Otherwise OnDelete.
@@ -209,7 +223,7 @@ server:
     ingress:
       - from: [{namespaceSelector: {}}]
         ports: [{port: 8200, protocol: TCP}]
-    egress: [] # if you set rules, allow DNS, the API server and an external store too
+    egress: [] # if you set rules, allow DNS, the API server, an external store and the archive's bucket too
 
   ingress:
     <<: &route

@@ -20,9 +20,10 @@ class NotRendered(Exception):
     """Helm has rejected the values."""
 
 
-def render(*values: str | Path, version: str = KUBERNETES) -> Manifests:
+def render(*values: str | Path, version: str = KUBERNETES, is_upgrade: bool = False) -> Manifests:
     """Return the objects of the release `vault` by kind and name. Values are files, or arguments of --set."""
     flags = [f"--values={each}" if isinstance(each, Path) else f"--set={each}" for each in values]
+    flags += ["--is-upgrade"] * is_upgrade
     command = ["helm", "template", "vault", str(CHART), f"--namespace={NAMESPACE}", f"--kube-version={version}", *flags]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     if done.returncode:

@@ -78,7 +78,7 @@ def test_every_pod_is_restricted() -> None:
     specs = list(pod_specs(render(OWN / "everything.yaml")))
     strict = {"allowPrivilegeEscalation": False, "readOnlyRootFilesystem": True, "capabilities": {"drop": ["ALL"]}}
 
-    assert len(specs) == 4
+    assert len(specs) == 5
     for spec in specs:
         assert spec["securityContext"]["runAsNonRoot"]
         assert spec["securityContext"]["seccompProfile"] == {"type": "RuntimeDefault"}
@@ -121,6 +121,15 @@ def test_a_configuration_for_vault_gets_every_member(file: str, scheme: str, nam
 )
 def test_pods_roll_only_if_that_cannot_seal_them_all(values: str, strategy: str) -> None:
     assert server(OWN / "vault-consul.yaml", values)["updateStrategy"] == {"type": strategy}
+
+
+@pytest.mark.parametrize(
+    "config", ["", '{"storage": {"raft": {"path": "/vault/data"}}, "listener": {"tcp": {"tls_disable": true}}}']
+)
+def test_a_drill_pauses_the_jobs(config: str, tmp_path: Path) -> None:
+    (loaded,) = configurations(render(with_config(config, tmp_path), "server.pauseJobs=true"), tmp_path)
+
+    assert loaded.config.pause_jobs
 
 
 def test_the_addresses_of_webhooks_reach_the_configuration(tmp_path: Path) -> None:
@@ -298,6 +307,9 @@ def test_traces_are_rejected_if_the_chart_cannot_add_their_block() -> None:
     ("values", "reason"),
     [
         ("server.enabled=123", "enabled"),
+        ("server.pauseJobs=true,server.existingConfigSecret=own", "pause_jobs = true into your own"),
+        ("server.pauseJobs=true,server.standalone.config=pause_jobs=false", "has pause_jobs already"),
+        ("server.archive.bucket=b,server.dev.enabled=true", "needs a server with storage"),
         ("server.tls.secret=typo", "secret"),
         ("server.standalone.config.ui=true", "must be a string"),
         ("server.externalStore.enabled=true", 'has storage "raft"'),

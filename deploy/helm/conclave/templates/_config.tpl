@@ -46,6 +46,7 @@
 {{- if include "conclave.otherStorage" $root }}
   {{- fail (printf "the chart cannot replace storage %q in JSON: change it to \"raft\"" (include "conclave.otherStorage" $root)) }}
 {{- end }}
+{{- if $root.Values.server.pauseJobs }}{{ $_ := set $config "pause_jobs" true }}{{ end }}
 {{- set $config "disable_mlock" (dig "disable_mlock" true $config) | toJson }}
 {{- end }}
 
@@ -95,6 +96,12 @@ traces {
   sample_ratio = {{ quote $traces.sampleRatio }}
   {{- end }}
 }
+{{- end }}
+{{- if $server.pauseJobs }}
+{{- if regexMatch `\bpause_jobs\W*=` $text }}
+  {{- fail "server.pauseJobs is set, but the configuration has pause_jobs already" }}
+{{- end }}
+pause_jobs = true
 {{- end }}
 {{- if not (regexMatch `\bdisable_mlock\s*=` $text) }}
 disable_mlock = true

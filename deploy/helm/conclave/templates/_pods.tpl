@@ -60,11 +60,16 @@
 {{- toJson (dict "volumes" $volumes "volumeMounts" $mounts) }}
 {{- end }}
 
-{{/* The spec of a pod that runs one command against the server. Keys: root, name, command. */}}
+{{/* The spec of a pod that runs one command against the server. Keys: root, name, command; optionally `secret`, which is
+     mounted at /vault/NAME, and `optionalVariables`, each with the name and key of a Secret that may be missing. */}}
 {{- define "conclave.clientPod" -}}
 {{- $root := .root }}
 {{- $server := $root.Values.server }}
-{{- $user := include "conclave.userVolumes" $root | fromJson -}}
+{{- $user := include "conclave.userVolumes" $root | fromJson }}
+{{- if .secret }}
+  {{- $_ := set $user "volumes" (append $user.volumes (dict "name" "conclave-secret" "secret" (dict "secretName" .secret))) }}
+  {{- $_ := set $user "volumeMounts" (append $user.volumeMounts (dict "name" "conclave-secret" "mountPath" (print "/vault/" .name))) }}
+{{- end -}}
 restartPolicy: Never
 {{ include "conclave.podSecurity" (list $root $server.statefulSet.securityContext $server) }}
 {{ include "conclave.placement" (list $root (pick $server "nodeSelector" "tolerations")) }}
@@ -79,5 +84,8 @@ containers:
     env:
       {{- include "conclave.authorityVariable" (list $root "VAULT_CACERT_BYTES") | nindent 6 }}
       {{- include "conclave.extraEnvironment" (pick $server "extraEnvironmentVars") | nindent 6 }}
+      {{- range $name, $source := .optionalVariables }}
+      - {name: {{ $name }}, valueFrom: {secretKeyRef: {{ set $source "optional" true | toJson }}}}
+      {{- end }}
       - {name: HOME, value: /home/vault}
 {{- end }}

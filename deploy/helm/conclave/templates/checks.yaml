@@ -2,7 +2,7 @@
        a release before anything is applied. _checks.tpl has the rules. */}}
 {{- $faults := list }}
 {{- range list "server-statefulset" "server-service" "server-headless-service" "server-ha-active-service" "server-ha-standby-service"
-  "server-init-job" "ui-service" "injector-deployment" "injector-service" "csi-daemonset" "snapshotagent-cronjob" "extra-objects" }}
+  "server-init-job" "server-archive-job" "ui-service" "injector-deployment" "injector-service" "csi-daemonset" "snapshotagent-cronjob" "extra-objects" }}
   {{- range regexSplit `(?m)^---\s*$` (include (printf "%s/%s.yaml" $.Template.BasePath .) $) -1 }}
     {{- $object := fromYaml . }}
     {{- if and $object.kind $object.metadata }}

@@ -12,6 +12,12 @@
 {{- if and $server.existingConfigSecret $server.seal.config }}
   {{- fail "server.seal.config cannot change server.existingConfigSecret: put the seal into that Secret" }}
 {{- end }}
+{{- if and $server.pauseJobs (or $server.existingConfigSecret (not (include "conclave.hasStorage" .))) }}
+  {{- fail "server.pauseJobs needs the chart's configuration: put pause_jobs = true into your own instead" }}
+{{- end }}
+{{- if and ($server.archive).bucket (not (include "conclave.hasStorage" .)) }}
+  {{- fail "server.archive needs a server with storage: turn off server.dev" }}
+{{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
 {{ include "conclave.metadata" (dict "root" . "annotations" (list $server.statefulSet.annotations)) }}

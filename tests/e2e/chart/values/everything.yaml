@@ -4,6 +4,7 @@ server:
   ha: {enabled: true, replicas: 5}
   tls: {issuerRef: {kind: ClusterIssuer, name: internal}}
   init: {enabled: true, secretNamespace: keys}
+  archive: {bucket: backups, credentialsSecret: s3, tokenSecret: operator}
   auditStorage: {enabled: true, labels: {backup: true}}
   ingress: {enabled: true, ingressClassName: nginx, tls: [{hosts: [vault.example.com], secretName: public}]}
   gateway: {httpRoute: {enabled: true}, tlsRoute: {enabled: true}, tlsPolicy: {enabled: true}}

@@ -7,6 +7,7 @@
 * `upgrades.py`: the log of incompatible objects, while versions are mixed
 * `survey.py`: one walk through the mounts of a namespace, limited to what a token may see
 * `findings.py`: which objects are findings, and how they are described
+* `backups.py`: the warning about a cluster without a recent backup
 * `walking.py`: the names below a directory, in order and in short steps
 * `settings.py`: the stored settings, and the kinds of findings
 

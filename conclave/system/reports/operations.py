@@ -8,11 +8,12 @@ from typing import Annotated, Any, Final
 from msgspec import Meta, Struct, structs, to_builtins
 
 from conclave.core.context.request_context import RequestContext
+from conclave.core.node.vault import Vault
 from conclave.formats.duration_fields import Seconds
 from conclave.formats.durations import NANOSECONDS, format_short
 from conclave.formats.text import clean_value
 from conclave.formats.timestamps import rfc3339
-from conclave.sdk.engine import Engine, Feature, Later, Response, operation
+from conclave.sdk.engine import Engine, Feature, Later, Operation, Response, operation
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.marks import keeps_omitted
 from conclave.sdk.hints import hints
@@ -35,6 +36,7 @@ NOT_RECORDED: Final = (
     "Reads are not being recorded, so unused secrets and roles cannot be reported. "
     "An operator can turn that on: conclave write sys/reports/config record_reads=true"
 )
+_MEMBERS: Final = "sys/storage/raft/members"
 
 
 class ReportFields(Struct):
@@ -104,6 +106,7 @@ class ReportOperations(Engine):
             prefix=clean_value(body.path).lstrip("/"),
             owner=clean_value(body.owner).casefold(),
         )
+        backup = _backup_fields(ctx, vault, body)
         page = Page(body.after, body.limit or FINDINGS_DEFAULT)
         committed = vault.view(vault.serving_keys(), vault.store.reading()).within(ctx.view.namespace)
         survey = Survey(vault, committed, acl, criteria, ctx.request.wrap_ttl_seconds or None)
@@ -112,7 +115,9 @@ class ReportOperations(Engine):
             await survey.run(page.fill(survey))
             for path in survey.unusable:
                 ctx.warn(f"The mount {path} is not in the report: this node cannot load its engine.")
-            return Response({**_describe(settings), "findings": to_builtins(page.findings), "next": page.next})
+            return Response(
+                {**_describe(settings), **backup, "findings": to_builtins(page.findings), "next": page.next}
+            )
 
         return respond()
 
@@ -155,6 +160,19 @@ def _kinds(body: ReportFields) -> frozenset[Kind]:
     if clean_value(body.owner):  # only secrets have one
         return kinds - {Kind.EXPIRING_CERTIFICATE, Kind.UNUSED_ROLE, Kind.ROOT_TOKEN, Kind.INCOMPATIBLE}
     return kinds
+
+
+def _backup_fields(ctx: RequestContext, vault: Vault, body: ReportFields) -> dict[str, bool]:
+    """Warn of a missing backup, in the root namespace's unfiltered report, if the token may read the same facts elsewhere."""
+    from conclave.system.reports.backups import backup_warning  # noqa: PLC0415  (only when it is used)
+
+    if body.kind or body.path or body.owner or ctx.view.namespace.path or ctx.acl is None:
+        return {}
+    if not ctx.acl.check(_MEMBERS, Operation.READ, wrap_ttl_seconds=ctx.request.wrap_ttl_seconds or None):
+        return {}
+    if warning := backup_warning(vault, ctx.view):
+        ctx.warn(warning)
+    return {"has_recent_backup": not warning}
 
 
 def _changed(settings: ReportSettings, **durations: int | None) -> ReportSettings:

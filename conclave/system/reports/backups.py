@@ -1,0 +1,30 @@
+"""Whether the cluster has a recent backup away from its nodes. Snapshots on a node's own disk do not count.
+
+The lack of one is a warning, not a finding, because programs count the findings and act on their paths.
+"""
+
+from typing import Final
+
+from conclave.core.node.vault import Vault
+from conclave.core.state.view import StateView
+from conclave.formats.durations import NANOSECONDS
+from conclave.system.backup.archiving.service import summaries
+
+AGE_HOURS_MAX: Final = 25
+"""A daily backup may be an hour late."""
+
+
+def backup_warning(vault: Vault, view: StateView) -> str:
+    """Return why there is no recent backup; empty if there is one."""
+    since_seconds = view.wall_ns / NANOSECONDS - AGE_HOURS_MAX * 3600
+    archives = summaries(vault, view)
+    times = [each.newest_seconds for each in archives if each.state == "running"]
+    times += [peer.snapshots.downloaded_seconds for peer in vault.membership.peers()]
+    if any(seconds and seconds >= since_seconds for seconds in times):
+        return ""
+    stale = f"has nothing from the last {AGE_HOURS_MAX} hours"
+    causes = [
+        f'The archive "{each.name}" {stale if each.state == "running" else f"is {each.state}"}.' for each in archives
+    ]
+    remedy = " ".join(causes) or "Set up an archive at sys/storage/raft/snapshot-auto/config/NAME."
+    return f"This cluster has no recent off-site backup. {remedy}"

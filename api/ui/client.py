@@ -123,6 +123,13 @@ class ApiClient:
         self._caller = caller
         self.token = token
         self.namespace = namespace
+        self._snapshot_id = ""
+
+    def in_snapshot(self, snapshot_id: str) -> "ApiClient":
+        """Return a client that reads and lists a loaded snapshot."""
+        client = self.using()
+        client._snapshot_id = snapshot_id  # noqa: SLF001  (of this class)
+        return client
 
     def using(self, *, token: str | None = None, namespace: str | None = None) -> "ApiClient":
         """Return a client with another token or namespace. Paths about nodes need the root namespace, which is ""."""
@@ -226,6 +233,7 @@ class ApiClient:
         return _reply(request, outcome)
 
     def _request(self, method: str, path: str, query: Mapping[str, str | int], wrap_ttl_seconds: int) -> Request:
+        query = {**query, "read_snapshot_id": self._snapshot_id} if self._snapshot_id else query
         headers = translate.RequestHeaders(
             token=self.token,
             namespace=self.namespace.encode(),

@@ -55,6 +55,11 @@ def moment(value: str | float | None) -> Markup:
     return Markup('<time datetime="{0}" title="{0}">{1}</time>').format(exact, distance)
 
 
+def utc(value: str) -> str:
+    """Return a time in RFC 3339 to the second: "2027-03-01 14:30:00 UTC"."""
+    return f"{dt.datetime.fromisoformat(value).astimezone(dt.UTC):%Y-%m-%d %H:%M:%S} UTC"
+
+
 def help_text(description: str) -> Markup:
     """Return a declaration's description, with its `names` as code."""
     parts = description.split("`")
@@ -89,4 +94,5 @@ FILTERS: Final[dict[str, Any]] = {
     "pretty_json": pretty_json,
     "sentence": sentence,
     "shell": shlex.quote,
+    "utc": utc,
 }

@@ -63,6 +63,9 @@ SECTIONS: Final = {
     ),
     "System": (
         Entry("Cluster", "cluster", "sys/cluster", is_only_in_root=True),
+        Entry(
+            "Recovery", "history", "sys/recovery", (("sys/storage/raft/snapshot-load/", "list"),), is_only_in_root=True
+        ),
         Entry("Namespaces", "layers", "sys/namespaces/", (("sys/namespaces/", "list"),)),
         Entry("Report", "file", "sys/reports/findings", covers=("sys/reports/",)),
         Entry("Tools", "tool", "sys/tools", covers=("sys/wrapping/",)),

@@ -27,6 +27,7 @@ from conclave.sdk.engine import Context, Engine, Response, operation
 from conclave.sdk.errors import InternalError, InvalidRequest, RequestError
 from conclave.sdk.fields.marks import HIDDEN, MULTILINE, keeps_omitted
 from conclave.sdk.hints import hints
+from conclave.system.backup.archiving.service import summaries
 from conclave.system.join.requests import JoinTarget
 from conclave.system.lifecycle import Lifecycle
 
@@ -287,11 +288,14 @@ class RaftOperations(Engine):
         return Response({"config": {"servers": servers, "index": 0}})
 
     @operation("storage/raft/members", read=True, is_local=True)
-    def members(self, ctx: Context) -> Response:
-        """List the members as this node sees them, with their seal state, conditions, lag, version and snapshots."""
-        del ctx
+    def members(self, ctx: RequestContext) -> Response:
+        """List the members as this node sees them, with their seal state, conditions, lag, version and backups."""
         members = [self._member(peer) for peer in self.lifecycle.vault.membership.peers()]
-        return Response({"node_id": self.lifecycle.node.node_id, "members": members})
+        archives = [
+            {"name": each.name, "state": each.state, "newest_time": _time(each.newest_seconds)}
+            for each in summaries(self.lifecycle.vault, ctx.view)
+        ]
+        return Response({"node_id": self.lifecycle.node.node_id, "members": members, "archives": archives})
 
     def _member(self, peer: Peer) -> dict[str, Any]:
         contact, saved = peer.last_contact_seconds, peer.snapshots

@@ -6,11 +6,12 @@ import pytest
 from msgspec import structs
 
 from conclave.api.ui.pages.cluster.problems import problems_of
-from conclave.api.ui.pages.cluster.status import Condition, Member, SavedSnapshots, Status
+from conclave.api.ui.pages.cluster.status import Archive, Condition, Member, SavedSnapshots, Status
 
 NOW = dt.datetime(2027, 1, 1, tzinfo=dt.UTC)
 HOUR, DAY = dt.timedelta(hours=1), dt.timedelta(days=1)
 RECENT = SavedSnapshots(last_downloaded=NOW - HOUR)
+ARCHIVE_WARNING = {"a": {"conditions": [Condition("archive", "warning", "x")]}}
 
 
 def cluster(names="abc", snapshots=RECENT, changes=None, **facts):
@@ -52,6 +53,10 @@ def kinds(status):
         (Status(conditions=(Condition("log", "failed", "the disk is full"),)), ["log"]),
         (cluster(changes={"b": {"conditions": [Condition("audit", "unavailable", "x")]}}), ["audit b", "no-tolerance"]),
         (cluster(changes={"b": {"conditions": [Condition("snapshots", "warning", "x")]}}), ["snapshots b"]),
+        (cluster(snapshots=SavedSnapshots(), archives=(Archive("s3", "running", NOW),)), []),
+        (cluster("a", archives=(Archive("s3", "paused"),)), ["archive-s3", "no-tolerance"]),
+        (cluster(changes=ARCHIVE_WARNING, archives=(Archive("s3", "failing"),)), ["archive-s3"]),
+        (cluster(changes=ARCHIVE_WARNING), ["archive a"]),
         (Status(seal_warnings=("the key service fails",)), ["seal"]),
     ],
 )

@@ -37,9 +37,9 @@ def main():
         page.get_by_label("Password").fill(PASSWORD)
         page.get_by_label("Password").press("Enter")
         page.wait_for_url(f"{site.address}/ui/")
-        for name, arrange in {"secret": secret, "search": search, "policy": policy, "cluster": cluster}.items():
+        for arrange in (secret, search, policy, recovery, cluster):
             arrange(page, site)
-            page.screenshot(path=PICTURES / f"{name}.png", animations="disabled")
+            page.screenshot(path=PICTURES / f"{arrange.__name__}.png", animations="disabled")
 
 
 def secret(page, site):
@@ -59,6 +59,15 @@ def policy(page, site):
     expect(page.get_by_text("Line 2").first).to_be_visible()
 
 
+def recovery(page, site):
+    page.goto(f"{site.address}/ui/sys/recovery")
+    page.get_by_label("Time, in UTC").clear()
+    page.get_by_role("button", name="Browse this time").click()
+    expect(page.get_by_text("This is the past")).to_be_visible()
+    site.api("DELETE", "sys/mounts/transit")
+    page.reload()
+
+
 def cluster(page, site):
     page.emulate_media(color_scheme="dark")
     page.goto(f"{site.address}/ui/sys/cluster")
@@ -71,10 +80,12 @@ def cluster(page, site):
 @contextmanager
 def sample_site():
     with tempfile.TemporaryDirectory() as directory:
-        snapshots = f'snapshots {{\n path = "{directory}/snapshots"\n interval = "1m"\n}}'
+        snapshots = f'snapshots {{\n allowed_paths = ["{directory}"]\n}}'
         with running_site(Path(directory), 3, f'cluster_name = "production"\n{snapshots}') as site:
             site.write("sys/audit/file", type="file", options={"file_path": f"{directory}/audit.log"})
             fill(site)
+            archive = {"storage_type": "local", "path_prefix": f"{directory}/archive", "interval": "1h"}
+            site.write("sys/storage/raft/snapshot-auto/config/main", **archive)
             yield site
 
 

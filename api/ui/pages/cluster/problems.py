@@ -31,7 +31,7 @@ class Problem(NamedTuple):
 
 def problems_of(status: Status, now_seconds: float) -> list[Problem]:
     """Return the warnings, the urgent ones first. Facts that the token may not read cause none."""
-    found = [*_of_node(status), *_of_members(status)]
+    found = [*_of_node(status), *_of_members(status), *_of_archives(status)]
     if status.is_in_memory:  # nothing else about durability matters then
         remedy = "All data is lost when this process stops. For real secrets, run a server with `raft` storage."
         found.append(Problem("in-memory", "Development mode: the data is in memory", remedy))
@@ -69,9 +69,11 @@ def _of_condition(condition: Condition, node_id: str) -> Problem:
 
 
 def _of_members(status: Status) -> Iterator[Problem]:
+    names_archive = any(_of_archives(status))
     for member in status.members:
         name = member.node_id
-        yield from (_of_condition(each, name) for each in member.conditions if member.is_reachable)
+        conditions = (each for each in member.conditions if each.name != "archive" or not names_archive)
+        yield from (_of_condition(each, name) for each in conditions if member.is_reachable)
         if member.state == "unreachable":
             lost = "remove it, and let a new node join" if status.has_votes else "it leaves this list by itself"
             remedy = f"Start it, or check its network. If it is lost for good, {lost}."
@@ -104,10 +106,23 @@ def _of_tolerance(status: Status) -> Iterator[Problem]:
     yield Problem("no-tolerance", "No failure tolerance", f"The loss of one voter can stop the cluster. {remedy}")
 
 
+def _of_archives(status: Status) -> Iterator[Problem]:
+    for archive in status.archives:
+        if archive.state != "running":
+            name = archive.name
+            risk = (
+                "This cluster does not write to it" if archive.state == "paused" else "A disaster could lose new writes"
+            )
+            remedy = f"{risk}. For the reason, run `conclave read sys/storage/raft/snapshot-auto/status/{name}`."
+            yield Problem(f"archive-{name}", f"The archive {name} is {archive.state}", remedy, is_urgent=True)
+
+
 def _of_snapshots(status: Status, now_seconds: float) -> Iterator[Problem]:
     last, interval_seconds = status.last_snapshot, status.snapshot_interval_seconds
-    schedule = "check the nodes with a schedule" if interval_seconds else "add a `snapshots` block to two nodes"
-    remedy = f"Only a snapshot restores a lost cluster. Download one now, and {schedule}."
+    if status.archives and not interval_seconds:  # they have their own warnings
+        return
+    schedule = "check the nodes with a schedule" if interval_seconds else "set up an archive"
+    remedy = f"Only a backup restores a lost cluster. Download a snapshot now, and {schedule}."
     age_seconds_max = interval_seconds + SNAPSHOT_DELAY_SECONDS_MAX if interval_seconds else SNAPSHOT_AGE_SECONDS_MAX
     if last is None:
         yield Problem("no-snapshot", "No snapshot is known", remedy)

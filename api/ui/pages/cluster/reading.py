@@ -9,7 +9,7 @@ from msgspec import structs
 
 from conclave.api.ui import session
 from conclave.api.ui.client import ApiClient, encode_json
-from conclave.api.ui.pages.cluster.status import Condition, Member, Requests, Status
+from conclave.api.ui.pages.cluster.status import Archive, Condition, Member, Requests, Status
 from conclave.config.schema import JOINING_STORAGES
 from conclave.sdk.errors import NotFound, PermissionDenied, TooManyRequests, Unavailable
 
@@ -19,6 +19,7 @@ RIGHTS: Final = {
     "metrics": ("sys/metrics", ("read",)),
     "audit": ("sys/audit", ("read", "sudo")),
     "snapshot": ("sys/storage/raft/snapshot", ("read",)),
+    "recovery": ("sys/storage/raft/snapshot-load/", ("list", "sudo")),
     "remove": ("sys/storage/raft/remove-peer", ("update",)),
     "step-down": ("sys/step-down", ("update", "sudo")),
     "seal": ("sys/seal", ("update", "sudo")),
@@ -71,6 +72,7 @@ async def with_details(api: ApiClient, status: Status, rights: Collection[str]) 
         status,
         node_id=listed["node_id"] if listed else "",
         members=msgspec.json.decode(encode_json(listed["members"]), type=tuple[Member, ...]) if listed else (),
+        archives=msgspec.convert(listed["archives"], tuple[Archive, ...]) if listed else (),
         requests=_requests(metrics) if metrics else None,
         has_audit_device=None if devices is None else bool(devices),
     )

@@ -60,6 +60,14 @@ class Member(Struct, frozen=True):
         return release_of(self.version)
 
 
+class Archive(Struct, frozen=True):
+    """One of the `archives` of `sys/storage/raft/members`."""
+
+    name: str
+    state: str
+    newest_time: dt.datetime | None = None
+
+
 class Snapshot(NamedTuple):
     saved: dt.datetime
     node_id: str
@@ -98,6 +106,7 @@ class Status(Struct, frozen=True):
     seal_warnings: tuple[str, ...] = ()
     node_id: str = ""
     members: tuple[Member, ...] = ()
+    archives: tuple[Archive, ...] = ()
     has_audit_device: bool | None = None
     requests: Requests | None = None
 

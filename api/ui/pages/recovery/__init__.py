@@ -1,0 +1,1 @@
+"""Recovery: `loading.py` loads the state of a time, `browsing.py` shows it, and `actions.py` copies from it."""

@@ -1,0 +1,106 @@
+"""The pages of a loaded snapshot: its mounts, folders and secrets. Today's policies decide what they show."""
+
+from typing import Any, Final
+
+from starlette.responses import PlainTextResponse, Response
+
+from conclave.api.ui import navigation
+from conclave.api.ui.client import PAGE_NAMES
+from conclave.api.ui.context import PageContext
+from conclave.api.ui.filters import pretty_json
+from conclave.api.ui.mounts import Mount, mount_at
+from conclave.api.ui.pages.recovery.loading import status_of
+from conclave.api.ui.pages.recovery.past import KV_KINDS, PAST, Past, api_path_of, mount_route, open_past
+from conclave.api.ui.routing import action, page
+from conclave.formats.text import clean_value
+from conclave.sdk.errors import NotFound
+
+_CONTENTS: Final = {"database": "roles/", "pki": "roles/", "ssh": "roles/", "totp": "keys/", "transit": "keys/"}
+"""For other engines than kv, the list by which a person recognises a mount."""
+
+
+@page(PAST)
+async def browse(ctx: PageContext, snapshot_id: str, path: str) -> Response:
+    snapshot = await status_of(ctx, snapshot_id)
+    if snapshot and snapshot["status"] != "ready":
+        return ctx.render("recovery/loading.html", snapshot=snapshot)
+    past = await open_past(ctx, snapshot_id)
+    values: dict[str, Any] = {"past": past, "snapshot": snapshot, "path": path}
+    if not path:
+        rows = [(each, navigation.icon_of(each), _change_of(ctx, each)) for each in past.mounts]
+        return ctx.render("recovery/mounts.html", rows=rows, **values)
+    mount = past.mount_of(path)
+    is_kv = mount.kind in KV_KINDS
+    if path != mount.path and not (is_kv and path.startswith(mount.path)):
+        return ctx.redirect(past.url(mount.path))
+    source, route = api_path_of(mount, path), mount_route(mount.path)
+    permissions = await ctx.api.permissions([source, route])
+    values |= {
+        "mount": mount,
+        "source": source,
+        "change": _change_of(ctx, mount),
+        "is_mounted": mount_at(ctx.mounts, path) is not None,
+        "may_recover": is_kv and permissions.allows(source, "recover"),
+    }
+    if not path.endswith("/"):
+        return await _secret_page(past, path, values, may_read=permissions.allows(source, "read"))
+    await mount.load_engine()
+    is_recoverable = mount.engine is not None and not mount.engine.calls_outside
+    contents = _CONTENTS.get(mount.kind, "")
+    return ctx.render(
+        "recovery/folder.html",
+        is_kv=is_kv,
+        contents=contents,
+        listing=await past.listing(api_path_of(mount, path, "metadata") + contents) if is_kv or contents else None,
+        is_recoverable=is_recoverable,
+        may_recover_mount=is_recoverable and path == mount.path and permissions.allows(route, "recover"),
+        **values,
+    )
+
+
+def _change_of(ctx: PageContext, mount: Mount) -> str:
+    """Say what has happened to a mount since; empty if nothing has. A mount that is hidden today counts as disabled."""
+    today = next((each for each in ctx.mounts if each.accessor == mount.accessor), None)
+    if today is not None:
+        return "" if today.path == mount.path else f"Moved to {today.path}"
+    return "Enabled anew" if mount_at(ctx.mounts, mount.path) else "Disabled today"
+
+
+async def _secret_page(past: Past, path: str, values: dict[str, Any], *, may_read: bool) -> Response:
+    data = await past.secret(path) if may_read else {}
+    after = past.ctx.query.get("after")
+    keys = [(number, key) for number, key in enumerate(data or ()) if after is None or key > after]
+    return past.ctx.render(
+        "recovery/secret.html",
+        is_missing=data is None,
+        may_read=may_read,
+        keys=keys[:PAGE_NAMES],
+        next_after=keys[PAGE_NAMES - 1][1] if len(keys) > PAGE_NAMES else "",
+        **values,
+    )
+
+
+@action(PAST, "reveal")
+async def reveal(ctx: PageContext, snapshot_id: str, path: str) -> Response:
+    """Respond with one value. A snapshot never changes, so the key's number identifies it."""
+    data = await (await open_past(ctx, snapshot_id)).secret(path) or {}
+    for number, value in enumerate(data.values()):
+        if str(number) == ctx.form.get("number"):
+            return PlainTextResponse(value if isinstance(value, str) else pretty_json(value))
+    raise NotFound("this snapshot has no such value")
+
+
+@page(PAST, view="progress")
+async def progress(ctx: PageContext, snapshot_id: str, path: str) -> Response:
+    """Respond to the script that waits for a snapshot."""
+    del path
+    snapshot = await status_of(ctx, snapshot_id)
+    if snapshot and snapshot["status"] == "loading":
+        return ctx.render("recovery/loading.html", snapshot=snapshot)
+    return ctx.redirect(ctx.url(ctx.path))
+
+
+@page(PAST, view="go")
+async def go_to(ctx: PageContext, snapshot_id: str, path: str) -> Response:
+    del snapshot_id
+    return ctx.redirect(ctx.url(ctx.path.removesuffix(path) + clean_value(ctx.query.get("path", "")).lstrip("/")))

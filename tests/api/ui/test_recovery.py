@@ -1,0 +1,187 @@
+"""Choosing a time, browsing the past, and recovering from it."""
+
+import pytest
+
+from conclave.formats.timestamps import rfc3339
+from conclave.system.backup.archiving import archiver
+from conclave.system.backup.recovery import service, stored_secrets
+from tests.clients import client
+from tests.support.fakes import data_of
+from tests.support.harness import wait_until
+from tests.support.pages import signed_in, submit
+from tests.support.ui import links_of, text_of
+from tests.system.backup.archiving.archived import Archived
+
+START = "sys/recovery"
+
+
+@pytest.fixture
+def vault(monkeypatch):
+    monkeypatch.setattr(archiver, "WAIT_SECONDS_MAX", 30)
+    with client() as vault:
+        for path, kind in {"two": "kv-v2", "old/one": "kv", "transit": "transit", "database": "database"}.items():
+            data_of(vault.write(f"sys/mounts/{path}", {"type": kind}))
+        for name in ("team/a", "team/<b> ?", "hidden"):
+            data_of(vault.write(f"two/data/{name}", {"data": {"password": "hunter2", "port": 5432}}))
+        data_of(vault.write("old/one/a", {"password": "hunter2"}))
+        data_of(vault.write("transit/keys/orders"))
+        data_of(vault.write("sys/namespaces/shop"))
+        data_of(vault.write("shop/sys/mounts/kv", {"type": "kv"}))
+        data_of(vault.write("shop/kv/a", {"key": "value"}))
+        yield vault
+        vault.run(vault.fake.system.archives.stop())
+
+
+@pytest.fixture
+def admin(vault):
+    with signed_in(vault) as person:
+        yield person
+
+
+@pytest.fixture
+def past(vault, admin, tmp_path):
+    """Return the address of the state before some mistakes."""
+    node = Archived(vault.fake, tmp_path)
+    vault.run(node.configure())
+    vault.fake.clock.advance(5)
+    time = rfc3339(vault.fake.store.wall_ns())[:19]
+    vault.fake.clock.advance(5)
+    data_of(vault.write("two/data/team/a", {"data": {"password": "wrong"}}))
+    for path in ("two/metadata/team/<b> ?", "sys/mounts/old/one", "sys/mounts/transit"):
+        data_of(vault.delete(path))
+    vault.run(node.caught_up())
+    return loaded(admin, time).url.path.removeprefix("/ui/")
+
+
+def loaded(admin, time):
+    address = admin.submit(START, "load", archive="main", time=time).url
+    wait_until(lambda: admin.get(address, params={"view": "progress"}).history, "the snapshot has loaded")
+    return admin.get(address)
+
+
+def holder_of(vault, rules):
+    data_of(vault.write("sys/policies/acl/p", {"policy": rules}))
+    return signed_in(vault, vault.new_token(policies=["p"]).client_token)
+
+
+def test_without_an_archive_the_page_says_how_to_get_one(admin):
+    assert "No archive" in text_of(admin.get(START))
+
+
+def test_the_cluster_page_leads_to_the_archive_and_the_loaded_snapshot(admin, past):
+    cluster, start = text_of(admin.get("sys/cluster")), admin.get(START)
+
+    assert all(words in cluster for words in ("Archive main", "Running", "Browse the past"))
+    assert "It covers" in text_of(start)
+    assert f"/ui/{past}" in links_of(start)
+
+
+def test_every_link_of_the_past_opens_and_no_page_has_a_value(admin, past):
+    pages, waiting = {}, {""}
+    while waiting:
+        path = waiting.pop()
+        pages[path] = admin.get(past + path)
+        waiting |= {link.partition(past)[2] for link in links_of(pages[path])} - pages.keys()
+
+    assert {each.status_code for each in pages.values()} == {200}
+    assert not any("hunter2" in each.text or "<b>" in each.text for each in pages.values())
+    assert {"old/one/a", "two/team/%3Cb%3E%20%3F"} <= pages.keys()
+    assert text_of(pages[""]).count("Disabled today") == 2
+    assert "orders" in text_of(pages["transit/"])
+    assert ["Recover mount" in pages[path].text for path in ("transit/", "database/")] == [True, False]
+
+
+def test_values_of_that_time_are_revealed(admin, past):
+    responses = [admin.submit(past + "two/team/a", "reveal", number=number) for number in "01x"]
+
+    assert [each.text for each in responses[:2]] == ["hunter2", "5432"]
+    assert responses[2].status_code == 404
+
+
+def test_a_secret_is_recovered_as_a_new_version(vault, admin, past):
+    response = admin.submit(past + "two/team/a", "recover", target="two/team/a")
+
+    assert "recovered as version 3" in text_of(response)
+    assert vault.data("two/data/team/a")["data"]["password"] == "hunter2"
+
+
+def test_a_secret_of_a_disabled_mount_is_recovered_into_another(vault, admin, past):
+    admin.submit(past + "old/one/a", "recover", target=" /two/copy ")
+
+    assert vault.data("two/data/copy")["data"] == {"password": "hunter2"}
+
+
+def test_a_folder_is_recovered(vault, admin, past):
+    response = admin.submit(past + "two/", "recover", target="two/")
+
+    assert "The folder is recovered. Recovered 2 Unchanged 1 Denied 0" in text_of(response)
+    assert vault.keys("two/metadata/team/") == ["<b> ?", "a"]
+
+
+@pytest.mark.parametrize("target", ["transit/", "other/"])
+def test_a_mount_is_recovered(vault, admin, past, target):
+    response = admin.submit(past + "transit/", "recover-mount", target=target)
+
+    assert f"The mount {target} is recovered" in text_of(response)
+    assert vault.keys(f"{target}keys/") == ["orders"]
+
+
+@pytest.mark.parametrize(("path", "action"), [("two/", "recover"), ("transit/", "recover-mount")])
+def test_a_long_recovery_is_continued(admin, past, monkeypatch, path, action):
+    with monkeypatch.context() as patch:
+        patch.setattr(service, "WORK_SECONDS_MAX", 0)
+        patch.setattr(stored_secrets, "SECRETS_AT_ONCE", 1)
+        first = admin.submit(past + path, action, target=path)
+
+    assert "not finished" in text_of(first)
+    assert "is recovered" in text_of(submit(admin, first))
+
+
+def test_a_secret_of_a_namespace_is_recovered(vault, admin, past):
+    shown = admin.get(past, params={"view": "go", "path": "kv/a", "namespace": "shop"})
+
+    submit(admin, shown, action="recover", target="kv/b")
+
+    assert vault.data("shop/kv/b") == {"key": "value"}
+
+
+def test_a_snapshot_that_cannot_be_loaded_is_explained(admin, past, tmp_path):
+    del past
+    for base in tmp_path.rglob("*.snap"):
+        base.write_bytes(base.read_bytes()[::-1])
+
+    assert "Unload, and choose again" in text_of(loaded(admin, ""))
+
+
+def test_bad_input_is_explained(admin, past):
+    targets = ["", "two", "old/one/a", "sys/mounts/x", "two/../x"]
+    responses = [admin.submit(past + "old/one/a", "recover", target=each) for each in targets]
+    responses += [
+        admin.submit(past + "transit/", "recover-mount", target="two/"),
+        admin.submit(START, "load", archive="main", time="yesterday"),
+        admin.submit(START, "load", archive="main", time="2001-01-01T00:00"),
+        admin.get(f"{START}/unknown/"),
+    ]
+
+    assert [each.status_code for each in responses] == [400] * 9
+    assert "No secret at that time" in text_of(admin.get(past, params={"view": "go", "path": "/two/never"}))
+
+
+def test_todays_policies_decide_what_is_shown_and_offered(vault, past):
+    rules = """path "two/+/team/*" { capabilities = ["list", "read"] }
+               path "two/data/team/a" { capabilities = ["recover"] }"""
+    with holder_of(vault, rules) as owner:
+        assert f"/ui/{START}" not in links_of(owner.get(past))
+        assert "transit" not in text_of(owner.get(past))
+        assert "may not list" in text_of(owner.get(past + "two/"))
+        assert "Recover folder" not in owner.get(past + "two/team/").text
+        assert "password" not in text_of(owner.get(past + "two/hidden"))
+        assert owner.submit(past + "two/hidden", "reveal", number="0").status_code == 403
+        assert owner.submit(past + "two/hidden", "recover", target="two/team/a").status_code == 403
+        assert "Recover secret" in owner.get(past + "two/team/a").text
+        done = owner.submit(past + "two/team/a", "recover", target="two/team/a")
+        assert (done.status_code, "is recovered" in text_of(done)) == (200, True)
+
+
+def test_an_unloaded_snapshot_leaves_the_list(admin, past):
+    assert f"/ui/{past}" not in links_of(admin.submit(START, "unload", snapshot=past.split("/")[2]))

@@ -149,12 +149,14 @@ class Client:
             raise rejection(HttpReply(reply.status, reply.body, "GET", sent.url), self.settings.namespace)
         return reply.stream
 
-    def upload(self, path: str, source: IO[bytes], length_bytes: int) -> None:
+    def upload(
+        self, path: str, source: IO[bytes], length_bytes: int, params: Mapping[str, Any] | None = None
+    ) -> HttpReply:
         """Send a file as the body of a POST, piece by piece."""
-        sent = self._build("POST", path, None, source)
+        sent = self._build("POST", path, params, source)
         sent.headers["Content-Length"] = str(length_bytes)
         self._reject_dry_run()
-        self._checked(sent, self._send(sent))
+        return self._checked(sent, self._send(sent))
 
     def stream(self, path: str, pieces: Iterable[bytes], params: Mapping[str, Any] | None = None) -> HttpReply:
         """Send pieces as the body of a POST, and wait as long as the server works. Nothing is sent twice.

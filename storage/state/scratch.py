@@ -1,6 +1,6 @@
-"""A private, disposable copy of a state, in which an import is prepared. It holds the same encrypted records as the state.
+"""A private, disposable copy of a state, for an import or an opened snapshot. It holds encrypted records, as the state does.
 
-It is an LMDB file without a name, so nothing remains after a crash, and nothing is synced. One thread uses it.
+It is an LMDB file without a name, so nothing remains after a crash, and nothing is synced. One thread at a time uses it.
 """
 
 import contextlib
@@ -171,6 +171,7 @@ class Scratch(Transaction):
         return iter(self._lmdb.cursor())
 
     def close(self) -> None:
+        self._lmdb.abort()  # Otherwise the library waits for the thread that began the transaction.
         self._environment.close()
 
 

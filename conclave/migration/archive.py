@@ -46,6 +46,7 @@ _CONSUL_ID: Final = re.compile(r"\d+-\d+-\d+")
 _PAX_SIZE: Final = re.compile(rb"^\d+ size=(\d{1,18})$", re.MULTILINE)
 _Entry: Final = message("Entry", path=(1, str), value=(2, bytes))
 
+_OF_CONCLAVE: Final = "the file is a snapshot of Conclave; use `conclave operator raft snapshot restore` for it"
 _SAVE: Final = "save one with `vault operator raft snapshot save`"
 _FOREIGN: Final = f"the file is not a Raft snapshot of Vault or OpenBao; {_SAVE}"
 _CUT: Final = "the snapshot is incomplete (the file ends too early); copy it again, or save a new one"
@@ -119,6 +120,8 @@ class Archive:
         self._file.seek(0)
         if not start:
             raise Unreadable(f"the file is empty; {_SAVE}")
+        if start.startswith(b"CNCLBDL"):  # from `snapshot fetch`
+            raise Unreadable(_OF_CONCLAVE)
         if start.startswith(b"PK\3\4"):
             raise Unreadable("the file is a zip archive, not a snapshot; if it contains one, unpack it first")
         if not start.startswith(b"\x1f\x8b"):
@@ -174,7 +177,7 @@ def _meta_of(content: bytes) -> _Meta:
     except (ValueError, RecursionError):
         raise damaged(f"{_META} is invalid") from None
     if _CONCLAVE_ID.fullmatch(meta.snapshot_id):
-        raise Unreadable("the file is a snapshot of Conclave; use `conclave operator raft snapshot restore` for it")
+        raise Unreadable(_OF_CONCLAVE)
     return meta
 
 

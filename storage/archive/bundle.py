@@ -1,6 +1,6 @@
 """Bundles: a base and the segments after it, unchanged, as one file that is accepted wherever a snapshot is.
 
-    "CNCLBDL" | version (1 byte) | `Contents` (5 times 8) | CRC-32C of all that (4) | base | for each segment: length (4), bytes
+    "CNCLBDL" | version (1 byte) | `Contents` (5 times 8) | CRC-32C of all that (4) | base | each segment after its length (4)
 
 A bundle is made without keys, so its first part has no tag. Editing that can only select another state that the cluster had:
 there is at least one segment, and the last one authenticates the others and the base.
@@ -9,6 +9,7 @@ there is at least one segment, and the last one authenticates the others and the
 import asyncio
 import contextlib
 import hashlib
+import os
 import struct
 from collections import deque
 from collections.abc import AsyncGenerator, Callable, Iterator
@@ -24,10 +25,10 @@ DOWNLOADS_MAX: Final = 16
 """Segments that are downloaded at a time; about 80 MiB if all are full."""
 SEGMENT_COST_BYTES: Final = 64 << 10
 """For the progress, a segment counts like this much of a base."""
-_MAGIC: Final = b"CNCLBDL\x01"
+MAGIC: Final = b"CNCLBDL\x01"
 _CONTENTS: Final = struct.Struct(">5Q")
 _LENGTH_BYTES: Final = 4
-_BASE_OFFSET: Final = len(_MAGIC) + _CONTENTS.size + 4
+_BASE_OFFSET: Final = len(MAGIC) + _CONTENTS.size + 4
 
 
 class Contents(NamedTuple):
@@ -40,7 +41,7 @@ class Contents(NamedTuple):
     last_index: int
 
     def encode(self) -> bytes:
-        encoded = _MAGIC + _CONTENTS.pack(*self)
+        encoded = MAGIC + _CONTENTS.pack(*self)
         return encoded + checksum(encoded).to_bytes(4, "big")
 
 
@@ -55,8 +56,7 @@ async def fetch(
     """
     base, digest = plan.base, hashlib.sha256()
     contents = Contents(base.size_bytes, base.first_segment, plan.last.number, plan.date_ns, plan.last_index)
-    numbers = range(base.first_segment, plan.last.number + 1)
-    done, total = 0, base.size_bytes + len(numbers) * SEGMENT_COST_BYTES
+    done, total = 0, base.size_bytes + len(plan.numbers) * SEGMENT_COST_BYTES
     yield contents.encode()
     async with contextlib.aclosing(archive.store.stream(base.name)) as pieces:
         async for piece in pieces:
@@ -67,7 +67,7 @@ async def fetch(
             yield piece
     check_base(base, digest.digest())
     chain = _Chain(contents)
-    async with contextlib.aclosing(download(archive, numbers)) as segments:
+    async with contextlib.aclosing(download(archive, plan.numbers)) as segments:
         async for segment in segments:
             chain.add(segment)
             progress(done := done + SEGMENT_COST_BYTES, total)
@@ -95,20 +95,22 @@ def check_base(base: Base, sha256: bytes) -> None:
 
 
 def read_contents(source: IO[bytes]) -> Contents | None:
-    """Return the contents of a file, and seek to its base; None for a file that is no bundle.
+    """Return the contents of a file, and seek to its base; None for a pipe, or a file that is no bundle.
 
     Raises:
         Corrupt: they are damaged.
     """
-    size_bytes = source.seek(0, 2)
+    if not source.seekable():
+        return None
+    size_bytes = source.seek(0, os.SEEK_END)
     source.seek(0)
     start = source.read(_BASE_OFFSET)
-    if not start.startswith(_MAGIC[:-1]):
+    if not start.startswith(MAGIC[:-1]):
         source.seek(0)
         return None
-    if start[: len(_MAGIC)] > _MAGIC:
+    if start[: len(MAGIC)] > MAGIC:
         raise UnsupportedFormat("the file is damaged, or a newer version of Conclave has fetched it")
-    contents = Contents(*_CONTENTS.unpack_from(start.ljust(_BASE_OFFSET), len(_MAGIC)))
+    contents = Contents(*_CONTENTS.unpack_from(start.ljust(_BASE_OFFSET), len(MAGIC)))
     if start != contents.encode() or contents.first_segment > contents.last_segment:
         raise Corrupt("the start of the file is damaged")
     if _BASE_OFFSET + contents.base_bytes > size_bytes:

@@ -40,6 +40,10 @@ class Plan(NamedTuple):
     def base(self) -> Base:
         return self.last.base
 
+    @property
+    def numbers(self) -> range:
+        return range(self.base.first_segment, self.last.number + 1)
+
 
 class Archive:
     """The objects of a store with one prefix. Each method, also the constructor, can raise `ObjectStoreError`."""

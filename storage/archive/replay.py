@@ -52,7 +52,7 @@ class Replay:
     """The records of a file. It blocks on the disk, and one thread at a time uses it.
 
     Args:
-        source: seekable; it stays open, and must not change.
+        source: stays open, and must not change. A pipe can hold only a plain snapshot, for one pass.
         directory: for a temporary file, which is at most as large as the segments.
     """
 

@@ -53,7 +53,7 @@ class SortedChanges:
 
     def applied_to(self, records: Iterator[Pairs]) -> Iterator[Pairs]:
         """Yield the records with the changes, in order. Some lists are empty."""
-        cursors = [_Cursor(blocks) for blocks in (records, *map(self._read_run, self._runs), self._newest_blocks())]
+        cursors = [_Cursor(records), *map(_Cursor, map(self._read_run, self._runs)), _Cursor(self._newest_blocks())]
         while cursors := [cursor for cursor in cursors if cursor.fill()]:
             last_key = min(cursor.changes[-1][0] for cursor in cursors)
             merged: dict[bytes, bytes | None] = {}

@@ -1,25 +1,28 @@
-"""Snapshots of the cluster: save, restore, inspect, verify.
+"""Snapshots of the cluster: save, fetch, restore, inspect, verify.
 
 A snapshot is a gzipped tar file with the encrypted state, a manifest and SHA-256 sums. It is first written under a temporary
 name, so that an interrupted download never looks like a snapshot.
 """
 
+import contextlib
 import gzip
 import hashlib
 import shutil
 import tarfile
 import tempfile
 import zlib
+from collections.abc import Iterator
 from pathlib import Path
 from typing import IO, Any, Final
 
 from conclave.cli.command import FORMAT, Call, command, doing
 from conclave.cli.flags import Flag, Kind
-from conclave.cli.output import record, show_document, show_rows
+from conclave.cli.output import record, show_document, show_rows, show_warnings
 from conclave.cli.table import rows_of, table
-from conclave.client.errors import EXIT_OK, EXIT_SERVER, CommandError
+from conclave.client.errors import EXIT_OK, EXIT_SERVER, CommandError, Rejected, ServerError, UsageError
 from conclave.formats.documents import parse_json
 from conclave.formats.files import replacing
+from conclave.formats.timestamps import parse_rfc3339, rfc3339
 
 _MANIFEST: Final = "meta.json"
 _SUMS: Final = "SHA256SUMS"
@@ -50,35 +53,94 @@ def save(call: Call) -> int:
 
         $ conclave operator raft snapshot save backup.snap
     """
-    target = Path(call.argument(0)).expanduser()
-    query = {"salvage": "true"} if call.flags.boolean("salvage") else {}
+    with _writing(Path(call.argument(0)).expanduser()) as file:
+        _download(call, file, {"salvage": "true"} if call.flags.boolean("salvage") else {})
+    return EXIT_OK
+
+
+@contextlib.contextmanager
+def _writing(target: Path) -> Iterator[IO[bytes]]:
+    """Yield a file whose content reaches the target unless the block fails."""
     if target.is_dir():
         raise CommandError(f"Error writing the snapshot: {target} is a directory")
     try:
-        if target.is_symlink() or (target.exists() and not target.is_file()):
+        if _is_special(target):
             with tempfile.NamedTemporaryFile(prefix="snapshot.", suffix=".incomplete") as whole:
-                _download(call, whole, query)
+                yield whole
+                whole.seek(0)
                 with target.open("wb") as opened:
                     shutil.copyfileobj(whole, opened, COPY_BYTES)
         else:
             with replacing(target) as file:
-                _download(call, file, query)
+                yield file
     except OSError as error:
         raise CommandError(f"Error writing the snapshot: {target}: {error.strerror}") from error
-    return EXIT_OK
+
+
+def _is_special(target: Path) -> bool:
+    return target.is_symlink() or (target.exists() and not target.is_file())
 
 
 def _download(call: Call, file: IO[bytes], query: dict[str, str]) -> None:
     with doing("Error taking the snapshot"):
         call.client.download("sys/storage/raft/snapshot", file, query)
     file.flush()
-    file.seek(0)
     _check(Path(file.name))
+
+
+@command(
+    "operator raft snapshot fetch [options] URL FILE",
+    FORMAT,
+    Flag("time", "The time of the state, in RFC 3339. The default is the archive's newest time."),
+    Flag("file-prefix", "The archive's file_prefix, if the URL has several archives."),
+    arguments=(2, 2),
+    is_http=False,
+)
+def fetch(call: Call) -> int:
+    """Fetch the state of any time from an archive, without a server or keys.
+
+    URL is file:///DIRECTORY or s3://BUCKET/PREFIX. S3 uses AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_SESSION_TOKEN,
+    AWS_REGION, AWS_ENDPOINT_URL and AWS_CA_BUNDLE. Every command that takes a snapshot takes FILE.
+
+    Check the printed time: if the archive has lost its last segments, it only ends earlier.
+
+        $ conclave operator raft snapshot fetch -time=2027-03-01T14:30:00Z s3://backups/vault backup.snap
+    """
+    from conclave.migration.progress import Progress
+    from conclave.storage.archive.offline import Unusable, fetch_file
+
+    try:
+        date_ns = parse_rfc3339(call.flags.text("time")) if call.flags.is_given("time") else None
+    except ValueError as error:
+        raise UsageError(f"Invalid -time: {error}") from error
+    target = Path(call.argument(1)).expanduser()
+    try:
+        with _writing(target) as file, contextlib.closing(Progress(call.stderr)) as progress:
+            plan = fetch_file(
+                call.argument(0),
+                file,
+                date_ns=date_ns,
+                file_prefix=call.flags.text("file-prefix"),
+                environment=call.environment,
+                progress=lambda done, total: progress.show("Fetching", done, total),
+            )
+    except Unusable as error:
+        raise ServerError(f"Error fetching the snapshot: {error}") from error
+    if _is_special(target):  # It may be stdout.
+        call.warn(f"Fetched the state of {rfc3339(plan.date_ns)}")
+        return EXIT_OK
+    shown = {"Time": rfc3339(plan.date_ns), "Base": plan.base.name, "Segments": len(plan.numbers)}
+    return EXIT_OK if show_document(call, shown) else show_rows(call, rows_of(shown))
 
 
 @command(
     "operator raft snapshot restore [options] FILE",
     FORMAT,
+    Flag(
+        "dry-run",
+        "Check the snapshot and print what a restore would set back, without changing anything.",
+        Kind.BOOLEAN,
+    ),
     Flag(
         "force",
         "Allow a snapshot of another cluster, whose key shares are needed afterwards. For clusters of one node.",
@@ -89,19 +151,43 @@ def _download(call: Call, file: IO[bytes], query: dict[str, str]) -> None:
 def restore(call: Call) -> int:
     """Restore the cluster's state from a snapshot.
 
+    Warnings name what the restore sets back, such as revoked tokens and rotated credentials.
+
     A node that is not initialized takes a snapshot of any cluster and storage, without a token or -force. The key shares or
     the automatic seal of the snapshot's cluster then unseal it.
 
         $ conclave operator raft snapshot restore backup.snap
     """
-    source = Path(call.argument(0)).expanduser()
-    path = "sys/storage/raft/snapshot-force" if call.flags.boolean("force") else "sys/storage/raft/snapshot"
+    source, is_forced = Path(call.argument(0)).expanduser(), call.flags.boolean("force")
+    if call.flags.boolean("dry-run"):
+        return _dry_run(call, source, is_forced=is_forced)
+    with doing("Error installing the snapshot"):
+        report = _upload(call, source, "snapshot-force" if is_forced else "snapshot", {"report": "true"})
+    if report and not show_document(call, report):
+        show_warnings(call, report.get("warnings"))
+    return EXIT_OK
+
+
+def _dry_run(call: Call, source: Path, *, is_forced: bool) -> int:
+    with doing("Error checking the snapshot"):
+        try:  # It has its own path, because other servers would ignore a parameter, and restore.
+            report = _upload(call, source, "snapshot-dry-run", {"force": "true"} if is_forced else {})
+        except Rejected as error:
+            if error.status in {404, 405}:
+                raise ServerError("this server has no dry run of a restore; nothing has changed") from error
+            raise
+    if not show_document(call, report):
+        show_warnings(call, report.get("warnings"))
+        call.out("The snapshot can be restored. This was a dry run: nothing has changed.")
+    return EXIT_OK
+
+
+def _upload(call: Call, source: Path, route: str, query: dict[str, str]) -> dict[str, Any]:
     try:
-        with source.open("rb") as file, doing("Error installing the snapshot"):
-            call.client.upload(path, file, source.stat().st_size)
+        with source.open("rb") as file:
+            return call.client.upload(f"sys/storage/raft/{route}", file, source.stat().st_size, query).json()
     except OSError as error:
         raise MissingFile(f"Error opening snapshot file: open {source}: {(error.strerror or '').lower()}") from error
-    return EXIT_OK
 
 
 @command(
@@ -120,10 +206,12 @@ def inspect(call: Call) -> int:
 
         $ conclave operator raft snapshot inspect backup.snap
     """
+    from conclave.storage.archive.offline import is_bundle
+
     flags, file = call.flags, Path(call.argument(0)).expanduser()
     is_implied = any([flags.is_given("depth"), flags.is_given("filter")])
     has_details = flags.boolean("details") if flags.is_given("details") else is_implied
-    manifest = _check(file)
+    manifest = _verified(file, has_manifest=True) if is_bundle(file) else _check(file)
     details = _details(file, flags.integer("depth"), flags.text("filter")) if has_details else {}
     if show_document(call, manifest | details):
         return EXIT_OK
@@ -136,11 +224,11 @@ def inspect(call: Call) -> int:
 
 
 def _details(file: Path, depth: int, prefix: str) -> dict[str, Any]:
-    from conclave.storage.snapshot.verify import CorruptSnapshot, count_records
+    from conclave.storage.archive.offline import Unusable, count_records
 
     try:
         counted = count_records(file, is_by_directory=depth == 1, prefix=prefix)
-    except CorruptSnapshot as error:
+    except Unusable as error:
         raise CommandError(f"{file} is not a valid snapshot: {error}") from error
     return {
         "StatsKV": [record(Name=name, Count=count, Size=size) for name, count, size in counted],
@@ -157,23 +245,26 @@ def verify(call: Call) -> int:
 
         $ conclave operator raft snapshot verify backup.snap
     """
-    from conclave.storage.snapshot.verify import CorruptSnapshot, verify_snapshot
+    shown = _verified(Path(call.argument(0)).expanduser())
+    return EXIT_OK if show_document(call, shown) else show_rows(call, rows_of(shown))
 
-    file = Path(call.argument(0)).expanduser()
+
+def _verified(file: Path, *, has_manifest: bool = False) -> dict[str, Any]:
+    from msgspec import to_builtins
+
+    from conclave.storage.archive.offline import Unusable, verify_snapshot
+
     try:
         found = verify_snapshot(file)
-    except CorruptSnapshot as error:
+    except Unusable as error:
         raise CommandError(f"{file} is not a valid snapshot: {error}") from error
     except OSError as error:
         raise CommandError(f"Error opening snapshot file: open {file}: {(error.strerror or '').lower()}") from error
-    shown = {
-        "ID": found.snapshot_id,
-        "Index": found.index,
-        "Term": found.term,
-        "Records": found.records,
-        "Size": found.state_bytes,
-    }
-    return EXIT_OK if show_document(call, shown) else show_rows(call, rows_of(shown))
+    shown = to_builtins(found.meta) | {"Version": found.version} if has_manifest else {"ID": found.meta.snapshot_id}
+    shown |= {"Index": found.index, "Term": found.term, "Records": found.count, "Size": found.meta.size}
+    if found.segments:
+        shown |= {"Size": file.stat().st_size, "Time": rfc3339(found.date_ns), "Segments": found.segments}
+    return shown
 
 
 def _check(file: Path) -> dict[str, object]:

@@ -112,6 +112,7 @@ REGISTRY: Final = {
     "operator raft promote": _AT + "raft:promote",
     "operator raft recover": _AT + "recover:recover",
     "operator raft remove-peer": _AT + "raft:remove_peer",
+    "operator raft snapshot fetch": _AT + "snapshot:fetch",
     "operator raft snapshot inspect": _AT + "snapshot:inspect",
     "operator raft snapshot load": _AT + "loaded_snapshots:load",
     "operator raft snapshot restore": _AT + "snapshot:restore",

@@ -161,8 +161,8 @@ def try_case(seed, file):
     return re.sub(r"(record in|no record|namespace) .*", r"\1 …", message.partition(";")[0])
 
 
-def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+def main(try_case, target, description):
+    parser = argparse.ArgumentParser(description=description, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--minutes", type=float, default=1)
     parser.add_argument("--seed", type=int, default=secrets.randbelow(1 << 32), help="of the first case")
     arguments, outcomes = parser.parse_args(), Counter()
@@ -172,7 +172,7 @@ def main():
             try:
                 outcomes[try_case(seed, Path(directory, "snapshot"))] += 1
             except Exception as error:
-                error.add_note(f"Repeat it with: make fuzz-import SEED={seed}")
+                error.add_note(f"Repeat it with: make {target} SEED={seed}")
                 raise
             if time.monotonic() > end:
                 break
@@ -181,4 +181,4 @@ def main():
 
 
 if __name__ == "__main__":
-    main()
+    main(try_case, "fuzz-import", __doc__)

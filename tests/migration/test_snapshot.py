@@ -136,6 +136,7 @@ FAULTS = {
     "zip": (zipped(), "a zip archive"),
     "another tar": (packed({"etc/passwd": b"x"}), "not a Raft snapshot"),
     "conclave": (packed(of_another_program(b"0a" * 16, b"x")), "a snapshot of Conclave"),
+    "fetched": (b"CNCLBDL\1", "a snapshot of Conclave"),
     "consul": (packed(of_another_program(b"2-19-1700000000", b"\x81\xa9LastIndex\x13")), "of Consul or Nomad"),
     "cut in the middle": (WHOLE[: len(WHOLE) // 2], "ends too early"),
     "cut at the end": (WHOLE[:-1], "ends too early"),

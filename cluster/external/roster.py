@@ -160,7 +160,9 @@ class Roster:
         """
         stored = await self._stored.registrations()
         expired = self._take(stored)
-        public, proof = structs.replace(announce, unsealing=0), self._proof(self._raft_id, announce)
+        snapshots = structs.replace(announce.snapshots, archived_index=0, archives=())  # The store sees no names.
+        public = structs.replace(announce, unsealing=0, snapshots=snapshots)
+        proof = self._proof(self._raft_id, announce)
         key, own = records.node_key(announce.cluster_address), self._own
         is_current = (
             own is not None

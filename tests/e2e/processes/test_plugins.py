@@ -31,6 +31,8 @@ ON_DEMAND = {
     "conclave.formats.gotemplate",
     "conclave.sdk.connectors.http_client",
     "conclave.server.self_init.procedure",
+    "conclave.storage.archive",
+    "conclave.system.backup.archiving.archiver",
     "conclave.workers",
     "http.client",
     "importlib.metadata",

@@ -5,9 +5,11 @@ import signal
 import pytest
 
 from tests.support.database_servers import running
-from tests.support.harness import DEFAULT_WORKERS, STATIC_SEAL, Authority, Cluster
+from tests.support.harness import DEFAULT_WORKERS, STATIC_SEAL, Authority, Cluster, wait_until
 from tests.support.stores.etcd import etcd_cluster
 from tests.support.stores.postgresql import PostgresStore, storage_block
+
+AUTO = "sys/storage/raft/snapshot-auto"
 
 
 @pytest.fixture(params=["raft", "postgresql", "etcd"])
@@ -35,3 +37,35 @@ def test_writes_survive_a_restart_of_the_leader(tmp_path, storage):
 
         for node in cluster.nodes:
             assert [cluster.get(node, f"secret/{name}") for name in ("before", "after")] == [{"v": 1}, {"v": 2}]
+
+
+def archive_status(cluster):
+    """Write, and return the status once that write is archived."""
+    leader = cluster.leader()
+    cluster.insist(leader, "POST", "secret/a", {"v": 1})
+    index = cluster.insist(leader, "GET", "sys/leader")["raft_applied_index"]
+    return wait_until(
+        lambda: (status := cluster.get(leader, f"{AUTO}/status/main"))["archived_index"] >= index and status,
+        "the write is archived",
+    )
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("names", "number"), [("a", signal.SIGTERM), ("abc", signal.SIGKILL)])
+def test_an_archive_continues_without_a_new_base_after_its_writer_ends(tmp_path, storage, names, number):
+    allowed = f'snapshots {{ allowed_paths = ["{tmp_path}/archive"] }}\n'
+    with Cluster(tmp_path, names, storage=storage, more_config=allowed) as cluster:
+        cluster.start(kv_version=1)
+        fields = {"storage_type": "local", "path_prefix": f"{tmp_path}/archive", "interval": "1h"}
+        cluster.insist(cluster.nodes[-1], "POST", f"{AUTO}/config/main", fields)
+        before, old = archive_status(cluster), cluster.leader()
+        cluster.insist(old, "POST", "secret/last", {"v": 1})
+
+        old.end(number)
+        if len(names) > 1:
+            cluster.leader()
+        old.start()
+        cluster.unseal(old)
+
+        after = archive_status(cluster)
+        assert (after["state"], after["last_snapshot_url"]) == ("running", before["last_snapshot_url"])

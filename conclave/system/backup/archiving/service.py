@@ -5,8 +5,6 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from msgspec import Struct
-
 from conclave.cluster.replica import ArchiveStatus
 from conclave.core.local_node import Event, StopPhase
 from conclave.core.node.vault import Vault
@@ -91,26 +89,8 @@ class Archives:
             readers.remove(name)
 
 
-class Summary(Struct, frozen=True):
-    """What each node knows of an archive. `newest_seconds` is 0 without a base."""
-
-    name: str
-    storage_type: str
-    interval_seconds: int
-    sync_interval_seconds: float
-    state: str
-    newest_seconds: int
-    reason: str
-
-
-def summaries(vault: Vault, view: StateView) -> list[Summary]:
+def summaries(vault: Vault, view: StateView) -> list[ArchiveStatus]:
     """Describe the archives as the leader has announced them."""
     leaders = (peer for peer in vault.membership.peers() if peer.is_leader)
     announced = {each.name: each for peer in leaders for each in peer.snapshots.archives}
-    found = []
-    for name, settings in sorted(read_archives(view).items()):
-        status = announced.get(name, ArchiveStatus(name))
-        intervals = settings.interval_seconds, settings.sync_interval_seconds
-        reason = "" if status.state == "running" else f"sys/storage/raft/snapshot-auto/status/{name} has the reason"
-        found.append(Summary(name, settings.storage_type, *intervals, status.state, status.newest_seconds, reason))
-    return found
+    return [announced.get(name, ArchiveStatus(name)) for name in sorted(read_archives(view))]

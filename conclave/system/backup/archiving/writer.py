@@ -15,7 +15,9 @@ import asyncio
 import contextlib
 import logging
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Final, NamedTuple
+from typing import Final
+
+from msgspec import Struct
 
 from conclave.core.node.vault import Vault
 from conclave.formats.durations import NANOSECONDS
@@ -44,7 +46,7 @@ CLOCK_STEP_NS_MAX: Final = 60 * NANOSECONDS
 SLOW: Final = f"the newest writes are not archived, because an upload takes more than {SLOW_SECONDS:.0f} seconds"
 
 
-class _Swap(NamedTuple):
+class _Swap(Struct, frozen=True):
     """The last entry of a restore or an import, with the first date after the old state's segments."""
 
     index: int

@@ -10,6 +10,7 @@ from tests.support.fakes import FakeVault, data_of, request_for
 
 PATH = "sys/storage/raft/snapshot"
 FORCE = PATH + "-force"
+DRY_RUN = PATH + "-dry-run"
 
 
 async def pieces_of(content: bytes) -> AsyncIterator[bytes]:
@@ -88,3 +89,16 @@ def lead_again(fake: FakeVault) -> None:
     """Lead a new term, in which nothing is held."""
     fake.replica.holds = False
     fake.replica.lead()
+
+
+async def reported(fake: FakeVault, content: bytes, path: str = PATH, **query: str) -> Response:
+    """Restore a file, and return the report."""
+    request = restoring(content, fake, path)
+    request.query = {"report": "true", **query}
+    outcome = await fake.start(request)
+    assert isinstance(outcome, Response), outcome
+    return outcome
+
+
+def names_in(report: Response) -> dict[str, list[str]]:
+    return {each["kind"]: each["names"] for each in report.data["setbacks"]}

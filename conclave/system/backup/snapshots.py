@@ -239,8 +239,11 @@ class Snapshots:
                     log.info("restored a snapshot", extra=fields | setbacks.counts)
         return setbacks
 
-    async def found(self, upload: AsyncIterator[bytes], lifecycle: Lifecycle) -> None:
+    async def found(self, upload: AsyncIterator[bytes], lifecycle: Lifecycle) -> int:
         """Initialise this node with an uploaded file. Until that is checked, an init or a join may come first, and wins.
+
+        Returns:
+            the date of the file's state.
 
         Raises:
             InvalidRequest: the node is initialised, the file is not a valid snapshot, or it arrives too slowly; nothing has
@@ -256,7 +259,7 @@ class Snapshots:
                 except (Corrupt, SnapshotMismatch, WrongKey) as error:
                     is_foreign = spool.tell() < FIRST_MEMBER_BYTES  # The check has failed at the start of the file.
                     raise InvalidRequest(f"{error}; {MAYBE_OF_VAULT}" if is_foreign else str(error)) from error
-                count = replay.result().count
+                replayed = replay.result()
                 with lifecycle.founding():
                     try:
                         await found_with(self._vault.store, self._vault.membership, self._records(replay))
@@ -265,7 +268,8 @@ class Snapshots:
                     except (ClusterError, RequestError, StorageError) as error:
                         raise Unavailable(INTERRUPTED.format(cause=error)) from error
         await self._keep_now()
-        log.info("initialized from a snapshot", extra={"records": count})
+        log.info("initialized from a snapshot", extra={"records": replayed.count})
+        return replayed.date_ns
 
     @contextlib.asynccontextmanager
     async def _spooled(self, upload: AsyncIterator[bytes]) -> AsyncIterator[IO[bytes]]:

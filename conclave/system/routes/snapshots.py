@@ -23,12 +23,17 @@ from msgspec import Meta, Struct
 
 from conclave.core.node.forwarding import NO_LEADER
 from conclave.core.node.vault import Vault
+from conclave.formats.timestamps import rfc3339
 from conclave.sdk.engine import Context, Engine, Request, Response, operation
 from conclave.sdk.errors import InvalidRequest, RequestError, Unavailable
 from conclave.system.backup.snapshots import Snapshots
 from conclave.system.lifecycle import Lifecycle
 
 NO_UPLOAD: Final = "the request's body must be a snapshot"
+LOST_SINCE: Final = (
+    "This is the state of {date}. Later revocations and rotations are lost, and accounts that were created later have no "
+    "lease. If the original cluster still runs, set pause_jobs before this node is unsealed."
+)
 NOT_WRAPPED: Final = "the report of a restore cannot be wrapped; it contains no secrets"
 
 
@@ -66,17 +71,17 @@ class SnapshotOperations(Engine):
     @operation("storage/raft/snapshot-dry-run", update=True, is_local=True, sudo=True)
     async def try_snapshot(self, ctx: Context) -> Response:
         """Say what the restore of a file would set back, and change nothing; `?force=true` accepts other keys."""
-        return await self._restore(ctx, is_forced=ctx.request.query.get("force") == "true", is_dry=True)
+        return await self._restore(ctx, is_forced=_is_set(ctx, "force"), is_dry=True)
 
     async def initialize_from_snapshot(self, ctx: Context) -> Response:
         """Found a cluster with the state of a file."""
         if ctx.request.upload is None:
             raise InvalidRequest(NO_UPLOAD)
-        await self.snapshots.found(ctx.request.upload, self.lifecycle)
-        return Response()
+        date = rfc3339(await self.snapshots.found(ctx.request.upload, self.lifecycle))
+        return Response(warnings=[LOST_SINCE.format(date=date)]) if _is_set(ctx, "report") else Response()
 
     async def _restore(self, ctx: Context, *, is_forced: bool, is_dry: bool = False) -> Response:
-        is_reported = is_dry or ctx.request.query.get("report") == "true"
+        is_reported = is_dry or _is_set(ctx, "report")
         if is_reported and ctx.request.wrap_ttl_seconds:  # Wrapping could fail after the restore has succeeded.
             raise InvalidRequest(NOT_WRAPPED)
 
@@ -85,6 +90,10 @@ class SnapshotOperations(Engine):
             return Response(setbacks.describe(), warnings=setbacks.warnings()) if is_reported else Response()
 
         return await upload_to_leader(self.lifecycle.vault, ctx.request, restore)
+
+
+def _is_set(ctx: Context, parameter: str) -> bool:
+    return ctx.request.query.get(parameter, "false") != "false"
 
 
 async def upload_to_leader(

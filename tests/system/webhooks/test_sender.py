@@ -350,3 +350,17 @@ def test_events_wait_while_their_namespace_is_sealed(stand):
     stand.vault.write("sys/namespaces/team/unseal", {"key": key})
 
     assert stand.names_up_to("b") == ["a", "b"]
+
+
+def test_a_node_with_pause_jobs_sends_nothing_and_the_next_one_catches_up(stand):
+    stand.vault.fake.vault.jobs.is_paused = True
+    stand.fail_over()
+    stand.create()
+    stand.put("a")
+
+    assert "pause_jobs" in str(stand.vault.write(f"{HOOK}/test"))
+    assert stand.vault.fake.pipeline.engines["system"].webhooks._deliveries is None
+
+    stand.vault.fake.vault.jobs.is_paused = False
+    stand.fail_over()
+    assert stand.names_up_to("a") == ["a"]

@@ -1,0 +1,11 @@
+import pytest
+
+from tests.support.teams import started_teams
+
+
+@pytest.fixture
+def teams():
+    with started_teams() as teams:
+        teams.vault.write("sys/mounts/outside", {"type": "accounts"})
+        teams.vault.write("outside/roles/app")
+        yield teams

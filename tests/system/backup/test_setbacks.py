@@ -1,0 +1,225 @@
+"""What a restore and its dry run say, and the CRL numbers afterwards."""
+
+import pytest
+from cryptography import x509
+
+from conclave.core.leases.revocation import revoke_token, tokens_of
+from conclave.core.state.view import AREA_TOKENS
+from conclave.engines.aws import config as aws
+from conclave.engines.aws import static_roles
+from conclave.engines.gcp import records as gcp
+from conclave.engines.ldap import accounts
+from conclave.engines.ldap import config as ldap
+from conclave.methods.aws import settings as aws_auth
+from conclave.methods.ldap import settings as ldap_auth
+from conclave.providers.aws.settings import Key
+from conclave.providers.azure.account import Account
+from conclave.providers.google.api import Access
+from conclave.providers.google.credentials import Credentials
+from conclave.sdk.engine import Response
+from conclave.sdk.errors import PermissionDenied
+from conclave.system.backup import setbacks
+from conclave.system.backup.opening import FOREIGN
+from tests.clients import auth_of, client, rejection
+from tests.support.fakes import data_of
+from tests.support.teams import SEAL, token_for
+from tests.system.snapshot_files import DRY_RUN, FORCE, names_in, reported, restore, restoring, saved
+
+ROOT, STATIC = "root_credentials", "static_credentials"
+CA = {"common_name": "ca", "key_type": "ec", "ttl": "100h"}
+GOOGLE = Credentials(client_email="a@b", private_key="new", private_key_id="1")
+
+
+@pytest.fixture
+def vault():
+    with client() as vault:
+        yield vault
+
+
+def save(vault):
+    return vault.run(saved(vault.fake))
+
+
+def dry_run(vault, content, **query):
+    return vault.run(reported(vault.fake, content, DRY_RUN, **query))
+
+
+def issued(vault, prefix=""):
+    vault.write(f"{prefix}sys/mounts/pki", {"type": "pki"})
+    vault.write(f"{prefix}pki/root/generate/internal", CA)
+    vault.write(f"{prefix}pki/roles/r", {"allow_any_name": True, "key_type": "ec", "ttl": "1h"})
+    return data_of(vault.write(f"{prefix}pki/issue/r", {"common_name": "a"}))["serial_number"]
+
+
+def crl_number(vault, path):
+    crl = x509.load_der_x509_crl(vault.read(path).raw)
+    return crl.extensions.get_extension_for_class(x509.CRLNumber).value.crl_number
+
+
+@pytest.mark.parametrize("prefix", ["", "team/app/"])
+def test_a_dry_run_changes_nothing_and_says_what_the_restore_says(teams, prefix):
+    vault, serial = teams.vault, issued(teams.vault, prefix)
+    token, renewed = auth_of(vault.write(f"{prefix}auth/token/create", {"policies": ["a"]})), teams.lease(prefix)
+    vault.write(f"{prefix}sys/mounts/transit", {"type": "transit"})
+    vault.write(f"{prefix}transit/keys/rotated")
+    vault.write(f"{prefix}transit/keys/tuned")
+    content, lease = save(vault), teams.lease(prefix)
+    for path, body in {
+        "auth/token/revoke": {"token": token.client_token},
+        "pki/revoke": {"serial_number": serial},
+        "transit/keys/rotated/rotate": {},
+        "transit/keys/tuned/config": {"deletion_allowed": True},
+        "sys/mounts/later": {"type": "kv"},
+        "sys/leases/renew": {"lease_id": renewed, "increment": "2h"},
+    }.items():
+        data_of(vault.write(prefix + path, body))
+    before = teams.records()
+
+    report = dry_run(vault, content)
+
+    assert names_in(report) == {
+        "revoked_tokens": [token.accessor],
+        "revoked_certificates": [f"{prefix}pki/cert/{serial}"],
+        "key_versions": [f"{prefix}transit/keys/rotated"],
+        "mounts": [f"{prefix}later/"],
+        "dropped_leases": [prefix + lease],
+        "renewed_leases": [prefix + renewed],
+    }
+    assert (teams.records(), len(teams.outside.accounts)) == (before, 2)
+    assert vault.run(reported(vault.fake, content)) == report
+
+
+def test_a_restore_responds_with_nothing_unless_a_report_is_requested(teams):
+    content = save(teams.vault)
+    teams.lease("")
+
+    assert teams.vault.run(restore(teams.vault.fake, content)) == Response()
+
+
+def test_expired_and_newer_tokens_are_no_setback(vault):
+    vault.new_token(ttl="1m")
+    content = save(vault)
+    vault.new_token()
+    vault.pass_time(61)
+
+    assert not dry_run(vault, content).warnings
+
+
+def test_the_children_of_a_token_count_before_their_records_are_deleted(vault):
+    parent = vault.new_token()
+    child = auth_of(vault.write("auth/token/create", token=parent.client_token))
+    content, view = save(vault), vault.fake.view()
+    vault.fake.vault.background.stop()
+    revoke_token(view, tokens_of(view).find(view.area(AREA_TOKENS), parent.client_token))
+    vault.commit(view)
+
+    assert names_in(dry_run(vault, content)) == {"revoked_tokens": sorted([parent.accessor, child.accessor])}
+
+
+def test_the_tokens_of_a_deleted_namespace_count(teams):
+    token_for(teams.vault, "team/app/", "kv/*")
+    content = save(teams.vault)
+    teams.vault.delete("team/sys/namespaces/app")
+    teams.vault.catch_up()
+
+    assert list(names_in(dry_run(teams.vault, content))) == ["revoked_tokens"]
+
+
+def test_a_report_is_bounded(teams, monkeypatch):
+    monkeypatch.setattr(setbacks, "NAMES_MAX", 3)
+    monkeypatch.setattr(setbacks, "WARNED_NAMES_MAX", 2)
+    content = save(teams.vault)
+    for _ in range(70):
+        teams.lease("")
+
+    report = dry_run(teams.vault, content)
+
+    assert [(each["count"], len(each["names"])) for each in report.data["setbacks"]] == [(70, 3)]
+    assert report.warnings[0].endswith(" and 68 more")
+
+
+@pytest.mark.parametrize(
+    ("mount", "path", "record", "kind", "name"),
+    [
+        ("aws", "config/root", aws.Config(secret_key="new"), ROOT, "config/root"),
+        ("aws", "static-role/a", static_roles.StaticRole(key=Key("id", "new")), STATIC, "static-roles/a"),
+        ("auth/aws", "config/client", aws_auth.Config(secret_key="new"), ROOT, "config/client"),
+        ("azure", "account", Account(client_secret="new"), ROOT, "config"),
+        ("auth/azure", "account", Account(client_secret="new"), ROOT, "config"),
+        ("gcp", "access", Access(GOOGLE), ROOT, "config"),
+        ("gcp", "roleset/a", gcp.Account(gcp.TOKENS, email="new"), STATIC, "roleset/a"),
+        ("auth/gcp", "access", Access(GOOGLE), ROOT, "config"),
+        ("ldap", "config", ldap.Config(bindpass="new"), ROOT, "config"),
+        ("ldap", "account/1", accounts.Account("u", "library/a", loan=accounts.Loan("1", "")), STATIC, "library/a (u)"),
+        ("auth/ldap", "config", ldap_auth.Config(bindpass="new"), ROOT, "config"),
+        ("transit", "key/a", b"\x01", "not_compared", ""),
+    ],
+)
+def test_engines_name_their_credentials(vault, mount, path, record, kind, name):
+    data_of(vault.write(f"sys/{mount}" if "/" in mount else f"sys/mounts/{mount}", {"type": mount.split("/")[-1]}))
+    content, view = save(vault), vault.fake.view()
+    view.mount_storage(view.router.locate(f"{mount}/").mount.uuid).put(path, record)
+    vault.commit(view)
+
+    assert names_in(dry_run(vault, content)) == {kind: [f"{mount}/{name}"]}
+
+
+@pytest.mark.parametrize(
+    ("mount", "path", "body", "name"),
+    [
+        ("pki", "root/generate/internal", CA, "keys"),
+        ("ssh", "config/ca", {"key_type": "ed25519"}, "issuers"),
+        ("identity", "oidc/key/a", {"algorithm": "ES256"}, "oidc/key/a"),
+        ("kubernetes-signer", "config", {"issuer": "https://cluster.test", "algorithm": "ES256"}, "keys"),
+    ],
+)
+def test_engines_name_their_keys(vault, mount, path, body, name):
+    vault.write(f"sys/mounts/{mount}", {"type": mount})
+    content = save(vault)
+    data_of(vault.write(f"{mount}/{path}", body))
+
+    assert names_in(dry_run(vault, content)) == {"key_versions": [f"{mount}/{name}"]}
+
+
+def test_a_sealed_namespace_is_named_and_stops_nothing(teams):
+    teams.create("own", seal=SEAL)
+    content = save(teams.vault)
+    teams.lease("own/")
+    data_of(teams.vault.write("sys/namespaces/own/seal"))
+
+    assert names_in(teams.vault.run(reported(teams.vault.fake, content))) == {"not_compared": ["own/ (sealed)"]}
+
+
+def test_other_keys_need_force_and_leave_the_leases_unrevoked(teams, vault):
+    content, lease = save(vault), teams.lease("")
+
+    assert FOREIGN in rejection(teams.vault.run(restore(teams.vault.fake, content, DRY_RUN)))
+    report = dry_run(teams.vault, content, force="true")
+
+    assert names_in(report)["unrevoked_leases"] == [lease]
+    assert teams.vault.run(reported(teams.vault.fake, content, FORCE)) == report
+
+
+def test_a_dry_run_needs_sudo_in_the_root_namespace(teams):
+    vault = teams.vault
+    vault.write("sys/policies/acl/a", {"policy": 'path "sys/*" { capabilities = ["update"] }'})
+    plain, tenant = (restoring(save(vault), vault.fake, prefix + DRY_RUN) for prefix in ("", "team/"))
+    plain.token, tenant.token = vault.new_token(policies=["a"]).client_token, token_for(vault, "team/", "*")
+
+    assert isinstance(vault.send(plain), PermissionDenied)
+    assert "only available in root namespace" in rejection(vault.send(tenant))
+
+
+@pytest.mark.parametrize("prefix", ["", "team/"])
+def test_crl_numbers_rise_with_each_restore(teams, prefix):
+    vault, numbers = teams.vault, []
+    issued(vault, prefix)
+    content = save(vault)
+    for _ in range(2):
+        vault.read(f"{prefix}pki/crl/rotate")
+        numbers.append(crl_number(vault, f"{prefix}pki/crl/delta"))
+        vault.pass_time(1)
+        vault.run(restore(vault.fake, content))
+        numbers.append(crl_number(vault, f"{prefix}pki/crl"))
+
+    assert numbers == sorted(set(numbers))

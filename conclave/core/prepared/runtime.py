@@ -93,4 +93,4 @@ class PreparingRuntime:
     def _reject(self, *_arguments: object, **_named: object) -> NoReturn:
         raise NeedsLeader
 
-    atomically = confirm = expect = call = flush_archives = in_thread = require_leader = _reject
+    atomically = confirm = expect = call = flush_archives = in_thread = require_leader = require_unpaused = _reject

@@ -177,7 +177,7 @@ async def verify(
                 clear[key] = value
     if not clear.get(KEYRING_KEY):
         raise WrongKey("the snapshot has no keyring")
-    keyring = keys and _own_keyring(clear[KEYRING_KEY], keys, earlier)
+    keyring = _own_keyring(clear[KEYRING_KEY], keys, earlier) if keys else None
     if keyring is not None:
         await vault.store.in_thread(partial(replay.authenticate, keyring))
     elif takes_other_keys:
@@ -206,9 +206,10 @@ async def copy_of(vault: Vault, replay: "Replay", keyring: Keyring, directory: P
     from conclave.storage.state.scratch import Scratch, no_space
 
     with no_space(), contextlib.ExitStack() as undo:
-        scratch = undo.enter_context(contextlib.closing(Scratch(directory)))
+        scratch = Scratch(directory)
+        undo.callback(vault.store.in_thread_later, scratch.close)
         async for pairs in paced(vault.store, replay.records()):
-            scratch.extend(pairs)
+            await vault.store.in_thread(partial(scratch.extend, pairs))
             require_space(directory, 0)
         undo.pop_all()
     return StateCopy(vault, scratch, keyring, replay.result())

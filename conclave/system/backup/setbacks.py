@@ -117,7 +117,7 @@ async def find_setbacks(vault: Vault, copy: StateCopy | None) -> Setbacks:
         setbacks.add(Kind.NOT_COMPARED, "the whole state (corrupt)")
         return setbacks
     with no_space():
-        async for mount in cooperatively(_Survey(live, copy and copy.view(), setbacks).steps(), STEPS_AT_ONCE):
+        async for mount in cooperatively(_Survey(live, copy.view() if copy else None, setbacks).steps(), STEPS_AT_ONCE):
             vault.serving_keys()
             if mount is not None:
                 await live.load_engines([mount])
@@ -133,7 +133,7 @@ class _Survey:
         self._live = live
         self._restored = restored
         self._setbacks = setbacks
-        self._dropped = restored and DroppedLeases(restored)
+        self._dropped = DroppedLeases(restored) if restored else None
 
     def steps(self) -> Iterator[Mount | None]:
         """Do the work. The caller imports the engine of a yielded mount before the next step."""
@@ -208,9 +208,10 @@ class _Survey:
                 yield None
 
     def _leases(self, view: StateView) -> Iterator[Mount | None]:
-        now, then = leases_of(view), self._restored and leases_of(with_key(self._restored, view.namespace))
+        now = leases_of(view)
+        then = leases_of(with_key(self._restored, view.namespace)) if self._restored else None
         for lease_id in paths_below(view.area(AREA_LEASES), skipped="auth/"):
-            lease, old = now.lookup(lease_id), then and then.lookup(lease_id)
+            lease, old = now.lookup(lease_id), then.lookup(lease_id) if then else None
             if lease is not None and lease.kind is LeaseKind.SECRET:
                 if old is None:
                     yield from self._drop(structs.replace(lease, settles_ns=0))  # Its creation has ended.

@@ -18,6 +18,7 @@ from conclave.storage.barrier.keyring import Keyring
 from conclave.storage.barrier.seal import ROOT_KEY_KEY
 from conclave.storage.state.writeset import Stage, WriteSet
 from conclave.system.backup import snapshots
+from conclave.system.backup.opening import verify
 from conclave.system.backup.snapshots import NOT_ALONE
 from conclave.system.routes.whole import System
 from tests.clients import rejection
@@ -177,7 +178,6 @@ async def test_a_change_that_was_prepared_before_the_swap_is_rejected_behind_it(
 async def test_what_was_checked_with_keys_that_are_gone_is_not_restored(monkeypatch: pytest.MonkeyPatch) -> None:
     async with started_vault() as fake:
         content = await saved_before(fake)
-        verify = snapshots.verify
 
         async def sealed_behind(*given: Any, **named: Any) -> Keyring | None:
             found = await verify(*given, **named)

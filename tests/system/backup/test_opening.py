@@ -36,7 +36,10 @@ async def bundled(fake, directory, keyring=None, version=PROTOCOL):
 
 
 @on_loop
-async def test_a_cluster_restores_its_own_bundle(tmp_path):
+async def test_a_cluster_restores_its_own_bundle(tmp_path, monkeypatch):
+    monkeypatch.setattr(
+        "conclave.storage.state.scratch.UNWRITTEN_BYTES_MAX", 0
+    )  # Both threads commit, as for a large state.
     async with started_vault() as fake:
         assert await restore(fake, await bundled(fake, tmp_path)) == Response()
         assert await value(fake) == "archived"

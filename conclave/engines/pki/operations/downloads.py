@@ -30,7 +30,6 @@ from conclave.sdk import (
     Later,
     MountContext,
     Response,
-    Step,
     Unavailable,
     cooperatively,
     operation,
@@ -218,7 +217,7 @@ def _with_crl(
         crl = store.published(kind)
         return crl is not None and crl.number < lowest_number(ctx)
 
-    async def after_rebuild() -> Response | Step:
+    async def after_rebuild() -> Response:
         for _ in range(int(REBUILD_SECONDS_MAX / _POLL_SECONDS)):
             if is_set_back():
                 await asyncio.sleep(_POLL_SECONDS)

@@ -61,7 +61,7 @@ def test_a_secret_a_folder_and_a_mount_are_recovered_through_a_standby(cluster: 
 def test_an_archive_is_loaded_by_time_or_by_the_url_of_its_own_base(cluster: Cluster) -> None:
     cli = at(cluster, cluster.standbys()[0])
 
-    def base_url() -> str:
+    def base_url() -> object:
         return cli.node.request("GET", f"{AUTO}/status/a", token=cluster.token)[1]["data"].get("last_snapshot_url")
 
     cluster.write(cli.node, "timed", v="base")

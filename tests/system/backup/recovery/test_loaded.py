@@ -78,9 +78,9 @@ async def test_managing_snapshots_needs_sudo() -> None:
 async def test_a_large_folder_is_listed_in_pages_and_an_unload_ends_a_scan() -> None:
     async with started_vault() as fake:
         await fake.mount("one/", "kv")
-        view = fake.view()
+        uuid, view = data_of(await fake.read("sys/mounts/one"))["uuid"], fake.view()
         for number in range(3000):
-            view.mount_storage(view.router.locate("one/").mount.uuid).put(f"data/{number:04}", b"{}")
+            view.mount_storage(uuid).put(f"data/{number:04}", b"{}")
         await fake.commit(view)
         past = await loaded(fake)
         assert data_of(await past.read("one/", list=1, after="2000", limit=2))["keys"] == ["2001", "2002"]

@@ -1,6 +1,8 @@
 """Recovering a disabled mount."""
 
 import asyncio
+from collections.abc import Awaitable, Callable
+from typing import Any
 
 import pytest
 from cryptography import x509
@@ -37,7 +39,7 @@ async def test_transit_decrypts_again_and_keeps_rotating() -> None:
         past = await disabled(fake, "sys/mounts/transit")
         assert data_of(await past.read("transit/keys/a"))["latest_version"] == 1
 
-        while (await past.recover("sys/mounts/transit")).status == 202:
+        while data_of(await past.recover("sys/mounts/transit"))["status"] == "copying":
             assert isinstance(await fake.read("transit/keys/a"), NotFound)
             fake.clock.advance(3601)
             await fake.vault.jobs.catch_up()
@@ -55,7 +57,7 @@ async def test_pki_issues_again_without_its_leases() -> None:
         await fake.mount("pki/", "pki")
         root = data_of(await fake.write("pki/root/generate/internal", {"common_name": "ca", "key_type": "ec"}))
         await fake.write("pki/roles/a", {"allow_any_name": True, "key_type": "ec", "ttl": "1h", "generate_lease": True})
-        issued = await fake.write("pki/issue/a", {"common_name": "a"})
+        issued: Any = await fake.write("pki/issue/a", {"common_name": "a"})
         past = await disabled(fake, "sys/mounts/pki")
         assert len(data_of(await past.read("pki/certs", list=1))["keys"]) == 2
         await fake.vault.jobs.catch_up()
@@ -140,7 +142,7 @@ async def restore_present(past: Past) -> None:
 @pytest.mark.usefixtures("one_record_a_request")
 @pytest.mark.parametrize("interrupt", [unload, seal, restore_present])
 @on_loop
-async def test_an_interrupted_recovery_leaves_no_records(interrupt) -> None:
+async def test_an_interrupted_recovery_leaves_no_records(interrupt: Callable[[Past], Awaitable[None]]) -> None:
     async with started_vault() as fake:
         await put(fake, "old", "secret/data/a", "secret/data/b")
         past = await disabled(fake, "sys/mounts/secret")
@@ -156,7 +158,7 @@ async def test_an_interrupted_recovery_leaves_no_records(interrupt) -> None:
 
 async def crl_number(fake: FakeVault) -> int:
     await fake.vault.jobs.catch_up()
-    crl = x509.load_der_x509_crl((await fake.read("pki/crl")).raw)
+    crl = x509.load_pem_x509_crl(data_of(await fake.read("pki/cert/crl"))["certificate"].encode())
     return crl.extensions.get_extension_for_class(x509.CRLNumber).value.crl_number
 
 

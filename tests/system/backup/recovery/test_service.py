@@ -2,6 +2,7 @@
 
 import json
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -102,7 +103,7 @@ async def test_a_read_is_wrapped_on_request() -> None:
         request = (await loaded(fake)).request("GET", "secret/data/a")
         request.wrap_ttl_seconds = 60
 
-        wrapped = await fake.start(request)
+        wrapped: Any = await fake.start(request)
 
         assert value_in(await fake.write("sys/wrapping/unwrap", token=wrapped.wrap_info.token)) == "old"
 
@@ -129,7 +130,9 @@ async def test_a_redirect_keeps_the_snapshot() -> None:
         request = Past(standby, "a").request("PUT", "secret/data/b", recover_source_path="c")
         request.is_forwarding_rejected = True
 
-        assert (await standby.start(request)).location.endswith("b?recover_snapshot_id=a&recover_source_path=c")
+        redirect: Any = await standby.start(request)
+
+        assert redirect.location.endswith("b?recover_snapshot_id=a&recover_source_path=c")
 
 
 @on_loop

@@ -26,7 +26,7 @@ async def test_a_copy_needs_the_right_to_read_each_source() -> None:
     [("sys/remount", {"from": "one", "to": "closed"}), ("sys/mounts/one/tune", {"options": {"version": "2"}})],
 )
 @on_loop
-async def test_a_secret_whose_path_has_changed_needs_sudo(path: str, fields: dict) -> None:
+async def test_a_secret_whose_path_has_changed_needs_sudo(path: str, fields: object) -> None:
     async with started_vault() as fake:
         await fake.mount("one/", "kv")
         await put(fake, "old", "one/a")

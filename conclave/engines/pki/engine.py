@@ -45,7 +45,7 @@ class Pki(
     """A certificate authority for X.509 certificates."""
 
     type = "pki"
-    snapshot_reads = ("ca*", "cert*", "config/*", "issuer/{issuer_ref}", "issuers", "key*", "roles*")
+    snapshot_reads = ("ca*", "cert*", "config/*", "issuer/{issuer_ref}", "issuers", "key*", "roles", "roles/{name}")
     clock_task = "clock"
     compared = (
         *(

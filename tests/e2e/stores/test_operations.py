@@ -36,6 +36,8 @@ def test_a_sealed_leader_hands_over_and_new_keys_open_new_nodes(tmp_path, block)
         site.insist(old := site.leader(), "PUT", "sys/seal")
         site.insist(site.leader(), "POST", "secret/a", {"v": 1})
         site.unseal(old)
+        # Only nodes that the new leader knows to be unsealed get the next keys. A read proves that it does.
+        assert [site.get(each, "secret/a") for each in site.nodes] == [{"v": 1}] * 3
 
         node, old_key = site.standbys()[0], site.key
         site.insist(node, "POST", "sys/rotate")

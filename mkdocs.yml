@@ -230,3 +230,4 @@ nav:
           - "0038: workers append to audit files under a lock": internals/adr/0038-workers-write-audit-files.md
           - "0039: caches share one budget": internals/adr/0039-one-cache-budget.md
           - "0040: prepared writes prefetch their calls": internals/adr/0040-prefetched-calls.md
+          - "0041: an archive is a chain of write sets": internals/adr/0041-archives.md

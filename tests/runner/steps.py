@@ -37,6 +37,7 @@ def _suite(name, more="", processes=CORES, seconds_max=300):
 QUICK = "not slow and not long and not ui"
 _NODES = "python -m tests.e2e.processes ${SEED:+--seed $SEED}"
 _PROVIDERS = "vault consul nomad mongod"
+_RESTORES = "pytest -qs --timeout=600 --suite=restores tests/e2e/backup/test_chaos.py"
 
 SUITES = {
     "checks": Step("format, lint, types, imports and the manual", "scripts/check --manual"),
@@ -56,6 +57,12 @@ SUITES = {
     ),
     "stores": Step("nodes on PostgreSQL and etcd", _suite("stores", processes=CORES + 1), "default"),
     "new-etcd": Step("what only a current etcd shows", _pytest("suite", "--suite=new-etcd tests/e2e/stores", 0)),
+    "seaweedfs": Step(
+        "the tests with a bucket, on a real SeaweedFS",
+        "S3_SERVER=seaweedfs "
+        + _pytest("servers", "tests/e2e/backup tests/storage/archive tests/system/backup", CORES),
+        "default weed",
+    ),
     "vault": Step("Vault's client, agent and proxy", _suite("vault"), "default vault gpg gpg-agent gpgconf"),
     "terraform": Step(
         "Terraform on Vault and on Conclave",
@@ -114,9 +121,14 @@ FAULTS = {
     "simulate": Step("more seeds of each simulator (SEEDS or HOURS)", "tests/simulator/run", short="SEEDS=100"),
     "chaos": Step(
         "random faults of real nodes (MINUTES, WORKERS, SEED, STORE, PLANT)",
-        _NODES
-        + " --minutes ${MINUTES:-10} ${WORKERS:+--workers $WORKERS} ${STORE:+--store $STORE} ${PLANT:+--plant $PLANT}",
+        f'[ -n "$ARGS$PLANT" ] || {_RESTORES} -k "${{STORE:-raft}}" && {_NODES}'
+        " --minutes ${MINUTES:-10} ${WORKERS:+--workers $WORKERS} ${STORE:+--store $STORE} ${PLANT:+--plant $PLANT}",
         short="MINUTES=2",
+    ),
+    "restores": Step(
+        "restores to random times after faults, on each storage (SEED, STORE)",
+        _RESTORES + ' --junitxml="$REPORT" -k "$STORE"',
+        "default",
     ),
     "kills": Step("kills of random nodes (KILLS)", _NODES + " --kills ${KILLS:-50}", short="KILLS=10"),
     "failover": Step(
@@ -151,6 +163,11 @@ FAULTS = {
     "fuzz-import": Step(
         "damaged snapshots of Vault (MINUTES, SEED)",
         "python -m tests.migration.fuzz --minutes ${MINUTES:-10} ${SEED:+--seed $SEED}",
+        short="MINUTES=1",
+    ),
+    "fuzz-archive": Step(
+        "damaged segments of an archive (MINUTES, SEED)",
+        "python -m tests.storage.archive.fuzz --minutes ${MINUTES:-10} ${SEED:+--seed $SEED}",
         short="MINUTES=1",
     ),
 }

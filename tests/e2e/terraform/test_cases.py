@@ -12,6 +12,7 @@ import pytest
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from tests.agent.stand import dev_server
+from tests.e2e.backup.archives import fetched, wait_archived
 from tests.e2e.terraform.workspace import Workspace
 from tests.support.certificates import CA, issue
 from tests.support.database_servers import running
@@ -153,3 +154,19 @@ def test_gcp_is_configured_against_a_mock_and_leaves_no_changes(tmp_path):
 
     assert {name: value for name, value in (first | changed).items() if name.endswith(": planned")} == {}
     assert (len(google.accounts), google.policies["projects/shop"]["bindings"]) == (2, [])
+
+
+def test_archives_are_configured_and_leave_no_changes(tmp_path, bucket):
+    case, directory = Path(__file__).with_name("cases") / "mocked" / "archives.tf", tmp_path / "terraform"
+    directory.mkdir()
+
+    with started(tmp_path, more_config=f'snapshots {{ allowed_paths = ["{tmp_path}"] }}') as cluster:
+        variables = {"address": cluster.standbys()[0].address, "token": cluster.token, "directory": str(tmp_path)}
+        workspace = Workspace(directory, case, bucket.config() | variables)
+        first, changed = workspace.apply(changed=False), workspace.apply(changed=True)
+        wait_archived(cluster)
+        workspace.destroy()
+
+    assert {name: value for name, value in (first | changed).items() if name.endswith(": planned")} == {}
+    assert changed["vault_raft_snapshot_agent_config.offsite.interval_seconds"] == 7200
+    assert fetched(bucket, tmp_path).exists()

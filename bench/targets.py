@@ -45,6 +45,9 @@ _ENGINES: Final = (
 BENCHMARKS: Final = {
     "": Benchmark("each layer and each operation", ["bench", "bench --large"], is_recorded=False),
     "check": Benchmark("fails if a layer has become slower", ["bench.check"], (), is_recorded=False),
+    "archiving": Benchmark(
+        "fails if an archive slows down writes, or replays slowly", ["bench.archiving"], ("wrk", "weed")
+    ),
     "fleet": Benchmark(
         "500 applications with TLS and audit, beside Vault and OpenBao", ["bench.fleet"], ("vault", "kube-apiserver")
     ),

@@ -30,6 +30,7 @@ from conclave.core.request import namespace_routing
 from conclave.formats.durations import NANOSECONDS, parse_duration_ns
 from conclave.sdk.body_check import check_body
 from conclave.sdk.engine import AuditedHeader, Operation, Request
+from conclave.sdk.engine.recovery import NOT_IN_SNAPSHOTS
 from conclave.sdk.errors import (
     InvalidRequest,
     NotFound,
@@ -42,7 +43,6 @@ from conclave.sdk.errors import (
 )
 from conclave.sdk.fields.bodies import FIELDS_BYTES_MAX
 from conclave.sdk.messages import SnapshotAccess, Stream
-from conclave.sdk.recovery import NOT_IN_SNAPSHOTS
 
 PREFIX: Final = b"/v1/"
 UI_PREFIX: Final = b"/ui/"

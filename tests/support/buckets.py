@@ -42,7 +42,7 @@ class Bucket(Front):
         self._call("create_bucket")
         super().__init__(handler=_Handler)
 
-    def config(self, prefix="vault", **more):
+    def config(self, prefix: str = "vault", **more: object):
         """Return the fields of `snapshot-auto/config/NAME`."""
         return {
             "storage_type": "aws-s3",
@@ -57,7 +57,7 @@ class Bucket(Front):
             "aws_secret_access_key": SECRET_KEY,
         } | more
 
-    def url(self, prefix="vault"):
+    def url(self, prefix: str = "vault") -> str:
         return f"s3://{self.name}/{prefix}"
 
     @property

@@ -9,8 +9,8 @@ from typing_extensions import override
 
 from conclave.core.tokens.cubbyholes import cubbyhole_of
 from conclave.sdk import Context, InvalidRequest, Later, NotFound, Page, Response, list_names, operation
+from conclave.sdk.engine.recovery import SecretStore
 from conclave.sdk.fields.values import SENT_BYTES_MAX, stored_object
-from conclave.sdk.recovery import SecretStore
 
 
 class Cubbyhole(SecretStore):

@@ -21,9 +21,9 @@ from conclave.sdk import (
     operation,
     scan_names,
 )
+from conclave.sdk.engine.recovery import SecretStore
 from conclave.sdk.fields.values import SENT_BYTES_MAX, stored_object
 from conclave.sdk.formats import parse_seconds
-from conclave.sdk.recovery import SecretStore
 from conclave.sdk.search import Summary
 
 

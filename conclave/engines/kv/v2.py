@@ -54,10 +54,10 @@ from conclave.sdk import (
     operation,
     unsupported_operation,
 )
+from conclave.sdk.engine.recovery import SecretStore
 from conclave.sdk.fields.bodies import bounded, merge_patch
 from conclave.sdk.fields.values import SENT_BYTES_MAX, stored_json
 from conclave.sdk.formats import Seconds, SignedSeconds, format_duration, rfc3339
-from conclave.sdk.recovery import SecretStore
 from conclave.sdk.search import Summary
 
 DETAILED_MAX: Final = 256

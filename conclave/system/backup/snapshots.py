@@ -67,7 +67,7 @@ from conclave.storage.snapshot.archive import SEAL_LOCATION, Server, write_file
 from conclave.storage.snapshot.stream import SNAPSHOT_ID_BYTES, Pairs
 from conclave.storage.state.store import StateReader
 from conclave.storage.state.transaction import Transaction
-from conclave.system.backup.archiving.settings import ARCHIVES_KEY
+from conclave.system.backup.archive_settings import ARCHIVES_KEY
 from conclave.system.backup.founding import bounded, found_with
 from conclave.system.backup.opening import (
     StateCopy,

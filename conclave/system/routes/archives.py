@@ -19,8 +19,8 @@ from conclave.sdk.fields.marks import NOT_SECRET, common, confidential, keeps_om
 from conclave.sdk.hints import hints
 from conclave.sdk.listing import Page, list_keys
 from conclave.storage.errors import StorageError
+from conclave.system.backup.archive_settings import ArchiveSettings, read_archives, store_archives
 from conclave.system.backup.archiving.service import Archives
-from conclave.system.backup.archiving.settings import ArchiveSettings, read_archives, store_archives
 from conclave.system.lifecycle import Lifecycle
 
 ARCHIVES_MAX: Final = 8

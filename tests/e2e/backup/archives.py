@@ -6,6 +6,7 @@ import tempfile
 import time
 from datetime import UTC, datetime
 from pathlib import Path
+from typing import Any
 
 from tests.support.harness import Cluster, conclave, environment, wait_until
 
@@ -39,7 +40,7 @@ def wait_status(cluster, holds, what):
         raise
 
 
-def wait_archived(cluster):
+def wait_archived(cluster) -> Any:
     """Wait until the present time can be restored. An idle cluster would take a minute, so it gets writes."""
     now = time.time()
 

@@ -19,7 +19,25 @@ from conclave.storage.errors import StorageError
 from tests.migration.fuzz import main, mutated
 from tests.storage.archive.histories import History, replayed
 
-ODD_VALUES = [None, True, -1, 0, 1, 2, 9, (1 << 63) - 1, (1 << 64) - 1, 1.5, "", "../x", "\n", b"", b"\1", [], {}]
+ODD_VALUES: list[object] = [
+    None,
+    True,
+    -1,
+    0,
+    1,
+    2,
+    9,
+    (1 << 63) - 1,
+    (1 << 64) - 1,
+    1.5,
+    "",
+    "../x",
+    "\n",
+    b"",
+    b"\1",
+    [],
+    {},
+]
 
 
 def with_checksum(content):

@@ -1,4 +1,4 @@
 """Writes the cluster's archives: bases, and the segments between them. `storage/archive/` has their format.
 
-Start at `writer.py`. A node without an archive imports only `service.py` and `settings.py`.
+Start at `writer.py`. A node without an archive imports only `service.py`.
 """

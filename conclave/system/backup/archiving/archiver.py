@@ -17,10 +17,10 @@ from conclave.core.node.vault import Vault
 from conclave.formats.durations import NANOSECONDS
 from conclave.storage.archive.catalog import Archive
 from conclave.storage.errors import StorageError
+from conclave.system.backup.archive_settings import ArchiveSettings, read_archives
 from conclave.system.backup.archiving.buffer import Buffer
 from conclave.system.backup.archiving.chain import Chain
 from conclave.system.backup.archiving.locations import open_archive
-from conclave.system.backup.archiving.settings import ArchiveSettings, read_archives
 from conclave.system.backup.archiving.status import Status
 from conclave.system.backup.archiving.writer import Writer
 from conclave.system.backup.schedule import LOOK_SECONDS, failure_of

@@ -11,7 +11,7 @@ from typing import Final
 from conclave.storage.archive.catalog import Archive
 from conclave.storage.archive.segment import Segment
 from conclave.storage.errors import Corrupt, ObjectStoreError
-from conclave.system.backup.archiving.settings import ArchiveSettings
+from conclave.system.backup.archive_settings import ArchiveSettings
 
 TAKEN_OVER: Final = "another cluster has taken the archive over; stop that one, then write take_over=true"
 

@@ -16,7 +16,7 @@ from conclave.storage.archive.directory import DirectoryStore
 from conclave.storage.archive.objects import probe
 from conclave.storage.archive.s3 import S3Settings, S3Store
 from conclave.storage.errors import ObjectStoreError
-from conclave.system.backup.archiving.settings import ArchiveSettings
+from conclave.system.backup.archive_settings import ArchiveSettings
 from conclave.system.backup.schedule import NoSpace, require_space
 
 NOT_ALLOWED: Final = (

@@ -12,7 +12,7 @@ from conclave.core.state.view import StateView
 from conclave.sdk.errors import InvalidRequest
 from conclave.storage.errors import ObjectStoreError, StorageError
 from conclave.storage.state.overlay import PREFIX_BYTES
-from conclave.system.backup.archiving.settings import ARCHIVES_KEY, read_archives
+from conclave.system.backup.archive_settings import ARCHIVES_KEY, read_archives
 from conclave.system.backup.snapshots import Snapshots
 
 if TYPE_CHECKING:

@@ -7,7 +7,7 @@ from msgspec import Struct
 from conclave.formats.durations import NANOSECONDS
 from conclave.formats.timestamps import rfc3339
 from conclave.storage.archive.segment import Base, Header
-from conclave.system.backup.archiving.settings import ArchiveSettings
+from conclave.system.backup.archive_settings import ArchiveSettings
 
 
 class Status(Struct):

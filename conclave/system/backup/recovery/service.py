@@ -14,9 +14,9 @@ from conclave.core.node.vault import Vault
 from conclave.core.request.pipeline import call_handler
 from conclave.formats.globs import matches_glob
 from conclave.sdk.engine import Declaration, Engine, Operation, Request, Response
+from conclave.sdk.engine.recovery import NOT_IN_SNAPSHOTS
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.bodies import convert_fields
-from conclave.sdk.recovery import NOT_IN_SNAPSHOTS
 from conclave.system.backup.recovery.loaded import LoadedSnapshots
 from conclave.system.backup.recovery.mounts import MOUNTS, MountRecovery
 from conclave.system.backup.recovery.sources import Source, find_source

@@ -15,9 +15,9 @@ from conclave.core.context.request_context import RequestContext, core_context
 from conclave.core.node.forwarding import Executor, Reply
 from conclave.core.request.outcomes import LOST_IN_THE_MIDST, Outcome
 from conclave.sdk.engine import MountContext, Request, Response, Step
+from conclave.sdk.engine.recovery import SecretStore
 from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied, Sealed, Unavailable
 from conclave.sdk.listing import Page, list_merged
-from conclave.sdk.recovery import SecretStore
 from conclave.system.backup.recovery.sources import Source, is_copy, plan_at
 
 SECRETS_AT_ONCE: Final = 16

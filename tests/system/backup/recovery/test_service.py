@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
+from conclave.sdk.engine.recovery import NOT_IN_SNAPSHOTS
 from conclave.sdk.errors import PermissionDenied
-from conclave.sdk.recovery import NOT_IN_SNAPSHOTS
 from tests.clients import auth_of, rejection
 from tests.support.fakes import data_of, on_loop, started_standby, started_vault
 from tests.system.loaded_snapshots import Past, loaded, put, value_in

@@ -3,7 +3,9 @@
 from abc import ABC, abstractmethod
 from typing import ClassVar, Final
 
-from conclave.sdk.engine import Context, Engine, Response
+from conclave.sdk.engine.base import Engine
+from conclave.sdk.engine.contexts import Context
+from conclave.sdk.engine.responses import Response
 
 NOT_IN_SNAPSHOTS: Final = "this path does not support loaded snapshots"
 

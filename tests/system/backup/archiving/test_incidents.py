@@ -1,0 +1,44 @@
+"""Incidents that must neither end an archive silently, nor prevent a restore."""
+
+import shutil
+
+from conclave.sdk.engine import Response
+from conclave.system.backup.archiving import writer
+from conclave.system.backup.archiving.settings import ARCHIVES_KEY
+from tests.core.node.test_corruption import change, flipped
+from tests.support.fakes import on_loop, started_vault
+from tests.system.backup.archiving.archived import archived
+from tests.system.snapshot_files import DRY_RUN, reported, restore, saved, saved_before, value
+
+
+@on_loop
+async def test_a_restore_repairs_a_state_whose_archive_settings_are_damaged(tmp_path):
+    async with archived(tmp_path) as node:
+        fake, file = node.fake, await saved_before(node.fake)
+        change(fake, [(ARCHIVES_KEY, flipped(fake.store.reading().get(ARCHIVES_KEY)))])
+
+        assert await restore(fake, file) == Response()
+
+        assert await value(fake) == "before"
+
+
+@on_loop
+async def test_the_loss_of_all_objects_is_reported(tmp_path):
+    async with archived(tmp_path) as node:
+        url = (await node.status(lambda it: it["last_verified_time"]))["last_snapshot_url"]
+
+        shutil.rmtree(node.path)
+        node.fake.clock.advance(writer.CHECK_SECONDS)
+
+        await node.status(lambda it: it["last_snapshot_url"] not in ("", url) and it["last_verified_time"])
+        await node.archives.flush()
+        status = await node.status()
+        assert status["last_snapshot_error"] or status["gaps"]
+
+
+@on_loop
+async def test_a_forced_restore_says_that_it_ends_an_archive(tmp_path):
+    async with archived(tmp_path) as node, started_vault() as other:
+        report = await reported(node.fake, await saved(other), DRY_RUN, force="true")
+
+        assert "archive" in " ".join(report.warnings).lower()

@@ -26,6 +26,7 @@ from conclave.core.node.vault import Vault
 from conclave.formats.timestamps import rfc3339
 from conclave.sdk.engine import Context, Engine, Request, Response, operation
 from conclave.sdk.errors import InvalidRequest, RequestError, Unavailable
+from conclave.sdk.fields.bodies import convert_fields
 from conclave.system.backup.snapshots import Snapshots
 from conclave.system.lifecycle import Lifecycle
 
@@ -43,6 +44,13 @@ class SaveParameters(Struct):
     salvage: Annotated[bool, Meta(description="Leave out damaged records instead of failing; their data is lost.")] = (
         False
     )
+
+
+class RestoreQuery(Struct):
+    """The parameters of a restore, whose body is the file."""
+
+    report: bool = False
+    force: bool = False  # only for a dry run
 
 
 class SnapshotOperations(Engine):
@@ -71,17 +79,18 @@ class SnapshotOperations(Engine):
     @operation("storage/raft/snapshot-dry-run", update=True, is_local=True, sudo=True)
     async def try_snapshot(self, ctx: Context) -> Response:
         """Say what the restore of a file would set back, and change nothing; `?force=true` accepts other keys."""
-        return await self._restore(ctx, is_forced=_is_set(ctx, "force"), is_dry=True)
+        return await self._restore(ctx, is_forced=_query(ctx).force, is_dry=True)
 
     async def initialize_from_snapshot(self, ctx: Context) -> Response:
         """Found a cluster with the state of a file."""
         if ctx.request.upload is None:
             raise InvalidRequest(NO_UPLOAD)
+        is_reported = _query(ctx).report
         date = rfc3339(await self.snapshots.found(ctx.request.upload, self.lifecycle))
-        return Response(warnings=[LOST_SINCE.format(date=date)]) if _is_set(ctx, "report") else Response()
+        return Response(warnings=[LOST_SINCE.format(date=date)]) if is_reported else Response()
 
     async def _restore(self, ctx: Context, *, is_forced: bool, is_dry: bool = False) -> Response:
-        is_reported = is_dry or _is_set(ctx, "report")
+        is_reported = is_dry or _query(ctx).report
         if is_reported and ctx.request.wrap_ttl_seconds:  # Wrapping could fail after the restore has succeeded.
             raise InvalidRequest(NOT_WRAPPED)
 
@@ -92,8 +101,8 @@ class SnapshotOperations(Engine):
         return await upload_to_leader(self.lifecycle.vault, ctx.request, restore)
 
 
-def _is_set(ctx: Context, parameter: str) -> bool:
-    return ctx.request.query.get(parameter, "false") != "false"
+def _query(ctx: Context) -> RestoreQuery:
+    return convert_fields(RestoreQuery, ctx.request.query)
 
 
 async def upload_to_leader(

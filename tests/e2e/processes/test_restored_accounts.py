@@ -118,8 +118,9 @@ def test_other_clients_get_an_empty_response_although_a_restore_sets_something_b
     else:
         (tmp_path / "file").write_bytes(content)
         variables = environment(tmp_path, VAULT_ADDR=node.address, VAULT_TOKEN=cluster.token)
+        command = program(name) if name == "vault" else name  # bao is beside this Python
         subprocess.run(
-            [program(name), "operator", "raft", "snapshot", "restore", tmp_path / "file"], env=variables, check=True
+            [command, "operator", "raft", "snapshot", "restore", tmp_path / "file"], env=variables, check=True
         )
 
     assert f"{name}/" not in cluster.get(node, "sys/mounts")

@@ -94,6 +94,7 @@ def test_a_restore_responds_with_nothing_unless_a_report_is_requested(teams):
     teams.lease("")
 
     assert teams.vault.run(restore(teams.vault.fake, content)) == Response()
+    assert teams.vault.run(reported(teams.vault.fake, content, report="0")) == Response()
 
 
 def test_expired_and_newer_tokens_are_no_setback(vault):

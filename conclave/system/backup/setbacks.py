@@ -28,8 +28,9 @@ from conclave.core.tokens.imported import BATCH_KEYS
 from conclave.core.tokens.store import REVOKED_PREFIXES, TokenRecord, is_valid
 from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine.restores import Compared, Loss
-from conclave.storage.errors import Full
+from conclave.storage.errors import Corrupt, Full
 from conclave.storage.state.scratch import no_space
+from conclave.system.backup.archive_settings import read_archives
 from conclave.system.backup.dropped_leases import DroppedLeases, paths_below, with_key
 from conclave.system.backup.opening import StateCopy
 
@@ -52,6 +53,7 @@ class Kind(StrEnum):
     DROPPED_LEASES = "dropped_leases"
     UNREVOKED_LEASES = "unrevoked_leases"
     RENEWED_LEASES = "renewed_leases"
+    ARCHIVES = "archives"
     NOT_COMPARED = "not_compared"
 
 
@@ -65,6 +67,7 @@ _SENTENCES: Final[dict[Kind | Loss, str]] = {
     Kind.DROPPED_LEASES: "Newer leases are dropped, and revoked in their external systems",
     Kind.UNREVOKED_LEASES: "Newer leases are dropped without a revocation; their secrets may stay valid",
     Kind.RENEWED_LEASES: "Renewed leases get their earlier expiry back, and are revoked then",
+    Kind.ARCHIVES: "The settings of archives become the snapshot's, so backups may stop; configure them again",
     Kind.NOT_COMPARED: "These parts cannot be compared with the snapshot, and their newer leases may not be revoked",
 }
 ADVICE: Final = "To get back a secret or a mount without setting back anything else, use `conclave recover`."
@@ -73,7 +76,8 @@ ADVICE: Final = "To get back a secret or a mount without setting back anything e
 class Setbacks:
     """The number of setbacks of each kind, and the first names."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, has_other_keys: bool) -> None:
+        self._advice = [] if has_other_keys else [ADVICE]
         self.counts: Counter[str] = Counter()
         self._names: dict[Kind | Loss, list[str]] = {kind: [] for kind in _SENTENCES}
 
@@ -99,7 +103,7 @@ class Setbacks:
             if shown := sorted(names)[:WARNED_NAMES_MAX]:
                 more = f" and {self.counts[kind] - len(shown)} more" if self.counts[kind] > len(shown) else ""
                 sentences.append(f"{_SENTENCES[kind]}: {', '.join(shown)}{more}")
-        return sentences and [*sentences, ADVICE]
+        return sentences and sentences + self._advice
 
 
 async def find_setbacks(vault: Vault, copy: StateCopy | None) -> Setbacks:
@@ -112,7 +116,13 @@ async def find_setbacks(vault: Vault, copy: StateCopy | None) -> Setbacks:
         Sealed: this node was sealed meanwhile.
         Full: the copy cannot be written.
     """
-    setbacks, live = Setbacks(), vault.view(vault.serving_keys(), vault.store.reading())
+    setbacks, live = Setbacks(has_other_keys=copy is None), vault.view(vault.serving_keys(), vault.store.reading())
+    try:
+        for name in read_archives(live):
+            if copy is None:
+                setbacks.add(Kind.ARCHIVES, name)
+    except Corrupt:
+        setbacks.add(Kind.ARCHIVES, "all (corrupt)")
     if vault.store.gate.fault:
         setbacks.add(Kind.NOT_COMPARED, "the whole state (corrupt)")
         return setbacks

@@ -450,6 +450,9 @@ def own_records(view: Transaction, keys: Keys, keyring: Keyring) -> dict[bytes, 
             own[key] = restored.encrypt_record(key, current.decrypt_record(key, stored))
         elif name in SHARE_BACKUPS:
             own[key] = None
-    stored = view.get(ARCHIVES_KEY)
-    own[ARCHIVES_KEY] = stored and restored.encrypt_record(ARCHIVES_KEY, current.decrypt_record(ARCHIVES_KEY, stored))
+    with contextlib.suppress(Corrupt):  # Then the snapshot's settings apply, and the report says so.
+        stored = view.get(ARCHIVES_KEY)
+        own[ARCHIVES_KEY] = stored and restored.encrypt_record(
+            ARCHIVES_KEY, current.decrypt_record(ARCHIVES_KEY, stored)
+        )
     return own

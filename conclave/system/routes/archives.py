@@ -213,5 +213,7 @@ def _store(ctx: RequestContext, name: str, before: ArchiveSettings | None, setti
         raise InvalidRequest(f"a cluster has at most {ARCHIVES_MAX} archives")
     if twin := next((other for other, each in others.items() if each.location == settings.location), None):
         raise InvalidRequest(f"the archive {twin!r} already has this path_prefix and file_prefix")
+    if settings.replaced_claim and (before is None or before.location != settings.location):
+        ctx.warn(f"after the next interval, retain={settings.retain} also deletes the previous owner's bases")
     store_archives(ctx.view, others | {name: settings})
     return Response()

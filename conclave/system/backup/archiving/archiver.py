@@ -10,14 +10,17 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
+from msgspec import structs
+
 from conclave.cluster.health import Check
 from conclave.cluster.replica import ArchiveStatus
 from conclave.core.local_node import Event
 from conclave.core.node.vault import Vault
+from conclave.core.state.state_machine import result_of
 from conclave.formats.durations import NANOSECONDS
 from conclave.storage.archive.catalog import Archive
 from conclave.storage.errors import StorageError
-from conclave.system.backup.archive_settings import ArchiveSettings, read_archives
+from conclave.system.backup.archive_settings import ArchiveSettings, read_archives, store_archives
 from conclave.system.backup.archiving.buffer import Buffer
 from conclave.system.backup.archiving.chain import Chain
 from conclave.system.backup.archiving.locations import open_archive
@@ -135,6 +138,19 @@ class Archiver:
         while True:
             await asyncio.sleep(LOOK_SECONDS)
             self._report()
+            if not self._vault.jobs.is_paused and any(
+                it.status.settings.ignores_pause for it in self._writers.values()
+            ):
+                await failure_of(self._heed_pauses(), "cannot update the settings of archives")
+
+    async def _heed_pauses(self) -> None:
+        """End `ignores_pause`: this cluster runs its jobs now, so a later node with `pause_jobs` may be its copy."""
+        store = self._vault.store
+        view = self._vault.view(self._vault.serving_keys(), store.writing())
+        store_archives(
+            view, {name: structs.replace(it, ignores_pause=False) for name, it in read_archives(view).items()}
+        )
+        await result_of(partial(store.commit, view.transaction))
 
     def _report(self) -> None:
         """Announce the archives, report their health, and trim the buffer."""

@@ -2,8 +2,8 @@
 
 * A regular base is read back, and compared with the replay of the previous one, before a segment names it. So each leader
   knows that it is verified.
-* The base of a reset has nothing to be compared with. It does not start retention: after a restore, the old history is needed
-  most. Only in an archive without segments is it enough to read a base back.
+* The base of a reset has nothing to be compared with. It neither starts retention nor counts for it: after a restore, the old
+  history is needed most. In an archive without segments it is enough to read a base back, unless it is a claim's.
 """
 
 import contextlib
@@ -105,20 +105,22 @@ class Bases:
     async def delete_old(self, periods: list[Period]) -> None:
         """Delete what lies before the retained bases, which end with the newest verified one."""
         settings, bases = self._status.settings, [period.base for period in periods]
-        while bases and not self._starts_retention(bases[-1]):
+        while bases and not self._starts_retention(bases[-1], periods[-1].last):
             bases.pop()
         if not bases or periods[-1].last.owner != settings.owner:
             return
-        self._status.bases = kept = [period.base for period in periods[len(expired(bases, settings.retain)) :]]
+        counted = [base for base in bases if not (base.is_reset and settings.sync_interval_seconds)]
+        oldest = counted[len(expired(counted, settings.retain))] if len(counted) >= settings.retain else bases[0]
+        self._status.bases = kept = [period.base for period in periods[bases.index(oldest) :]]
         # Interrupted uploads leave bases that no segment names. A newer one may be in progress.
         older = {name for name in await self._archive.bases() if name < bases[-1].name}
         await self._archive.store.delete(sorted(older - {base.name for base in kept}))
         await self._archive.delete_segments(before=kept[0].first_segment, keep=periods[-1].last.claims)
 
-    def _starts_retention(self, base: Base) -> bool:
-        return not base.is_reset or (
-            base.name == self.verified_name and not self._status.settings.sync_interval_seconds
-        )
+    def _starts_retention(self, base: Base, head: Header) -> bool:
+        if base.is_reset and not self._status.settings.sync_interval_seconds:
+            return base.name == self.verified_name and base.segment not in head.claims
+        return not base.is_reset
 
 
 def _encoded_records(replay: Replay) -> Iterator[bytes]:

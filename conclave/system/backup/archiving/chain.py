@@ -33,6 +33,7 @@ class Chain:
         self.is_broken = self.is_taken_over = False
         self._settings = settings
         self._is_current = self._has_written = False
+        self._lost_checksum = b""  # of a head that has vanished, and may return with its share
 
     @property
     def tip(self) -> Segment | None:
@@ -67,6 +68,7 @@ class Chain:
             if found and self._is_of_another(found):
                 self.is_taken_over = True
                 raise ObjectStoreError(TAKEN_OVER)
+            self._lost_checksum = self.head.checksum if self.head else self._lost_checksum
             self.head, self.is_broken = found, self.is_broken or self._has_written
 
     def _is_of_another(self, found: Segment) -> bool:
@@ -74,7 +76,8 @@ class Chain:
         if header.owner != self._settings.owner:
             return header.claims[-1] != self._settings.replaced_claim
         # A copy of this cluster's disk or store has the same id.
-        return self._has_written and header.number > (self.head.header.number if self.head else 0)
+        is_later = header.number > (self.head.header.number if self.head else 0)
+        return self._has_written and is_later and found.checksum != self._lost_checksum
 
     async def send(self) -> bool:
         """Upload the unsent segments; return False if another segment was first, after which they are dropped."""

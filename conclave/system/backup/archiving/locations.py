@@ -32,7 +32,9 @@ NO_CONDITIONS: Final = (
 )
 
 
-async def open_archive(settings: ArchiveSettings, allowed_paths: Sequence[Path]) -> Archive:
+async def open_archive(
+    settings: ArchiveSettings, allowed_paths: Sequence[Path], *, may_create: bool = False
+) -> Archive:
     """Return the archive that the settings name, or raise `ObjectStoreError`."""
     if settings.storage_type != "local":
         bucket = await asyncio.to_thread(S3Store, convert(settings.aws, S3Settings), settings.path_prefix)
@@ -40,7 +42,7 @@ async def open_archive(settings: ArchiveSettings, allowed_paths: Sequence[Path])
     path = Path(settings.path_prefix)
     if not path.is_absolute() or ".." in path.parts or not settings.path_prefix.isprintable():
         raise ObjectStoreError(NOT_ALLOWED)
-    directory = _LimitedDirectory(settings, allowed_paths)
+    directory = _LimitedDirectory(settings, allowed_paths, may_create=may_create)
     await directory.resolve()
     return directory.archive
 
@@ -56,7 +58,7 @@ async def checked(
     Raises:
         InvalidRequest, StorageError: the place cannot be used.
     """
-    archive = await open_archive(structs.replace(settings, local_max_space=0), allowed_paths)
+    archive = await open_archive(structs.replace(settings, local_max_space=0), allowed_paths, may_create=True)
     head, url = await archive.head(), archive.store.url()
     is_free = head is None or (head.header.owner == cluster_id and (settings.ignores_pause or not is_paused))
     if is_free or takes_over:
@@ -76,12 +78,16 @@ async def checked(
 
 
 class _LimitedDirectory(DirectoryStore):
-    """A directory that stays within `allowed_paths` and `local_max_space`, and leaves space for the node's own data."""
+    """A directory that stays within `allowed_paths` and `local_max_space`, and leaves space for the node's own data.
 
-    def __init__(self, settings: ArchiveSettings, allowed_paths: Sequence[Path]) -> None:
+    Only its configuration creates it. Later, a missing directory is an outage, such as an unmounted share.
+    """
+
+    def __init__(self, settings: ArchiveSettings, allowed_paths: Sequence[Path], *, may_create: bool) -> None:
         super().__init__(Path(settings.path_prefix))
         self.archive = Archive(self, settings.file_prefix)
         self._allowed_paths = allowed_paths
+        self._may_create = may_create
         self._bytes_max = settings.local_max_space
         self._stored_bytes: int | None = None  # None: to be measured
         self._uploading_bytes = 0
@@ -110,11 +116,25 @@ class _LimitedDirectory(DirectoryStore):
         for directory in (self._path, self._path / self.archive.segment_directory):
             if not any(map(Path(os.path.realpath(directory)).is_relative_to, allowed)):
                 raise ObjectStoreError(NOT_ALLOWED)
+        if not (self._may_create or self._path.is_dir()):
+            raise ObjectStoreError(f"{self._path} is missing; mount it, or write the settings again to create it")
         try:
             if wanted_bytes:
                 require_space(self._path, wanted_bytes)
         except NoSpace as error:
             raise ObjectStoreError(str(error)) from error
+
+    @override
+    async def read(self, name: str) -> bytes | None:
+        if (content := await super().read(name)) is None:
+            await self.check()
+        return content
+
+    @override
+    async def list(self, directory: str = "", *, after: str = "", before: str = "") -> dict[str, int]:
+        if not (sizes := await super().list(directory, after=after, before=before)):
+            await self.check()
+        return sizes
 
     @override
     async def create(self, name: str, data: bytes) -> bool:

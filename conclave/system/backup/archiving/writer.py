@@ -43,6 +43,7 @@ SEGMENT_RETRY_SECONDS: Final = 3.0
 """The longest pause after a failed segment."""
 CLOCK_STEP_NS_MAX: Final = 60 * NANOSECONDS
 """If the wall clock goes back further, a reset lets the archive's dates go back, too."""
+LOST: Final = "objects of the archive are lost, so it starts again with a new base; earlier times may be gone"
 SLOW: Final = f"the newest writes are not archived, because an upload takes more than {SLOW_SECONDS:.0f} seconds"
 
 
@@ -176,7 +177,10 @@ class Writer:
             if self.writes_segments:
                 await self._catch_up(is_forced=bool(waiters))
                 self._start("bases", self._renew_base)
-            elif self._own_tip() is None or self._is_base_due():
+            elif self._own_tip() is None:
+                await self._reset()
+            elif self._is_base_due():
+                self.status.faults["verification"] = ""
                 await self._reset()
         finally:
             slow.cancel()
@@ -199,6 +203,9 @@ class Writer:
             self._checked_seconds = now_seconds
             await self._chain.check()
         await self._chain.refresh()
+        if self._chain.is_broken and not self.status.faults.get("verification"):
+            log.error("archiving failed", extra={"reason": LOST})
+            self.status.faults["verification"] = LOST
         await self._send()
 
     async def _send(self) -> bool:

@@ -3,8 +3,8 @@
 import shutil
 
 from conclave.sdk.engine import Response
+from conclave.system.backup.archive_settings import ARCHIVES_KEY
 from conclave.system.backup.archiving import writer
-from conclave.system.backup.archiving.settings import ARCHIVES_KEY
 from tests.core.node.test_corruption import change, flipped
 from tests.support.fakes import on_loop, started_vault
 from tests.system.backup.archiving.archived import archived
@@ -28,6 +28,7 @@ async def test_the_loss_of_all_objects_is_reported(tmp_path):
         url = (await node.status(lambda it: it["last_verified_time"]))["last_snapshot_url"]
 
         shutil.rmtree(node.path)
+        node.path.mkdir()
         node.fake.clock.advance(writer.CHECK_SECONDS)
 
         await node.status(lambda it: it["last_snapshot_url"] not in ("", url) and it["last_verified_time"])

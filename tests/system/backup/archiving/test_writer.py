@@ -1,7 +1,6 @@
 """An archive restores each time exactly, or reports why it cannot."""
 
 import asyncio
-import shutil
 
 import pytest
 from msgspec import structs
@@ -11,6 +10,7 @@ from conclave.sdk.engine import Response
 from conclave.storage.archive.catalog import Archive
 from conclave.storage.archive.segment import next_segment
 from conclave.storage.errors import NotArchived, ObjectStoreError
+from conclave.system.backup.archive_settings import read_archives
 from conclave.system.backup.archiving import buffer, writer
 from conclave.system.backup.archiving.service import summaries
 from tests.support.fakes import on_loop, started_standby, started_vault
@@ -306,14 +306,77 @@ async def test_a_failed_comparison_deletes_nothing_and_the_archive_starts_again(
 
 
 @on_loop
-async def test_an_emptied_archive_is_filled_again(tmp_path):
+async def test_a_vanished_directory_is_not_created_again_and_continues_when_it_returns(tmp_path):
     async with archived(tmp_path) as node:
-        url = (await node.status(lambda it: it["last_verified_time"]))["last_snapshot_url"]
+        away = node.path.rename(tmp_path / "away")
+        moment = await node.write("a")
 
-        shutil.rmtree(node.path)
-        node.fake.clock.advance(writer.CHECK_SECONDS)
+        await node.status(lambda it: it["consecutive_errors"] > 2, state="failing")
 
-        await node.status(lambda it: it["last_snapshot_url"] not in ("", url), state="running")
+        assert not node.path.exists()
+        away.rename(node.path)
+        assert (await node.caught_up())["gaps"] == []
+        assert await node.restores(moment)
+
+
+@on_loop
+async def test_an_emptied_archive_is_filled_again_and_its_return_is_no_claim(tmp_path):
+    async with archived(tmp_path, sync_interval="1h") as node:
+        for _ in range(5):
+            await node.archives.flush()
+        await node.status(lambda it: it["last_verified_time"])
+        (tmp_path / "empty").mkdir()
+
+        for away, back in (("full", "empty"), ("empty", "full")):
+            node.path.rename(tmp_path / away)
+            (tmp_path / back).rename(node.path)
+            node.fake.clock.advance(writer.CHECK_SECONDS)
+            await node.archives.flush()
+            await node.status(state="failing", reason=writer.LOST)
+
+        await node.next_base()
+        await node.status(state="running")
+
+
+@on_loop
+async def test_the_bases_of_restores_do_not_count_for_retention(tmp_path):
+    async with archived(tmp_path, retain=2) as node:
+        [first] = node.files("snap")
+        await node.next_base()
+        moment, file = await node.write("a"), await saved(node.fake)
+        for _ in range(2):
+            await restore(node.fake, file)
+            await node.caught_up()
+
+        await node.next_base()
+
+        await come_true(lambda: not first.exists())
+        assert await node.restores(moment)
+
+
+@on_loop
+async def test_a_claim_warns_of_retention_and_deletes_nothing(tmp_path):
+    async with archived(tmp_path) as old, started_vault() as fake:
+        new, oldest = Archived(fake, tmp_path), (await old.status())["oldest_time"]
+        fake.clock.advance(10)
+
+        outcome = await fake.write(CONFIG, new.fields | {"take_over": True, "sync_interval": 0, "retain": 1})
+
+        assert "retain=1" in outcome.warnings[0]
+        assert (await new.status())["oldest_time"] == oldest
+
+
+@on_loop
+async def test_an_archive_from_a_paused_node_heeds_pause_jobs_once_the_cluster_has_run_without(tmp_path):
+    async with started_vault() as fake:
+        node, fake.vault.jobs.is_paused = Archived(fake, tmp_path), True
+        await node.configure()
+        await node.caught_up()
+
+        fake.vault.jobs.is_paused = False
+
+        await come_true(lambda: not read_archives(fake.view())["main"].ignores_pause)
+        await node.caught_up()
 
 
 @on_loop

@@ -16,6 +16,10 @@ from conclave.system.backup.archive_settings import ArchiveSettings
 TAKEN_OVER: Final = "another cluster has taken the archive over; stop that one, then write take_over=true"
 
 
+class TakenOver(ObjectStoreError):
+    """Another cluster writes to the archive, unless this node has a successor of which it does not know yet."""
+
+
 class Chain:
     """Appends segments to one archive. It holds no keys. Its coroutines raise `StorageError`.
 
@@ -23,14 +27,13 @@ class Chain:
         head: the last stored segment.
         unsent: the segments after it.
         is_broken: whether objects are lost or damaged, so that only a new base helps.
-        is_taken_over: whether another cluster writes to the archive. This is final.
     """
 
     def __init__(self, archive: Archive, settings: ArchiveSettings) -> None:
         self.archive = archive
         self.head: Segment | None = None
         self.unsent: deque[Segment] = deque()
-        self.is_broken = self.is_taken_over = False
+        self.is_broken = False
         self._settings = settings
         self._is_current = self._has_written = False
         self._lost_checksum = b""  # of a head that has vanished, and may return with its share
@@ -66,8 +69,7 @@ class Chain:
         elif (found and found.checksum) != (self.head and self.head.checksum):
             self.unsent.clear()
             if found and self._is_of_another(found):
-                self.is_taken_over = True
-                raise ObjectStoreError(TAKEN_OVER)
+                raise TakenOver(TAKEN_OVER)
             self._lost_checksum = self.head.checksum if self.head else self._lost_checksum
             self.head, self.is_broken = found, self.is_broken or self._has_written
 
@@ -80,12 +82,11 @@ class Chain:
         return self._has_written and is_later and found.checksum != self._lost_checksum
 
     async def send(self) -> bool:
-        """Upload the unsent segments; return False if another segment was first, after which they are dropped."""
+        """Upload the unsent segments; return False if another segment was first, after which `refresh` is due."""
         while self.unsent:
             self._is_current = False
             if not await self.archive.append(self.unsent[0], is_conditional=self._settings.is_conditional):
                 self.unsent.clear()
-                await self.refresh()
                 return False
             self._advance()
             self._is_current = True

@@ -26,7 +26,7 @@ from conclave.storage.archive.segment import Base, Entry, Header, Position, next
 from conclave.storage.errors import Corrupt, SnapshotMismatch, WrongKey
 from conclave.system.backup.archiving.bases import Bases
 from conclave.system.backup.archiving.buffer import Buffer, position_of
-from conclave.system.backup.archiving.chain import TAKEN_OVER, Chain
+from conclave.system.backup.archiving.chain import Chain, TakenOver
 from conclave.system.backup.archiving.status import Status
 from conclave.system.backup.schedule import LOOK_SECONDS, RETRY_SECONDS, Timer, failure_of
 from conclave.system.backup.snapshots import Snapshots
@@ -150,8 +150,7 @@ class Writer:
         while True:
             fault = status.faults[work] = await failure_of(step(), "archiving failed", status.faults.get(work, ""))
             status.consecutive_errors = status.consecutive_errors + bool(fault) if status.fault else 0
-            if self._is_open and self._chain.is_taken_over:
-                status.pause = TAKEN_OVER
+            if status.pause:
                 self._cancel(*self._tasks)
             if fault:
                 self.is_known.set()
@@ -182,6 +181,10 @@ class Writer:
             elif self._is_base_due():
                 self.status.faults["verification"] = ""
                 await self._reset()
+        except TakenOver as error:
+            await self._confirmed_date_ns()
+            self.status.pause = str(error)
+            raise
         finally:
             slow.cancel()
             for waiter in waiters:
@@ -211,7 +214,9 @@ class Writer:
     async def _send(self) -> bool:
         """Like `Chain.send`, and note how far the archive has come."""
         try:
-            return await self._chain.send()
+            is_sent = await self._chain.send()
+            await self._chain.refresh()
+            return is_sent
         finally:
             head = self._chain.head
             is_own = head is not None and head.header.owner == self._settings.owner

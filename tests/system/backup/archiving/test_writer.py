@@ -415,3 +415,15 @@ async def test_a_failing_archive_does_not_hold_up_another(tmp_path):
         await node.caught_up()
         assert await node.restores(moment)
         assert node.fake.pipeline.metrics.archive_failing.values == {"main": 0, "main2": 1}
+
+
+@on_loop
+async def test_a_deposed_leader_does_not_take_its_successor_for_another_cluster(tmp_path, caplog):
+    async with archived(tmp_path, sync_interval="1h") as node:
+        await node.write("a")
+        await append_as_a_copy(node, term=9)
+
+        node.fake.replica.follow()
+        await node.archives.stop()
+
+    assert [record for record in caplog.records if record.levelname == "ERROR"] == []

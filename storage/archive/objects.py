@@ -50,6 +50,7 @@ async def probe(store: ObjectStore) -> bool:
         ObjectStoreError: the store cannot hold an archive.
     """
     name = f"probe-{os.urandom(8).hex()}"
+    await store.list()  # first, because the errors of an upload to S3 do not name the network fault
     await store.upload(name, one_piece(b"first"))
     try:
         if name not in await store.list() or await store.read(name) != b"first":

@@ -36,7 +36,10 @@ def test_a_restore_without_a_report_prints_nothing(server, restore):
     assert restore() == restore("-format=json") == (0, "", "")
 
 
-def test_a_server_without_a_dry_run_is_not_asked_to_restore(server, restore):
+@pytest.mark.parametrize(("status", "error"), [(404, "unsupported path"), (400, "failed to parse JSON input")])
+def test_a_server_without_a_dry_run_is_not_asked_to_restore(server, restore, status, error):
+    server.respond(f"POST {ROUTE}-dry-run", status, {"errors": [error]})
+
     code, _, err = restore("-dry-run")
 
     assert (code, [each.path for each in server.seen]) == (2, [f"{ROUTE}-dry-run"])

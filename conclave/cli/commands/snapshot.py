@@ -173,7 +173,7 @@ def _dry_run(call: Call, source: Path, *, is_forced: bool) -> int:
         try:  # It has its own path, because other servers would ignore a parameter, and restore.
             report = _upload(call, source, "snapshot-dry-run", {"force": "true"} if is_forced else {})
         except Rejected as error:
-            if error.status in {404, 405}:
+            if error.status in {404, 405} or "JSON input" in error.cause:  # They parse the body of an unknown path.
                 raise ServerError("this server has no dry run of a restore; nothing has changed") from error
             raise
     if not show_document(call, report):

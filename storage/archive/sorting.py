@@ -6,8 +6,8 @@ in memory. Source: Knuth, The Art of Computer Programming, section 5.4.
 
 import contextlib
 from bisect import bisect_right
-from collections.abc import Iterator, Sequence
-from operator import itemgetter
+from collections.abc import Iterator
+from itertools import accumulate
 from pathlib import Path
 from typing import IO, Final
 
@@ -17,16 +17,16 @@ from conclave.storage.checksums import checksum
 from conclave.storage.errors import Corrupt, Full
 from conclave.storage.snapshot.archive import new_spool
 from conclave.storage.snapshot.stream import Pairs
-from conclave.storage.state.writeset import WriteSet
+from conclave.storage.state.writeset import KEY_BYTES_MIN, WriteSet
 
 RUN_BYTES: Final = 8 << 20
-"""Changes of this encoded size are sorted at once, which stops other threads for some tens of milliseconds."""
+"""Changes of this encoded size are sorted at once, which stops other threads for up to about a tenth of a second."""
 BLOCK_BYTES: Final = 64 << 10
 """The merge holds up to two blocks of each run."""
 
-_Change = tuple[bytes, bytes | None]  # None deletes the record
-_decode_block = msgpack.Decoder(list[_Change]).decode
-_key = itemgetter(0)
+_Block = tuple[list[bytes], list[bytes | None]]
+"""Keys and their values; None deletes a record. Two lists are faster than a tuple for each change."""
+_decode_block = msgpack.Decoder(_Block).decode
 
 
 class SortedChanges:
@@ -53,9 +53,10 @@ class SortedChanges:
 
     def applied_to(self, records: Iterator[Pairs]) -> Iterator[Pairs]:
         """Yield the records with the changes, in order. Some lists are empty."""
-        cursors = [_Cursor(records), *map(_Cursor, map(self._read_run, self._runs)), _Cursor(self._newest_blocks())]
+        base: Iterator[_Block] = (([key for key, _ in pairs], [value for _, value in pairs]) for pairs in records)
+        cursors = [_Cursor(base), *map(_Cursor, map(self._read_run, self._runs)), _Cursor(self._newest_blocks())]
         while cursors := [cursor for cursor in cursors if cursor.fill()]:
-            last_key = min(cursor.changes[-1][0] for cursor in cursors)
+            last_key = min(cursor.keys[-1] for cursor in cursors)
             merged: dict[bytes, bytes | None] = {}
             for cursor in cursors:
                 merged.update(cursor.take(last_key))
@@ -74,18 +75,16 @@ class SortedChanges:
         file.flush()
         self._newest, self._newest_bytes = {}, 0
 
-    def _newest_blocks(self) -> Iterator[list[_Change]]:
-        block, size_bytes = [], 0
-        for key in sorted(self._newest):
-            value = self._newest[key]
-            block.append((key, value))
-            size_bytes += len(key) + len(value or b"")
-            if size_bytes >= BLOCK_BYTES:
-                yield block
-                block, size_bytes = [], 0
-        yield block
+    def _newest_blocks(self) -> Iterator[_Block]:
+        keys = sorted(self._newest)
+        values = list(map(self._newest.__getitem__, keys))
+        ends, start = list(accumulate([KEY_BYTES_MIN + len(value or b"") for value in values])), 0
+        while start < len(keys):
+            end = bisect_right(ends, ends[start] + BLOCK_BYTES)
+            yield keys[start:end], values[start:end]
+            start = end
 
-    def _read_run(self, run: list[tuple[int, int, int]]) -> Iterator[list[_Change]]:
+    def _read_run(self, run: list[tuple[int, int, int]]) -> Iterator[_Block]:
         assert self._file is not None, "runs are in the file"
         for offset, length, expected in run:
             self._file.seek(offset)
@@ -97,20 +96,22 @@ class SortedChanges:
 class _Cursor:
     """The next changes of one run."""
 
-    def __init__(self, blocks: Iterator[Sequence[_Change]]) -> None:
+    def __init__(self, blocks: Iterator[_Block]) -> None:
         self._blocks = blocks
         self._count_min = 0
-        self.changes: list[_Change] = []
+        self.keys: list[bytes] = []
+        self._values: list[bytes | None] = []
 
     def fill(self) -> bool:
         """Return whether changes are left. It keeps half a block ready, so that a step of the merge advances all runs."""
-        while len(self.changes) <= self._count_min and (block := next(self._blocks, None)) is not None:
-            self.changes += block
-            self._count_min = len(block) // 2
-        return bool(self.changes)
+        while len(self.keys) <= self._count_min and (block := next(self._blocks, None)) is not None:
+            self.keys += block[0]
+            self._values += block[1]
+            self._count_min = len(block[0]) // 2
+        return bool(self.keys)
 
-    def take(self, last_key: bytes) -> list[_Change]:
-        end = bisect_right(self.changes, last_key, key=_key)
-        taken = self.changes[:end]
-        del self.changes[:end]
+    def take(self, last_key: bytes) -> Iterator[tuple[bytes, bytes | None]]:
+        end = bisect_right(self.keys, last_key)
+        taken = zip(self.keys[:end], self._values[:end], strict=True)
+        del self.keys[:end], self._values[:end]
         return taken

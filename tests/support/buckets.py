@@ -11,6 +11,7 @@ import secrets
 import signal
 import threading
 from http.server import BaseHTTPRequestHandler
+from pathlib import Path
 
 import botocore.config
 import botocore.exceptions
@@ -186,12 +187,14 @@ def _seaweedfs():
     keys = {"accessKey": ACCESS_KEY, "secretKey": SECRET_KEY}
     users = {"identities": [{"name": "vault", "credentials": [keys], "actions": ["Admin", "Read", "Write", "List"]}]}
     names = ["s3.port.grpc", *(f"{part}.port{end}" for part in ("master", "volume", "filer") for end in ("", ".grpc"))]
+    ports = free_ports(len(names))
     try:
         process.start(
             weed, "server", "-s3", "-master.telemetry=false", "-ip=127.0.0.1", "-ip.bind=127.0.0.1",
             f"-dir={process.directory}", "-volume.max=1000", "-master.volumeSizeLimitMB=1024", "-s3.port.iceberg=0",
             f"-s3.port={process.port}", f"-s3.config={process.write('s3.json', json.dumps(users))}",
-            *(f"-{name}={port}" for name, port in zip(names, free_ports(len(names)), strict=True)),
+            "-filer.localSocket=filer.sock", "-s3.localSocket=s3.sock", "-volume.minFreeSpace=0",
+            *(f"-{name}={port}" for name, port in zip(names, ports, strict=True)),
         )  # fmt: skip
         server = S3Server(process.port, contextlib.nullcontext())
         wait_until(server.stores_objects, "SeaweedFS stores objects", poll_seconds=0.5)
@@ -199,3 +202,5 @@ def _seaweedfs():
     finally:
         process.stop(signal.SIGKILL)
         process.remove()
+        for name, port in zip(names, ports, strict=True):  # No flag moves these sockets.
+            Path(f"/tmp/seaweedfs-{name.partition('.')[0]}-grpc-{port}.sock").unlink(missing_ok=True)

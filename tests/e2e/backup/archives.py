@@ -45,6 +45,7 @@ def wait_archived(cluster) -> Any:
     now = time.time()
 
     def is_archived(found):
+        assert "failed its verification" not in found["reason"]  # A new base would soon hide that.
         write(cluster, "cubbyhole/progress", at=now)
         return found["state"] == "running" and seconds_of(found["newest_time"]) > now
 

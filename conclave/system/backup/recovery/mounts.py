@@ -139,7 +139,7 @@ class MountRecovery:
 
 def _mount_path(ctx: RequestContext) -> str:
     path = normalize(ctx.request.path.removeprefix(MOUNTS), is_auth=False)
-    if not ctx.request.path.startswith(MOUNTS) or is_auth_path(path) or path in FIXED_PATHS:
+    if not path or not ctx.request.path.startswith(MOUNTS) or is_auth_path(path) or path in FIXED_PATHS:
         raise InvalidRequest(f'"{ctx.request.path}" is not the mount of a secrets engine that can be disabled')
     return path
 

@@ -37,7 +37,6 @@ class Recovery(Engine):
     """Reads and recovers from the loaded snapshots of one node. It is never mounted."""
 
     type = "recovery"
-    calls_outside = True  # So a standby waits until the request's deadline.
 
     def __init__(self, vault: Vault) -> None:
         self.loaded = LoadedSnapshots(vault)
@@ -49,7 +48,10 @@ class Recovery(Engine):
         assert request.snapshot is not None, "the planner has checked that"
         handler = "recover" if request.operation is Operation.RECOVER else "read"
         is_granted = request.operation is Operation.READ and request.path == _FILTERED_BY_POLICIES
-        declared = Declaration("{snapshot}", request.operation, handler, writes=True, is_granted=is_granted)
+        # With `calls_outside`, a standby waits until the request's deadline.
+        declared = Declaration(
+            "{snapshot}", request.operation, handler, writes=True, is_granted=is_granted, calls_outside=True
+        )
         arguments = {"snapshot_id": request.snapshot.snapshot_id}
         return structs.replace(plan, engine=self, declaration=declared, arguments=arguments, rejection=None)
 

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from conclave.sdk.engine.recovery import NOT_IN_SNAPSHOTS
-from conclave.sdk.errors import PermissionDenied
+from conclave.sdk.errors import InvalidRequest, PermissionDenied
 from tests.clients import auth_of, rejection
 from tests.support.fakes import data_of, on_loop, started_standby, started_vault
 from tests.system.loaded_snapshots import Past, loaded, put, value_in
@@ -25,6 +25,24 @@ async def test_a_disabled_mount_is_read_and_listed() -> None:
         assert value_in(await past.read("secret/data/a")) == "old"
         assert data_of(await past.read("secret/metadata", list=1))["keys"] == ["a"]
         assert "secret/" in data_of(await past.read("sys/mounts"))
+
+
+@on_loop
+async def test_a_drill_with_paused_jobs_reads_and_recovers() -> None:
+    async with started_vault() as fake:
+        await put(fake, "old", "secret/data/a")
+        past = await loaded(fake)
+
+        fake.vault.jobs.is_paused = True
+
+        assert value_in(await past.read("secret/data/a")) == "old"
+        assert data_of(await past.recover("secret/data/a"))["version"] == 2
+
+
+@on_loop
+async def test_the_recovery_of_a_mount_needs_its_path() -> None:
+    async with started_vault() as fake:
+        assert isinstance(await (await loaded(fake)).recover("sys/mounts/"), InvalidRequest)
 
 
 @on_loop

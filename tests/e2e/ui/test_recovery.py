@@ -1,5 +1,6 @@
 """Recovery in a browser, through a standby."""
 
+import pytest
 from playwright.sync_api import expect
 
 from tests.e2e.ui.browser import confirm, faults_of, sign_in
@@ -7,6 +8,7 @@ from tests.support.harness import wait_until
 from tests.support.ui import running_site
 
 
+@pytest.mark.ui
 def test_a_person_picks_a_time_and_recovers_a_secret_a_folder_and_a_mount(new_page, bucket, tmp_path):
     with running_site(tmp_path, 2) as site:
         site.write("secret/data/team/db", data={"password": "before"})

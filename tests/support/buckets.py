@@ -43,7 +43,7 @@ class Bucket(Front):
         self._call("create_bucket")
         super().__init__(handler=_Handler)
 
-    def config(self, prefix: str = "vault", **more: object):
+    def config(self, prefix: str = "vault", **more: object) -> dict[str, object]:
         """Return the fields of `snapshot-auto/config/NAME`."""
         return {
             "storage_type": "aws-s3",

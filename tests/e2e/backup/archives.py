@@ -40,7 +40,7 @@ def wait_status(cluster, holds, what):
         raise
 
 
-def wait_archived(cluster) -> Any:
+def wait_archived(cluster: Any) -> Any:
     """Wait until the present time can be restored. An idle cluster would take a minute, so it gets writes."""
     now = time.time()
 

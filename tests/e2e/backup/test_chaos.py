@@ -116,3 +116,7 @@ def test_a_time_in_a_gap_gives_no_file(lost, tmp_path):
 
 def test_the_bucket_got_no_key_name_or_value(lost):
     assert lost.run.leaks() == []
+
+
+def test_no_leader_takes_its_successor_for_another_cluster(lost):
+    assert [line for line in lost.run.cluster.logs().splitlines() if "take_over" in line] == []

@@ -129,6 +129,8 @@ class Writer:
 
     async def flush(self) -> None:
         """Wait for an attempt to archive everything up to now."""
+        if not self._tasks:  # It has stopped since the caller chose it.
+            return
         self._waiters.append(waiter := asyncio.Event())
         self._wake.set()
         await waiter.wait()

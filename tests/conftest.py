@@ -60,8 +60,9 @@ def call_seconds(monkeypatch):
     return shorten
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def s3():
+    """Its threads must not outlast the module: other tests take away all descriptors."""
     from tests.support.buckets import s3_server  # noqa: PLC0415  # Most runs do not need botocore.
 
     with s3_server() as server:

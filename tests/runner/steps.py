@@ -63,7 +63,11 @@ SUITES = {
         + _pytest("servers", "tests/e2e/backup tests/storage/archive tests/system/backup", CORES),
         "default weed",
     ),
-    "vault": Step("Vault's client, agent and proxy", _suite("vault"), "default vault gpg gpg-agent gpgconf"),
+    "vault": Step(
+        "Vault's client, agent and proxy",
+        _suite("vault", "tests/e2e/processes/test_recovery.py tests/e2e/processes/test_restored_accounts.py"),
+        "default vault gpg gpg-agent gpgconf",
+    ),
     "terraform": Step(
         "Terraform on Vault and on Conclave",
         _suite("terraform", "--dist worksteal", seconds_max=900),

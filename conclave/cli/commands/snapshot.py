@@ -53,8 +53,9 @@ def save(call: Call) -> int:
 
         $ conclave operator raft snapshot save backup.snap
     """
+    query = {"salvage": "true"} if call.flags.boolean("salvage") else {}
     with _writing(Path(call.argument(0)).expanduser()) as file:
-        _download(call, file, {"salvage": "true"} if call.flags.boolean("salvage") else {})
+        _download(call, file, query)
     return EXIT_OK
 
 

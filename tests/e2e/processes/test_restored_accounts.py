@@ -106,7 +106,7 @@ def test_a_drill_with_pause_jobs_changes_no_account_and_has_higher_crl_numbers(t
         assert node.status()["pause_jobs"]
 
 
-@pytest.mark.parametrize("name", ["hvac", "bao", "vault"])
+@pytest.mark.parametrize("name", ["hvac", "bao", pytest.param("vault", marks=pytest.mark.suite("vault"))])
 def test_other_clients_get_an_empty_response_although_a_restore_sets_something_back(cluster, tmp_path, name):
     content, node = save(cluster), cluster.standbys()[0]
     write(cluster, f"sys/mounts/{name}", type="kv")

@@ -8,6 +8,9 @@ from tests.round_trip.records.system import SYSTEM_RECORDS
 RECORDS = ENGINE_RECORDS | IDENTITY_RECORDS | METHOD_RECORDS | SYSTEM_RECORDS
 
 ACTIONS = {
+    "it tries its directory or bucket; tests/system/backup/archiving and Terraform read it back": {
+        "sys: storage/raft/snapshot-auto/config/{name}"
+    },
     "it creates a key in IAM; tests/engines/aws and the comparison with Vault read it back": {
         "aws: static-roles/{name}"
     },

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import AsyncIterator, Callable
+from types import SimpleNamespace
 
 import pytest
 
@@ -409,7 +410,7 @@ def test_a_file_is_read_with_half_of_one_core_at_most(monkeypatch: pytest.Monkey
         monkeypatch.setattr(asyncio, "sleep", pause)
         file = snapshots.SavedFile(
             SlowStore(),  # type: ignore[arg-type]  # all that reading asks of a store
-            None,  # type: ignore[arg-type]
+            SimpleNamespace(applied=None),  # type: ignore[arg-type]
             iter([b"", b"a", b"", b"b"]),
             lambda _: None,
         )

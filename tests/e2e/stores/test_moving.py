@@ -138,6 +138,12 @@ def outcome(process):
     return process.returncode, text
 
 
+def assert_restored(process):
+    code, text = outcome(process)
+    assert code == 0, text
+    assert "This is the state of" in text
+
+
 def status(node):
     return node.request("GET", "sys/seal-status")[1]
 
@@ -167,7 +173,7 @@ def test_a_snapshot_goes_through_every_storage_and_further_nodes_follow(site):
         site.cluster.stop()
         node, other = site.start(storage), site.start(storage if kind in STORES else site.storage(kind))
 
-        assert outcome(site.restoring(node, file, *flags)) == (0, "")
+        assert_restored(site.restoring(node, file, *flags))
 
         site.unsealed(node)
         site.unsealed(other) if kind in STORES else site.cluster.join(other, node)
@@ -188,7 +194,7 @@ def test_a_snapshot_of_an_earlier_release_initializes_a_store(site, packed, kind
     pack, node = unpacked(packed, site.directory), site.start(site.storage(kind))
     site.cluster.key = pack.key
 
-    assert outcome(site.restoring(node, site.directory / SNAPSHOT)) == (0, "")
+    assert_restored(site.restoring(node, site.directory / SNAPSHOT))
 
     assert differing(pack, site.unsealed(node)) == []
 
@@ -209,7 +215,7 @@ def test_an_automatic_seal_unseals_the_restored_nodes_and_foreign_files_change_n
     bad.write_bytes(file.read_bytes()[:-100])
     assert "unexpected EOF" in outcome(site.restoring(nodes[0], bad))[1]
 
-    assert outcome(site.restoring(nodes[0], file)) == (0, "")
+    assert_restored(site.restoring(nodes[0], file))
 
     for node in nodes:
         wait_until(lambda node=node: site.ask(node, "GET", "sys/mounts")[0] == 200, "the node serves")
@@ -243,7 +249,7 @@ def test_a_node_that_is_killed_during_its_restore_leaves_a_way_on(site):
 
     node = killed(site.storage("postgresql"))
     assert not status(node)["initialized"]
-    assert outcome(site.restoring(node, file)) == (0, "")
+    assert_restored(site.restoring(node, file))
     assert site.read(site.unsealed(node)) == "correct-horse"
 
 
@@ -257,7 +263,7 @@ def test_a_restore_can_be_repeated_after_a_crash_of_the_store(site, postgres):
 
     assert "the restore was interrupted" in outcome(restore)[1]
     wait_until(lambda: node.health() == 501, "the node is not initialized")
-    assert outcome(site.restoring(node, file)) == (0, "")
+    assert_restored(site.restoring(node, file))
     assert site.read(site.unsealed(node)) == "correct-horse"
 
 

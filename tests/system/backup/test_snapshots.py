@@ -410,7 +410,7 @@ def test_a_file_is_read_with_half_of_one_core_at_most(monkeypatch: pytest.Monkey
         monkeypatch.setattr(asyncio, "sleep", pause)
         file = snapshots.SavedFile(
             SlowStore(),  # type: ignore[arg-type]  # all that reading asks of a store
-            SimpleNamespace(applied=None),  # type: ignore[arg-type]
+            SimpleNamespace(applied=None),
             iter([b"", b"a", b"", b"b"]),
             lambda _: None,
         )

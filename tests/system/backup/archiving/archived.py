@@ -9,6 +9,7 @@ from conclave.storage.archive.bundle import fetch
 from conclave.storage.archive.catalog import Archive
 from conclave.storage.archive.directory import DirectoryStore
 from conclave.storage.archive.replay import Replay
+from conclave.storage.errors import NotArchived
 from tests.support.fakes import data_of, started_vault
 from tests.system.snapshot_files import written
 
@@ -59,11 +60,17 @@ class Archived:
     async def restores(self, *moments):
         """Tell whether the archive gives exactly these results of `write`."""
         for date_ns, records in moments:
-            file = b"".join([piece async for piece in fetch(self.archive, await self.archive.find(date_ns))])
+            file = b"".join([piece async for piece in fetch(self.archive, await self._plan(date_ns))])
             with Replay(io.BytesIO(file), self.path.parent) as replay:
                 if {key: value for pairs in replay.records() for key, value in pairs} != records:
                     return False
         return True
+
+    async def _plan(self, date_ns):
+        """The clock stands still during a write. If a segment ends at that time, the write gets the next nanosecond."""
+        with contextlib.suppress(NotArchived):
+            return await self.archive.find(date_ns + 1)
+        return await self.archive.find(date_ns)
 
     def files(self, suffix):
         return sorted(self.path.rglob(f"*.{suffix}"))

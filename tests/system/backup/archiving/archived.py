@@ -69,7 +69,7 @@ class Archived:
     async def _plan(self, date_ns):
         """The clock stands still during a write. If a segment ends at that time, the write gets the next nanosecond."""
         with contextlib.suppress(NotArchived):
-            return await self.archive.find(date_ns + 1)
+            return await self.archive.find(date_ns and date_ns + 1)
         return await self.archive.find(date_ns)
 
     def files(self, suffix):

@@ -106,7 +106,7 @@ class ArchiveOperations(Engine):
     @operation("storage/raft/snapshot-auto/config/{name}", update=ArchiveWrite, sudo=True)
     async def write_archive(self, ctx: RequestContext, name: str, body: ArchiveWrite) -> Response:
         """Create or change an archive. Its directory or bucket is tried first."""
-        from conclave.system.backup.archiving.locations import checked  # noqa: PLC0415
+        from conclave.system.backup.archiving.locations import checked  # noqa: PLC0415  (on demand)
 
         ctx.require(Feature.ARCHIVES)
         if not _NAME.fullmatch(name):
@@ -179,7 +179,7 @@ def _sync_seconds(text: str) -> float:
 
 
 def _changed_aws(before: ArchiveSettings, body: ArchiveWrite) -> dict[str, str | bool]:
-    from conclave.storage.archive.s3 import S3Settings  # noqa: PLC0415
+    from conclave.storage.archive.s3 import S3Settings  # noqa: PLC0415  (on demand)
 
     empty = structs.asdict(S3Settings(aws_s3_bucket=""))
     sent = {name: value for name in empty if (value := getattr(body, name)) is not None}

@@ -62,7 +62,7 @@ class Bases:
         """Verify a base that no segment names yet, and delete it if that fails."""
         try:
             await self.verify(base, head)
-        except Exception:
+        except Exception:  # Each retry uploads another base, whatever has failed.
             with contextlib.suppress(ObjectStoreError):  # Retention deletes it later.
                 await self._archive.store.delete([base.name])
             raise

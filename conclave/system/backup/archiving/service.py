@@ -50,7 +50,7 @@ class Archives:
             self._vault.failure(error)
             has_archives = False
         if has_archives and self.archiver is None:
-            from conclave.system.backup.archiving.archiver import Archiver  # noqa: PLC0415
+            from conclave.system.backup.archiving.archiver import Archiver  # noqa: PLC0415  (on demand)
 
             self.archiver = Archiver(self._vault, self._snapshots, self.allowed_paths)
         if self.archiver is not None:
@@ -68,7 +68,7 @@ class Archives:
 
     async def open(self, view: StateView, name: str) -> "Archive":
         """Return an archive for reading, or raise `InvalidRequest`."""
-        from conclave.system.backup.archiving.locations import open_archive  # noqa: PLC0415
+        from conclave.system.backup.archiving.locations import open_archive  # noqa: PLC0415  (on demand)
 
         settings = read_archives(view).get(name)
         if settings is None:

@@ -116,6 +116,7 @@ from conclave.storage.barrier import sorted_names, tree
 from conclave.system import access
 from conclave.system import seals as seal_services
 from conclave.system.backup import founding
+from conclave.system.backup.recovery import loaded
 from conclave.system.events import filters, hub, selection, subscriber
 from conclave.system.importing import imports as snapshot_imports
 from conclave.system.importing import marker
@@ -124,6 +125,7 @@ from conclave.system.reports.operations import FINDINGS_MAX
 from conclave.system.reports.recording import BATCH_NOTES_MAX
 from conclave.system.routes import namespace_seals, search
 from conclave.system.routes import namespaces as namespace_routes
+from conclave.system.routes.archives import ARCHIVES_MAX
 from conclave.system.routes.explanations import SURVEYED_PATH_CHARACTERS_MAX
 from conclave.system.routes.policies import PATHS_MAX
 from conclave.system.routes.tools import RANDOM_BYTES_MAX
@@ -159,6 +161,11 @@ FIGURES: dict[str, list[float]] = {
     "`sys/capabilities`": [PATHS_MAX],
     "random bytes": [RANDOM_BYTES_MAX],
     "snapshot for a node that is not initialised": [founding.UPLOAD_STEP_BYTES, founding.UPLOAD_STEP_SECONDS_MAX],
+    "[archives and loaded snapshots](../guides/operate/backups.md)": [
+        ARCHIVES_MAX,
+        loaded.LOADED_MAX,
+        loaded.LIFETIME_SECONDS // 3600,
+    ],
     "`sys/import`": [
         snapshot_imports.SILENCE_SECONDS_MAX,
         snapshot_imports.REPORT_BYTES_MAX,

@@ -10,6 +10,7 @@ from conclave.engines.aws import static_roles
 from conclave.engines.gcp import records as gcp
 from conclave.engines.ldap import accounts
 from conclave.engines.ldap import config as ldap
+from conclave.formats.redaction import redacted
 from conclave.methods.aws import settings as aws_auth
 from conclave.methods.ldap import settings as ldap_auth
 from conclave.providers.aws.settings import Key
@@ -86,6 +87,8 @@ def test_a_dry_run_changes_nothing_and_says_what_the_restore_says(teams, prefix)
         "renewed_leases": [prefix + renewed],
     }
     assert (teams.records(), len(teams.outside.accounts)) == (before, 2)
+    assert token.accessor in report.warnings[0]
+    assert token.accessor not in redacted(report.warnings[0])  # as in the audit log
     assert vault.run(reported(vault.fake, content)) == report
 
 

@@ -119,6 +119,7 @@ class ArchiveOperations(Engine):
                 cluster_id=vault.membership.cluster_id,
                 is_paused=vault.jobs.is_paused,
                 takes_over=body.take_over,
+                has_retain=body.retain is not None,
             )
         except StorageError as error:
             raise InvalidRequest(str(error)) from error

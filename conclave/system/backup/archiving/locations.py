@@ -48,12 +48,19 @@ async def open_archive(
 
 
 async def checked(
-    settings: ArchiveSettings, allowed_paths: Sequence[Path], *, cluster_id: str, is_paused: bool, takes_over: bool
+    settings: ArchiveSettings,
+    allowed_paths: Sequence[Path],
+    *,
+    cluster_id: str,
+    is_paused: bool,
+    takes_over: bool,
+    has_retain: bool,
 ) -> ArchiveSettings:
     """Try the place of changed settings, and return them with the findings. Another cluster's archive is only read.
 
     Args:
         is_paused: whether this node has `pause_jobs`. Then it may be a copy of the owner's disk, with the same id.
+        has_retain: whether the request sets `retain`. Otherwise it grows to the number of bases in a new place.
 
     Raises:
         InvalidRequest, StorageError: the place cannot be used.
@@ -62,6 +69,8 @@ async def checked(
     head, url = await archive.head(), archive.store.url()
     is_free = head is None or (head.header.owner == cluster_id and (settings.ignores_pause or not is_paused))
     if is_free or takes_over:
+        if not (has_retain or settings.url):
+            settings = structs.replace(settings, retain=max(settings.retain, len(await archive.bases())))
         settings = structs.replace(
             settings,
             url=url,

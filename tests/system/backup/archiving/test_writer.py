@@ -367,6 +367,18 @@ async def test_a_claim_warns_of_retention_and_deletes_nothing(tmp_path):
 
 
 @on_loop
+async def test_a_claim_without_retain_keeps_as_many_bases_as_it_finds(tmp_path):
+    async with archived(tmp_path) as old, started_vault() as fake:
+        await old.next_base()
+        fields = Archived(fake, tmp_path).fields | {"take_over": True}
+        del fields["retain"]
+
+        await fake.write(CONFIG, fields)
+
+        assert read_archives(fake.view())["main"].retain == 2
+
+
+@on_loop
 async def test_an_archive_from_a_paused_node_heeds_pause_jobs_once_the_cluster_has_run_without(tmp_path):
     async with started_vault() as fake:
         node, fake.vault.jobs.is_paused = Archived(fake, tmp_path), True

@@ -52,6 +52,10 @@ class Reads(Struct, gc=False):
     tags: dict[bytes, bytes | None] = {}  # by storage key; None: there was no record
     listings: list[tuple[bytes, bytes, int | None, list[bytes]]] = []  # see `Transaction.keys`
 
+    def prefixes(self) -> set[bytes]:
+        """Return the directories of all reads."""
+        return {key[:PREFIX_BYTES] for key in self.tags} | {prefix for prefix, *_ in self.listings}
+
 
 class _ClosedChanges(dict[bytes, dict[bytes, bytes | None]]):
     """The changes of a closed transaction. They reject further ones, so that open transactions need no check."""

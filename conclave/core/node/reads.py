@@ -160,8 +160,9 @@ class Reads:
         keys, route = node.serving_keys(), read.route
         is_same_state = read.applied_index == node.store.overlay.applied_index
         # Mounts and tokens change only with an entry, but the keys of a namespace can come and go without one.
-        if route is None or not is_same_state or route[2].barrier is not keys.barrier or route[2].namespace.id:
-            route = node.pipeline.planner.route(request, node.view(keys, node.store.reading()))
+        if route is None or not is_same_state or route[2].barrier is not keys.barrier or route[2].namespace.seal_ids:
+            root = node.pipeline.committed(node.store.overlay, keys.barrier, node.store.now_ns())
+            route = node.pipeline.planner.route(request, root)
         plan, routed, view = route
         if plan.is_loading:
             self._runner.run_when_loaded(plan, partial(self._serve_confirmed, read), request, done)

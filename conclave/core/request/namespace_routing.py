@@ -13,7 +13,8 @@ from typing import Final
 from msgspec import structs
 
 from conclave.core.routing.mounts import is_system_path
-from conclave.core.routing.namespaces import ROOT_NAMESPACE, namespace_id_in
+from conclave.core.routing.namespaces import NAME_CHARACTERS_MAX, ROOT_NAMESPACE, Namespace, namespace_id_in
+from conclave.core.state.derived import Derived
 from conclave.core.state.namespace_view import NAMESPACE_SEALED
 from conclave.core.state.view import StateView
 from conclave.formats.text import clean_value
@@ -64,12 +65,16 @@ def locate(request: Request, root: StateView) -> tuple[Request, StateView]:
         NotFound: the namespace in the header does not exist.
         RequestError: the request would leave a namespace that is not open; see `check_open`.
     """
-    table = root.namespaces
-    namespace, unknown = table.descend(ROOT_NAMESPACE, request.namespace)
-    if unknown:
-        raise NotFound(NOT_FOUND)
-    namespace, path = table.descend(namespace, request.path)
-    target = table.get(target_id(request, path)) if may_move(path) else None
+    header, path = request.namespace, request.path
+    while True:
+        segment = path[: path.find("/") + 1]
+        key = header, segment
+        namespace, rest = _SELECTED.get(root, key) if len(segment) <= NAME_CHARACTERS_MAX else _select(root, key)
+        if rest or not segment:
+            break
+        header, path = namespace.path, path[len(segment) :]
+    wanted_id = target_id(request, path) if may_move(path) else namespace.id
+    target = None if wanted_id == namespace.id else root.namespaces.get(wanted_id)
     if target is not None and target.is_deleting and not path.startswith(_LEASES_PATHS):
         target = None  # its tokens are revoked, but its leases may remain
     if target is not None and (path in _OWN_PATHS or target.is_within(namespace.id)):
@@ -77,6 +82,18 @@ def locate(request: Request, root: StateView) -> tuple[Request, StateView]:
             check_open(root.within(namespace))
         namespace = target
     return structs.replace(request, path=path, namespace=namespace.path), root.within(namespace)
+
+
+def _select(root: StateView, key: tuple[str, str]) -> tuple[Namespace, str]:
+    """Follow a header, and then one segment of a path; return that segment, too, unless it names a namespace."""
+    (header, segment), table = key, root.namespaces
+    namespace, unknown = table.descend(ROOT_NAMESPACE, header)
+    if unknown:
+        raise NotFound(NOT_FOUND)
+    return table.descend(namespace, segment)
+
+
+_SELECTED: Final = Derived(_select, (), lambda found: len(found[0].path) + len(found[1]))
 
 
 def target_id(request: Request, path: str) -> str:
@@ -109,7 +126,7 @@ def check_open(view: StateView, path: str = "") -> None:
     namespace = view.namespace
     if not namespace.id:
         return
-    for each in view.namespaces.lineage(namespace):
+    for each in view.namespaces.lineage(namespace) if len(namespace.ancestors) > 1 else (namespace,):
         if each.is_abandoned or (each.is_deleting and not path.startswith(_LEASES_PATHS)):
             raise NotFound(NOT_FOUND)
         if each.lock and not (each is namespace and path.rstrip("/") == _UNLOCK_PATH):

@@ -11,6 +11,7 @@ from typing import Final, Generic, TypeVar
 
 from msgspec import Struct
 
+from conclave.core.state.doorkeeper import Doorkeeper
 from conclave.core.state.view import StateView
 from conclave.storage.state.transaction import Reads
 
@@ -37,23 +38,30 @@ class Derived(Generic[K, V]):
     Args:
         function: depends only on its key, and on the records that it gets or lists. All callers share its result, which must
             not refer to the view. A call that writes or raises is not cached.
-        areas: each change of those records also changes a record directly in one of these.
+        areas: each change of those records also changes a record directly in one of these. Empty: their own directories.
         size_of: estimates the memory of a result, in bytes.
+        doorkeeper: admits only repeated keys; for a cheap function with many keys.
     """
 
     def __init__(
-        self, function: Callable[[StateView, K], V], areas: tuple[str, ...], size_of: Callable[[V], int]
+        self,
+        function: Callable[[StateView, K], V],
+        areas: tuple[str, ...],
+        size_of: Callable[[V], int],
+        doorkeeper: Doorkeeper | None = None,
     ) -> None:
         self._function = function
         self._areas = areas
         self._size_of = size_of
+        self._doorkeeper = doorkeeper
 
     def get(self, view: StateView, key: K) -> V:
         """Return the function's result for the records of `view`."""
         namespace, transaction = view.namespace, view.transaction
         entry: _Entry[V] | None = view.barrier.caches[self].get((namespace.uuid, key))
         if entry is None or (namespace.seal_ids and view.is_sealed):
-            return self.compute(view, key)
+            is_admitted = self._doorkeeper is None or self._doorkeeper.has_seen(key)
+            return self.compute(view, key) if is_admitted else self._function(view, key)
         version = self._version(view, entry)
         if not version or version != entry.version:
             if not transaction.confirms(entry.reads):
@@ -66,7 +74,8 @@ class Derived(Generic[K, V]):
         value, reads = view.transaction.record(partial(self._function, view, key))
         if reads is not None:
             count = len(reads.tags) + sum(1 + len(found) for *_, found in reads.listings)
-            entry = _Entry(value, reads, count, tuple(view.area(name).directory.id for name in self._areas))
+            area_ids = [view.area(name).directory.id for name in self._areas] or reads.prefixes()
+            entry = _Entry(value, reads, count, tuple(area_ids))
             entry.version = self._version(view, entry)
             size_bytes = _ENTRY_BYTES + count * _READ_BYTES + self._size_of(value)
             view.barrier.caches[self].put((view.namespace.uuid, key), entry, size_bytes)

@@ -27,7 +27,6 @@ from conclave.sdk.errors import InvalidRequest
 _TEMPLATE: Final = re.compile(r"\{\{([^{}]*(?:(?:\{(?!\{)|\}(?!\}))[^{}]*)*)\}\}")
 """Reads each character at most twice, for any input, such as unbalanced braces or a thousand spaces. It has no possessive
 quantifier, because these can fail to match up to Python 3.11.4 (gh-106052)."""
-_WIDENING: Final = ("/", "*")
 VALUES_CHARACTERS_MAX: Final = 1 << 20
 """Limit of all values in the policies of a token, because a short policy can name a long value many times."""
 
@@ -101,21 +100,19 @@ def fill(path: str, entity: TemplateEntity | None, characters_max: int = VALUES_
     """
     if entity is None:
         return None
-    parts: list[str] = []
-    end = 0
-    for template in _TEMPLATE.finditer(path):
-        value = _value(template.group(1).strip(), entity)
+    parts = _TEMPLATE.split(path)
+    for at in range(1, len(parts), 2):
+        value = _value(parts[at].strip(), entity)
         if not value:
             return None
         characters_max -= len(value)
         if characters_max < 0:
             raise ForbiddenValue(f"the values of all templates have more than {VALUES_CHARACTERS_MAX} characters")
-        forbidden = next((mark for mark in _WIDENING if mark in value), "+" if value == "+" else "")
-        if forbidden:
+        if "/" in value or "*" in value or value == "+":
+            forbidden = next(mark for mark in "/*+" if mark in value)
             raise ForbiddenValue(f'path "{path}": template substitution contains forbidden value: "{forbidden}"')
-        parts += (path[end : template.start()], value)
-        end = template.end()
-    return "".join([*parts, path[end:]])
+        parts[at] = value
+    return "".join(parts)
 
 
 def fill_text(text: str, entity: TemplateEntity | None, forbidden: str) -> str | None:

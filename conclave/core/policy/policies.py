@@ -150,8 +150,8 @@ class Rule(Struct, frozen=True, omit_defaults=True, gc=False):
     @property
     def is_plain(self) -> bool:
         """Whether it has only capabilities, and no other conditions."""
-        conditions = (self.allowed_parameters, self.denied_parameters, self.required_parameters)
-        return not (any(conditions) or self.min_wrapping_ttl_seconds or self.max_wrapping_ttl_seconds)
+        parameters = self.allowed_parameters or self.denied_parameters or self.required_parameters
+        return not (parameters or self.min_wrapping_ttl_seconds or self.max_wrapping_ttl_seconds)
 
     @property
     def is_templated(self) -> bool:

@@ -38,7 +38,7 @@ PIECE_RECORDS: Final = 512
 """Records per step of an operation that takes several."""
 _LENGTH_BYTES: Final = 2
 _DERIVED_BYTES: Final = 400
-_DERIVED_FACTOR: Final = 5
+DECODED_FACTOR: Final = 5
 """A cached record takes about that many bytes, and this many for each of its own."""
 _MISSING: Final = "missing"
 """Missing records have a cache of their own, so that invalid tokens evict each other rather than valid ones."""
@@ -148,7 +148,7 @@ class Directory:
                 caches[_MISSING].put(place, (key, None, None), _DERIVED_BYTES + len(path))
             return None
         value = derive(self._decrypt(key, record, self._locate(path)[1]))
-        caches[derive].put(place, (key, record, value), _DERIVED_BYTES + len(path) + len(record) * _DERIVED_FACTOR)
+        caches[derive].put(place, (key, record, value), _DERIVED_BYTES + len(path) + len(record) * DECODED_FACTOR)
         return value
 
     def exists(self, path: str) -> bool:

@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 from typing import Final
 
-from msgspec import Struct
+from msgspec import Struct, msgpack
 
 from conclave.core.identity.entities import NOBODY, EntityRights, Identities
 from conclave.core.identity.templates import ForbiddenValue, fill_all, template_entity_of
@@ -12,11 +12,14 @@ from conclave.core.policy.policies import Policy, PolicyStore, Rule
 from conclave.core.routing.namespaces import Namespace
 from conclave.core.state.clock import rules_ahead_ns
 from conclave.core.state.derived import Derived
+from conclave.core.state.doorkeeper import Doorkeeper
 from conclave.core.state.view import AREA_IDENTITY, AREA_POLICIES, AREA_TOKENS, StateView
-from conclave.core.tokens.store import TokenRecord, Tokens
+from conclave.core.tokens.imported import SHORT_CHARACTERS_MAX
+from conclave.core.tokens.store import TokenRecord, Tokens, valid_until_ns
 from conclave.formats.text import clean_value
 from conclave.sdk.errors import PermissionDenied, invalid_token
 from conclave.sdk.fields.cidrs import contains
+from conclave.storage.barrier.tree import DECODED_FACTOR
 
 RESPONSE_WRAPPING: Final = "response-wrapping"
 """The policy of wrapping tokens. It has no document, cannot be changed, and no other token can have it."""
@@ -29,7 +32,8 @@ _WRAPPING_POLICY: Final = Policy(
     ),
 )
 
-
+REPEATED_TOKENS: Final = 64
+"""A token is cached if it is used twice among about this many others. Most are not, and would only take memory."""
 _NAME_BYTES: Final = 80
 _ACL_BYTES: Final = 1000
 _RULE_BYTES: Final = 60
@@ -179,7 +183,25 @@ def find_token(view: StateView, text: str) -> TokenRecord | None:
     owner = view.view_of_id(clean_value(text))
     if owner is None or owner.is_sealed or owner.namespace.is_deleting:
         return None
-    return Tokens(owner.random, owner.barrier).lookup(owner.area(AREA_TOKENS), text, owner.now_ns)
+    return token_in(owner, text)
+
+
+def token_in(view: StateView, text: str) -> TokenRecord | None:
+    """Return the record of a valid token of this namespace; otherwise None."""
+    # A batch token is long, and also depends on the keyring.
+    record, until_ns = _TOKENS.get(view, text) if len(text) <= SHORT_CHARACTERS_MAX else _read_token(view, text)
+    return record if view.now_ns < until_ns else None
+
+
+def _read_token(view: StateView, text: str) -> tuple[TokenRecord | None, int]:
+    storage = view.area(AREA_TOKENS)
+    record = Tokens(view.random, view.barrier).find(storage, text)
+    return record, 0 if record is None else valid_until_ns(storage, record)
+
+
+_TOKENS: Final = Derived(
+    _read_token, (), lambda found: len(msgpack.encode(found[0])) * DECODED_FACTOR, Doorkeeper(REPEATED_TOKENS)
+)
 
 
 def rejection_of_unknown(view: StateView, text: str) -> PermissionDenied:

@@ -8,10 +8,17 @@ import contextlib
 from msgspec import structs
 
 from conclave.core.audit.records import Subject
-from conclave.core.context.permissions import Grant, check_token_use, find_token, grant_of, rejection_of_unknown
+from conclave.core.context.permissions import (
+    Grant,
+    check_token_use,
+    find_token,
+    grant_of,
+    rejection_of_unknown,
+    token_in,
+)
 from conclave.core.context.plans import Plan
 from conclave.core.context.request_context import RequestContext, Runtime
-from conclave.core.leases.revocation import note_cubbyhole, tokens_of, use_token
+from conclave.core.leases.revocation import note_cubbyhole, use_token
 from conclave.core.request import wrapping
 from conclave.core.request.namespace_routing import UNWRAPPING_PATHS
 from conclave.core.routing.mounts import CUBBYHOLE_PATH
@@ -102,10 +109,8 @@ class Authorizer:
     def _find_token(self, request: Request, view: StateView) -> TokenRecord | None:
         if view.namespace.id:
             return find_token(view, request.token)
-        record = tokens_of(view).lookup(view.area(AREA_TOKENS), request.token, view.now_ns)
-        if record is None and namespace_id_in(
-            request.token
-        ):  # its policies will reject, and the audit log will name it
+        record = token_in(view, request.token)
+        if record is None and namespace_id_in(request.token):  # Its policies will deny, and the audit log names it.
             return find_token(view, request.token)
         return record
 

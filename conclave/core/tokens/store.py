@@ -79,6 +79,7 @@ SERVICE: Final = "service"
 BATCH: Final = "batch"
 FIRST_ROOT_PATH: Final = "auth/token/root"
 """The path of the first root token of a new cluster; no other token has it."""
+NEVER_NS: Final = 1 << 64
 USES_SPENT: Final = -1
 """`num_uses` of a token during and after its last use; 0 means unlimited."""
 
@@ -220,12 +221,12 @@ class Tokens:
             if text.startswith(BATCH_PREFIXES):
                 return self._find_batch(storage, text)
             if (token_id := token_id_in(text)) != text:  # only an imported token has other forms
-                record = storage.recall(name_of(token_id), TokenRecord)
+                record = storage.get(name_of(token_id), TokenRecord)
                 return record if record is not None and record.is_imported else None
         if not text:
             return None
-        direct = storage.recall(direct_name_of(text), TokenRecord) if text.startswith(_DIRECT_PREFIXES) else None
-        return direct or storage.recall(name_of(text), TokenRecord)
+        direct = storage.get(direct_name_of(text), TokenRecord) if text.startswith(_DIRECT_PREFIXES) else None
+        return direct or storage.get(name_of(text), TokenRecord)
 
     def lookup_accessor(self, storage: Storage, accessor: str, now_ns: int) -> TokenRecord | None:
         """Return the record of the valid token with this accessor; None if there is none."""
@@ -497,37 +498,31 @@ def _owner(storage: Storage, parent: str) -> Storage:
 
 def is_valid(storage: Storage, record: TokenRecord, now_ns: int) -> bool:
     """Whether a token can be used: it has not expired, been used up or revoked, and neither have its ancestors."""
-    revoked = storage.recall(REVOKED_PREFIXES, RevokedPrefixes)
+    return now_ns < valid_until_ns(storage, record)
+
+
+def valid_until_ns(storage: Storage, record: TokenRecord) -> int:
+    """Return when a token or one of its ancestors expires, or `NEVER_NS`; 0 if one was used up or revoked."""
+    revoked, until_ns = storage.recall(REVOKED_PREFIXES, RevokedPrefixes), NEVER_NS
     for _ in range(ANCESTORS_MAX):
-        if record.num_uses < 0 or record.is_released or 0 < record.expires_ns <= now_ns:
-            return False
+        if record.num_uses < 0 or record.is_released:
+            return 0
         if revoked is not None and revoked.cover(record.lease_id, record.created_ns):
-            return False
+            return 0
+        if 0 < record.expires_ns < until_ns:
+            until_ns = record.expires_ns
         if not record.parent:
-            return True
+            return until_ns
         if record.namespace_id:
             storage = _owner(storage, record.parent)
             revoked = storage.recall(REVOKED_PREFIXES, RevokedPrefixes)
         parent = storage.recall(record.parent, TokenRecord)
         if parent is None or parent.created_ns > record.created_ns:  # the latter: another token with the same text
-            return False
+            return 0
         if parent.is_released:
-            return True
+            return until_ns
         record = parent
-    return False
-
-
-def valid_until_ns(storage: Storage, record: TokenRecord) -> int:
-    """Return when a valid token or one of its ancestors expires; 0 if none does."""
-    expiries = [record.expires_ns]
-    while record.parent:
-        storage = _owner(storage, record.parent)
-        parent = storage.recall(record.parent, TokenRecord)
-        if parent is None or parent.is_released:
-            break
-        record = parent
-        expiries.append(record.expires_ns)
-    return min(filter(None, expiries), default=0)
+    return 0
 
 
 def with_default(policies: Sequence[str], *, no_default: bool) -> list[str]:

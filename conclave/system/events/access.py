@@ -20,7 +20,7 @@ from conclave.core.policy.acl import Acl
 from conclave.core.request.authorization import Authorizer
 from conclave.core.request.namespace_routing import NOT_FOUND, check_open
 from conclave.core.state.view import AREA_TOKENS
-from conclave.core.tokens.store import valid_until_ns
+from conclave.core.tokens.store import NEVER_NS, valid_until_ns
 from conclave.sdk.engine import Operation, Request
 from conclave.sdk.errors import NotFound, permission_denied
 from conclave.storage.state.overlay import PREFIX_BYTES, Overlay
@@ -29,7 +29,6 @@ from conclave.storage.state.transaction import Transaction
 T = TypeVar("T")
 
 SUBSCRIPTIONS: Final = "sys/events/subscribe/"
-NEVER_NS: Final = 1 << 63
 RULES_MAX: Final = 256
 """A token with more rules for events is indexed by their common start."""
 
@@ -87,7 +86,7 @@ class Checker:
                 raise permission_denied()
         home = view.above(record.namespace_id)
         acl = acl_of(home, record)
-        until_ns = min(valid_until_ns(home.area(AREA_TOKENS), record) or NEVER_NS, acl.expires_ns or NEVER_NS)
+        until_ns = min(valid_until_ns(home.area(AREA_TOKENS), record), acl.expires_ns or NEVER_NS)
         return Access(acl, home.namespace.path, until_ns, transaction.read)
 
 

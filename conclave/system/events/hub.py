@@ -28,9 +28,10 @@ from conclave.core.node.runner import STOPPING
 from conclave.core.node.vault import Vault
 from conclave.core.state.gate import CORRUPT
 from conclave.core.state.view import AREA_UNSEALED, StateView
+from conclave.core.tokens.store import NEVER_NS
 from conclave.sdk.errors import Gone, RequestError, Sealed, TooManyRequests, Unavailable, forget_frames, kind_of
 from conclave.storage.state.event_rows import EVENT_TABLE, TOPIC_BYTES, count_of, time_of, topic_of
-from conclave.system.events.access import NEVER_NS, Checker, Dependents
+from conclave.system.events.access import Checker, Dependents
 from conclave.system.events.formats import source_of
 from conclave.system.events.index import PatternIndex
 from conclave.system.events.subscriber import WAITING_MAX, Notice, Owner, Subscriber, Wish

@@ -74,7 +74,7 @@ def new_parser(module: str, description: str | None) -> argparse.ArgumentParser:
     add("--clients", type=positive, default=48, help="each has one request at a time (%(default)s)")
     add("--rounds", type=positive, default=3, help="of which the median counts (%(default)s)")
     add("--seconds", type=positive, default=2, help="length of a turn (%(default)s)")
-    add("--warm-up", type=positive, default=5, help="seconds of reads before the first round (%(default)s)")
+    add("--warm-up", type=positive, default=20, help="reads for each application before the first round (%(default)s)")
     return parser
 
 
@@ -93,12 +93,19 @@ def measure(fleets: Sequence[Fleet], arguments: argparse.Namespace) -> list[Seri
         LoadFailed: Conclave gave a wrong response.
     """
     for fleet in fleets:
-        add_turn(Series("reads", fleet.variant.name, "all"), fleet, arguments.clients, arguments.warm_up)
+        _warm_up(fleet, arguments.clients, arguments.warm_up * len(fleet.applications))
     measured: list[Series] = []
     for workload in arguments.workloads:
         with kubernetes_logins(fleets) if workload == KUBERNETES else nullcontext():
             measured += _measure_workload(workload, fleets, arguments)
     return measured
+
+
+def _warm_up(fleet: Fleet, clients: int, reads: int) -> None:
+    """Fill the caches. A fixed time would compare the steady state of a small fleet with the start of a large one."""
+    series = Series("reads", fleet.variant.name, "all")
+    while not series.error and sum(each.rate for each in series.turns) * (WARM_UP_SECONDS + 1) < reads:
+        add_turn(series, fleet, clients, 1)
 
 
 def _measure_workload(workload: str, fleets: Sequence[Fleet], arguments: argparse.Namespace) -> list[Series]:

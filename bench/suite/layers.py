@@ -20,6 +20,7 @@ from bench.suite.commits import commit
 from conclave.api.connection import Connection
 from conclave.api.handler import Handler
 from conclave.api.listener_context import ListenerContext
+from conclave.core.context.permissions import token_in
 from conclave.core.leases.revocation import tokens_of
 from conclave.core.policy.acl import Acl
 from conclave.core.policy.policies import parse_policy
@@ -171,14 +172,15 @@ def policy() -> Iterator[Figure]:
 
 
 def token() -> Iterator[Figure]:
-    """Look up a service token."""
+    """Look up a service token: a rarely used one, and a busy one."""
     loop = asyncio.new_event_loop()
     serving = started_vault()
     fake = loop.run_until_complete(serving.__aenter__())
     text = auth_of(loop.run_until_complete(fake.write("auth/token/create", {"policies": ["default"]}))).client_token
     view = fake.vault.view(fake.vault.serving_keys(), fake.store.reading())
     tokens = tokens_of(view)
-    yield _measure("token", "lookup", lambda: tokens.lookup(view.area(AREA_TOKENS), text, view.now_ns))
+    yield _measure("token", "lookup, uncached", lambda: tokens.lookup(view.area(AREA_TOKENS), text, view.now_ns))
+    yield _measure("token", "lookup, cached", lambda: token_in(view, text))
     loop.run_until_complete(serving.__aexit__(None, None, None))
     loop.close()
 

@@ -11,6 +11,7 @@ from msgspec import Struct, msgpack
 from conclave.core.state.view import StateView
 
 ARCHIVES_KEY: Final = blake2b(b"settings", digest_size=32, person=b"conclave.archive").digest()
+RETAIN_MAX: Final = 10_000
 
 
 class ArchiveSettings(Struct, frozen=True, array_like=True):

@@ -19,7 +19,7 @@ from conclave.sdk.fields.marks import NOT_SECRET, common, confidential, keeps_om
 from conclave.sdk.hints import hints
 from conclave.sdk.listing import Page, list_keys
 from conclave.storage.errors import StorageError
-from conclave.system.backup.archive_settings import ArchiveSettings, read_archives, store_archives
+from conclave.system.backup.archive_settings import RETAIN_MAX, ArchiveSettings, read_archives, store_archives
 from conclave.system.backup.archiving.service import Archives
 from conclave.system.lifecycle import Lifecycle
 
@@ -28,7 +28,6 @@ SETTINGS_BYTES_MAX: Final = 16 << 10
 """Of one archive; enough for a session token."""
 INTERVAL_SECONDS_MAX: Final = 366 * 86_400
 SYNC_SECONDS_MIN: Final = 0.01
-RETAIN_MAX: Final = 10_000
 _NAME: Final = re.compile(r"\w[\w.-]{0,127}", re.ASCII)
 _SECRETS: Final = ("aws_secret_access_key", "aws_session_token")
 

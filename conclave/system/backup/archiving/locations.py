@@ -16,7 +16,7 @@ from conclave.storage.archive.directory import DirectoryStore
 from conclave.storage.archive.objects import probe
 from conclave.storage.archive.s3 import S3Settings, S3Store
 from conclave.storage.errors import ObjectStoreError
-from conclave.system.backup.archive_settings import ArchiveSettings
+from conclave.system.backup.archive_settings import RETAIN_MAX, ArchiveSettings
 from conclave.system.backup.schedule import NoSpace, require_space
 
 NOT_ALLOWED: Final = (
@@ -70,7 +70,8 @@ async def checked(
     is_free = head is None or (head.header.owner == cluster_id and (settings.ignores_pause or not is_paused))
     if is_free or takes_over:
         if not (has_retain or settings.url):
-            settings = structs.replace(settings, retain=max(settings.retain, len(await archive.bases())))
+            base_count = min(len(await archive.bases()), RETAIN_MAX)
+            settings = structs.replace(settings, retain=max(settings.retain, base_count))
         settings = structs.replace(
             settings,
             url=url,

@@ -15,6 +15,7 @@ from msgspec import structs
 from conclave.core.routing.mounts import is_system_path
 from conclave.core.routing.namespaces import NAME_CHARACTERS_MAX, ROOT_NAMESPACE, Namespace, namespace_id_in
 from conclave.core.state.derived import Derived
+from conclave.core.state.doorkeeper import Doorkeeper
 from conclave.core.state.namespace_view import NAMESPACE_SEALED
 from conclave.core.state.view import StateView
 from conclave.formats.text import clean_value
@@ -28,6 +29,8 @@ ONLY_IN_ROOT: Final = "operation only available in root namespace"
 IGNORING_PATHS: Final = frozenset({"sys/leader", "sys/seal-status"})
 """Paths that ignore the header, because `status` reads them."""
 UNWRAPPING_PATHS: Final = frozenset({"sys/wrapping/rewrap", "sys/wrapping/unwrap"})
+REPEATED_SELECTIONS: Final = 65_536
+"""Enough for the mounts of thousands of namespaces. It keeps a scan of unknown paths out of the cache."""
 
 _OWN_PATHS: Final = UNWRAPPING_PATHS | {f"auth/token/{verb}-self" for verb in ("lookup", "renew", "revoke")}
 _OBJECT_FIELDS: Final = {
@@ -93,7 +96,9 @@ def _select(root: StateView, key: tuple[str, str]) -> tuple[Namespace, str]:
     return table.descend(namespace, segment)
 
 
-_SELECTED: Final = Derived(_select, (), lambda found: len(found[0].path) + len(found[1]))
+_SELECTED: Final = Derived(
+    _select, (), lambda found: len(found[0].path) + len(found[1]), Doorkeeper(REPEATED_SELECTIONS)
+)
 
 
 def target_id(request: Request, path: str) -> str:

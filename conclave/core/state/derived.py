@@ -19,7 +19,8 @@ K = TypeVar("K", bound=Hashable)
 V = TypeVar("V")
 
 REPEATED_READS_MAX: Final = 8
-"""A prepared write repeats this many reads instead of relying on the areas, so that other changes in them are no conflict."""
+"""A prepared write repeats this many reads instead of relying on the areas, so that other changes in them are no conflict.
+Without named areas, it repeats all."""
 _ENTRY_BYTES: Final = 700
 _READ_BYTES: Final = 170
 
@@ -81,9 +82,9 @@ class Derived(Generic[K, V]):
             view.barrier.caches[self].put((view.namespace.uuid, key), entry, size_bytes)
         return value
 
-    @staticmethod
-    def _version(view: StateView, entry: _Entry[V]) -> int:
+    def _version(self, view: StateView, entry: _Entry[V]) -> int:
         transaction = view.transaction
-        if transaction.is_writable and transaction.has_read_set and entry.read_count <= REPEATED_READS_MAX:
+        is_prepared = transaction.is_writable and transaction.has_read_set
+        if is_prepared and (entry.read_count <= REPEATED_READS_MAX or not self._areas):
             return 0
         return transaction.version_of(entry.area_ids)

@@ -44,7 +44,7 @@ _HEADER_VALUE: Final = re.compile(r"(header value:? )b?['\"].*")
 """As the HTTP libraries reject a header."""
 _TOKEN: Final = re.compile(
     r"(Bearer |(?<=: )bearer |Basic )(?![A-Z]?[a-z]+\b(?![-.+/=~]))[\w.+/=~-]{8,}"
-    r"|hv[sbr]\.[\w-]{20,}|(?<![\w./-])s\.[A-Za-z0-9]{24}\b|eyJ[\w.-]{40,}|(?<= accessors: ).+"
+    r"|hv[sbr]\.[\w-]{20,}|(?<![\w./-])s\.[A-Za-z0-9]{24}\b|eyJ[\w.-]{40,}"
 )
 _PUNCTUATION: Final = ":,;.'\")"
 

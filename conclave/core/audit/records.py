@@ -7,6 +7,7 @@ The common part of a request's two records is encoded once. Nothing is cached by
 Source: Vault's page "Audit devices"; the records have the form of a real server's.
 """
 
+import re
 from base64 import b64encode
 from collections.abc import Collection, Mapping
 from datetime import UTC, datetime
@@ -44,6 +45,7 @@ Hashed = Mapping[str, Raw] | Converted
 
 encode: Final = msgspec.json.Encoder().encode
 _OPERATIONS: Final = {each: (each.value, each.is_listing) for each in Operation}  # The attributes of an enum are slow.
+_ACCESSOR: Final = re.compile(r"[\w.-]{24,}")
 _ROOT_NAMESPACE: Final = {"id": ROOT_NAME}
 
 
@@ -214,11 +216,17 @@ def response_record(
         if outcome.wrap_info is not None:
             response.wrap_info = hidden(msgspec.to_builtins(outcome.wrap_info), style, _WRAP_CLEAR)
         if outcome.warnings:
-            response.warnings = [redacted(warning) for warning in outcome.warnings]
+            response.warnings = [_warning(each, style) for each in outcome.warnings]
     elif not _is_nothing(outcome):
         response.data = hidden(dict(outcome.data), style, clear) | {"error": style.hide(_error_text(outcome))}
         record["error"] = _legible_error(outcome, style)
     return record
+
+
+def _warning(text: str, style: Style) -> str:
+    """Return a warning without credentials; the accessors that it lists at its end are hashed."""
+    start, mark, listed = redacted(text).partition(" accessors: ")
+    return start + mark + _ACCESSOR.sub(lambda found: style.hide_accessor(found[0]), listed)
 
 
 def _time(now_ns: int) -> str:

@@ -10,7 +10,6 @@ from conclave.engines.aws import static_roles
 from conclave.engines.gcp import records as gcp
 from conclave.engines.ldap import accounts
 from conclave.engines.ldap import config as ldap
-from conclave.formats.redaction import redacted
 from conclave.methods.aws import settings as aws_auth
 from conclave.methods.ldap import settings as ldap_auth
 from conclave.providers.aws.settings import Key
@@ -87,8 +86,6 @@ def test_a_dry_run_changes_nothing_and_says_what_the_restore_says(teams, prefix)
         "renewed_leases": [prefix + renewed],
     }
     assert (teams.records(), len(teams.outside.accounts)) == (before, 2)
-    assert token.accessor in report.warnings[0]
-    assert token.accessor not in redacted(report.warnings[0])  # as in the audit log
     assert vault.run(reported(vault.fake, content)) == report
 
 
@@ -118,6 +115,19 @@ def test_the_children_of_a_token_count_before_their_records_are_deleted(vault):
     vault.commit(view)
 
     assert names_in(dry_run(vault, content)) == {"revoked_tokens": sorted([parent.accessor, child.accessor])}
+
+
+def test_the_audit_log_has_only_the_hash_of_a_reported_accessor(vault, tmp_path):
+    accessor = vault.new_token().accessor
+    content, log = save(vault), tmp_path / "audit.log"
+    vault.write("auth/token/revoke-accessor", {"accessor": accessor})
+    data_of(vault.write("sys/audit/file", {"type": "file", "options": {"file_path": str(log)}}))
+    hashed = data_of(vault.write("sys/audit-hash/file", {"input": accessor}))["hash"]
+
+    assert accessor in dry_run(vault, content).warnings[0]
+
+    assert f"accessors: {hashed}" in log.read_text()
+    assert accessor not in log.read_text()
 
 
 def test_the_tokens_of_a_deleted_namespace_count(teams):

@@ -41,6 +41,8 @@ class Bucket(Front):
         self.name, self.ignores_conditions = f"backups-{secrets.token_hex(4)}", False
         self._s3, self._late = server, []
         self._call("create_bucket")
+        self.put("first", b"object")  # SeaweedFS creates a bucket's volumes now, which can outlast a node's time limit.
+        self.delete("first")
         super().__init__(handler=_Handler)
 
     def config(self, prefix: str = "vault", **more: object) -> dict[str, object]:
@@ -161,8 +163,7 @@ class S3Server:
         return Bucket(self)
 
     def stores_objects(self):
-        with contextlib.suppress(botocore.exceptions.ClientError), self.bucket() as bucket:
-            bucket.put("first", b"object")
+        with contextlib.suppress(botocore.exceptions.ClientError), self.bucket():
             return True
         return False
 

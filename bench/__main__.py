@@ -23,7 +23,7 @@ from bench.comparisons.headline import HEADLINE_OPERATIONS
 from bench.harness.clusters import CONCLAVE, DEFAULT, ONE_WORKER, PEERS, Cluster, temporary_cluster, temporary_clusters
 from bench.harness.figures import Figure
 from bench.harness.preparing import Setting, prepare
-from bench.reporting import requests_page, results, terminal
+from bench.reporting import peers, results, terminal
 from bench.reporting.flame import BESIDE_SECONDS, record
 from bench.suite.events import fail_over, restart_on_other_ports, unseal
 from bench.suite.growth import DIMENSIONS, Plan, grow
@@ -80,8 +80,8 @@ def _arguments() -> argparse.Namespace:
     parser.add_argument("--flame", default="", metavar="OPERATION", help="only: a flame graph of the leader")
     parser.add_argument("--stress", nargs="?", const="", help=f"only: measure {','.join(ITEMS)}, or some")
     arguments = parser.parse_args()
-    is_for_page = arguments.peer or arguments.growth or arguments.stress is not None
-    if arguments.record and (not is_for_page or arguments.layers or arguments.operations or arguments.stress):
+    is_recordable = arguments.peer or arguments.growth or arguments.stress is not None
+    if arguments.record and (not is_recordable or arguments.layers or arguments.operations or arguments.stress):
         parser.error("--record needs a complete run of --peer, --growth or --stress")
     if arguments.peer:
         running.require_peers(parser)
@@ -137,7 +137,7 @@ def _measure_suite(arguments: argparse.Namespace) -> dict[str, Any]:
         figures |= _measure_clusters(arguments)
         print(terminal.of_operations(figures["operations"]).as_text(), end="\n\n")
         if arguments.peer:
-            print(requests_page.rates(requests_page.comparisons(figures["operations"])).as_text(), end="\n\n")
+            print(peers.rates(peers.comparisons(figures["operations"])).as_text(), end="\n\n")
     return figures
 
 

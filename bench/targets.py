@@ -1,14 +1,14 @@
 """`make bench NAME=… ARGS=…`: run a benchmark by its name, with the programs that it needs.
 
-A run without arguments is recorded, and updates the performance page. A run with arguments needs `--record` for that.
+A run without arguments is recorded in bench/results/. A run with arguments needs `--record` for that.
 """
 
-import importlib.util
 import os
 import shlex
 import subprocess
 import sys
 from collections.abc import Mapping, Sequence
+from pathlib import Path
 from typing import Final, NamedTuple
 
 from tests.support.programs import Missing, path_with
@@ -47,6 +47,12 @@ BENCHMARKS: Final = {
     "check": Benchmark("fails if a layer has become slower", ["bench.check"], (), is_recorded=False),
     "archiving": Benchmark(
         "fails if an archive slows down writes, or replays slowly", ["bench.archiving"], ("wrk", "weed")
+    ),
+    "page": Benchmark(
+        "all figures of the performance page and the README",
+        ["bench.pages"],
+        (*_PEERS, "kube-apiserver"),
+        is_recorded=False,
     ),
     "fleet": Benchmark(
         "500 applications with TLS and audit, beside Vault and OpenBao", ["bench.fleet"], ("vault", "kube-apiserver")
@@ -93,8 +99,6 @@ def main(words: Sequence[str]) -> int:
     commands = commands_of(benchmark, arguments, os.environ)
     if arguments and not name:  # The arguments choose what to measure.
         del commands[1:]
-    if "--record" in commands[0]:
-        commands.append(["bench.pages"])
     if "--help" not in arguments:
         more = [program for word in arguments for program in _PROGRAMS_BY_ARGUMENT.get(word, ())]
         _provide([*benchmark.programs, *more], commands[0])
@@ -114,12 +118,12 @@ def commands_of(benchmark: Benchmark, arguments: Sequence[str], environment: Map
 
 
 def _provide(programs: Sequence[str], command: Sequence[str]) -> None:
-    """Put the programs on the PATH, and install the tools for plots and flame graphs if the command draws any."""
+    """Put the programs on the PATH, and install py-spy if the command draws a flame graph."""
     try:
         os.environ["PATH"] = path_with(*programs)
     except Missing as error:
         raise SystemExit(str(error)) from None
-    if any(word.startswith(("--record", "--flame")) for word in command) and not importlib.util.find_spec("matplotlib"):
+    if any(word.startswith("--flame") for word in command) and not Path(sys.executable).with_name("py-spy").exists():
         subprocess.run(["scripts/install", "", ".venv", "bench"], check=True)
 
 

@@ -13,7 +13,7 @@ import mmap
 import os
 import statistics
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from msgspec import structs
@@ -24,7 +24,7 @@ from bench.harness.load import LoadOptions
 from bench.harness.preparing import MANY, Prepared, Setting, prepare
 from bench.harness.processes import children_of, own_bytes, usage_of
 from bench.reporting import results
-from bench.reporting.workers_page import READ, WRITE, section
+from bench.reporting.tables import Row, Table
 from bench.suite.operations import OPERATIONS
 from conclave.storage.state.memory import MemoryState
 from conclave.storage.state.overlay import Overlay
@@ -33,6 +33,8 @@ from conclave.workers.ipc.ring import MEMORY_BYTES
 from conclave.workers.pool.feed import Feed
 from conclave.workers.worker.mirror import Mirror
 
+READ: Final = "kv-v2 read, leader"
+WRITE: Final = "kv-v2 write, 64 connections"
 COUNTS: Final = (1, 2, 4, 8, 16)
 PAIRED: Final = (READ, "token lookup-self", "transit encrypt")
 CONNECTIONS_PER_WORKER: Final = 16
@@ -145,7 +147,25 @@ def _measure(arguments: argparse.Namespace) -> dict[str, Any]:
         scaling = {name: _scaling(nodes, name, rounds, seconds) for name in (READ, WRITE)}
     entry = [statistics.median(each) for each in zip(*(_entry_microseconds() for _ in range(rounds)), strict=True)]
     idle_bytes = [size for _, size in started[:-1]]
-    return {"counts": COUNTS, "idle_bytes": idle_bytes, "pairs": pairs, "scaling": scaling, "entry_microseconds": entry}
+    entries = Table(("step", "µs"), list(zip(("publish an entry", "apply it in a worker"), entry, strict=True)))
+    return {"tables": [_pairs_table(pairs), _scaling_table(idle_bytes, scaling), entries]}
+
+
+def _pairs_table(pairs: Mapping[str, Sequence[Mapping[str, float]]]) -> Table:
+    rows: list[Row] = [
+        (name, *(cell for key in ("rate", "cpu_microseconds") for cell in (one[key], two[key], one[key] / two[key])))
+        for name, (one, two) in pairs.items()
+    ]
+    return Table(("two workers", "requests/s", "two nodes", "ratio", "CPU, µs", "two nodes", "ratio"), rows)
+
+
+def _scaling_table(idle_bytes: Sequence[int], scaling: Mapping[str, Sequence[Mapping[str, float]]]) -> Table:
+    rows: list[Row] = []
+    for count, idle, read, write in zip(COUNTS, idle_bytes, scaling[READ], scaling[WRITE], strict=True):
+        times = read["cpu_microseconds"], write["cpu_microseconds"], write["main_microseconds"]
+        rows.append((count, *times, *(each / 1e6 for each in (idle, read["worker_bytes"], write["worker_bytes"]))))
+    heads = ("workers", "read, µs", "write, µs", "of it in the main process", "idle node, MB")
+    return Table((*heads, "a worker's own MB after reads", "after writes"), rows)
 
 
 def main() -> None:
@@ -153,7 +173,7 @@ def main() -> None:
     parser = results.new_parser("bench.workers", __doc__)
     parser.add_argument("--rounds", type=int, default=5, help="measurements, of which the median counts (5)")
     parser.add_argument("--seconds", type=int, default=2, help="length of each measurement (2)")
-    print(section(results.run("workers", parser.parse_args(), _measure, f"{COUNTS[0]} to {COUNTS[-1]}").figures))
+    results.run("workers", parser.parse_args(), _measure, f"{COUNTS[0]} to {COUNTS[-1]}")
 
 
 if __name__ == "__main__":

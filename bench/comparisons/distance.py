@@ -10,7 +10,7 @@ from typing import Any, Final
 from bench.comparisons import running
 from bench.harness import network
 from bench.harness.clusters import DEFAULT, PEERS
-from bench.reporting import requests_page, results
+from bench.reporting import peers, results
 from bench.suite.operations import BY_NAME
 
 OPERATIONS: Final = {
@@ -45,8 +45,8 @@ def _measure(arguments: argparse.Namespace) -> dict[str, Any]:
         round_trip_ms = network.round_trip_seconds(hosts[0], hosts[1]) * 1e3
         running.say(f"a round trip between two nodes takes {round_trip_ms:.2f} ms")
         measured = running.measure_all([DEFAULT, *PEERS], operations, arguments, hosts)
-    compared = requests_page.comparisons(measured)
-    for table in (requests_page.costs(compared), requests_page.rates(compared)):
+    compared = peers.comparisons(measured)
+    for table in (peers.costs(compared), peers.rates(compared)):
         print(table.as_text(), end="\n\n")
     return {"operations": measured, "round_trip_ms": round_trip_ms}
 

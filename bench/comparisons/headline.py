@@ -6,7 +6,7 @@ from typing import Any, Final
 
 from bench.comparisons import running
 from bench.harness.clusters import DEFAULT, ONE_WORKER, PEERS
-from bench.reporting import requests_page, results
+from bench.reporting import peers, results
 from bench.reporting.tables import Table
 from bench.suite.operations import BY_NAME, Measured
 
@@ -40,15 +40,13 @@ def _measure(arguments: argparse.Namespace) -> dict[str, Any]:
     if earlier := running.earlier(arguments, DEFAULT.workers):
         return {"tables": [_beside_earlier(running.measure_all([DEFAULT, *earlier], operations, arguments))]}
     measured = running.measure_all([DEFAULT, *PEERS, ONE_WORKER], operations, arguments)
-    compared = requests_page.comparisons(measured)
-    for table in (requests_page.costs(compared), requests_page.rates(compared)):
-        print(table.as_text(), end="\n\n")
-    return {"operations": measured}
+    compared = peers.comparisons(measured)
+    return {"tables": [peers.rates(compared), peers.costs(compared)], "operations": measured}
 
 
 def _beside_earlier(measured: Sequence[Measured]) -> Table:
     rows = []
-    for name, programs in requests_page.comparisons(measured):
+    for name, programs in peers.comparisons(measured):
         ours, earlier = programs.values()
         spread = max(each.rate_spread / each.rate for each in (ours, earlier))
         cpu, earlier_cpu = (sum(each.node_cpu_microseconds) for each in (ours, earlier))

@@ -14,7 +14,7 @@ from bench.fleet import report, rounds
 from bench.fleet.applications import Variant, temporary_fleets
 from bench.harness.clusters import DEFAULT, PEERS
 from bench.reporting import results
-from bench.reporting.requests_page import TITLES
+from bench.reporting.peers import TITLES
 
 
 def main() -> None:

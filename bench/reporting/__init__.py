@@ -1,1 +1,1 @@
-"""Results as JSON, tables, plots and flame graphs."""
+"""Results as JSON, tables and flame graphs."""

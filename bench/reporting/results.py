@@ -1,7 +1,6 @@
 """Runs a benchmark and stores its result as JSON, with the command, the settings and the machine.
 
-Every command on the performance page goes through `run`. With `--record`, it replaces `results/NAME.json`, which the page
-shows. Otherwise it writes `results/local-NAME.json`, which git ignores.
+With `--record`, `run` replaces `results/NAME.json`. Otherwise it writes `results/local-NAME.json`, which git ignores.
 """
 
 import argparse
@@ -27,7 +26,7 @@ from bench.harness.clusters import PEERS, Program
 from bench.harness.processes import end_children
 
 RESULTS: Final = Path(__file__).parents[1] / "results"
-WRITTEN: Final = ("bench/results", "docs/reference/performance.md", "docs/reference/plots")
+WRITTEN: Final = ("bench/results", "docs/reference/performance.md", "README.md")
 """Files of the repository that benchmarks write."""
 
 
@@ -52,7 +51,7 @@ def new_parser(module: str, description: str | None) -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         prog=f"python -m {module}", description=description, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("--record", action="store_true", help="replace the result that the performance page shows")
+    parser.add_argument("--record", action="store_true", help="replace the result in bench/results/")
     parser.add_argument("--noisy", action="store_true", help="measure although other programs use the machine")
     parser.set_defaults(prog=parser.prog)
     return parser
@@ -91,9 +90,9 @@ def run(
     return result
 
 
-def recorded() -> dict[str, Result]:
+def recorded(folder: str = "") -> dict[str, Result]:
     """Return the recorded results by name."""
-    files = (file for file in RESULTS.glob("*.json") if not file.stem.startswith(("local-", "baseline")))
+    files = (file for file in (RESULTS / folder).glob("*.json") if not file.stem.startswith(("local-", "baseline")))
     return {file.stem: msgspec.json.decode(file.read_bytes(), type=Result) for file in files}
 
 

@@ -1,12 +1,9 @@
 """Tables of figures, for a terminal and for the performance page."""
 
-import textwrap
 from collections.abc import Sequence
-from typing import Final, TypeAlias
+from typing import TypeAlias
 
 from msgspec import Struct
-
-LINE_LENGTH: Final = 125
 
 Row: TypeAlias = Sequence[str | int | float | None]
 
@@ -49,11 +46,6 @@ def shown(cell: str | float | None) -> str:
     if isinstance(cell, int) or abs(cell) >= 99.95:
         return f"{cell:,.0f}"
     return f"{cell:.2f}" if abs(cell) < 1 else f"{cell:#.3g}"
-
-
-def paragraph(text: str) -> str:
-    """Return a text as a paragraph of Markdown."""
-    return textwrap.fill(text, LINE_LENGTH, break_long_words=False, break_on_hyphens=False) + "\n"
 
 
 def compared(ours: float, theirs: float) -> tuple[float, float, str]:

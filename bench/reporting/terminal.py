@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 from bench.harness.figures import Figure
 from bench.harness.stress_report import Check
-from bench.reporting.requests_page import COST_HEADS, cost_cells
+from bench.reporting.peers import COST_HEADS, cost_cells
 from bench.reporting.tables import Table
 from bench.suite.operations import Measured
 

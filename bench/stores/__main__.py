@@ -58,7 +58,7 @@ def _measure(arguments: argparse.Namespace) -> dict[str, Any]:
                 starts.append(new_nodes.measure(conclave, store, Path(directory), count))
                 say(f"{store.name}: new nodes serve {count:,} secrets")
     tables = (
-        Table(comparison.rate_heads(conclave, vault), rates),
+        Table(comparison.rate_heads(vault), rates),
         Table(comparison.failover_heads(vault), failovers),
         Table(new_nodes.HEADS, starts),
     )

@@ -67,10 +67,9 @@ class _Contender(NamedTuple):
     token: str
 
 
-def rate_heads(ours: Program, theirs: Program) -> tuple[str, ...]:
+def rate_heads(theirs: Program) -> tuple[str, ...]:
     """Return the heads of the table of rates."""
-    own = f"requests/s, `workers = {ours.workers}`"
-    return "store and load", own, theirs.name, "ratio", "p99, ms", "CPU of the nodes, µs", "of the store, µs"
+    return "store and load", "requests/s", theirs.name, "ratio", "p99, ms", "CPU of the nodes, µs", "of the store, µs"
 
 
 def failover_heads(theirs: Program) -> tuple[str, ...]:
@@ -110,7 +109,7 @@ def _rate_row(operation: Operation, contenders: Sequence[_Contender], store: Sto
         plan.say(f"{name}: {each.cluster.program.name} " + ", ".join(f"{one.rate:,.0f}/s" for one in taken))
     ours, theirs = (Figures(*map(statistics.median, zip(*taken, strict=True))) for taken in rounds.values())
     pairs = (f"{own:,.0f} / {peer:,.0f}" for own, peer in zip(ours[1:], theirs[1:], strict=True))
-    return name, ours.rate, theirs.rate, f"**{ours.rate / theirs.rate:.1f}**", *pairs
+    return name, ours.rate, theirs.rate, f"{ours.rate / theirs.rate:.1f}", *pairs
 
 
 def _run_round(operation: Operation, contender: _Contender, store: StoreServer, seconds: int) -> Figures:

@@ -1,9 +1,7 @@
 """Operations beside the peers: Conclave's ratio to the faster peer of each, and the cost for each node."""
 
-from collections.abc import Iterator, Mapping, Sequence
-from typing import Any, Final, NamedTuple
-
-import msgspec
+from collections.abc import Mapping, Sequence
+from typing import Final, NamedTuple
 
 from bench.harness.clusters import CONCLAVE, ONE_WORKER, OPENBAO, PEERS, VAULT
 from bench.reporting.tables import Row, Table
@@ -11,7 +9,6 @@ from bench.suite.operations import Measured
 
 TITLES: Final = {
     CONCLAVE.name: "Conclave",
-    ONE_WORKER.name: "Conclave, one worker",
     VAULT.name: "Vault",
     OPENBAO.name: "OpenBao",
 }
@@ -51,37 +48,14 @@ def comparisons(measured: Sequence[Measured]) -> list[Comparison]:
     return [Comparison(name, programs) for name, programs in found.items()]
 
 
-def recorded_comparisons(figures: Mapping[str, Any]) -> list[Comparison]:
-    """Return the operations of a stored result."""
-    return comparisons(msgspec.convert(figures["operations"], list[Measured]))
-
-
-def headline(figures: Mapping[str, Any]) -> str:
-    """Return the README's words about a result."""
-    ratios = {each.name: each.ratio for each in recorded_comparisons(figures)}
-    named = [ratios[name] for name in ("kv-v2 read, leader", "kv-v2 write, 64 connections", "approle login")]
-    return f"about {min(named):.0f} to {max(named):.0f} times as many kv reads, kv writes and AppRole logins"
-
-
-def rates_block(figures: Mapping[str, Any]) -> Iterator[str]:
-    """Yield the Markdown of a result's rates."""
-    yield rates(recorded_comparisons(figures), ratio_format="**{:.1f}**").as_markdown()
-
-
-def costs_block(figures: Mapping[str, Any]) -> Iterator[str]:
-    """Yield the Markdown of a result's latencies and costs."""
-    yield "In a pair, the first figure is Conclave's and the second the faster peer's.\n"
-    yield costs(recorded_comparisons(figures)).as_markdown()
-
-
-def rates(compared: Sequence[Comparison], *, ratio_format: str = "{:.1f}") -> Table:
+def rates(compared: Sequence[Comparison]) -> Table:
     """Return the table of requests per second."""
     rows: list[Row] = []
     for each in compared:
         others = (each.programs.get(program.name) for program in (*PEERS, ONE_WORKER))
         *peers, one_worker = (None if other is None else f"{other.rate:,.0f}" for other in others)
         spread = max(it.rate_spread / it.rate for it in (each.ours, each.peer))
-        ratio = ratio_format.format(each.ratio)
+        ratio = f"{each.ratio:.1f}"
         rows.append((each.name, f"{each.ours.rate:,.0f}", *peers, ratio, f"{spread:.0%}", one_worker))
     heads = ("operation", "requests/s", *(TITLES[each.name] for each in PEERS), "ratio", "spread", "with one worker")
     return Table(heads, rows).without_empty_columns()

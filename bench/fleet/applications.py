@@ -84,6 +84,13 @@ class Fleet(NamedTuple):
     cluster: Cluster
     applications: Sequence[Application]
 
+    def load_state(self) -> None:
+        """Read each node's state into the page cache. Some machines page it out while other fleets have their turns."""
+        for file in self.cluster.directory.rglob("*.*db"):  # LMDB and BoltDB
+            with file.open("rb") as state:
+                while state.read(1 << 20):
+                    pass
+
     def audit_bytes(self) -> int:
         """Return the size of all nodes' audit files."""
         return sum(file.stat().st_size for file in self.cluster.directory.glob(f"*/{AUDIT_FILE}"))

@@ -1,8 +1,8 @@
 """Measures workloads on several fleets, in alternating rounds.
 
-A turn directly follows a warm-up on the same connections, so it includes deferred work, such as flushes. It lasts until its
-last operation has ended. A wrong response of Conclave fails the run. A peer's is recorded, because OpenBao's standbys may
-serve stale data.
+A turn directly follows an equally long warm-up on the same connections, so it includes deferred work, such as flushes.
+It lasts until its last operation has ended.
+A wrong response of Conclave fails the run. A peer's is recorded, because OpenBao's standbys may serve stale data.
 """
 
 import argparse
@@ -28,7 +28,6 @@ from bench.harness.clusters import PEERS
 from bench.harness.load import LoadFailed
 from bench.harness.processes import cpu_seconds_of
 from bench.reporting import results
-from bench.suite.operations import WARM_UP_SECONDS
 
 ROUTINGS: Final = ("all", "leader")
 RESPONSE_SECONDS_MAX: Final = 60
@@ -104,7 +103,7 @@ def measure(fleets: Sequence[Fleet], arguments: argparse.Namespace) -> list[Seri
 def _warm_up(fleet: Fleet, clients: int, reads: int) -> None:
     """Fill the caches. A fixed time would compare the steady state of a small fleet with the start of a large one."""
     series = Series("reads", fleet.variant.name, "all")
-    while not series.error and sum(each.rate for each in series.turns) * (WARM_UP_SECONDS + 1) < reads:
+    while not series.error and 2 * sum(each.rate for each in series.turns) < reads:
         add_turn(series, fleet, clients, 1)
 
 
@@ -123,6 +122,7 @@ def _measure_workload(workload: str, fleets: Sequence[Fleet], arguments: argpars
 
 def add_turn(series: Series, fleet: Fleet, clients: int, seconds: float) -> None:
     """Measure one more turn of a series, or record a peer's error."""
+    fleet.load_state()
     try:
         series.turns.append(uvloop.run(_measure_turn(series, fleet, clients, seconds)))
     except (LoadFailed, OSError) as error:
@@ -139,7 +139,7 @@ async def _measure_turn(series: Series, fleet: Fleet, client_count: int, seconds
         clients = [stack.enter_context(closing(Client(port))) for port in ports]
         if fleet.variant.has_changes:
             await stack.enter_async_context(changing_rights(fleet, leader.api_port))
-        await _run_load(fleet, step, clients, WARM_UP_SECONDS)
+        await _run_load(fleet, step, clients, seconds)
         before = _counters(fleet)
         latencies = await _run_load(fleet, step, clients, seconds)
         after = _counters(fleet)

@@ -23,7 +23,7 @@ def main() -> None:
     parser.add_argument("--variants", nargs="*", choices=VARIANTS, default=VARIANTS, help="(all)")
     parser.add_argument("--sizes", nargs="+", type=positive, help="numbers of applications (ten times --apps)")
     parser.add_argument("--namespaces", type=positive, default=10, help="(10)")
-    parser.set_defaults(workloads=["reads", "mix", "starts"], routings=["all"], rounds=5, seconds=1)
+    parser.set_defaults(workloads=["reads", "mix", "starts"], routings=["all"], rounds=5)
     results.run("fleet-variants", rounds.parse(parser), _measure, DEFAULT.workers)
 
 

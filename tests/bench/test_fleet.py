@@ -47,8 +47,7 @@ def test_a_variant_is_compared_with_the_plain_fleet_of_the_same_round():
 
 
 @pytest.mark.servers
-def test_the_workloads_run_on_real_nodes_and_notice_wrong_responses(monkeypatch):
-    monkeypatch.setattr(rounds, "WARM_UP_SECONDS", 0.05)
+def test_the_workloads_run_on_real_nodes_and_notice_wrong_responses():
 
     def run(workload, fleet):
         measured = Series(workload, "ours", "all")

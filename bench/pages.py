@@ -69,7 +69,9 @@ def _measure(name: str, *, is_noisy: bool) -> bool:
 
 def _outdated(results: Mapping[str, Result]) -> list[str]:
     """Return the parts without a result from the commit and the processor of the newest one."""
-    origins = {name: (each.machine["commit"], each.machine["cpu"]) for name, each in results.items()}
+    origins = {
+        name: (each.machine["commit"], each.machine["cpu"], each.machine["cores"]) for name, each in results.items()
+    }
     newest = max(results, key=lambda name: results[name].machine["time"], default="")
     return [name for name in PARTS if name not in origins or origins[name] != origins[newest]]
 

@@ -134,7 +134,7 @@ def add_turn(series: Series, fleet: Fleet, clients: int, seconds: float) -> None
 async def _measure_turn(series: Series, fleet: Fleet, client_count: int, seconds: float) -> Turn:
     leader, step = fleet.cluster.leader(), WORKLOADS[series.workload].step
     nodes = [leader] if series.routing == "leader" else fleet.cluster.nodes
-    async with asyncio.timeout(seconds + RESPONSE_SECONDS_MAX), AsyncExitStack() as stack:
+    async with asyncio.timeout(2 * seconds + RESPONSE_SECONDS_MAX), AsyncExitStack() as stack:
         ports = (nodes[number % len(nodes)].api_port for number in range(client_count))
         clients = [stack.enter_context(closing(Client(port))) for port in ports]
         if fleet.variant.has_changes:

@@ -86,7 +86,7 @@ class Server:
             time.sleep(0.02)
 
     def freeze(self) -> None:
-        """Let neither the process nor what it has started go on."""
+        """Stop the process and its children, and wait until the process has stopped."""
         self._send_all(signal.SIGSTOP)
 
     def thaw(self) -> None:
@@ -98,6 +98,8 @@ class Server:
         self._process.send_signal(number)
         if self._process.returncode is not None:  # `send_signal` has found that it has ended
             return
+        if number == signal.SIGSTOP:  # Its other threads go on until one thread has taken the signal.
+            os.waitid(os.P_PID, self._process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
         children = Path(f"/proc/{self._process.pid}/task/{self._process.pid}/children").read_text().split()
         for child in map(int, children):  # those of PostgreSQL are no members of its process group
             with contextlib.suppress(ProcessLookupError):

@@ -84,7 +84,7 @@ class Header(Struct, frozen=True, array_like=True):
     Attributes:
         number: from 1.
         owner: the id of the consensus cluster that wrote it.
-        claims: the numbers of all segments so far with a new owner.
+        claims: the numbers of all segments so far by which a cluster took the archive over.
         previous: the previous segment's checksum.
         version: the cluster version.
         base: the newest one.
@@ -92,6 +92,7 @@ class Header(Struct, frozen=True, array_like=True):
         since_ns, until_ns: the same as dates. No write that was acknowledged before `until_ns` is in a later segment.
         key_term: of its tag.
         next_key_term: of the next segment's tag, unless that names a new base.
+        keyrings: the keyring for each paired secondary (`keyrings.py`); None if the previous ones still apply.
     """
 
     number: _Count
@@ -106,6 +107,11 @@ class Header(Struct, frozen=True, array_like=True):
     until_ns: _Count
     key_term: _Count
     next_key_term: _Count
+    keyrings: dict[bytes, bytes] | None = None
+
+    @property
+    def is_claim(self) -> bool:
+        return self.number in self.claims[-1:]
 
     @property
     def is_reset(self) -> bool:
@@ -200,19 +206,20 @@ def next_segment(
     last: Position,
     base: Base | None = None,
     reset_ns: int | None = None,
+    keyrings: dict[bytes, bytes] | None = None,
 ) -> Segment:
     """Return the segment that follows `previous`. Without entries it is a heartbeat, and with another owner a claim.
 
     Args:
         until_ns: see `Header`; raised to the date of the last entry.
         base: a new one. Without a reset, `previous` must have reached its index.
-        reset_ns: the date of `base`, if the entries follow that instead of `previous`. Each claim needs it.
+        reset_ns: the date of `base`, if the entries follow that instead of `previous`. Another owner needs it.
 
     Raises:
         WrongKey: the keyring lacks the key term for the tag.
     """
     header = _continued(previous, base) if reset_ns is None else _reset(previous, base, owner, reset_ns)
-    assert header.owner == owner, "a claim is a reset"
+    assert header.owner == owner, "another owner has another log"
     assert last.index >= header.after_index, "only a reset goes back in the log"
     dated, date_ns = [], header.since_ns
     for entry in entries:
@@ -222,9 +229,25 @@ def next_segment(
             dated.append(Entry(entry.index, entry.term, date_ns, entry.data))
     next_key_term = max(header.key_term, _last_key_term(dated))
     header = structs.replace(
-        header, version=version, last=last, until_ns=max(until_ns, date_ns), next_key_term=next_key_term
+        header,
+        version=version,
+        last=last,
+        until_ns=max(until_ns, date_ns),
+        next_key_term=next_key_term,
+        keyrings=keyrings,
     )
     return Segment(encode_segment(header, dated, keyring), header.number)
+
+
+def claim_after(previous: Segment, keyring: Keyring, *, owner: str) -> Segment:
+    """Return the claim of a promotion, which needs no new base; raises like `next_segment`.
+
+    It restores the same state as `previous`. No log continues at its position, so the owner's next segment is a reset.
+    """
+    header = _continued(previous, None)
+    last, claims = structs.replace(header.last, digest=b""), (*header.claims, header.number)
+    header = structs.replace(header, owner=owner, claims=claims, last=last, keyrings=None)
+    return Segment(encode_segment(header, [], keyring), header.number)
 
 
 def _continued(previous: Segment | None, base: Base | None) -> Header:

@@ -186,13 +186,7 @@ def unwrap_root_key(unseal_key: bytes, wrapped: bytes) -> bytes:
         return unwrap(unseal_key, ROOT_KEY_PURPOSE, wrapped)
     if len(unseal_key) != KEY_BYTES or len(wrapped) != _PUBLIC_KEY_WRAPPED_BYTES:
         raise WrongKey("the key or the wrapped key has a wrong length")
-    private_key = _private_key(unseal_key)
-    public, inner = wrapped[1 : 1 + PUBLIC_KEY_BYTES], wrapped[1 + PUBLIC_KEY_BYTES :]
-    try:
-        shared = private_key.exchange(X25519PublicKey.from_public_bytes(public))
-    except ValueError as error:  # a point with which every key exchange gives zero
-        raise WrongKey("the wrapped root key was changed") from error
-    return unwrap(_wrapping_key(shared, public, private_key.public_key().public_bytes_raw()), ROOT_KEY_PURPOSE, inner)
+    return unwrap_with(_private_key(unseal_key), ROOT_KEY_PURPOSE, wrapped[1:])
 
 
 def unseal_public_key_of(unseal_key: bytes) -> bytes:
@@ -206,14 +200,29 @@ def wrap_root_key_for(unseal_public_key: bytes, root_key: bytes) -> bytes:
     Returns:
         version (1 byte) + public half of an ephemeral key pair (32) + the root key wrapped by `wrap` (61).
     """
+    return bytes([PUBLIC_KEY_VERSION]) + wrap_for(unseal_public_key, ROOT_KEY_PURPOSE, root_key)
+
+
+def wrap_for(public_key: bytes, purpose: bytes, plaintext: bytes, secret: bytes | None = None) -> bytes:
+    """Like `wrap`, for an X25519 public key; raises `ValueError` if that is invalid.
+
+    Args:
+        secret: known to both sides. It authenticates the sender, like the pre-shared key of RFC 9180.
+    """
     pair = X25519PrivateKey.generate()
     public = pair.public_key().public_bytes_raw()
-    shared = pair.exchange(X25519PublicKey.from_public_bytes(unseal_public_key))
-    return (
-        bytes([PUBLIC_KEY_VERSION])
-        + public
-        + wrap(_wrapping_key(shared, public, unseal_public_key), ROOT_KEY_PURPOSE, root_key)
-    )
+    shared = pair.exchange(X25519PublicKey.from_public_bytes(public_key))
+    return public + wrap(_wrapping_key(shared, public, public_key, secret), purpose, plaintext)
+
+
+def unwrap_with(private_key: X25519PrivateKey, purpose: bytes, wrapped: bytes, secret: bytes | None = None) -> bytes:
+    """Return what `wrap_for` encrypted, or raise `WrongKey`."""
+    public, inner = wrapped[:PUBLIC_KEY_BYTES], wrapped[PUBLIC_KEY_BYTES:]
+    try:
+        shared = private_key.exchange(X25519PublicKey.from_public_bytes(public))
+    except ValueError as error:  # too short, or a point with which every key exchange gives zero
+        raise WrongKey("the wrapped key was changed") from error
+    return unwrap(_wrapping_key(shared, public, private_key.public_key().public_bytes_raw(), secret), purpose, inner)
 
 
 def _private_key(unseal_key: bytes) -> X25519PrivateKey:
@@ -224,7 +233,7 @@ def _private_key(unseal_key: bytes) -> X25519PrivateKey:
     return X25519PrivateKey.from_private_bytes(derived)
 
 
-def _wrapping_key(shared: bytes, public: bytes, unseal_public_key: bytes) -> bytes:
-    """Return the key that wraps one root key; both public halves are bound in (RFC 7748, section 6.1)."""
-    info = b"conclave locked root key v1" + public + unseal_public_key
-    return HKDF(algorithm=SHA256(), length=KEY_BYTES, salt=None, info=info).derive(shared)
+def _wrapping_key(shared: bytes, public: bytes, receiver: bytes, secret: bytes | None) -> bytes:
+    """Return the key for one use of `wrap`; both public halves are bound in (RFC 7748, section 6.1)."""
+    info = b"conclave locked root key v1" + public + receiver
+    return HKDF(algorithm=SHA256(), length=KEY_BYTES, salt=secret, info=info).derive(shared)

@@ -1,0 +1,82 @@
+"""What operators carry between two clusters: a secondary's public key, and the token that is encrypted for it."""
+
+import base64
+from typing import Final
+
+from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
+from msgspec import DecodeError, Struct, msgpack
+
+from conclave.formats.text import one_word
+from conclave.sdk.errors import InvalidRequest
+from conclave.storage.barrier.keyring import Keyring
+from conclave.storage.barrier.seal import unwrap_with, wrap_for
+from conclave.storage.errors import StorageError
+from conclave.system.backup.archive_settings import ArchiveSettings
+
+BAD_PUBLIC_KEY: Final = (
+    "secondary_public_key must be the result of sys/replication/dr/secondary/generate-public-key on the secondary"
+)
+NOT_FOR_THIS_KEY: Final = (
+    "the token is damaged, or was not made for this cluster's newest public key; "
+    "get another one from sys/replication/dr/primary/secondary-token"
+)
+_PURPOSE: Final = b"conclave pairing token"
+
+
+class PairingToken(Struct, frozen=True, array_like=True):
+    """All that a secondary needs to follow an archive. New fields go last, with defaults.
+
+    Attributes:
+        id: the secondary's name on the primary.
+        secret: of its `Pairing`.
+        keyring: applies until a segment has one for this pairing.
+        archive, settings: the archive's name and configuration; their `owner` is the primary.
+        segment: a stored one. If a later one has keyrings, but none for this pairing, the secondary is revoked.
+        claim: the number of the primary's claim.
+        version: the primary's cluster version.
+    """
+
+    id: str
+    secret: bytes
+    keyring: Keyring
+    archive: str
+    settings: ArchiveSettings
+    segment: int
+    claim: int
+    version: int
+
+    def __repr__(self) -> str:
+        return f"PairingToken(id={self.id!r})"
+
+    def encrypt(self, public_key: bytes) -> str:
+        return base64.b64encode(wrap_for(public_key, _PURPOSE, msgpack.encode(self))).decode()
+
+    @staticmethod
+    def decrypt(text: str, private_key: bytes) -> "PairingToken":
+        """Open a pasted token, or raise `InvalidRequest`."""
+        try:
+            encoded = unwrap_with(X25519PrivateKey.from_private_bytes(private_key), _PURPOSE, _decode(text))
+            token = msgpack.decode(encoded, type=PairingToken)
+            Keyring.decode(token.keyring.encode())  # checks its keys
+        except (ValueError, DecodeError, StorageError):
+            raise InvalidRequest(NOT_FOR_THIS_KEY) from None
+        return token
+
+
+def public_key_text(private_key: bytes) -> str:
+    """Return the `secondary_public_key` of 32 random bytes."""
+    return base64.b64encode(X25519PrivateKey.from_private_bytes(private_key).public_key().public_bytes_raw()).decode()
+
+
+def parse_public_key(text: str) -> bytes:
+    """Decode a pasted `secondary_public_key`, or raise `InvalidRequest`."""
+    try:
+        public_key = _decode(text)
+        wrap_for(public_key, _PURPOSE, b"")  # Only a key exchange rejects a point of low order.
+    except ValueError:
+        raise InvalidRequest(BAD_PUBLIC_KEY) from None
+    return public_key
+
+
+def _decode(text: str) -> bytes:
+    return base64.b64decode(one_word(text), validate=True)

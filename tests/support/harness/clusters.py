@@ -119,7 +119,7 @@ class Cluster:
 
     def wait_serving(self, node: Node) -> None:
         """Wait until a node answers requests."""
-        wait_until(lambda: node.request("GET", "sys/health?standbyok=true")[0] == 200, f"{node.name} serves")
+        wait_until(lambda: node.request("GET", "sys/health?standbyok=true")[0] in (200, 472), f"{node.name} serves")
 
     def wait_whole(self) -> None:
         """Wait until every node serves, votes, and has caught up."""
@@ -131,7 +131,7 @@ class Cluster:
 
     def leader(self) -> Node:
         found: Node = wait_until(
-            lambda: next((node for node in self.alive() if node.health() == 200), None), "somebody leads"
+            lambda: next((node for node in self.alive() if node.is_active()), None), "somebody leads"
         )
         return found
 

@@ -224,6 +224,11 @@ class Node:
     def health(self) -> int:
         return self.request("GET", "sys/health", seconds_max=2)[0]
 
+    def is_active(self) -> bool:
+        """Whether it leads. In a secondary cluster, standbys have the same status."""
+        status, response = self.request("GET", "sys/health", seconds_max=2)
+        return status == 200 or (status == 472 and not response["standby"])
+
     def conditions(self) -> dict[str, str]:
         """Return the message of each condition that the node reports, by name."""
         response = self.request("GET", "sys/health")[1] or {}

@@ -34,6 +34,7 @@ class PairingToken(Struct, frozen=True, array_like=True):
         segment: a stored one. If a later one has keyrings, but none for this pairing, the secondary is revoked.
         claim: the number of the primary's claim.
         version: the primary's cluster version.
+        cluster_id: shared by a primary and its secondaries.
     """
 
     id: str
@@ -44,6 +45,7 @@ class PairingToken(Struct, frozen=True, array_like=True):
     segment: int
     claim: int
     version: int
+    cluster_id: str
 
     def __repr__(self) -> str:
         return f"PairingToken(id={self.id!r})"

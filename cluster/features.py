@@ -65,6 +65,7 @@ class Feature(Enum):
     STORED_LOCKOUTS = 6, "lockouts that survive a failover"
     AZURE_CLEANUP = 6, "removing Azure role assignments after their lease"
     TIME_RESET = 6, "resetting the cluster's time"
+    REPLICATION = 6, "replication"
 
     def __init__(self, version: int, subject: str) -> None:
         assert version <= PROTOCOL, "a feature needs a protocol that exists"

@@ -10,6 +10,7 @@ from conclave.cluster.replica import Membership, Peers, Replica
 from conclave.core.request.pacing import Pacer
 from conclave.core.request.pipeline import Pipeline
 from conclave.core.seal.keys import Keys
+from conclave.core.state.role import Role
 from conclave.core.state.state_machine import ReplicatedState
 from conclave.core.state.view import StateView
 from conclave.sdk.errors import RequestError, Unavailable
@@ -24,6 +25,9 @@ class Event(Enum):
     ELECTED = auto()  # it leads, but may be sealed or still check its state
     ACTIVE = auto()
     STANDBY = auto()  # also when it is sealed
+    JOBS_STARTED = auto()  # it is active, and the cluster's role lets it write and reach external systems
+    JOBS_STOPPED = auto()
+    ROLE_CHANGED = auto()  # in replication; also when a node of such a cluster is unsealed or sealed
     SEAL_REQUESTED = auto()  # the last chance to use the keys; only if an operator seals it
     KEYS_DROPPED = auto()  # before STANDBY and SEAL_CHANGED
     SEAL_CHANGED = auto()
@@ -52,6 +56,8 @@ class LocalNode(Protocol):
     Attributes:
         keys: None while it is sealed.
         leading_term: the term in which it leads; 0 if it does not.
+        role: the cluster's committed role in replication; disabled while this node is sealed.
+        runs_jobs: true between `Event.JOBS_STARTED` and `Event.JOBS_STOPPED`.
     """
 
     node_id: str
@@ -65,6 +71,8 @@ class LocalNode(Protocol):
     keys: Keys | None
     leading_term: int
     is_stopping: bool
+    role: Role
+    runs_jobs: bool
 
     @property
     def is_active(self) -> bool:
@@ -94,7 +102,10 @@ class LocalNode(Protocol):
         """Call a function at each occurrence of an event; return a function that cancels the subscription."""
 
     def while_active(self, start: Callable[[], None], stop: Callable[[], None]) -> None:
-        """Register work of the active node. It is started again when the state is replaced."""
+        """Register work of the active node, except on a secondary. It is started again when the state is replaced."""
 
     def publish(self, event: Event) -> None:
         """Call the subscribers of an event, in the order of their subscription."""
+
+    def publish_despite_failures(self, *events: Event) -> None:
+        """Publish the events of a seal. A subscriber that fails must not leave keys with later ones, such as workers."""

@@ -45,7 +45,7 @@ from conclave.core.leases.revocation import (
     next_clearing_ns,
 )
 from conclave.core.leases.store import COUNTED_MAX, leases_of
-from conclave.core.local_node import LocalNode
+from conclave.core.local_node import Event, LocalNode
 from conclave.core.quotas.lease_counts import RULES
 from conclave.core.request.pacing import Throttle
 from conclave.core.seal.keys import Keys
@@ -128,7 +128,9 @@ class Background:
         self._wake = asyncio.Event()
         self._sleeps_until_ns = 0
         self._throttle = Throttle(node.pacer)
-        node.while_active(self.start, self.stop)
+        node.while_active(self.start, self.wake)  # Without jobs, it only drops staged records.
+        node.subscribe(Event.ACTIVE, lambda: None if node.runs_jobs else self.start())
+        node.subscribe(Event.STANDBY, self.stop)
         self._is_expiry_last = False
         self._waking_keys: tuple[bytes, ...] = ()
         self._unsubscribe: list[Callable[[], None]] = []
@@ -256,7 +258,7 @@ class Background:
             return False
         if node.store.has_leftovers:
             return await self._settled(node.store.abandon)
-        for step in self._next_steps():
+        for step in self._next_steps() if node.runs_jobs else ():
             if step.has_given_up:
                 continue
             try:
@@ -323,7 +325,7 @@ class Background:
         """Return the time until something is due."""
         node = self._node
         keys = node.keys
-        if keys is None:
+        if keys is None or not node.runs_jobs:
             return SLEEP_SECONDS_MAX
         if node.store.is_frozen:  # due work has to wait
             return RETRY_SECONDS

@@ -91,7 +91,7 @@ class Execution(Executor, Runtime):
         if not node.is_active:
             done(Reply.NOT_HAPPENED)
             return
-        if not node.store.gate.admits(request):
+        if node.store.gate.holds_writes or not node.store.gate.admits(request):
             node.store.gate.hold(partial(self.execute, request, request_id, done))
             return
         keys, transaction = node.serving_keys(), node.store.writing(may_share=True)

@@ -66,8 +66,8 @@ class Validation(Validator):
             done(Reply.NOT_HAPPENED)
             return
         now_ns, batch = node.store.now_ns(), node.store.writing(may_share=True)
-        is_able = node.store.gate.is_open and not node.store.is_frozen and node.membership.cluster_version() == PROTOCOL
-        rules = self.rules_id() if is_able else b""
+        is_able = node.runs_jobs and node.store.gate.is_open and not node.store.is_frozen
+        rules = self.rules_id() if is_able and node.membership.cluster_version() == PROTOCOL else b""
         verdicts = Verdicts(now_ns, [self._verdict_on(each, batch, rules, now_ns) for each in writes])
         response = _response_with(verdicts)
         settled = partial(self._settled, writes, verdicts, done, "standby" if request_id else "worker")

@@ -30,6 +30,7 @@ from conclave.core.node.event_demand import EventDemand
 from conclave.core.node.execution import Execution
 from conclave.core.node.forwarding import Forwarder, RpcKind, unavailable
 from conclave.core.node.namespace_keys import NamespaceKeys
+from conclave.core.node.role_gate import RoleGate
 from conclave.core.node.runner import Runner
 from conclave.core.node.uploads import Uploads
 from conclave.core.node.validation import Validation
@@ -43,6 +44,7 @@ from conclave.core.search.indexes import Indexes
 from conclave.core.state.cluster_settings import Settings
 from conclave.core.state.gate import CORRUPT
 from conclave.core.state.http_settings import OWN_HEADERS, HttpRules
+from conclave.core.state.role import Role
 from conclave.core.state.state_machine import ReplicatedState
 from conclave.core.state.view import (
     AREA_AUDIT,
@@ -113,6 +115,8 @@ class Vault(LocalNode):
         self.active_since_ns: int | None = None
         self.leading_term = 0
         self.is_stopping = False
+        self.role = Role()
+        self.runs_jobs = False
         self.admitting = 0
         self.on_unknown_keyring: Callable[[], None] = self.seal
         self.stop_steps: dict[StopPhase, dict[str, Callable[[], Awaitable[None]]]] = {each: {} for each in StopPhase}
@@ -128,8 +132,9 @@ class Vault(LocalNode):
         self.audit_broker.new_chain = lambda device: self.audit_chains.writer(device)  # noqa: PLW0108  (imports late)
         self.rate_limiter = RateLimiter()
         self.threads = Threads()
-        for event in (Event.ACTIVE, Event.STANDBY, Event.STATE_DROPPED):  # Logins of its last term may have ended late.
+        for event in (Event.JOBS_STARTED, Event.STANDBY, Event.STATE_DROPPED):  # Earlier logins may have ended late.
             self.subscribe(event, lambda: self.pipeline.lockouts.forget())  # noqa: PLW0108  (the server sets them later)
+        self.role_gate = RoleGate(self)
         self.background = Background(self)
         self.jobs = JobRunner(self)
         self.comparison = Comparison(self)
@@ -160,9 +165,9 @@ class Vault(LocalNode):
 
     @override
     def while_active(self, start: Callable[[], None], stop: Callable[[], None]) -> None:
-        self.subscribe(Event.ACTIVE, start)
-        self.subscribe(Event.STATE_REPLACED, lambda: None if self.active_since_ns is None else start())
-        self.subscribe(Event.STANDBY, stop)
+        self.subscribe(Event.JOBS_STARTED, start)
+        self.subscribe(Event.STATE_REPLACED, lambda: start() if self.runs_jobs else None)
+        self.subscribe(Event.JOBS_STOPPED, stop)
 
     @override
     def publish(self, event: Event) -> None:
@@ -170,8 +175,8 @@ class Vault(LocalNode):
             if wanted is event:
                 subscriber()
 
+    @override
     def publish_despite_failures(self, *events: Event) -> None:
-        """Publish the events of a seal. A subscriber that fails must not leave keys with later ones, such as workers."""
         for event in events:
             for subscriber in [each for wanted, each in self._subscribers if wanted is event]:
                 try:

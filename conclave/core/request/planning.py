@@ -17,10 +17,11 @@ from conclave.core.routing.locations import Location
 from conclave.core.routing.mounts import SYSTEM_PATH
 from conclave.core.routing.router import no_handler
 from conclave.core.state.doorkeeper import Doorkeeper
+from conclave.core.state.role import PATH_DISABLED, SECONDARY_PATHS
 from conclave.core.state.router_cache import router_for
 from conclave.core.state.view import StateView
 from conclave.sdk.engine import Declaration, Engine, Match, MountInfo, Operation, Request
-from conclave.sdk.errors import RequestError, Sealed, UnsupportedOperation, unsupported_path
+from conclave.sdk.errors import InvalidRequest, RequestError, Sealed, UnsupportedOperation, unsupported_path
 from conclave.sdk.registry import NotLoaded
 from conclave.storage.errors import StorageError
 from conclave.telemetry.metrics import Metrics
@@ -35,11 +36,13 @@ class Planner:
 
     Attributes:
         open_paths: the node's configuration serves these without a token.
+        is_secondary: whether the cluster is a secondary. Its workers plan nothing.
         plan_for_snapshot: adds the handler to the plan of a request about a loaded snapshot. Workers have none.
     """
 
     def __init__(self, caches: Caches, metrics: Metrics) -> None:
         self.open_paths: frozenset[str] = frozenset()
+        self.is_secondary = False
         self.plan_for_snapshot: Callable[[Plan, Request], Plan] = lambda plan, _: plan
         self._caches = caches
         self._doorkeeper = Doorkeeper(REPEATED_PATHS)
@@ -49,6 +52,15 @@ class Planner:
 
     def route(self, request: Request, root: StateView) -> tuple[Plan, Request, StateView]:
         """Return the plan of a request, the request with its path within its namespace, and that namespace's records."""
+        if self.is_secondary and (
+            request.namespace or request.snapshot or not request.path.startswith(SECONDARY_PATHS)
+        ):
+            disabled = partial(InvalidRequest, PATH_DISABLED)
+            return (
+                Plan(None, None, {}, Location(request.path), rejection=disabled, is_authenticated=False),
+                request,
+                root,
+            )
         if not request.namespace:
             plan = self.plan(request, root)
             if not plan.may_leave or (plan.location.mount and not namespace_routing.target_id(request, request.path)):

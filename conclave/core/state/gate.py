@@ -20,6 +20,7 @@ SALVAGE: Final = (
     "without a healthy node or a backup, `conclave operator raft snapshot save -salvage` saves the intact records"
 )
 CHECKING: Final = "this node is checking its state after unsealing; try again"
+LOOKING_FOR_CLAIM: Final = "this node is checking whether another cluster has been promoted; try again"
 HELD_MAX: Final = 4096
 """Requests that wait for the end of the check; further ones are rejected."""
 OPERATOR_PATHS: Final = (
@@ -50,11 +51,13 @@ class StateGate:
         is_open: whether the node may serve from its state.
         fault: why the state must not be used, and what to do; empty if nothing is known against it.
         on_changed: called after a change of either.
+        holds_writes: whether writes wait although it is open (`core/node/role_gate.py`).
     """
 
     def __init__(self, health: Health) -> None:
         self.is_open = True
         self.fault = ""
+        self.holds_writes = False
         self.on_changed: Callable[[], None] = lambda: None
         self._health = health
         self._is_checking = False
@@ -73,7 +76,7 @@ class StateGate:
         """
         self.require_intact()
         if len(self._held) >= HELD_MAX:
-            raise Unavailable(CHECKING)
+            raise Unavailable(LOOKING_FOR_CLAIM if self.holds_writes else CHECKING)
         self._held.append(resume)
 
     def require_intact(self) -> None:
@@ -92,9 +95,17 @@ class StateGate:
         self.is_open = not (self.fault or self._is_checking)
         if (self.is_open, self.fault) != before:
             self.on_changed()
-            held, self._held = self._held, []
-            for resume in held:
-                asyncio.get_running_loop().call_soon(resume)
+            self._resume_held()
+
+    def hold_writes(self, *, is_held: bool) -> None:
+        """Begin or end the wait of writes."""
+        self.holds_writes = is_held
+        self._resume_held()
+
+    def _resume_held(self) -> None:
+        held, self._held = self._held, []
+        for resume in held:
+            asyncio.get_running_loop().call_soon(resume)
 
     def _reported_fault(self) -> str:
         return self._health.message(Check.STATE) or self._health.message(Check.STATE_AGREEMENT)

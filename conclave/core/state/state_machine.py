@@ -31,7 +31,7 @@ from conclave.cluster.errors import NotLeader
 from conclave.cluster.health import Check, Health
 from conclave.cluster.replica import LogPosition, NodeState, Replica, StateMachine
 from conclave.cluster.waiting import to_the_end
-from conclave.core.state.gate import StateGate
+from conclave.core.state.gate import LOOKING_FOR_CLAIM, StateGate
 from conclave.core.state.shared_entry import WRITE_BYTES_MAX, SharedEntry, size_of
 from conclave.sdk.errors import Unavailable
 from conclave.storage.barrier.cipher import Barrier
@@ -125,6 +125,7 @@ class ReplicatedState(StateMachine):
         self.on_corruption: Callable[[str], None] = lambda _: None  # gets a finding; an empty one after the repair
         self.on_reloaded: Callable[[], None] = lambda: None  # the state environment is another one
         self.observe_commit: Callable[..., None] | None = None  # `Observer.commit`
+        self.check_write: Callable[[Transaction, WriteSet], None] = lambda *_: None  # raises if the role forbids it
         self.advice_on_corruption = WHAT_TO_DO_ABOUT_CORRUPTION
         self.store_fault: Callable[[], str] = lambda: ""
         self.confirm: Callable[[int | None], Awaitable[bool]] | None = None  # once the comparison has started
@@ -236,7 +237,8 @@ class ReplicatedState(StateMachine):
             NotLeader: this node does not lead; nothing was proposed.
             Overloaded: too much is in flight; nothing was proposed.
             TooLarge: the entry exceeds its bound; nothing was proposed.
-            Unavailable: the state is corrupt, or a restore runs or has overtaken the transaction; nothing was proposed.
+            Unavailable: the state is corrupt, a restore runs or has overtaken the transaction, or the cluster's role forbids
+                the change; nothing was proposed.
         """
         write_set = transaction.write_set(self.now_ns(), request_id=request_id, response=response)
         if write_set is None:
@@ -245,11 +247,20 @@ class ReplicatedState(StateMachine):
         self.gate.require_intact()
         if self._freeze is not None or transaction.is_outdated:
             raise Unavailable(self._freeze_reason)
+        self.check_write(transaction, write_set)
         propose = self._share if may_share and not request_id else self._propose_with
         if self.observe_commit is None:
             propose(transaction.events, write_set, done)
         else:
             self.observe_commit(partial(propose, transaction.events, write_set), done, lambda it: it.name.lower())
+
+    def replay(self, write_set: WriteSet, done: Callable[[ProposalResult], None]) -> None:
+        """Propose a secondary's copy of its primary's changes, with their event rows; raises like `commit`."""
+        self.gate.require_intact()
+        if self._freeze is not None:
+            raise Unavailable(self._freeze_reason)
+        self._propose_with([], structs.replace(write_set, time_ns=max(write_set.time_ns, self.now_ns())), done)
+        self._last_row = b""
 
     def mark_time(self) -> None:
         """Propose an entry that has only the time, unless others are in flight; raises like `commit`."""
@@ -363,12 +374,14 @@ class ReplicatedState(StateMachine):
 
         Raises:
             NotLeader: this node does not lead.
-            Unavailable: another restore is in progress.
+            Unavailable: another restore is in progress, or writes are held.
         """
         if self.replica.node_state is not NodeState.LEADER:
             raise NotLeader("this node does not lead")
         if self._freeze is not None:
             raise Unavailable(self._freeze_reason)
+        if self.gate.holds_writes:
+            raise Unavailable(LOOKING_FOR_CLAIM)
         self.close_entry()
         self._freeze, self._freeze_reason = Freeze(changes_keys=changes_keys), reason
         return self._freeze

@@ -1,0 +1,122 @@
+"""Enforces the cluster's role in replication on one node.
+
+    the cluster is              requests                   jobs    proposals
+    a secondary                 only `SECONDARY_PATHS`     none    only local records, from the proposal of a demotion on
+    a primary, newly active     writes wait                wait    only local records, until it has looked for a claim
+
+Jobs are all that the active node writes or sends by itself. They follow `Event.JOBS_STARTED` and `Event.JOBS_STOPPED`.
+"""
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable
+from typing import Final
+
+from conclave.core.local_node import Event, LocalNode
+from conclave.core.state.gate import LOOKING_FOR_CLAIM
+from conclave.core.state.local_records import REPLICATION_DIRECTORY, LocalKeys
+from conclave.core.state.role import ROLE_KEY, Role, read_role
+from conclave.sdk.errors import Unavailable
+from conclave.storage.errors import StorageError
+from conclave.storage.state.transaction import Transaction
+from conclave.storage.state.writeset import WriteSet
+
+log = logging.getLogger(__name__)
+
+CLAIM_SECONDS_MAX: Final = 5.0
+"""How long a primary's new active node waits for its archive. Cut off from it, the cluster must still serve."""
+DEMOTED: Final = "this cluster has become a DR secondary; send the request to the primary"
+
+
+class RoleGate:
+    """Keeps a node's `role` and `runs_jobs`.
+
+    Attributes:
+        look_for_claim: returns when a primary has found no claim of another cluster, or has proposed its demotion.
+    """
+
+    def __init__(self, node: LocalNode) -> None:
+        self.look_for_claim: Callable[[], Awaitable[object]] | None = None
+        self._node = node
+        self._is_active = False
+        self._looking: asyncio.Task[None] | None = None
+        node.store.check_write = self._check_write
+        node.store.overlay.subscribe(REPLICATION_DIRECTORY, self._record_changed)
+        node.subscribe(Event.STATE_OPENED, self._read_role)
+        node.subscribe(Event.SEAL_CHANGED, self._read_role)
+        node.subscribe(Event.ACTIVE, self._became_active)
+        node.subscribe(Event.STANDBY, self._became_standby)
+
+    def _record_changed(self, _index: int, key: bytes) -> None:
+        if key == ROLE_KEY:
+            self._read_role()
+
+    def _read_role(self) -> None:
+        node = self._node
+        try:
+            role = Role() if node.keys is None else read_role(node.view(node.keys, node.store.reading()))
+        except StorageError as error:  # called by the feed, which must not be blocked; a corrupt state is not served
+            node.failure(error)
+            return
+        if role != node.role:
+            node.role, node.pipeline.planner.is_secondary = role, role.is_secondary
+            self._consider_jobs()
+            node.publish(Event.RULES_CHANGED)
+            node.publish(Event.ROLE_CHANGED)
+
+    def _became_active(self) -> None:
+        self._is_active = True
+        if self._node.role.is_primary and self.look_for_claim is not None:
+            self._node.store.gate.hold_writes(is_held=True)
+            self._looking = self._node.spawn(self._look(self.look_for_claim))
+        self._consider_jobs()
+
+    def _became_standby(self) -> None:
+        self._is_active = False
+        if self._looking is not None:
+            self._looking.cancel()
+        self._release()
+
+    async def _look(self, look_for_claim: Callable[[], Awaitable[object]]) -> None:
+        try:
+            async with asyncio.timeout(CLAIM_SECONDS_MAX):
+                await look_for_claim()
+        except Exception as error:  # noqa: BLE001  # the edge of a task: no failure may hold the writes for ever
+            log.warning("serving without a look for another cluster's claim", extra={"reason": str(error) or "timeout"})
+        self._release()
+
+    def _release(self) -> None:
+        self._node.store.gate.hold_writes(is_held=False)
+        self._consider_jobs()
+
+    def _consider_jobs(self) -> None:
+        node = self._node
+        runs_jobs = self._is_active and not (
+            node.role.is_secondary or node.store.gate.holds_writes or self._is_demoted()
+        )
+        if runs_jobs != node.runs_jobs:
+            node.runs_jobs = runs_jobs
+            if runs_jobs:
+                node.publish(Event.JOBS_STARTED)
+            else:
+                node.publish_despite_failures(Event.JOBS_STOPPED)
+
+    def _is_demoted(self) -> bool:
+        """Tell whether the cluster is a secondary after all proposed entries."""
+        node = self._node
+        if ROLE_KEY not in node.store.overlay.proposed_keys(REPLICATION_DIRECTORY):
+            return node.role.is_secondary
+        return read_role(node.view(node.serving_keys(), node.store.writing(may_share=True))).is_secondary
+
+    def _check_write(self, transaction: Transaction, write_set: WriteSet) -> None:
+        """Reject a change of replicated records, unless it is part of a promotion."""
+        node, is_demoted = self._node, self._is_demoted()
+        if not (is_demoted or node.store.gate.holds_writes):
+            return
+        keys = node.serving_keys()
+        if is_demoted and not read_role(node.view(keys, transaction)).is_secondary:
+            return
+        local, changed = LocalKeys(keys.barrier), [*write_set.deletes, *(key for key, _ in write_set.puts)]
+        if not (changed and all(key in local for key in changed)):
+            raise Unavailable(DEMOTED if is_demoted else LOOKING_FOR_CLAIM)
+        transaction.events.clear()  # The event log is replicated.

@@ -1,0 +1,66 @@
+"""The records that belong to one cluster. A secondary skips those of its primary, and writes no others itself.
+
+Those of archives and replication have fixed storage keys, so that they can be found without the keyring.
+"""
+
+from hashlib import blake2b
+from typing import Final, TypeVar
+
+from msgspec import msgpack
+
+from conclave.core.state.clock import ACCEPTED, GAPS
+from conclave.core.state.view import AREA_CLUSTER, StateView, area_id
+from conclave.storage.barrier.cipher import Barrier
+from conclave.storage.barrier.seal import CLEAR_DIRECTORY
+
+T = TypeVar("T")
+
+ARCHIVES_KEY: Final = blake2b(b"settings", digest_size=32, person=b"conclave.archive").digest()
+REPLICATION_DIRECTORY: Final = blake2b(b"directory", digest_size=16, person=b"conclave.replica").digest()
+
+AUTHORITY_KEY: Final = "authority-key"
+AUTOPILOT_RULES: Final = "autopilot"
+CLUSTER_INFO: Final = "info"
+JOIN_KEY: Final = "join-key"
+RECOVERY_KEYS_BACKUP: Final = "recovery-keys-backup"
+REKEY_RESULT: Final = "last-answer"
+ROOT_KEYS: Final = "root-keys"
+UNSEAL_KEYS_BACKUP: Final = "unseal-keys-backup"
+UNSEAL_PUBLIC_KEY: Final = "unseal-lock"
+
+OWN_RECORDS: Final = (JOIN_KEY, UNSEAL_PUBLIC_KEY, AUTHORITY_KEY, ROOT_KEYS, REKEY_RESULT, ACCEPTED, GAPS)
+"""The cluster's own records, which a restore does not replace."""
+SHARE_BACKUPS: Final = (UNSEAL_KEYS_BACKUP, RECOVERY_KEYS_BACKUP)
+"""They stay with the shares. One that the cluster lacks was deleted on purpose, so the snapshot's is left out."""
+LOCAL_NAMES: Final = (*OWN_RECORDS, *SHARE_BACKUPS, CLUSTER_INFO, AUTOPILOT_RULES)
+"""All local records of `AREA_CLUSTER`."""
+
+
+class LocalKeys:
+    """The storage keys of all local records, under the name key of one barrier."""
+
+    def __init__(self, barrier: Barrier) -> None:
+        area = area_id(barrier, AREA_CLUSTER)
+        self._keys = {ARCHIVES_KEY, *(barrier.child_key(area, name.encode()) for name in LOCAL_NAMES)}
+
+    def __contains__(self, key: bytes) -> bool:
+        return key in self._keys or key.startswith((CLEAR_DIRECTORY, REPLICATION_DIRECTORY))
+
+
+def replication_key(name: str) -> bytes:
+    """Return the fixed storage key of a record in `REPLICATION_DIRECTORY`."""
+    return REPLICATION_DIRECTORY + blake2b(name.encode(), digest_size=16, person=b"conclave.replica").digest()
+
+
+def read_fixed(view: StateView, key: bytes, as_type: type[T]) -> T | None:
+    """Return the record with a fixed storage key; None if it does not exist."""
+    stored = view.transaction.get(key)
+    return None if stored is None else msgpack.decode(view.barrier.decrypt_record(key, stored), type=as_type)
+
+
+def store_fixed(view: StateView, key: bytes, record: object) -> None:
+    """Replace the record with a fixed storage key; None deletes it."""
+    if record is None:
+        view.transaction.delete(key)
+    else:
+        view.transaction.put(key, view.barrier.encrypt_record(key, msgpack.encode(record)))

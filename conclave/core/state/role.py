@@ -1,0 +1,86 @@
+"""A cluster's role in replication, and the paths that a secondary serves. `core/node/role_gate.py` enforces both.
+
+Source: Vault's API page "/sys/replication/dr".
+"""
+
+from enum import Enum
+from typing import Final
+
+from msgspec import Struct
+
+from conclave.core.state.local_records import read_fixed, replication_key, store_fixed
+from conclave.core.state.view import StateView
+
+ROLE_KEY: Final = replication_key("role")
+OPERATION_TOKENS_KEY: Final = replication_key("operation tokens")
+
+PATH_DISABLED: Final = "path disabled in replication DR secondary mode"
+"""Vault's words, by which clients recognize a secondary. The request has had no effect."""
+SECONDARY_PATHS: Final = (
+    "sys/clock",
+    "sys/config/reload/",
+    "sys/config/state/",
+    "sys/ha-status",
+    "sys/host-info",
+    "sys/in-flight-req",
+    "sys/key-status",
+    "sys/leader",
+    "sys/loggers",
+    "sys/metrics",
+    "sys/monitor",
+    "sys/replication/",
+    "sys/seal",
+    "sys/step-down",
+    "sys/storage/raft/autopilot/",
+    "sys/storage/raft/bootstrap/",
+    "sys/storage/raft/configuration",
+    "sys/storage/raft/demote",
+    "sys/storage/raft/members",
+    "sys/storage/raft/promote",
+    "sys/storage/raft/remove-peer",
+    "sys/storage/raft/snapshot-auto/config",
+    "sys/storage/raft/snapshot-auto/status/",
+)
+"""Prefixes of the paths that a secondary serves, besides those of a sealed node."""
+
+
+class Mode(Enum):
+    DISABLED = "disabled"
+    PRIMARY = "primary"
+    SECONDARY = "secondary"
+
+
+class Role(Struct, array_like=True, frozen=True):
+    """The record `ROLE_KEY`. New fields go last, with defaults.
+
+    Attributes:
+        archive: the name of the archive's settings.
+        cluster_id: the same on a primary and its secondaries, across promotions.
+        is_demoting: whether the last writes of a demoted primary still have to be archived.
+        last_segment: the number of the segment that completed its demotion; otherwise 0.
+    """
+
+    mode: Mode = Mode.DISABLED
+    archive: str = ""
+    cluster_id: str = ""
+    is_demoting: bool = False
+    last_segment: int = 0
+
+    @property
+    def is_primary(self) -> bool:
+        return self.mode is Mode.PRIMARY
+
+    @property
+    def is_secondary(self) -> bool:
+        return self.mode is Mode.SECONDARY
+
+
+def read_role(view: StateView) -> Role:
+    return read_fixed(view, ROLE_KEY, Role) or Role()
+
+
+def store_role(view: StateView, role: Role) -> None:
+    """Change the role. Operation tokens end when the cluster ceases to be a secondary."""
+    store_fixed(view, ROLE_KEY, None if role.mode is Mode.DISABLED else role)
+    if not role.is_secondary:
+        store_fixed(view, OPERATION_TOKENS_KEY, None)

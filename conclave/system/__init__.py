@@ -3,6 +3,7 @@
 Start with `lifecycle.py` for the states of a node, or with `routes/` for a `sys/` path. Each row imports only lower ones:
 
     routes/         the `sys/` backend: one file per topic
+    replication/    following another cluster's archive, and promotion
     webhooks/       sending events to HTTP receivers
     events/         subscriptions to events
     backup/         saving and restoring snapshots

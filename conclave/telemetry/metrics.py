@@ -440,6 +440,18 @@ class Metrics:
         self.archive_gaps = LabelledGauge(
             "autosnapshots.archive.gaps", "Periods that an archive cannot restore.", "name"
         )
+        self.replication_lag = LabelledGauge(
+            "replication.dr.lag_seconds", "Age of a secondary's state; up to 60 when its primary is idle.", "name"
+        )
+        self.replication_failing = LabelledGauge(
+            "replication.dr.failing", "1 while a secondary fails or is idle; on its active node.", "name"
+        )
+        self.replication_applied = LabelledGauge(
+            "replication.fsm.last_remote_wal", "The last segment that a secondary has applied.", "name"
+        )
+        self.replication_mismatches = Counter(
+            "replication.dr.mismatches", "Comparisons in which a secondary differed from the archive."
+        )
 
     def count_token(self, *labels: str) -> None:
         """Count a new token, with the labels of `token_creation`."""

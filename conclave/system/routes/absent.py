@@ -12,12 +12,6 @@ class AbsentOperations(Engine):
 
     type = "system-absent"
 
-    @operation("replication/status", read=True, authenticated=False)
-    def replication_status(self, ctx: Context) -> Response:
-        """Show that there is no replication between clusters."""
-        del ctx
-        return Response({"mode": "disabled"})
-
     @operation("experiments", read=True)
     def list_experiments(self, ctx: Context) -> Response:
         """List the experimental features: there are none."""

@@ -9,6 +9,7 @@ from conclave.system.backup.recovery.service import Recovery
 from conclave.system.backup.snapshots import Snapshots
 from conclave.system.events.operations import EventOperations
 from conclave.system.lifecycle import Lifecycle
+from conclave.system.replication.service import Replication
 from conclave.system.reports.operations import ReportOperations
 from conclave.system.reports.service import Reporting
 from conclave.system.routes.absent import AbsentOperations
@@ -40,6 +41,7 @@ from conclave.system.routes.provided import Diagnostics, Watch, no_configuration
 from conclave.system.routes.quotas import QuotaOperations
 from conclave.system.routes.raft import RaftOperations
 from conclave.system.routes.rekeying import RekeyOperations
+from conclave.system.routes.replication import ReplicationOperations
 from conclave.system.routes.seal import SealOperations
 from conclave.system.routes.search import SearchOperations
 from conclave.system.routes.snapshots import SnapshotOperations
@@ -55,6 +57,7 @@ class System(
     SealOperations,
     RaftOperations,
     ArchiveOperations,
+    ReplicationOperations,
     HealthOperations,
     PreflightOperations,
     MountOperations,
@@ -165,3 +168,4 @@ class System(
         self.reporting = Reporting(lifecycle.vault)
         self.snapshots = Snapshots(lifecycle.vault, spool_directory)
         self.archives = Archives(lifecycle.vault, self.snapshots)
+        self.replication = Replication(lifecycle.vault, self.snapshots, self.archives)

@@ -1,0 +1,100 @@
+"""A secondary's local records: its half of the pairing, and its position in the archive."""
+
+from typing import TYPE_CHECKING, Final
+
+from msgspec import Struct
+
+from conclave.core.state.local_records import read_fixed, replication_key
+from conclave.core.state.role import read_role
+from conclave.core.state.view import StateView
+from conclave.storage.barrier.keyring import unwrap, wrap
+
+if TYPE_CHECKING:
+    from conclave.storage.archive.segment import Segment
+
+UPSTREAM_KEY: Final = replication_key("upstream")
+PROGRESS_KEY: Final = replication_key("progress")
+_PURPOSE: Final = b"conclave pairing key under root key"
+
+_PAIR_AGAIN: Final = "pair it with the primary, by sys/replication/dr/secondary/update-primary"
+SUPERSEDED: Final = f"another cluster has claimed the archive, so this one cannot be promoted; {_PAIR_AGAIN}"
+REVOKED: Final = f"the primary has revoked this secondary, or has disabled replication; {_PAIR_AGAIN}"
+DEMOTED: Final = f"this cluster was demoted; promote it again, or {_PAIR_AGAIN}"
+DEMOTING: Final = "this cluster was demoted, and its last writes are not archived yet"
+
+
+class Upstream(Struct, frozen=True, array_like=True):
+    """The record `UPSTREAM_KEY`, which a demoted primary lacks. New fields go last, with defaults.
+
+    Attributes:
+        wrapped_key: the pairing's private key under the root key, because other clusters have the keyring.
+        secret, segment: see `PairingToken`.
+    """
+
+    secondary_id: str
+    wrapped_key: bytes
+    secret: bytes
+    segment: int
+
+    def __repr__(self) -> str:
+        return f"Upstream(secondary_id={self.secondary_id!r})"
+
+
+class Progress(Struct, frozen=True, array_like=True):
+    """The record `PROGRESS_KEY`. New fields go last, with defaults.
+
+    Attributes:
+        number, checksum, until_ns, next_key_term: of the last segment that is wholly applied.
+        claim: the last one up to that segment.
+        index: the last applied entry of the primary's log; it can be in the next segment.
+        is_superseded: whether another cluster has claimed the archive.
+        is_revoked: whether the primary has ended the pairing.
+        is_diverged: whether the state differs from the archive, and has to be reloaded.
+    """
+
+    number: int = 0
+    checksum: bytes = b""
+    until_ns: int = 0
+    next_key_term: int = 0
+    claim: int = 0
+    index: int = 0
+    is_superseded: bool = False
+    is_revoked: bool = False
+    is_diverged: bool = False
+
+    @staticmethod
+    def after(segment: "Segment") -> "Progress":
+        """Return the position at the end of a segment."""
+        it = segment.header
+        return Progress(it.number, segment.checksum, it.until_ns, it.next_key_term, it.claims[-1], it.last.index)
+
+
+def read_upstream(view: StateView) -> Upstream | None:
+    return read_fixed(view, UPSTREAM_KEY, Upstream)
+
+
+def read_progress(view: StateView) -> Progress:
+    """Return a secondary's position. Just after a demotion, it has at most a number."""
+    if stored := read_fixed(view, PROGRESS_KEY, Progress):
+        return stored
+    role = read_role(view)
+    return Progress(role.last_segment, is_superseded=not (role.last_segment or role.is_demoting))
+
+
+def idle_reason(view: StateView) -> str:
+    """Return why a secondary follows no primary; empty if it does."""
+    progress = read_progress(view)
+    if progress.is_superseded:
+        return SUPERSEDED
+    if read_upstream(view) is None:
+        return DEMOTED if progress.number else DEMOTING
+    return REVOKED if progress.is_revoked else ""
+
+
+def wrap_private_key(root_key: bytes, private_key: bytes) -> bytes:
+    return wrap(root_key, _PURPOSE, private_key)
+
+
+def unwrap_private_key(root_key: bytes, wrapped: bytes) -> bytes:
+    """Undo `wrap_private_key`, or raise `WrongKey`."""
+    return unwrap(root_key, _PURPOSE, wrapped)

@@ -1,0 +1,128 @@
+"""One node's part in replication, for the routes. The follower is imported only on a secondary."""
+
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator, Callable
+from typing import TYPE_CHECKING, Any, Final
+
+from conclave.cluster.health import Check
+from conclave.core.local_node import Event
+from conclave.core.node.forwarding import NO_LEADER
+from conclave.core.node.vault import Vault
+from conclave.core.state.state_machine import result_of
+from conclave.core.state.view import StateView
+from conclave.formats.timestamps import rfc3339
+from conclave.sdk.errors import InvalidRequest
+from conclave.system.backup import archive_settings
+from conclave.system.backup.archiving.service import Archives
+from conclave.system.backup.snapshots import Snapshots
+from conclave.system.replication.records import Progress, idle_reason, read_progress, read_upstream
+
+if TYPE_CHECKING:
+    from conclave.system.replication.follower import Follower
+
+NOT_A_SECONDARY: Final = "this cluster is not a DR secondary"
+
+
+class Replication:
+    """Runs a follower while this node is the active node of a secondary, and describes the cluster's replication."""
+
+    def __init__(self, vault: Vault, snapshots: Snapshots, archives: Archives) -> None:
+        self.vault, self.snapshots, self.archives = vault, snapshots, archives
+        self._follower: Follower | None = None
+        self._task: asyncio.Task[None] | None = None
+        self._changing = asyncio.Lock()
+        for event in (Event.ACTIVE, Event.STANDBY, Event.ROLE_CHANGED):
+            vault.subscribe(event, self._adapt)
+        metrics = vault.pipeline.metrics
+        metrics.replication_lag.follow(self._gauge(lambda status: status["lag_seconds"]))
+        metrics.replication_failing.follow(self._gauge(lambda status: status["connection_state"] != "ready"))
+        metrics.replication_applied.follow(self._gauge(lambda status: status["last_remote_wal"]))
+
+    @property
+    def _leads_secondary(self) -> bool:
+        return self.vault.role.is_secondary and self.vault.active_since_ns is not None and not self.vault.is_stopping
+
+    def _adapt(self) -> None:
+        is_wanted = self._leads_secondary and not self._changing.locked()
+        if is_wanted and self._task is None:
+            self._follower = self._new_follower()
+            self._task = self.vault.spawn(self._follower.run())
+        elif not is_wanted and self._task is not None:
+            self._task.cancel()
+            self._task = self._follower = None
+
+    def _new_follower(self) -> "Follower":
+        from conclave.system.replication.follower import Follower  # noqa: PLC0415  (on demand)
+
+        return Follower(self.vault, self.snapshots.spool_directory, self.archives.allowed_paths)
+
+    @contextlib.asynccontextmanager
+    async def paused(self) -> AsyncIterator[None]:
+        """Stop following for a change of the role or the primary, one at a time. The block must check the role itself."""
+        try:
+            async with self._changing:
+                if task := self._task:
+                    self._adapt()
+                    await asyncio.wait([task])
+                await result_of(self.vault.store.settled)
+                yield
+        finally:
+            self._adapt()
+
+    async def promote(self, *, is_forced: bool) -> tuple[Progress, str]:
+        """See `Follower.promote`."""
+        async with self.paused():
+            if self.vault.active_since_ns is None:
+                raise self.vault.unavailable(NO_LEADER)
+            if not self.vault.role.is_secondary:
+                raise InvalidRequest(NOT_A_SECONDARY)
+            return await self._new_follower().promote(is_forced=is_forced)
+
+    def status(self) -> dict[str, Any]:
+        """Describe the replication, on the active node. Clients without a token can read this."""
+        vault, role = self.vault, self.vault.role
+        view = vault.view(vault.serving_keys(), vault.store.reading())
+        if not (role.is_primary or role.is_secondary):
+            return {"mode": role.mode.value}
+        common = {"mode": role.mode.value, "cluster_id": role.cluster_id, "archive": role.archive}
+        return common | (self._primary_status(view) if role.is_primary else self._secondary_status(view))
+
+    def _primary_status(self, view: StateView) -> dict[str, Any]:
+        archiver = self.archives.archiver
+        status = archiver.known_status(self.vault.role.archive) if archiver else None
+        head = status.head if status else None
+        return {
+            "state": "running",
+            "known_secondaries": sorted(archive_settings.read_pairings(view)),
+            "last_dr_wal": head.number if head else 0,
+            "lag_seconds": _age_seconds(view, head.until_ns if head else 0),
+            "reason": self.vault.health.message(Check.ARCHIVE) if status and status.state != "running" else "",
+        }
+
+    def _secondary_status(self, view: StateView) -> dict[str, Any]:
+        progress, upstream, idle = read_progress(view), read_upstream(view), idle_reason(view)
+        fault = self._follower.fault if self._follower else ""
+        return position_of(progress) | {
+            "state": "idle" if idle else "stream-wals",
+            "connection_state": "idle" if idle else "transient_failure" if fault else "ready",
+            "secondary_id": upstream.secondary_id if upstream else "",
+            "known_secondaries": [],
+            "last_dr_wal": self.vault.role.last_segment,
+            "lag_seconds": _age_seconds(view, progress.until_ns),
+            "superseded": progress.is_superseded,
+            "reason": idle or fault,
+        }
+
+    def _gauge(self, read: Callable[[dict[str, Any]], float]) -> Callable[[], dict[str, float]]:
+        return lambda: {self.vault.role.archive: read(self.status())} if self._leads_secondary else {}
+
+
+def position_of(progress: Progress) -> dict[str, Any]:
+    """Return a secondary's position as the API shows it."""
+    time = rfc3339(progress.until_ns) if progress.until_ns else None
+    return {"last_remote_wal": progress.number, "last_remote_time": time}
+
+
+def _age_seconds(view: StateView, date_ns: int) -> float:
+    return date_ns and round(max(0, view.wall_ns - date_ns) / 1e9, 3)

@@ -76,7 +76,6 @@ OTHER_SERVERS_FLAGS: Final = frozenset(
     {
         "auto-join-port",
         "auto-join-scheme",
-        "dr-token",
         "experiment",
         "policy-override",
         "pprof-dump-dir",

@@ -48,6 +48,7 @@ HTTP_FLAGS: Final = (
 FORMAT: Final = Flag("format", "table, json or yaml; for `read` also raw.", default="table", variable="FORMAT")
 FIELD: Final = Flag("field", "Print only this field; without a newline if the output is a pipe.")
 OUTPUT_FLAGS: Final = (FIELD, FORMAT)
+DR_TOKEN: Final = Flag("dr-token", "Operation token for a secondary cluster; it replaces the usual token.")
 
 
 class Command(NamedTuple):

@@ -36,7 +36,7 @@ def client_settings(flags: Values, environment: Mapping[str, str]) -> Settings:
         raise UsageError("cannot specify both -output-curl-string and -output-policy")
     return Settings(
         address=clean_value(flags.text("agent-address") or flags.text("address")) or Settings().address,
-        token=read_token(environment),
+        token=clean_value(flags.text("dr-token")) or read_token(environment),
         namespace=namespace + "/" if namespace else "",
         wrap_ttl=format_duration_ns(wrap_ns) if wrap_ns else "",
         mfa=tuple(flags.strings("mfa")),

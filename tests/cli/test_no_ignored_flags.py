@@ -33,6 +33,7 @@ WORDS = {
     "login": [["hvs.x"], ["-method=userpass", "username=a", "password=b"]],
     "operator generate-root": [["-init"], ["x"]],
     "operator migrate": [["-config=missing.hcl"]],
+    "operator raft autopilot set-config": [["-min-quorum=3"]],
     "operator raft join": [["provider=x"]],
     "operator raft snapshot load": [["-archive=x"]],
     "operator rekey": [["-init"], ["x"]],

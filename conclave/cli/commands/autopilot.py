@@ -2,7 +2,7 @@
 
 from typing import Any, Final
 
-from conclave.cli.command import FORMAT, Call, command, doing
+from conclave.cli.command import DR_TOKEN, FORMAT, Call, command, doing
 from conclave.cli.flags import Flag, Kind
 from conclave.cli.output import change, show_document, show_rows
 from conclave.client.errors import EXIT_OK, UsageError
@@ -32,7 +32,7 @@ _SERVER_ROWS: Final = (
 )
 
 
-@command("operator raft autopilot get-config [options]", FORMAT)
+@command("operator raft autopilot get-config [options]", DR_TOKEN, FORMAT)
 def get_config(call: Call) -> int:
     """Print the settings of autopilot."""
     with doing("Error reading the autopilot configuration"):
@@ -44,6 +44,7 @@ def get_config(call: Call) -> int:
 
 @command(
     "operator raft autopilot set-config [options]",
+    DR_TOKEN,
     FORMAT,
     Flag("cleanup-dead-servers", "Remove dead members.", Kind.BOOLEAN),
     Flag(
@@ -76,7 +77,7 @@ def set_config(call: Call) -> int:
     return EXIT_OK
 
 
-@command("operator raft autopilot state [options]", FORMAT)
+@command("operator raft autopilot state [options]", DR_TOKEN, FORMAT)
 def state(call: Call) -> int:
     """Print the health of the cluster and of each member."""
     with doing("Error checking autopilot state"):

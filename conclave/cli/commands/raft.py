@@ -1,6 +1,6 @@
 """The members of the cluster: join, list, promote, demote, remove."""
 
-from conclave.cli.command import FORMAT, Call, command, doing
+from conclave.cli.command import DR_TOKEN, FORMAT, Call, command, doing
 from conclave.cli.flags import Flag, Kind
 from conclave.cli.output import record, show_document, show_rows
 from conclave.cli.table import table
@@ -48,7 +48,7 @@ def join(call: Call) -> int:
     return EXIT_OK if show_document(call, shown) else show_rows(call, [["Joined", scalar(shown["joined"], none="")]])
 
 
-@command("operator raft list-peers [options]", FORMAT)
+@command("operator raft list-peers [options]", DR_TOKEN, FORMAT)
 def list_peers(call: Call) -> int:
     """List the members of the cluster."""
     with doing("Error reading the raft cluster configuration"):
@@ -70,7 +70,7 @@ def list_peers(call: Call) -> int:
     return EXIT_OK
 
 
-@command("operator raft remove-peer [options] NODE-ID", FORMAT, arguments=(1, 1))
+@command("operator raft remove-peer [options] NODE-ID", DR_TOKEN, FORMAT, arguments=(1, 1))
 def remove_peer(call: Call) -> int:
     """Remove a member from the cluster.
 
@@ -82,7 +82,7 @@ def remove_peer(call: Call) -> int:
     return EXIT_OK
 
 
-@command("operator raft promote [options] NODE-ID", FORMAT, arguments=(1, 1))
+@command("operator raft promote [options] NODE-ID", DR_TOKEN, FORMAT, arguments=(1, 1))
 def promote(call: Call) -> int:
     """Make a non-voting member a voter, once it has caught up."""
     with doing("Error promoting the peer"):
@@ -91,7 +91,7 @@ def promote(call: Call) -> int:
     return EXIT_OK
 
 
-@command("operator raft demote [options] NODE-ID", FORMAT, arguments=(1, 1))
+@command("operator raft demote [options] NODE-ID", DR_TOKEN, FORMAT, arguments=(1, 1))
 def demote(call: Call) -> int:
     """Make a voter a non-voting member until it is promoted; it continues to replicate."""
     with doing("Error demoting the peer"):

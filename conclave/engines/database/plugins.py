@@ -3,8 +3,11 @@
 Drivers are optional: each is imported when a connection is first opened.
 """
 
+from collections.abc import Iterator
+
 from conclave.engines import DATABASES
-from conclave.sdk import InvalidRequest
+from conclave.engines.database.records import Connection
+from conclave.sdk import InvalidRequest, Storage
 from conclave.sdk.databases import Plugin, Settings, driver
 from conclave.sdk.registry import NotLoaded
 
@@ -40,6 +43,13 @@ def check_driver(plugin: str) -> None:
     """Check that this node has the driver of a plugin; raises like `driver`."""
     if library := plugin_class(plugin).library:
         driver(*library)
+
+
+def plugins_in(storage: Storage) -> Iterator[str]:
+    """Yield the plugin of each connection of a mount."""
+    for name in storage.list("config"):
+        if connection := storage.get(f"config/{name}", Connection):
+            yield connection.plugin
 
 
 def open_plugin(settings: Settings) -> Plugin:

@@ -40,6 +40,7 @@ from conclave.system.routes.preflight import PreflightOperations
 from conclave.system.routes.provided import Diagnostics, Watch, no_configuration, no_log
 from conclave.system.routes.quotas import QuotaOperations
 from conclave.system.routes.raft import RaftOperations
+from conclave.system.routes.readiness import ReadinessOperations
 from conclave.system.routes.rekeying import RekeyOperations
 from conclave.system.routes.replication import ReplicationOperations
 from conclave.system.routes.seal import SealOperations
@@ -59,6 +60,7 @@ class System(
     ArchiveOperations,
     ReplicationOperations,
     HealthOperations,
+    ReadinessOperations,
     PreflightOperations,
     MountOperations,
     CapabilityOperations,

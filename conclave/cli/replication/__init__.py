@@ -1,0 +1,1 @@
+"""The work of `operator replication`. Start at `procedures.py`; `cluster.py` has the requests."""

@@ -1,0 +1,105 @@
+"""One cluster, as the routes below sys/replication/dr/ show it."""
+
+from http import HTTPStatus
+from typing import Any, Final, NamedTuple
+
+from conclave.cli.command import Call, doing
+from conclave.cli.output import show_warnings
+from conclave.cli.settings import bulk_settings
+from conclave.client.api import Client
+from conclave.client.errors import Rejected, ServerError, UsageError
+from conclave.formats.durations import NANOSECONDS
+from conclave.formats.text import clean_value
+
+ROUTES: Final = "sys/replication/dr/"
+STEP_SECONDS: Final = 600
+"""The default of -timeout; enough to load a large base."""
+
+
+class Status(NamedTuple):
+    """The fields of the route `status` that the commands use."""
+
+    mode: str
+    state: str = ""
+    reason: str = ""
+    cluster_id: str = ""
+    archive: str = ""
+    known_secondaries: tuple[str, ...] = ()
+    secondary_id: str = ""
+    superseded: bool = False
+    last_dr_wal: int = 0
+    last_remote_wal: int = 0
+    last_remote_time: str = ""
+    lag_seconds: float = 0
+
+    def follows(self, primary: "Status") -> bool:
+        """Tell whether both clusters know their pairing, and this one has not stopped."""
+        is_paired = self.cluster_id == primary.cluster_id and self.secondary_id in primary.known_secondaries
+        return is_paired and self.state != "idle"
+
+
+class Cluster:
+    """The cluster at an address; by default at -address. Requests go to its root namespace."""
+
+    def __init__(self, call: Call, address: str | None = None, token: str = "") -> None:
+        settings = bulk_settings(call.client.settings)
+        self.address = settings.address if address is None else clean_value(address)
+        if not self.address.startswith(("https://", "http://", "unix://")):
+            raise UsageError("A cluster's address must look like https://vault.example.com:8200")
+        self._call = call
+        self._client = Client(settings._replace(address=self.address, token=token or settings.token, namespace=""))
+
+    def status_fields(self) -> dict[str, Any]:
+        fields = self._client.replaced(token="").fetch("GET", ROUTES + "status").get("data")
+        if not isinstance(fields, dict) or not fields.get("mode"):
+            raise ServerError(f"The response of {self.address} has no replication mode")
+        return fields
+
+    def status(self) -> Status:
+        return Status(
+            **{name: value for name, value in self.status_fields().items() if name in Status._fields and value}
+        )
+
+    def readiness(self, requirements: object = None) -> Any:
+        """Check this cluster against its own data, or against the requirements of another cluster's."""
+        with doing(f"Error checking {self.address}"):
+            return self._client.fetch("POST" if requirements else "GET", ROUTES + "readiness", requirements)["data"]
+
+    def write(self, route: str, **fields: object) -> dict[str, Any]:
+        """Write to a route, print its warnings, and return its data."""
+        client = self._client.replaced(timeout_seconds=step_seconds(self._call))
+        with doing(f"Error at {self.address}"):
+            response = client.fetch("POST", ROUTES + route, fields)
+        show_warnings(self._call, response.get("warnings"))
+        return response.get("data") or {}
+
+    def only_archive(self) -> str:
+        with doing(f"Error listing the archives of {self.address}"):
+            found = self._client.list_names("sys/storage/raft/snapshot-auto/config")
+        names: list[str] = found.data["keys"] if found else []
+        if not names:
+            raise ServerError(
+                f"{self.address} has no archive; configure one at sys/storage/raft/snapshot-auto/config/NAME"
+            )
+        if len(names) > 1:
+            raise UsageError(f"Choose an archive with -archive: {', '.join(names)}")
+        return names[0]
+
+    def forbidden(self, *routes: str) -> list[str]:
+        """Return the paths that the token cannot write; empty if it may not ask. Only a promotion needs no `sudo`."""
+        needed = {ROUTES + each: {"update"} if each == "secondary/promote" else {"update", "sudo"} for each in routes}
+        try:
+            granted = self._client.fetch("POST", "sys/capabilities-self", {"paths": list(needed)})["data"]
+        except Rejected as error:
+            if error.status != HTTPStatus.FORBIDDEN:
+                raise
+            return []
+        return [path for path, each in needed.items() if "root" not in granted[path] and each - set(granted[path])]
+
+
+def step_seconds(call: Call) -> float:
+    """Return the time limit of a change or a wait."""
+    seconds = call.flags.integer("timeout") / NANOSECONDS if call.flags.is_given("timeout") else STEP_SECONDS
+    if seconds <= 0:
+        raise UsageError("-timeout must be positive")
+    return seconds

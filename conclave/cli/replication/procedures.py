@@ -1,0 +1,240 @@
+"""Pairing, switchover and promotion, as sequences of requests.
+
+A procedure keeps no state: it finds its next step in the clusters' status. So the operator can repeat it after an
+interruption, and `Run` repeats it after a change of leader. All checks come before the first change.
+"""
+
+import time
+from collections.abc import Callable, Sequence
+from http import HTTPStatus
+from typing import Any, Final
+
+from conclave.cli.command import Call
+from conclave.cli.replication.cluster import Cluster, Status, step_seconds
+from conclave.client.errors import EXIT_OK, NoResponse, OutputOnly, Rejected, ServerError, UsageError
+
+POLL_SECONDS: Final = 0.1
+RETRY_SECONDS: Final = 1.0
+RETRIES_MAX: Final = 30
+"""Enough for a few elections. A longer fault needs the operator."""
+_SWITCHOVER_ROUTES: Final = (
+    "primary/demote",
+    "secondary/promote",
+    "secondary/generate-public-key",
+    "primary/secondary-token",
+    "secondary/update-primary",
+)
+
+
+class Run:
+    """One run of a procedure.
+
+    Attributes:
+        advice: what to do after a failure; empty until the checks have passed.
+    """
+
+    def __init__(self, call: Call) -> None:
+        self.advice = ""
+        self._call = call
+        self.is_dry = call.flags.boolean("dry-run")
+        self._ignores_checks = call.flags.boolean("ignore-checks")
+        self._timeout_seconds = step_seconds(call)
+        self._said: set[str] = set()
+
+    def complete(self, procedure: Callable[[], None]) -> int:
+        """Run a procedure. Once its checks have passed, repeat it after failures that may pass."""
+        retries, end = 0, time.monotonic() + self._timeout_seconds
+        while True:
+            try:
+                procedure()
+            except (ServerError, KeyboardInterrupt) as error:
+                if not self.advice:
+                    raise
+                may_pass = isinstance(error, NoResponse) or (isinstance(error, Rejected) and error.status >= 500)
+                if not may_pass or retries == RETRIES_MAX or time.monotonic() > end:
+                    self._call.warn(self.advice)
+                    raise
+                self.say(f"Retrying: {error.cause if isinstance(error, Rejected) else error}")
+                retries += 1
+                time.sleep(RETRY_SECONDS)
+            else:
+                return EXIT_OK
+
+    def say(self, text: str) -> None:
+        """Print a line at once, unless an earlier attempt has printed it."""
+        if text not in self._said:
+            self._said.add(text)
+            self._call.out(text)
+            self._call.stdout.flush()
+
+    def begin(self, problems: Sequence[str] = ()) -> None:
+        """End the checks; only a run that may change the clusters returns."""
+        if problems and not self._ignores_checks:
+            listed = "".join(f"* {problem}\n" for problem in problems)
+            raise ServerError(f"These checks failed:\n\n{listed}\nRemove the causes, or use -ignore-checks.")
+        for problem in problems:
+            self.say(f"Ignored: {problem}")
+        if self.is_dry:
+            raise OutputOnly("Dry run: nothing was changed.")
+        self.advice = "The command has not finished. Run it again to continue."
+
+    def catch_up(self, secondary: Cluster, segment: int) -> None:
+        """Wait until a secondary has applied a segment."""
+        end = time.monotonic() + self._timeout_seconds
+        while (status := secondary.status()).mode == "secondary" and status.last_remote_wal < segment:
+            if status.state == "idle" or time.monotonic() > end:
+                cause = status.reason or "it is still catching up"
+                raise ServerError(f"{secondary.address} is at segment {status.last_remote_wal} of {segment}: {cause}")
+            if status.reason:
+                self.say(f"Waiting for {secondary.address}: {status.reason}")
+            time.sleep(POLL_SECONDS)
+
+
+def pair(run: Run, primary: Cluster, secondary: Cluster, archive: str, name: str) -> None:
+    """Let a new cluster, a former primary or the secondary of a former primary follow a primary."""
+    source, target = primary.status(), secondary.status()
+    if source.mode == "secondary":
+        raise ServerError(f"{primary.address} is a secondary; -address must name the primary")
+    if target.mode == "primary":
+        raise ServerError(f"{secondary.address} is a primary. A former one demotes itself once it reaches the archive.")
+    if archive and source.archive not in ("", archive):
+        raise UsageError(f"{primary.address} already replicates through the archive {source.archive!r}")
+    if not target.follows(source) or name not in ("", target.secondary_id):
+        archive = archive or source.archive or primary.only_archive()
+        _, ready = _compare(primary, secondary)
+        problems = _problems(run, secondary, ready) + _faults(primary, source)
+        if target.mode == "disabled" and len(ready["nodes"]) > 1:
+            raise ServerError(f"{secondary.address} must have a single node; add the others after pairing")
+        if target.mode == "secondary" and target.cluster_id == source.cluster_id:
+            run.say(f"If {secondary.address} has writes that the primary lacks, it saves a snapshot and discards them.")
+        else:
+            run.say(f"Pairing replaces all data and tokens of {secondary.address}. Its seal and key shares stay.")
+            problems += [f"{secondary.address} has mounts or namespaces, which would be lost"] * ready["has_data"]
+        run.begin(problems)
+        if source.mode == "disabled":
+            primary.write("primary/enable", archive=archive)
+        _connect(primary, secondary, name)
+    _confirm(run, primary, secondary)
+
+
+def switch_over(run: Run, old: Cluster, new: Cluster) -> None:
+    """Swap the roles. The promotion waits for the demotion's last segment, so no write is lost."""
+    source, target = old.status(), new.status()
+    if not source.cluster_id or source.cluster_id != target.cluster_id:
+        raise ServerError(f"{old.address} and {new.address} are not paired")
+    if source.mode == "primary":
+        _check_switchover(run, old, new, source, target)
+    elif target.mode != "primary" and (source.secondary_id or source.superseded or target.state == "idle"):
+        raise ServerError(f"{old.address} is not the primary of {new.address}")
+    elif not (run.advice or source.follows(target)):
+        run.say("Continuing an interrupted switchover.")
+        run.begin(() if target.mode == "primary" else _problems(run, new, new.readiness()))
+    if target.mode != "primary":
+        run.advice = (
+            "It may be that neither cluster serves clients. Run the command again to continue, or go back with:\n"
+            f"    conclave operator replication promote -address={old.address}"
+        )
+        last = old.write("primary/demote")["last_dr_wal"]
+        run.say(f"Demoted {old.address}; its last segment is {last}.")
+        run.catch_up(new, last)
+        new.write("secondary/promote")
+        run.say(f"Promoted {new.address}; no write was lost.")
+    if not source.follows(target):
+        run.advice = f"{new.address} is the primary. Run the command again to let {old.address} follow it."
+        _connect(new, old)
+    _confirm(run, new, old)
+
+
+def _check_switchover(run: Run, old: Cluster, new: Cluster, source: Status, target: Status) -> None:
+    if not target.follows(source):
+        raise ServerError(f"{new.address} does not follow {old.address}: {target.reason or 'pair them first'}")
+    problems = _faults(old, source) + _faults(new, target)
+    if not problems:
+        run.catch_up(new, source.last_dr_wal)  # Clients should not wait for that.
+    own, ready = _compare(old, new)
+    problems += _problems(run, new, ready)
+    problems += [f"the token lacks the capabilities for {path}" for path in old.forbidden(*_SWITCHOVER_ROUTES)]
+    if own["cluster_version"] < ready["cluster_version"]:
+        problems.append(f"{old.address} could not follow the newer version of {new.address}; upgrade it first")
+    run.say("A switchover loses no write. Requests fail between the demotion and the promotion.")
+    if others := sorted(set(source.known_secondaries) - {target.secondary_id}):
+        run.say(f"Pair these secondaries with {new.address} afterwards: {', '.join(others)}")
+    run.begin(problems)
+
+
+def promote(run: Run, cluster: Cluster, *, is_forced: bool) -> None:
+    """Make a secondary the primary, without the former primary."""
+    status = cluster.status()
+    if status.mode == "disabled":
+        raise ServerError(f"{cluster.address} is not a secondary")
+    if status.superseded:
+        raise ServerError(f"Another cluster has been promoted; pair {cluster.address} with it")
+    if status.mode == "secondary":
+        if not run.advice:
+            _check_promotion(run, cluster, status, is_forced=is_forced)
+        reached = cluster.write("secondary/promote", force=is_forced)
+        if status.secondary_id:
+            run.say(f"Promoted with all writes until {reached['last_remote_time']}.")
+            run.say("Accounts that the former primary created later have no lease; remove them from their systems.")
+    run.say(f"{cluster.address} is the primary. Send clients to it, and pair the other clusters with it.")
+
+
+def _check_promotion(run: Run, cluster: Cluster, status: Status, *, is_forced: bool) -> None:
+    if status.secondary_id:
+        run.say(f"{cluster.address} has all writes until {status.last_remote_time} ({status.lag_seconds:.0f}s ago).")
+        run.say("Later writes are lost unless it can read them from the archive. If the primary works, use switchover.")
+    problems = []
+    if status.secondary_id and status.reason and not is_forced:
+        problems.append(f"{cluster.address}: {status.reason} (-force promotes without the archive)")
+    try:
+        problems += _problems(run, cluster, cluster.readiness())
+    except Rejected as error:
+        if error.status != HTTPStatus.FORBIDDEN:
+            problems.append(f"{cluster.address} cannot be checked: {error.cause}")
+        elif run.is_dry:
+            raise
+        else:  # A token that may only promote must be enough.
+            run.say("Plugins and audit devices are not checked: the token may not read sys/replication/dr/readiness.")
+    run.begin(problems)
+
+
+def _compare(primary: Cluster, secondary: Cluster) -> tuple[Any, Any]:
+    """Return the readiness of each cluster for the primary's data."""
+    own = primary.readiness()
+    try:
+        ready = secondary.readiness(own["requirements"])
+    except Rejected as error:
+        if error.status != HTTPStatus.FORBIDDEN:
+            raise
+        hint = "A new token takes a moment to reach a secondary. To pair a cluster, give its own with -secondary-token."
+        raise ServerError(f"{error}\n\n{hint}") from error
+    if own["consensus_id"] == ready["consensus_id"]:
+        raise UsageError(f"{primary.address} and {secondary.address} are the same cluster")
+    return own, ready
+
+
+def _problems(run: Run, cluster: Cluster, readiness: Any) -> list[str]:
+    """Return the failed checks. Unhealthy nodes are only printed, because the cluster works without them."""
+    if unhealthy := [name for name, node in readiness["nodes"].items() if not node["healthy"]]:
+        run.say(f"These nodes of {cluster.address} are unhealthy: {', '.join(unhealthy)}")
+    return [f"{cluster.address}: {problem}" for problem in readiness["problems"]]
+
+
+def _faults(cluster: Cluster, status: Status) -> list[str]:
+    return [f"{cluster.address}: {status.reason}"] if status.reason else []
+
+
+def _connect(primary: Cluster, secondary: Cluster, name: str = "") -> None:
+    """Create a pairing. The default name is the same in each attempt, so an unused pairing is replaced."""
+    status = secondary.status()
+    name = name or status.secondary_id or f"cluster-{secondary.readiness()['consensus_id'][:8]}"
+    key = secondary.write("secondary/generate-public-key")["secondary_public_key"]
+    token = primary.write("primary/secondary-token", id=name, secondary_public_key=key)["token"]
+    secondary.write("secondary/enable" if status.mode == "disabled" else "secondary/update-primary", token=token)
+
+
+def _confirm(run: Run, primary: Cluster, secondary: Cluster) -> None:
+    run.catch_up(secondary, primary.status().last_dr_wal)
+    run.say(
+        f"{primary.address} is the primary, and {secondary.address} follows it as {secondary.status().secondary_id}."
+    )

@@ -1,0 +1,137 @@
+"""sys/replication/dr/readiness: the checks of `conclave operator replication`. Not in Vault.
+
+Clusters never connect to each other, so the command reads the requirements of one, and posts them to the other. The active
+node checks its own plugins and configuration; of the other members, it knows only the announced conditions.
+"""
+
+import asyncio
+import os
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import Annotated, Any, Final
+
+from msgspec import Meta, Struct, structs
+
+from conclave.cluster.health import Check
+from conclave.core.audit.broker import DEVICES_MAX, AuditTable
+from conclave.core.audit.file_device import DISCARD, STANDARD_STREAMS
+from conclave.core.audit.options import destination
+from conclave.core.context.request_context import RequestContext
+from conclave.core.request.namespace_routing import open_namespaces
+from conclave.core.routing.mounts import BUILT_IN_TYPES
+from conclave.core.state.view import AREA_AUDIT, StateView
+from conclave.sdk.cooperative import cooperatively
+from conclave.sdk.engine import Engine, Response, operation
+from conclave.sdk.errors import InvalidRequest, RequestError
+from conclave.system.lifecycle import Lifecycle
+from conclave.system.routes.plugins import AT_ONCE, KINDS
+
+PLUGINS_MAX: Final = 1024
+_AUDIT_CONDITIONS: Final = (Check.AUDIT.label, Check.AUDIT_DEVICE.label)
+
+
+class Requirements(Struct):
+    """What a cluster's data needs from the nodes that serve it."""
+
+    cluster_version: Annotated[int, Meta(description="The lowest protocol version that reads the data.")] = 0
+    plugins: Annotated[list[str], Meta(description="Those in use, such as `auth/jwt`.")] = []
+    audit_files: Annotated[list[str], Meta(description="The files of the audit devices.")] = []
+    audit_blocks: Annotated[list[str], Meta(description="The paths of the devices from the configuration.")] = []
+
+
+class ReadinessOperations(Engine):
+    """The part of `sys/` that checks a cluster before it changes its role; mixed into `System`."""
+
+    type = "system-readiness"
+    lifecycle: Lifecycle
+    sanitized_config: Mapping[str, Any]
+
+    @operation("replication/dr/readiness", read=True, writes=True, sudo=True)
+    async def read_readiness(self, ctx: RequestContext) -> Response:
+        """Show the `requirements` of this cluster's data, and the `problems` that it would have as the primary."""
+        devices = AuditTable(ctx.view.area(AREA_AUDIT)).all()
+        own = Requirements(
+            cluster_version=self.lifecycle.vault.membership.cluster_version(),
+            plugins=await _plugins_in_use(ctx.view),
+            audit_files=[destination("file", device.options) for device in devices if device.type == "file"],
+            audit_blocks=[device.path for device in devices if device.is_declared],
+        )
+        return Response(await self._readiness(ctx.view, own) | {"requirements": structs.asdict(own)})
+
+    @operation("replication/dr/readiness", update=Requirements, sudo=True)
+    async def check_readiness(self, ctx: RequestContext, body: Requirements) -> Response:
+        """Show the `problems` that this cluster would have with the `requirements` of another one. Nothing changes."""
+        if len(body.plugins) > PLUGINS_MAX or max(len(body.audit_files), len(body.audit_blocks)) > DEVICES_MAX:
+            raise InvalidRequest(f"at most {PLUGINS_MAX} plugins and {DEVICES_MAX} audit devices can be checked")
+        if any(plugin.partition("/")[0] not in KINDS for plugin in body.plugins):
+            raise InvalidRequest("each of plugins must start with auth/, database/ or secret/")
+        return Response(await self._readiness(ctx.view, body))
+
+    async def _readiness(self, view: StateView, needed: Requirements) -> dict[str, Any]:
+        membership = self.lifecycle.vault.membership
+        problems = list(self._node_problems(needed))
+        problems += [problem for plugin in needed.plugins if (problem := await _plugin_problem(view, plugin))]
+        for name in needed.audit_files:
+            if not await asyncio.to_thread(_is_writable, name):
+                problems.append(f"the active node cannot write the audit log {name!r}")
+        return {
+            "cluster_version": membership.cluster_version(),
+            "consensus_id": membership.cluster_id,
+            "has_data": any(mount.type not in BUILT_IN_TYPES for mount in view.router.mounts)
+            or any(view.namespaces.descendants(view.namespace)),
+            "nodes": {peer.node_id: {"healthy": peer.is_healthy} for peer in membership.peers()},
+            "problems": problems,
+        }
+
+    def _node_problems(self, needed: Requirements) -> Iterator[str]:
+        vault = self.lifecycle.vault
+        if (version := vault.membership.cluster_version()) < needed.cluster_version:
+            yield f"the cluster version is {version}, but the data needs {needed.cluster_version}; upgrade all nodes"
+        if vault.jobs.is_paused:
+            yield "the active node has pause_jobs, so it would neither revoke leases nor write the archive"
+        declared = {block["path"].strip("/") + "/" for block in self.sanitized_config.get("audit", ())}
+        for path in sorted(set(needed.audit_blocks) - declared):
+            yield f"the active node has no audit block for {path!r}, so a promotion would remove that device"
+        for peer in vault.membership.peers():
+            yield from (f"{peer.node_id}: {each.message}" for each in peer.conditions if each.name in _AUDIT_CONDITIONS)
+
+
+async def _plugins_in_use(root: StateView) -> list[str]:
+    """Return those of all mounts and database connections, except in sealed namespaces."""
+    found = set()
+    mounts = ((view, mount) for view in open_namespaces(root) for mount in view.router.mounts)
+    async for view, mount in cooperatively(mounts, AT_ONCE):
+        if mount.type not in BUILT_IN_TYPES:
+            found.add(f"{'auth' if mount.is_auth else 'secret'}/{mount.engine_key}")
+        if mount.type == "database":
+            from conclave.engines.database.plugins import plugins_in  # noqa: PLC0415  (on demand)
+
+            names = cooperatively(plugins_in(view.mount_storage(mount.uuid)), AT_ONCE)
+            found |= {f"database/{name}" async for name in names}
+    return sorted(found)
+
+
+async def _plugin_problem(view: StateView, plugin: str) -> str:
+    """Import a plugin, and return why that fails; empty if it works."""
+    kind, _, name = plugin.partition("/")
+    try:
+        if kind == "database":
+            from conclave.engines.database.plugins import check_driver  # noqa: PLC0415  (on demand)
+
+            await asyncio.to_thread(check_driver, name)
+        else:
+            engines = view.methods if kind == "auth" else view.engines
+            await engines.load(name)
+            engines.require(name)
+    except (RequestError, ModuleNotFoundError) as error:
+        return f"{plugin}: {error}".replace("this node", "the active node")
+    return ""
+
+
+def _is_writable(name: str) -> bool:
+    """Tell whether a device could write or create a file. A client names it, so it is never opened."""
+    if name in (DISCARD, *STANDARD_STREAMS):
+        return True
+    path = Path(name).absolute()
+    existing = next(filter(os.path.exists, (path, *path.parents)))
+    return existing.is_dir() != (existing == path) and os.access(existing, os.W_OK)

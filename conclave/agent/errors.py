@@ -1,7 +1,12 @@
 """The agent's errors. Each message is one line without secrets."""
 
-from conclave.client.errors import CommandError, Rejected
+from typing import Final
+
+from conclave.client.errors import CommandError, NoResponse, Rejected
 from conclave.formats.redaction import redacted
+
+SEALED: Final = "Vault is sealed"
+SECONDARY: Final = "path disabled in replication DR secondary mode"
 
 
 class AgentError(CommandError):
@@ -14,3 +19,10 @@ class AgentError(CommandError):
 def is_final(error: CommandError) -> bool:
     """Tell whether the server rejected the request itself, as opposed to being unavailable or busy."""
     return isinstance(error, Rejected) and error.status < 500 and error.status not in (408, 412, 429)
+
+
+def is_outage(error: CommandError) -> bool:
+    """Tell whether the server is unreachable, sealed or a secondary. The request has had no effect then."""
+    if isinstance(error, Rejected):
+        return error.status == 503 and (SEALED in error.cause or SECONDARY in error.cause)
+    return isinstance(error, NoResponse) and not error.is_sent

@@ -1,4 +1,4 @@
-"""Chooses among several addresses of one cluster: the active node if one is known, otherwise a standby.
+"""Chooses among the addresses of a cluster and its secondaries: the active node if one is known, otherwise a standby.
 
 Each node has a thread that asks `sys/health`, so a frozen node delays neither a request nor the checks of the others.
 """
@@ -12,6 +12,7 @@ from typing import Final
 
 from typing_extensions import override
 
+from conclave.agent.errors import SEALED, SECONDARY
 from conclave.agent.threads import Worker
 from conclave.agent.upstream import Request, TlsContextCache, Upstream
 from conclave.client.connection import Reply
@@ -26,7 +27,6 @@ CHECK_SECONDS: Final = 3.0
 SEARCH_SECONDS_MAX: Final = 1.0
 """The longest pause while none is."""
 CHECK_TIMEOUT_SECONDS: Final = 2.0
-SEALED: Final = "Vault is sealed"
 _DOWN_REASONS: Final = {501: "not initialized", 503: "sealed"}
 
 
@@ -36,11 +36,12 @@ class State(enum.IntEnum):
     ACTIVE = 0
     STANDBY = 1
     UNKNOWN = 2
-    DOWN = 3
+    SECONDARY = 3  # it may have been promoted since its last check
+    DOWN = 4
 
 
 class Node(Worker):
-    """One address, and its health checks; `reason` says why it is down."""
+    """One address, and its health checks; `reason` says why it does not serve."""
 
     def __init__(self, upstream: Upstream, nodes: "Nodes") -> None:
         super().__init__()
@@ -64,6 +65,8 @@ class Node(Worker):
             status = self._upstream.send(Request("GET", "/v1/sys/health", {}), CHECK_TIMEOUT_SECONDS).status
         except CommandError as error:
             return State.DOWN, str(error)
+        if status == 472:
+            return State.SECONDARY, "a DR secondary"
         if status >= 500:
             return State.DOWN, _DOWN_REASONS.get(status, f"status {status}")
         return State.ACTIVE if status == 200 else State.STANDBY, ""  # also behind a proxy that hides this path
@@ -73,7 +76,7 @@ class Nodes:
     """The health of all addresses, for any thread. The process must start each of `members`.
 
     Attributes:
-        down_since: the monotonic time since which all nodes are down; None if they are not.
+        down_since: the monotonic time since which all nodes are down or secondaries; None if they are not.
         down_followers: called when a node has gone down.
     """
 
@@ -90,11 +93,14 @@ class Nodes:
 
     @property
     def reasons(self) -> str:
-        """Why nodes are down, in one line."""
+        """Why nodes do not serve, in one line."""
         return "; ".join(f"{shown_address(node.address)}: {node.reason}" for node in self.members if node.reason)
 
     def ranked(self) -> list[Node]:
-        """Return the nodes that are worth a request, best first; all if all are down."""
+        """Return the nodes that are worth a request, best first; all if all are down.
+
+        Of two active nodes, the one that was down more recently comes last: it may be an old primary.
+        """
         if not self._is_known.is_set():  # the first address may be that of a frozen node
             self._is_known.wait(CHECK_TIMEOUT_SECONDS)
         ranked = sorted(self.members, key=lambda node: (node.state, node.failed_at))
@@ -102,16 +108,17 @@ class Nodes:
 
     def report_failed(self, node: Node, reason: str) -> None:
         """Avoid a node until its next good health check."""
-        node.failed_at = time.monotonic()
-        self.record(node, State.DOWN, reason)
+        self.record(node, State.SECONDARY if reason == SECONDARY else State.DOWN, reason)
 
     def record(self, node: Node, state: State, reason: str) -> None:
         """Note the state of a node."""
         with self._lock:
             before, node.state, node.reason = node.state, state, reason
-            is_down = all(each.state is State.DOWN for each in self.members)
+            if state is State.DOWN:
+                node.failed_at = time.monotonic()
+            is_down = all(each.state >= State.SECONDARY for each in self.members)
             self.down_since = (self.down_since or time.monotonic()) if is_down else None
-        if is_down or state is not State.DOWN:
+        if is_down or state < State.SECONDARY:
             self._is_known.set()
         if state is before:
             return
@@ -149,7 +156,7 @@ class Failover(Upstream):
                 if error.is_sent:
                     raise
                 continue
-            if not _is_sealed(reply):
+            if not _outage_in(reply):
                 return reply
         return self._send_to(last, request, timeout_seconds)
 
@@ -159,11 +166,11 @@ class Failover(Upstream):
         except CommandError as error:
             self.nodes.report_failed(node, str(error))
             raise
-        if _is_sealed(reply):
-            self.nodes.report_failed(node, "sealed")
+        if reason := _outage_in(reply):
+            self.nodes.report_failed(node, reason)
         return reply
 
 
-def _is_sealed(reply: Reply) -> bool:
-    """Tell a sealed node from one that lost its leader, where a write may still be committed."""
-    return reply.status == 503 and SEALED.encode() in reply.body
+def _outage_in(reply: Reply) -> str:
+    """Return the error of a sealed node or a secondary; not that of a lost leader, whose write may still be committed."""
+    return next((each for each in (SEALED, SECONDARY) if reply.status == 503 and each.encode() in reply.body), "")

@@ -1,7 +1,8 @@
 """Renews tokens and leases, and decides when they must be replaced.
 
 A lease is renewed after two thirds of its time. Once renewals no longer extend it, it is replaced while a fifth of its usual
-time is left. While the server is unavailable, the renewal is retried until that point.
+time is left. A failed renewal is retried until that point; during an outage, when nothing can replace the lease, until
+it expires.
 """
 
 import logging
@@ -11,7 +12,7 @@ from typing import Final
 
 from msgspec import Struct, field, structs
 
-from conclave.agent.errors import is_final
+from conclave.agent.errors import is_final, is_outage
 from conclave.agent.upstream import Document, Upstream
 from conclave.client.errors import CommandError
 
@@ -71,7 +72,10 @@ def renewed(lease: Lease, upstream: Upstream) -> Lease | None:
         response = upstream.call("PUT", path, lease.token, {**body, "increment": 0}, namespace=lease.namespace)
     except CommandError as error:
         log.warning("renewal failed", extra={"reason": str(error)})
-        return None if is_final(error) else _scheduled(lease, time.time() + min(lease.seconds / 30, RETRY_SECONDS_MAX))
+        retry_at = time.time() + min(lease.seconds / 30, RETRY_SECONDS_MAX)
+        if is_outage(error) and retry_at < lease.expires_at:
+            return structs.replace(lease, due_at=retry_at)
+        return None if is_final(error) else _scheduled(lease, retry_at)
     return extended(lease, response, now)
 
 

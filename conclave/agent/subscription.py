@@ -12,8 +12,8 @@ from urllib.parse import quote, urlencode
 from typing_extensions import override
 
 from conclave.agent.auth.auto_auth import AutoAuth
-from conclave.agent.errors import is_final
-from conclave.agent.failover import SEALED, Failover
+from conclave.agent.errors import is_final, is_outage
+from conclave.agent.failover import Failover
 from conclave.agent.mounts import Subject
 from conclave.agent.threads import NEVER, Worker
 from conclave.agent.upstream import Request, Upstream, rejection_of
@@ -27,7 +27,7 @@ log = logging.getLogger(__name__)
 SILENCE_SECONDS_MAX: Final = 25.0
 """The server sends a checkpoint every 10 s."""
 RECONNECT_SECONDS_MAX: Final = 1.0
-"""The longest pause while the server is down or sealed. These attempts reach no audit log."""
+"""The longest pause while the server is down, sealed or a secondary. These attempts reach no audit log."""
 REFUSED_SECONDS: Final = 300.0
 """The pause if the server has no events, or the token's capabilities do not allow them."""
 DENIED_SECONDS: Final = 3600.0
@@ -187,7 +187,7 @@ class Subscription(Worker):
             self._notice(f"the server does not offer them ({error})")
             return REFUSED_SECONDS
         log.debug("no events for now", extra={"reason": str(error)})
-        is_down = (isinstance(error, NoResponse) and not error.is_sent) or SEALED in str(error)
+        is_down = is_outage(error)
         if is_down:  # an outage must not lengthen the pause during the election after it
             self._failures = min(self._failures, 4)
         return backoff_seconds(self._failures, 0.1, RECONNECT_SECONDS_MAX if is_down else REFUSED_SECONDS)

@@ -13,7 +13,7 @@ from typing import Any, Final, NamedTuple, TypeAlias
 from urllib.parse import quote
 
 from conclave import __version__
-from conclave.agent.errors import AgentError
+from conclave.agent.errors import SECONDARY, AgentError
 from conclave.client.connection import HttpRequest, Reply, Transport, base_url
 from conclave.client.errors import NoResponse, Rejected, ServerError
 from conclave.client.events import EVENT_STREAM
@@ -128,6 +128,8 @@ class Upstream:
     def send(self, request: Request, timeout_seconds: float = 0) -> Reply:
         """Send a request as it is; a timeout replaces that of the settings.
 
+        A secondary's rejection gets the status 503 instead of 400: the request is valid, and will work after a promotion.
+
         Raises:
             CommandError: there is no response.
         """
@@ -151,6 +153,8 @@ class Upstream:
             raise AgentError("the token, a header or the path has characters that HTTP does not allow") from None
         if reply.stream and is_endless:
             reply.stream.sock.settimeout(None)
+        if reply.status == 400 and json_object(reply.body).get("errors") == [SECONDARY]:
+            return reply._replace(status=503)
         return reply
 
 

@@ -4,12 +4,15 @@ from contextlib import ExitStack
 
 import pytest
 
+from conclave.agent.errors import is_final
 from conclave.agent.failover import Failover, Nodes
 from conclave.client.errors import CommandError, Rejected
+from conclave.core.state.role import PATH_DISABLED
 from tests.agent.stand import upstream
 from tests.support.outside import outside_server
 
 SEALED = (503, {"errors": ["Vault is sealed"]})
+DISABLED = (400, {"errors": [PATH_DISABLED]})
 
 
 def node(health, response=(200, {"data": {}})):
@@ -18,6 +21,11 @@ def node(health, response=(200, {"data": {}})):
 
 def requests(stub):
     return [asked.path for asked in stub.asked if asked.path != "/v1/sys/health"]
+
+
+def check(failover):
+    for member in failover.nodes.members:
+        member.step()
 
 
 @pytest.fixture
@@ -43,8 +51,7 @@ def test_the_active_node_is_preferred(stubs, failover):
 
 def test_requests_follow_an_election(stubs, failover):
     stubs[1].respond, stubs[2].respond = node(429), node(200)
-    for member in failover.nodes.members:
-        member.step()
+    check(failover)
 
     failover.call("PUT", "a")
 
@@ -88,6 +95,50 @@ def test_a_request_without_a_response_is_not_repeated_but_the_next_avoids_the_no
     failover.call("PUT", "b")
 
     assert requests(stubs[0]) == ["/v1/b"]
+
+
+def test_a_request_finds_the_new_primary_before_a_health_check_does(stubs, failover):
+    stubs[2].respond = node(472, DISABLED)
+    check(failover)
+    stubs[0].respond = stubs[1].respond = node(472, DISABLED)
+    stubs[2].respond = node(200)
+
+    failover.call("PUT", "a")
+
+    assert [requests(stub) for stub in stubs] == [["/v1/a"]] * 3
+
+
+def test_no_request_waits_for_a_lost_region_while_a_secondary_responds(stubs, failover):
+    stubs[0].respond = stubs[1].respond = node(504)
+    stubs[2].respond = node(472, DISABLED)
+    check(failover)
+
+    with pytest.raises(Rejected, match="DR secondary") as caught:
+        failover.call("PUT", "a")
+
+    assert not is_final(caught.value)
+    assert failover.nodes.down_since
+    assert [requests(stub) for stub in stubs] == [[], [], ["/v1/a"]]
+
+
+def test_an_old_primary_that_returns_gets_no_requests(stubs, failover):
+    stubs[1].respond, stubs[2].respond = node(504), node(200)
+    check(failover)
+    stubs[1].respond = node(200)
+    check(failover)
+
+    failover.call("PUT", "a")
+
+    assert [requests(stub) for stub in stubs] == [[], [], ["/v1/a"]]
+
+
+def test_an_error_that_only_quotes_a_secondary_is_final(stubs, failover):
+    stubs[1].respond = node(200, (400, {"errors": [f"unknown role: {PATH_DISABLED}"]}))
+
+    with pytest.raises(Rejected, match="400"):
+        failover.call("PUT", "a")
+
+    assert requests(stubs[0]) == []
 
 
 @pytest.mark.servers

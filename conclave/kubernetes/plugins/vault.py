@@ -9,8 +9,8 @@ from collections.abc import Mapping
 from typing import Final
 
 from conclave.agent.auth.auto_auth import AutoAuth
-from conclave.agent.errors import AgentError, is_final
-from conclave.agent.failover import SEALED, Failover, Node
+from conclave.agent.errors import AgentError, is_final, is_outage
+from conclave.agent.failover import Failover, Node
 from conclave.agent.threads import NEVER
 from conclave.agent.upstream import Document
 from conclave.client.errors import CommandError, Rejected
@@ -38,7 +38,7 @@ class Vault:
 
     @property
     def is_down(self) -> bool:
-        """Whether no node is unsealed and responds."""
+        """Whether all nodes are unreachable, sealed or secondaries."""
         return self._nodes.down_since is not None
 
     def call(
@@ -113,7 +113,7 @@ class Vault:
 
     def _note_failure(self, node: Node, error: CommandError) -> str:
         reason = error.cause if isinstance(error, Rejected) else str(error)
-        if not isinstance(error, Rejected) or SEALED in error.cause:  # an election is no fault of this node
+        if not isinstance(error, Rejected) or is_outage(error):  # an election is no fault of this node
             self._nodes.report_failed(node, reason)
         return f"{shown_address(node.address)}: {reason}"
 

@@ -9,7 +9,7 @@ import pytest
 
 from conclave.agent import config
 from conclave.agent.auth.auto_auth import AutoAuth
-from conclave.agent.errors import AgentError
+from conclave.agent.errors import SECONDARY, AgentError
 from conclave.agent.failover import Failover, Nodes, State
 from conclave.agent.metrics import Metrics
 from conclave.agent.upstream import TlsContextCache, Upstream
@@ -57,6 +57,16 @@ def test_a_frozen_node_is_passed_over_and_then_avoided(stand, monkeypatch):
 
     assert result == {"done": True}
     assert stand.nodes.members[0].state is State.DOWN
+
+
+def test_a_call_outlasts_a_switchover(stand):
+    disabled = (400, {"errors": [SECONDARY]})
+    responses = [disabled, disabled, DONE]
+    stand.active.respond = lambda _: disabled
+    stand.standby.respond = lambda _: responses.pop(0)
+
+    assert stand.vault.call("PUT", "a") == {"done": True}
+    assert stand.nodes.members[0].state is State.SECONDARY
 
 
 def test_a_call_outlasts_an_election(stand):

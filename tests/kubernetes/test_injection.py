@@ -138,6 +138,17 @@ def test_the_agent_can_run_as_the_user_of_the_pod() -> None:
     assert agent["securityContext"]["runAsUser"] == 7
 
 
+def test_an_agent_gets_the_addresses_of_both_clusters() -> None:
+    service = {"service": " https://east, https://west\r\n"}
+
+    agent = sidecar(service | {"agent-revoke-on-shutdown": "true"})
+
+    hook = agent["lifecycle"]["preStop"]["exec"]["command"][2]
+    assert config(agent)["vault"] == {"addresses": ["https://east", "https://west"]}
+    assert "-address=https://east -self || HOME=$home /bin/vault token revoke -address=https://west -self" in hook
+    assert variables(sidecar(service | {"agent-configmap": "own"}))["VAULT_ADDR"] == "https://east"
+
+
 def test_an_ordinary_sidecar_revokes_its_token_after_a_pause() -> None:
     hook = sidecar({"agent-revoke-on-shutdown": "true", "ca-cert": "/a b"})["lifecycle"]["preStop"]["exec"]["command"]
 
@@ -227,6 +238,8 @@ DOUBLING = json.dumps([{"op": "copy", "from": "/env", "path": "/env/-"}] * 60)
         ({"agent-inject-containers": "other"}, {}, "one of the pod's containers"),
         ({"agent-run-as-same-user": "true"}, {}, "needs a runAsUser"),
         ({"agent-share-process-namespace": "true"}, {"shareProcessNamespace": False}, "shareProcessNamespace"),
+        ({"service": "https://east,west"}, {}, "an address such as"),
+        ({"service": ","}, {}, "an address such as"),
         ({}, {"containers": [{"name": "app"}]}, "failed to find service account volume mount"),
         ({}, {"initContainers": [{"name": "vault-agent"}]}, "reserved"),
         ({}, {"volumes": [{"name": "vault-secrets", "emptyDir": {}}]}, "reserved"),

@@ -50,7 +50,7 @@ _OPTIONS: Final = (
     _Option("use-leader-elector", "Share that certificate with other replicas through a Secret.", kind=Kind.BOOLEAN),
     _Option("tls-secret", "Name of that Secret, in the namespace that the variable NAMESPACE names."),
     _Option("vault-cacert-bytes", "The server's CA certificate for agents: PEM, plain or in base64."),
-    _Option("vault-address", "The server's address for agents; required.", "service", "VAULT_ADDR"),
+    _Option("vault-address", "The server's addresses for agents, with commas; required.", "service", "VAULT_ADDR"),
     _Option("vault-image", annotation="agent-image"),
     _Option("vault-auth-type", annotation="auth-type"),
     _Option("vault-auth-path", annotation="auth-path"),

@@ -2,6 +2,7 @@
 
 import json
 import posixpath
+import re
 from typing import Final
 
 import msgspec
@@ -32,9 +33,10 @@ def agent_config(notes: Annotations, token_file: str, *, is_init: bool) -> Json:
     sinks = [f"{HOME}/.vault-token"]
     if notes.flag("agent-inject-token"):
         sinks.append(f"{secrets_directory(notes)}/token")
+    first, *others = server_addresses(notes)
     config = {
         "pid_file": f"{HOME}/.pid",
-        "vault": server_settings(notes),
+        "vault": ({"addresses": [first, *others]} if others else {"address": first}) | tls_settings(notes),
         "auto_auth": {
             "method": _method(notes, token_file),
             "sink": [{"type": "file", "config": {"path": path}} for path in sinks],
@@ -48,11 +50,18 @@ def agent_config(notes: Annotations, token_file: str, *, is_init: bool) -> Json:
     return {"exit_after_auth": is_init} | filled(config) | _proxy(notes, token_file, is_init=is_init)
 
 
-def server_settings(notes: Annotations) -> Json:
-    """Return the `vault` block."""
+def server_addresses(notes: Annotations) -> list[str]:
+    """Return the addresses in `service`: one, or those of a primary and its secondaries."""
+    addresses = notes.words("service")
+    if not addresses or not all(re.match(r"(https?|unix)://.", each) for each in addresses):
+        raise invalid("service", "an address such as https://vault:8200, or several with commas between them")
+    return addresses
+
+
+def tls_settings(notes: Annotations) -> Json:
+    """Return the `vault` block without its address."""
     return filled(
         {
-            "address": notes.matching("service", r"(https?|unix)://\S+", "an address such as https://vault:8200"),
             "ca_cert": notes.text("ca-cert"),
             "ca_path": notes.text("ca-key"),  # the annotation has this meaning in Vault too
             "client_cert": notes.text("client-cert"),

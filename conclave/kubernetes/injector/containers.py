@@ -8,7 +8,7 @@ import jsonpatch
 import msgspec
 from msgspec import Struct
 
-from conclave.kubernetes.injector.agent_config import HOME, agent_config, server_settings
+from conclave.kubernetes.injector.agent_config import HOME, agent_config, server_addresses, tls_settings
 from conclave.kubernetes.injector.annotations import (
     PREFIX,
     WORKLOAD_IDENTITIES,
@@ -89,10 +89,13 @@ def _revokes_init_token(notes: Annotations) -> bool:
 
 def _revocation(notes: Annotations) -> str:
     """Return a command that revokes the pod's tokens. It succeeds also if one is missing, expired or already revoked."""
-    settings = server_settings(notes) | filled({"namespace": notes.text("namespace")})
-    flags = shlex.join(f"-{key.replace('_', '-')}={value}" for key, value in settings.items())
+    settings = tls_settings(notes) | filled({"namespace": notes.text("namespace")})
+    flags = [f"-{key.replace('_', '-')}={value}" for key, value in settings.items()]
     homes = f"{HOME} {INIT_HOME}" if _revokes_init_token(notes) else HOME
-    revoke = f"HOME=$home /bin/vault token revoke {flags} -self"
+    revoke = " || ".join(
+        f"HOME=$home /bin/vault token revoke {shlex.join([f'-address={address}', *flags])} -self"
+        for address in server_addresses(notes)
+    )
     return f"for home in {homes}; do [ ! -s $home/.vault-token ] || {revoke} || true; done"
 
 
@@ -109,7 +112,8 @@ def _container(agent: Agent, *, is_init: bool) -> Json:
         script = _agent_script(
             notes, f"{CONFIG_DIRECTORY}/{'config-init' if is_init else 'config'}.hcl", is_init=is_init
         )
-        variables = {_SERVER_VARIABLES[key]: str(value) for key, value in server_settings(notes).items()}
+        settings = {"address": server_addresses(notes)[0]} | tls_settings(notes)
+        variables = {_SERVER_VARIABLES[key]: str(value) for key, value in settings.items()}
         variables["VAULT_NAMESPACE"] = notes.text("namespace")
     else:
         file = f"{HOME}/config.json"

@@ -11,7 +11,8 @@ from conclave.api.ui.client import Denied
 from conclave.api.ui.context import PageContext
 from conclave.core.request.namespace_routing import NAMESPACE_LOCKED
 from conclave.core.state.namespace_view import NAMESPACE_SEALED
-from conclave.sdk.errors import NotFound, PermissionDenied, RequestError, Sealed, kind_of
+from conclave.core.state.role import PATH_DISABLED
+from conclave.sdk.errors import NotFound, PermissionDenied, RequestError, Sealed, Unavailable, kind_of
 
 _EXPLAIN: Final = "sys/policies/explain"
 _TITLES: Final = {
@@ -54,6 +55,9 @@ async def failure_page(ctx: PageContext, error: RequestError) -> Response:
         return await _denial_page(ctx, error)
     if isinstance(error, NoMount):
         return await _no_mount_page(ctx)
+    if PATH_DISABLED in error.messages:
+        advice = Unavailable("it serves no secrets and no sign-ins until it is promoted. Use the primary cluster")
+        return _render(ctx, 503, "This cluster is a secondary", error=advice)
     status = STATUS[kind_of(error)]
     if any(message.startswith((NAMESPACE_LOCKED, NAMESPACE_SEALED)) for message in error.messages):
         return _render(ctx, status, "This namespace is unavailable", error=error, is_unavailable=False)

@@ -1,7 +1,7 @@
 """The cluster page, and the part of it that a script refreshes.
 
-It also works without a quorum, when no session can be checked or begun. So it is declared without authentication, and resumes
-the session itself. Without a quorum, it shows only what the API tells every client.
+It also works without a quorum and on a secondary, where no session can be checked or begun. There it shows only what the API
+tells every client. So it is declared without authentication, and resumes the session itself.
 
 A refresh makes two audited calls at most: the members and the metrics. The page passes the token's rights on in the query's
 `may`, so that they are not queried again; they only select what is tried and offered. A refresh does not extend the
@@ -27,10 +27,10 @@ from conclave.sdk.errors import PermissionDenied, Sealed, Unavailable
 
 CLUSTER_PATH: Final = "sys/cluster"
 UNCHECKED: Final = "unchecked"
-"""Among the rights: the page was rendered without a quorum, and is loaded again when there is one."""
+"""Among the rights: the page was rendered without checking the session, and is loaded again when that is possible."""
 
 _LONE_SIDEBAR: Final = {"System": [entry for entry in navigation.SECTIONS["System"] if entry.path == CLUSTER_PATH]}
-"""No other page works without a quorum."""
+"""No other page works then."""
 
 
 @page(CLUSTER_PATH, authenticated=False)
@@ -38,7 +38,7 @@ async def cluster_page(ctx: PageContext) -> Response:
     api = ctx.api.using(namespace="")
     status = await public_status(api)
     rights: set[str] | None = None
-    if status.has_leader:
+    if status.accepts_sessions:
         if ctx.session is None:
             raise SignedOut
         if not ctx.session.reaches(ctx.namespace):
@@ -61,7 +61,9 @@ async def live_part(ctx: PageContext) -> Response:
     whole_page = ctx.url(CLUSTER_PATH)
     try:
         status = await public_status(api)
-        if ctx.is_sealed or (status.has_leader and (UNCHECKED in rights or ctx.session is None)):
+        needs_session = status.accepts_sessions and (UNCHECKED in rights or ctx.session is None)
+        was_demoted = status.replication.is_secondary and UNCHECKED not in rights
+        if ctx.is_sealed or needs_session or was_demoted:
             return ctx.redirect(whole_page)
         status = await with_details(api, status, rights)
     except (PermissionDenied, Sealed):

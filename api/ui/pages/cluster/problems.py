@@ -4,12 +4,14 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from conclave.api.ui.filters import duration, sentence
-from conclave.api.ui.pages.cluster.status import Condition, Status
+from conclave.api.ui.pages.cluster.status import Condition, Replication, Status
 
 SNAPSHOT_AGE_SECONDS_MAX: Final = 7 * 86_400
 """Without a schedule, an older snapshot is reported."""
 SNAPSHOT_DELAY_SECONDS_MAX: Final = 3600
 """With a schedule, a snapshot is reported when its successor is this late."""
+LAG_SECONDS_MAX: Final = 120
+"""An idle primary writes a segment each minute."""
 TOLERANT_VOTERS: Final = 3
 
 
@@ -31,7 +33,7 @@ class Problem(NamedTuple):
 
 def problems_of(status: Status, now_seconds: float) -> list[Problem]:
     """Return the warnings, the urgent ones first. Facts that the token may not read cause none."""
-    found = [*_of_node(status), *_of_members(status), *_of_archives(status)]
+    found = [*_of_node(status), *_of_members(status), *_of_archives(status), *_of_replication(status.replication)]
     if status.is_in_memory:  # nothing else about durability matters then
         remedy = "All data is lost when this process stops. For real secrets, run a server with `raft` storage."
         found.append(Problem("in-memory", "Development mode: the data is in memory", remedy))
@@ -57,7 +59,9 @@ def _of_node(status: Status) -> Iterator[Problem]:
         )
         yield Problem("no-leader", "The cluster has no leader", remedy, is_urgent=True)
     if not status.members and not status.is_removed:
-        yield from (_of_condition(each, "") for each in status.conditions)
+        names_secondary = any(_of_replication(status.replication))
+        conditions = (each for each in status.conditions if each.name != "replication" or not names_secondary)
+        yield from (_of_condition(each, "") for each in conditions)
     if status.seal_warnings:
         yield Problem("seal", "The automatic seal has a problem", " ".join(map(sentence, status.seal_warnings)))
 
@@ -115,6 +119,18 @@ def _of_archives(status: Status) -> Iterator[Problem]:
             )
             remedy = f"{risk}. For the reason, run `conclave read sys/storage/raft/snapshot-auto/status/{name}`."
             yield Problem(f"archive-{name}", f"The archive {name} is {archive.state}", remedy, is_urgent=True)
+
+
+def _of_replication(replication: Replication) -> Iterator[Problem]:
+    if not replication.is_secondary:  # a primary's problems are those of its archive
+        return
+    if replication.reason:
+        yield Problem("not-following", "This secondary is not following", sentence(replication.reason), is_urgent=True)
+    elif (lag_seconds := replication.lag_seconds or 0) > LAG_SECONDS_MAX:
+        remedy = (
+            "Check the primary and its archive. If the primary is lost, run `conclave operator replication promote`."
+        )
+        yield Problem("behind", f"This secondary is {duration(lag_seconds)} behind", remedy, is_urgent=True)
 
 
 def _of_snapshots(status: Status, now_seconds: float) -> Iterator[Problem]:

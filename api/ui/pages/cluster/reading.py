@@ -9,7 +9,7 @@ from msgspec import structs
 
 from conclave.api.ui import session
 from conclave.api.ui.client import ApiClient, encode_json
-from conclave.api.ui.pages.cluster.status import Archive, Condition, Member, Requests, Status
+from conclave.api.ui.pages.cluster.status import Archive, Condition, Member, Replication, Requests, Status
 from conclave.config.schema import JOINING_STORAGES
 from conclave.sdk.errors import NotFound, PermissionDenied, TooManyRequests, Unavailable
 
@@ -40,9 +40,13 @@ async def public_status(api: ApiClient) -> Status:
     seal, health = await api.read("sys/seal-status"), await api.read("sys/health")
     leader = await _try_read(api, "sys/leader") or {}
     is_leader = leader.get("is_self", not health["standby"])
+    # The listener may hide the leader's address.
+    has_leader = is_leader or bool(leader.get("leader_address") or health.get("ha_connection_healthy"))
+    replication = {"mode": health["replication_dr_mode"]}
+    if has_leader and replication["mode"] in ("primary", "secondary"):
+        replication = await _try_read(api, "sys/replication/dr/status") or replication
     return Status(
-        # The listener may hide the leader's address.
-        has_leader=is_leader or bool(leader.get("leader_address") or health.get("ha_connection_healthy")),
+        has_leader=has_leader,
         is_leader=is_leader,
         leader_address=leader.get("leader_address", ""),
         applied_index=leader.get("raft_applied_index", 0),
@@ -54,6 +58,7 @@ async def public_status(api: ApiClient) -> Status:
         is_removed=seal["removed_from_cluster"],
         conditions=msgspec.convert(health.get("conditions", ()), tuple[Condition, ...]),
         seal_warnings=tuple(warning for warning in seal.get("warnings", ()) if warning != health.get("fault")),
+        replication=msgspec.convert(replication, Replication),
     )
 
 

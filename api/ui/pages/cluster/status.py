@@ -68,6 +68,20 @@ class Archive(Struct, frozen=True):
     newest_time: dt.datetime | None = None
 
 
+class Replication(Struct, frozen=True):
+    """The response of `sys/replication/dr/status`; only the mode if the leader does not respond."""
+
+    mode: str = "disabled"
+    state: str = ""
+    reason: str = ""
+    lag_seconds: float | None = None
+    known_secondaries: tuple[str, ...] = ()
+
+    @property
+    def is_secondary(self) -> bool:
+        return self.mode == "secondary"
+
+
 class Snapshot(NamedTuple):
     saved: dt.datetime
     node_id: str
@@ -109,6 +123,11 @@ class Status(Struct, frozen=True):
     archives: tuple[Archive, ...] = ()
     has_audit_device: bool | None = None
     requests: Requests | None = None
+    replication: Replication = Replication()
+
+    @property
+    def accepts_sessions(self) -> bool:
+        return self.has_leader and not self.replication.is_secondary
 
     @property
     def release(self) -> str:

@@ -12,6 +12,7 @@ from conclave.api.ui import filters
 from conclave.api.ui.addresses import own_address
 from conclave.api.ui.context import PageContext
 from conclave.api.ui.pages.login.attempts import BY_TOKEN, NAME_CHARACTERS_MAX, REMEMBERED_COOKIE, Attempt
+from conclave.core.state.role import PATH_DISABLED
 from conclave.formats.text import clean_value
 from conclave.sdk.errors import RequestError, TooManyRequests, kind_of
 from conclave.sdk.names import AUTH_PREFIX
@@ -99,8 +100,10 @@ def explained(error: RequestError) -> str:
 async def _offers(ctx: PageContext, attempt: Attempt) -> tuple[dict[str, Offer], RequestError | None]:
     try:
         listed = (await attempt.client(ctx).read("sys/internal/ui/mounts"))["auth"]
-    except RequestError as error:  # the form stays usable, for example with another namespace
-        return {}, error
+    except RequestError as error:
+        if PATH_DISABLED in error.messages:
+            raise
+        return {}, error  # the form stays usable, for example with another namespace
     offers = {
         path.strip("/"): Offer(kind, each["description"])
         for path, each in sorted(listed.items())

@@ -20,7 +20,7 @@ x-node: &node
   tmpfs: ["/tmp:mode=1777"] # the node's cache
   volumes: ["./deploy/compose/postgresql.hcl:/conclave/config/conclave.hcl:ro"]
   healthcheck: # up, whether sealed or not, and with or without the database
-    test: ["CMD-SHELL", "VAULT_ADDR=http://127.0.0.1:8200 conclave read sys/health standbyok=true sealedcode=200 uninitcode=200 haunhealthycode=200"]
+    test: ["CMD-SHELL", "VAULT_ADDR=http://127.0.0.1:8200 conclave read sys/health standbyok=true sealedcode=200 uninitcode=200 haunhealthycode=200 drsecondarycode=200"]
     interval: 5s
     timeout: 3s
     retries: 12

@@ -32,7 +32,7 @@ _REPEATED: Final[_Paths] = {
     "host": ("sys/host-info",),
     "requests": ("sys/in-flight-req",),
     "server-status": (
-        "sys/health?standbyok=true&sealedcode=200&uninitcode=200&haunhealthycode=200",
+        "sys/health?standbyok=true&sealedcode=200&uninitcode=200&haunhealthycode=200&drsecondarycode=200",
         "sys/seal-status",
         "sys/leader",
     ),

@@ -120,7 +120,7 @@ server:
     # unsealed, new-or-unsealed (also before initialisation), or running (also while sealed).
     # Default: new-or-unsealed with RollingUpdate or the init job; else unsealed.
     readyWhen: ""
-    path: "" # overrides readyWhen
+    path: "" # overrides readyWhen; a secondary needs drsecondarycode=204
     port: 8200
     <<: &probe
       initialDelaySeconds: 5
@@ -132,7 +132,7 @@ server:
     <<: *probe
     enabled: false
     # Add &sealedcode=204&uninitcode=204, or sealed pods are restarted. On an external store the chart adds these.
-    # It always adds haunhealthycode=204, so that an outage restarts no pod.
+    # It always adds haunhealthycode=204 and drsecondarycode=204, so that neither an outage nor a demotion restarts a pod.
     path: /v1/sys/health?standbyok=true
     port: 8200
     execCommand: [] # overrides path

@@ -198,8 +198,8 @@ def test_the_client_certificate_for_etcd_is_not_taken_for_the_listeners(tmp_path
 @pytest.mark.parametrize(
     ("path", "added"),
     [
-        ("/v1/sys/health", "?haunhealthycode=204&sealedcode=204&uninitcode=204"),
-        ("/v1/sys/health?standbyok=true&sealedcode=200", "&haunhealthycode=204&uninitcode=204"),
+        ("/v1/sys/health", "?drsecondarycode=204&haunhealthycode=204&sealedcode=204&uninitcode=204"),
+        ("/v1/sys/health?standbyok=true&sealedcode=200", "&drsecondarycode=204&haunhealthycode=204&uninitcode=204"),
         ("/v1/sys/leader", ""),
     ],
 )
@@ -207,6 +207,13 @@ def test_the_liveness_probe_tolerates_an_outage_of_the_store(path: str, added: s
     (container,) = server(POSTGRESQL, f"server.livenessProbe.path={path}")["template"]["spec"]["containers"]
 
     assert container["livenessProbe"]["httpGet"]["path"] == path + added
+
+
+def test_the_pods_of_a_secondary_are_ready_and_alive() -> None:
+    (container,) = server("server.ha.enabled=true,server.livenessProbe.enabled=true")["template"]["spec"]["containers"]
+
+    for probe in ("readinessProbe", "livenessProbe"):
+        assert "drsecondarycode=204" in container[probe]["httpGet"]["path"]
 
 
 @pytest.mark.parametrize(

@@ -66,7 +66,7 @@
 {{- define "conclave.livenessPath" -}}
 {{- $path := .Values.server.livenessProbe.path }}
 {{- if contains "sys/health" $path }}
-  {{- range ternary (list "haunhealthycode") (list "haunhealthycode" "sealedcode" "uninitcode") (empty (include "conclave.usesStore" .)) }}
+  {{- range ternary (list "drsecondarycode" "haunhealthycode") (list "drsecondarycode" "haunhealthycode" "sealedcode" "uninitcode") (empty (include "conclave.usesStore" .)) }}
     {{- if not (contains (print . "=") $path) }}{{ $path = printf "%s%s%s=204" $path (ternary "&" "?" (contains "?" $path)) . }}{{ end }}
   {{- end }}
 {{- end }}

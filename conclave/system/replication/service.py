@@ -71,13 +71,17 @@ class Replication:
             self._adapt()
 
     async def promote(self, *, is_forced: bool) -> tuple[Progress, str]:
-        """See `Follower.promote`."""
+        """Promote this cluster; return its last position, and the warning of `promotion.promote`."""
+        from conclave.system.replication.promotion import promote  # noqa: PLC0415  (on demand)
+
         async with self.paused():
             if self.vault.active_since_ns is None:
                 raise self.vault.unavailable(NO_LEADER)
             if not self.vault.role.is_secondary:
                 raise InvalidRequest(NOT_A_SECONDARY)
-            return await self._new_follower().promote(is_forced=is_forced)
+            warning = await promote(follower := self._new_follower(), is_forced=is_forced)
+            assert follower.promoted_at is not None, "any other outcome is an error"
+            return follower.promoted_at, warning
 
     def status(self) -> dict[str, Any]:
         """Describe the replication, on the active node. Clients without a token can read this."""

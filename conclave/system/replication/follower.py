@@ -1,0 +1,306 @@
+"""Follows an archive on the active node of a secondary. The next segment, once authenticated, decides what happens.
+
+    it has entries, or none                  they are replayed; if it names a new base, digests are compared
+    it is a reset, missing or damaged        the newest base is loaded, if that lies beyond it
+    it is this cluster's claim               the promotion is completed, also by a later leader
+    it is a claim without our keyring        this cluster is superseded, and stops
+    it has keyrings, but not ours            this cluster is revoked, and stops
+
+A demoted primary follows, too, so that it finds the next claim. All positions are in the log; nothing here has to survive.
+"""
+
+import asyncio
+import contextlib
+import logging
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final
+
+from msgspec import structs
+
+from conclave.cluster.health import Check
+from conclave.core.node.vault import Vault
+from conclave.core.seal.rotation import rotate
+from conclave.core.state.local_records import store_fixed
+from conclave.core.state.role import Mode, Role, read_role, store_role
+from conclave.core.state.view import StateView
+from conclave.storage.archive.bundle import download
+from conclave.storage.archive.catalog import Archive
+from conclave.storage.archive.keyrings import keyring_in
+from conclave.storage.archive.segment import Segment
+from conclave.storage.barrier.keyring import Keyring
+from conclave.storage.errors import Corrupt, ObjectStoreError, UnsupportedFormat, WrongKey
+from conclave.system.backup.archive_settings import ArchiveSettings, read_archives, store_archives
+from conclave.system.backup.archiving.locations import open_archive
+from conclave.system.backup.schedule import failure_of
+from conclave.system.replication.loading import compare, reload
+from conclave.system.replication.records import (
+    PROGRESS_KEY,
+    UPSTREAM_KEY,
+    Progress,
+    idle_reason,
+    read_upstream,
+    unwrap_private_key,
+)
+from conclave.system.replication.replaying import Replayer
+
+log = logging.getLogger(__name__)
+
+POLLS_PER_INTERVAL: Final = 4
+POLL_SECONDS_MIN: Final = 0.01
+POLL_SECONDS_MAX: Final = 1.0
+LIST_SECONDS: Final = 5.0
+"""How often the segments are listed. Only that tells a deleted segment from one that is not written yet."""
+RETRY_SECONDS_MAX: Final = 5.0
+"""The longest pause after a failure."""
+UNREACHABLE: Final = "cannot read the archive; the active node's log has the reason"
+RELOADING: Final = "loading a base from the archive"
+DIVERGED: Final = "the state differs from the archive, and is loaded again"
+
+
+class Unpaired(WrongKey):
+    """The archive continues under keys that this cluster does not get."""
+
+
+class Follower:
+    """Follows during one term of leadership. Its coroutines raise `StorageError`, `RequestError` and `ClusterError`.
+
+    Attributes:
+        fault: why it does not keep up. Clients without a token can read it, so it does not locate the archive.
+        promoted_at: the last position, once it has promoted the cluster.
+    """
+
+    def __init__(self, vault: Vault, spool_directory: Path, allowed_paths: Sequence[Path]) -> None:
+        self.vault, self.replayer, self.fault = vault, Replayer(vault), ""
+        self.promoted_at: Progress | None = None
+        self._spool_directory, self._allowed_paths = spool_directory, allowed_paths
+        self._settings = ArchiveSettings()
+        self._listed_seconds = float("-inf")
+        self._is_comparison_due = self._is_unreachable = False
+        self._comparison: asyncio.Task[bool] | None = None
+
+    async def run(self) -> None:
+        """Follow until the task is cancelled."""
+        failure, pause_seconds = "", POLL_SECONDS_MIN
+        try:
+            while True:
+                failure = await failure_of(self._poll(), "replication failed", failure)
+                if failure:
+                    self._report(
+                        UNREACHABLE if self._is_unreachable else failure.partition(f": {self._settings.url}/")[0]
+                    )
+                    pause_seconds = min(2 * pause_seconds, RETRY_SECONDS_MAX)
+                else:
+                    pause_seconds = min(self._settings.sync_interval_seconds / POLLS_PER_INTERVAL, POLL_SECONDS_MAX)
+                await asyncio.sleep(pause_seconds := max(pause_seconds, POLL_SECONDS_MIN))
+        finally:
+            self._cancel_comparison()
+            self._report("")
+
+    async def _poll(self) -> None:
+        self._is_unreachable = False
+        try:
+            await self.catch_up()
+        except ObjectStoreError:
+            self._is_unreachable = True
+            raise
+        await self.replayer.commit()
+        self._report(idle_reason(self.replayer.view()))
+        await failure_of(self._compare(), "cannot compare the state with the archive")
+
+    def _report(self, fault: str) -> None:
+        self.fault = fault
+        self.vault.health.report(Check.REPLICATION, fault)
+
+    @property
+    def _is_following(self) -> bool:
+        progress = self.replayer.progress
+        return progress.number > 0 and not (progress.is_superseded or progress.is_revoked)
+
+    # -- segments --
+
+    async def catch_up(self) -> None:
+        """Propose the segments that the archive has now."""
+        while self._is_following:
+            settings = read_archives(self.replayer.view())[self.vault.role.archive]
+            if settings != self._settings:
+                self.archive: Archive = await open_archive(settings, self._allowed_paths)
+                self._settings = settings
+            try:
+                if await self._read_on():
+                    return
+            except Corrupt:
+                if not await self._load_later_base():
+                    raise
+
+    async def _read_on(self) -> bool:
+        """Take the next segments; return False if the position has changed in another way."""
+        archive, progress = self.archive, self.replayer.progress
+        now_seconds, listed_seconds = self.vault.store.monotonic_seconds(), self._listed_seconds
+        self._listed_seconds = float("-inf")  # after any failure
+        if not progress.checksum:
+            await self.replayer.store(Progress.after(await archive.require(progress.number)))
+        elif progress.is_diverged:
+            await self._load(await self.last_segment(), self.keyring, DIVERGED)
+        if now_seconds - listed_seconds < LIST_SECONDS:
+            for number in (progress.number + 1, progress.number + 2):  # With more, it is behind, and reads ahead.
+                if (segment := await archive.segment(number)) is None:
+                    self._listed_seconds = listed_seconds
+                    return True
+                if not await self._take(segment):
+                    return False
+        number = self.replayer.progress.number
+        last_number = max(await archive.numbers(after=number), default=number)
+        if last_number == number:
+            await self.last_segment()
+        async with contextlib.aclosing(download(archive, range(number + 1, last_number + 1))) as segments:
+            async for segment in segments:
+                if not await self._take(segment):
+                    return False
+        self._listed_seconds = now_seconds
+        return True
+
+    async def last_segment(self) -> Segment:
+        """Return the last applied segment; raise `Corrupt` if the archive has lost it."""
+        progress = self.replayer.progress
+        segment = await self.archive.require(progress.number)
+        if segment.checksum != progress.checksum:
+            raise Corrupt(f"segment {progress.number} was replaced after this cluster had applied it")
+        return segment
+
+    async def _take(self, segment: Segment) -> bool:
+        """Act on the next segment; return whether the one after it is wanted."""
+        header, progress, upstream = segment.header, self.replayer.progress, read_upstream(self.replayer.view())
+        if header.previous != progress.checksum:
+            raise Corrupt(f"segment {header.number} does not follow the segment that this cluster has applied")
+        sent = self._authenticate(segment)
+        if header.is_claim and header.owner == self.vault.membership.cluster_id:
+            await self.become_primary(owns_archive=True)
+        elif header.is_claim and not sent:
+            await self._stop(is_superseded=True)
+        elif upstream and header.number > upstream.segment and header.keyrings is not None and not sent:
+            await self._stop(is_revoked=True)
+        elif header.is_reset and upstream:
+            if not await self._load_later_base():
+                raise Corrupt(f"the archive ends with an older base than segment {header.number} names")
+        else:
+            self._require_version(segment)
+            await self.replayer.replay(segment, sent or self.keyring)
+            self._is_comparison_due |= header.base.segment == header.number
+            self._report("")
+            return True
+        return False
+
+    @property
+    def keyring(self) -> Keyring:
+        return self.vault.serving_keys().barrier.keyring
+
+    def _sent_keyring(self, segment: Segment) -> Keyring | None:
+        upstream = read_upstream(self.replayer.view())
+        if upstream is None or not segment.header.keyrings:
+            return None
+        private_key = unwrap_private_key(self.vault.serving_keys().root_key, upstream.wrapped_key)
+        try:
+            return keyring_in(segment.header, private_key, upstream.secret)
+        except WrongKey as error:
+            raise Corrupt(f"segment {segment.header.number} has a keyring that the primary did not write") from error
+
+    def _authenticate(self, segment: Segment) -> Keyring | None:
+        """Check a segment's tag; return the keyring that it has for this cluster."""
+        header, sent = segment.header, self._sent_keyring(segment)
+        # A revoked secondary has the earlier key terms. Only a restore goes back to one.
+        is_retired = header.key_term < self.replayer.progress.next_key_term and not (sent and header.is_reset)
+        if is_retired or not segment.is_authentic(sent or self.keyring):
+            raise Corrupt(f"segment {header.number} has a wrong tag: it was changed, or written with other keys")
+        return sent
+
+    def _require_version(self, segment: Segment) -> None:
+        if segment.header.version > self.vault.membership.cluster_version():
+            raise UnsupportedFormat(
+                f"a newer version wrote segment {segment.header.number}; upgrade every node of this cluster"
+            )
+
+    async def _stop(self, **cause: bool) -> None:
+        await self.replayer.store(structs.replace(self.replayer.progress, **cause))
+        log.warning("stopped following the archive", extra={"reason": idle_reason(self.replayer.view())})
+
+    async def become_primary(self, *, owns_archive: bool) -> None:
+        """Change the role in one entry, with a key term that no other cluster has. The archive's writer does the rest."""
+        progress = self.replayer.progress
+
+        def change(view: StateView) -> None:
+            role, archives = read_role(view), read_archives(view)
+            owner = self.vault.membership.cluster_id if owns_archive else ""
+            settings = structs.replace(archives[role.archive], owner=owner, replaced_claim=progress.claim)
+            store_archives(view, archives | {role.archive: settings})
+            store_role(view, Role(Mode.PRIMARY, role.archive, role.cluster_id))
+            for key in (UPSTREAM_KEY, PROGRESS_KEY):
+                store_fixed(view, key, None)
+            rotate(view, self.vault.serving_keys())
+
+        log.info("promoting this cluster", extra={"last_segment": progress.number})
+        await self.replayer.commit(change)
+        self.promoted_at = progress
+
+    # -- bases --
+
+    async def _load_later_base(self) -> bool:
+        """Continue at the newest base; return False if that needs the next segment, or is older than the state."""
+        archive, progress = self.archive, self.replayer.progress
+        if (head := await archive.head()) is None:
+            return False
+        base = head.header.base
+        # An archive that has lost its end uses numbers again.
+        is_later_reset = base.is_reset and (base.segment > progress.number or base.since_ns > progress.until_ns)
+        if not (is_later_reset or base.first_segment > progress.number + 1):
+            return False
+        segment = await archive.require(base.segment)
+        if segment.header.base != base:
+            return False
+        if keyring := self._sent_keyring(segment):
+            self._require_version(segment)
+            await self._load(segment, keyring, RELOADING)
+        elif (claim := await self._claim_in(head)) is not None:
+            self._authenticate(claim)
+            await self._stop(is_superseded=True)
+        else:
+            raise Unpaired("the archive's newest base has no keyring for this cluster; the primary may have revoked it")
+        return True
+
+    async def _claim_in(self, head: Segment) -> Segment | None:
+        """Return the first claim after the position. Retention keeps all claims."""
+        numbers = [number for number in head.header.claims if number > self.replayer.progress.number]
+        segment = await self.archive.require(numbers[0]) if numbers else None
+        return segment if segment and segment.header.is_claim else None
+
+    async def _load(self, last: Segment, keyring: Keyring, reason: str) -> None:
+        self._cancel_comparison()
+        await self.replayer.commit()
+        self.fault = self.fault or reason
+        await reload(
+            self.vault,
+            self._spool_directory,
+            self.archive,
+            last,
+            keyring,
+            lambda view: store_fixed(view, PROGRESS_KEY, Progress.after(last)),
+        )
+        log.info("loaded a base", extra={"file": last.header.base.name, "last_segment": last.header.number})
+
+    async def _compare(self) -> None:
+        """Start a due comparison, or act on its result. It runs beside the replay."""
+        if self._comparison is None and self._is_comparison_due:
+            self._is_comparison_due = False
+            pinned = await compare(self.vault, self._spool_directory, self.archive, await self.last_segment())
+            self._comparison = self.vault.spawn(pinned)
+        elif self._comparison is not None and self._comparison.done():
+            comparison, self._comparison = self._comparison, None
+            if not comparison.result():
+                log.error("replication failed", extra={"reason": DIVERGED})
+                self.vault.pipeline.metrics.replication_mismatches.value += 1
+                await self.replayer.store(structs.replace(self.replayer.progress, is_diverged=True))
+
+    def _cancel_comparison(self) -> None:
+        comparison, self._comparison = self._comparison, None
+        if comparison is not None and not comparison.cancel() and not comparison.cancelled():
+            comparison.exception()  # Otherwise asyncio logs it.

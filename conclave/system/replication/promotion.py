@@ -1,0 +1,73 @@
+"""Promotes a secondary: replay to the end ▸ create the next segment, the claim ▸ change the role.
+
+* The claim decides. Of several clusters, one creates it, and the others read it. If the old primary's segment comes first,
+  that is replayed, and the claim is made again.
+* Once the claim is stored, any leader of this cluster completes the promotion (`follower.py`).
+* `force` takes the same steps, and proceeds if they fail. It never overrides another cluster's claim.
+"""
+
+import asyncio
+from typing import Final
+
+from conclave.sdk.errors import InvalidRequest, Unavailable
+from conclave.storage.archive.segment import claim_after
+from conclave.storage.errors import ObjectStoreError, StorageError
+from conclave.system.replication.follower import Follower, Unpaired
+from conclave.system.replication.records import DEMOTING, REVOKED, SUPERSEDED
+
+RETRY_SECONDS_MAX: Final = 3.0
+"""How long a failing store is tried. S3 fails one of two simultaneous claims before the other can be read."""
+RETRY_PAUSE_SECONDS: Final = 0.2
+CLAIMS_MAX: Final = 200
+"""Attempts to get in between the segments of a running primary."""
+CONTENDED: Final = "the primary has taken each segment first; demote or stop it, and try again"
+UNCLAIMED: Final = "promoted without the archive ({}); later writes are lost, and the old primary may still be serving"
+
+
+async def promote(follower: Follower, *, is_forced: bool) -> str:
+    """Make the follower's cluster the primary; return a warning if that needed `force`.
+
+    Raises:
+        InvalidRequest: it cannot be promoted.
+        Unavailable: another attempt may succeed. A claim whose upload has failed can still land, and promote it.
+    """
+    try:
+        await _keep_claiming(follower)
+    except StorageError as error:
+        if not is_forced:
+            kind = Unavailable if isinstance(error, ObjectStoreError) else InvalidRequest
+            raise kind(f"cannot promote: {error}; force=true proceeds without the archive") from error
+        await follower.become_primary(owns_archive=not isinstance(error, Unpaired))
+        return UNCLAIMED.format(error)
+    return ""
+
+
+async def _keep_claiming(follower: Follower) -> None:
+    loop = asyncio.get_running_loop()
+    end_seconds = loop.time() + RETRY_SECONDS_MAX
+    for _ in range(CLAIMS_MAX):
+        try:
+            await _claim(follower)
+        except ObjectStoreError:
+            if loop.time() >= end_seconds:
+                raise
+            await asyncio.sleep(RETRY_PAUSE_SECONDS)
+        if follower.promoted_at is not None:
+            return
+    raise Unavailable(CONTENDED)
+
+
+async def _claim(follower: Follower) -> None:
+    await follower.catch_up()
+    if follower.promoted_at is not None:  # by an earlier claim
+        return
+    progress = follower.replayer.progress
+    if progress.is_superseded:
+        raise InvalidRequest(SUPERSEDED)
+    if progress.is_revoked:
+        raise Unpaired(REVOKED)
+    if not progress.number:
+        raise ObjectStoreError(DEMOTING)
+    claim = claim_after(await follower.last_segment(), follower.keyring, owner=follower.vault.membership.cluster_id)
+    if await follower.archive.append(claim):
+        await follower.become_primary(owns_archive=True)

@@ -1,0 +1,101 @@
+"""Writes a primary's changes to a secondary's own log. After each entry, the state is one that the primary has had."""
+
+from collections.abc import Callable, Container, Iterable, Iterator
+from functools import partial
+from typing import Final
+
+from msgspec import structs
+
+from conclave.core.node.vault import Vault
+from conclave.core.state.local_records import LocalKeys, store_fixed
+from conclave.core.state.state_machine import ProposalResult, result_of
+from conclave.core.state.view import StateView
+from conclave.storage.archive.segment import Entry, Segment
+from conclave.storage.barrier.keyring import Keyring, wrap_keyring
+from conclave.storage.barrier.seal import KEYRING_KEY
+from conclave.storage.state.writeset import WriteSet
+from conclave.system.replication.records import PROGRESS_KEY, Progress, read_progress
+
+BATCH_BYTES_MAX: Final = 256 << 10
+"""Write sets share an entry up to this size; merging them takes a few milliseconds."""
+IN_FLIGHT_MAX: Final = 8
+"""Entries that are proposed before the next wait."""
+INTERRUPTED: Final = "the active node has changed, or cannot commit; read sys/replication/dr/status, and try again"
+
+
+class Replayer:
+    """Proposes during one term of leadership. Afterwards, and if an entry is not committed, methods raise `Unavailable`."""
+
+    def __init__(self, vault: Vault) -> None:
+        self._vault, self._store, self._term = vault, vault.store, vault.leading_term
+
+    def view(self) -> StateView:
+        """Return the state after all proposed entries."""
+        if self._vault.leading_term != self._term or self._vault.active_since_ns is None:
+            raise self._vault.unavailable(INTERRUPTED)
+        return self._vault.view(self._vault.serving_keys(), self._store.writing())
+
+    @property
+    def progress(self) -> Progress:
+        return read_progress(self.view())
+
+    async def commit(self, change: Callable[[StateView], object] = lambda _: None) -> None:
+        """Wait for all proposed entries, and for one more change."""
+        change(view := self.view())
+        if await result_of(partial(self._store.commit, view.transaction)) in {
+            ProposalResult.LOST,
+            ProposalResult.UNKNOWN,
+        }:
+            raise self._vault.unavailable(INTERRUPTED)
+
+    async def store(self, progress: Progress) -> None:
+        await self.commit(lambda view: store_fixed(view, PROGRESS_KEY, progress))
+
+    async def replay(self, segment: Segment, keyring: Keyring) -> None:
+        """Propose the rest of the next segment. A newer keyring is committed first."""
+        keys, overlay, before = self._vault.serving_keys(), self._store.overlay, self.progress
+        if keyring.active > keys.barrier.keyring.active:
+            await self.commit(lambda view: view.transaction.put(KEYRING_KEY, wrap_keyring(keys.root_key, keyring)))
+        local = LocalKeys(keys.barrier)
+        batches = list(_batches(entry for entry in segment.entries if entry.index > before.index))
+        for batch in batches:
+            if overlay.last_proposed_index - overlay.applied_index >= IN_FLIGHT_MAX:
+                await self.commit()
+            view, write_set = self.view(), _merged(batch, local)
+            if batch and len(batch[0].data) > BATCH_BYTES_MAX:
+                # It may fill an entry. If the position after it is lost, it is applied again, which changes nothing.
+                self._store.replay(write_set, lambda _: None)
+            else:
+                view.transaction.adopt(write_set.puts, write_set.deletes, ())
+            progress = (
+                Progress.after(segment) if batch is batches[-1] else structs.replace(before, index=batch[-1].index)
+            )
+            store_fixed(view, PROGRESS_KEY, progress)
+            with_position = view.transaction.write_set(write_set.time_ns)
+            assert with_position is not None, "the position is a change"
+            self._store.replay(with_position, lambda _: None)
+
+
+def _batches(entries: Iterable[Entry]) -> Iterator[list[Entry]]:
+    """Group entries by their size. Without entries, there is one empty batch."""
+    batch: list[Entry] = []
+    size_bytes = 0
+    for entry in entries:
+        if batch and size_bytes + len(entry.data) > BATCH_BYTES_MAX:
+            yield batch
+            batch, size_bytes = [], 0
+        batch.append(entry)
+        size_bytes += len(entry.data)
+    yield batch
+
+
+def _merged(entries: Iterable[Entry], skipped: Container[bytes]) -> WriteSet:
+    changes: dict[bytes, bytes | None] = {}
+    time_ns = 0
+    for entry in entries:
+        write_set = WriteSet.decode(entry.data)
+        changes.update(write_set.puts)
+        changes.update(dict.fromkeys(write_set.deletes))
+        time_ns = max(time_ns, write_set.time_ns)
+    puts = [(key, value) for key, value in changes.items() if value is not None and key not in skipped]
+    return WriteSet(time_ns, puts, [key for key, value in changes.items() if value is None and key not in skipped])

@@ -77,7 +77,7 @@ class ReadinessOperations(Engine):
         return {
             "cluster_version": membership.cluster_version(),
             "consensus_id": membership.cluster_id,
-            "has_data": any(mount.type not in BUILT_IN_TYPES for mount in view.router.mounts)
+            "has_data": any(mount.engine_key not in BUILT_IN_TYPES for mount in view.router.mounts)
             or any(view.namespaces.descendants(view.namespace)),
             "nodes": {peer.node_id: {"healthy": peer.is_healthy} for peer in membership.peers()},
             "problems": problems,
@@ -101,7 +101,7 @@ async def _plugins_in_use(root: StateView) -> list[str]:
     found = set()
     mounts = ((view, mount) for view in open_namespaces(root) for mount in view.router.mounts)
     async for view, mount in cooperatively(mounts, AT_ONCE):
-        if mount.type not in BUILT_IN_TYPES:
+        if mount.engine_key not in BUILT_IN_TYPES:
             found.add(f"{'auth' if mount.is_auth else 'secret'}/{mount.engine_key}")
         if mount.type == "database":
             from conclave.engines.database.plugins import plugins_in  # noqa: PLC0415  (on demand)

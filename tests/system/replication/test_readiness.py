@@ -10,40 +10,39 @@ from conclave.engines import DATABASES
 from conclave.sdk.errors import InvalidRequest
 from tests.support.replication import DR, sites
 
-pytestmark = pytest.mark.anyio
 POSTGRESQL = "postgresql-database-plugin"
 
 
-@pytest.fixture
-async def site(tmp_path):
-    async with sites(tmp_path, 1) as (one,):
-        yield one
+async def test_the_requirements_name_the_plugins_of_all_namespaces_and_connections(tmp_path):
+    async with sites(tmp_path, 1) as (site,):
+        await site.write("sys/namespaces/team")
+        await site.write("team/sys/auth/people", {"type": "userpass"})
+        await site.write("sys/mounts/db", {"type": "database"})
+        connection = {
+            "plugin_name": POSTGRESQL,
+            "connection_url": "postgresql://db.invalid/a",
+            "verify_connection": False,
+        }
+        await site.write("db/config/a", connection)
+
+        found = await site.read(DR + "readiness")
+
+        expected = ["auth/userpass", f"database/{POSTGRESQL}", "secret/database", "secret/kv-v2"]
+        assert (found["requirements"]["plugins"], found["problems"]) == (expected, [])
 
 
-async def test_the_requirements_name_the_plugins_of_all_namespaces_and_connections(site):
-    await site.write("sys/namespaces/team")
-    await site.write("team/sys/auth/people", {"type": "userpass"})
-    await site.write("sys/mounts/db", {"type": "database"})
-    connection = {"plugin_name": POSTGRESQL, "connection_url": "postgresql://db.invalid/a", "verify_connection": False}
-    await site.write("db/config/a", connection)
+async def test_a_declared_audit_device_needs_its_block(tmp_path):
+    async with sites(tmp_path, 1) as (site,):
+        view, options = site.fake.view(), {"file_path": str(tmp_path / "log")}
+        AuditTable(view.area(AREA_AUDIT)).put(AuditDevice("main/", "file", "", options, bytes(32), is_declared=True))
+        await site.fake.commit(view)
 
-    found = await site.read(DR + "readiness")
+        without = await site.read(DR + "readiness")
+        site.fake.system.sanitized_config = {"audit": [{"path": "main"}]}
 
-    expected = ["auth/userpass", f"database/{POSTGRESQL}", "secret/database", "secret/kv-v2"]
-    assert (found["requirements"]["plugins"], found["problems"]) == (expected, [])
-
-
-async def test_a_declared_audit_device_needs_its_block(site, tmp_path):
-    view, options = site.fake.view(), {"file_path": str(tmp_path / "log")}
-    AuditTable(view.area(AREA_AUDIT)).put(AuditDevice("main/", "file", "", options, bytes(32), is_declared=True))
-    await site.fake.commit(view)
-
-    without = await site.read(DR + "readiness")
-    site.fake.system.sanitized_config = {"audit": [{"path": "main"}]}
-
-    assert without["requirements"]["audit_files"] == [options["file_path"]]
-    assert "a promotion would remove that device" in without["problems"][0]
-    assert (await site.read(DR + "readiness"))["problems"] == []
+        assert without["requirements"]["audit_files"] == [options["file_path"]]
+        assert "a promotion would remove that device" in without["problems"][0]
+        assert (await site.read(DR + "readiness"))["problems"] == []
 
 
 @pytest.mark.parametrize(
@@ -56,35 +55,39 @@ async def test_a_declared_audit_device_needs_its_block(site, tmp_path):
         ({"plugins": [f"database/{POSTGRESQL}"]}, "with the extra 'postgresql'"),
     ],
 )
-async def test_an_unmet_requirement_is_a_problem(site, monkeypatch, needed, problem):
-    monkeypatch.setattr(DATABASES[POSTGRESQL], "library", ("missing_driver", "postgresql"))
+async def test_an_unmet_requirement_is_a_problem(tmp_path, monkeypatch, needed, problem):
+    async with sites(tmp_path, 1) as (site,):
+        monkeypatch.setattr(DATABASES[POSTGRESQL], "library", ("missing_driver", "postgresql"))
 
-    (found,) = (await site.dr("readiness", **needed))["problems"]
+        (found,) = (await site.dr("readiness", **needed))["problems"]
 
-    assert problem in found
+        assert problem in found
 
 
 @pytest.mark.parametrize(("name", "count"), [("file", 0), ("new/log", 0), ("file/log", 1), (".", 1)])
-async def test_an_audit_log_is_checked_without_creating_it(site, tmp_path, name, count):
-    (tmp_path / "file").touch()
+async def test_an_audit_log_is_checked_without_creating_it(tmp_path, name, count):
+    async with sites(tmp_path, 1) as (site,):
+        (tmp_path / "file").touch()
 
-    found = await site.dr("readiness", audit_files=["stdout", str(tmp_path / name)])
+        found = await site.dr("readiness", audit_files=["stdout", str(tmp_path / name)])
 
-    assert len(found["problems"]) == count
-    assert not (tmp_path / "new").exists()
+        assert len(found["problems"]) == count
+        assert not (tmp_path / "new").exists()
 
 
-async def test_paused_jobs_and_a_failing_audit_device_are_problems(site):
-    site.fake.vault.jobs.is_paused = True
-    site.fake.vault.health.report(Check.AUDIT_DEVICE, "the disk is full")
+async def test_paused_jobs_and_a_failing_audit_device_are_problems(tmp_path):
+    async with sites(tmp_path, 1) as (site,):
+        site.fake.vault.jobs.is_paused = True
+        site.fake.vault.health.report(Check.AUDIT_DEVICE, "the disk is full")
 
-    paused, audit = (await site.read(DR + "readiness"))["problems"]
+        paused, audit = (await site.read(DR + "readiness"))["problems"]
 
-    assert "pause_jobs" in paused
-    assert audit == "n1: the disk is full"
+        assert "pause_jobs" in paused
+        assert audit == "n1: the disk is full"
 
 
 @pytest.mark.parametrize("needed", [{"plugins": ["kv"]}, {"plugins": ["auth/a"] * 1025}, {"audit_files": ["a"] * 17}])
-async def test_invalid_requirements_are_rejected(site, needed):
-    with pytest.raises(InvalidRequest, match="plugins"):
-        await site.dr("readiness", **needed)
+async def test_invalid_requirements_are_rejected(tmp_path, needed):
+    async with sites(tmp_path, 1) as (site,):
+        with pytest.raises(InvalidRequest, match="plugins"):
+            await site.dr("readiness", **needed)

@@ -293,7 +293,7 @@ class AnyListener(Struct, frozen=True, kw_only=True):
         bool | None, Meta(description="Require a token for sys/rekey/… here; overrides enable_unauthenticated_access.")
     ] = None
     disable_unauthed_generate_root_endpoints: Annotated[
-        bool | None, Meta(description="The same for sys/generate-root/….")
+        bool | None, Meta(description="The same for sys/generate-root/…; true also covers DR operation tokens.")
     ] = None
     redact_addresses: Annotated[
         bool, Meta(description="Hide the active node's addresses in sys/leader from clients without a valid token.")

@@ -33,7 +33,7 @@ class Event(Enum):
     SEAL_CHANGED = auto()
     RULES_CHANGED = auto()  # keys, audit devices, rate limits or settings of HTTP
     STATE_DROPPED = auto()  # for a snapshot, which may not be readable yet
-    RULES_OUTDATED = auto()  # next, if this node has the keys of that snapshot
+    RULES_OUTDATED = auto()  # next, if this node has the keys of that snapshot; also for a new role
     STATE_OPENED = auto()  # next, and after unsealing: the rules are those of the state
     STATE_REPLACED = auto()  # by a snapshot; the last of these four
     STATE_FAILED = auto()  # it is corrupt, or in dispute

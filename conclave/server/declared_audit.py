@@ -114,7 +114,7 @@ class DeclaredAudit:
     def reconcile(self) -> None:
         """Apply the configuration, if this node leads."""
         vault = self._vault
-        if vault.keys is None:
+        if vault.keys is None or vault.role.is_secondary:
             return
         if not vault.is_active:
             self._compare()

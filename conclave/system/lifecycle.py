@@ -199,6 +199,8 @@ class Lifecycle:
         vault.subscribe(Event.STATE_REPLACED, self._state_replaced)
         vault.subscribe(Event.ACTIVE, self._became_active)
         vault.subscribe(Event.STANDBY, self._became_standby)
+        vault.subscribe(Event.JOBS_STARTED, self.seal_manager.housekeeping.wake)
+        vault.subscribe(Event.ROLE_CHANGED, self._cancel_ceremonies)
         vault.store.overlay.subscribe(CLEAR_DIRECTORY, self._clear_record_changed)
 
     def start(self) -> None:
@@ -522,8 +524,9 @@ class Lifecycle:
         keys, transaction = vault.serving_keys(), vault.store.writing()
         view = vault.view(keys, transaction)
         view.area(AREA_CLUSTER).put(AUTHORITY_KEY, own)
-        rotate(view, keys)
-        note_restore(view)
+        if not vault.role.is_secondary:  # Its promotion adds the key term.
+            rotate(view, keys)
+            note_restore(view)
         result = await result_of(lambda done: vault.store.commit(transaction, done))
         vault.background.wake()
         return result is ProposalResult.COMMITTED

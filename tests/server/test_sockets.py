@@ -19,6 +19,7 @@ from conclave.config.schema import (
     ServerConfig,
     UnixListener,
 )
+from conclave.core.state.role import OPERATION_TOKEN_PATHS
 from conclave.server import sockets
 from conclave.server.options import StartFailed
 from conclave.server.sockets import join_targets, listener_settings, node_addresses, own_host, unsafe_options
@@ -100,7 +101,10 @@ def test_unauthenticated_access_opens_every_listener_that_does_not_forbid_it() -
     )
 
     assert unsafe_options(config) == UnsafeOptions(unauthed_root_generation=True)
-    assert [each.rules.closed_prefixes for each in listener_settings(config)] == [(), ("sys/generate-root",)]
+    assert [each.rules.closed_prefixes for each in listener_settings(config)] == [
+        (),
+        ("sys/generate-root", *OPERATION_TOKEN_PATHS),
+    ]
 
 
 def everywhere(storage: RaftStorage | InmemStorage, **keys: Any) -> ServerConfig:

@@ -15,7 +15,7 @@ from conclave.formats.documents import Fields, cell, scalar
 from conclave.formats.text import clean_value
 
 _BASE: Final = Paths("sys/generate-root-token", "sys/generate-root")
-_AT: Final = Endpoints(_BASE.below("attempt"), _BASE.below("update"))
+_OF_SECONDARY: Final = "sys/replication/dr/secondary/generate-operation-token"
 _OTP_NOTICE: Final = """\
 The field OTP is a new one-time password. The new token will be encrypted with
 it, and -decode needs it: keep it until then."""
@@ -33,7 +33,7 @@ _LETTERS: Final = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz012345678
     Flag("otp", "The one-time password to start with, or to decode with."),
     Flag("pgp-key", "File with a PGP public key that encrypts the token instead."),
     Flag("nonce", "Nonce of the ceremony."),
-    Flag("dr-token", "Rejected: there is no replication between clusters.", Kind.BOOLEAN),
+    Flag("dr-token", "Create a DR operation token on a secondary, with its own key shares.", Kind.BOOLEAN),
     Flag("recovery-token", "Rejected: there is no recovery mode.", Kind.BOOLEAN),
     arguments=(0, 1),
 )
@@ -47,13 +47,13 @@ def generate_root(call: Call) -> int:
         $ conclave operator generate-root -decode=... -otp=...
     """
     flags = call.flags
-    if flags.boolean("dr-token"):
-        raise UsageError("-dr-token is not supported: there is no replication between clusters")
+    base = Paths(_OF_SECONDARY, _OF_SECONDARY) if flags.boolean("dr-token") else _BASE
+    at = Endpoints(base.below("attempt"), base.below("update"))
     if flags.boolean("recovery-token"):
         raise UsageError("-recovery-token is not supported: there is no recovery mode; see `operator raft recover`")
     if flags.boolean("generate-otp"):
         with doing("Error reading the length of a token"):
-            length = fetch_data(call, "GET", _AT.state).get("otp_length") or 26
+            length = fetch_data(call, "GET", at.state).get("otp_length") or 26
         otp = "".join(secrets.choice(_LETTERS) for _ in range(length))
         return EXIT_OK if show_document(call, {"otp": otp, "otp_length": length}) else show_field(call, otp, missing="")
     if flags.is_given("decode"):
@@ -61,20 +61,20 @@ def generate_root(call: Call) -> int:
     if flags.boolean("init"):
         key = public_key(flags.text("pgp-key"))
         with doing("Error initializing root generation"):
-            data = fetch_data(call, "PUT", _AT.state, {"otp": flags.text("otp"), "pgp_key": key})
+            data = fetch_data(call, "PUT", at.state, {"otp": flags.text("otp"), "pgp_key": key})
         if data.get("otp"):
             call.warn(_OTP_NOTICE)
         return _show(call, data)
     if flags.boolean("status"):
         with doing("Error getting root generation status"):
-            return _show(call, fetch_data(call, "GET", _AT.state))
+            return _show(call, fetch_data(call, "GET", at.state))
     if flags.boolean("cancel"):
         with doing("Error canceling root token generation"):
-            fetch_data(call, "DELETE", _AT.state)
+            fetch_data(call, "DELETE", at.state)
         call.out("Success! Root token generation canceled (if it was started)")
         return EXIT_OK
     not_started = "No root generation is in progress; start one with -init"
-    return _show(call, submit_share(call, _AT, failure="Error posting the key share", not_started=not_started))
+    return _show(call, submit_share(call, at, failure="Error posting the key share", not_started=not_started))
 
 
 def _decode(call: Call) -> int:

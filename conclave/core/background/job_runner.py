@@ -232,11 +232,11 @@ class JobRunner:
         self._expected[lease_id] = asyncio.current_task(), self._node.store.monotonic_seconds() + seconds_max
 
     async def confirm(self, term: int) -> None:
-        """Raise `Unavailable` unless this node still leads that term, and is unsealed."""
+        """Raise `Unavailable` unless this node still leads that term, and runs jobs."""
         with contextlib.suppress(ClusterError):
             if self._node.leading_term == term and not self._node.replica.has_read_lease():
                 await self._node.replica.read_barrier()
-            if self._node.leading_term == term and self._node.is_active:
+            if self._node.leading_term == term and self._node.runs_jobs:
                 return
         raise Unavailable(LOST_IN_THE_MIDST)
 
@@ -582,13 +582,13 @@ class JobRunner:
 
     def _view(self) -> StateView:
         keys = self._node.keys
-        if keys is None or self._node.leading_term != self._term:
+        if keys is None or not self._node.runs_jobs or self._node.leading_term != self._term:
             raise NotLeader
         return self._node.view(keys, self._node.store.reading())
 
     def _writing(self) -> StateView:
         keys = self._node.keys
-        if keys is None or self._node.leading_term != self._term:
+        if keys is None or not self._node.runs_jobs or self._node.leading_term != self._term:
             raise NotLeader
         return self._node.view(keys, self._node.store.writing())
 

@@ -21,6 +21,7 @@ from conclave.core.node.writes import Writes
 from conclave.core.quotas.rate_limits import RateLimiter
 from conclave.core.request.outcomes import Done, with_headers
 from conclave.core.state.view import StateView
+from conclave.core.tokens.operation_tokens import take_token_field
 from conclave.sdk.engine import Match, Request
 from conclave.sdk.errors import TooManyRequests
 from conclave.storage.barrier.seal import KEYRING_KEY
@@ -49,6 +50,8 @@ class Dispatcher:
         if match is not None:
             self._local.serve_sealed(match, request, done)
             return
+        if node.role.archive:
+            take_token_field(request)
         root = node.pipeline.committed(node.store.overlay, node.serving_keys().barrier, node.store.now_ns())
         plan, routed, view = planner.route(request, root)
         if node.pipeline.observer is not None:

@@ -15,7 +15,7 @@ from typing import Final
 from conclave.core.local_node import Event, LocalNode
 from conclave.core.state.gate import LOOKING_FOR_CLAIM
 from conclave.core.state.local_records import REPLICATION_DIRECTORY, LocalKeys
-from conclave.core.state.role import ROLE_KEY, Role, read_role
+from conclave.core.state.role import DEMOTED, ROLE_KEY, Role, read_role
 from conclave.sdk.errors import Unavailable
 from conclave.storage.errors import StorageError
 from conclave.storage.state.transaction import Transaction
@@ -25,7 +25,6 @@ log = logging.getLogger(__name__)
 
 CLAIM_SECONDS_MAX: Final = 5.0
 """How long a primary's new active node waits for its archive. Cut off from it, the cluster must still serve."""
-DEMOTED: Final = "this cluster has become a DR secondary; send the request to the primary"
 
 
 class RoleGate:
@@ -60,6 +59,7 @@ class RoleGate:
             return
         if role != node.role:
             node.role, node.pipeline.planner.is_secondary = role, role.is_secondary
+            node.publish(Event.RULES_OUTDATED)
             self._consider_jobs()
             node.publish(Event.RULES_CHANGED)
             node.publish(Event.ROLE_CHANGED)

@@ -44,7 +44,7 @@ from conclave.core.search.indexes import Indexes
 from conclave.core.state.cluster_settings import Settings
 from conclave.core.state.gate import CORRUPT
 from conclave.core.state.http_settings import OWN_HEADERS, HttpRules
-from conclave.core.state.role import Role
+from conclave.core.state.role import Role, read_role
 from conclave.core.state.state_machine import ReplicatedState
 from conclave.core.state.view import (
     AREA_AUDIT,
@@ -265,8 +265,9 @@ class Vault(LocalNode):
         read()
 
     def _use_audit_devices(self, view: StateView) -> None:
+        """Open the devices. A secondary opens none: they may be in the lost region, and would prevent its promotion."""
         try:
-            self.audit_broker.use(AuditTable(view.area(AREA_AUDIT)).all())
+            self.audit_broker.use([] if read_role(view).is_secondary else AuditTable(view.area(AREA_AUDIT)).all())
         except StorageError as error:
             self.failure(error)
             if not self.audit_broker.has_devices:  # otherwise, the open ones remain in use

@@ -4,6 +4,8 @@ A token is found in its own namespace. Its policies are relative to that namespa
 """
 
 import contextlib
+from collections.abc import Callable
+from typing import Final
 
 from msgspec import structs
 
@@ -24,9 +26,12 @@ from conclave.core.request.namespace_routing import UNWRAPPING_PATHS
 from conclave.core.routing.mounts import CUBBYHOLE_PATH
 from conclave.core.routing.namespaces import namespace_id_in
 from conclave.core.state.view import AREA_TOKENS, StateView
+from conclave.core.tokens.operation_tokens import OPERATION_TOKEN, is_operation_token
 from conclave.core.tokens.store import TokenRecord, is_valid
 from conclave.sdk.engine import Operation, Request
 from conclave.sdk.errors import InvalidRequest, PermissionDenied, invalid_token, permission_denied
+
+USES_NOT_COUNTED: Final = "a DR secondary cannot count uses, so it needs a token without a use limit"
 
 
 class NeedsLeader(Exception):
@@ -41,9 +46,11 @@ class Authorizer:
 
     Args:
         runtime: for the contexts in which engines tell create from update.
+        is_secondary: tells whether the cluster is a secondary.
     """
 
-    def __init__(self, runtime: Runtime) -> None:
+    def __init__(self, runtime: Runtime, is_secondary: Callable[[], bool]) -> None:
+        self._is_secondary = is_secondary
         self._runtime = runtime
 
     def authorize(self, plan: Plan, request: Request, view: StateView) -> TokenRecord | None:
@@ -58,8 +65,11 @@ class Authorizer:
             return None
         record = self._identify(request, view)
         grant = _usable_grant(request, view, record)
-        if record.num_uses > 0 and not view.transaction.is_writable:
-            raise NeedsLeader
+        if record.num_uses > 0:
+            if not view.transaction.is_writable:
+                raise NeedsLeader
+            if self._is_secondary():
+                raise PermissionDenied(USES_NOT_COUNTED)
         self._check_policies(plan, request, view, record, grant)
         is_left = plan.only_creates and not view.transaction.is_writable
         if is_left and not self._exists(plan, request, view, record):
@@ -82,6 +92,8 @@ class Authorizer:
         """
         if not plan.is_authenticated:
             return None
+        if authorized is OPERATION_TOKEN:  # A promotion deletes its own token.
+            return authorized
         if authorized is None or authorized.num_uses >= 0:
             record = self._identify(request, view)
         else:
@@ -100,7 +112,7 @@ class Authorizer:
         it up.
         """
         record = self.known_token(plan, request, view)
-        if record is None:
+        if record is None or self._is_secondary():
             return
         with contextlib.suppress(PermissionDenied):
             _usable_grant(request, view, record)
@@ -117,6 +129,8 @@ class Authorizer:
     def _identify(self, request: Request, view: StateView) -> TokenRecord:
         record = self._find_token(request, view) if request.token else None
         if record is None:
+            if self._is_secondary() and is_operation_token(view, request):
+                return OPERATION_TOKEN
             if request.path in UNWRAPPING_PATHS and request.token:
                 raise InvalidRequest(wrapping.NOT_VALID)
             if request.path in UNWRAPPING_PATHS and not request.parameters().get("token"):

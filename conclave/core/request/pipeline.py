@@ -81,7 +81,7 @@ class Pipeline:
         self.lockouts = Lockouts()
         self.metrics = Metrics()
         self.planner = Planner(self.caches, self.metrics)
-        self.authorizer = Authorizer(runtime)
+        self.authorizer = Authorizer(runtime, lambda: self.planner.is_secondary)
         self.completion = Completion(self.metrics.count_token, runtime)
 
     def install_system(self, system: Engine) -> None:

@@ -17,11 +17,18 @@ from conclave.core.routing.locations import Location
 from conclave.core.routing.mounts import SYSTEM_PATH
 from conclave.core.routing.router import no_handler
 from conclave.core.state.doorkeeper import Doorkeeper
-from conclave.core.state.role import PATH_DISABLED, SECONDARY_PATHS
+from conclave.core.state.role import DEMOTED, OPERATION_TOKEN_PATHS, PATH_DISABLED, SECONDARY_PATHS
 from conclave.core.state.router_cache import router_for
 from conclave.core.state.view import StateView
 from conclave.sdk.engine import Declaration, Engine, Match, MountInfo, Operation, Request
-from conclave.sdk.errors import InvalidRequest, RequestError, Sealed, UnsupportedOperation, unsupported_path
+from conclave.sdk.errors import (
+    InvalidRequest,
+    RequestError,
+    Sealed,
+    Unavailable,
+    UnsupportedOperation,
+    unsupported_path,
+)
 from conclave.sdk.registry import NotLoaded
 from conclave.storage.errors import StorageError
 from conclave.telemetry.metrics import Metrics
@@ -52,15 +59,8 @@ class Planner:
 
     def route(self, request: Request, root: StateView) -> tuple[Plan, Request, StateView]:
         """Return the plan of a request, the request with its path within its namespace, and that namespace's records."""
-        if self.is_secondary and (
-            request.namespace or request.snapshot or not request.path.startswith(SECONDARY_PATHS)
-        ):
-            disabled = partial(InvalidRequest, PATH_DISABLED)
-            return (
-                Plan(None, None, {}, Location(request.path), rejection=disabled, is_authenticated=False),
-                request,
-                root,
-            )
+        if self.is_secondary and (disabled := _disabled_on_secondary(request)):
+            return disabled, request, root
         if not request.namespace:
             plan = self.plan(request, root)
             if not plan.may_leave or (plan.location.mount and not namespace_routing.target_id(request, request.path)):
@@ -88,7 +88,8 @@ class Planner:
             plan = self._plan_like_another(request, view)
             if self._doorkeeper.has_seen(key):
                 self._caches.keep_plan(key, view, plan)
-        if request.path in self.open_paths and not (request.needs_token or view.namespace.id):
+        open_paths = OPERATION_TOKEN_PATHS if self.is_secondary else self.open_paths
+        if request.path in open_paths and not (request.needs_token or view.namespace.id):
             plan = structs.replace(plan, is_authenticated=False)
         if request.wrap_ttl_seconds or request.is_for_leader:
             return self._for_leader(plan, request)
@@ -160,11 +161,11 @@ class Planner:
         """Plan a coroutine's request again, with the current mounts.
 
         Raises:
-            RequestError: its mount no longer exists, or its namespace no longer serves requests.
+            RequestError: its mount no longer exists, or its namespace or cluster no longer serves requests.
         """
         plan, _, view = self.route(request, root)
         if plan.rejection is not None and plan.location.mount is None:
-            raise plan.rejection()
+            raise Unavailable(DEMOTED) if self.is_secondary else plan.rejection()
         mount = before.location.mount
         if mount is not None and (plan.location.mount is None or plan.location.mount.uuid != mount.uuid):
             raise no_handler(request.path)
@@ -220,6 +221,15 @@ class Planner:
         if declared is None:
             raise UnsupportedOperation
         return Match(declared, {}) if declared.while_sealed else None
+
+
+def _disabled_on_secondary(request: Request) -> Plan | None:
+    """Return a secondary's rejection. It checks no token, because a client would discard one that has not arrived yet."""
+    is_served = request.path.startswith(SECONDARY_PATHS) and request.snapshot is None
+    if is_served and not request.wrap_ttl_seconds:
+        return None
+    rejection = partial(InvalidRequest, "a DR secondary cannot wrap responses" if is_served else PATH_DISABLED)
+    return Plan(None, None, {}, Location(request.path), rejection=rejection, is_authenticated=False)
 
 
 def _for_path(plan: Plan, request: Request) -> Plan | None:

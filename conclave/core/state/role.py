@@ -16,6 +16,8 @@ OPERATION_TOKENS_KEY: Final = replication_key("operation tokens")
 
 PATH_DISABLED: Final = "path disabled in replication DR secondary mode"
 """Vault's words, by which clients recognize a secondary. The request has had no effect."""
+DEMOTED: Final = "this cluster has become a DR secondary; send the request to the primary"
+"""For a request that began before the demotion."""
 SECONDARY_PATHS: Final = (
     "sys/clock",
     "sys/config/reload/",
@@ -42,6 +44,10 @@ SECONDARY_PATHS: Final = (
     "sys/storage/raft/snapshot-auto/status/",
 )
 """Prefixes of the paths that a secondary serves, besides those of a sealed node."""
+OPERATION_TOKEN_PATHS: Final = tuple(
+    f"sys/replication/dr/secondary/generate-operation-token/{step}" for step in ("attempt", "update")
+)
+"""These need no token unless a listener closes them, because nobody can log in to a secondary."""
 
 
 class Mode(Enum):
@@ -54,7 +60,7 @@ class Role(Struct, array_like=True, frozen=True):
     """The record `ROLE_KEY`. New fields go last, with defaults.
 
     Attributes:
-        archive: the name of the archive's settings.
+        archive: the name of the archive's settings; empty without replication.
         cluster_id: the same on a primary and its secondaries, across promotions.
         is_demoting: whether the last writes of a demoted primary still have to be archived.
         last_segment: the number of the segment that completed its demotion; otherwise 0.

@@ -17,7 +17,6 @@ from conclave.core.context.permissions import acl_of
 from conclave.core.context.plans import Plan
 from conclave.core.local_node import LocalNode
 from conclave.core.policy.acl import Acl
-from conclave.core.request.authorization import Authorizer
 from conclave.core.request.namespace_routing import NOT_FOUND, check_open
 from conclave.core.state.view import AREA_TOKENS
 from conclave.core.tokens.store import NEVER_NS, valid_until_ns
@@ -65,7 +64,7 @@ class Checker:
 
     def __init__(self, node: LocalNode) -> None:
         self._node = node
-        self._authorizer = Authorizer(node.pipeline.runtime)
+        self._authorizer = node.pipeline.authorizer
 
     def check(self, plan: Plan, request: Request, types: Collection[str]) -> Access:
         """Return what the token of a subscription may see now.

@@ -27,6 +27,7 @@ from conclave.core.node.forwarding import NO_LEADER
 from conclave.core.node.runner import STOPPING
 from conclave.core.node.vault import Vault
 from conclave.core.state.gate import CORRUPT
+from conclave.core.state.role import DEMOTED
 from conclave.core.state.view import AREA_UNSEALED, StateView
 from conclave.core.tokens.store import NEVER_NS
 from conclave.sdk.errors import Gone, RequestError, Sealed, TooManyRequests, Unavailable, forget_frames, kind_of
@@ -99,6 +100,8 @@ class Hub(Owner):
         """
         if self._node.event_demand.is_due() or self._head() is None:
             await self._node.event_demand.renew()
+        if self._node.role.is_secondary:
+            raise Unavailable(DEMOTED)
         if wish.cursor is not None:
             self._events_after(wish.cursor, 0)
         if len(self._subscribers) >= SUBSCRIBERS_MAX:
@@ -162,6 +165,7 @@ class Hub(Owner):
         self._stops = [
             overlay.subscribe(EVENT_TABLE, self._row_changed),
             node.subscribe(Event.STATE_REPLACED, self._state_replaced),
+            node.subscribe(Event.ROLE_CHANGED, self._role_changed),
             node.subscribe(Event.STATE_FAILED, lambda: self._end(self._subscribers, Unavailable(CORRUPT))),
             node.subscribe(Event.SEAL_CHANGED, lambda: self._end(self._subscribers, Sealed(VAULT_IS_SEALED))),
         ]
@@ -209,6 +213,10 @@ class Hub(Owner):
     def _records_changed(self, affected: set[Subscriber]) -> None:
         self._stale |= affected
         self._has_work.set()
+
+    def _role_changed(self) -> None:
+        if self._node.role.is_secondary:
+            self._end(self._subscribers, Unavailable(DEMOTED))
 
     def _state_replaced(self) -> None:
         self._stale.update(self._subscribers)

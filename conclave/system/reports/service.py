@@ -46,8 +46,9 @@ class Reporting:
 
     def _follow_settings(self) -> None:
         vault = self._vault
+        keys = None if vault.role.is_secondary else vault.keys
         try:
-            settings = read_settings(vault.view(vault.keys, vault.store.reading())) if vault.keys else ReportSettings()
+            settings = read_settings(vault.view(keys, vault.store.reading())) if keys else ReportSettings()
         except StorageError as error:  # called by the feed, which must not be blocked; the old ones remain
             vault.failure(error)
             return

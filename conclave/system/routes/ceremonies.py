@@ -1,4 +1,4 @@
-"""sys/generate-root-token and sys/generate-root, and the parts that they share with `rekeying.py`.
+"""sys/generate-root-token, sys/generate-root and DR operation tokens, and the parts that they share with `rekeying.py`.
 
 Each ceremony has two families of paths. OpenBao's respond with the envelope. Vault's respond without it, and are the
 ones that the leader's configuration can open to clients without a token (`UnsafeOptions`).
@@ -9,9 +9,11 @@ from typing import Annotated, Any, TypeAlias
 
 from msgspec import Meta, Struct
 
-from conclave.core.context.request_context import RequestContext
+from conclave.core.context.request_context import RequestContext, core_context
+from conclave.core.state.role import OPERATION_TOKEN_PATHS, read_role
+from conclave.core.tokens.operation_tokens import OPERATION_TOKEN, add_operation_token, delete_operation_token
 from conclave.formats.text import clean_value, one_word
-from conclave.sdk.engine import Engine, Response, Step, operation
+from conclave.sdk.engine import Engine, MountContext, Response, Step, operation
 from conclave.sdk.errors import InvalidRequest
 from conclave.storage.barrier.seal import SealConfig
 from conclave.system.lifecycle import Lifecycle
@@ -145,6 +147,45 @@ class CeremonyOperations(QuorumOperations):
         data = self._bare_generation_status(nonce=body.nonce, encoded=self._give_for_root(ctx, body))
         return Response(data | {"pgp_fingerprint": fingerprint, "otp_length": 0}, is_bare=True)
 
+    # -- a secondary's paths: the same ceremony, which a change of role cancels --
+
+    @operation("replication/dr/secondary/generate-operation-token/attempt", read=True, writes=True)
+    def read_operation_token_attempt(self, ctx: RequestContext) -> Response:
+        """Show the progress of generating a DR operation token."""
+        self._require_operation_tokens(ctx)
+        return self.read_root_generation(ctx)
+
+    @operation("replication/dr/secondary/generate-operation-token/attempt", update=StartGeneration)
+    def start_operation_token_attempt(self, ctx: RequestContext, body: StartGeneration) -> Started:
+        """Start the generation of a DR operation token, which may use every path of this secondary until its promotion."""
+        self._require_operation_tokens(ctx)
+        return self.start_root_generation(ctx, body)
+
+    @operation("replication/dr/secondary/generate-operation-token/attempt", delete=True)
+    def cancel_operation_token_attempt(self, ctx: RequestContext) -> Response:
+        """Cancel the generation of a DR operation token."""
+        self._require_operation_tokens(ctx)
+        return self.cancel_root_generation(ctx)
+
+    @operation("replication/dr/secondary/generate-operation-token/update", update=GiveShare)
+    def update_operation_token_attempt(self, ctx: RequestContext, body: GiveShare) -> Response:
+        """Enter one of the secondary's own key shares."""
+        self._require_operation_tokens(ctx)
+        return self.update_root_generation(ctx, body)
+
+    @operation("replication/dr/secondary/operation-token/delete", update=True)
+    def revoke_operation_token(self, ctx: RequestContext) -> Response:
+        """Delete the DR operation token in `dr_operation_token`, or else that of the header."""
+        self._require_operation_tokens(ctx)
+        if ctx.token_record is not OPERATION_TOKEN:
+            raise InvalidRequest("this is not a DR operation token; revoke other tokens on the primary")
+        delete_operation_token(ctx.view, ctx.request.token)
+        return Response()
+
+    def _require_operation_tokens(self, ctx: RequestContext) -> None:
+        if not (self.lifecycle.vault.role.is_secondary and read_role(ctx.view).is_secondary):  # committed and proposed
+            raise InvalidRequest("only a DR secondary has DR operation tokens")
+
     # -- common parts --
 
     @property
@@ -168,7 +209,9 @@ class CeremonyOperations(QuorumOperations):
         text = new_token_text(ctx.random)
         token = NewToken.for_pgp(text, await encrypt_token("pgp_key", key, text))
 
-        def start(_: object) -> Response:
+        def start(step: MountContext) -> Response:
+            if ctx.request.path in OPERATION_TOKEN_PATHS:
+                self._require_operation_tokens(core_context(step))
             self._generation.start_for(token, ctx.random)
             return respond("")
 
@@ -180,7 +223,8 @@ class CeremonyOperations(QuorumOperations):
         token = self._generation.give(body.key, nonce, self._required, self.lifecycle.seal_manager.verify)
         if token is None:
             return ""
-        create_root_token(ctx.view, token.text)
+        create = add_operation_token if ctx.request.path in OPERATION_TOKEN_PATHS else create_root_token
+        create(ctx.view, token.text)
         return token.encoded
 
     def _generation_status(self, otp: str) -> dict[str, Any]:

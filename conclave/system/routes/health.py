@@ -43,6 +43,7 @@ class _Code(Struct, frozen=True):
 _CODES: Final = {
     "active": _Code(200, "activecode"),
     "standby": _Code(429, "standbycode", is_standby=True),
+    "secondary": _Code(472, "drsecondarycode"),  # instead of these two
     "sealed": _Code(503, "sealedcode"),
     "uninitialized": _Code(501, "uninitcode"),
     "removed": _Code(530, "removedcode"),
@@ -83,16 +84,17 @@ class HealthOperations(Engine):
         except Corrupt as error:  # this path must report corruption, not fail by it
             lifecycle.vault.store.note_corruption(error)
             info = None
-        condition = lifecycle.condition
-        status = status_of(condition, ctx.request.query)
-        has_cluster = condition in ("active", "standby") and lifecycle.vault.replica.leader is not None
+        condition, role = lifecycle.condition, lifecycle.vault.role
+        is_serving = condition in ("active", "standby")
+        status = status_of("secondary" if is_serving and role.is_secondary else condition, ctx.request.query)
+        has_cluster = is_serving and lifecycle.vault.replica.leader is not None
         data: dict[str, Any] = {
             "initialized": lifecycle.is_initialized,
             "sealed": lifecycle.vault.is_sealed,
             "standby": condition == "unavailable" or not lifecycle.vault.is_active,
             "performance_standby": False,
             "replication_performance_mode": "disabled" if has_cluster else "unknown",
-            "replication_dr_mode": "disabled" if has_cluster else "unknown",
+            "replication_dr_mode": role.mode.value if has_cluster or role.archive else "unknown",
             "server_time_utc": ctx.wall_ns // NANOSECONDS,
             "version": lifecycle.node.version,
             "enterprise": False,

@@ -43,6 +43,7 @@ CHECK_SECONDS: Final = 600.0
 """How often the leader checks that the key service works, and whether its key was rotated."""
 MIGRATING: Final = "a seal migration is in progress; try again when it is complete"
 NOT_UPGRADED: Final = "the seal migration waits until every member has reported a version with automatic unseal"
+ON_SECONDARY: Final = "a DR secondary cannot migrate its seal; restore the previous seal block, or promote the cluster"
 RETIRED_KEY: Final = "this node's seal block names the previous key; restart it with the new block, or migrate back"
 OWN_SERVICE: Final = (
     "the new seal's key service is this cluster itself, so nothing could unseal it after a restart; "
@@ -150,7 +151,7 @@ class SealManager:
         return partial(self._replace, before, *await _renewed_seal(before, service, recovery))
 
     async def _keep_up(self) -> None:
-        if not self._vault.is_active:
+        if not self._vault.is_active or self._vault.store.gate.holds_writes:
             return
         before = self._newest()
         if self._seals.is_migration(before):
@@ -160,6 +161,8 @@ class SealManager:
             await self._follow_rotation(before)
 
     async def _migrate(self, before: SealConfig, key: bytes) -> None:
+        if self._vault.role.is_secondary:
+            raise InvalidRequest(ON_SECONDARY)
         try:
             self.verify(key)
         except InvalidRequest:
@@ -186,6 +189,8 @@ class SealManager:
         """Check that the service still opens the state, and move to the newest version of its key."""
         recovery = self._recovery()
         await self._seals.unseal_key(before)
+        if self._vault.role.is_secondary:  # Only the primary adds key terms.
+            return
         config, unseal_key = await _renewed_seal(before, self._seals.service_for(before), recovery)
         if config.key_id != before.key_id:
             await self._root_key_rotation.change_in_background(partial(self._replace, before, config, unseal_key))

@@ -3,7 +3,6 @@
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from conclave.core.local_node import Event
 from conclave.core.node.vault import Vault
 from conclave.core.state.view import area_id
 from conclave.formats.network.address_rules import AddressRules
@@ -27,15 +26,14 @@ class Webhooks:
         self._vault = vault
         self._deliveries: Deliveries | None = None
         self._unsubscribe: Callable[[], None] | None = None
-        for event in (Event.ACTIVE, Event.STANDBY, Event.STATE_REPLACED):
-            vault.subscribe(event, self._restart)
+        vault.while_active(self._restart, self._restart)
 
     def _restart(self) -> None:
         self._stop_deliveries()
         if self._unsubscribe is not None:
             self._unsubscribe()
             self._unsubscribe = None
-        if self._vault.is_active and self._vault.store.gate.is_open and not self._vault.jobs.is_paused:
+        if self._vault.runs_jobs and self._vault.store.gate.is_open and not self._vault.jobs.is_paused:
             area = area_id(self._vault.serving_keys().barrier, AREA_REGISTRATIONS)
             self._unsubscribe = self._vault.store.overlay.subscribe(area, lambda _index, _key: self._follow(area))
             self._follow(area)

@@ -64,8 +64,9 @@ class WorkerConfig(Struct, frozen=True):
 def rules_of(vault: Vault) -> VaultRules:
     """Return a node's current keys and settings."""
     devices, pipeline = vault.audit_broker.devices, vault.pipeline
+    may_serve = devices is not None and vault.store.gate.is_open and not vault.role.is_secondary
     return VaultRules(
-        None if vault.keys is None or devices is None or not vault.store.gate.is_open else vault.keys.barrier.keyring,
+        vault.keys.barrier.keyring if vault.keys and may_serve else None,
         dict(pipeline.namespace_keys),
         devices or (),
         vault.rate_limiter.limits,

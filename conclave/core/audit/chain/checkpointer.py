@@ -23,6 +23,7 @@ from conclave.core.audit.chain.table import CheckpointTable
 from conclave.core.audit.chain.writer import Keeper, Run, Writer
 from conclave.core.audit.options import destination
 from conclave.core.seal.keys import Keys
+from conclave.core.state.role import Role
 from conclave.core.state.state_machine import ProposalResult, ReplicatedState, result_of
 from conclave.core.state.view import StateView
 from conclave.sdk.errors import RequestError
@@ -51,6 +52,7 @@ class Node(Protocol):
     audit_broker: AuditBroker
     keys: Keys | None
     is_stopping: bool
+    role: Role
 
     @property
     def is_active(self) -> bool:
@@ -171,6 +173,8 @@ class Checkpointer(Keeper):
         self._node.audit_broker.metrics.audit_checkpoint.add()
 
     def _due(self) -> list[Checkpoint]:
+        if self._node.role.is_secondary:  # The last ones of a demoted primary wait for its next promotion.
+            return []
         self._node.audit_broker.follow_workers()
         now_ns = self._node.store.wall_ns()
         known = [*self._ended, *filter(None, (run.checkpoint(now_ns) for run in self._running))]

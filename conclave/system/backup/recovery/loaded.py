@@ -97,7 +97,7 @@ class LoadedSnapshots:
 
     def start(self, snapshot: LoadedSnapshot, load: Callable[[], Awaitable[StateCopy]]) -> None:
         """Load a snapshot in the background, and keep it until it expires."""
-        if snapshot.id not in self._loaded or not self._vault.is_active:
+        if snapshot.id not in self._loaded or not self._vault.is_active or self._vault.role.is_secondary:
             raise InvalidRequest(NOT_LOADED)
         snapshot.resources.callback(self._vault.spawn(self._keep(snapshot, load)).cancel)
 

@@ -115,7 +115,7 @@ class MountRecovery:
             self._vault.spawn(self._clean_up(self._vault.leading_term))
 
     async def _clean_up(self, term: int) -> None:
-        while self._vault.is_active and self._vault.leading_term == term:
+        while self._vault.runs_jobs and self._vault.leading_term == term:
             try:
                 if await self._delete_abandoned():
                     return

@@ -108,7 +108,7 @@ class Archive:
 
     async def delete_segments(self, *, before: int, keep: Collection[int]) -> None:
         """Delete the segments with lower numbers, oldest first."""
-        numbers = await self._numbers(before=before)
+        numbers = await self.numbers(before=before)
         await self.store.delete([self.segment_name(number) for number in numbers if number not in keep])
 
     # -- reading --
@@ -133,7 +133,7 @@ class Archive:
     async def last_number(self) -> int:
         """Return the number of the last segment, or 0. Usually, this lists only the segments since the newest base."""
         newest = max((int(name.split("-")[-2]) for name in await self.bases()), default=0)
-        return max(await self._numbers(after=max(0, newest - 2)) or await self._numbers(), default=0)
+        return max(await self.numbers(after=max(0, newest - 2)) or await self.numbers(), default=0)
 
     async def bases(self) -> dict[str, int]:
         """Return the sizes of the bases by their names, oldest first; also of those that no segment names."""
@@ -210,7 +210,7 @@ class Archive:
                 yield header
                 number = header.base.segment - 1
                 continue
-            listed = await self._numbers(before=number) if listed is None else listed
+            listed = await self.numbers(before=number) if listed is None else listed
             while listed and listed[-1] >= number:
                 listed.pop()
             number = listed[-1] if listed else 0
@@ -236,7 +236,8 @@ class Archive:
         except Corrupt:
             return None
 
-    async def _numbers(self, *, after: int = 0, before: int | None = None) -> list[int]:
+    async def numbers(self, *, after: int = 0, before: int | None = None) -> list[int]:
+        """Return the numbers of the stored segments, in order."""
         end = "" if before is None else self.segment_name(before)
         names = await self.store.list(self.segment_directory, after=self.segment_name(after), before=end)
         return [int(found[1]) for name in names if (found := _SEGMENT_NAME.fullmatch(name))]

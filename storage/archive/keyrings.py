@@ -9,7 +9,6 @@ from hashlib import blake2b
 from typing import Final
 
 from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
-from msgspec import Struct
 
 from conclave.storage.archive.segment import Header
 from conclave.storage.barrier.keyring import Keyring
@@ -18,19 +17,9 @@ from conclave.storage.barrier.seal import unwrap_with, wrap_for
 _PURPOSE: Final = b"conclave keyring for a secondary"
 
 
-class Pairing(Struct, frozen=True, array_like=True):
-    """A secondary's X25519 public key, and a random secret of both clusters. New fields go last, with defaults."""
-
-    public_key: bytes
-    secret: bytes
-
-    def __repr__(self) -> str:
-        return "Pairing()"
-
-
-def encrypt_keyrings(keyring: Keyring, pairings: Iterable[Pairing]) -> dict[bytes, bytes]:
-    """Return `Header.keyrings`."""
-    return {_label(it.secret): wrap_for(it.public_key, _PURPOSE, keyring.encode(), it.secret) for it in pairings}
+def encrypt_keyrings(keyring: Keyring, pairings: Iterable[tuple[bytes, bytes]]) -> dict[bytes, bytes]:
+    """Return `Header.keyrings`, for the public key and the secret of each pairing."""
+    return {_label(secret): wrap_for(public_key, _PURPOSE, keyring.encode(), secret) for public_key, secret in pairings}
 
 
 def keyring_in(header: Header, private_key: bytes, secret: bytes) -> Keyring | None:

@@ -1,16 +1,19 @@
-"""The stored settings of all archives.
+"""The stored settings of all archives, and the secondaries that follow one.
 
-They are one encrypted record with a fixed storage key. So a sealed node can tell that it has to buffer entries.
+The settings are one encrypted record with a fixed storage key. So a sealed node can tell that it has to buffer entries.
 """
 
-from hashlib import blake2b
+import re
 from typing import Final
 
-from msgspec import Struct, msgpack
+from msgspec import Struct
 
+from conclave.core.state.local_records import ARCHIVES_KEY, read_fixed, replication_key, store_fixed
 from conclave.core.state.view import StateView
 
-ARCHIVES_KEY: Final = blake2b(b"settings", digest_size=32, person=b"conclave.archive").digest()
+PAIRINGS_KEY: Final = replication_key("pairings")
+NAME: Final = re.compile(r"\w[\w.-]{0,127}", re.ASCII)
+NAME_RULE: Final = "has at most 128 letters, digits, `_`, `-` and `.`"
 RETAIN_MAX: Final = 10_000
 
 
@@ -51,17 +54,30 @@ class ArchiveSettings(Struct, frozen=True, array_like=True):
         return self.aws.get("aws_s3_endpoint", ""), self.url, self.file_prefix
 
 
+class Pairing(Struct, frozen=True, array_like=True):
+    """A secondary's X25519 public key, and a random secret of both clusters. New fields go last, with defaults."""
+
+    public_key: bytes
+    secret: bytes
+
+    def __repr__(self) -> str:
+        return "Pairing()"
+
+
 def read_archives(view: StateView) -> dict[str, ArchiveSettings]:
     """Return the settings by name."""
-    stored = view.transaction.get(ARCHIVES_KEY)
-    if stored is None:
-        return {}
-    return msgpack.decode(view.root.barrier.decrypt_record(ARCHIVES_KEY, stored), type=dict[str, ArchiveSettings])
+    return read_fixed(view.root, ARCHIVES_KEY, dict[str, ArchiveSettings]) or {}
 
 
 def store_archives(view: StateView, archives: dict[str, ArchiveSettings]) -> None:
     """Replace all settings."""
-    if archives:
-        view.transaction.put(ARCHIVES_KEY, view.root.barrier.encrypt_record(ARCHIVES_KEY, msgpack.encode(archives)))
-    else:
-        view.transaction.delete(ARCHIVES_KEY)
+    store_fixed(view.root, ARCHIVES_KEY, archives or None)
+
+
+def read_pairings(view: StateView) -> dict[str, Pairing]:
+    """Return a primary's secondaries by id."""
+    return read_fixed(view, PAIRINGS_KEY, dict[str, Pairing]) or {}
+
+
+def store_pairings(view: StateView, pairings: dict[str, Pairing]) -> None:
+    store_fixed(view, PAIRINGS_KEY, pairings or None)

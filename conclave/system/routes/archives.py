@@ -3,13 +3,13 @@
 Source: Vault's API page "sys/storage/raft/snapshot-auto". `sync_interval` and `take_over` are additions.
 """
 
-import re
 from typing import Annotated, Final
 
 from msgspec import Meta, Struct, msgpack, structs
 
 from conclave.core.context.request_context import RequestContext, core_context
 from conclave.core.node.forwarding import NO_LEADER
+from conclave.core.state.role import read_role
 from conclave.formats.duration_fields import Seconds
 from conclave.formats.durations import NANOSECONDS, parse_duration_ns
 from conclave.formats.text import clean_value
@@ -19,7 +19,14 @@ from conclave.sdk.fields.marks import NOT_SECRET, common, confidential, keeps_om
 from conclave.sdk.hints import hints
 from conclave.sdk.listing import Page, list_keys
 from conclave.storage.errors import StorageError
-from conclave.system.backup.archive_settings import RETAIN_MAX, ArchiveSettings, read_archives, store_archives
+from conclave.system.backup.archive_settings import (
+    NAME,
+    NAME_RULE,
+    RETAIN_MAX,
+    ArchiveSettings,
+    read_archives,
+    store_archives,
+)
 from conclave.system.backup.archiving.service import Archives
 from conclave.system.lifecycle import Lifecycle
 
@@ -28,7 +35,11 @@ SETTINGS_BYTES_MAX: Final = 16 << 10
 """Of one archive; enough for a session token."""
 INTERVAL_SECONDS_MAX: Final = 366 * 86_400
 SYNC_SECONDS_MIN: Final = 0.01
-_NAME: Final = re.compile(r"\w[\w.-]{0,127}", re.ASCII)
+IN_USE: Final = (
+    "replication uses this archive, so it cannot be deleted or moved, and needs a sync_interval; "
+    "disable replication first"
+)
+FOLLOWED: Final = "this cluster is a DR secondary; it writes to this archive only after a promotion"
 _SECRETS: Final = ("aws_secret_access_key", "aws_session_token")
 
 
@@ -108,9 +119,11 @@ class ArchiveOperations(Engine):
         from conclave.system.backup.archiving.locations import checked  # noqa: PLC0415  (on demand)
 
         ctx.require(Feature.ARCHIVES)
-        if not _NAME.fullmatch(name):
-            raise InvalidRequest("an archive's name has at most 128 letters, digits, `_`, `-` and `.`")
+        if not NAME.fullmatch(name):
+            raise InvalidRequest(f"an archive's name {NAME_RULE}")
         vault, before = self.lifecycle.vault, read_archives(ctx.view).get(name)
+        if body.take_over and vault.role.is_secondary:
+            raise InvalidRequest("a DR secondary takes no archive over; use sys/replication/dr/secondary/promote")
         try:
             settings = await checked(
                 _changed(before or ArchiveSettings(), body),
@@ -130,6 +143,8 @@ class ArchiveOperations(Engine):
     @operation("storage/raft/snapshot-auto/config/{name}", delete=True, sudo=True)
     def delete_archive(self, ctx: RequestContext, name: str) -> Response:
         """Stop writing to an archive. Its objects stay."""
+        if name == read_role(ctx.view).archive:
+            raise InvalidRequest(IN_USE)
         archives = read_archives(ctx.view)
         if archives.pop(name, None):
             store_archives(ctx.view, archives)
@@ -138,7 +153,11 @@ class ArchiveOperations(Engine):
     @operation("storage/raft/snapshot-auto/status/{name}", read=True, writes=True, sudo=True)
     async def read_archive_status(self, ctx: RequestContext, name: str) -> Response:
         """Show whether an archive is `running`, `paused` or `failing`, and which times it can restore."""
-        _existing(ctx, name)
+        from conclave.system.backup.archiving.status import Status  # noqa: PLC0415  (on demand)
+
+        settings, role = _existing(ctx, name), read_role(ctx.view)
+        if name == role.archive and role.is_secondary and not role.is_demoting:
+            return Response(Status(settings, pause=FOLLOWED).document())
         status = await self.archives.archiver.status(name) if self.archives.archiver else None
         if status is None:
             raise Unavailable(NO_LEADER)
@@ -209,6 +228,9 @@ def _store(ctx: RequestContext, name: str, before: ArchiveSettings | None, setti
     others = read_archives(ctx.view)
     if others.pop(name, None) != before:
         raise Unavailable("another request has just changed this archive; try again")
+    is_moved = before and (before.url, before.file_prefix) != (settings.url, settings.file_prefix)
+    if name == read_role(ctx.view).archive and (is_moved or not settings.sync_interval_seconds):
+        raise InvalidRequest(IN_USE)
     if len(others) >= ARCHIVES_MAX:
         raise InvalidRequest(f"a cluster has at most {ARCHIVES_MAX} archives")
     if twin := next((other for other, each in others.items() if each.location == settings.location), None):

@@ -37,6 +37,7 @@ from conclave.system.routes.plugins import PluginOperations
 from conclave.system.routes.policies import CapabilityOperations, PolicyOperations
 from conclave.system.routes.policy_checks import PolicyCheckOperations
 from conclave.system.routes.preflight import PreflightOperations
+from conclave.system.routes.primaries import PrimaryOperations
 from conclave.system.routes.provided import Diagnostics, Watch, no_configuration, no_log
 from conclave.system.routes.quotas import QuotaOperations
 from conclave.system.routes.raft import RaftOperations
@@ -58,6 +59,7 @@ class System(
     SealOperations,
     RaftOperations,
     ArchiveOperations,
+    PrimaryOperations,
     ReplicationOperations,
     HealthOperations,
     ReadinessOperations,

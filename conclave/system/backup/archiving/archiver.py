@@ -16,13 +16,18 @@ from conclave.cluster.health import Check
 from conclave.cluster.replica import ArchiveStatus
 from conclave.core.local_node import Event
 from conclave.core.node.vault import Vault
+from conclave.core.state.role import Role, read_role
 from conclave.core.state.state_machine import result_of
 from conclave.formats.durations import NANOSECONDS
 from conclave.storage.archive.catalog import Archive
+from conclave.storage.archive.keyrings import encrypt_keyrings
+from conclave.storage.barrier.keyring import Keyring
+from conclave.storage.barrier.seal import KEYRING_KEY
 from conclave.storage.errors import StorageError
-from conclave.system.backup.archive_settings import ArchiveSettings, read_archives, store_archives
+from conclave.system.backup.archive_settings import ArchiveSettings, read_archives, read_pairings, store_archives
 from conclave.system.backup.archiving.buffer import Buffer
 from conclave.system.backup.archiving.chain import Chain
+from conclave.system.backup.archiving.demotion import Demoter
 from conclave.system.backup.archiving.locations import open_archive
 from conclave.system.backup.archiving.status import Status
 from conclave.system.backup.archiving.writer import Writer
@@ -42,6 +47,8 @@ class Archiver:
 
     Attributes:
         readers: the name of an archive for each download from it.
+        writers: by the archive's name. A secondary has none for the archive that it follows.
+        demoter: while the archive of replication has a writer.
     """
 
     def __init__(self, vault: Vault, snapshots: Snapshots, allowed_paths: Sequence[Path]) -> None:
@@ -50,7 +57,8 @@ class Archiver:
         self._vault = vault
         self._snapshots = snapshots
         self._allowed_paths = allowed_paths
-        self._writers: dict[str, Writer] = {}
+        self.writers: dict[str, Writer] = {}
+        self.demoter: Demoter | None = None
         self._reporter: asyncio.Task[None] | None = None  # while entries are buffered
         self._last_uploads: set[asyncio.Task[str]] = set()
         vault.subscribe(Event.STATE_DROPPED, self._state_dropped)
@@ -58,9 +66,12 @@ class Archiver:
 
     def follow(self, *, has_archives: bool) -> None:
         """Adapt to the settings, and to this node's role."""
-        vault, wanted = self._vault, self._wanted()
-        for name in [name for name, writer in self._writers.items() if writer.status.settings != wanted.get(name)]:
-            if (chain := self._writers.pop(name).stop()) and chain.unsent:
+        vault, (wanted, role, keyrings) = self._vault, self._wanted()
+        final_name = role.archive if role.is_demoting else None
+        for name, writer in list(self.writers.items()):
+            if writer.status.settings == wanted.get(name) and writer.is_final == (name == final_name):
+                continue
+            if (chain := self.writers.pop(name).stop()) and chain.unsent:
                 task = asyncio.create_task(_send_last(chain))  # It outlasts the core's tasks.
                 self._last_uploads.add(task)
                 task.add_done_callback(self._last_uploads.discard)
@@ -73,42 +84,64 @@ class Archiver:
             vault.store.on_applied.remove(self.buffer.add)
             self._reporter.cancel()
             self._reporter = None
-        for name in wanted.keys() - self._writers.keys():
-            self._start_writer(name, wanted[name])
+        for name in wanted.keys() - self.writers.keys():
+            self._start_writer(name, wanted[name], is_final=name == final_name)
+        for name, writer in self.writers.items():
+            writer.keyrings = keyrings if name == role.archive else {}
+        self._watch(self.writers.get(role.archive))
         asyncio.get_running_loop().call_soon(self._report)  # Consensus may be calling, and reacts to a node's health.
 
-    def _wanted(self) -> dict[str, ArchiveSettings]:
+    def _wanted(self) -> tuple[dict[str, ArchiveSettings], Role, dict[bytes, bytes]]:
+        """Return the archives to write, the role, and the keyrings for the secondaries.
+
+        All come from the committed state. The node's own keyring may have the key term of a proposed revocation.
+        """
         vault = self._vault
         if vault.active_since_ns is None or vault.is_stopping:
-            return {}
+            return {}, Role(), {}
         try:
-            return read_archives(vault.view(vault.serving_keys(), vault.store.reading()))
+            view = vault.view(vault.serving_keys(), vault.store.reading())
+            archives, role = read_archives(view), read_role(view)
+            pairings = [(it.public_key, it.secret) for it in read_pairings(view).values()]
+            keyrings = encrypt_keyrings(committed_keyring(vault), pairings) if pairings else {}
         except StorageError as error:
             vault.failure(error)
-            return {}
+            return {}, Role(), {}
+        if role.is_secondary and not role.is_demoting:
+            archives.pop(role.archive, None)
+        return archives, role, keyrings
 
-    def _start_writer(self, name: str, settings: ArchiveSettings) -> None:
+    def _start_writer(self, name: str, settings: ArchiveSettings, *, is_final: bool) -> None:
         status = Status(settings)
         if settings.owner != self._vault.membership.cluster_id:
             status.pause = INHERITED
         elif self._vault.jobs.is_paused and not settings.ignores_pause:
             status.pause = PAUSED_JOBS
-        self._writers[name] = Writer(
+        self.writers[name] = Writer(
             self._vault,
             self._snapshots,
             self.buffer,
             status,
             partial(self._open, settings),
             lambda: name in self.readers,
+            is_final=is_final,
         )
-        self._writers[name].start()
+        self.writers[name].start()
+
+    def _watch(self, writer: Writer | None) -> None:
+        if self.demoter and self.demoter.writer is not writer:
+            self.demoter.task.cancel()
+            self.demoter = None
+        if writer and not self.demoter:
+            opening = partial(open_archive, writer.status.settings, self._allowed_paths)
+            self.demoter = Demoter(self._vault, writer, opening)
 
     async def _open(self, settings: ArchiveSettings) -> Archive:
         await self.await_last_uploads()
         return await open_archive(settings, self._allowed_paths)
 
     def _state_dropped(self) -> None:
-        for writer in self._writers.values():
+        for writer in self.writers.values():
             writer.state_dropped()
         self.buffer.clear()
 
@@ -121,26 +154,28 @@ class Archiver:
         """See `Archives.flush`."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(WAIT_SECONDS_MAX):
-                await asyncio.gather(*(writer.flush() for writer in self._writers.values() if writer.keeps_up))
+                await asyncio.gather(*(writer.flush() for writer in self.writers.values() if writer.keeps_up))
+
+    def known_status(self, name: str) -> Status | None:
+        """Like `status`, without waiting."""
+        return self.writers[name].status if name in self.writers else None
 
     async def status(self, name: str) -> Status | None:
         """Return the status of an archive, after a brief wait for a new writer; None if there is no writer."""
-        writer = self._writers.get(name)
+        writer = self.writers.get(name)
         if writer is None:
             return None
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(WAIT_SECONDS_MAX):
                 await writer.is_known.wait()
         self._report()
-        return writer.status if self._writers.get(name) is writer else await self.status(name)
+        return writer.status if self.writers.get(name) is writer else await self.status(name)
 
     async def _keep_reporting(self) -> None:
         while True:
             await asyncio.sleep(LOOK_SECONDS)
             self._report()
-            if not self._vault.jobs.is_paused and any(
-                it.status.settings.ignores_pause for it in self._writers.values()
-            ):
+            if not self._vault.jobs.is_paused and any(it.status.settings.ignores_pause for it in self.writers.values()):
                 await failure_of(self._heed_pauses(), "cannot update the settings of archives")
 
     async def _heed_pauses(self) -> None:
@@ -156,23 +191,24 @@ class Archiver:
         """Announce the archives, report their health, and trim the buffer."""
         archives = tuple(
             ArchiveStatus(name, writer.status.state, writer.status.newest_ns // NANOSECONDS)
-            for name, writer in self._writers.items()
+            for name, writer in self.writers.items()
         )
-        needed = (writer.needed_index for writer in self._writers.values() if writer.writes_segments)
-        index = min(needed, default=self.buffer.last_index) if archives else 0
+        needed = (writer.needed_index for writer in self.writers.values() if writer.writes_segments)
+        leads = bool(archives) or (self._vault.is_active and self._vault.role.is_secondary)
+        index = min(needed, default=self.buffer.last_index) if leads else 0
         self._snapshots.report(archives=archives, archived_index=index)
         state = min((each.state for each in archives if each.state != "running"), default="")
         self._vault.health.report(
             Check.ARCHIVE, state and f"an archive is {state}; sys/storage/raft/snapshot-auto/status/NAME has the reason"
         )
-        if not archives:
+        if not leads:
             peers = self._vault.membership.peers()
             index = next((peer.snapshots.archived_index for peer in peers if peer.is_leader), 0)
         self.buffer.trim(index)
 
     def _follow_metrics(self) -> None:
         def by_name(read: Callable[[Status], float]) -> Callable[[], dict[str, float]]:
-            return lambda: {name: read(writer.status) for name, writer in self._writers.items()}
+            return lambda: {name: read(writer.status) for name, writer in self.writers.items()}
 
         metrics, wall_ns = self._vault.pipeline.metrics, self._vault.store.wall_ns
         metrics.archive_failing.follow(by_name(lambda it: it.state == "failing"))
@@ -182,6 +218,10 @@ class Archiver:
         metrics.archive_newest.follow(by_name(lambda it: it.newest_ns // NANOSECONDS))
         metrics.archive_verified.follow(by_name(lambda it: it.last_verified_ns // NANOSECONDS))
         metrics.archive_gaps.follow(by_name(lambda it: len(it.gaps)))
+
+
+def committed_keyring(vault: Vault) -> Keyring:
+    return vault.serving_keys().open_keyring(vault.store.reading().get(KEYRING_KEY) or b"")[1]
 
 
 async def _send_last(chain: Chain) -> str:

@@ -9,7 +9,7 @@ from collections import deque
 from typing import Final
 
 from conclave.storage.archive.catalog import Archive
-from conclave.storage.archive.segment import Segment
+from conclave.storage.archive.segment import Header, Segment
 from conclave.storage.errors import Corrupt, ObjectStoreError
 from conclave.system.backup.archive_settings import ArchiveSettings
 
@@ -18,6 +18,11 @@ TAKEN_OVER: Final = "another cluster has taken the archive over; stop that one, 
 
 class TakenOver(ObjectStoreError):
     """Another cluster writes to the archive, unless this node has a successor of which it does not know yet."""
+
+
+def is_superseded(settings: ArchiveSettings, header: Header) -> bool:
+    """Tell whether a segment belongs to another cluster's claim, which these settings may not replace."""
+    return header.owner != settings.owner and settings.replaced_claim not in header.claims[-1:]
 
 
 class Chain:
@@ -76,7 +81,7 @@ class Chain:
     def _is_of_another(self, found: Segment) -> bool:
         header = found.header
         if header.owner != self._settings.owner:
-            return header.claims[-1] != self._settings.replaced_claim
+            return is_superseded(self._settings, header)
         # A copy of this cluster's disk or store has the same id.
         is_later = header.number > (self.head.header.number if self.head else 0)
         return self._has_written and is_later and found.checksum != self._lost_checksum

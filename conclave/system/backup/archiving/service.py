@@ -8,11 +8,14 @@ from typing import TYPE_CHECKING, Final
 from conclave.cluster.replica import ArchiveStatus
 from conclave.core.local_node import Event, StopPhase
 from conclave.core.node.vault import Vault
+from conclave.core.state.local_records import ARCHIVES_KEY
+from conclave.core.state.role import ROLE_KEY
 from conclave.core.state.view import StateView
 from conclave.sdk.errors import InvalidRequest
+from conclave.storage.barrier.seal import KEYRING_KEY
 from conclave.storage.errors import ObjectStoreError, StorageError
 from conclave.storage.state.overlay import PREFIX_BYTES
-from conclave.system.backup.archive_settings import ARCHIVES_KEY, read_archives
+from conclave.system.backup.archive_settings import PAIRINGS_KEY, read_archives
 from conclave.system.backup.snapshots import Snapshots
 
 if TYPE_CHECKING:
@@ -20,6 +23,7 @@ if TYPE_CHECKING:
     from conclave.system.backup.archiving.archiver import Archiver
 
 UNKNOWN_NAME: Final = "there is no snapshot-auto configuration with this name"
+_FOLLOWED_KEYS: Final = (ARCHIVES_KEY, ROLE_KEY, PAIRINGS_KEY, KEYRING_KEY)
 
 
 class Archives:
@@ -36,9 +40,11 @@ class Archives:
         self._vault = vault
         self._snapshots = snapshots
         vault.jobs.flush_archives = self.flush
+        vault.role_gate.look_for_claim = self._look_for_claim
         for phase in (StopPhase.HANDING_OVER, StopPhase.DRAINED):
             vault.stop_steps[phase]["archiving the last writes"] = self.flush
-        vault.store.overlay.subscribe(ARCHIVES_KEY[:PREFIX_BYTES], lambda _index, _key: self.follow())
+        for prefix in {key[:PREFIX_BYTES] for key in _FOLLOWED_KEYS}:
+            vault.store.overlay.subscribe(prefix, lambda _index, key: self.follow() if key in _FOLLOWED_KEYS else None)
         for event in (Event.ACTIVE, Event.STANDBY, Event.STATE_REPLACED):
             vault.subscribe(event, self.follow)
 
@@ -55,6 +61,10 @@ class Archives:
             self.archiver = Archiver(self._vault, self._snapshots, self.allowed_paths)
         if self.archiver is not None:
             self.archiver.follow(has_archives=has_archives)
+
+    async def _look_for_claim(self) -> None:
+        while self.archiver and (demoter := self.archiver.demoter) and not demoter.has_looked.is_set():
+            await demoter.has_looked.wait()
 
     async def flush(self) -> None:
         """On the active node, wait briefly until the archives reach the present. It never fails."""

@@ -22,7 +22,7 @@ from msgspec import Struct
 from conclave.core.node.vault import Vault
 from conclave.formats.durations import NANOSECONDS
 from conclave.storage.archive.catalog import Archive
-from conclave.storage.archive.segment import Base, Entry, Header, Position, next_segment
+from conclave.storage.archive.segment import Base, Entry, Header, Position, Segment, next_segment
 from conclave.storage.errors import Corrupt, SnapshotMismatch, WrongKey
 from conclave.system.backup.archiving.bases import Bases
 from conclave.system.backup.archiving.buffer import Buffer, position_of
@@ -60,10 +60,13 @@ class Writer:
     Args:
         open_archive: repeated until it succeeds.
         has_readers: tells whether retention has to wait.
+        is_final: whether it ends once the archive has all entries, for a demotion.
 
     Attributes:
         needed_index: the buffer must keep the entries after this one.
         is_known: set once the status describes the archive, or a fault.
+        keyrings: for the secondaries. They go into its first segment, the next after a change, and each with a new base.
+        final_segment: the one with which it has ended.
     """
 
     def __init__(
@@ -74,8 +77,14 @@ class Writer:
         status: Status,
         open_archive: Callable[[], Awaitable[Archive]],
         has_readers: Callable[[], bool],
+        *,
+        is_final: bool,
     ) -> None:
         self.status = status
+        self.is_final = is_final
+        self.final_segment: Segment | None = None
+        self.keyrings: dict[bytes, bytes] = {}
+        self._appended = b"", self.keyrings  # the checksum of its last segment, and the keyrings that apply there
         self.needed_index = 0
         self.is_known = asyncio.Event()
         self._vault, self._snapshots, self._buffer = vault, snapshots, buffer
@@ -96,7 +105,7 @@ class Writer:
     @property
     def writes_segments(self) -> bool:
         """Whether it needs the buffer."""
-        return bool(self._settings.sync_interval_seconds) and not self.status.pause
+        return bool(self._settings.sync_interval_seconds) and not (self.status.pause or self.final_segment)
 
     @property
     def keeps_up(self) -> bool:
@@ -104,17 +113,15 @@ class Writer:
         return self.writes_segments and not self.status.faults.get("segments")
 
     def start(self) -> None:
-        """Start, unless the archive is paused."""
-        if self.status.pause:
+        """Start, unless the archive is paused or complete."""
+        if self.status.pause or self.final_segment:
             self.is_known.set()
         else:
             self._start("segments", self._sync, SEGMENT_RETRY_SECONDS if self.writes_segments else RETRY_SECONDS)
 
     def stop(self) -> Chain | None:
         """Stop all work; return the chain if its last segments are worth an upload."""
-        self._cancel(*self._tasks)
-        for waiter in (self.is_known, *self._waiters):
-            waiter.set()
+        self._end()
         if not (self._is_open and self.keeps_up):
             return None
         self._append_rest()
@@ -135,11 +142,24 @@ class Writer:
         self._wake.set()
         await waiter.wait()
 
+    async def reach_present(self, seconds_max: float) -> Header | None:
+        """Flush; return the last stored segment if it has all entries up to this call, and no restore has followed."""
+        index = self._buffer.last_index
+        with contextlib.suppress(TimeoutError):
+            await asyncio.wait_for(self.flush(), seconds_max)
+        head = self.status.head
+        return head if head and head.last.index >= index and self._buffer.continues(head.last) else None
+
     # -- the tasks --
 
     def _start(self, work: str, step: Callable[[], Awaitable[None]], retry_seconds: float = RETRY_SECONDS) -> None:
         if work not in self._tasks:
             self._tasks[work] = self._vault.spawn(self._repeat(work, step, retry_seconds))
+
+    def _end(self) -> None:
+        self._cancel(*self._tasks)
+        for waiter in (self.is_known, *self._waiters):
+            waiter.set()
 
     def _cancel(self, *works: str) -> None:
         self._next_base = None
@@ -152,8 +172,8 @@ class Writer:
         while True:
             fault = status.faults[work] = await failure_of(step(), "archiving failed", status.faults.get(work, ""))
             status.consecutive_errors = status.consecutive_errors + bool(fault) if status.fault else 0
-            if status.pause:
-                self._cancel(*self._tasks)
+            if status.pause or self.final_segment:
+                self._end()
             if fault:
                 self.is_known.set()
                 await asyncio.sleep(pause_seconds)
@@ -175,7 +195,10 @@ class Writer:
             if self._swap:  # At once, because a base with later writes would leave a gap.
                 await self._reset()
             await self._find_end()
-            if self.writes_segments:
+            if self.is_final:
+                await self._catch_up(is_forced=True)
+                self.final_segment = self._chain.head
+            elif self.writes_segments:
                 await self._catch_up(is_forced=bool(waiters))
                 self._start("bases", self._renew_base)
             elif self._own_tip() is None:
@@ -286,9 +309,11 @@ class Writer:
     def _append(
         self, entries: Sequence[Entry], last: Position, until_ns: int, base: Base | None, *, is_reset: bool = False
     ) -> None:
+        tip = self._chain.tip
+        has_keyrings = base or not tip or self._appended != (tip.checksum, self.keyrings)
         try:
             segment = next_segment(
-                self._chain.tip,
+                tip,
                 entries,
                 self._barrier.keyring,
                 owner=self._settings.owner,
@@ -297,11 +322,13 @@ class Writer:
                 last=last,
                 base=base,
                 reset_ns=until_ns if is_reset else None,
+                keyrings=self.keyrings if has_keyrings else None,
             )
         except WrongKey:
             self._chain.is_broken = True
             raise
         self._chain.unsent.append(segment)
+        self._appended = segment.checksum, self.keyrings
 
     # -- bases --
 

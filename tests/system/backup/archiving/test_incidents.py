@@ -2,8 +2,8 @@
 
 import shutil
 
+from conclave.core.state.local_records import ARCHIVES_KEY
 from conclave.sdk.engine import Response
-from conclave.system.backup.archive_settings import ARCHIVES_KEY
 from conclave.system.backup.archiving import writer
 from tests.core.node.test_corruption import change, flipped
 from tests.support.fakes import on_loop, started_vault

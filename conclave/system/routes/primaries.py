@@ -1,0 +1,191 @@
+"""sys/replication/dr/primary: a primary's role and its secondaries. `system/backup/archiving/` acts on these records.
+
+Source: Vault's API page "/sys/replication/dr". `archive` and the response's `token` are additions.
+"""
+
+import asyncio
+from typing import TYPE_CHECKING, Annotated, Final
+
+from msgspec import Meta, Struct, structs
+
+from conclave.core.context.request_context import RequestContext, core_context
+from conclave.core.node.forwarding import NO_LEADER
+from conclave.core.seal import rotation
+from conclave.core.state.role import Mode, Role, read_role, store_role
+from conclave.crypto.primitives import new_uuid
+from conclave.sdk.engine import Engine, Feature, Response, operation
+from conclave.sdk.errors import InvalidRequest, Unavailable
+from conclave.sdk.fields.marks import NOT_SECRET
+from conclave.storage.barrier.keyring import KEY_BYTES
+from conclave.system.backup.archive_settings import (
+    NAME,
+    NAME_RULE,
+    Pairing,
+    read_archives,
+    read_pairings,
+    store_pairings,
+)
+from conclave.system.backup.archiving.service import UNKNOWN_NAME, Archives
+from conclave.system.lifecycle import Lifecycle
+
+if TYPE_CHECKING:
+    from conclave.system.backup.archiving.writer import Writer
+
+SECONDARIES_MAX: Final = 16
+"""Each adds a copy of the keyring to some segments."""
+ARCHIVE_SECONDS_MAX: Final = 20.0
+"""How long a pairing or a demotion waits for the archive. Both can be repeated."""
+NOT_A_PRIMARY: Final = "this cluster is not a DR primary"
+UNFINISHED: Final = (
+    "this cluster accepts no more writes, but its last ones are not archived yet; "
+    "repeat the request until it succeeds, before you promote a secondary"
+)
+OVERTAKEN: Final = (
+    "this cluster is demoted, but another one has claimed the archive before the last writes were stored; "
+    "sys/replication/dr/secondary/update-primary reports and saves them"
+)
+
+
+class PrimaryEnable(Struct):
+    archive: Annotated[str, Meta(description="The name of the snapshot-auto configuration that secondaries follow.")]
+
+
+class SecondaryId(Struct):
+    id: Annotated[str, Meta(description="The secondary's name on this primary.")]
+
+
+class SecondaryToken(SecondaryId):
+    secondary_public_key: Annotated[str, Meta(description="From `secondary/generate-public-key`."), NOT_SECRET]
+
+
+class PrimaryOperations(Engine):
+    """The part of `sys/` about a primary; mixed into `System`."""
+
+    type = "system-primary"
+    lifecycle: Lifecycle
+    archives: Archives
+
+    @operation("replication/dr/primary/enable", update=PrimaryEnable, sudo=True)
+    def enable_primary(self, ctx: RequestContext, body: PrimaryEnable) -> Response:
+        """Make this cluster a primary, whose secondaries follow one of its archives."""
+        ctx.require(Feature.REPLICATION)
+        role, settings = read_role(ctx.view), read_archives(ctx.view).get(body.archive)
+        if role.is_secondary:
+            raise InvalidRequest("this cluster is a DR secondary; use sys/replication/dr/secondary/promote")
+        if settings is None:
+            raise InvalidRequest(f"archive: {UNKNOWN_NAME}")
+        if role.is_primary and role.archive != body.archive:
+            raise InvalidRequest(f"this cluster is already a DR primary, with the archive {role.archive!r}")
+        if not settings.sync_interval_seconds:
+            raise InvalidRequest("this archive stores only bases; replication needs a sync_interval above 0")
+        self._running_writer(body.archive)
+        store_role(ctx.view, Role(Mode.PRIMARY, body.archive, role.cluster_id or new_uuid(ctx.random)))
+        return Response()
+
+    @operation("replication/dr/primary/disable", update=True, sudo=True)
+    def disable_primary(self, ctx: RequestContext) -> Response:
+        """End replication, revoke all secondaries, and add a key term. The archive continues as a backup."""
+        _primary_role(ctx)
+        store_role(ctx.view, Role())
+        self._revoke_all_but(ctx, {})
+        return Response()
+
+    @operation("replication/dr/primary/secondary-token", update=SecondaryToken, sudo=True)
+    async def create_secondary_token(self, ctx: RequestContext, body: SecondaryToken) -> Response:
+        """Pair with a secondary, and return the keyring and the archive's settings, encrypted for its public key."""
+        from conclave.system.backup.archiving.archiver import committed_keyring  # noqa: PLC0415  (on demand)
+        from conclave.system.replication.pairing import PairingToken, parse_public_key  # noqa: PLC0415  (likewise)
+
+        vault, role, public_key = self.lifecycle.vault, _primary_role(ctx), parse_public_key(body.secondary_public_key)
+        if not NAME.fullmatch(body.id):
+            raise InvalidRequest(f"id is required, and {NAME_RULE}")
+        writer, before = self._running_writer(role.archive), read_pairings(ctx.view).get(body.id)
+        pairing = await ctx.atomically(lambda step: self._pair(core_context(step), body.id, public_key))
+        head = await writer.reach_present(ARCHIVE_SECONDS_MAX)
+        if head is None:
+            raise _delayed("the pairing is not archived yet; repeat the request", writer)
+        if read_pairings(vault.view(vault.serving_keys(), vault.store.reading())).get(body.id) != pairing:
+            raise InvalidRequest("another request has just revoked this secondary")
+        if before and before != pairing:
+            ctx.warn(f"the earlier pairing with the id {body.id!r} is revoked")
+        token = PairingToken(
+            id=body.id,
+            secret=pairing.secret,
+            keyring=committed_keyring(vault),
+            archive=role.archive,
+            settings=writer.status.settings,
+            segment=head.number,
+            claim=head.claims[-1],
+            version=head.version,
+            cluster_id=role.cluster_id,
+        )
+        return Response({"token": token.encrypt(public_key)})
+
+    def _pair(self, ctx: RequestContext, name: str, public_key: bytes) -> Pairing:
+        _primary_role(ctx)
+        others = read_pairings(ctx.view)
+        before, pairing = others.pop(name, None), Pairing(public_key, ctx.random(KEY_BYTES))
+        if before and before.public_key == public_key:
+            return before
+        if twin := next((other for other, each in others.items() if each.public_key == public_key), None):
+            raise InvalidRequest(f"the secondary {twin!r} already has this public key; generate another one")
+        if len(others) >= SECONDARIES_MAX:
+            raise InvalidRequest(f"a primary has at most {SECONDARIES_MAX} secondaries; revoke one first")
+        if before:
+            self._revoke_all_but(ctx, others)
+        store_pairings(ctx.view, others | {name: pairing})
+        return pairing
+
+    @operation("replication/dr/primary/revoke-secondary", update=SecondaryId, sudo=True)
+    def revoke_secondary(self, ctx: RequestContext, body: SecondaryId) -> Response:
+        """End a pairing, and add a key term, so that the secondary cannot read later writes."""
+        _primary_role(ctx)
+        others = read_pairings(ctx.view)
+        if others.pop(body.id, None) is None:
+            raise InvalidRequest("there is no secondary with this id; sys/replication/dr/status lists them")
+        self._revoke_all_but(ctx, others)
+        return Response()
+
+    def _revoke_all_but(self, ctx: RequestContext, kept: dict[str, Pairing]) -> None:
+        store_pairings(ctx.view, kept)
+        rotation.rotate(ctx.view, self.lifecycle.vault.serving_keys())
+
+    @operation("replication/dr/primary/demote", update=True, sudo=True)
+    async def demote_primary(self, ctx: RequestContext) -> Response:
+        """Stop writes and jobs, archive everything, and become an idle secondary. It can be repeated."""
+        await ctx.atomically(lambda step: self._begin_demotion(core_context(step)))
+        vault, demoter = self.lifecycle.vault, self.archives.archiver.demoter if self.archives.archiver else None
+        if demoter is not None:
+            await asyncio.wait([demoter.task], timeout=ARCHIVE_SECONDS_MAX)
+        if vault.role.is_demoting or vault.is_sealed:
+            raise _delayed(UNFINISHED, demoter.writer if demoter else None)
+        if not vault.role.last_segment:
+            raise InvalidRequest(OVERTAKEN if vault.role.is_secondary else "this cluster has just been promoted again")
+        return Response({"last_dr_wal": vault.role.last_segment})
+
+    def _begin_demotion(self, ctx: RequestContext) -> None:
+        role = read_role(ctx.view)
+        if not (role.is_demoting or role.last_segment):
+            self._running_writer(_primary_role(ctx).archive)
+            store_role(ctx.view, structs.replace(role, mode=Mode.SECONDARY, is_demoting=True))
+
+    def _running_writer(self, name: str) -> "Writer":
+        """Return the writer of an archive, or raise a `RequestError`."""
+        writer = self.archives.archiver.writers.get(name) if self.archives.archiver else None
+        if writer is None:
+            raise Unavailable(NO_LEADER)
+        if writer.status.pause:
+            raise InvalidRequest(f"the archive {name!r} is paused: {writer.status.pause}")
+        return writer
+
+
+def _primary_role(ctx: RequestContext) -> Role:
+    role = read_role(ctx.view)
+    if not role.is_primary:
+        raise InvalidRequest(f"{NOT_A_PRIMARY}; its mode is {role.mode.value}")
+    return role
+
+
+def _delayed(message: str, writer: "Writer | None") -> Unavailable:
+    cause = writer and (writer.status.pause or writer.status.fault)
+    return Unavailable(f"{message}. The cause: {cause}" if cause else message)

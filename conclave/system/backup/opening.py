@@ -27,7 +27,7 @@ from conclave.core.state.view import StateView
 from conclave.sdk.errors import InvalidRequest, TooLarge
 from conclave.storage.barrier.cipher import Barrier
 from conclave.storage.barrier.keyring import Keyring, unwrap_keyring
-from conclave.storage.barrier.seal import CLEAR_KEYS, KEYRING_KEY, check_clear_records
+from conclave.storage.barrier.seal import CLEAR_KEYS, KEYRING_KEY, authenticate, check_clear_records
 from conclave.storage.errors import Corrupt, Full, SnapshotMismatch, WrongKey
 from conclave.storage.snapshot.archive import META_VERSION, new_spool
 from conclave.storage.state.writeset import KEY_BYTES_MIN
@@ -182,10 +182,24 @@ async def verify(
         await vault.store.in_thread(partial(replay.authenticate, keyring))
     elif takes_other_keys:
         check_clear_records(clear)  # Otherwise, no shares could unseal the state.
+    elif keys and vault.role.is_primary:
+        keyring = await _shared_keyring(vault.store, replay, keys.barrier.keyring)
     else:
         raise WrongKey("the snapshot's keyring belongs to another root key than those of this cluster")
     if replay.result().version > file_version(vault.membership.cluster_version()):
         raise SnapshotMismatch(NEWER)
+    return keyring
+
+
+async def _shared_keyring(store: ReplicatedState, replay: "Replay", keyring: Keyring) -> Keyring:
+    """Return this cluster's keyring if it opens all of an earlier primary's file, which has another root key."""
+    await store.in_thread(partial(replay.authenticate, keyring))
+    barrier = Barrier(keyring)
+    async for pairs in paced(store, replay.records()):
+        try:
+            await store.in_thread(partial(authenticate, barrier, pairs))
+        except Corrupt as error:
+            raise WrongKey("the snapshot has a key term that this cluster lacks") from error
     return keyring
 
 
@@ -238,6 +252,12 @@ async def paced(store: ReplicatedState, pieces: Iterator[T]) -> AsyncIterator[T]
         seconds = loop.time() - began
         yield piece
         await asyncio.sleep(seconds)
+
+
+async def unpaced(store: ReplicatedState, pieces: Iterator[T]) -> AsyncIterator[T]:
+    """Iterate in the thread for reading, without pauses, because writers wait."""
+    while (piece := await store.in_thread(lambda: next(pieces, None))) is not None:
+        yield piece
 
 
 def file_version(cluster_version: int) -> int:

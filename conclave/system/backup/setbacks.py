@@ -28,6 +28,7 @@ from conclave.core.tokens.imported import BATCH_KEYS
 from conclave.core.tokens.store import REVOKED_PREFIXES, TokenRecord, is_valid
 from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine.restores import Compared, Loss
+from conclave.sdk.records import Records
 from conclave.storage.errors import Corrupt, Full
 from conclave.storage.state.scratch import no_space
 from conclave.system.backup.archive_settings import read_archives
@@ -48,6 +49,7 @@ STEPS_AT_ONCE: Final = 256
 class Kind(StrEnum):
     """The setbacks that the core finds itself."""
 
+    SECRETS = "secrets"
     REVOKED_TOKENS = "revoked_tokens"
     MOUNTS = "mounts"
     DROPPED_LEASES = "dropped_leases"
@@ -58,6 +60,7 @@ class Kind(StrEnum):
 
 
 _SENTENCES: Final[dict[Kind | Loss, str]] = {
+    Kind.SECRETS: "Changes of these secrets are lost",
     Kind.REVOKED_TOKENS: "Revoked tokens become valid again; revoke them by these accessors",
     Loss.REVOKED_CERTIFICATES: "Revoked certificates become valid again until they expire; repeat their revocation",
     Loss.ROOT_CREDENTIALS: "Root credentials that were rotated or set after the snapshot are lost; configure valid ones",
@@ -106,11 +109,12 @@ class Setbacks:
         return sentences and sentences + self._advice
 
 
-async def find_setbacks(vault: Vault, copy: StateCopy | None) -> Setbacks:
+async def find_setbacks(vault: Vault, copy: StateCopy | None, *, is_failback: bool = False) -> Setbacks:
     """Compare the committed state with a snapshot, and add the revocations of dropped leases to the copy.
 
     Args:
         copy: None if the snapshot has other keys, so that nothing of the live state stays.
+        is_failback: also name the changed secrets, and plan no revocations, because a secondary runs none.
 
     Raises:
         Sealed: this node was sealed meanwhile.
@@ -126,8 +130,9 @@ async def find_setbacks(vault: Vault, copy: StateCopy | None) -> Setbacks:
     if vault.store.gate.fault:
         setbacks.add(Kind.NOT_COMPARED, "the whole state (corrupt)")
         return setbacks
+    survey = _Survey(live, copy.view() if copy else None, setbacks, is_failback=is_failback)
     with no_space():
-        async for mount in cooperatively(_Survey(live, copy.view() if copy else None, setbacks).steps(), STEPS_AT_ONCE):
+        async for mount in cooperatively(survey.steps(), STEPS_AT_ONCE):
             vault.serving_keys()
             if mount is not None:
                 await live.load_engines([mount])
@@ -139,11 +144,12 @@ async def find_setbacks(vault: Vault, copy: StateCopy | None) -> Setbacks:
 class _Survey:
     """One comparison of two root namespaces, with all below them."""
 
-    def __init__(self, live: StateView, restored: StateView | None, setbacks: Setbacks) -> None:
+    def __init__(self, live: StateView, restored: StateView | None, setbacks: Setbacks, *, is_failback: bool) -> None:
         self._live = live
         self._restored = restored
         self._setbacks = setbacks
-        self._dropped = DroppedLeases(restored) if restored else None
+        self._dropped = DroppedLeases(restored) if restored and not is_failback else None
+        self._is_failback = is_failback
 
     def steps(self) -> Iterator[Mount | None]:
         """Do the work. The caller imports the engine of a yielded mount before the next step."""
@@ -205,10 +211,14 @@ class _Survey:
             if mount.path not in FIXED_PATHS:
                 self._setbacks.add(Kind.MOUNTS, prefix)
         storage = view.mount_storage(mount.uuid)
-        if not storage.directory.count(limit=1):
+        if not (self._is_failback or storage.directory.count(limit=1)):
             return
         yield mount
-        for compared in view.engines_of(mount).require(mount.engine_key).compared:
+        engine = view.engines_of(mount).require(mount.engine_key)
+        if self._is_failback and then and engine.searchable:
+            for directory in engine.searchable.directories:
+                yield from self._secrets(prefix, directory, storage, then.mount_storage(mount.uuid))
+        for compared in engine.compared:
             for path in paths_below(storage, compared.path) if compared.path.endswith("/") else [compared.path]:
                 new = storage.get(path, compared.record_type)
                 old = then and then.mount_storage(mount.uuid).get(path, compared.record_type)
@@ -216,6 +226,16 @@ class _Survey:
                     name = compared.name(path.removeprefix(compared.path), new) if compared.name else path
                     self._setbacks.add(compared.loss, prefix + name)
                 yield None
+
+    def _secrets(self, prefix: str, directory: str, now: Records, then: Records) -> Iterator[None]:
+        for path in paths_below(now, directory):
+            if now.get(path) != then.get(path):
+                self._setbacks.add(Kind.SECRETS, prefix + path.removeprefix(directory))
+            yield None
+        for path in paths_below(then, directory):
+            if not now.exists(path):
+                self._setbacks.add(Kind.SECRETS, prefix + path.removeprefix(directory))
+            yield None
 
     def _leases(self, view: StateView) -> Iterator[Mount | None]:
         now = leases_of(view)

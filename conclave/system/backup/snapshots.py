@@ -43,31 +43,18 @@ from msgspec import structs
 
 from conclave.cluster.errors import ClusterError, JoinRejected
 from conclave.cluster.replica import SnapshotStatus
-from conclave.core.seal.join_proofs import JOIN_KEY
 from conclave.core.seal.keys import Keys
-from conclave.core.seal.rekey_results import REKEY_RESULT
-from conclave.core.seal.unseal_public_key import UNSEAL_PUBLIC_KEY
-from conclave.core.state.clock import ACCEPTED, GAPS, note_restore
+from conclave.core.state.clock import note_restore
+from conclave.core.state.local_records import REPLICATION_DIRECTORY
 from conclave.core.state.state_machine import RESTORING, ReplicatedState
-from conclave.core.state.view import AREA_CLUSTER, area_id
 from conclave.formats.durations import NANOSECONDS
 from conclave.sdk.errors import InternalError, InvalidRequest, RequestError, Unavailable
 from conclave.storage.barrier.cipher import Barrier
-from conclave.storage.barrier.keyring import Keyring, wrap_keyring
-from conclave.storage.barrier.seal import (
-    CLEAR_KEYS,
-    KEYRING_KEY,
-    ROOT_KEY_KEY,
-    SEAL_CONFIG_KEY,
-    authenticate,
-    check_clear_records,
-)
+from conclave.storage.barrier.seal import CLEAR_KEYS, KEYRING_KEY, authenticate, check_clear_records
 from conclave.storage.errors import Corrupt, SnapshotMismatch, StorageError, WrongKey, is_corruption
 from conclave.storage.snapshot.archive import SEAL_LOCATION, Server, write_file
 from conclave.storage.snapshot.stream import SNAPSHOT_ID_BYTES, Pairs
 from conclave.storage.state.store import StateReader
-from conclave.storage.state.transaction import Transaction
-from conclave.system.backup.archive_settings import ARCHIVES_KEY
 from conclave.system.backup.founding import bounded, found_with
 from conclave.system.backup.opening import (
     StateCopy,
@@ -78,13 +65,20 @@ from conclave.system.backup.opening import (
     rejecting,
     replaying,
     require_space,
+    unpaced,
     verify,
 )
 from conclave.system.backup.salvage import SalvageReader
-from conclave.system.backup.staging import next_chunk, portions_of, replacing_state, without_events
-from conclave.system.lifecycle import AUTHORITY_KEY, Lifecycle
-from conclave.system.unseal.pgp_keys import RECOVERY_KEYS_BACKUP, UNSEAL_KEYS_BACKUP
-from conclave.system.unseal.root_key_rotation import ROOT_KEYS
+from conclave.system.backup.staging import (
+    flush_new_state,
+    next_chunk,
+    own_records,
+    portions_of,
+    replacing_state,
+    require_alone,
+    without_events,
+)
+from conclave.system.lifecycle import Lifecycle
 
 if TYPE_CHECKING:
     from conclave.core.node.vault import Vault
@@ -112,11 +106,6 @@ INTERRUPTED: Final = (
     "the restore was interrupted; run `conclave status`: if the node is not initialized, restore again; if it shows a "
     "warning, follow that; otherwise the restore is complete. The cause: {cause}"
 )
-
-OWN_RECORDS: Final = (JOIN_KEY, UNSEAL_PUBLIC_KEY, AUTHORITY_KEY, ROOT_KEYS, REKEY_RESULT, ACCEPTED, GAPS)
-"""The cluster's own records, which a restore does not replace."""
-SHARE_BACKUPS: Final = (UNSEAL_KEYS_BACKUP, RECOVERY_KEYS_BACKUP)
-"""They stay with the shares. One that the cluster lacks was deleted on purpose, so the snapshot's is left out."""
 
 
 class Snapshots:
@@ -227,7 +216,7 @@ class Snapshots:
                 keys = vault.serving_keys()
                 keyring = await verify(vault, replay, keys, takes_other_keys=is_forced)
                 if keyring is None:
-                    self._require_alone()
+                    require_alone(vault, NOT_ALONE)
                     setbacks = await (self._compare(None) if is_dry else self._replace_keys(replay, keys))
                 else:
                     with contextlib.closing(await copy_of(vault, replay, keyring, directory)) as copy:
@@ -267,7 +256,7 @@ class Snapshots:
                         raise InvalidRequest(str(error)) from error
                     except (ClusterError, RequestError, StorageError) as error:
                         raise Unavailable(INTERRUPTED.format(cause=error)) from error
-        await self._keep_now()
+        await flush_new_state(self._vault.store)
         log.info("initialized from a snapshot", extra={"records": replayed.count})
         return replayed.date_ns
 
@@ -295,11 +284,8 @@ class Snapshots:
             await verify(self._vault, replay, self._vault.serving_keys())
             return replay.result().count
 
-    async def _records(self, replay: "Replay") -> AsyncIterator[Pairs]:
-        """Yield a file's records, chunk by chunk, without pauses, because writers wait for it."""
-        records = replay.records()
-        while (pairs := await self._vault.store.in_thread(lambda: next(records, None))) is not None:
-            yield without_events(pairs)
+    def _records(self, replay: "Replay") -> AsyncIterator[Pairs]:
+        return (_restorable(pairs) async for pairs in unpaced(self._vault.store, replay.records()))
 
     async def _bring_in(self, copy: StateCopy, keys: Keys) -> "Setbacks":
         """Stage a state of this cluster on every node, then swap."""
@@ -309,7 +295,7 @@ class Snapshots:
             self._require_keys(keys)
             keyring = copy.barrier.keyring.rotate(store.now_ns(), after=keys.barrier.keyring.active)
             copy.barrier.replace_keyring(keyring)
-            own = own_records(store.writing(), keys, keyring)
+            own = own_records(vault, store.writing(), keyring)
             setbacks = await self._compare(copy)
             note_restore(copy.view())
             staging.time_ns = lambda: copy.time_ns
@@ -321,10 +307,10 @@ class Snapshots:
         with replacing_state(self._vault, changes_keys=True) as staging:
             self._require_keys(keys)
             setbacks = await self._compare(None)
-            staging.before_swap = self._require_alone
+            staging.before_swap = partial(require_alone, self._vault, NOT_ALONE)
             staging.time_ns = lambda: replay.result().time_ns
             await staging.run(portions_of(self._records(replay), {}))
-            await self._keep_now()
+            await flush_new_state(self._vault.store)
         return setbacks
 
     async def _compare(self, copy: StateCopy | None) -> "Setbacks":
@@ -336,25 +322,17 @@ class Snapshots:
         if self._vault.serving_keys() is not keys:  # the results of the check may be outdated
             raise Unavailable(RESTORING)
 
-    def _require_alone(self) -> None:
-        """Check that this node is the only member of its cluster, and that none is joining; the freeze keeps it so."""
-        if self._vault.admitting or len(self._vault.membership.peers()) != 1:
-            raise InvalidRequest(NOT_ALONE)
-
-    async def _keep_now(self) -> None:
-        """Flush, so that a restart does not start with the old state and its shares; the log has the new one in any case."""
-        store = self._vault.store
-        try:
-            await store.flush_up_to(store.overlay.swapped_at)
-        except (StorageError, Unavailable) as error:
-            log.warning("the restored state is not on disk yet, only in the log", extra={"reason": str(error)})
-
 
 async def _chunks_of(copy: StateCopy) -> AsyncIterator[Pairs]:
     records = copy.scratch.pairs()
     while chunk := next_chunk(records):
-        yield without_events(chunk)
+        yield _restorable(chunk)
         await asyncio.sleep(0)
+
+
+def _restorable(pairs: Pairs) -> Pairs:
+    """Drop a snapshot's events, and its role in replication: a copy must not act as the original."""
+    return [pair for pair in without_events(pairs) if not pair[0].startswith(REPLICATION_DIRECTORY)]
 
 
 def _temporary_directory() -> Path:
@@ -429,30 +407,3 @@ class SavedFile:
         """Release the state, after the current read."""
         self._closed(self)
         self._store.in_thread_later(self._reader.close)
-
-
-def own_records(view: Transaction, keys: Keys, keyring: Keyring) -> dict[bytes, bytes | None]:
-    """Return the records that a restore keeps, by storage key; None for those that stay absent.
-
-    Args:
-        keys: of the current state.
-        keyring: the snapshot's, with a new key term; those of the state may be missing in it.
-    """
-    current, restored = keys.barrier, Barrier(keyring)
-    own: dict[bytes, bytes | None] = {
-        key: value for key in (SEAL_CONFIG_KEY, ROOT_KEY_KEY) if (value := view.get(key)) is not None
-    }
-    own[KEYRING_KEY] = wrap_keyring(keys.root_key, keyring)
-    for name in (*OWN_RECORDS, *SHARE_BACKUPS):
-        key = current.child_key(area_id(current, AREA_CLUSTER), name.encode())
-        stored = view.get(key)
-        if stored is not None:
-            own[key] = restored.encrypt_record(key, current.decrypt_record(key, stored))
-        elif name in SHARE_BACKUPS:
-            own[key] = None
-    with contextlib.suppress(Corrupt):  # Then the snapshot's settings apply, and the report says so.
-        stored = view.get(ARCHIVES_KEY)
-        own[ARCHIVES_KEY] = stored and restored.encrypt_record(
-            ARCHIVES_KEY, current.decrypt_record(ARCHIVES_KEY, stored)
-        )
-    return own

@@ -1,10 +1,11 @@
-"""Replaces the whole state through the log, for a restore or an import: every node has the old state or the new one.
+"""Replaces the state through the log, for a restore, an import or a reload: every node has the old state or the new one.
 
 `storage/state/overlay.py` holds the staged records; see docs/internals/adr/0009-restoring-through-the-log.md.
 """
 
 import asyncio
 import contextlib
+import logging
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from typing import Final
@@ -12,11 +13,27 @@ from typing import Final
 from conclave.cluster.errors import NotLeader
 from conclave.core.node.forwarding import UNKNOWN_OUTCOME
 from conclave.core.node.vault import Vault
+from conclave.core.state.local_records import (
+    ARCHIVES_KEY,
+    LOCAL_NAMES,
+    OWN_RECORDS,
+    REPLICATION_DIRECTORY,
+    SHARE_BACKUPS,
+)
+from conclave.core.state.role import DEMOTED, ROLE_KEY, read_role
 from conclave.core.state.state_machine import RESTORING, Freeze, ProposalResult, ReplicatedState, result_of
-from conclave.sdk.errors import InternalError, Unavailable
+from conclave.core.state.view import AREA_CLUSTER, area_id
+from conclave.sdk.errors import InternalError, InvalidRequest, Unavailable
+from conclave.storage.barrier.cipher import Barrier
+from conclave.storage.barrier.keyring import Keyring, wrap_keyring
+from conclave.storage.barrier.seal import CLEAR_KEYS, KEYRING_KEY
+from conclave.storage.errors import Corrupt, StorageError
 from conclave.storage.snapshot.stream import Pairs
 from conclave.storage.state.event_rows import EVENT_TABLE
+from conclave.storage.state.transaction import Transaction
 from conclave.storage.state.writeset import Stage
+
+log = logging.getLogger(__name__)
 
 STAGED_BYTES: Final = 512 * 1024
 """Size of the records in one entry, unless a single one is larger: the log can take this much between two requests."""
@@ -30,19 +47,28 @@ NOT_WHOLE: Final = "the staged records differ from the snapshot; nothing has cha
 
 @contextlib.contextmanager
 def replacing_state(
-    vault: Vault, *, changes_keys: bool = False, reason: str = RESTORING, broken_off: str = BROKEN_OFF
+    vault: Vault,
+    *,
+    changes_keys: bool = False,
+    is_reload: bool = False,
+    reason: str = RESTORING,
+    broken_off: str = BROKEN_OFF,
 ) -> Iterator["Staging"]:
     """Stop all other writes while the block stages a new state.
 
     Args:
         changes_keys: see `Freeze`.
+        is_reload: whether the state is the primary's. A secondary accepts no other.
         reason: the message for rejected writes.
         broken_off: the message if leadership is lost.
 
     Raises:
         NotLeader: this node does not lead.
-        Unavailable: another restore or import is in progress, or leadership was lost.
+        Unavailable: another restore or import is in progress, leadership was lost, or the cluster was demoted.
     """
+    with contextlib.suppress(Corrupt):  # A restore is the way out of a damaged state.
+        if not is_reload and read_role(vault.view(vault.serving_keys(), vault.store.writing())).is_secondary:
+            raise Unavailable(DEMOTED)
     freeze = vault.store.freeze(changes_keys=changes_keys, reason=reason)
     try:
         yield Staging(vault.store, freeze)
@@ -116,6 +142,50 @@ class Staging:
             raise NotLeader("leadership was lost before the swap")
         if self._store.overlay.swapped_at != index:
             raise InternalError(NOT_WHOLE)
+
+
+def require_alone(vault: Vault, message: str) -> None:
+    """Check that this node is the only member of its cluster, and that none is joining; `changes_keys` keeps it so."""
+    if vault.admitting or len(vault.membership.peers()) != 1:
+        raise InvalidRequest(message)
+
+
+async def flush_new_state(store: ReplicatedState) -> None:
+    """Flush, so that a restart does not start with the old state and its keys; the log has the new one in any case."""
+    try:
+        await store.flush_up_to(store.overlay.swapped_at)
+    except (StorageError, Unavailable) as error:
+        log.warning("the restored state is not on disk yet, only in the log", extra={"reason": str(error)})
+
+
+def own_records(vault: Vault, state: Transaction, keyring: Keyring) -> dict[bytes, bytes | None]:
+    """Return the records that a new state takes from this one, by storage key; None for those that stay absent.
+
+    With replication, these are all local records, because another cluster may have written the new state.
+
+    Args:
+        keyring: of the new state. Its key terms can differ, and at a secondary's first load also its name key.
+    """
+    keys = vault.serving_keys()
+    old, new = keys.barrier, Barrier(keyring)
+    own = {key: state.get(key) for key in CLEAR_KEYS} | {KEYRING_KEY: wrap_keyring(keys.root_key, keyring)}
+
+    def keep(key: bytes, new_key: bytes) -> None:
+        stored = state.get(key)
+        own[new_key] = stored and new.encrypt_record(new_key, old.decrypt_record(key, stored))
+
+    is_replicated = state.get(ROLE_KEY) is not None
+    for name in LOCAL_NAMES if is_replicated else (*OWN_RECORDS, *SHARE_BACKUPS):
+        key, new_key = (each.child_key(area_id(each, AREA_CLUSTER), name.encode()) for each in (old, new))
+        if is_replicated or name in SHARE_BACKUPS or state.get(key) is not None:
+            keep(key, new_key)
+    for key in (ARCHIVES_KEY, *state.keys(REPLICATION_DIRECTORY)):
+        try:
+            keep(key, key)
+        except Corrupt:  # A restore goes on. But without its role, a secondary would serve.
+            if vault.role.is_secondary:
+                raise
+    return own
 
 
 async def portions_of(records: AsyncIterator[Pairs], own: Mapping[bytes, bytes | None]) -> AsyncIterator[Pairs]:

@@ -46,6 +46,7 @@ from conclave.system.routes.rekeying import RekeyOperations
 from conclave.system.routes.replication import ReplicationOperations
 from conclave.system.routes.seal import SealOperations
 from conclave.system.routes.search import SearchOperations
+from conclave.system.routes.secondaries import SecondaryOperations
 from conclave.system.routes.snapshots import SnapshotOperations
 from conclave.system.routes.specs import SpecOperations
 from conclave.system.routes.telemetry import TelemetryOperations
@@ -95,6 +96,7 @@ class System(
     NamespaceSealOperations,
     NamespaceLockOperations,
     SearchOperations,
+    SecondaryOperations,
     EventOperations,
     ReportOperations,
     ImportOperations,

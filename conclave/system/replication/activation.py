@@ -1,0 +1,141 @@
+"""Pairs this cluster with a primary: `enable` makes it a secondary, and `update-primary` gives a secondary another primary.
+
+    open the token ▸ find the archive's end and its keyring ▸ save diverged writes (`failback.py`) ▸ reload
+
+The role, the pairing and the position change with the swap of the reload. So a failed attempt can be repeated with its token.
+"""
+
+import contextlib
+import os
+from typing import Final
+
+from conclave.core.node.vault import Vault
+from conclave.core.state.local_records import REPLICATION_DIRECTORY, read_fixed, replication_key, store_fixed
+from conclave.core.state.role import OPERATION_TOKENS_KEY, Mode, Role, read_role, store_role
+from conclave.core.state.view import StateView
+from conclave.sdk.errors import InvalidRequest
+from conclave.storage.archive.bundle import download
+from conclave.storage.archive.catalog import Archive
+from conclave.storage.archive.keyrings import keyring_in
+from conclave.storage.archive.segment import Segment
+from conclave.storage.barrier.keyring import KEY_BYTES, Keyring
+from conclave.storage.errors import WrongKey
+from conclave.system.backup.archive_settings import read_archives, store_archives
+from conclave.system.backup.archiving.locations import open_archive
+from conclave.system.backup.staging import require_alone
+from conclave.system.replication.failback import DISCARDED_KEY, Discarded, has_replayed, save_diverged
+from conclave.system.replication.loading import NEWER, NOT_ALONE, reload
+from conclave.system.replication.pairing import PairingToken, public_key_text
+from conclave.system.replication.records import (
+    PROGRESS_KEY,
+    UPSTREAM_KEY,
+    Progress,
+    Upstream,
+    read_progress,
+    unwrap_private_key,
+    wrap_private_key,
+)
+from conclave.system.replication.service import NOT_A_SECONDARY, Replication
+
+NEW_PRIVATE_KEY: Final = replication_key("new private key")
+"""For the next token. The present pairing keeps its own copy."""
+
+NO_KEY: Final = "this cluster has no key for a token; begin with sys/replication/dr/secondary/generate-public-key"
+WRONG_MODE: Final = {
+    Mode.DISABLED: f"{NOT_A_SECONDARY}; use sys/replication/dr/secondary/enable",
+    Mode.PRIMARY: "this cluster is a DR primary; demote it, then use sys/replication/dr/secondary/update-primary",
+    Mode.SECONDARY: "this cluster is a DR secondary already; use sys/replication/dr/secondary/update-primary",
+}
+UNRELATED: Final = "the token is from an unrelated cluster; only a newly initialized cluster can become its secondary"
+FROM_ITSELF: Final = "the token is from this cluster itself"
+NOT_THE_ARCHIVE: Final = "{url} lacks the primary's segments; both clusters must reach the same bucket or directory"
+OUTDATED: Final = (
+    "the token was revoked or replaced, or the primary has changed; get a new one from the present primary"
+)
+
+
+def generate_key(vault: Vault, view: StateView) -> str:
+    """Store a new private key, and return its public key."""
+    private_key = os.urandom(KEY_BYTES)
+    store_fixed(view, NEW_PRIVATE_KEY, wrap_private_key(vault.serving_keys().root_key, private_key))
+    return public_key_text(private_key)
+
+
+async def activate(replication: Replication, text: str, mode: Mode) -> Discarded:
+    """Follow the primary that has made a token, if this cluster is in the given mode; raises like `reload`."""
+    vault, snapshots, discarded = replication.vault, replication.snapshots, Discarded()
+    token, private_key = _accept(vault, text, mode)
+    archive = await open_archive(token.settings, replication.archives.allowed_paths)
+
+    def finish(view: StateView) -> None:
+        _require_mode(view, mode)
+        _store_pairing(view, token, wrap_private_key(vault.serving_keys().root_key, private_key))
+        store_fixed(view, PROGRESS_KEY, Progress.after(head))
+        if discarded.count:
+            store_fixed(view, DISCARDED_KEY, discarded)
+
+    async with replication.paused():
+        head, keyring = await _find_end(archive, token, private_key)
+        _require_mode(view := vault.view(vault.serving_keys(), vault.store.reading()), mode)
+        if mode is Mode.SECONDARY:
+            number = read_progress(view).number if vault.role.cluster_id == token.cluster_id else 0
+            if not await has_replayed(archive, head, number):
+                discarded = await save_diverged(vault, snapshots, archive, head, keyring)
+        await reload(vault, snapshots.spool_directory, archive, head, keyring, finish)
+    return discarded
+
+
+def _accept(vault: Vault, text: str, mode: Mode) -> tuple[PairingToken, bytes]:
+    """Return a token with its private key, after the checks that need no archive."""
+    keys = vault.serving_keys()
+    _require_mode(view := vault.view(keys, vault.store.reading()), mode)
+    try:
+        private_key = unwrap_private_key(keys.root_key, read_fixed(view, NEW_PRIVATE_KEY, bytes) or b"")
+    except WrongKey:  # also after a change of the root key
+        raise InvalidRequest(NO_KEY) from None
+    token = PairingToken.decrypt(text, private_key)
+    if token.version > vault.membership.cluster_version():
+        raise InvalidRequest(NEWER)
+    if token.settings.owner == vault.membership.cluster_id:
+        raise InvalidRequest(FROM_ITSELF)
+    if mode is Mode.DISABLED:
+        require_alone(vault, NOT_ALONE)
+    elif token.keyring.name_key != keys.barrier.keyring.name_key:
+        raise InvalidRequest(UNRELATED)
+    return token, private_key
+
+
+def _require_mode(view: StateView, mode: Mode) -> None:
+    if (found := read_role(view).mode) is not mode:
+        raise InvalidRequest(WRONG_MODE[found])
+
+
+async def _find_end(archive: Archive, token: PairingToken, private_key: bytes) -> tuple[Segment, Keyring]:
+    """Return the last segment, and the newest keyring for this pairing."""
+    head = await archive.head()
+    if head is None or head.header.number < token.segment:
+        raise InvalidRequest(NOT_THE_ARCHIVE.format(url=archive.store.url()))
+    if head.header.claims[-1:] != (token.claim,):
+        raise InvalidRequest(OUTDATED)
+    async with contextlib.aclosing(download(archive, range(head.header.number, token.segment, -1))) as segments:
+        async for segment in segments:
+            if segment.header.keyrings is not None:
+                if keyring := keyring_in(segment.header, private_key, token.secret):
+                    return head, keyring
+                raise InvalidRequest(OUTDATED)
+    return head, token.keyring
+
+
+def _store_pairing(view: StateView, token: PairingToken, wrapped_key: bytes) -> None:
+    """Replace the records of the previous role, and the settings of its archive."""
+    previous, place = read_role(view).archive, token.settings.location
+    others = {name: it for name, it in read_archives(view).items() if name != previous and it.location != place}
+    store_archives(view, others | {token.archive: token.settings})
+    for key in set(view.transaction.keys(REPLICATION_DIRECTORY)) - {
+        NEW_PRIVATE_KEY,
+        DISCARDED_KEY,
+        OPERATION_TOKENS_KEY,
+    }:
+        view.transaction.delete(key)
+    store_role(view, Role(Mode.SECONDARY, token.archive, token.cluster_id))
+    store_fixed(view, UPSTREAM_KEY, Upstream(token.id, wrapped_key, token.secret, token.segment))

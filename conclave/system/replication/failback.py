@@ -1,0 +1,110 @@
+"""Finds the writes that a cluster has and its new primary lacks, and saves them before a reload discards them.
+
+The cluster's state is compared with the archive's at the new primary's claim. After a forced or a second promotion, or once
+retention has deleted that state, the differences also include later writes of the other clusters.
+"""
+
+import contextlib
+import heapq
+import logging
+import os
+from collections.abc import Iterator
+from itertools import groupby, islice
+from operator import itemgetter
+from typing import Final
+
+from msgspec import Struct
+
+from conclave.core.node.vault import Vault
+from conclave.core.state.local_records import LocalKeys, read_fixed, replication_key
+from conclave.core.state.view import StateView
+from conclave.formats.timestamps import rfc3339
+from conclave.sdk.engine import Response
+from conclave.storage.archive.catalog import Archive
+from conclave.storage.archive.segment import Segment
+from conclave.storage.barrier.keyring import Keyring
+from conclave.storage.errors import StorageError
+from conclave.storage.state.event_rows import EVENT_TABLE
+from conclave.system.backup.opening import StateCopy, copy_of, paced
+from conclave.system.backup.setbacks import find_setbacks
+from conclave.system.backup.snapshots import Snapshots
+from conclave.system.replication.loading import fetched, open_state
+
+log = logging.getLogger(__name__)
+
+DISCARDED_KEY: Final = replication_key("discarded")
+STEP_RECORDS: Final = 1024
+DISCARDED: Final = (
+    "This cluster had writes that the new primary lacks. They are discarded (changed records: {count}). "
+    "The snapshot {url} has them, and stays until you delete it."
+)
+INEXACT: Final = "The archive lacks the state at the promotion, so this report can include writes of the new primary."
+
+
+class Discarded(Struct, frozen=True, array_like=True):
+    """The record `DISCARDED_KEY`, kept because a response can be lost. New fields go last, with defaults."""
+
+    count: int = 0  # of changed records
+    url: str = ""
+    time: str | None = None
+    warnings: list[str] = []
+
+    def response(self) -> Response:
+        return Response(
+            {"discarded_writes": self.count, "snapshot": self.url, "time": self.time}, warnings=self.warnings
+        )
+
+
+def last_discarded(view: StateView) -> Discarded:
+    return read_fixed(view, DISCARDED_KEY, Discarded) or Discarded()
+
+
+async def has_replayed(archive: Archive, head: Segment, number: int) -> bool:
+    """Tell whether each later owner of the archive has replayed a segment. A forced claim is a reset."""
+    later = [await archive.segment(claim) for claim in head.header.claims if claim > number]
+    return 0 < number <= head.header.number and all(claim and not claim.header.is_reset for claim in later)
+
+
+async def save_diverged(
+    vault: Vault, snapshots: Snapshots, archive: Archive, head: Segment, keyring: Keyring
+) -> Discarded:
+    """If the state differs from the one that the primary has taken over, store it beside the archive's bases."""
+
+    async def copy_at(segment: Segment) -> StateCopy:
+        async with fetched(vault, snapshots.spool_directory, archive, segment, keyring) as replay:
+            return await copy_of(vault, replay, keyring, snapshots.spool_directory)
+
+    try:
+        claim = await archive.require(head.header.claims[-1])
+        copy, is_exact = await copy_at(claim), not claim.header.is_reset
+    except StorageError:
+        copy, is_exact = await copy_at(head), False
+    try:
+        if not (count := await _count_differences(vault, copy)):
+            return Discarded()
+        setbacks = await find_setbacks(vault, copy, is_failback=True)
+    finally:
+        vault.store.in_thread_later(copy.scratch.close)
+        copy.barrier.forget_plaintext()
+    name = f"{archive.file_prefix}-discarded-{os.urandom(8).hex()}.snap"  # Retention knows only the names of bases.
+    with contextlib.closing(await snapshots.save()) as saved:
+        await archive.store.upload(name, (piece async for piece in saved if piece))
+    url = archive.store.url(name)
+    log.warning("saved the writes that the new primary lacks", extra={"url": url, "records": count})
+    warnings = [DISCARDED.format(count=count, url=url), *([] if is_exact else [INEXACT]), *setbacks.warnings()]
+    return Discarded(count, url, rfc3339(vault.store.wall_ns()), warnings)
+
+
+async def _count_differences(vault: Vault, copy: StateCopy) -> int:
+    local, reader = LocalKeys(copy.barrier), await open_state(vault.store)
+
+    def differences() -> Iterator[bool]:
+        for key, group in groupby(heapq.merge(reader.pairs(), copy.scratch.pairs()), itemgetter(0)):
+            first, *others = group
+            yield others != [first] and key not in local and not key.startswith(EVENT_TABLE)
+
+    try:
+        found = differences()
+        return sum([sum(step) async for step in paced(vault.store, iter(lambda: [*islice(found, STEP_RECORDS)], []))])
+    finally:
+        vault.store.in_thread_later(reader.close)

@@ -1,0 +1,153 @@
+"""Replaces a secondary's state by that of its archive, and compares the two.
+
+    fetch a base and its segments ▸ authenticate ▸ stage them with this cluster's local records ▸ swap
+
+Unlike a restore, a reload keeps the rows of the event log, and adds no key term and no revocations. An interrupted one
+changes nothing. The coroutines run on the leader, and raise `StorageError`, `RequestError` or `ClusterError`.
+"""
+
+import contextlib
+import hashlib
+import logging
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
+from functools import partial
+from pathlib import Path
+from typing import Any, Final
+
+from msgspec import msgpack
+
+from conclave.core.local_node import Event
+from conclave.core.node.vault import Vault
+from conclave.core.seal.keys import Keys
+from conclave.core.state.local_records import LocalKeys
+from conclave.core.state.state_machine import ReplicatedState
+from conclave.core.state.view import StateView
+from conclave.storage.archive.bundle import fetch
+from conclave.storage.archive.catalog import Archive, Plan
+from conclave.storage.archive.replay import Replay
+from conclave.storage.archive.segment import Segment
+from conclave.storage.barrier.cipher import Barrier
+from conclave.storage.barrier.keyring import Keyring
+from conclave.storage.errors import UnsupportedFormat
+from conclave.storage.snapshot.stream import Pairs
+from conclave.storage.state.store import StateReader
+from conclave.system.backup.opening import paced, receive, replaying, unpaced
+from conclave.system.backup.staging import (
+    flush_new_state,
+    next_chunk,
+    own_records,
+    portions_of,
+    replacing_state,
+    require_alone,
+)
+
+log = logging.getLogger(__name__)
+
+RELOADING: Final = "this cluster is loading its primary's state; try again"
+BROKEN_OFF: Final = "leadership was lost while the primary's state was being loaded; nothing has changed, try again"
+NEWER: Final = "the primary runs a newer version; upgrade every node of this cluster first"
+NOT_ALONE: Final = "only a cluster of one node can become a DR secondary; let the other nodes join afterwards"
+
+
+async def reload(
+    vault: Vault,
+    directory: Path,
+    archive: Archive,
+    last: Segment,
+    keyring: Keyring,
+    finish: Callable[[StateView], None],
+) -> None:
+    """Replace the state by the archive's at the end of a segment.
+
+    Args:
+        directory: for temporary files.
+        keyring: the primary's, from that segment or a later one.
+        finish: changes local records, which take effect with the new state.
+    """
+    store, local = vault.store, LocalKeys(Barrier(keyring))
+    is_first = keyring.name_key != vault.serving_keys().barrier.keyring.name_key
+    async with fetched(vault, directory, archive, last, keyring) as replay:
+        with replacing_state(
+            vault, changes_keys=is_first, is_reload=True, reason=RELOADING, broken_off=BROKEN_OFF
+        ) as staging:
+            await staging.settle()
+            finish(view := vault.view(vault.serving_keys(), store.writing()))
+            own = own_records(vault, view.transaction, keyring)
+            staging.time_ns = lambda: replay.result().time_ns
+            if is_first:
+                staging.before_swap = partial(require_alone, vault, NOT_ALONE)
+            with _changing_name_key(vault, keyring) if is_first else contextlib.nullcontext():
+                await staging.run(portions_of(unpaced(store, _replicated(replay.records(), local)), own))
+        await flush_new_state(store)
+        log.info("loaded the primary's state", extra={"segment": last.header.number, "records": replay.result().count})
+
+
+@contextlib.contextmanager
+def _changing_name_key(vault: Vault, keyring: Keyring) -> Iterator[None]:
+    """Seal at the swap, and unseal after the block, because caches and subscriptions depend on the name key."""
+    keys: list[Keys] = []
+
+    def seal() -> None:
+        if vault.keys is not None:  # An operator's seal stays.
+            keys.append(Keys(vault.keys.root_key, Barrier(keyring), vault.keys.public_key))
+            vault.seal()
+
+    unsubscribe = vault.subscribe(Event.STATE_DROPPED, seal)
+    try:
+        yield
+    finally:
+        unsubscribe()
+    if keys and vault.is_sealed:
+        vault.unseal_with(keys[0])
+
+
+async def compare(vault: Vault, directory: Path, archive: Archive, last: Segment) -> Coroutine[Any, Any, bool]:
+    """Pin the state, which is at the end of a segment; return a coroutine that tells whether the archive's is equal."""
+    store, barrier = vault.store, vault.serving_keys().barrier
+    local, reader = LocalKeys(barrier), await open_state(store)
+    own = vault.spawn(_digest(store, iter(partial(next_chunk, reader.pairs()), []), local))
+    own.add_done_callback(lambda _: store.in_thread_later(reader.close))  # also if the coroutine never starts
+
+    async def is_equal() -> bool:
+        digest = await own
+        async with fetched(vault, directory, archive, last, barrier.keyring) as replay:
+            return digest == await _digest(store, replay.records(), local)
+
+    return is_equal()
+
+
+@contextlib.asynccontextmanager
+async def fetched(
+    vault: Vault, directory: Path, archive: Archive, last: Segment, keyring: Keyring
+) -> AsyncIterator[Replay]:
+    """Yield the authenticated state at the end of a segment."""
+    store, header = vault.store, last.header
+    async with contextlib.aclosing(fetch(archive, Plan(header, header.until_ns, header.last.index))) as pieces:
+        file = await receive(vault, pieces, directory)
+    try:
+        with replaying(vault, file, directory) as replay:
+            async for _ in paced(store, replay.records()):
+                pass
+            await store.in_thread(partial(replay.authenticate, keyring))
+            if replay.result().version > vault.membership.cluster_version():
+                raise UnsupportedFormat(NEWER)
+            yield replay
+    finally:
+        store.in_thread_later(file.close)
+
+
+async def open_state(store: ReplicatedState) -> StateReader:
+    """Return the applied state, which the caller closes with `in_thread_later`."""
+    await store.flush_up_to(store.overlay.applied_index)
+    return store.overlay.open_reader()
+
+
+async def _digest(store: ReplicatedState, records: Iterator[Pairs], local: LocalKeys) -> bytes:
+    digest = hashlib.sha256()
+    async for encoded in paced(store, (b"".join(map(msgpack.encode, it)) for it in _replicated(records, local))):
+        digest.update(encoded)
+    return digest.digest()
+
+
+def _replicated(records: Iterator[Pairs], local: LocalKeys) -> Iterator[Pairs]:
+    return ([pair for pair in pairs if pair[0] not in local] for pairs in records)

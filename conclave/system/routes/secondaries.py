@@ -1,0 +1,72 @@
+"""sys/replication/dr/secondary: pairing this cluster with a primary. `system/replication/activation.py` does the work.
+
+Source: Vault's API page "/sys/replication/dr". The report of discarded writes is an addition.
+"""
+# ruff: noqa: PLC0415  (most clusters never replicate)
+
+from typing import Annotated, Final
+
+from msgspec import Meta, Struct
+
+from conclave.core.context.request_context import RequestContext
+from conclave.core.state.role import Mode
+from conclave.sdk.engine import Engine, Feature, Response, operation
+from conclave.sdk.errors import InvalidRequest, Unavailable
+from conclave.sdk.fields.marks import confidential
+from conclave.storage.errors import ObjectStoreError, StorageError
+from conclave.system.replication.service import Replication
+
+NOT_WRAPPED: Final = "a DR secondary cannot wrap responses"
+NOT_LOADED: Final = "cannot load the primary's archive, and nothing has changed: {error}"
+
+
+class Activation(Struct):
+    token: Annotated[str, Meta(description="From `sys/replication/dr/primary/secondary-token`."), confidential()]
+
+
+class SecondaryOperations(Engine):
+    """The part of `sys/` that pairs a secondary; mixed into `System`."""
+
+    type = "system-secondaries"
+    replication: Replication
+
+    @operation("replication/dr/secondary/generate-public-key", update=True, sudo=True)
+    def generate_secondary_key(self, ctx: RequestContext) -> Response:
+        """Create the key for which the primary encrypts this cluster's next token."""
+        from conclave.system.replication.activation import generate_key
+
+        ctx.require(Feature.REPLICATION)
+        return Response({"secondary_public_key": generate_key(self.replication.vault, ctx.view)})
+
+    @operation("replication/dr/secondary/enable", update=Activation, sudo=True)
+    async def enable_secondary(self, ctx: RequestContext, body: Activation) -> Response:
+        """Replace all data and tokens of this cluster of one node by the primary's, and follow it. The seal stays."""
+        await self._activate(ctx, body.token, Mode.DISABLED)
+        return Response()
+
+    @operation("replication/dr/secondary/update-primary", update=Activation, sudo=True)
+    async def update_primary(self, ctx: RequestContext, body: Activation) -> Response:
+        """Follow another primary. Writes that it lacks are saved as a snapshot, reported and discarded."""
+        return await self._activate(ctx, body.token, Mode.SECONDARY)
+
+    @operation("replication/dr/secondary/discarded", read=True, sudo=True)
+    def read_discarded(self, ctx: RequestContext) -> Response:
+        """Repeat the last response of `update-primary` that reported discarded writes."""
+        from conclave.system.replication.failback import last_discarded
+
+        return last_discarded(ctx.view).response()
+
+    async def _activate(self, ctx: RequestContext, token: str, mode: Mode) -> Response:
+        from conclave.system.backup.archiving.locations import NOT_ALLOWED
+        from conclave.system.replication.activation import activate
+
+        if ctx.request.wrap_ttl_seconds:
+            raise InvalidRequest(NOT_WRAPPED)
+        try:
+            discarded = await activate(self.replication, token, mode)
+        except StorageError as error:
+            is_transient = isinstance(error, ObjectStoreError) and str(error) != NOT_ALLOWED
+            raise (Unavailable if is_transient else InvalidRequest)(NOT_LOADED.format(error=error)) from error
+        assert ctx.attempt is not None, "the leader executes writes"
+        ctx.attempt.is_concluded = True  # A further step would need the client's token, which the new state may lack.
+        return discarded.response()

@@ -131,7 +131,7 @@ class Server:
         pipeline.lockouts = lockouts(config)
         self.lifecycle = Lifecycle(self.vault, node_info(config, where, node_id), unsafe_options(config), seals)
         self.declared_audit = DeclaredAudit(self.vault, declared_devices(config), os.urandom)
-        self.vault.subscribe(Event.ACTIVE, self.declared_audit.reconcile)
+        self.vault.subscribe(Event.JOBS_STARTED, self.declared_audit.reconcile)
         self.vault.subscribe(Event.STATE_REPLACED, self.declared_audit.reconcile)
         self.system = System(self.lifecycle, sanitized(config, where), directory, diagnostics(config))
         self.system.webhooks.rules = AddressRules(config.webhooks.allowed_addresses)

@@ -21,6 +21,7 @@ from msgspec import structs
 from conclave.cluster.health import Check
 from conclave.core.node.vault import Vault
 from conclave.core.seal.rotation import rotate
+from conclave.core.state.clock import note_restore
 from conclave.core.state.local_records import store_fixed
 from conclave.core.state.role import Mode, Role, read_role, store_role
 from conclave.core.state.view import StateView
@@ -236,6 +237,7 @@ class Follower:
             store_role(view, Role(Mode.PRIMARY, role.archive, role.cluster_id))
             for key in (UPSTREAM_KEY, PROGRESS_KEY):
                 store_fixed(view, key, None)
+            note_restore(view)  # The old primary may have got further.
             rotate(view, self.vault.serving_keys())
 
         log.info("promoting this cluster", extra={"last_segment": progress.number})

@@ -13,7 +13,7 @@ from conclave.core.state.state_machine import result_of
 from conclave.core.state.view import StateView
 from conclave.formats.timestamps import rfc3339
 from conclave.sdk.errors import InvalidRequest
-from conclave.system.backup import archive_settings
+from conclave.system.backup.archive_settings import read_pairings
 from conclave.system.backup.archiving.service import Archives
 from conclave.system.backup.snapshots import Snapshots
 from conclave.system.replication.records import Progress, idle_reason, read_progress, read_upstream
@@ -98,7 +98,7 @@ class Replication:
         head = status.head if status else None
         return {
             "state": "running",
-            "known_secondaries": sorted(archive_settings.read_pairings(view)),
+            "known_secondaries": sorted(read_pairings(view)),
             "last_dr_wal": head.number if head else 0,
             "lag_seconds": _age_seconds(view, head.until_ns if head else 0),
             "reason": self.vault.health.message(Check.ARCHIVE) if status and status.state != "running" else "",

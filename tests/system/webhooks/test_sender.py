@@ -12,6 +12,7 @@ from conclave.system.webhooks.sender import pause_seconds
 from tests.clients import auth_of, is_done, rejection
 from tests.support.fakes import data_of
 from tests.support.receivers import receiving, response
+from tests.support.roles import demote, promote
 from tests.system.webhooks.stand import HOOK, signature
 
 MANAGE = 'path "sys/events/webhooks/*" { capabilities = ["update", "sudo"] }'
@@ -363,4 +364,16 @@ def test_a_node_with_pause_jobs_sends_nothing_and_the_next_one_catches_up(stand)
 
     stand.vault.fake.vault.jobs.is_paused = False
     stand.fail_over()
+    assert stand.names_up_to("a") == ["a"]
+
+
+def test_a_secondary_delivers_nothing_until_its_promotion(stand) -> None:
+    fake = stand.vault.fake
+    stand.create()
+
+    stand.vault.run(demote(fake))
+    assert fake.system.webhooks._deliveries is None
+
+    stand.vault.run(promote(fake))
+    stand.put("a")
     assert stand.names_up_to("a") == ["a"]

@@ -1,0 +1,109 @@
+"""DR operation tokens, and the field `dr_operation_token`."""
+
+import pytest
+
+from conclave.cli.commands.generate_root import decode_token
+from conclave.core.state.role import OPERATION_TOKEN_PATHS, PATH_DISABLED
+from conclave.core.tokens.operation_tokens import OPERATION_TOKENS_MAX
+from conclave.sdk.engine import Response
+from conclave.sdk.errors import InvalidRequest, PermissionDenied
+from tests.support.fakes import data_of, on_loop, started_standby, started_vault
+from tests.support.roles import demote, promote, started_secondary
+
+ATTEMPT, UPDATE = OPERATION_TOKEN_PATHS
+PEERS = "sys/storage/raft/configuration"
+DELETE = "sys/replication/dr/secondary/operation-token/delete"
+
+
+async def generate(fake):
+    begun = data_of(await fake.write(ATTEMPT, token=""))
+    ended = data_of(await fake.write(UPDATE, {"key": fake.made.shares_hex[0], "nonce": begun["nonce"]}, token=""))
+    return decode_token(ended["encoded_token"], begun["otp"])
+
+
+async def is_valid(fake, token):
+    return isinstance(await fake.read(PEERS, token=token), Response)
+
+
+@on_loop
+async def test_it_opens_only_the_paths_of_a_secondary():
+    async with started_secondary() as fake:
+        token = await generate(fake)
+
+        assert await is_valid(fake, token)
+        assert PATH_DISABLED in str(await fake.write("auth/token/create", token=token))
+
+
+@on_loop
+async def test_a_promotion_ends_it_for_good():
+    async with started_secondary() as fake:
+        token = await generate(fake)
+
+        await promote(fake)
+        assert not await is_valid(fake, token)
+        await demote(fake)
+        assert not await is_valid(fake, token)
+
+
+@on_loop
+async def test_it_deletes_only_itself():
+    async with started_secondary() as fake:
+        tokens = [await generate(fake), await generate(fake)]
+
+        data_of(await fake.write(DELETE, {"dr_operation_token": tokens[0]}))
+
+        assert [await is_valid(fake, each) for each in tokens] == [False, True]
+        assert isinstance(await fake.write(DELETE), InvalidRequest)
+
+
+@on_loop
+async def test_the_oldest_makes_room():
+    async with started_secondary() as fake:
+        tokens = [await generate(fake) for _ in range(OPERATION_TOKENS_MAX + 1)]
+
+        assert [await is_valid(fake, each) for each in tokens[:2]] == [False, True]
+
+
+@on_loop
+async def test_the_shares_of_another_cluster_create_none():
+    async with started_secondary() as fake, started_vault() as other:
+        nonce = data_of(await fake.write(ATTEMPT))["nonce"]
+
+        assert isinstance(await fake.write(UPDATE, {"key": other.made.shares_hex[0], "nonce": nonce}), InvalidRequest)
+
+
+@on_loop
+async def test_its_ceremony_never_becomes_that_of_a_root_token():
+    async with started_secondary() as fake:
+        data_of(await fake.write(ATTEMPT, token=""))
+
+        await promote(fake)
+
+        assert not data_of(await fake.read("sys/generate-root/attempt"))["started"]
+        assert isinstance(await fake.write(ATTEMPT, token=""), PermissionDenied)
+        assert isinstance(await fake.write(ATTEMPT), InvalidRequest)
+
+
+@on_loop
+async def test_a_listener_can_require_a_token_for_the_ceremony():
+    async with started_secondary() as fake:
+        assert isinstance(await fake.write(ATTEMPT, token="unknown", needs_token=True), PermissionDenied)
+        assert data_of(await fake.write(ATTEMPT, needs_token=True))["started"]
+
+
+@on_loop
+async def test_the_field_takes_any_pasted_token_through_a_standby():
+    async with started_secondary() as fake, started_standby(fake) as standby:
+        for token in (fake.root, await generate(fake)):
+            outcome = await standby.write(PEERS, {"dr_operation_token": f"\ufeff {token}\r\n"}, token="outdated")
+
+            assert data_of(outcome)["config"]["servers"]
+
+
+@pytest.mark.parametrize(
+    ("value", "kind"), [("unknown", PermissionDenied), (["a"], InvalidRequest), ("", Response), (None, Response)]
+)
+@on_loop
+async def test_only_an_empty_field_leaves_the_token_of_the_header(value, kind):
+    async with started_secondary() as fake:
+        assert isinstance(await fake.write(PEERS, {"dr_operation_token": value}), kind)

@@ -1,14 +1,16 @@
 """The bytes of segments, and the rules for their headers."""
 
+import asyncio
+
 import pytest
 
 from conclave.storage.archive.bundle import Contents
-from conclave.storage.archive.segment import Base, Position, Segment, entry_of, next_segment
+from conclave.storage.archive.segment import Base, Position, Segment, claim_after, entry_of, next_segment
 from conclave.storage.barrier.keyring import DataKey, Keyring
 from conclave.storage.errors import Corrupt, UnsupportedFormat, WrongKey
 from conclave.storage.state.writeset import Stage, WriteSet
 from tests.storage.archive.fuzz import with_checksum
-from tests.storage.archive.histories import History
+from tests.storage.archive.histories import History, replayed
 
 KEYRING = Keyring(1, {1: DataKey(bytes(32), 0)}, bytes(32))
 BASE = Base("v-000000000001-0123456789abcdef.snap", 9, b"sum", 4, 1, 1)
@@ -88,3 +90,14 @@ def test_only_a_new_owner_makes_a_claim():
     history.reset()
 
     assert history.grow(1).head.header.claims == (1, 3)
+
+
+def test_each_time_is_restored_before_and_after_the_base_of_a_promotion(tmp_path):
+    history = History().grow(2)
+    history.head, history.owner = claim_after(history.head, history.keyring, owner="second"), "second"
+    assert asyncio.run(history.archive.append(history.head))
+
+    assert replayed(history.fetch(), tmp_path) == history.state
+    history.reset()
+    assert history.grow(1).head.header.claims == (1, 4)
+    assert {date_ns: replayed(history.fetch(date_ns), tmp_path) for date_ns in history.states} == history.states

@@ -88,6 +88,7 @@ class Archiver:
             self._start_writer(name, wanted[name], is_final=name == final_name)
         for name, writer in self.writers.items():
             writer.keyrings = keyrings if name == role.archive else {}
+            writer.claims_first = name == role.archive and not keyrings  # Paired secondaries need theirs in the claim.
         self._watch(self.writers.get(role.archive))
         asyncio.get_running_loop().call_soon(self._report)  # Consensus may be calling, and reacts to a node's health.
 

@@ -1,7 +1,7 @@
 """Ends a cluster's time as the primary: when another cluster has claimed the archive, or a demotion's last writes are stored.
 
 It runs beside the archive's writer, which can be paused, or busy with a base. It obeys a claim without checking the tag,
-because a forced promotion uses a key term that this cluster lacks.
+because a forced promotion may use a key term that this cluster lacks.
 """
 
 import asyncio

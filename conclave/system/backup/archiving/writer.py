@@ -22,7 +22,7 @@ from msgspec import Struct
 from conclave.core.node.vault import Vault
 from conclave.formats.durations import NANOSECONDS
 from conclave.storage.archive.catalog import Archive
-from conclave.storage.archive.segment import Base, Entry, Header, Position, Segment, next_segment
+from conclave.storage.archive.segment import Base, Entry, Header, Position, Segment, claim_after, next_segment
 from conclave.storage.errors import Corrupt, SnapshotMismatch, WrongKey
 from conclave.system.backup.archiving.bases import Bases
 from conclave.system.backup.archiving.buffer import Buffer, position_of
@@ -66,6 +66,7 @@ class Writer:
         needed_index: the buffer must keep the entries after this one.
         is_known: set once the status describes the archive, or a fault.
         keyrings: for the secondaries. They go into its first segment, the next after a change, and each with a new base.
+        claims_first: whether a claim precedes the upload of its base, as after a forced promotion.
         final_segment: the one with which it has ended.
     """
 
@@ -82,6 +83,7 @@ class Writer:
     ) -> None:
         self.status = status
         self.is_final = is_final
+        self.claims_first = False
         self.final_segment: Segment | None = None
         self.keyrings: dict[bytes, bytes] = {}
         self._appended = b"", self.keyrings  # the checksum of its last segment, and the keyrings that apply there
@@ -195,6 +197,8 @@ class Writer:
             if self._swap:  # At once, because a base with later writes would leave a gap.
                 await self._reset()
             await self._find_end()
+            if self.claims_first:
+                await self._claim()
             if self.is_final:
                 await self._catch_up(is_forced=True)
                 self.final_segment = self._chain.head
@@ -250,6 +254,16 @@ class Writer:
                 self.needed_index = head.header.last.index
             if is_own and self._tasks and not self._vault.is_stopping:
                 self._start("retention", self._apply_retention)
+
+    async def _claim(self) -> None:
+        """Stop the previous owner, with a tag that its secondaries can check. Without its key term, the reset claims."""
+        keyring, owner = self._barrier.keyring, self._settings.owner
+        while (tip := self._chain.tip) and tip.header.owner != owner:
+            if tip.header.next_key_term != tip.header.key_term or not tip.is_authentic(keyring):
+                return
+            await self._confirmed_date_ns()
+            self._chain.unsent.append(claim_after(tip, keyring, owner=owner))
+            await self._send()
 
     async def _catch_up(self, *, is_forced: bool) -> None:
         """Append segments until the archive has the entries that were applied before this call."""

@@ -1,0 +1,272 @@
+"""A primary's routes, and what they put into its archive."""
+
+import asyncio
+import contextlib
+
+import pytest
+
+from conclave.cluster.health import Check
+from conclave.sdk.errors import InvalidRequest, RequestError, Unavailable
+from conclave.storage.archive.catalog import Archive
+from conclave.storage.archive.directory import DirectoryStore
+from conclave.storage.archive.keyrings import keyring_in
+from conclave.storage.archive.segment import claim_after
+from conclave.system.replication.pairing import PairingToken, public_key_text
+from conclave.system.routes import primaries
+from tests.support.fakes import on_loop
+from tests.support.replication import ARCHIVE, ARCHIVE_STATUS, CONFIG, paired, sites
+from tests.system.backup.archiving.test_writer import fail_appends, stall
+from tests.system.snapshot_files import come_true, restore, saved
+
+KEY, OTHER_KEY = b"a" * 32, b"b" * 32
+
+
+def archive_of(site):
+    return Archive(DirectoryStore(site.path), "vault-snapshot")
+
+
+def keyring_of(site):
+    return site.fake.vault.keys.barrier.keyring
+
+
+async def pair(site, name="west", key=KEY):
+    data = await site.dr("primary/secondary-token", id=name, secondary_public_key=public_key_text(key))
+    return PairingToken.decrypt(data["token"], key)
+
+
+async def sent_keyrings(site, token, key=KEY):
+    """Return what each segment with keyrings since the token has for its pairing."""
+    archive = archive_of(site)
+    headers = [(await archive.require(number)).header for number in await archive.numbers(after=token.segment)]
+    return [keyring_in(it, key, token.secret) for it in headers if it.keyrings is not None]
+
+
+async def claim(site, append=Archive.append):
+    archive = archive_of(site)
+    while not await append(archive, claim_after(await archive.head(), keyring_of(site), owner="another")):
+        pass
+
+
+@contextlib.contextmanager
+def outage(site):
+    moved = site.path.rename(site.path.with_name("unmounted"))
+    yield
+    moved.rename(site.path)
+
+
+@on_loop
+async def test_a_primary_needs_an_archive_with_segments(tmp_path):
+    async with sites(tmp_path, 1) as (site,):
+        with pytest.raises(InvalidRequest, match="no snapshot-auto configuration"):
+            await site.dr("primary/enable", archive=ARCHIVE)
+        with pytest.raises(InvalidRequest, match="only bases"):
+            await site.become_primary(sync_interval="0")
+        for route in ("demote", "disable", "revoke-secondary", "secondary-token"):
+            with pytest.raises(InvalidRequest, match="not a DR primary"):
+                await site.dr(f"primary/{route}", id="west", secondary_public_key=public_key_text(KEY))
+
+
+@on_loop
+async def test_enabling_and_pairing_can_be_repeated_through_a_standby(tmp_path):
+    async with paired(tmp_path, 0) as (site,), site.standby() as standby:
+        first = await pair(site)
+        await standby.dr("primary/enable", archive=ARCHIVE)
+        second = await pair(standby)
+
+        assert (second.secret, second.cluster_id, second.keyring) == (first.secret, first.cluster_id, first.keyring)
+
+
+@on_loop
+async def test_bad_ids_and_public_keys_are_rejected(tmp_path):
+    async with paired(tmp_path, 0) as (site,):
+        await pair(site)
+        for text in ("", "é", "AAAA", "A" * 43 + "=", public_key_text(KEY)):
+            with pytest.raises(InvalidRequest, match=r"public.key"):
+                await site.dr("primary/secondary-token", id="north", secondary_public_key=text)
+        for name in ("", "a/b", "a" * 129):
+            with pytest.raises(InvalidRequest, match="id"):
+                await pair(site, name, OTHER_KEY)
+        with pytest.raises(InvalidRequest, match="no secondary with this id"):
+            await site.dr("primary/revoke-secondary", id="north")
+
+
+@on_loop
+async def test_a_token_survives_pasting_but_no_damage(tmp_path):
+    async with paired(tmp_path, 0) as (site,):
+        pasted = f"\ufeff{public_key_text(KEY)}\r\n"
+        text = (await site.dr("primary/secondary-token", id="west", secondary_public_key=pasted))["token"]
+
+    assert PairingToken.decrypt(f"\ufeff {text[:70]}\r\n{text[70:]}\n", KEY).id == "west"
+    for damaged, key in ((text, OTHER_KEY), (text[:-4], KEY), ("", KEY), ("é", KEY)):
+        with pytest.raises(InvalidRequest, match="damaged"):
+            PairingToken.decrypt(damaged, key)
+
+
+@on_loop
+async def test_the_number_of_secondaries_is_limited(tmp_path):
+    async with paired(tmp_path, 0) as (site,):
+        await asyncio.gather(*(pair(site, f"s{number}", bytes([number]) * 32) for number in range(16)))
+
+        with pytest.raises(InvalidRequest, match="at most 16"):
+            await pair(site)
+
+
+@on_loop
+async def test_the_keyring_is_sent_after_each_change_and_with_each_base(tmp_path):
+    async with paired(tmp_path, 0) as (site,):
+        token, file = await pair(site), await saved(site.fake)
+        await site.put("a")
+        await site.archived()
+        assert await sent_keyrings(site, token) == []
+
+        steps = (lambda: site.write("sys/rotate"), site.next_base, lambda: restore(site.fake, file))
+        for count, step in enumerate(steps):
+            await step()
+            await site.archived()
+            assert (await sent_keyrings(site, token))[count:] == [keyring_of(site)]
+
+
+@pytest.mark.parametrize("route", ["revoke-secondary", "disable", "secondary-token"])
+@on_loop
+async def test_an_ended_pairing_does_not_get_the_next_key_term(tmp_path, route):
+    async with paired(tmp_path, 0) as (site,):
+        token = await pair(site)
+        await site.dr(f"primary/{route}", id="west", secondary_public_key=public_key_text(OTHER_KEY))
+        await site.archived()
+
+        assert keyring_of(site).active == token.keyring.active + 1
+        assert await sent_keyrings(site, token) == [None]
+
+
+@on_loop
+async def test_the_key_term_of_a_proposed_revocation_is_not_sent(tmp_path):
+    async with paired(tmp_path, 0) as (site,):
+        token, replica, overlay = await pair(site), site.fake.replica, site.fake.overlay
+        replica.holds = True
+        requests = asyncio.gather(site.write("sys/rotate"), site.dr("primary/revoke-secondary", id="west"))
+        await come_true(lambda: overlay.last_proposed_index == overlay.applied_index + 2)
+        replica.commit(1)
+        await site.fake.system.archives.flush()
+
+        assert [it.active for it in await sent_keyrings(site, token)] == [keyring_of(site).active - 1]
+        replica.commit()
+        await requests
+
+
+@on_loop
+async def test_no_token_is_returned_until_the_archive_has_the_pairing(tmp_path, monkeypatch):
+    async with paired(tmp_path, 0) as (site,):
+        repair = fail_appends(monkeypatch)
+        with pytest.raises(Unavailable, match=r"not archived yet.*no response"):
+            await pair(site)
+        repair()
+
+        assert (await pair(site)).keyring == keyring_of(site)
+
+
+@on_loop
+async def test_the_archive_of_replication_stays_in_place(tmp_path):
+    async with paired(tmp_path, 0) as (site,):
+        for change in ({"sync_interval": "0"}, {"file_prefix": "other"}, {"path_prefix": str(tmp_path / "other")}):
+            with pytest.raises(InvalidRequest, match="replication uses this archive"):
+                await site.write(CONFIG, change)
+        assert isinstance(await site.fake.delete(CONFIG), InvalidRequest)
+        await site.dr("primary/demote")
+        with pytest.raises(InvalidRequest, match="takes no archive over"):
+            await site.write(CONFIG, {"take_over": True})
+        await site.write(CONFIG, {"retain": 3})
+
+        assert (await site.read(ARCHIVE_STATUS))["state"] == "paused"
+        assert not site.fake.vault.health.message(Check.ARCHIVE)
+
+
+@on_loop
+async def test_a_demotion_archives_everything_and_can_be_repeated(tmp_path):
+    async with paired(tmp_path, 0, sync_interval="1h") as (site,):
+        token = await pair(site)
+        await site.put("a")
+        index = site.fake.overlay.applied_index
+        responses = [*await asyncio.gather(*map(site.dr, ["primary/demote"] * 2)), await site.dr("primary/demote")]
+        assert None not in await sent_keyrings(site, token)
+
+    head = (await archive_of(site).head()).header
+    assert responses == [{"last_dr_wal": head.number}] * 3
+    assert head.last.index > index
+
+
+@pytest.mark.parametrize("lands", [False, True])
+@on_loop
+async def test_the_next_leader_finishes_a_demotion(tmp_path, monkeypatch, lands):
+    async with paired(tmp_path, 0) as (site,):
+        monkeypatch.setattr(primaries, "ARCHIVE_SECONDS_MAX", 0.01)
+        repair = fail_appends(monkeypatch, lands=lands)
+        await site.put("a")
+        index = site.fake.overlay.applied_index
+        with pytest.raises(Unavailable, match="not archived yet"):
+            await site.dr("primary/demote")
+        with site.down():
+            await site.fake.system.archives.stop()
+            repair()
+
+        status = await site.status(lambda it: it["last_dr_wal"], mode="secondary")
+        assert (await archive_of(site).require(status["last_dr_wal"])).header.last.index > index
+
+
+@on_loop
+async def test_a_demotion_reports_a_claim_that_came_first(tmp_path, monkeypatch):
+    async with paired(tmp_path, 0) as (site,):
+        fail_appends(monkeypatch)
+        demotion = asyncio.create_task(site.dr("primary/demote"))
+        await site.status(mode="secondary")
+        await claim(site)
+
+        with pytest.raises(InvalidRequest, match="another one has claimed"):
+            await demotion
+
+
+@on_loop
+async def test_an_idle_primary_finds_a_claim(tmp_path):
+    async with paired(tmp_path, 0) as (site,):
+        await claim(site)
+
+        await site.status(mode="secondary", state="idle", superseded=True)
+
+
+@pytest.mark.parametrize("is_paused", [False, True])
+@on_loop
+async def test_a_returning_primary_finds_the_claim_before_its_first_write(tmp_path, is_paused):
+    async with paired(tmp_path, 0) as (site,):
+        with site.down():
+            site.fake.vault.jobs.is_paused = is_paused
+            await claim(site)
+
+        with pytest.raises(RequestError, match="DR secondary"):
+            await site.put("a")
+
+
+@on_loop
+async def test_a_primary_serves_while_it_is_cut_off_from_its_archive(tmp_path):
+    async with paired(tmp_path, 0) as (site,):
+        site.fake.replica.lose_leadership()
+        await site.fake.system.archives.stop()
+        await claim(site)
+        with outage(site):
+            site.fake.replica.lead()
+            await site.put("a")
+
+        await site.status(mode="secondary")
+
+
+@on_loop
+async def test_a_forced_promotion_stops_the_others_before_its_base_is_uploaded(tmp_path, monkeypatch):
+    monkeypatch.setattr("conclave.system.replication.promotion.RETRY_SECONDS_MAX", 0)
+    async with paired(tmp_path, 2) as (old, new, other):
+        repair = fail_appends(monkeypatch)
+        _, released = stall(monkeypatch, "upload_base")
+        await new.dr("secondary/promote", force=True)
+        repair()
+
+        await old.status(mode="secondary")
+        await other.status(superseded=True)
+        released.set()
+        await other.follow(new)

@@ -29,12 +29,12 @@ from conclave.core.node.vault import REMOVED, Vault
 from conclave.core.policy.policies import PolicyStore
 from conclave.core.routing.mounts import MountTable
 from conclave.core.seal import join_proofs
-from conclave.core.seal.join_proofs import JOIN_KEY
 from conclave.core.seal.rotation import rotate
 from conclave.core.seal.shares import encode_share
 from conclave.core.seal.unseal_public_key import current_public_key
 from conclave.core.state.autopilot_rules import read_rules
 from conclave.core.state.clock import note_restore
+from conclave.core.state.local_records import AUTHORITY_KEY, CLUSTER_INFO, JOIN_KEY
 from conclave.core.state.state_machine import RESTORING, ProposalResult, result_of
 from conclave.core.state.view import AREA_CLUSTER, AREA_MOUNTS, AREA_POLICIES, StateView, area_id
 from conclave.sdk.errors import InternalError, InvalidRequest, RequestError, Unavailable
@@ -83,12 +83,10 @@ NOT_FOUNDED: Final = (
     "stop it, wipe its data directory, and do that again"
 )
 
-AUTHORITY_KEY: Final = "authority-key"
 NO_PUBLIC_KEY: Final = (
     "the root key cannot be replaced separately yet: "
     "seal the active node and unseal it with the current key shares, or create new ones"
 )
-_INFO: Final = "info"
 
 REKEY_PATHS: Final = frozenset(
     f"sys/{target}/{step}" for target in ("rekey", "rekey-recovery-key") for step in ("init", "update", "verify")
@@ -152,7 +150,7 @@ class UnsafeOptions(Struct, frozen=True):
 
 
 def cluster_info_of(view: StateView) -> ClusterInfo | None:
-    return view.root.area(AREA_CLUSTER).recall(_INFO, ClusterInfo)
+    return view.root.area(AREA_CLUSTER).recall(CLUSTER_INFO, ClusterInfo)
 
 
 class Lifecycle:
@@ -402,7 +400,9 @@ class Lifecycle:
         transaction.put(KEYRING_KEY, wrap_keyring(root_key, keyring))
         view = self.vault.pipeline.view(transaction, Barrier(keyring), store.now_ns())
         cluster = view.area(AREA_CLUSTER)
-        cluster.put(_INFO, ClusterInfo(self.node.cluster_name or f"vault-cluster-{os.urandom(4).hex()}", cluster_id))
+        cluster.put(
+            CLUSTER_INFO, ClusterInfo(self.node.cluster_name or f"vault-cluster-{os.urandom(4).hex()}", cluster_id)
+        )
         cluster.put(AUTHORITY_KEY, secrets["authority_key"])
         put_seal(view, config, unseal_key, root_key)
         MountTable(view.area(AREA_MOUNTS)).create_defaults(view.random, view.now_ns)

@@ -17,8 +17,6 @@ from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 from msgspec import Struct
 
-JOIN_KEY: Final = "join-key"
-"""The name of the join key in the encrypted records of the cluster."""
 CHALLENGE_SLOT_SECONDS: Final = 300
 """A proof is valid in the time slot of its challenge and in the next one: 5 to 10 minutes."""
 

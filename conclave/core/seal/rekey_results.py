@@ -13,13 +13,12 @@ from typing import Any, Final
 import msgspec
 from msgspec import Struct
 
-from conclave.core.seal.join_proofs import JOIN_KEY
+from conclave.core.state.local_records import JOIN_KEY, REKEY_RESULT
 from conclave.core.state.view import AREA_CLUSTER, StateView
 from conclave.formats.durations import NANOSECONDS
 
 RESULT_SECONDS: Final = 600
 """How long a response is kept: long enough to check what happened, and to repeat the request."""
-REKEY_RESULT: Final = "last-answer"
 
 
 class RekeyResult(Struct, array_like=True, frozen=True):

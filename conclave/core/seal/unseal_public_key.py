@@ -6,15 +6,13 @@ available: at the initialisation, with new key shares, and when a node is unseal
 """
 
 from hashlib import blake2b
-from typing import Final
 
 from msgspec import Struct
 
-from conclave.core.seal.join_proofs import JOIN_KEY, join_key
+from conclave.core.seal.join_proofs import join_key
+from conclave.core.state.local_records import JOIN_KEY, UNSEAL_PUBLIC_KEY
 from conclave.core.state.view import AREA_CLUSTER, StateView
 from conclave.storage.barrier.seal import unseal_public_key_of
-
-UNSEAL_PUBLIC_KEY: Final = "unseal-lock"
 
 
 class UnsealPublicKey(Struct, array_like=True, frozen=True):

@@ -11,6 +11,7 @@ from typing import Any, Final
 import msgspec
 
 from conclave.cluster.replica import AutopilotRules
+from conclave.core.state.local_records import AUTOPILOT_RULES
 from conclave.core.state.view import AREA_CLUSTER, StateView
 from conclave.sdk.errors import InvalidRequest
 
@@ -19,11 +20,9 @@ MIN_QUORUM_MIN: Final = 3
 DEAD_SECONDS_MIN: Final = 60
 """The shortest time without contact after which a member counts as dead."""
 
-_RULES: Final = "autopilot"
-
 
 def read_rules(view: StateView) -> AutopilotRules:
-    return view.area(AREA_CLUSTER).get(_RULES, AutopilotRules) or AutopilotRules()
+    return view.area(AREA_CLUSTER).get(AUTOPILOT_RULES, AutopilotRules) or AutopilotRules()
 
 
 def change_rules(view: StateView, changes: dict[str, Any]) -> None:
@@ -38,7 +37,7 @@ def change_rules(view: StateView, changes: dict[str, Any]) -> None:
     """
     rules = msgspec.structs.replace(read_rules(view), **changes)
     _check(rules)
-    view.area(AREA_CLUSTER).put(_RULES, rules)
+    view.area(AREA_CLUSTER).put(AUTOPILOT_RULES, rules)
 
 
 def _check(rules: AutopilotRules) -> None:

@@ -21,9 +21,9 @@ from typing import Final
 from msgspec import structs
 
 from conclave.core.node.vault import Vault
-from conclave.core.seal.join_proofs import JOIN_KEY
 from conclave.core.seal.rekey_results import carry_result
 from conclave.core.seal.unseal_public_key import put_unseal_key
+from conclave.core.state.local_records import JOIN_KEY
 from conclave.core.state.view import AREA_CLUSTER, StateView
 from conclave.sdk.engine import Feature
 from conclave.sdk.errors import InvalidRequest, Unavailable

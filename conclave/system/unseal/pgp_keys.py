@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from msgspec import Struct
 
+from conclave.core.state.local_records import RECOVERY_KEYS_BACKUP, UNSEAL_KEYS_BACKUP
 from conclave.core.state.view import AREA_CLUSTER, StateView
 from conclave.crypto.pgp.encryption import Encrypted, encrypt
 from conclave.crypto.pgp.keys import PgpError
@@ -18,8 +19,6 @@ from conclave.sdk.errors import InternalError, InvalidRequest
 
 MESSAGES_BYTES_MAX: Final = 160 << 10
 """The encrypted shares of one request together, so that their response fits into a log entry. One takes 200 to 620 bytes."""
-UNSEAL_KEYS_BACKUP: Final = "unseal-keys-backup"
-RECOVERY_KEYS_BACKUP: Final = "recovery-keys-backup"
 
 
 class Backup(Struct, array_like=True, frozen=True):

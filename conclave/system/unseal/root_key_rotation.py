@@ -39,6 +39,7 @@ from conclave.core.context.request_context import RequestContext, core_context
 from conclave.core.node.namespace_keys import MESSAGE_PREFIX
 from conclave.core.seal import rotation
 from conclave.core.seal.keys import Keys
+from conclave.core.state.local_records import ROOT_KEYS
 from conclave.core.state.state_machine import ProposalResult, result_of
 from conclave.core.state.view import AREA_CLUSTER, StateView
 from conclave.sdk.engine import Response
@@ -53,7 +54,6 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-ROOT_KEYS: Final = "root-keys"
 EARLIER_MAX: Final = 1000
 """Number of earlier root keys to keep, 34 bytes each. Older snapshots can only be restored with force."""
 CHANGES_MAX: Final = 16

@@ -9,13 +9,15 @@ from conclave.core.node import role_gate
 from conclave.core.state.role import DEMOTED, PATH_DISABLED, SECONDARY_PATHS, Mode
 from conclave.core.state.view import AREA_CLUSTER
 from conclave.sdk.engine import Operation, Response
-from conclave.sdk.errors import InvalidRequest, PermissionDenied, Unavailable
+from conclave.sdk.errors import InvalidRequest, PermissionDenied, Sealed, Unavailable
 from conclave.storage.state.writeset import Stage
 from conclave.workers.ipc.config_sync import rules_of
 from tests.support.accounts import Accounts, Outside
 from tests.support.fakes import data_of, on_loop, request_for, started_standby, started_vault, until
+from tests.support.replication import paired, switch_over
 from tests.support.roles import demote, promote, started_secondary, view_with
 from tests.support.subscriptions import put, settle, subscribe
+from tests.support.teams import SEAL
 
 SECRET = "secret/data/a"
 AUTOPILOT = "sys/storage/raft/autopilot/configuration"
@@ -295,3 +297,42 @@ async def test_each_term_has_its_own_look():
         assert (first.cancelled(), write.done()) == (True, False)
         second.set()
         assert isinstance(await write, Response)
+
+
+# -- with another cluster --
+
+
+@on_loop
+async def test_a_namespace_with_a_seal_needs_its_shares_after_a_promotion(tmp_path):
+    async with paired(tmp_path) as (primary, secondary):
+        shares = (await primary.write("sys/namespaces/safe", {"seal": SEAL}))["key_shares"]
+        for share in shares:
+            await primary.write("sys/namespaces/safe/unseal", {"key": share})
+        await primary.write("safe/cubbyhole/a", {"k": "v"})
+
+        await switch_over(primary, secondary)
+
+        assert isinstance(await secondary.fake.read("safe/cubbyhole/a"), Sealed)
+        for share in shares:
+            await secondary.write("sys/namespaces/safe/unseal", {"key": share})
+        assert await secondary.read("safe/cubbyhole/a") == {"k": "v"}
+
+
+@on_loop
+async def test_cursors_and_expiry_survive_a_promotion_with_a_slow_clock(tmp_path):
+    async with paired(tmp_path) as (primary, secondary):
+        expired = (await primary.fake.write("auth/token/create", {"type": "batch", "ttl": 10, "policies": ["a"]})).auth
+        primary.fake.clock.advance(30)
+        first = await subscribe(primary.fake)
+        await primary.put("a")
+        await until(lambda: first.names == ["a"])
+        cursor = first.cursor
+        await primary.put("b")
+
+        await switch_over(primary, secondary)
+
+        await secondary.put("c")
+        second = await subscribe(secondary.fake, last_event_id=cursor)
+        await until(lambda: second.names == ["b", "c"])
+        with pytest.raises(PermissionDenied):
+            await secondary.read("auth/token/lookup-self", token=expired.client_token)

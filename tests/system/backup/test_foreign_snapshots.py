@@ -10,7 +10,7 @@ import pytest
 from conclave.cluster.features import PROTOCOL
 from conclave.cluster.replica import JoinTicket, NewMember, NodeState
 from conclave.core.seal import join_proofs
-from conclave.core.seal.join_proofs import JOIN_KEY
+from conclave.core.state.local_records import JOIN_KEY
 from conclave.core.state.state_machine import RESTORING
 from conclave.sdk.engine import Response
 from conclave.sdk.errors import InvalidRequest, PermissionDenied, Sealed, Unavailable

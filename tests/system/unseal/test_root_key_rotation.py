@@ -9,7 +9,7 @@ from conclave.core.local_node import Event
 from conclave.core.request.outcomes import Outcome
 from conclave.core.seal import keys as keys_module
 from conclave.core.seal.rekey_results import RESULT_SECONDS
-from conclave.core.seal.unseal_public_key import UNSEAL_PUBLIC_KEY
+from conclave.core.state.local_records import UNSEAL_PUBLIC_KEY
 from conclave.core.state.view import AREA_CLUSTER
 from conclave.sdk.engine import Operation, Response
 from conclave.sdk.errors import InvalidRequest, Unavailable

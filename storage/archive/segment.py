@@ -78,7 +78,7 @@ class Base(Struct, frozen=True, array_like=True):
     is_reset: bool = False
 
 
-class Header(Struct, frozen=True, array_like=True, omit_defaults=True):
+class Header(Struct, frozen=True, array_like=True):
     """The place of a segment in its archive. New fields go last, with defaults.
 
     Attributes:

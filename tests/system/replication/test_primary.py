@@ -245,6 +245,19 @@ async def test_a_returning_primary_finds_the_claim_before_its_first_write(tmp_pa
 
 
 @on_loop
+async def test_writes_wait_while_a_found_claim_cannot_be_committed(tmp_path, caplog):
+    async with paired(tmp_path, 0) as (site,):
+        with site.down():
+            await claim(site)
+        site.fake.replica.is_overloaded = True
+        await come_true(lambda: "still the primary" in caplog.text)
+        site.fake.replica.is_overloaded = False
+
+        with pytest.raises(RequestError, match="DR secondary"):
+            await site.put("a")
+
+
+@on_loop
 async def test_a_primary_serves_while_it_is_cut_off_from_its_archive(tmp_path):
     async with paired(tmp_path, 0) as (site,):
         site.fake.replica.lose_leadership()

@@ -8,6 +8,8 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable
 from functools import partial
+from itertools import count
+from typing import Final
 
 from msgspec import structs
 
@@ -22,12 +24,15 @@ from conclave.system.backup.schedule import LOOK_SECONDS, failure_of
 
 log = logging.getLogger(__name__)
 
+RETRY_SECONDS: Final = 0.1
+"""The pause after a failure while writes are waiting, or have to be stopped."""
+
 
 class Demoter:
     """Watches the archive of replication, for as long as one writer exists.
 
     Attributes:
-        has_looked: set once the first look for a claim has ended, also by a failure.
+        has_looked: set once it has found no claim, has failed twice to read the archive, or has stopped.
         task: runs until it is cancelled.
     """
 
@@ -36,16 +41,20 @@ class Demoter:
         self.has_looked = asyncio.Event()
         self._vault = vault
         self._open_archive = open_archive
+        self._has_found_claim = False
         self._archive: Archive | None = None
         self.task = vault.spawn(self._run())
         self.task.add_done_callback(lambda _: self.has_looked.set())
 
     async def _run(self) -> None:
         status, fault = self.writer.status, ""
-        while True:
+        for attempt in count():
             pause_seconds = CHECK_SECONDS if status.pause else min(status.settings.sync_interval_seconds, LOOK_SECONDS)
             fault = await failure_of(self._step(), "cannot check whether this cluster is still the primary", fault)
-            self.has_looked.set()
+            if self._has_found_claim or (fault and not attempt):
+                pause_seconds = RETRY_SECONDS
+            else:
+                self.has_looked.set()
             await asyncio.sleep(pause_seconds)
 
     async def _step(self) -> None:
@@ -54,8 +63,11 @@ class Demoter:
         if final := self.writer.final_segment:
             log.info("archived the last writes as the primary", extra={"segment": final.header.number})
             await self._demote(final.header.number)
+        elif self._has_found_claim:
+            await self._demote(0)
         elif await self._is_superseded():
             log.warning("another cluster has claimed the archive; demoting this one")
+            self._has_found_claim = True
             await self._demote(0)
 
     async def _is_superseded(self) -> bool:

@@ -37,6 +37,7 @@ from conclave.system.backup.schedule import failure_of
 from conclave.system.replication.loading import compare, reload
 from conclave.system.replication.records import (
     PROGRESS_KEY,
+    SUPERSEDED,
     UPSTREAM_KEY,
     Progress,
     idle_reason,
@@ -61,6 +62,10 @@ DIVERGED: Final = "the state differs from the archive, and is loaded again"
 
 class Unpaired(WrongKey):
     """The archive continues under keys that this cluster does not get."""
+
+
+class UnverifiedClaim(Corrupt):
+    """A claim has a tag that this cluster cannot check: it is of a forced promotion, or forged."""
 
 
 class Follower:
@@ -209,11 +214,13 @@ class Follower:
     def _authenticate(self, segment: Segment) -> Keyring | None:
         """Check a segment's tag; return the keyring that it has for this cluster."""
         header, sent = segment.header, self._sent_keyring(segment)
-        # A revoked secondary has the earlier key terms. Only a restore goes back to one.
+        # A key term that was retired must not add to the archive.
         is_retired = header.key_term < self.replayer.progress.next_key_term and not (sent and header.is_reset)
-        if is_retired or not segment.is_authentic(sent or self.keyring):
-            raise Corrupt(f"segment {header.number} has a wrong tag: it was changed, or written with other keys")
-        return sent
+        if not is_retired and segment.is_authentic(sent or self.keyring):
+            return sent
+        if header.is_claim:
+            raise UnverifiedClaim(f"unless segment {header.number} is forged, {SUPERSEDED}")
+        raise Corrupt(f"segment {header.number} has a wrong tag: it was changed, or written with other keys")
 
     def _require_version(self, segment: Segment) -> None:
         if segment.header.version > self.vault.membership.cluster_version():
@@ -259,7 +266,7 @@ class Follower:
         segment = await archive.require(base.segment)
         if segment.header.base != base:
             return False
-        if keyring := self._sent_keyring(segment):
+        if (keyring := self._sent_keyring(segment)) and segment.is_authentic(keyring):
             self._require_version(segment)
             await self._load(segment, keyring, RELOADING)
         elif (claim := await self._claim_in(head)) is not None:
@@ -287,7 +294,6 @@ class Follower:
             keyring,
             lambda view: store_fixed(view, PROGRESS_KEY, Progress.after(last)),
         )
-        log.info("loaded a base", extra={"file": last.header.base.name, "last_segment": last.header.number})
 
     async def _compare(self) -> None:
         """Start a due comparison, or act on its result. It runs beside the replay."""

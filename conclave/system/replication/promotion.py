@@ -12,7 +12,7 @@ from typing import Final
 from conclave.sdk.errors import InvalidRequest, Unavailable
 from conclave.storage.archive.segment import claim_after
 from conclave.storage.errors import ObjectStoreError, StorageError
-from conclave.system.replication.follower import Follower, Unpaired
+from conclave.system.replication.follower import Follower, Unpaired, UnverifiedClaim
 from conclave.system.replication.records import DEMOTING, REVOKED, SUPERSEDED
 
 RETRY_SECONDS_MAX: Final = 3.0
@@ -33,6 +33,8 @@ async def promote(follower: Follower, *, is_forced: bool) -> str:
     """
     try:
         await _keep_claiming(follower)
+    except UnverifiedClaim as error:  # As the primary, this cluster would demote itself at once.
+        raise InvalidRequest(str(error)) from error
     except StorageError as error:
         if not is_forced:
             kind = Unavailable if isinstance(error, ObjectStoreError) else InvalidRequest

@@ -6,7 +6,7 @@ import pytest
 from msgspec import structs
 
 from conclave.api.ui.pages.cluster.problems import problems_of
-from conclave.api.ui.pages.cluster.status import Archive, Condition, Member, SavedSnapshots, Status
+from conclave.api.ui.pages.cluster.status import Archive, Condition, Member, Replication, SavedSnapshots, Status
 
 NOW = dt.datetime(2027, 1, 1, tzinfo=dt.UTC)
 HOUR, DAY = dt.timedelta(hours=1), dt.timedelta(days=1)
@@ -35,6 +35,10 @@ def kinds(status):
     [
         (cluster(), []),
         (Status(), []),
+        (Status(replication=Replication("secondary", lag_seconds=61)), []),
+        (Status(replication=Replication("secondary", lag_seconds=121)), ["behind"]),
+        (Status(replication=Replication("secondary", reason="x", lag_seconds=121)), ["not-following"]),
+        (Status(replication=Replication("primary", reason="x", lag_seconds=121)), []),
         (cluster(changes={"b": {"is_sealed": True}}), ["sealed b", "no-tolerance"]),
         (cluster(changes={"b": {"is_sealed": None, "version": ""}}), []),
         (cluster(changes={name: {"is_sealed": True} for name in "bc"}), ["sealed b", "sealed c", "no-tolerance"]),

@@ -72,6 +72,26 @@ groups:
         annotations:
           summary: "The archive {{ $labels.name }} has nothing from the last 25 hours."
           runbook: docs/guides/operate/troubleshooting.md#conclavearchivestale
+      - alert: ConclaveReplicationLag
+        expr: max by (job, namespace) (vault_replication_dr_lag_seconds) > 120
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The secondary is more than two minutes behind. Its primary may be down."
+          runbook: docs/guides/operate/troubleshooting.md#conclavereplicationlag
+      - alert: ConclaveReplicationFailing
+        expr: max by (job, namespace) (vault_replication_dr_failing) == 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "The secondary does not follow a primary."
+          runbook: docs/guides/operate/troubleshooting.md#conclavereplicationfailing
+      - alert: ConclaveReplicationMismatch
+        expr: increase(vault_replication_dr_mismatches[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "The secondary's state differed from the archive."
+          runbook: docs/guides/operate/troubleshooting.md#conclavereplicationmismatch
       - alert: ConclaveStoreUnavailable
         expr: vault_store_available == 0
         for: 1m

@@ -24,6 +24,7 @@ from conclave.sdk.messages import REQUEST_SECONDS_MAX
 METRICS_PATH: Final = "sys/metrics"
 REKEY_PREFIX: Final = "sys/rekey"  # also sys/rekey-recovery-key/
 ROOT_GENERATION_PREFIX: Final = "sys/generate-root"
+_REPLICATION_STATUS_PATHS: Final = ("sys/replication/status", "sys/replication/dr/status")
 
 
 class Rules(Struct, frozen=True):
@@ -31,6 +32,7 @@ class Rules(Struct, frozen=True):
 
     metrics_only: bool = False
     disallows_metrics: bool = False
+    hides_replication_status: bool = False
     closed_prefixes: tuple[str, ...] = ()  # paths below these need a token here
     redacted: tuple[str, ...] = ()  # see `Request.redacted`
     request_seconds_max: float = REQUEST_SECONDS_MAX
@@ -64,6 +66,8 @@ class Restrictions(Handler):
             return PermissionDenied("metrics endpoint is disabled for this listener")
         if not is_metrics and self._rules.metrics_only:
             return NotFound("this listener only serves the metrics endpoint")
+        if self._rules.hides_replication_status and path.rstrip("/").endswith(_REPLICATION_STATUS_PATHS):
+            return NotFound("the replication status is disabled for this listener")
         return None
 
 

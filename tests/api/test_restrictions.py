@@ -30,6 +30,8 @@ def outcome(rules: Rules, path: str) -> Outcome:
     [
         (Rules(disallows_metrics=True), "sys/metrics", PermissionDenied),
         (Rules(metrics_only=True), "sys/health", NotFound),
+        (Rules(hides_replication_status=True), "sys/replication/dr/status", NotFound),
+        (Rules(hides_replication_status=True), "team/sys/replication/status", NotFound),
         (Rules(closed_prefixes=("sys/rekey/",)), "sys/rekey/init", PermissionDenied),
     ],
 )

@@ -111,6 +111,7 @@ nav:
               - Keys: guides/operate/keys.md
               - Automatic unseal: guides/operate/auto-unseal.md
               - Backups: guides/operate/backups.md
+              - Replication: guides/operate/replication.md
           - Kubernetes:
               - Run on Kubernetes: guides/operate/kubernetes.md
               - Encrypt Kubernetes Secrets: guides/operate/kubernetes-secret-encryption.md
@@ -231,3 +232,4 @@ nav:
           - "0039: caches share one budget": internals/adr/0039-one-cache-budget.md
           - "0040: prepared writes prefetch their calls": internals/adr/0040-prefetched-calls.md
           - "0041: an archive is a chain of write sets": internals/adr/0041-archives.md
+          - "0042: a secondary replays the archive": internals/adr/0042-replication.md

@@ -76,7 +76,7 @@ UNSUPPORTED: Final[Mapping[str, UnsupportedKey]] = {
     "license": UnsupportedKey("there is no licence to be loaded"),
     "entropy": UnsupportedKey("randomness comes from the operating system"),
     "reporting": UnsupportedKey("nothing is reported to anybody"),
-    "replication": UnsupportedKey("there is one cluster, and no replication to others"),
+    "replication": UnsupportedKey("clusters replicate through an archive, and never connect to each other"),
     "sentinel": UnsupportedKey("there are no Sentinel policies"),
     "kms_library": UnsupportedKey("there are no managed keys"),
     "experiments": UnsupportedKey("there are no experiments to turn on"),

@@ -38,6 +38,7 @@ from conclave.core.search.searching import PAGE_BYTES_MAX
 from conclave.core.state import gate
 from conclave.core.state.state_machine import STORE_HOLD_SECONDS_MAX
 from conclave.core.tokens import roles as token_roles
+from conclave.core.tokens.operation_tokens import OPERATION_TOKENS_MAX
 from conclave.core.uses.notes import NOTES_BYTES_MAX
 from conclave.crypto import primitives
 from conclave.engines.aws import roles as aws_roles
@@ -128,6 +129,7 @@ from conclave.system.routes import namespaces as namespace_routes
 from conclave.system.routes.archives import ARCHIVES_MAX
 from conclave.system.routes.explanations import SURVEYED_PATH_CHARACTERS_MAX
 from conclave.system.routes.policies import PATHS_MAX
+from conclave.system.routes.primaries import SECONDARIES_MAX
 from conclave.system.routes.tools import RANDOM_BYTES_MAX
 from conclave.system.webhooks import operations as webhooks
 from conclave.system.webhooks import receiver, sender
@@ -161,6 +163,7 @@ FIGURES: dict[str, list[float]] = {
     "`sys/capabilities`": [PATHS_MAX],
     "random bytes": [RANDOM_BYTES_MAX],
     "snapshot for a node that is not initialised": [founding.UPLOAD_STEP_BYTES, founding.UPLOAD_STEP_SECONDS_MAX],
+    "[replication](../guides/operate/replication.md)": [SECONDARIES_MAX, OPERATION_TOKENS_MAX],
     "[archives and loaded snapshots](../guides/operate/backups.md)": [
         ARCHIVES_MAX,
         loaded.LOADED_MAX,

@@ -29,7 +29,7 @@ TASK_NS_MAX: Final = 6 * NANOSECONDS
 _RUN: Final = "tidy/run"
 _DAY: Final = 86_400
 _Buffer: TypeAlias = Annotated[Seconds, Meta(ge=1)]
-_Replicated: TypeAlias = Annotated[bool, ignored("there is no replication between clusters")]
+_Replicated: TypeAlias = Annotated[bool, ignored("there is no performance replication")]
 
 
 @common("tidy_cert_store", "tidy_revoked_certs", "safety_buffer")
@@ -52,9 +52,7 @@ class TidyOptions(Struct):
     tidy_move_legacy_ca_bundle: Annotated[bool, ignored("there is no legacy bundle")] = False
     tidy_revocation_queue: _Replicated = False
     tidy_cross_cluster_revoked_certs: _Replicated = False
-    revocation_queue_safety_buffer: Annotated[Seconds | None, ignored("there is no replication between clusters")] = (
-        None
-    )
+    revocation_queue_safety_buffer: Annotated[Seconds | None, ignored("there is no performance replication")] = None
     tidy_cert_metadata: Annotated[bool, ignored("certificates have no metadata")] = False
     tidy_cmpv2_nonce_store: Annotated[bool, ignored("there is no CMPv2")] = False
 

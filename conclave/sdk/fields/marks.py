@@ -1,7 +1,7 @@
 """Marks in the declaration of a request's field. Pure.
 
     excluded_ranges: Annotated[list[str] | None, needs(Feature.VAULT_FIELDS)] = None
-    local: Annotated[bool, ignored("there is no replication between clusters")] = False
+    local: Annotated[bool, ignored("there is no performance replication")] = False
 
 An older leader would ignore the stored value of a new field, so a request that sets one is rejected during an upgrade. If
 the field restricts nothing, `ignored_until` drops it instead, as the older release does.

@@ -51,9 +51,7 @@ class EnableAudit(Struct):
             "`chain`, `format`, `log_raw`, `prefix`."
         ),
     ] = {}
-    local: Annotated[
-        bool, Meta(description="Stored, but without effect: there is no replication between clusters.")
-    ] = False
+    local: Annotated[bool, Meta(description="Stored, but without effect: there is no performance replication.")] = False
     chain: Annotated[
         bool,
         Meta(description="Sets the option `chain`, so that `conclave audit verify` can detect changes of the log."),

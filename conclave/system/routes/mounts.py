@@ -109,7 +109,7 @@ class Enable(Struct):
     description: Annotated[str, Meta(description="A human-readable description.")] = ""
     config: Annotated[dict[str, Any], Meta(description="Lifetimes and visibility.")] = {}
     options: Annotated[dict[str, str] | None, Meta(description="The engine's own, such as `version` of kv.")] = None
-    local: Annotated[bool, ignored("there is no replication between clusters")] = False
+    local: Annotated[bool, ignored("there is no performance replication")] = False
     seal_wrap: Annotated[bool, ignored("everything is encrypted alike")] = False
     external_entropy_access: Annotated[bool, ignored("randomness comes from the system alone")] = False
     plugin_name: Annotated[str, Meta(description="The engine, where `type` is `plugin`.")] = ""

@@ -22,7 +22,7 @@ URLS_MAX: Final = 16
 CRL_ENTRIES_DEFAULT: Final = 100_000
 _URL: Final = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*://[!-z|~][ -z|~]*")  # paths of LDAP URLs often have spaces
 _UrlList: TypeAlias = Annotated[list[String], Meta(max_length=URLS_MAX)]
-_Replicated: TypeAlias = Annotated[bool, ignored("there is no replication between clusters")]
+_Replicated: TypeAlias = Annotated[bool, ignored("there is no performance replication")]
 
 
 class Cluster(Struct):

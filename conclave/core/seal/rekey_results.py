@@ -4,7 +4,8 @@ New key shares take effect with the commit of their entry, and are returned in a
 leader or a connection, nobody could unseal the cluster any more. So the sender can enter the same share again with the same
 nonce, at any node, and gets the same response. Other shares reveal nothing.
 
-It is part of the state, encrypted with the key term of the new shares, and the leader deletes it after some minutes.
+It is part of the state, and the leader deletes it after some minutes. Only that share decrypts it, because archives keep the
+record, and secondaries have the keyring.
 """
 
 import hmac
@@ -16,9 +17,11 @@ from msgspec import Struct
 from conclave.core.state.local_records import JOIN_KEY, REKEY_RESULT
 from conclave.core.state.view import AREA_CLUSTER, StateView
 from conclave.formats.durations import NANOSECONDS
+from conclave.storage.barrier.keyring import unwrap, wrap
 
 RESULT_SECONDS: Final = 600
 """How long a response is kept: long enough to check what happened, and to repeat the request."""
+_PURPOSE: Final = b"conclave last answer key v1"
 
 
 class RekeyResult(Struct, array_like=True, frozen=True):
@@ -26,7 +29,7 @@ class RekeyResult(Struct, array_like=True, frozen=True):
 
     Attributes:
         proof: a keyed hash of the nonce and the share.
-        response: JSON.
+        response: JSON; wrapped, unless a member was too old for that.
         until_ns: by the cluster's clock.
         join_key: the key of the proof, if the state has a newer one.
     """
@@ -37,10 +40,11 @@ class RekeyResult(Struct, array_like=True, frozen=True):
     join_key: bytes = b""
 
 
-def store_result(view: StateView, nonce: str, share: bytes, response: dict[str, Any]) -> None:
+def store_result(view: StateView, nonce: str, share: bytes, response: dict[str, Any], *, is_wrapped: bool) -> None:
     """Store the response to a share, in the same entry as the change that it reports."""
     until_ns = view.now_ns + RESULT_SECONDS * NANOSECONDS
-    kept = RekeyResult(_proof(view, nonce, share), msgspec.json.encode(response), until_ns)
+    text = msgspec.json.encode(response)
+    kept = RekeyResult(_proof(view, nonce, share), wrap(_key(share), _PURPOSE, text) if is_wrapped else text, until_ns)
     view.area(AREA_CLUSTER).put(REKEY_RESULT, kept)
 
 
@@ -51,7 +55,8 @@ def stored_result(view: StateView, nonce: str, share: bytes) -> dict[str, Any] |
         return None
     if not hmac.compare_digest(kept.proof, _proof(view, nonce, share, kept.join_key)):
         return None
-    return msgspec.json.decode(kept.response, type=dict[str, Any])
+    text = kept.response if kept.response.startswith(b"{") else unwrap(_key(share), _PURPOSE, kept.response)
+    return msgspec.json.decode(text, type=dict[str, Any])
 
 
 def carry_result(view: StateView) -> None:
@@ -70,6 +75,10 @@ def forget_result(view: StateView) -> int:
         return 0
     cluster.delete(REKEY_RESULT)
     return 1
+
+
+def _key(share: bytes) -> bytes:
+    return hmac.digest(share, _PURPOSE, "sha256")
 
 
 def _proof(view: StateView, nonce: str, share: bytes, join_key: bytes = b"") -> bytes:

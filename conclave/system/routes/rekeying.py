@@ -298,7 +298,8 @@ class RekeyOperations(QuorumOperations):
             if _is_recovery(ctx):
                 self.lifecycle.rekey.cancel()  # the old recovery keys may have authorised it
             if key:
-                store_result(inner.view, nonce, parse_share(key), complete.data)
+                is_wrapped = inner.supports(Feature.REPLICATION)
+                store_result(inner.view, nonce, parse_share(key), complete.data, is_wrapped=is_wrapped)
             return complete
 
         response = await self.lifecycle.root_key_rotation.change(ctx, step)

@@ -61,7 +61,7 @@ DIVERGED: Final = "the state differs from the archive, and is loaded again"
 
 
 class Unpaired(WrongKey):
-    """The archive continues under keys that this cluster does not get."""
+    """This cluster has no part in the archive any more, so even a forced promotion must not claim it."""
 
 
 class UnverifiedClaim(Corrupt):
@@ -136,7 +136,7 @@ class Follower:
                 if await self._read_on():
                     return
             except Corrupt:
-                if not await self._load_later_base():
+                if not await self._skip_ahead():
                     raise
 
     async def _read_on(self) -> bool:
@@ -187,7 +187,7 @@ class Follower:
         elif upstream and header.number > upstream.segment and header.keyrings is not None and not sent:
             await self._stop(is_revoked=True)
         elif header.is_reset and upstream:
-            if not await self._load_later_base():
+            if not await self._skip_ahead():
                 raise Corrupt(f"the archive ends with an older base than segment {header.number} names")
         else:
             self._require_version(segment)
@@ -239,7 +239,9 @@ class Follower:
         def change(view: StateView) -> None:
             role, archives = read_role(view), read_archives(view)
             owner = self.vault.membership.cluster_id if owns_archive else ""
-            settings = structs.replace(archives[role.archive], owner=owner, replaced_claim=progress.claim)
+            settings = structs.replace(
+                archives[role.archive], owner=owner, replaced_claim=progress.claim, ignores_pause=False
+            )
             store_archives(view, archives | {role.archive: settings})
             store_role(view, Role(Mode.PRIMARY, role.archive, role.cluster_id))
             for key in (UPSTREAM_KEY, PROGRESS_KEY):
@@ -253,34 +255,34 @@ class Follower:
 
     # -- bases --
 
-    async def _load_later_base(self) -> bool:
-        """Continue at the newest base; return False if that needs the next segment, or is older than the state."""
+    async def _skip_ahead(self) -> bool:
+        """Load the newest base if it lies beyond the next segment, or obey a later claim; return False without either."""
         archive, progress = self.archive, self.replayer.progress
         if (head := await archive.head()) is None:
             return False
-        base = head.header.base
+        first = await archive.require(head.header.base.segment)
+        base, keyring = first.header.base, self._sent_keyring(first)
         # An archive that has lost its end uses numbers again.
         is_later_reset = base.is_reset and (base.segment > progress.number or base.since_ns > progress.until_ns)
-        if not (is_later_reset or base.first_segment > progress.number + 1):
-            return False
-        segment = await archive.require(base.segment)
-        if segment.header.base != base:
-            return False
-        if (keyring := self._sent_keyring(segment)) and segment.is_authentic(keyring):
-            self._require_version(segment)
-            await self._load(segment, keyring, RELOADING)
-        elif (claim := await self._claim_in(head)) is not None:
+        is_later = is_later_reset or base.first_segment > progress.number + 1
+        if is_later and keyring and first.is_authentic(keyring):
+            self._require_version(first)
+            await self._load(first, keyring, RELOADING)
+        elif (claim := await self._foreign_claim(head)) is not None:
             self._authenticate(claim)
             await self._stop(is_superseded=True)
-        else:
+        elif is_later:
             raise Unpaired("the archive's newest base has no keyring for this cluster; the primary may have revoked it")
+        else:
+            return False
         return True
 
-    async def _claim_in(self, head: Segment) -> Segment | None:
-        """Return the first claim after the position. Retention keeps all claims."""
-        numbers = [number for number in head.header.claims if number > self.replayer.progress.number]
-        segment = await self.archive.require(numbers[0]) if numbers else None
-        return segment if segment and segment.header.is_claim else None
+    async def _foreign_claim(self, head: Segment) -> Segment | None:
+        """Return the first claim that this cluster has not followed. Retention keeps all claims."""
+        progress = self.replayer.progress
+        numbers = [number for number in head.header.claims if number > (progress.claim or progress.number)]
+        it = await self.archive.require(numbers[0]) if numbers else None
+        return it if it and it.header.is_claim and it.header.owner != self.vault.membership.cluster_id else None
 
     async def _load(self, last: Segment, keyring: Keyring, reason: str) -> None:
         self._cancel_comparison()

@@ -20,6 +20,7 @@ RETRY_SECONDS_MAX: Final = 3.0
 RETRY_PAUSE_SECONDS: Final = 0.2
 CLAIMS_MAX: Final = 200
 """Attempts to get in between the segments of a running primary."""
+PAUSED_JOBS: Final = "this node has pause_jobs, so it may be a copy, which must not claim the archive"
 CONTENDED: Final = "the primary has taken each segment first; demote or stop it, and try again"
 UNCLAIMED: Final = "promoted without the archive ({}); later writes are lost, and the old primary may still be serving"
 
@@ -39,7 +40,7 @@ async def promote(follower: Follower, *, is_forced: bool) -> str:
         if not is_forced:
             kind = Unavailable if isinstance(error, ObjectStoreError) else InvalidRequest
             raise kind(f"cannot promote: {error}; force=true proceeds without the archive") from error
-        await follower.become_primary(owns_archive=not isinstance(error, Unpaired))
+        await follower.become_primary(owns_archive=not (isinstance(error, Unpaired) or follower.vault.jobs.is_paused))
         return UNCLAIMED.format(error)
     return ""
 
@@ -68,6 +69,8 @@ async def _claim(follower: Follower) -> None:
         raise InvalidRequest(SUPERSEDED)
     if progress.is_revoked:
         raise Unpaired(REVOKED)
+    if follower.vault.jobs.is_paused:
+        raise Unpaired(PAUSED_JOBS)
     if not progress.number:
         raise ObjectStoreError(DEMOTING)
     claim = claim_after(await follower.last_segment(), follower.keyring, owner=follower.vault.membership.cluster_id)

@@ -22,6 +22,8 @@ if TYPE_CHECKING:
     from conclave.system.replication.follower import Follower
 
 NOT_A_SECONDARY: Final = "this cluster is not a DR secondary"
+END_UNKNOWN: Final = "the active node has not found the end of the archive yet"
+PROMOTED: Final = "this cluster is the DR primary already"
 
 
 class Replication:
@@ -78,7 +80,7 @@ class Replication:
             if self.vault.active_since_ns is None:
                 raise self.vault.unavailable(NO_LEADER)
             if not self.vault.role.is_secondary:
-                raise InvalidRequest(NOT_A_SECONDARY)
+                raise InvalidRequest(PROMOTED if self.vault.role.is_primary else NOT_A_SECONDARY)
             warning = await promote(follower := self._new_follower(), is_forced=is_forced)
             assert follower.promoted_at is not None, "any other outcome is an error"
             return follower.promoted_at, warning
@@ -96,12 +98,13 @@ class Replication:
         archiver = self.archives.archiver
         status = archiver.known_status(self.vault.role.archive) if archiver else None
         head = status.head if status else None
+        fault = self.vault.health.message(Check.ARCHIVE) if status and status.state != "running" else ""
         return {
             "state": "running",
             "known_secondaries": sorted(read_pairings(view)),
             "last_dr_wal": head.number if head else 0,
             "lag_seconds": _age_seconds(view, head.until_ns if head else 0),
-            "reason": self.vault.health.message(Check.ARCHIVE) if status and status.state != "running" else "",
+            "reason": fault or ("" if head else END_UNKNOWN),
         }
 
     def _secondary_status(self, view: StateView) -> dict[str, Any]:

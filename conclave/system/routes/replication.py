@@ -7,6 +7,7 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
+from conclave.core.context.request_context import RequestContext
 from conclave.sdk.engine import Context, Engine, Response, operation
 from conclave.system.replication.service import Replication, position_of
 
@@ -37,9 +38,9 @@ class ReplicationOperations(Engine):
         return Response(self.replication.status())
 
     @operation("replication/dr/secondary/promote", update=Promotion)
-    async def promote_secondary(self, ctx: Context, body: Promotion) -> Response:
+    async def promote_secondary(self, ctx: RequestContext, body: Promotion) -> Response:
         """Replay the archive to its end, claim it, and start to serve as the primary."""
         progress, warning = await self.replication.promote(is_forced=body.force)
-        if warning:
-            ctx.warn(warning)
-        return Response(position_of(progress))
+        assert ctx.attempt is not None, "the leader executes writes"
+        ctx.attempt.is_concluded = True  # A further step would need the token, which can end with the promotion.
+        return Response(position_of(progress), warnings=[str(it) for it in (*ctx.warnings, warning) if it])

@@ -15,7 +15,7 @@ from conclave.system.replication import follower, replaying
 from conclave.system.replication.records import REVOKED, read_progress
 from tests.support.fakes import on_loop
 from tests.support.replication import DR, Site, paired, sites
-from tests.system.snapshot_files import come_true
+from tests.system.snapshot_files import come_true, restore, saved_before
 
 KEY = b"k" * 32
 
@@ -77,6 +77,19 @@ async def test_writes_deletions_and_rotations_arrive_without_a_reload(tmp_path):
 
         assert secondary.fake.vault.keys.barrier.keyring == primary.fake.vault.keys.barrier.keyring
         assert secondary.fake.overlay.swapped_at == swapped_at
+
+
+@on_loop
+async def test_a_restore_that_drops_a_key_term_arrives(tmp_path):
+    async with paired(tmp_path) as (primary, secondary):
+        content = await saved_before(primary.fake)
+        await primary.write("sys/rotate")
+        await secondary.catch_up(primary)
+
+        await restore(primary.fake, content)
+
+        assert await primary.get("a") == "before"
+        await assert_equal(primary, secondary)
 
 
 @on_loop

@@ -9,7 +9,7 @@ from conclave.storage.archive.catalog import Archive
 from conclave.storage.errors import ObjectStoreError
 from conclave.system.replication import promotion
 from conclave.system.replication.records import SUPERSEDED
-from conclave.system.replication.service import NOT_A_SECONDARY
+from conclave.system.replication.service import PROMOTED
 from tests.support.fakes import on_loop
 from tests.support.replication import ARCHIVE_STATUS, DR, paired
 
@@ -68,7 +68,7 @@ async def test_of_two_requests_the_second_finds_a_primary(tmp_path):
     async with paired(tmp_path) as (_, secondary):
         first, second = await asyncio.gather(secondary.dr(PROMOTE), secondary.dr(PROMOTE), return_exceptions=True)
 
-        assert (type(first), str(second)) == (dict, NOT_A_SECONDARY)
+        assert (type(first), str(second)) == (dict, PROMOTED)
 
 
 @pytest.mark.parametrize("force", [False, True])
@@ -197,3 +197,16 @@ async def test_a_revoked_secondary_needs_force_and_leaves_the_archive_alone(tmp_
         assert (await secondary.read(ARCHIVE_STATUS))["state"] == "paused"
         with pytest.raises(NotFound):
             await secondary.get("later")
+
+
+@on_loop
+async def test_a_drill_with_pause_jobs_never_claims_the_archive(tmp_path):
+    async with paired(tmp_path) as (primary, secondary):
+        secondary.fake.vault.jobs.is_paused = True
+        with pytest.raises(InvalidRequest, match="pause_jobs"):
+            await secondary.dr(PROMOTE)
+
+        await secondary.dr(PROMOTE, force=True)
+
+        await primary.put("a")
+        await primary.archived()

@@ -90,7 +90,7 @@ class PrimaryOperations(Engine):
         self._revoke_all_but(ctx, {})
         return Response()
 
-    @operation("replication/dr/primary/secondary-token", update=SecondaryToken, sudo=True)
+    @operation("replication/dr/primary/secondary-token", update=SecondaryToken, sudo=True, calls_outside=True)
     async def create_secondary_token(self, ctx: RequestContext, body: SecondaryToken) -> Response:
         """Pair with a secondary, and return the keyring and the archive's settings, encrypted for its public key."""
         from conclave.system.backup.archiving.archiver import committed_keyring  # noqa: PLC0415  (on demand)
@@ -150,7 +150,7 @@ class PrimaryOperations(Engine):
         store_pairings(ctx.view, kept)
         rotation.rotate(ctx.view, self.lifecycle.vault.serving_keys())
 
-    @operation("replication/dr/primary/demote", update=True, sudo=True)
+    @operation("replication/dr/primary/demote", update=True, sudo=True, calls_outside=True)
     async def demote_primary(self, ctx: RequestContext) -> Response:
         """Stop writes and jobs, archive everything, and become an idle secondary. It can be repeated."""
         await ctx.atomically(lambda step: self._begin_demotion(core_context(step)))

@@ -295,6 +295,9 @@ class AnyListener(Struct, frozen=True, kw_only=True):
     disable_unauthed_generate_root_endpoints: Annotated[
         bool | None, Meta(description="The same for sys/generate-root/…; true also covers DR operation tokens.")
     ] = None
+    disable_replication_status_endpoints: Annotated[
+        bool, Meta(description="Respond with 404 to sys/replication/status and sys/replication/dr/status here.")
+    ] = False
     redact_addresses: Annotated[
         bool, Meta(description="Hide the active node's addresses in sys/leader from clients without a valid token.")
     ] = False
@@ -458,9 +461,7 @@ class AuditDevice(Struct, frozen=True):
     type: str
     path: str
     description: Annotated[str, Meta(description="A comment, shown in sys/audit.")] = ""
-    local: Annotated[
-        bool, Meta(description="Shown in sys/audit; has no meaning without replication between clusters.")
-    ] = False
+    local: Annotated[bool, Meta(description="Shown in sys/audit; a secondary gets local devices too.")] = False
     options: Annotated[Mapping[str, str], Meta(description="Those of `conclave audit enable`, such as file_path.")] = (
         field(default_factory=dict)
     )

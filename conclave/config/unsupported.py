@@ -137,7 +137,6 @@ UNSUPPORTED: Final[Mapping[str, UnsupportedKey]] = {
     "listener.profiling": UnsupportedKey("there is no sys/pprof"),
     "listener.inflight_requests_logging": UnsupportedKey("sys/in-flight-req always needs a token"),
     "listener.chroot_namespace": UnsupportedKey("every listener serves all namespaces"),
-    "listener.disable_replication_status_endpoints": UnsupportedKey("there is no replication", YES),
     "listener.purpose": UnsupportedKey(_AGENT),
     "listener.role": UnsupportedKey(_AGENT, ("default", "")),
     "listener.agent_api": UnsupportedKey(_AGENT),

@@ -123,6 +123,7 @@ def _rules(listener: Listener | UnixListener, config: ServerConfig) -> Rules:
     return Rules(
         metrics_only=listener.telemetry.metrics_only,
         disallows_metrics=listener.telemetry.disallow_metrics,
+        hides_replication_status=listener.disable_replication_status_endpoints,
         closed_prefixes=tuple(closed),
         redacted=(
             *(redaction.ADDRESSES if listener.redact_addresses else ()),

@@ -28,6 +28,7 @@ class Event(Enum):
     JOBS_STARTED = auto()  # it is active, and the cluster's role lets it write and reach external systems
     JOBS_STOPPED = auto()
     ROLE_CHANGED = auto()  # in replication; also when a node of such a cluster is unsealed or sealed
+    DEMOTING = auto()  # the last chance to write; only on the active node, if an operator demotes the cluster
     SEAL_REQUESTED = auto()  # the last chance to use the keys; only if an operator seals it
     KEYS_DROPPED = auto()  # before STANDBY and SEAL_CHANGED
     SEAL_CHANGED = auto()

@@ -192,6 +192,8 @@ class Vault(LocalNode):
         chains = Checkpointer(self, partial(self.forwarder.submit, RpcKind.AUDIT_CHECKPOINTS))
         self.subscribe(Event.STATE_DROPPED, self.audit_broker.end_runs)  # The new state may have older checkpoints.
         self.subscribe(Event.SEAL_REQUESTED, chains.propose_now)
+        self.subscribe(Event.DEMOTING, chains.propose_now)
+        self.subscribe(Event.STATE_OPENED, chains.forget_foreign_runs)
         self.stop_steps[StopPhase.CLOSING]["audit checkpoints"] = chains.finish
         return chains
 

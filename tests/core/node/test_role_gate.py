@@ -5,6 +5,7 @@ import json
 
 import pytest
 
+from conclave.core.audit.chain.table import CheckpointTable
 from conclave.core.node import role_gate
 from conclave.core.state.role import DEMOTED, PATH_DISABLED, SECONDARY_PATHS, Mode
 from conclave.core.state.view import AREA_CLUSTER
@@ -14,7 +15,7 @@ from conclave.storage.state.writeset import Stage
 from conclave.workers.ipc.config_sync import rules_of
 from tests.support.accounts import Accounts, Outside
 from tests.support.fakes import data_of, on_loop, request_for, started_standby, started_vault, until
-from tests.support.replication import paired, switch_over
+from tests.support.replication import paired, sites, switch_over
 from tests.support.roles import demote, promote, started_secondary, view_with
 from tests.support.subscriptions import put, settle, subscribe
 from tests.support.teams import SEAL
@@ -216,9 +217,8 @@ async def test_an_account_that_a_demotion_interrupts_is_left_to_the_next_primary
 @on_loop
 async def test_audit_devices_are_closed_until_the_promotion(tmp_path):
     file = tmp_path / "audit.log"
-    device = {"type": "file", "options": {"file_path": str(file), "chain": "true"}}
     async with started_vault() as fake:
-        data_of(await fake.write("sys/audit/file", device))
+        data_of(await fake.write("sys/audit/file", chained_device(file)))
         await demote(fake)
         data_of(await fake.read(AUTOPILOT))
         assert not fake.vault.audit_broker.has_devices
@@ -336,3 +336,20 @@ async def test_cursors_and_expiry_survive_a_promotion_with_a_slow_clock(tmp_path
         await until(lambda: second.names == ["b", "c"])
         with pytest.raises(PermissionDenied):
             await secondary.read("auth/token/lookup-self", token=expired.client_token)
+
+
+def chained_device(file):
+    return {"type": "file", "options": {"file_path": str(file), "chain": "true"}}
+
+
+@on_loop
+async def test_a_promotion_commits_no_checkpoint_from_before_the_pairing(tmp_path):
+    async with sites(tmp_path) as (primary, secondary):
+        await secondary.write("sys/audit/file", chained_device(tmp_path / "audit.log"))
+        await primary.become_primary()
+        await secondary.follow(primary)
+
+        await switch_over(primary, secondary)
+        await secondary.fake.vault.audit_chains.flush()
+
+        assert CheckpointTable(secondary.fake.view()).all() == []

@@ -9,6 +9,7 @@ import logging
 import os
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from functools import partial
+from hashlib import sha256
 from typing import Any, Final, Protocol
 
 import msgspec
@@ -81,6 +82,7 @@ class Checkpointer(Keeper):
         self._ended: list[Checkpoint] = []  # oldest first
         self._committed: dict[str, int] = {}  # numbers of records, by run
         self._last_start: Checkpoint | None = None
+        self._key_hash = b""  # of the chain key of its runs
         self._is_failing = False
 
     # -- runs --
@@ -99,6 +101,7 @@ class Checkpointer(Keeper):
         node, keys = self._node, self._node.keys
         assert keys is not None, "only an unsealed node has devices"
         key, now_ns = keys.barrier.audit_chain_key(), node.store.wall_ns()
+        self._key_hash = sha256(key).digest()
         name = log_id(key, device.path, device.type, destination(device.type, device.options))
         known = [each for each in self._ended if each.log == name]
         with contextlib.suppress(StorageError):  # A corrupt checkpoint must not stop the audit log.
@@ -121,6 +124,12 @@ class Checkpointer(Keeper):
             if self.is_awake and not self._node.is_stopping:  # It must not wait for the end of the pause.
                 self._node.spawn(self._deliver([final]))
             self.wake()
+
+    def forget_foreign_runs(self) -> None:
+        """Drop the ended runs if the state has another cluster's keys, which could never verify them."""
+        keys = self._node.keys
+        if keys is not None and sha256(keys.barrier.audit_chain_key()).digest() != self._key_hash:
+            self._ended = []
 
     def of_files(self) -> list[Checkpoint]:
         """Return the present ends of the running file devices. A file has them already, unlike a collector."""
@@ -157,7 +166,7 @@ class Checkpointer(Keeper):
         await self.flush()
 
     def propose_now(self) -> None:
-        """End the runs, and propose the due checkpoints if this node leads: it is about to discard its keys."""
+        """End the runs, and propose the due checkpoints if this node leads: it is about to stop writing."""
         self._node.audit_broker.end_runs()
         due = self._due()
 
@@ -188,7 +197,7 @@ class Checkpointer(Keeper):
             is_committed = False
         if is_committed:
             self._note_committed(due)
-        elif self._node.keys is not None:
+        elif self._node.keys is not None and not self._node.role.is_secondary:
             self._node.audit_broker.metrics.audit_checkpoint_failure.add()
             if not self._is_failing:
                 log.warning("cannot commit a checkpoint of the audit log yet")

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import expect
 
+from tests.e2e.replication.regions import dr, paired
 from tests.e2e.ui.browser import confirm, faults_of, sign_in
 from tests.support.harness import conclave, environment, wait_until
 from tests.support.pgp_holders import Holder
@@ -180,3 +181,23 @@ def test_the_picture_follows_a_step_down_a_seal_and_the_loss_of_members(tmp_path
 
         here.end()
         expect(page.get_by_text("This node does not respond.")).to_be_visible()
+
+
+def test_the_pages_of_both_clusters_follow_a_switchover(tmp_path, new_page):
+    with paired(tmp_path, more_config="ui = true") as (primary, secondary):
+        east, west = new_page(), new_page()
+        sign_in(east, primary.leader().address, primary.token)
+        east.get_by_role("link", name="Cluster", exact=True).first.click()
+        expect(east.locator("#replication")).to_contain_text("Secondaries: west")
+        west.goto(f"{secondary.leader().address}/ui/")
+        expect(west.get_by_role("heading")).to_have_text("This cluster is a secondary")
+        west.get_by_role("link", name="Show the cluster").click()
+        expect(west.locator("#replication .badge")).to_have_text("Secondary")
+        assert faults_of(east) == faults_of(west) == []
+
+        dr(primary, "primary/demote")
+        dr(secondary, "secondary/promote")
+
+        expect(east.locator("#problems")).to_contain_text("This secondary is not following")
+        expect(east.get_by_role("button", name="Download a snapshot")).to_have_count(0)
+        expect(west.get_by_label("Token", exact=True)).to_be_visible()

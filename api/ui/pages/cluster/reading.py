@@ -58,7 +58,7 @@ async def public_status(api: ApiClient) -> Status:
         is_removed=seal["removed_from_cluster"],
         conditions=msgspec.convert(health.get("conditions", ()), tuple[Condition, ...]),
         seal_warnings=tuple(warning for warning in seal.get("warnings", ()) if warning != health.get("fault")),
-        replication=msgspec.convert(replication, Replication),
+        replication=msgspec.json.decode(encode_json(replication), type=Replication),
     )
 
 

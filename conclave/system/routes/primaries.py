@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Annotated, Final
 from msgspec import Meta, Struct, structs
 
 from conclave.core.context.request_context import RequestContext, core_context
+from conclave.core.local_node import Event
 from conclave.core.node.forwarding import NO_LEADER
 from conclave.core.seal import rotation
 from conclave.core.state.role import Mode, Role, read_role, store_role
@@ -153,6 +154,8 @@ class PrimaryOperations(Engine):
     @operation("replication/dr/primary/demote", update=True, sudo=True, calls_outside=True)
     async def demote_primary(self, ctx: RequestContext) -> Response:
         """Stop writes and jobs, archive everything, and become an idle secondary. It can be repeated."""
+        if ctx.request.wrap_ttl_seconds:
+            raise InvalidRequest("the response of a demotion cannot be wrapped, because a secondary stores no tokens")
         await ctx.atomically(lambda step: self._begin_demotion(core_context(step)))
         vault, demoter = self.lifecycle.vault, self.archives.archiver.demoter if self.archives.archiver else None
         if demoter is not None:
@@ -167,6 +170,7 @@ class PrimaryOperations(Engine):
         role = read_role(ctx.view)
         if not (role.is_demoting or role.last_segment):
             self._running_writer(_primary_role(ctx).archive)
+            self.lifecycle.vault.publish(Event.DEMOTING)
             store_role(ctx.view, structs.replace(role, mode=Mode.SECONDARY, is_demoting=True))
 
     def _running_writer(self, name: str) -> "Writer":

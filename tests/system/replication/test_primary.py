@@ -194,6 +194,15 @@ async def test_a_demotion_archives_everything_and_can_be_repeated(tmp_path):
     assert head.last.index > index
 
 
+@on_loop
+async def test_a_wrapped_demotion_changes_nothing(tmp_path):
+    async with paired(tmp_path, 0) as (site,):
+        with pytest.raises(InvalidRequest, match="cannot be wrapped"):
+            await site.write("sys/replication/dr/primary/demote", wrap_ttl_seconds=60)
+
+        await site.put("a")
+
+
 @pytest.mark.parametrize("lands", [False, True])
 @on_loop
 async def test_the_next_leader_finishes_a_demotion(tmp_path, monkeypatch, lands):

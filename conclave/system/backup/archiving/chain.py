@@ -13,7 +13,9 @@ from conclave.storage.archive.segment import Header, Segment
 from conclave.storage.errors import Corrupt, ObjectStoreError
 from conclave.system.backup.archive_settings import ArchiveSettings
 
-TAKEN_OVER: Final = "another cluster has taken the archive over; stop that one, then write take_over=true"
+TAKEN_OVER: Final = (
+    "another cluster has taken the archive over; unless it is a promoted secondary, stop it, then write take_over=true"
+)
 
 
 class TakenOver(ObjectStoreError):

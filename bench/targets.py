@@ -48,6 +48,9 @@ BENCHMARKS: Final = {
     "archiving": Benchmark(
         "fails if an archive slows down writes, or replays slowly", ["bench.archiving"], ("wrk", "weed")
     ),
+    "replication": Benchmark(
+        "fails if a secondary lags, or its promotion grows with the data", ["bench.replication"], ("wrk", "weed")
+    ),
     "page": Benchmark(
         "all figures of the performance page and the README",
         ["bench.pages"],

@@ -134,6 +134,12 @@ FAULTS = {
         _RESTORES + ' --junitxml="$REPORT" -k "$STORE"',
         "default",
     ),
+    "replication": Step(
+        "switchovers, disasters and simultaneous promotions (ROUNDS, SEED, STORE)",
+        'pytest -qs --timeout=3600 --junitxml="$REPORT" --suite=replication tests/e2e/replication/test_chaos.py',
+        "default",
+        short="ROUNDS=2",
+    ),
     "kills": Step("kills of random nodes (KILLS)", _NODES + " --kills ${KILLS:-50}", short="KILLS=10"),
     "failover": Step(
         "the time to replace a lost leader (ROUNDS)", _NODES + " --failover ${ROUNDS:-10}", short="ROUNDS=3"

@@ -101,7 +101,7 @@ def catch_up(secondary: Cluster, primary: Cluster) -> Any:
     return wait_status(secondary, lambda found: found["last_remote_wal"] >= last, state="stream-wals")
 
 
-def follow(secondary, primary):
+def follow(secondary: Cluster, primary: Cluster) -> Any:
     """Pair a secondary with a new primary, and return the data of `update-primary`."""
     report = dr(secondary, "secondary/update-primary", token=token_for(secondary, primary))
     catch_up(secondary, primary)

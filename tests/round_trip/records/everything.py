@@ -29,6 +29,8 @@ ACTIONS = {
         "sys: generate-root/attempt",
         "sys: init",
         "sys: internal/specs/openapi",
+        "sys: replication/dr/readiness",
+        "sys: replication/dr/secondary/generate-operation-token/attempt",
         "sys: wrapping/lookup",
         "sys: plugins/pins/{kind}/{name}",
         "totp: code/{name}",

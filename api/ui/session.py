@@ -11,6 +11,7 @@ from msgspec import Struct, structs
 
 from conclave.api.ui.client import ApiClient, Reply
 from conclave.api.ui.cookies import Cookies
+from conclave.core.state.role import PATH_DISABLED
 from conclave.sdk.errors import InvalidRequest, PermissionDenied, RequestError
 
 COOKIE: Final = "session"
@@ -123,8 +124,11 @@ async def end(session: Session, api: ApiClient, cookies: Cookies) -> None:
 
 async def _revoke(session: Session, api: ApiClient) -> None:
     if session.owns_token:
-        with suppress(InvalidRequest, PermissionDenied):  # a batch token, or one without the default policy
+        try:
             await api.using(token=session.token, namespace="").write("auth/token/revoke-self")
+        except (InvalidRequest, PermissionDenied) as error:  # a batch token, or one without the default policy
+            if PATH_DISABLED in error.messages:
+                raise
 
 
 def is_invalid_token(error: RequestError) -> bool:

@@ -6,8 +6,9 @@ from html import unescape
 
 import pytest
 
+from tests.e2e.replication.regions import become_primary, dr, local_archive, region
 from tests.support.harness import wait_until
-from tests.support.ui import Person, links_of, running_site, text_of
+from tests.support.ui import Person, Site, links_of, running_site, text_of
 
 pytestmark = pytest.mark.servers
 PAGE = "sys/cluster"
@@ -149,3 +150,21 @@ def test_a_removed_node_says_so(tmp_path):
 
         assert site.cluster.voters() == 1
         wait_until(lambda: "was removed from" in text_of(admin.get(f"{other.address}/ui/{PAGE}")), "b knows it")
+
+
+def test_after_a_demotion_only_the_cluster_page_works_and_signing_out_warns(tmp_path):
+    with region(tmp_path, "east", more_config="ui = true") as cluster, Person(cluster.nodes[0].address) as somebody:
+        cluster.start()
+        become_primary(cluster, local_archive(tmp_path))
+        site = Site(cluster)
+        mount = site.auth("userpass")
+        site.write(f"auth/{mount}/users/a", password="secret")
+        somebody.get("sys/login")
+        somebody.submit("sys/login", "userpass", mount=mount, username="a", password="secret")
+        assert "Secondaries: none" in text_of(somebody.get(PAGE))
+
+        dr(cluster, "primary/demote")
+
+        assert "Stopped Secondary" in text_of(somebody.get(PAGE))
+        assert "This cluster is a secondary" in text_of(somebody.get("secret/"))
+        assert "could not be revoked" in text_of(somebody.submit("sys/login", "logout"))

@@ -353,3 +353,17 @@ async def test_a_promotion_commits_no_checkpoint_from_before_the_pairing(tmp_pat
         await secondary.fake.vault.audit_chains.flush()
 
         assert CheckpointTable(secondary.fake.view()).all() == []
+
+
+@on_loop
+async def test_the_audit_records_of_a_demoted_leader_have_their_checkpoint(tmp_path):
+    file = tmp_path / "audit.log"
+    async with paired(tmp_path) as (primary, secondary):
+        await primary.write("sys/audit/file", chained_device(file))
+        await primary.put("a")
+
+        await primary.dr("primary/demote")
+        await secondary.dr("secondary/promote")
+
+        checkpoints = CheckpointTable(secondary.fake.view()).all()
+        assert sum(each.records for each in checkpoints) == len(file.read_text().splitlines())

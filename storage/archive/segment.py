@@ -93,6 +93,7 @@ class Header(Struct, frozen=True, array_like=True):
         key_term: of its tag.
         next_key_term: of the next segment's tag, unless that names a new base.
         keyrings: the keyring for each paired secondary (`keyrings.py`); None if the previous ones still apply.
+        is_forced: whether it is a claim without a base, whose owner may lack earlier entries.
     """
 
     number: _Count
@@ -108,6 +109,7 @@ class Header(Struct, frozen=True, array_like=True):
     key_term: _Count
     next_key_term: _Count
     keyrings: dict[bytes, bytes] | None = None
+    is_forced: bool = False
 
     @property
     def is_claim(self) -> bool:
@@ -239,14 +241,14 @@ def next_segment(
     return Segment(encode_segment(header, dated, keyring), header.number)
 
 
-def claim_after(previous: Segment, keyring: Keyring, *, owner: str) -> Segment:
+def claim_after(previous: Segment, keyring: Keyring, *, owner: str, is_forced: bool = False) -> Segment:
     """Return the claim of a promotion, which needs no new base; raises like `next_segment`.
 
     It restores the same state as `previous`. No log continues at its position, so the owner's next segment is a reset.
     """
     header = _continued(previous, None)
     last, claims = structs.replace(header.last, digest=b""), (*header.claims, header.number)
-    header = structs.replace(header, owner=owner, claims=claims, last=last, keyrings=None)
+    header = structs.replace(header, owner=owner, claims=claims, last=last, is_forced=is_forced)
     return Segment(encode_segment(header, [], keyring), header.number)
 
 
@@ -265,6 +267,8 @@ def _continued(previous: Segment | None, base: Base | None) -> Header:
         after_index=old.last.index,
         since_ns=old.until_ns,
         key_term=max(old.next_key_term, base.key_term),
+        keyrings=None,
+        is_forced=False,
     )
 
 

@@ -290,5 +290,6 @@ async def test_a_forced_promotion_stops_the_others_before_its_base_is_uploaded(t
 
         await old.status(mode="secondary")
         await other.status(superseded=True)
+        assert (await archive_of(new).head()).header.is_forced
         released.set()
         await other.follow(new)

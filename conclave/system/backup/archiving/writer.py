@@ -262,7 +262,7 @@ class Writer:
             if tip.header.next_key_term != tip.header.key_term or not tip.is_authentic(keyring):
                 return
             await self._confirmed_date_ns()
-            self._chain.unsent.append(claim_after(tip, keyring, owner=owner))
+            self._chain.unsent.append(claim_after(tip, keyring, owner=owner, is_forced=True))
             await self._send()
 
     async def _catch_up(self, *, is_forced: bool) -> None:

@@ -19,6 +19,7 @@ from conclave.system.backup.snapshots import Snapshots
 from conclave.system.replication.records import Progress, idle_reason, read_progress, read_upstream
 
 if TYPE_CHECKING:
+    from conclave.system.backup.archiving.status import Status
     from conclave.system.replication.follower import Follower
 
 NOT_A_SECONDARY: Final = "this cluster is not a DR secondary"
@@ -85,18 +86,21 @@ class Replication:
             assert follower.promoted_at is not None, "any other outcome is an error"
             return follower.promoted_at, warning
 
-    def status(self) -> dict[str, Any]:
+    async def status(self) -> dict[str, Any]:
         """Describe the replication, on the active node. Clients without a token can read this."""
-        vault, role = self.vault, self.vault.role
-        view = vault.view(vault.serving_keys(), vault.store.reading())
+        archiver, role = self.archives.archiver, self.vault.role
+        written = await archiver.status(role.archive) if archiver and role.is_primary else None
+        role = self.vault.role  # It may have changed meanwhile.
         if not (role.is_primary or role.is_secondary):
             return {"mode": role.mode.value}
         common = {"mode": role.mode.value, "cluster_id": role.cluster_id, "archive": role.archive}
-        return common | (self._primary_status(view) if role.is_primary else self._secondary_status(view))
+        return common | (self._primary_status(written) if role.is_primary else self._secondary_status())
 
-    def _primary_status(self, view: StateView) -> dict[str, Any]:
-        archiver = self.archives.archiver
-        status = archiver.known_status(self.vault.role.archive) if archiver else None
+    def _view(self) -> StateView:
+        return self.vault.view(self.vault.serving_keys(), self.vault.store.reading())
+
+    def _primary_status(self, status: "Status | None") -> dict[str, Any]:
+        view = self._view()
         head = status.head if status else None
         fault = self.vault.health.message(Check.ARCHIVE) if status and status.state != "running" else ""
         return {
@@ -107,7 +111,8 @@ class Replication:
             "reason": fault or ("" if head else END_UNKNOWN),
         }
 
-    def _secondary_status(self, view: StateView) -> dict[str, Any]:
+    def _secondary_status(self) -> dict[str, Any]:
+        view = self._view()
         progress, upstream, idle = read_progress(view), read_upstream(view), idle_reason(view)
         fault = self._follower.fault if self._follower else ""
         return position_of(progress) | {
@@ -122,7 +127,7 @@ class Replication:
         }
 
     def _gauge(self, read: Callable[[dict[str, Any]], float]) -> Callable[[], dict[str, float]]:
-        return lambda: {self.vault.role.archive: read(self.status())} if self._leads_secondary else {}
+        return lambda: {self.vault.role.archive: read(self._secondary_status())} if self._leads_secondary else {}
 
 
 def position_of(progress: Progress) -> dict[str, Any]:

@@ -25,19 +25,19 @@ class ReplicationOperations(Engine):
     replication: Replication
 
     @operation("replication/status", read=True, writes=True, authenticated=False)
-    def replication_status(self, ctx: Context) -> Response:
+    async def replication_status(self, ctx: Context) -> Response:
         """Show the status of each kind of replication. Performance replication is always disabled."""
         del ctx
-        status, disabled = self.replication.status(), {"mode": "disabled"}
+        status, disabled = await self.replication.status(), {"mode": "disabled"}
         return Response(status if status == disabled else {"dr": status, "performance": disabled})
 
     @operation("replication/dr/status", read=True, writes=True, authenticated=False)
-    def read_dr_status(self, ctx: Context) -> Response:
+    async def read_dr_status(self, ctx: Context) -> Response:
         """Show this cluster's role, its position in the archive, and its lag."""
         del ctx
-        return Response(self.replication.status())
+        return Response(await self.replication.status())
 
-    @operation("replication/dr/secondary/promote", update=Promotion)
+    @operation("replication/dr/secondary/promote", update=Promotion, calls_outside=True)
     async def promote_secondary(self, ctx: RequestContext, body: Promotion) -> Response:
         """Replay the archive to its end, claim it, and start to serve as the primary."""
         progress, warning = await self.replication.promote(is_forced=body.force)

@@ -37,7 +37,7 @@ async def test_a_promotion_replays_to_the_end_and_adds_a_key_term(tmp_path):
 
         promoted = await standby.dr(PROMOTE)
 
-        assert promoted["last_remote_wal"] == demoted["last_dr_wal"]
+        assert promoted["last_remote_wal"] == demoted["last_dr_wal"] < (await standby.status())["last_dr_wal"]
         assert (await secondary.get("last"), (await secondary.read("sys/key-status"))["term"]) == ("value", term + 1)
         await secondary.archived()
         await primary.status(superseded=True)

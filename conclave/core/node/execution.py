@@ -34,7 +34,7 @@ from conclave.core.node.runner import Runner
 from conclave.core.prepared import receipts
 from conclave.core.request import outcomes, wrapping
 from conclave.core.request.outcomes import LOST_IN_THE_MIDST, Outcome
-from conclave.core.request.request_audit import RequestAudit
+from conclave.core.request.request_audit import RequestAudit, SecondaryAudit
 from conclave.core.state.state_machine import ProposalResult, result_of
 from conclave.core.threads.pool import NODE, Requester, Threads
 from conclave.sdk.engine import Later, MountContext, Operation, Request, Response, Step
@@ -103,7 +103,7 @@ class Execution(Executor, Runtime):
             node.store.close_entry()
         request = routed
         attempt = Attempt(request_id, node.leading_term, is_confidential=bool(view.namespace.seal_ids))
-        audit = RequestAudit(self._runner.broker)
+        audit = (SecondaryAudit if pipeline.planner.is_secondary else RequestAudit)(self._runner.broker)
         done = partial(self._record, request, audit, done)
         result: Outcome | Later
         try:

@@ -12,7 +12,7 @@ from conclave.core.node.runner import Runner
 from conclave.core.node.writes import Writes
 from conclave.core.request.authorization import NeedsLeader
 from conclave.core.request.outcomes import Done, Outcome
-from conclave.core.request.request_audit import RequestAudit
+from conclave.core.request.request_audit import RequestAudit, SecondaryAudit
 from conclave.core.request.wrapping import is_wrappable
 from conclave.core.state.view import StateView
 from conclave.sdk.engine import Later, Match, Request, Response
@@ -43,7 +43,7 @@ class LocalOperations:
         """Serve an operation of an unsealed node. One without a token has no audit records."""
         runner = self._runner
         if plan.is_authenticated:
-            audit = RequestAudit(runner.broker)
+            audit = (SecondaryAudit if self._node.role.is_secondary else RequestAudit)(runner.broker)
             runner.respond(request, self._serve_latest(plan, request, audit), partial(runner.record, audit, done))
         else:
             runner.respond(request, self._node.pipeline.perform(plan, request, view, None), done)

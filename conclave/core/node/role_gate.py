@@ -59,6 +59,7 @@ class RoleGate:
             return
         if role != node.role:
             node.role, node.pipeline.planner.is_secondary = role, role.is_secondary
+            node.store.has_role = role != Role()
             node.publish(Event.RULES_OUTDATED)
             self._consider_jobs()
             node.publish(Event.RULES_CHANGED)

@@ -31,6 +31,7 @@ from conclave.core.request.observer import Handled, Observer
 from conclave.core.request.planning import Planner
 from conclave.core.request.request_audit import Audit
 from conclave.core.routing.engines import Engines
+from conclave.core.state.role import STATUS_PATHS
 from conclave.core.state.view import Limits, StateView
 from conclave.core.tokens.store import TokenRecord
 from conclave.sdk.connectors.deadlines import time_limit
@@ -130,6 +131,8 @@ class Pipeline:
         return self.perform(plan, request, view, token, attempt)
 
     def _authorize(self, plan: Plan, request: Request, view: StateView, audit: Audit) -> TokenRecord | None:
+        if not plan.is_authenticated and request.path in STATUS_PATHS and not request.wrap_ttl_seconds:
+            return None
         describe = partial(self.authorizer.subject, plan, request, view)
         try:
             if self.observer is None:

@@ -59,8 +59,11 @@ class Planner:
 
     def route(self, request: Request, root: StateView) -> tuple[Plan, Request, StateView]:
         """Return the plan of a request, the request with its path within its namespace, and that namespace's records."""
-        if self.is_secondary and (disabled := _disabled_on_secondary(request)):
-            return disabled, request, root
+        if self.is_secondary:
+            if disabled := _disabled_on_secondary(request):
+                return disabled, request, root
+            if request.path in OPERATION_TOKEN_PATHS and not (request.needs_token or request.namespace):
+                return structs.replace(self.plan(request, root), is_authenticated=False), request, root
         if not request.namespace:
             plan = self.plan(request, root)
             if not plan.may_leave or (plan.location.mount and not namespace_routing.target_id(request, request.path)):
@@ -88,8 +91,7 @@ class Planner:
             plan = self._plan_like_another(request, view)
             if self._doorkeeper.has_seen(key):
                 self._caches.keep_plan(key, view, plan)
-        open_paths = OPERATION_TOKEN_PATHS if self.is_secondary else self.open_paths
-        if request.path in open_paths and not (request.needs_token or view.namespace.id):
+        if request.path in self.open_paths and not (request.needs_token or view.namespace.id):
             plan = structs.replace(plan, is_authenticated=False)
         if request.wrap_ttl_seconds or request.is_for_leader:
             return self._for_leader(plan, request)

@@ -3,6 +3,8 @@
 If the request is denied, both records have the reason. `core/audit` has their format and the devices.
 """
 
+import contextlib
+import logging
 from collections.abc import Callable
 from types import MappingProxyType
 from typing import Protocol, TypeAlias
@@ -13,8 +15,10 @@ from conclave.core.audit.broker import AuditBroker, Lines
 from conclave.core.audit.records import Subject
 from conclave.core.request.outcomes import Outcome
 from conclave.core.tokens.store import TokenRecord
-from conclave.sdk.engine import Response
+from conclave.sdk.engine import Operation, Response
 from conclave.sdk.errors import RequestError, forget_frames
+
+log = logging.getLogger(__name__)
 
 Describe: TypeAlias = Callable[[TokenRecord | None], Subject]
 """Collects the data of a request's records. That costs time, so it is only called if there are audit devices."""
@@ -81,3 +85,28 @@ class ReadAudit(RequestAudit):
     @override
     def authorized(self, describe: Describe, token: TokenRecord | None) -> None:
         self._describe, self.subject, self.began_ns = describe, describe(token), self._broker.now_ns()
+
+
+class SecondaryAudit(RequestAudit):
+    """For a secondary, which has no devices: the server's log names who writes.
+
+    A promotion opens the devices, so it gets both records at its end. A failing device does not change its outcome.
+    """
+
+    @override
+    def authorized(self, describe: Describe, token: TokenRecord | None) -> None:
+        self.subject = describe(token)
+        request = self.subject.request
+        if token is not None and request.operation in (Operation.UPDATE, Operation.DELETE):
+            who = {"display_name": token.display_name, "remote_address": request.remote_address}
+            log.info(
+                "write to a DR secondary", extra={"operation": request.operation.value, "path": request.path} | who
+            )
+
+    @override
+    def recorded(self, outcome: Outcome, lines: Lines = MappingProxyType({})) -> Outcome:
+        if self.subject is not None and self._broker.has_devices:
+            with contextlib.suppress(RequestError):
+                self._broker.request(self.subject)
+                self._broker.response(self.subject, outcome)
+        return super().recorded(outcome)

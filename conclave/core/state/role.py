@@ -44,6 +44,8 @@ SECONDARY_PATHS: Final = (
     "sys/storage/raft/snapshot-auto/status/",
 )
 """Prefixes of the paths that a secondary serves, besides those of a sealed node."""
+STATUS_PATHS: Final = ("sys/replication/status", "sys/replication/dr/status")
+"""Monitors poll these. Like sys/health they have no audit records, whose checkpoints would be writes."""
 OPERATION_TOKEN_PATHS: Final = tuple(
     f"sys/replication/dr/secondary/generate-operation-token/{step}" for step in ("attempt", "update")
 )

@@ -32,6 +32,7 @@ from conclave.cluster.health import Check, Health
 from conclave.cluster.replica import LogPosition, NodeState, Replica, StateMachine
 from conclave.cluster.waiting import to_the_end
 from conclave.core.state.gate import LOOKING_FOR_CLAIM, StateGate
+from conclave.core.state.local_records import REPLICATION_DIRECTORY
 from conclave.core.state.shared_entry import WRITE_BYTES_MAX, SharedEntry, size_of
 from conclave.sdk.errors import Unavailable
 from conclave.storage.barrier.cipher import Barrier
@@ -125,6 +126,7 @@ class ReplicatedState(StateMachine):
         self.on_corruption: Callable[[str], None] = lambda _: None  # gets a finding; an empty one after the repair
         self.on_reloaded: Callable[[], None] = lambda: None  # the state environment is another one
         self.observe_commit: Callable[..., None] | None = None  # `Observer.commit`
+        self.has_role = False  # in replication
         self.check_write: Callable[[Transaction, WriteSet], None] = lambda *_: None  # raises if the role forbids it
         self.advice_on_corruption = WHAT_TO_DO_ABOUT_CORRUPTION
         self.store_fault: Callable[[], str] = lambda: ""
@@ -247,7 +249,8 @@ class ReplicatedState(StateMachine):
         self.gate.require_intact()
         if self._freeze is not None or transaction.is_outdated:
             raise Unavailable(self._freeze_reason)
-        self.check_write(transaction, write_set)
+        if self.has_role or self.overlay.proposes_under(REPLICATION_DIRECTORY):
+            self.check_write(transaction, write_set)
         propose = self._share if may_share and not request_id else self._propose_with
         if self.observe_commit is None:
             propose(transaction.events, write_set, done)

@@ -2,15 +2,17 @@
 
 import asyncio
 import json
+import logging
 
 import pytest
 
 from conclave.core.audit.chain.table import CheckpointTable
 from conclave.core.node import role_gate
-from conclave.core.state.role import DEMOTED, PATH_DISABLED, SECONDARY_PATHS, Mode
+from conclave.core.request.namespace_routing import ONLY_IN_ROOT, is_only_in_root
+from conclave.core.state.role import DEMOTED, OPERATION_TOKEN_PATHS, PATH_DISABLED, SECONDARY_PATHS, Mode
 from conclave.core.state.view import AREA_CLUSTER
 from conclave.sdk.engine import Operation, Response
-from conclave.sdk.errors import InvalidRequest, PermissionDenied, Sealed, Unavailable
+from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied, Sealed, Unavailable
 from conclave.storage.state.writeset import Stage
 from conclave.workers.ipc.config_sync import rules_of
 from tests.support.accounts import Accounts, Outside
@@ -131,6 +133,22 @@ async def test_a_subscription_ends_with_the_demotion_and_resumes_after_a_promoti
         second = await subscribe(fake, last_event_id=first.cursor)
         await put(fake, "b")
         await until(lambda: second.names == ["b"])
+
+
+@on_loop
+async def test_a_namespace_has_no_path_of_replication_or_of_a_secondary():
+    async with started_vault() as fake:
+        data_of(await fake.write("sys/namespaces/team"))
+        routes = [f"sys/{each.pattern}" for each in fake.system.declarations()]
+        assert [each for each in routes if each.startswith(SECONDARY_PATHS) and not is_only_in_root(each)] == []
+        assert ONLY_IN_ROOT in str(await fake.write("team/sys/replication/dr/primary/enable"))
+
+        await demote(fake)
+
+        for path in ("sys/replication/dr/secondary/promote", *OPERATION_TOKEN_PATHS):
+            assert ONLY_IN_ROOT in str(await fake.write(path, namespace="team/"))
+            assert is_disabled(await fake.write(f"team/{path}"))
+        assert isinstance(await fake.read("sys/metrics", namespace="secret/data/"), NotFound)
 
 
 # -- proposals --
@@ -363,7 +381,35 @@ async def test_the_audit_records_of_a_demoted_leader_have_their_checkpoint(tmp_p
         await primary.put("a")
 
         await primary.dr("primary/demote")
-        await secondary.dr("secondary/promote")
+        await secondary.status(last_remote_wal=(await primary.status())["last_dr_wal"])
 
         checkpoints = CheckpointTable(secondary.fake.view()).all()
         assert sum(each.records for each in checkpoints) == len(file.read_text().splitlines())
+
+
+@on_loop
+async def test_a_promotion_is_audited_and_logged(tmp_path, caplog):
+    file, path = tmp_path / "audit.log", "sys/replication/dr/secondary/promote"
+    caplog.set_level(logging.INFO, "conclave.core.request.request_audit")
+    async with paired(tmp_path) as (primary, secondary):
+        await primary.write("sys/audit/file", chained_device(file))
+        await primary.dr("primary/demote")
+
+        await secondary.write(path)
+
+        records = [json.loads(line) for line in file.read_text().splitlines()[-2:]]
+        found = [(each["type"], each["request"]["path"], each["auth"]["display_name"]) for each in records]
+        assert found == [("request", path, "root"), ("response", path, "root")]
+        assert [each.path for each in caplog.records if each.msg == "write to a DR secondary"] == [path]
+
+
+@on_loop
+async def test_a_failing_audit_device_does_not_fail_a_promotion(tmp_path):
+    file = tmp_path / "audit.log"
+    async with paired(tmp_path) as (primary, secondary):
+        await primary.write("sys/audit/file", chained_device(file))
+        await primary.dr("primary/demote")
+        file.unlink()
+        file.mkdir()
+
+        assert (await secondary.dr("secondary/promote"))["last_remote_wal"]

@@ -78,8 +78,8 @@ async def activate(replication: Replication, text: str, mode: Mode) -> Discarded
         head, keyring = await _find_end(archive, token, private_key)
         _require_mode(view := vault.view(vault.serving_keys(), vault.store.reading()), mode)
         if mode is Mode.SECONDARY:
-            number = read_progress(view).number if vault.role.cluster_id == token.cluster_id else 0
-            if not await has_replayed(archive, head, number):
+            followed = read_archives(view)[vault.role.archive].owner
+            if not await has_replayed(archive, head, read_progress(view), followed):
                 discarded = await save_diverged(vault, snapshots, archive, head, keyring)
         await reload(vault, snapshots.spool_directory, archive, head, keyring, finish)
     return discarded

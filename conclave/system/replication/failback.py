@@ -21,14 +21,15 @@ from conclave.core.state.view import StateView
 from conclave.formats.timestamps import rfc3339
 from conclave.sdk.engine import Response
 from conclave.storage.archive.catalog import Archive
-from conclave.storage.archive.segment import Segment
+from conclave.storage.archive.segment import Header, Segment
 from conclave.storage.barrier.keyring import Keyring
-from conclave.storage.errors import StorageError
+from conclave.storage.errors import Corrupt, StorageError
 from conclave.storage.state.event_rows import EVENT_TABLE
 from conclave.system.backup.opening import StateCopy, copy_of, paced
 from conclave.system.backup.setbacks import find_setbacks
 from conclave.system.backup.snapshots import Snapshots
 from conclave.system.replication.loading import fetched, open_state
+from conclave.system.replication.records import Progress
 
 log = logging.getLogger(__name__)
 
@@ -59,10 +60,25 @@ def last_discarded(view: StateView) -> Discarded:
     return read_fixed(view, DISCARDED_KEY, Discarded) or Discarded()
 
 
-async def has_replayed(archive: Archive, head: Segment, number: int) -> bool:
-    """Tell whether each later owner of the archive has replayed a segment. A forced claim is a reset."""
-    later = [await archive.segment(claim) for claim in head.header.claims if claim > number]
-    return 0 < number <= head.header.number and all(claim and not claim.header.is_reset for claim in later)
+async def has_replayed(archive: Archive, head: Segment, progress: Progress, followed: str) -> bool:
+    """Tell whether the archive proves that its owner has had the state at a position. It may have lost that segment.
+
+    Args:
+        followed: the owner at that position.
+    """
+    try:
+        later = [(await archive.require(number)).header for number in head.header.claims if number > progress.claim]
+        if not progress.checksum or not all(map(_follows_a_replay, later)):
+            return False
+        if later[0].previous == progress.checksum if later else head.header.owner == followed:
+            return True  # without that segment, which retention may have deleted
+        return (await archive.require(progress.number)).checksum == progress.checksum
+    except Corrupt:
+        return False
+
+
+def _follows_a_replay(claim: Header) -> bool:
+    return not (claim.is_reset or claim.is_forced)
 
 
 async def save_diverged(
@@ -76,7 +92,8 @@ async def save_diverged(
 
     try:
         claim = await archive.require(head.header.claims[-1])
-        copy, is_exact = await copy_at(claim), not claim.header.is_reset
+        first = await archive.require(claim.header.number + 1) if claim.header.is_forced else claim  # with its state
+        copy, is_exact = await copy_at(first), _follows_a_replay(claim.header)
     except StorageError:
         copy, is_exact = await copy_at(head), False
     try:

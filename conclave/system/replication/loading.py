@@ -28,7 +28,7 @@ from conclave.storage.archive.replay import Replay
 from conclave.storage.archive.segment import Segment
 from conclave.storage.barrier.cipher import Barrier
 from conclave.storage.barrier.keyring import Keyring
-from conclave.storage.errors import UnsupportedFormat
+from conclave.storage.errors import Corrupt, UnsupportedFormat
 from conclave.storage.snapshot.stream import Pairs
 from conclave.storage.state.store import StateReader
 from conclave.system.backup.opening import paced, receive, replaying, unpaced
@@ -122,11 +122,13 @@ async def fetched(
 ) -> AsyncIterator[Replay]:
     """Yield the authenticated state at the end of a segment."""
     store, header = vault.store, last.header
+    if not last.is_authentic(keyring):  # The replay checks another download of it.
+        raise Corrupt(f"segment {header.number} has a wrong tag: it was changed, or written with other keys")
     async with contextlib.aclosing(fetch(archive, Plan(header, header.until_ns, header.last.index))) as pieces:
         file = await receive(vault, pieces, directory)
     try:
         with replaying(vault, file, directory) as replay:
-            async for _ in paced(store, replay.records()):
+            async for _ in unpaced(store, replay.records()):
                 pass
             await store.in_thread(partial(replay.authenticate, keyring))
             if replay.result().version > vault.membership.cluster_version():

@@ -4,9 +4,10 @@ Source: Vault's API page "/sys/replication/dr". The report of discarded writes i
 """
 # ruff: noqa: PLC0415  (most clusters never replicate)
 
+import asyncio
 from typing import Annotated, Final
 
-from msgspec import Meta, Struct
+from msgspec import Meta, Struct, structs
 
 from conclave.core.context.request_context import RequestContext
 from conclave.core.state.role import Mode
@@ -14,9 +15,14 @@ from conclave.sdk.engine import Engine, Feature, Response, operation
 from conclave.sdk.errors import InvalidRequest, Unavailable
 from conclave.sdk.fields.marks import confidential
 from conclave.storage.errors import ObjectStoreError, StorageError
+from conclave.system.backup.archive_settings import read_archives
 from conclave.system.replication.service import Replication
 
 NOT_WRAPPED: Final = "a DR secondary cannot wrap responses"
+OWN_ARCHIVES: Final = (
+    "This cluster had archives: {names}. One with the name or place of the primary's archive is replaced. "
+    "The others continue with the primary's data, and their retention deletes the earlier backups."
+)
 NOT_LOADED: Final = "cannot load the primary's archive, and nothing has changed: {error}"
 
 
@@ -38,13 +44,14 @@ class SecondaryOperations(Engine):
         ctx.require(Feature.REPLICATION)
         return Response({"secondary_public_key": generate_key(self.replication.vault, ctx.view)})
 
-    @operation("replication/dr/secondary/enable", update=Activation, sudo=True)
+    @operation("replication/dr/secondary/enable", update=Activation, sudo=True, calls_outside=True)
     async def enable_secondary(self, ctx: RequestContext, body: Activation) -> Response:
         """Replace all data and tokens of this cluster of one node by the primary's, and follow it. The seal stays."""
-        await self._activate(ctx, body.token, Mode.DISABLED)
-        return Response()
+        if names := sorted(read_archives(ctx.view)):
+            ctx.warn(OWN_ARCHIVES.format(names=", ".join(names)))
+        return Response(warnings=(await self._activate(ctx, body.token, Mode.DISABLED)).warnings)
 
-    @operation("replication/dr/secondary/update-primary", update=Activation, sudo=True)
+    @operation("replication/dr/secondary/update-primary", update=Activation, sudo=True, calls_outside=True)
     async def update_primary(self, ctx: RequestContext, body: Activation) -> Response:
         """Follow another primary. Writes that it lacks are saved as a snapshot, reported and discarded."""
         return await self._activate(ctx, body.token, Mode.SECONDARY)
@@ -62,11 +69,11 @@ class SecondaryOperations(Engine):
 
         if ctx.request.wrap_ttl_seconds:
             raise InvalidRequest(NOT_WRAPPED)
-        try:
-            discarded = await activate(self.replication, token, mode)
+        try:  # A large state takes longer than a request may, so the work goes on.
+            discarded = await asyncio.shield(self.replication.vault.spawn(activate(self.replication, token, mode)))
         except StorageError as error:
             is_transient = isinstance(error, ObjectStoreError) and str(error) != NOT_ALLOWED
             raise (Unavailable if is_transient else InvalidRequest)(NOT_LOADED.format(error=error)) from error
         assert ctx.attempt is not None, "the leader executes writes"
         ctx.attempt.is_concluded = True  # A further step would need the client's token, which the new state may lack.
-        return discarded.response()
+        return structs.replace(discarded, warnings=[*discarded.warnings, *map(str, ctx.warnings)]).response()

@@ -11,7 +11,7 @@ from conclave.sdk.errors import InvalidRequest, PermissionDenied, Unavailable
 from conclave.storage.state.writeset import Stage
 from tests.support.fakes import on_loop, request_for
 from tests.support.replication import DR, paired, sites
-from tests.system.snapshot_files import hold_at
+from tests.system.snapshot_files import come_true, hold_at
 
 
 def local_records(site):
@@ -169,3 +169,25 @@ async def test_of_two_activations_at_once_one_succeeds(tmp_path):
         outcomes = await asyncio.gather(*(west.fake.write(DR + "secondary/enable", fields) for _ in range(2)))
 
         assert sorted(type(each).__name__ for each in outcomes) == ["InvalidRequest", "Response"]
+
+
+@on_loop
+async def test_an_activation_warns_of_the_clusters_own_archives(tmp_path):
+    async with sites(tmp_path) as (east, west):
+        await west.configure_archive(path_prefix=str(tmp_path / "own"))
+
+        response = await west.fake.write(DR + "secondary/enable", {"token": await first_token(east, west)})
+
+        assert "had archives: main" in response.warnings[0]
+        await west.catch_up(east)
+
+
+@on_loop
+async def test_an_activation_outlasts_its_request(tmp_path):
+    async with sites(tmp_path) as (east, west):
+        fields = {"token": await first_token(east, west)}
+
+        async with west.fake.system.replication.paused():
+            assert isinstance(await west.fake.write(DR + "secondary/enable", fields, seconds_max=0.01), Unavailable)
+
+        await come_true(lambda: west.fake.vault.role.is_secondary)

@@ -170,3 +170,20 @@ async def test_archived_writes_that_a_forced_promotion_has_skipped_are_saved(tmp
         await east.follow(west)
 
         assert any(warning.endswith(": secret/skipped") for warning in await warnings_of(east))
+
+
+@on_loop
+async def test_writes_in_segments_that_the_archive_has_lost_are_saved(tmp_path):
+    async with paired(tmp_path) as (east, west):
+        with west.down():
+            kept = set(east.path.glob("*/*.seg"))
+            await east.put("lost")
+            await east.dr("primary/demote")
+            await east.status(lambda it: it["last_remote_time"])
+            for segment in set(east.path.glob("*/*.seg")) - kept:
+                segment.unlink()
+        await west.dr("secondary/promote")
+
+        await east.follow(west)
+
+        assert (await warnings_of(east))[1].endswith(": secret/lost")

@@ -157,10 +157,6 @@ class Archiver:
             async with asyncio.timeout(WAIT_SECONDS_MAX):
                 await asyncio.gather(*(writer.flush() for writer in self.writers.values() if writer.keeps_up))
 
-    def known_status(self, name: str) -> Status | None:
-        """Like `status`, without waiting."""
-        return self.writers[name].status if name in self.writers else None
-
     async def status(self, name: str) -> Status | None:
         """Return the status of an archive, after a brief wait for a new writer; None if there is no writer."""
         writer = self.writers.get(name)

@@ -163,12 +163,12 @@ FIGURES: dict[str, list[float]] = {
     "`sys/capabilities`": [PATHS_MAX],
     "random bytes": [RANDOM_BYTES_MAX],
     "snapshot for a node that is not initialised": [founding.UPLOAD_STEP_BYTES, founding.UPLOAD_STEP_SECONDS_MAX],
-    "[replication](../guides/operate/replication.md)": [SECONDARIES_MAX, OPERATION_TOKENS_MAX],
     "[archives and loaded snapshots](../guides/operate/backups.md)": [
         ARCHIVES_MAX,
         loaded.LOADED_MAX,
         loaded.LIFETIME_SECONDS // 3600,
     ],
+    "[replication](../guides/operate/replication.md)": [SECONDARIES_MAX, OPERATION_TOKENS_MAX],
     "`sys/import`": [
         snapshot_imports.SILENCE_SECONDS_MAX,
         snapshot_imports.REPORT_BYTES_MAX,

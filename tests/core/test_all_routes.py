@@ -100,6 +100,7 @@ OPEN: Final = {
     "sys/internal/ui/token",
     "sys/leader",
     "sys/mfa/validate",
+    "sys/replication/dr/status",
     "sys/replication/status",
     "sys/seal-status",
     "sys/storage/raft/bootstrap/address",

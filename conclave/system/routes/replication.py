@@ -3,12 +3,15 @@
 Source: Vault's API pages "/sys/replication" and "/sys/replication/dr".
 """
 
-from typing import Annotated
+from collections.abc import Callable
+from typing import Annotated, Any
 
 from msgspec import Meta, Struct
 
 from conclave.core.context.request_context import RequestContext
-from conclave.sdk.engine import Context, Engine, Response, operation
+from conclave.core.request.authorization import NeedsLeader
+from conclave.core.state.role import Mode
+from conclave.sdk.engine import Engine, Later, Response, operation
 from conclave.system.replication.service import Replication, position_of
 
 
@@ -24,18 +27,27 @@ class ReplicationOperations(Engine):
     type = "system-replication"
     replication: Replication
 
-    @operation("replication/status", read=True, writes=True, authenticated=False)
-    async def replication_status(self, ctx: Context) -> Response:
+    @operation("replication/status", read=True, authenticated=False)
+    def replication_status(self, ctx: RequestContext) -> Response | Later:
         """Show the status of each kind of replication. Performance replication is always disabled."""
-        del ctx
-        status, disabled = await self.replication.status(), {"mode": "disabled"}
-        return Response(status if status == disabled else {"dr": status, "performance": disabled})
+        return self._status(ctx, lambda status: {"dr": status, "performance": {"mode": "disabled"}})
 
-    @operation("replication/dr/status", read=True, writes=True, authenticated=False)
-    async def read_dr_status(self, ctx: Context) -> Response:
+    @operation("replication/dr/status", read=True, authenticated=False)
+    def read_dr_status(self, ctx: RequestContext) -> Response | Later:
         """Show this cluster's role, its position in the archive, and its lag."""
-        del ctx
-        return Response(await self.replication.status())
+        return self._status(ctx, dict)
+
+    def _status(self, ctx: RequestContext, shape: Callable[[dict[str, Any]], dict[str, Any]]) -> Response | Later:
+        """Without replication, any node responds. With it, only the active node knows the archive."""
+        if self.replication.vault.role.mode is Mode.DISABLED:
+            return Response({"mode": "disabled"})
+        if ctx.attempt is None:
+            raise NeedsLeader
+
+        async def later() -> Response:
+            return Response(shape(await self.replication.status()))
+
+        return later()
 
     @operation("replication/dr/secondary/promote", update=Promotion, calls_outside=True)
     async def promote_secondary(self, ctx: RequestContext, body: Promotion) -> Response:

@@ -11,10 +11,13 @@ from conclave.storage.archive.directory import DirectoryStore
 from conclave.storage.archive.segment import encode_segment
 from conclave.storage.barrier.keyring import Keyring
 from conclave.storage.state.writeset import ENTRY_BYTES_MAX, WriteSet
+from conclave.system.importing import imports
 from conclave.system.replication import follower, replaying
 from conclave.system.replication.records import REVOKED, read_progress
-from tests.support.fakes import on_loop
-from tests.support.replication import DR, Site, paired, sites
+from tests.support.fakes import data_of, on_loop
+from tests.support.replication import Site, paired, sites, switch_over
+from tests.system.ceremony import new_shares, state_of
+from tests.system.importing.test_imports import Translation, start
 from tests.system.snapshot_files import come_true, restore, saved_before
 
 KEY = b"k" * 32
@@ -22,10 +25,8 @@ KEY = b"k" * 32
 
 async def records(site):
     await site.fake.store.flush_up_to(site.fake.overlay.applied_index)
-    local, reader = LocalKeys(site.fake.vault.keys.barrier), site.fake.overlay.open_reader()
-    found = {key: value for key, value in reader.pairs() if key not in local}
-    reader.close()
-    return found
+    local = LocalKeys(site.fake.vault.keys.barrier)
+    return {key: value for key, value in (await state_of(site.fake)).items() if key not in local}
 
 
 async def assert_equal(primary, secondary):
@@ -46,10 +47,25 @@ async def next_file(primary, secondary):
 
 
 @on_loop
-async def test_without_replication_the_status_has_only_the_mode(tmp_path):
-    async with sites(tmp_path, 1) as (site,):
-        assert await site.read(DR + "status", token="") == {"mode": "disabled"}
+async def test_without_replication_a_standby_serves_the_status_itself(tmp_path):
+    async with sites(tmp_path, 1) as (site,), site.standby() as standby:
+        site.fake.replica.handler = None
+
+        assert await standby.read("sys/replication/status", token="") == {"mode": "disabled"}
         assert not site.fake.vault.pipeline.metrics.replication_lag.values
+
+
+@on_loop
+async def test_polling_the_status_writes_nothing(tmp_path):
+    async with paired(tmp_path, 0) as (primary,), primary.standby() as standby:
+        file = tmp_path / "audit.log"
+        await primary.write("sys/audit/file", {"type": "file", "options": {"file_path": str(file)}})
+        before = file.read_bytes(), primary.fake.overlay.applied_index
+
+        for site in (primary, standby):
+            await site.status(mode="primary")
+
+        assert (file.read_bytes(), primary.fake.overlay.applied_index) == before
 
 
 @on_loop
@@ -80,16 +96,56 @@ async def test_writes_deletions_and_rotations_arrive_without_a_reload(tmp_path):
 
 
 @on_loop
-async def test_a_restore_that_drops_a_key_term_arrives(tmp_path):
+async def test_a_restore_that_drops_key_terms_arrives_after_a_pause(tmp_path):
     async with paired(tmp_path) as (primary, secondary):
         content = await saved_before(primary.fake)
         await primary.write("sys/rotate")
         await secondary.catch_up(primary)
 
-        await restore(primary.fake, content)
+        with secondary.down():
+            for _ in range(2):
+                await primary.write("sys/rotate")
+                await primary.archived()
+                await restore(primary.fake, content)
 
         assert await primary.get("a") == "before"
         await assert_equal(primary, secondary)
+
+
+@on_loop
+async def test_an_import_arrives(tmp_path, monkeypatch):
+    monkeypatch.setattr(imports, "translate", Translation())
+    async with paired(tmp_path) as (primary, secondary):
+        data_of(await start(primary.fake))
+
+        await assert_equal(primary, secondary)
+
+
+@on_loop
+async def test_a_secondary_keeps_its_shares_when_the_primary_changes_its_own(tmp_path):
+    async with paired(tmp_path) as (primary, secondary):
+        await new_shares(primary.fake, primary.fake.made.shares_hex)
+        await primary.write("sys/rotate/root")
+        await secondary.catch_up(primary)
+
+        secondary.fake.vault.seal()
+        await primary.put("a")
+        await secondary.fake.unseal()
+
+        await assert_equal(primary, secondary)
+
+
+@pytest.mark.parametrize("ahead", [0, 1])
+@on_loop
+async def test_clusters_whose_clocks_differ_by_an_hour_switch_over_and_back(tmp_path, ahead):
+    async with paired(tmp_path) as (east, west):
+        (east, west)[ahead].fake.clock.now_ns += 3600 * 10**9
+        for old, new in ((east, west), (west, east)):
+            await old.put(old.name)
+            await switch_over(old, new)
+
+            assert await new.get(old.name) == "value"
+            await assert_equal(new, old)
 
 
 @on_loop

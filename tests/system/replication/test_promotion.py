@@ -133,14 +133,17 @@ async def test_a_claim_whose_response_is_lost_counts(tmp_path, monkeypatch):
 
 @on_loop
 async def test_the_next_leader_completes_a_promotion(tmp_path, monkeypatch):
-    async with paired(tmp_path) as (primary, secondary):
+    async with paired(tmp_path, retain=1) as (primary, secondary):
 
         async def deposed(upload):
             secondary.change_leader()
             return await upload
 
-        await primary.put("a")
-        await primary.dr("primary/demote")
+        with secondary.down():
+            for _ in range(2):
+                await primary.next_base()
+                await primary.put("a")
+            await primary.dr("primary/demote")
         around_claim(monkeypatch, deposed)
 
         with pytest.raises(Unavailable):

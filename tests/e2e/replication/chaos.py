@@ -25,6 +25,7 @@ STEPS = (
     "primary/secondary-token",
     "secondary/update-primary",
 )
+UNAVAILABLE = (0, 307, 503)  # On a store, a standby redirects until it has connected to the leader.
 REJECTION = 400, {"errors": ["path disabled in replication DR secondary mode"]}
 
 
@@ -102,7 +103,7 @@ class Run:
             code, response = random.choice(cluster.nodes).request("POST", DR + step, fields, self._tokens[step])
             if code == 200 or (step == PROMOTE and code == 400 and status(cluster)["mode"] == "primary"):
                 return response
-            assert code in (0, 503), (step, response)
+            assert code in UNAVAILABLE, (step, code, response)
             return None
 
         return wait_until(attempt, f"{step} succeeds", poll_seconds=0.1).get("data")
@@ -157,7 +158,7 @@ class Run:
         sent, result = time.time(), node.request(*request)
         if result[0] in (200, 204):
             self._accepted.append((cluster, sent, time.time()))
-        return (503, None) if result == REJECTION else result
+        return (503, None) if result == REJECTION or result[0] in UNAVAILABLE else result
 
     def _check_periods(self):
         for cluster, sent, acknowledged in self._accepted:

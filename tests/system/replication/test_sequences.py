@@ -41,10 +41,10 @@ class Operator:
         self.chooser.choice([self.primary, *self.others]).change_leader()
 
     async def seal(self):
-        fake = self.chooser.choice([self.primary, *self.others]).fake
-        fake.vault.seal()
-        await fake.unseal()
-        fake.replica.lead()
+        site = self.chooser.choice([self.primary, *self.others])
+        site.fake.vault.seal()
+        await site.fake.unseal()
+        site.change_leader()
 
     async def fall_behind_retention(self):
         with self.others[0].down():

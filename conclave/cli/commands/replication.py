@@ -43,7 +43,12 @@ def pair(call: Call) -> int:
     return run.complete(lambda: procedures.pair(run, primary, secondary, archive, name))
 
 
-@command("operator replication switchover [options] SECONDARY-ADDRESS", *_RUN_FLAGS, arguments=(1, 1))
+@command(
+    "operator replication switchover [options] SECONDARY-ADDRESS",
+    Flag("id", "Name of this cluster as a secondary; generated if not set."),
+    *_RUN_FLAGS,
+    arguments=(1, 1),
+)
 def switchover(call: Call) -> int:
     """Swap the roles of this primary and a secondary, without losing a write.
 
@@ -52,9 +57,9 @@ def switchover(call: Call) -> int:
 
         $ conclave operator replication switchover https://west.example.com:8200
     """
-    run = procedures.Run(call)
+    run, name = procedures.Run(call), clean_value(call.flags.text("id"))
     old, new = Cluster(call), Cluster(call, call.argument(0))
-    return run.complete(lambda: procedures.switch_over(run, old, new))
+    return run.complete(lambda: procedures.switch_over(run, old, new, name))
 
 
 @command(

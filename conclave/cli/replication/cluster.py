@@ -1,5 +1,6 @@
 """One cluster, as the routes below sys/replication/dr/ show it."""
 
+from contextlib import suppress
 from http import HTTPStatus
 from typing import Any, Final, NamedTuple
 
@@ -9,6 +10,7 @@ from conclave.cli.settings import bulk_settings
 from conclave.client.api import Client
 from conclave.client.errors import Rejected, ServerError, UsageError
 from conclave.formats.durations import NANOSECONDS
+from conclave.formats.redaction import shown_address
 from conclave.formats.text import clean_value
 
 ROUTES: Final = "sys/replication/dr/"
@@ -43,11 +45,12 @@ class Cluster:
 
     def __init__(self, call: Call, address: str | None = None, token: str = "") -> None:
         settings = bulk_settings(call.client.settings)
-        self.address = settings.address if address is None else clean_value(address)
-        if not self.address.startswith(("https://", "http://", "unix://")):
+        address = settings.address if address is None else clean_value(address)
+        if not address.startswith(("https://", "http://", "unix://")):
             raise UsageError("A cluster's address must look like https://vault.example.com:8200")
+        self.address = shown_address(address)
         self._call = call
-        self._client = Client(settings._replace(address=self.address, token=token or settings.token, namespace=""))
+        self._client = Client(settings._replace(address=address, token=token or settings.token, namespace=""))
 
     def status_fields(self) -> dict[str, Any]:
         fields = self._client.replaced(token="").fetch("GET", ROUTES + "status").get("data")
@@ -72,6 +75,22 @@ class Cluster:
             response = client.fetch("POST", ROUTES + route, fields)
         show_warnings(self._call, response.get("warnings"))
         return response.get("data") or {}
+
+    def promote(self, *, is_forced: bool = False) -> dict[str, Any]:
+        """Return the position of the promotion; empty if the claim of an earlier attempt has just completed it."""
+        try:
+            return self.write("secondary/promote", force=is_forced)
+        except Rejected as error:
+            if error.status >= 500 or self.status().mode != "primary":
+                raise
+            return {}
+
+    def discarded(self) -> Any:
+        """Return the last report of discarded writes; None if there is none, or the token cannot read it."""
+        with suppress(Rejected):
+            if (report := self._client.fetch("GET", ROUTES + "secondary/discarded")["data"])["snapshot"]:
+                return report
+        return None
 
     def only_archive(self) -> str:
         with doing(f"Error listing the archives of {self.address}"):

@@ -16,7 +16,9 @@ from conclave.client.errors import EXIT_OK, NoResponse, OutputOnly, Rejected, Se
 POLL_SECONDS: Final = 0.1
 RETRY_SECONDS: Final = 1.0
 RETRIES_MAX: Final = 30
-"""Enough for a few elections. A longer fault needs the operator."""
+"""Of requests without a response. A cluster that responds may be loading a base, so it gets the whole -timeout."""
+SETTLE_SECONDS_MAX: Final = 10.0
+"""How long a new leader may look for the end of its archive before that counts as a fault."""
 _SWITCHOVER_ROUTES: Final = (
     "primary/demote",
     "secondary/promote",
@@ -43,21 +45,24 @@ class Run:
 
     def complete(self, procedure: Callable[[], None]) -> int:
         """Run a procedure. Once its checks have passed, repeat it after failures that may pass."""
-        retries, end = 0, time.monotonic() + self._timeout_seconds
+        retries, end = 0, 0.0
         while True:
             try:
                 procedure()
             except (ServerError, KeyboardInterrupt) as error:
                 if not self.advice:
                     raise
+                end = end or time.monotonic() + self._timeout_seconds
                 may_pass = isinstance(error, NoResponse) or (isinstance(error, Rejected) and error.status >= 500)
                 if not may_pass or retries == RETRIES_MAX or time.monotonic() > end:
                     self._call.warn(self.advice)
                     raise
                 self.say(f"Retrying: {error.cause if isinstance(error, Rejected) else error}")
-                retries += 1
+                retries += isinstance(error, NoResponse)
                 time.sleep(RETRY_SECONDS)
             else:
+                if not self.advice:
+                    self.say("That was already so; nothing was changed.")
                 return EXIT_OK
 
     def say(self, text: str) -> None:
@@ -76,7 +81,7 @@ class Run:
             self.say(f"Ignored: {problem}")
         if self.is_dry:
             raise OutputOnly("Dry run: nothing was changed.")
-        self.advice = "The command has not finished. Run it again to continue."
+        self.advice = "The command has not finished. It is safe to run it again."
 
     def catch_up(self, secondary: Cluster, segment: int) -> None:
         """Wait until a secondary has applied a segment."""
@@ -92,7 +97,7 @@ class Run:
 
 def pair(run: Run, primary: Cluster, secondary: Cluster, archive: str, name: str) -> None:
     """Let a new cluster, a former primary or the secondary of a former primary follow a primary."""
-    source, target = primary.status(), secondary.status()
+    source, target = _statuses(primary, secondary)
     if source.mode == "secondary":
         raise ServerError(f"{primary.address} is a secondary; -address must name the primary")
     if target.mode == "primary":
@@ -114,12 +119,14 @@ def pair(run: Run, primary: Cluster, secondary: Cluster, archive: str, name: str
         if source.mode == "disabled":
             primary.write("primary/enable", archive=archive)
         _connect(primary, secondary, name)
+    elif report := secondary.discarded():  # The response of an earlier attempt may have been lost.
+        run.say(f"At {report['time']}, {secondary.address} saved its discarded writes in {report['snapshot']}")
     _confirm(run, primary, secondary)
 
 
-def switch_over(run: Run, old: Cluster, new: Cluster) -> None:
+def switch_over(run: Run, old: Cluster, new: Cluster, name: str) -> None:
     """Swap the roles. The promotion waits for the demotion's last segment, so no write is lost."""
-    source, target = old.status(), new.status()
+    source, target = _statuses(old, new)
     if not source.cluster_id or source.cluster_id != target.cluster_id:
         raise ServerError(f"{old.address} and {new.address} are not paired")
     if source.mode == "primary":
@@ -137,11 +144,11 @@ def switch_over(run: Run, old: Cluster, new: Cluster) -> None:
         last = old.write("primary/demote")["last_dr_wal"]
         run.say(f"Demoted {old.address}; its last segment is {last}.")
         run.catch_up(new, last)
-        new.write("secondary/promote")
-        run.say(f"Promoted {new.address}; no write was lost.")
+        if new.promote():
+            run.say(f"Promoted {new.address}; no write was lost.")
     if not source.follows(target):
         run.advice = f"{new.address} is the primary. Run the command again to let {old.address} follow it."
-        _connect(new, old)
+        _connect(new, old, name)
     _confirm(run, new, old)
 
 
@@ -172,8 +179,8 @@ def promote(run: Run, cluster: Cluster, *, is_forced: bool) -> None:
     if status.mode == "secondary":
         if not run.advice:
             _check_promotion(run, cluster, status, is_forced=is_forced)
-        reached = cluster.write("secondary/promote", force=is_forced)
-        if status.secondary_id:
+        reached = cluster.promote(is_forced=is_forced)
+        if reached and status.secondary_id:
             run.say(f"Promoted with all writes until {reached['last_remote_time']}.")
             run.say("Accounts that the former primary created later have no lease; remove them from their systems.")
     run.say(f"{cluster.address} is the primary. Send clients to it, and pair the other clusters with it.")
@@ -185,7 +192,7 @@ def _check_promotion(run: Run, cluster: Cluster, status: Status, *, is_forced: b
         run.say("Later writes are lost unless it can read them from the archive. If the primary works, use switchover.")
     problems = []
     if status.secondary_id and status.reason and not is_forced:
-        problems.append(f"{cluster.address}: {status.reason} (-force promotes without the archive)")
+        problems.append(f"{cluster.address}: {status.reason} (wait if that can pass; -force is for a lost archive)")
     try:
         problems += _problems(run, cluster, cluster.readiness())
     except Rejected as error:
@@ -194,8 +201,17 @@ def _check_promotion(run: Run, cluster: Cluster, status: Status, *, is_forced: b
         elif run.is_dry:
             raise
         else:  # A token that may only promote must be enough.
-            run.say("Plugins and audit devices are not checked: the token may not read sys/replication/dr/readiness.")
+            run.say("Plugins and audit devices are not checked: sys/replication/dr/readiness rejects the token.")
     run.begin(problems)
+
+
+def _statuses(first: Cluster, second: Cluster) -> tuple[Status, Status]:
+    if first.address.rstrip("/") == second.address.rstrip("/"):
+        raise UsageError("-address and the argument name the same cluster")
+    end = time.monotonic() + SETTLE_SECONDS_MAX
+    while (status := first.status()).mode == "primary" and not status.last_dr_wal and time.monotonic() < end:
+        time.sleep(POLL_SECONDS)
+    return status, second.status()
 
 
 def _compare(primary: Cluster, secondary: Cluster) -> tuple[Any, Any]:
@@ -224,12 +240,14 @@ def _faults(cluster: Cluster, status: Status) -> list[str]:
     return [f"{cluster.address}: {status.reason}"] if status.reason else []
 
 
-def _connect(primary: Cluster, secondary: Cluster, name: str = "") -> None:
+def _connect(primary: Cluster, secondary: Cluster, name: str) -> None:
     """Create a pairing. The default name is the same in each attempt, so an unused pairing is replaced."""
     status = secondary.status()
     name = name or status.secondary_id or f"cluster-{secondary.readiness()['consensus_id'][:8]}"
     key = secondary.write("secondary/generate-public-key")["secondary_public_key"]
     token = primary.write("primary/secondary-token", id=name, secondary_public_key=key)["token"]
+    if name != status.secondary_id and status.follows(primary.status()):  # Its old key must get no more keyrings.
+        primary.write("primary/revoke-secondary", id=status.secondary_id)
     secondary.write("secondary/enable" if status.mode == "disabled" else "secondary/update-primary", token=token)
 
 

@@ -1,20 +1,22 @@
 """sys/replication/dr/readiness: the checks of `conclave operator replication`. Not in Vault.
 
 Clusters never connect to each other, so the command reads the requirements of one, and posts them to the other. The active
-node checks its own plugins and configuration; of the other members, it knows only the announced conditions.
+node checks only its own plugins, files and configuration.
 """
 
 import asyncio
 import os
-from collections.abc import Iterator, Mapping
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct, structs
 
-from conclave.cluster.health import Check
-from conclave.core.audit.broker import DEVICES_MAX, AuditTable
-from conclave.core.audit.file_device import DISCARD, STANDARD_STREAMS
+from conclave.core.audit.broker import DEVICES_MAX, PROBE_SECONDS_MAX, AuditTable, open_device
+from conclave.core.audit.devices import DeviceBusy, DeviceFailed
+from conclave.core.audit.file_device import DISCARD, STANDARD_STREAMS, check_file
 from conclave.core.audit.options import destination
 from conclave.core.context.request_context import RequestContext
 from conclave.core.request.namespace_routing import open_namespaces
@@ -27,7 +29,7 @@ from conclave.system.lifecycle import Lifecycle
 from conclave.system.routes.plugins import AT_ONCE, KINDS
 
 PLUGINS_MAX: Final = 1024
-_AUDIT_CONDITIONS: Final = (Check.AUDIT.label, Check.AUDIT_DEVICE.label)
+POLL_SECONDS: Final = 0.05
 
 
 class Requirements(Struct):
@@ -35,7 +37,7 @@ class Requirements(Struct):
 
     cluster_version: Annotated[int, Meta(description="The lowest protocol version that reads the data.")] = 0
     plugins: Annotated[list[str], Meta(description="Those in use, such as `auth/jwt`.")] = []
-    audit_files: Annotated[list[str], Meta(description="The files of the audit devices.")] = []
+    audit_files: Annotated[list[str], Meta(description="The files of the audit devices from the API.")] = []
     audit_blocks: Annotated[list[str], Meta(description="The paths of the devices from the configuration.")] = []
 
 
@@ -50,10 +52,11 @@ class ReadinessOperations(Engine):
     async def read_readiness(self, ctx: RequestContext) -> Response:
         """Show the `requirements` of this cluster's data, and the `problems` that it would have as the primary."""
         devices = AuditTable(ctx.view.area(AREA_AUDIT)).all()
+        from_api = [device for device in devices if not device.is_declared]
         own = Requirements(
             cluster_version=self.lifecycle.vault.membership.cluster_version(),
             plugins=await _plugins_in_use(ctx.view),
-            audit_files=[destination("file", device.options) for device in devices if device.type == "file"],
+            audit_files=[destination("file", device.options) for device in from_api if device.type == "file"],
             audit_blocks=[device.path for device in devices if device.is_declared],
         )
         return Response(await self._readiness(ctx.view, own) | {"requirements": structs.asdict(own)})
@@ -71,9 +74,7 @@ class ReadinessOperations(Engine):
         membership = self.lifecycle.vault.membership
         problems = list(self._node_problems(needed))
         problems += [problem for plugin in needed.plugins if (problem := await _plugin_problem(view, plugin))]
-        for name in needed.audit_files:
-            if not await asyncio.to_thread(_is_writable, name):
-                problems.append(f"the active node cannot write the audit log {name!r}")
+        problems += await self._audit_problems(view, needed)
         return {
             "cluster_version": membership.cluster_version(),
             "consensus_id": membership.cluster_id,
@@ -89,11 +90,29 @@ class ReadinessOperations(Engine):
             yield f"the cluster version is {version}, but the data needs {needed.cluster_version}; upgrade all nodes"
         if vault.jobs.is_paused:
             yield "the active node has pause_jobs, so it would neither revoke leases nor write the archive"
-        declared = {block["path"].strip("/") + "/" for block in self.sanitized_config.get("audit", ())}
-        for path in sorted(set(needed.audit_blocks) - declared):
-            yield f"the active node has no audit block for {path!r}, so a promotion would remove that device"
-        for peer in vault.membership.peers():
-            yield from (f"{peer.node_id}: {each.message}" for each in peer.conditions if each.name in _AUDIT_CONDITIONS)
+
+    async def _audit_problems(self, view: StateView, needed: Requirements) -> list[str]:
+        """A secondary opens no device. Its promotion opens those from the API, and those of its own configuration."""
+        blocks = {
+            block["path"].strip("/") + "/": (block["type"], block["options"])
+            for block in self.sanitized_config.get("audit", ())
+        }
+        stored = AuditTable(view.area(AREA_AUDIT)).all()
+        devices = blocks | {each.path: (each.type, each.options) for each in stored if not each.is_declared}
+        forbidden = self.lifecycle.vault.audit_broker.forbidden
+        problems = [
+            f"the active node has no audit block for {path!r}, so a promotion would remove that device"
+            for path in needed.audit_blocks
+            if path not in blocks
+        ]
+        for path, device in devices.items():
+            try:
+                await asyncio.wait_for(asyncio.to_thread(_try_device, *device, forbidden), 2 * PROBE_SECONDS_MAX)
+            except (DeviceFailed, InvalidRequest, OSError) as error:
+                problems.append(f"the audit device {path!r} fails on the active node: {str(error) or 'it hangs'}")
+        files = sorted(set(needed.audit_files) - {destination(*device) for device in devices.values()})
+        unusable = [name for name in files if not await asyncio.to_thread(_is_writable, name)]
+        return problems + [f"the active node cannot write the audit log {name!r}" for name in unusable]
 
 
 async def _plugins_in_use(root: StateView) -> list[str]:
@@ -126,6 +145,20 @@ async def _plugin_problem(view: StateView, plugin: str) -> str:
     except (RequestError, ModuleNotFoundError) as error:
         return f"{plugin}: {error}".replace("this node", "the active node")
     return ""
+
+
+def _try_device(kind: str, options: Mapping[str, str], forbidden: Sequence[Path]) -> None:
+    """Check a file, or connect to a socket. A test record would break a chain, so nothing is written."""
+    if kind == "file":
+        check_file(destination(kind, options), options.get("prefix", "").encode(), forbidden)
+        return
+    with closing(open_device(kind, options, forbidden, PROBE_SECONDS_MAX)) as device:
+        for _ in range(round(PROBE_SECONDS_MAX / POLL_SECONDS)):
+            with suppress(DeviceBusy):
+                device.check(has_failed=False)
+                return
+            time.sleep(POLL_SECONDS)
+    raise TimeoutError
 
 
 def _is_writable(name: str) -> bool:

@@ -1,0 +1,250 @@
+"""`operator replication` with clusters in memory. tests/e2e/replication/test_guide.py uses real servers."""
+
+import asyncio
+import json
+from urllib.parse import urlsplit
+
+import pytest
+
+from conclave.api.protocol.envelope import respond
+from conclave.cli.replication import procedures
+from conclave.client.connection import Reply, Transport
+from conclave.client.errors import NoResponse
+from conclave.sdk.engine import Operation
+from conclave.testing.vault import request_for
+from tests.support.fakes import on_loop
+from tests.support.replication import DR, paired, sites
+from tests.system.replication.test_failback import split_brain
+
+EAST, WEST, NORTH = (f"http://{name}.invalid" for name in ("east", "west", "north"))
+PAIRING = ["primary/enable", "secondary/generate-public-key", "primary/secondary-token", "secondary/enable"]
+SWITCHOVER = ["primary/demote", "secondary/promote", *PAIRING[1:3], "secondary/update-primary"]
+
+
+class Terminal:
+    """Runs commands at the first of some clusters, with its root token.
+
+    Attributes:
+        changes: the routes of replication that were written.
+        failures: by route, an error that replaces its next response.
+        edits: by cluster and route, fields that replace those of the response.
+    """
+
+    def __init__(self, shell):
+        self.changes, self.failures, self.edits = [], {}, {}
+        self._shell = shell
+
+    async def __call__(self, clusters, line, token="", stdin=""):
+        self._sites, self._loop = {site.name: site for site in clusters}, asyncio.get_running_loop()
+        self._shell.set(BAO_ADDR=f"http://{clusters[0].name}.invalid", BAO_TOKEN=token or clusters[0].fake.root)
+        return await asyncio.to_thread(self._shell, "operator", "replication", *line.split(), stdin=stdin)
+
+    def request(self, sent, *_, **__):
+        url = urlsplit(sent.url)
+        name, path = url.hostname.removesuffix(".invalid"), url.path.removeprefix("/v1/")
+        if name not in self._sites:
+            raise NoResponse(sent.method, sent.url, "connection refused")
+        operation = Operation.LIST if url.query else Operation.READ if sent.method == "GET" else Operation.UPDATE
+        fields, token, route = json.loads(sent.body or "null"), sent.headers.get("X-Vault-Token", ""), path[len(DR) :]
+        asked = self._sites[name].fake.ask(operation, path + "/" * bool(url.query), fields, token=token)
+        outcome = asyncio.run_coroutine_threadsafe(asked, self._loop).result()
+        self.changes += [route] * (route in PAIRING + SWITCHOVER)
+        if route in self.failures:
+            raise self.failures.pop(route)
+        if (name, route) in self.edits:
+            outcome.data.update(self.edits[name, route])
+        response = respond(request_for(operation, path), outcome)
+        return Reply(response.status, body=response.body)
+
+
+@pytest.fixture
+def run(shell, monkeypatch):
+    terminal = Terminal(shell)
+    monkeypatch.setattr(Transport, "request", terminal.request)
+    monkeypatch.setattr(procedures, "POLL_SECONDS", 0.005)
+    monkeypatch.setattr(procedures, "RETRY_SECONDS", 0.02)
+    return terminal
+
+
+async def token_with(clusters, path, *capabilities):
+    policy = f'path "{DR}{path}" {{ capabilities = {json.dumps(capabilities)} }}'
+    await clusters[0].write("sys/policies/acl/dr", {"policy": policy})
+    created = await clusters[0].fake.write("auth/token/create", {"policies": ["dr"]})
+    await clusters[1].catch_up(clusters[0])
+    return created.auth.client_token
+
+
+@pytest.mark.parametrize("route", PAIRING)
+@on_loop
+async def test_an_interrupted_pairing_continues_and_leaves_one_pairing(run, tmp_path, route):
+    async with sites(tmp_path) as both:
+        await both[0].configure_archive()
+        await both[1].fake.delete("sys/mounts/secret")
+        run.failures[route], pasted = KeyboardInterrupt(), f"\ufeff {both[1].fake.root}\r\n"
+
+        first, second = [await run(both, f"pair -secondary-token=- {WEST}", stdin=pasted) for _ in range(2)]
+
+        assert (first.code, second.code) == (130, 0), (first, second)
+        assert "run it again" in first.err
+        name = (await both[1].status(state="stream-wals"))["secondary_id"]
+        assert (await both[0].status())["known_secondaries"] == [name]
+
+
+@on_loop
+async def test_a_pairing_says_what_is_wrong_before_it_changes_anything(run, tmp_path):
+    async with sites(tmp_path) as both:
+        own = f"-secondary-token={both[1].fake.root} {WEST}"
+        assert "has no archive" in (await run(both, f"pair {own}")).err
+        await both[0].configure_archive()
+
+        assert "-secondary-token" in (await run(both, f"pair {WEST}")).err
+        assert "the same cluster" in (await run(both, f"pair {EAST}:8200")).err
+        assert "connection refused" in (await run(both, f"pair {NORTH}")).err
+        assert "must look like https://" in (await run(both, "pair west")).err
+        assert "-timeout must be positive" in (await run(both, f"pair -timeout=0 {own}")).err
+        assert "which would be lost" in (await run(both, f"pair {own}")).err
+        assert "Dry run" in (await run(both, f"pair -ignore-checks -dry-run {own}")).out
+        assert "are not paired" in (await run(both, f"switchover {WEST}")).err
+        assert "is not a secondary" in (await run(both, "promote")).err
+        async with both[1].standby():
+            assert "must have a single node" in (await run(both, f"pair -ignore-checks {own}")).err
+        assert run.changes == []
+
+
+@on_loop
+async def test_a_new_name_revokes_the_old_pairing(run, tmp_path):
+    async with paired(tmp_path) as both:
+        assert (await run(both, f"pair -id=other {WEST}")).code == 0
+
+        assert (await both[0].status())["known_secondaries"] == ["other"]
+        await both[1].catch_up(both[0])
+
+
+@on_loop
+async def test_wrong_addresses_and_dry_runs_change_no_role(run, tmp_path):
+    async with paired(tmp_path, secondaries=2) as three:
+        assert "must name the primary" in (await run(three, f"pair -address={WEST} {EAST}")).err
+        assert "is a primary" in (await run(three, f"pair {EAST}:8200")).err
+        assert "already replicates" in (await run(three, f"pair -archive=other {WEST}")).err
+        assert "is not the primary" in (await run(three, f"switchover -address={WEST} {NORTH}")).err
+        assert "nothing was changed" in (await run(three, f"switchover -address={WEST} {EAST}")).out
+        assert "hidden" not in (await run(three, "status http://user:hidden@west.invalid")).out
+        assert "the same cluster" in (await run(three, f"switchover {EAST}")).err
+        assert "afterwards: north" in (await run(three, f"switchover -dry-run {WEST}")).out
+        assert "has all writes until 20" in (await run(three, f"promote -dry-run -address={WEST}")).out
+        assert run.changes == []
+
+
+@pytest.mark.parametrize("route", SWITCHOVER)
+@on_loop
+async def test_an_interrupted_switchover_continues(run, tmp_path, route):
+    async with paired(tmp_path) as both:
+        await both[0].put("last")
+        run.failures[route] = KeyboardInterrupt()
+
+        first, second = [await run(both, f"switchover {WEST}") for _ in range(2)]
+
+        assert (first.code, second.code) == (130, 0), (first, second)
+        assert await both[1].get("last") == "value"
+        await both[0].catch_up(both[1])
+
+
+@on_loop
+async def test_a_switchover_survives_the_loss_of_each_response(run, tmp_path):
+    async with paired(tmp_path) as both:
+        run.failures = {route: NoResponse("POST", route, "EOF") for route in SWITCHOVER}
+
+        done = await run(both, f"switchover {WEST}")
+
+        assert (done.code, run.failures) == (0, {}), done
+        assert f"{WEST} is the primary, and {EAST} follows it" in done.out
+
+
+@pytest.mark.parametrize(
+    ("where", "fields", "message"),
+    [
+        (("east", "status"), {"reason": "the bucket is gone"}, "the bucket is gone"),
+        (("west", "status"), {"last_remote_wal": 0}, "still catching up"),
+        (("west", "readiness"), {"cluster_version": 999}, "upgrade it first"),
+        (("east", "readiness"), {"requirements": {"plugins": ["auth/other"]}}, 'the plugin "other"'),
+    ],
+)
+@on_loop
+async def test_a_failed_check_prevents_the_demotion(run, tmp_path, where, fields, message):
+    async with paired(tmp_path) as both:
+        run.edits[where] = fields
+
+        done = await run(both, f"switchover -timeout=50ms {WEST}")
+
+        assert (done.code, run.changes) == (2, [])
+        assert message in done.err
+
+
+@on_loop
+async def test_a_token_that_could_not_finish_a_switchover_does_not_start_it(run, tmp_path):
+    async with paired(tmp_path) as both:
+        done = await run(both, f"switchover {WEST}", await token_with(both, "readiness", "read", "update", "sudo"))
+
+        assert f"capabilities for {DR}secondary/promote" in done.err
+        assert run.changes == []
+
+
+@on_loop
+async def test_a_secondary_without_the_last_segment_is_not_promoted_and_the_old_primary_can_return(run, tmp_path):
+    async with paired(tmp_path) as both:
+        run.edits["east", "primary/demote"] = {"last_dr_wal": 999}
+
+        stuck = await run(both, f"switchover -ignore-checks -timeout=50ms {WEST}")
+        assert run.changes == ["primary/demote"]
+        assert f"promote -address={EAST}" in stuck.err
+        results = [await run(both, line) for line in ("promote", f"pair {WEST}")]
+
+        assert [each.code for each in results] == [0, 0], results
+        await both[0].put("again")
+        await both[1].catch_up(both[0])
+
+
+@on_loop
+async def test_a_promotion_needs_only_its_own_path_and_the_other_clusters_are_paired_again(run, tmp_path):
+    async with paired(tmp_path, secondaries=2) as three:
+        line = f"promote -address={WEST} -dr-token={await token_with(three, 'secondary/promote', 'update')}"
+        with three[0].down():
+            first, second = [await run(three, line, "expired") for _ in range(2)]
+
+        assert (first.code, second.code, run.changes) == (0, 0, ["secondary/promote"]), first
+        assert "are not checked" in first.out
+        for site, address in ((three[0], EAST), (three[2], NORTH)):
+            await site.status(superseded=True)
+            assert "Another cluster" in (await run(three, f"promote -address={address}")).err
+            assert (await run(three, f"pair -address={WEST} {address}")).code == 0
+            await site.catch_up(three[1])
+
+
+@on_loop
+async def test_a_failback_names_its_snapshot_although_the_response_is_lost(run, tmp_path):
+    async with paired(tmp_path) as both:
+        async with split_brain(*both):
+            await both[0].put("unarchived")
+        run.failures["secondary/update-primary"] = NoResponse("POST", EAST, "EOF")
+
+        done = await run(both, f"pair -address={WEST} {EAST}")
+
+        assert done.code == 0, done
+        assert next(both[0].path.glob("*discarded*")).name in done.out
+
+
+@on_loop
+async def test_the_status_shows_the_reachable_clusters_and_fails_for_the_others(run, tmp_path):
+    async with paired(tmp_path) as both:
+        own, listed = await run(both, "status -format=json"), await run(both, f"status {EAST} {WEST} {NORTH}")
+
+    assert (own.code, json.loads(own.out)[0]["known_secondaries"]) == (0, ["west"])
+    assert [line.split()[1] for line in listed.out.splitlines()[2:]] == ["primary", "secondary", "unknown"]
+    assert (listed.code, "connection refused" in listed.err) == (2, True)
+
+
+@pytest.mark.parametrize("line", ["list-peers {}", "remove-peer {} a", "autopilot state {}"])
+def test_the_raft_commands_send_the_operation_token(shell, line):
+    shell("operator", "raft", *line.format("-dr-token=hvs.operation").split())
+
+    assert shell.server.seen[0].headers["X-Vault-Token"] == "hvs.operation"

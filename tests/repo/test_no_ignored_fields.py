@@ -18,8 +18,7 @@ from tests.clients import client
 from tests.support.source import source_files
 
 WITHOUT_ITS_CASE = {
-    "drsecondarycode": "a status code for a kind of node that this server has not",
-    "performancestandbycode": "as above",
+    "performancestandbycode": "a status code for a kind of node that this server has not",
     "sync": "a revocation is complete when the response is sent, which is what both values allow",
 }
 

@@ -14,6 +14,7 @@ from conclave.sdk.engine import Operation
 from conclave.testing.vault import request_for
 from tests.support.fakes import on_loop
 from tests.support.replication import DR, paired, sites
+from tests.system.backup.archiving.test_writer import stall
 from tests.system.replication.test_failback import split_brain
 
 EAST, WEST, NORTH = (f"http://{name}.invalid" for name in ("east", "west", "north"))
@@ -109,6 +110,23 @@ async def test_a_pairing_says_what_is_wrong_before_it_changes_anything(run, tmp_
         async with both[1].standby():
             assert "must have a single node" in (await run(both, f"pair -ignore-checks {own}")).err
         assert run.changes == []
+
+
+@on_loop
+async def test_a_repeated_pairing_waits_for_the_load_of_the_first(run, tmp_path, monkeypatch):
+    async with sites(tmp_path) as both:
+        await both[0].become_primary()
+        token, line = await both[0].token_for(both[1]), f"-id=west -secondary-token={both[1].fake.root} {WEST}"
+        reached, released = stall(monkeypatch, "head")
+        first = asyncio.create_task(both[1].dr("secondary/enable", token=token))
+        await reached.wait()
+
+        assert "still in progress" in (await run(both, f"pair -ignore-checks -timeout=50ms {line}")).out
+        released.set()
+        await first
+
+        assert (await run(both, f"pair {line}")).code == 0
+        assert "primary/secondary-token" not in run.changes
 
 
 @on_loop

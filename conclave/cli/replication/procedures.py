@@ -17,8 +17,6 @@ POLL_SECONDS: Final = 0.1
 RETRY_SECONDS: Final = 1.0
 RETRIES_MAX: Final = 30
 """Of requests without a response. A cluster that responds may be loading a base, so it gets the whole -timeout."""
-SETTLE_SECONDS_MAX: Final = 10.0
-"""How long a new leader may look for the end of its archive before that counts as a fault."""
 _SWITCHOVER_ROUTES: Final = (
     "primary/demote",
     "secondary/promote",
@@ -208,10 +206,7 @@ def _check_promotion(run: Run, cluster: Cluster, status: Status, *, is_forced: b
 def _statuses(first: Cluster, second: Cluster) -> tuple[Status, Status]:
     if first.address.rstrip("/") == second.address.rstrip("/"):
         raise UsageError("-address and the argument name the same cluster")
-    end = time.monotonic() + SETTLE_SECONDS_MAX
-    while (status := first.status()).mode == "primary" and not status.last_dr_wal and time.monotonic() < end:
-        time.sleep(POLL_SECONDS)
-    return status, second.status()
+    return first.status(), second.status()
 
 
 def _compare(primary: Cluster, secondary: Cluster) -> tuple[Any, Any]:

@@ -46,8 +46,13 @@ class Replication:
     def _leads_secondary(self) -> bool:
         return self.vault.role.is_secondary and self.vault.active_since_ns is not None and not self.vault.is_stopping
 
+    @property
+    def is_changing(self) -> bool:
+        """Whether a pairing or a promotion is in progress."""
+        return self._changing.locked()
+
     def _adapt(self) -> None:
-        is_wanted = self._leads_secondary and not self._changing.locked()
+        is_wanted = self._leads_secondary and not self.is_changing
         if is_wanted and self._task is None:
             self._follower = self._new_follower()
             self._task = self.vault.spawn(self._follower.run())

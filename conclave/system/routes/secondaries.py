@@ -42,6 +42,8 @@ class SecondaryOperations(Engine):
         from conclave.system.replication.activation import generate_key
 
         ctx.require(Feature.REPLICATION)
+        if self.replication.is_changing:  # A token for a new key would revoke the pairing that is being loaded.
+            raise Unavailable("an earlier pairing or promotion of this cluster is still in progress")
         return Response({"secondary_public_key": generate_key(self.replication.vault, ctx.view)})
 
     @operation("replication/dr/secondary/enable", update=Activation, sudo=True, calls_outside=True)

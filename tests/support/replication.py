@@ -15,7 +15,7 @@ from typing import Any
 
 import pytest
 
-from conclave.sdk.errors import RequestError
+from conclave.sdk.errors import RequestError, Unavailable
 from conclave.system.backup.archiving import archiver, writer
 from tests.support.fakes import FakeVault, data_of, started_standby, started_vault
 
@@ -91,8 +91,15 @@ class Site:
         await self.configure_archive(**archive_fields)
         await self.dr("primary/enable", archive=ARCHIVE)
 
+    async def public_key(self) -> Any:
+        async with asyncio.timeout(WAIT_SECONDS_MAX):
+            while True:
+                with contextlib.suppress(Unavailable):  # during a reload
+                    return (await self.dr("secondary/generate-public-key"))["secondary_public_key"]
+                await asyncio.sleep(0.005)
+
     async def token_for(self, secondary: "Site") -> Any:
-        key = (await secondary.dr("secondary/generate-public-key"))["secondary_public_key"]
+        key = await secondary.public_key()
         return (await self.dr("primary/secondary-token", id=secondary.name, secondary_public_key=key))["token"]
 
     async def follow(self, primary: "Site") -> Any:

@@ -91,6 +91,8 @@ class Execution(Executor, Runtime):
         if not node.is_active:
             done(Reply.NOT_HAPPENED)
             return
+        if node.store.has_role:
+            node.store.notice_stall()
         if node.store.gate.holds_writes or not node.store.gate.admits(request):
             node.store.gate.hold(partial(self.execute, request, request_id, done))
             return

@@ -4,6 +4,7 @@
     a secondary                 only `SECONDARY_PATHS`     none    only local records, from the proposal of a demotion on
     a primary, newly active     writes wait                wait    only local records, until it has looked for a claim
 
+The same applies to a primary whose active node was frozen.
 Jobs are all that the active node writes or sends by itself. They follow `Event.JOBS_STARTED` and `Event.JOBS_STOPPED`.
 """
 
@@ -25,6 +26,9 @@ log = logging.getLogger(__name__)
 
 CLAIM_SECONDS_MAX: Final = 5.0
 """How long a primary's new active node waits for its archive. Cut off from it, the cluster must still serve."""
+TICK_SECONDS: Final = 0.25
+STALL_SECONDS: Final = 1.0
+"""A primary whose event loop has stood still for this long looks for a claim again, like a new leader."""
 
 
 class RoleGate:
@@ -39,7 +43,9 @@ class RoleGate:
         self._node = node
         self._is_active = False
         self._looking: asyncio.Task[None] | None = None
-        node.store.check_write = self._check_write
+        self._ticker: asyncio.TimerHandle | None = None  # on a primary's active node
+        self._awake_seconds = 0.0
+        node.store.check_write, node.store.notice_stall = self._check_write, self._notice_stall
         node.store.overlay.subscribe(REPLICATION_DIRECTORY, self._record_changed)
         node.subscribe(Event.STATE_OPENED, self._read_role)
         node.subscribe(Event.SEAL_CHANGED, self._read_role)
@@ -61,12 +67,16 @@ class RoleGate:
             node.role, node.pipeline.planner.is_secondary = role, role.is_secondary
             node.store.has_role = role != Role()
             node.publish(Event.RULES_OUTDATED)
+            self._schedule_tick()
             self._consider_jobs()
             node.publish(Event.RULES_CHANGED)
             node.publish(Event.ROLE_CHANGED)
 
     def _became_active(self) -> None:
         self._is_active = True
+        self._schedule_tick()
+        if self._looking is not None:
+            self._looking.cancel()
         if self._node.role.is_primary and self.look_for_claim is not None:
             self._node.store.gate.hold_writes(is_held=True)
             self._looking = self._node.spawn(self._look(self.look_for_claim))
@@ -74,9 +84,26 @@ class RoleGate:
 
     def _became_standby(self) -> None:
         self._is_active = False
+        self._schedule_tick()
         if self._looking is not None:
             self._looking.cancel()
         self._release()
+
+    def _schedule_tick(self) -> None:
+        if self._ticker is not None:
+            self._ticker.cancel()
+        self._ticker, self._awake_seconds = None, self._node.store.monotonic_seconds()
+        if self._is_active and self._node.role.is_primary:
+            self._ticker = asyncio.get_running_loop().call_later(TICK_SECONDS, self._tick)
+
+    def _tick(self) -> None:
+        self._notice_stall()
+        self._schedule_tick()
+
+    def _notice_stall(self) -> None:
+        """Each write calls this, too, because the event loop may read sockets before it runs timers."""
+        if self._ticker is not None and self._node.store.monotonic_seconds() - self._awake_seconds > STALL_SECONDS:
+            self._became_active()
 
     async def _look(self, look_for_claim: Callable[[], Awaitable[object]]) -> None:
         try:
@@ -111,6 +138,7 @@ class RoleGate:
 
     def _check_write(self, transaction: Transaction, write_set: WriteSet) -> None:
         """Reject a change of replicated records, unless it is part of a promotion."""
+        self._notice_stall()
         node, is_demoted = self._node, self._is_demoted()
         if not (is_demoted or node.store.gate.holds_writes):
             return

@@ -128,6 +128,7 @@ class ReplicatedState(StateMachine):
         self.observe_commit: Callable[..., None] | None = None  # `Observer.commit`
         self.has_role = False  # in replication
         self.check_write: Callable[[Transaction, WriteSet], None] = lambda *_: None  # raises if the role forbids it
+        self.notice_stall: Callable[[], None] = lambda: None  # holds the writes of a primary that was frozen
         self.advice_on_corruption = WHAT_TO_DO_ABOUT_CORRUPTION
         self.store_fault: Callable[[], str] = lambda: ""
         self.confirm: Callable[[int | None], Awaitable[bool]] | None = None  # once the comparison has started

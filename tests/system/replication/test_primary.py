@@ -293,3 +293,18 @@ async def test_a_forced_promotion_stops_the_others_before_its_base_is_uploaded(t
         assert (await archive_of(new).head()).header.is_forced
         released.set()
         await other.follow(new)
+
+
+@pytest.mark.parametrize("is_claimed", [False, True])
+@on_loop
+async def test_a_primary_that_was_frozen_looks_for_a_claim_before_its_next_write(tmp_path, monkeypatch, is_claimed):
+    async with paired(tmp_path, 0) as (site,):
+        store, clock = site.fake.vault.store, site.fake.vault.store.monotonic_seconds
+        site.fake.system.archives.archiver.demoter.task.cancel()  # Its regular look comes too late.
+        if is_claimed:
+            await claim(site)
+
+        monkeypatch.setattr(store, "monotonic_seconds", lambda: clock() + 2)
+
+        with pytest.raises(RequestError, match="DR secondary") if is_claimed else contextlib.nullcontext():
+            await site.put("a")

@@ -129,6 +129,12 @@ class Archiver:
         )
         self.writers[name].start()
 
+    def look_again(self) -> None:
+        """Replace a primary's demoter, whose last or running look for a claim may be outdated."""
+        if (demoter := self.demoter) and not demoter.writer.is_final:
+            self._watch(None)
+            self._watch(demoter.writer)
+
     def _watch(self, writer: Writer | None) -> None:
         if self.demoter and self.demoter.writer is not writer:
             self.demoter.task.cancel()

@@ -75,8 +75,10 @@ class Demoter:
         if not status.settings.owner:  # A revoked secondary was promoted by force, and has left the archive.
             return False
         archive = self._archive = self._archive or await self._open_archive()
-        # Retention keeps each claim, so the next number is enough.
+        # Retention keeps each claim, so the next numbers are enough.
         found = await (archive.segment(status.head.number + 1) if status.head and not status.pause else archive.head())
+        while found is not None and found.header.owner == status.settings.owner:  # The writer's status can lag.
+            found = await archive.segment(found.header.number + 1)
         return found is not None and is_superseded(status.settings, found.header)
 
     async def _demote(self, last_segment: int) -> None:

@@ -63,6 +63,8 @@ class Archives:
             self.archiver.follow(has_archives=has_archives)
 
     async def _look_for_claim(self) -> None:
+        if self.archiver is not None:
+            self.archiver.look_again()
         while self.archiver and (demoter := self.archiver.demoter) and not demoter.has_looked.is_set():
             await demoter.has_looked.wait()
 

@@ -266,3 +266,23 @@ def test_the_raft_commands_send_the_operation_token(shell, line):
     shell("operator", "raft", *line.format("-dr-token=hvs.operation").split())
 
     assert shell.server.seen[0].headers["X-Vault-Token"] == "hvs.operation"
+
+
+@on_loop
+async def test_the_old_primary_can_return_if_its_successor_is_lost_before_the_pairing(run, tmp_path):
+    async with paired(tmp_path) as both:
+        old, new = both
+        await old.put("kept")
+        await old.dr("primary/demote")
+        await new.dr("secondary/promote")
+        await new.archived()
+        await old.status(superseded=True)
+
+        with new.down():
+            assert "-ignore-claim" in (await run(both, "promote -force")).err
+            done = await run(both, "promote -ignore-claim")
+            await old.configure_archive(take_over=True)
+            await old.archived()
+
+        assert (done.code, await old.get("kept")) == (0, "value"), done
+        await new.status(superseded=True)

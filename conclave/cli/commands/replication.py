@@ -66,6 +66,7 @@ def switchover(call: Call) -> int:
     "operator replication promote [options]",
     DR_TOKEN,
     Flag("force", "Promote even if the archive is unreachable. Stop the former primary first.", Kind.BOOLEAN),
+    Flag("ignore-claim", "Promote even if another cluster was promoted. Only if that one is lost.", Kind.BOOLEAN),
     *_RUN_FLAGS,
 )
 def promote(call: Call) -> int:
@@ -76,7 +77,8 @@ def promote(call: Call) -> int:
         $ conclave operator replication promote -address=https://west.example.com:8200
     """
     run, cluster = procedures.Run(call), Cluster(call)
-    return run.complete(lambda: procedures.promote(run, cluster, is_forced=call.flags.boolean("force")))
+    is_forced, ignores_claim = call.flags.boolean("force"), call.flags.boolean("ignore-claim")
+    return run.complete(lambda: procedures.promote(run, cluster, is_forced=is_forced, ignores_claim=ignores_claim))
 
 
 @command("operator replication status [options] [ADDRESS...]", FORMAT, arguments=(0, ANY_NUMBER))

@@ -167,17 +167,21 @@ def _check_switchover(run: Run, old: Cluster, new: Cluster, source: Status, targ
     run.begin(problems)
 
 
-def promote(run: Run, cluster: Cluster, *, is_forced: bool) -> None:
+def promote(run: Run, cluster: Cluster, *, is_forced: bool, ignores_claim: bool) -> None:
     """Make a secondary the primary, without the former primary."""
     status = cluster.status()
     if status.mode == "disabled":
         raise ServerError(f"{cluster.address} is not a secondary")
+    if status.superseded and not ignores_claim:
+        raise ServerError(
+            f"Another cluster has been promoted; pair {cluster.address} with it. If it is lost, use -ignore-claim."
+        )
     if status.superseded:
-        raise ServerError(f"Another cluster has been promoted; pair {cluster.address} with it")
+        run.say("All writes since the other cluster's promotion are lost.")
     if status.mode == "secondary":
         if not run.advice:
-            _check_promotion(run, cluster, status, is_forced=is_forced)
-        reached = cluster.promote(is_forced=is_forced)
+            _check_promotion(run, cluster, status, is_forced=is_forced or ignores_claim)
+        reached = cluster.promote(is_forced=is_forced, ignores_claim=ignores_claim)
         if reached and status.secondary_id:
             run.say(f"Promoted with all writes until {reached['last_remote_time']}.")
             run.say("Accounts that the former primary created later have no lease; remove them from their systems.")

@@ -4,6 +4,7 @@
   that is replayed, and the claim is made again.
 * Once the claim is stored, any leader of this cluster completes the promotion (`follower.py`).
 * `force` takes the same steps, and proceeds if they fail. It never overrides another cluster's claim.
+* `ignore_claim` is for a successor that is lost itself. It leaves the archive alone, which may have that cluster's writes.
 """
 
 import asyncio
@@ -22,11 +23,19 @@ CLAIMS_MAX: Final = 200
 """Attempts to get in between the segments of a running primary."""
 PAUSED_JOBS: Final = "this node has pause_jobs, so it may be a copy, which must not claim the archive"
 CONTENDED: Final = "the primary has taken each segment first; demote or stop it, and try again"
+CLAIM_IGNORED: Final = (
+    "promoted despite another cluster's claim, and without its writes; the archive is paused: "
+    "make sure that the other cluster has stopped, then write take_over=true to the archive's configuration"
+)
 UNCLAIMED: Final = "promoted without the archive ({}); later writes are lost, and the old primary may still be serving"
 
 
-async def promote(follower: Follower, *, is_forced: bool) -> str:
-    """Make the follower's cluster the primary; return a warning if that needed `force`.
+class _Superseded(Exception):
+    """Another cluster has claimed the archive."""
+
+
+async def promote(follower: Follower, *, is_forced: bool, ignores_claim: bool) -> str:
+    """Make the follower's cluster the primary; return a warning if it has not claimed the archive.
 
     Raises:
         InvalidRequest: it cannot be promoted.
@@ -34,8 +43,11 @@ async def promote(follower: Follower, *, is_forced: bool) -> str:
     """
     try:
         await _keep_claiming(follower)
-    except UnverifiedClaim as error:  # As the primary, this cluster would demote itself at once.
-        raise InvalidRequest(str(error)) from error
+    except (_Superseded, UnverifiedClaim) as error:
+        if not ignores_claim:
+            raise InvalidRequest(f"{error}. If the other cluster is lost, use ignore_claim=true") from error
+        await follower.become_primary(owns_archive=False)
+        return CLAIM_IGNORED
     except StorageError as error:
         if not is_forced:
             kind = Unavailable if isinstance(error, ObjectStoreError) else InvalidRequest
@@ -66,7 +78,7 @@ async def _claim(follower: Follower) -> None:
         return
     progress = follower.replayer.progress
     if progress.is_superseded:
-        raise InvalidRequest(SUPERSEDED)
+        raise _Superseded(SUPERSEDED)
     if progress.is_revoked:
         raise Unpaired(REVOKED)
     if follower.vault.jobs.is_paused:

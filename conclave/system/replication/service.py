@@ -78,7 +78,7 @@ class Replication:
         finally:
             self._adapt()
 
-    async def promote(self, *, is_forced: bool) -> tuple[Progress, str]:
+    async def promote(self, *, is_forced: bool, ignores_claim: bool) -> tuple[Progress, str]:
         """Promote this cluster; return its last position, and the warning of `promotion.promote`."""
         from conclave.system.replication.promotion import promote  # noqa: PLC0415  (on demand)
 
@@ -87,7 +87,8 @@ class Replication:
                 raise self.vault.unavailable(NO_LEADER)
             if not self.vault.role.is_secondary:
                 raise InvalidRequest(PROMOTED if self.vault.role.is_primary else NOT_A_SECONDARY)
-            warning = await promote(follower := self._new_follower(), is_forced=is_forced)
+            follower = self._new_follower()
+            warning = await promote(follower, is_forced=is_forced, ignores_claim=ignores_claim)
             assert follower.promoted_at is not None, "any other outcome is an error"
             return follower.promoted_at, warning
 

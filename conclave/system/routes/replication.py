@@ -19,6 +19,9 @@ class Promotion(Struct):
     force: Annotated[
         bool, Meta(description="Proceed if the archive cannot be replayed or claimed; its later writes are lost.")
     ] = False
+    ignore_claim: Annotated[
+        bool, Meta(description="Proceed if another cluster was promoted, without its writes. Only if that one is lost.")
+    ] = False
 
 
 class ReplicationOperations(Engine):
@@ -52,7 +55,7 @@ class ReplicationOperations(Engine):
     @operation("replication/dr/secondary/promote", update=Promotion, calls_outside=True)
     async def promote_secondary(self, ctx: RequestContext, body: Promotion) -> Response:
         """Replay the archive to its end, claim it, and start to serve as the primary."""
-        progress, warning = await self.replication.promote(is_forced=body.force)
+        progress, warning = await self.replication.promote(is_forced=body.force, ignores_claim=body.ignore_claim)
         assert ctx.attempt is not None, "the leader executes writes"
         ctx.attempt.is_concluded = True  # A further step would need the token, which can end with the promotion.
         return Response(position_of(progress), warnings=[str(it) for it in (*ctx.warnings, warning) if it])

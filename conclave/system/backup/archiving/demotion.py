@@ -72,7 +72,7 @@ class Demoter:
 
     async def _is_superseded(self) -> bool:
         status = self.writer.status
-        if not status.settings.owner:  # A revoked secondary was promoted by force, and has left the archive.
+        if not status.settings.owner:  # It was promoted without the right to claim, and has left the archive.
             return False
         archive = self._archive = self._archive or await self._open_archive()
         # Retention keeps each claim, so the next numbers are enough.

@@ -45,6 +45,7 @@ from conclave.system.replication.records import (
     unwrap_private_key,
 )
 from conclave.system.replication.replaying import Replayer
+from conclave.system.unseal.root_key_rotation import retire_earlier_root_keys
 
 log = logging.getLogger(__name__)
 
@@ -247,6 +248,7 @@ class Follower:
             for key in (UPSTREAM_KEY, PROGRESS_KEY):
                 store_fixed(view, key, None)
             note_restore(view)  # The old primary may have got further.
+            retire_earlier_root_keys(view)
             rotate(view, self.vault.serving_keys())
 
         log.info("promoting this cluster", extra={"last_segment": progress.number})

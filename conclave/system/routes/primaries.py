@@ -28,6 +28,7 @@ from conclave.system.backup.archive_settings import (
 )
 from conclave.system.backup.archiving.service import UNKNOWN_NAME, Archives
 from conclave.system.lifecycle import Lifecycle
+from conclave.system.unseal.root_key_rotation import retire_earlier_root_keys
 
 if TYPE_CHECKING:
     from conclave.system.backup.archiving.writer import Writer
@@ -149,6 +150,7 @@ class PrimaryOperations(Engine):
 
     def _revoke_all_but(self, ctx: RequestContext, kept: dict[str, Pairing]) -> None:
         store_pairings(ctx.view, kept)
+        retire_earlier_root_keys(ctx.view)
         rotation.rotate(ctx.view, self.lifecycle.vault.serving_keys())
 
     @operation("replication/dr/primary/demote", update=True, sudo=True, calls_outside=True)

@@ -163,6 +163,12 @@ def earlier_root_keys(view: StateView) -> tuple[bytes, ...]:
     return _known(view).earlier
 
 
+def retire_earlier_root_keys(view: StateView) -> None:
+    """Stop accepting them as a member's proof, because a former secondary has read them in the archive."""
+    if earlier := earlier_root_keys(view):
+        view.area(AREA_CLUSTER).put(ROOT_KEYS, RootKeys(earlier))
+
+
 def _known(view: StateView) -> RootKeys:
     return view.area(AREA_CLUSTER).get(ROOT_KEYS, RootKeys) or RootKeys()
 

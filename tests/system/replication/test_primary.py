@@ -6,6 +6,7 @@ import contextlib
 import pytest
 
 from conclave.cluster.health import Check
+from conclave.core.seal.keys import Keys
 from conclave.sdk.errors import InvalidRequest, RequestError, Unavailable
 from conclave.storage.archive.catalog import Archive
 from conclave.storage.archive.directory import DirectoryStore
@@ -308,3 +309,21 @@ async def test_a_primary_that_was_frozen_looks_for_a_claim_before_its_next_write
 
         with pytest.raises(RequestError, match="DR secondary") if is_claimed else contextlib.nullcontext():
             await site.put("a")
+
+
+@pytest.mark.parametrize("is_revoked", [False, True])
+@on_loop
+async def test_after_a_revocation_an_earlier_root_key_does_not_fetch_the_current_one(tmp_path, caplog, is_revoked):
+    async with paired(tmp_path, 0) as (site,), site.standby() as standby:
+        vault = standby.fake.vault
+        earlier = Keys(vault.keys.root_key, vault.keys.barrier)
+        await pair(site)
+        await site.write("sys/rotate/root")
+        if is_revoked:
+            await site.dr("primary/revoke-secondary", id="west")
+
+        vault.keys = earlier
+        standby.fake.lifecycle.root_key_rotation.follow()
+        await come_true(lambda: "denied the root key" in caplog.text or not vault.is_sealed)
+
+        assert vault.is_sealed == is_revoked

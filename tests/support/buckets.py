@@ -159,7 +159,7 @@ class S3Server:
             config=botocore.config.Config(proxies={}, defaults_mode="legacy"),
         )
 
-    def bucket(self):
+    def bucket(self) -> "Bucket":
         return Bucket(self)
 
     def stores_objects(self):

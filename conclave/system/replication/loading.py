@@ -109,7 +109,7 @@ async def compare(vault: Vault, directory: Path, archive: Archive, last: Segment
     own.add_done_callback(lambda _: store.in_thread_later(reader.close))  # also if the coroutine never starts
 
     async def is_equal() -> bool:
-        digest = await own
+        digest: bytes = await own
         async with fetched(vault, directory, archive, last, barrier.keyring) as replay:
             return digest == await _digest(store, replay.records(), local)
 

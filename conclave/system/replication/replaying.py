@@ -1,6 +1,6 @@
 """Writes a primary's changes to a secondary's own log. After each entry, the state is one that the primary has had."""
 
-from collections.abc import Callable, Container, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from typing import Final
 
@@ -89,7 +89,7 @@ def _batches(entries: Iterable[Entry]) -> Iterator[list[Entry]]:
     yield batch
 
 
-def _merged(entries: Iterable[Entry], skipped: Container[bytes]) -> WriteSet:
+def _merged(entries: Iterable[Entry], skipped: LocalKeys) -> WriteSet:
     changes: dict[bytes, bytes | None] = {}
     time_ns = 0
     for entry in entries:

@@ -105,9 +105,9 @@ class ReadinessOperations(Engine):
             for path in needed.audit_blocks
             if path not in blocks
         ]
-        for path, device in devices.items():
+        for path, (kind, options) in devices.items():
             try:
-                await asyncio.wait_for(asyncio.to_thread(_try_device, *device, forbidden), 2 * PROBE_SECONDS_MAX)
+                await asyncio.wait_for(asyncio.to_thread(_try_device, kind, options, forbidden), 2 * PROBE_SECONDS_MAX)
             except (DeviceFailed, InvalidRequest, OSError) as error:
                 problems.append(f"the audit device {path!r} fails on the active node: {str(error) or 'it hangs'}")
         files = sorted(set(needed.audit_files) - {destination(*device) for device in devices.values()})

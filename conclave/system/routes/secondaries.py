@@ -5,6 +5,7 @@ Source: Vault's API page "/sys/replication/dr". The report of discarded writes i
 # ruff: noqa: PLC0415  (most clusters never replicate)
 
 import asyncio
+import logging
 from typing import Annotated, Final
 
 from msgspec import Meta, Struct, structs
@@ -12,11 +13,13 @@ from msgspec import Meta, Struct, structs
 from conclave.core.context.request_context import RequestContext
 from conclave.core.state.role import Mode
 from conclave.sdk.engine import Engine, Feature, Response, operation
-from conclave.sdk.errors import InvalidRequest, Unavailable
+from conclave.sdk.errors import InvalidRequest, RequestError, Unavailable
 from conclave.sdk.fields.marks import confidential
 from conclave.storage.errors import ObjectStoreError, StorageError
 from conclave.system.backup.archive_settings import read_archives
 from conclave.system.replication.service import Replication
+
+log = logging.getLogger(__name__)
 
 NOT_WRAPPED: Final = "a DR secondary cannot wrap responses"
 OWN_ARCHIVES: Final = (
@@ -68,14 +71,23 @@ class SecondaryOperations(Engine):
     async def _activate(self, ctx: RequestContext, token: str, mode: Mode) -> Response:
         from conclave.system.backup.archiving.locations import NOT_ALLOWED
         from conclave.system.replication.activation import activate
+        from conclave.system.replication.failback import Discarded
 
         if ctx.request.wrap_ttl_seconds:
             raise InvalidRequest(NOT_WRAPPED)
+        work: asyncio.Task[Discarded] = self.replication.vault.spawn(activate(self.replication, token, mode))
+        work.add_done_callback(_log_failure)
         try:  # A large state takes longer than a request may, so the work goes on.
-            discarded = await asyncio.shield(self.replication.vault.spawn(activate(self.replication, token, mode)))
+            discarded = await asyncio.shield(work)
         except StorageError as error:
             is_transient = isinstance(error, ObjectStoreError) and str(error) != NOT_ALLOWED
             raise (Unavailable if is_transient else InvalidRequest)(NOT_LOADED.format(error=error)) from error
         assert ctx.attempt is not None, "the leader executes writes"
         ctx.attempt.is_concluded = True  # A further step would need the client's token, which the new state may lack.
         return structs.replace(discarded, warnings=[*discarded.warnings, *map(str, ctx.warnings)]).response()
+
+
+def _log_failure(work: asyncio.Task[object]) -> None:
+    if not work.cancelled() and (error := work.exception()):
+        reason = str(error) if isinstance(error, (RequestError, StorageError)) else type(error).__name__
+        log.warning("the pairing failed", extra={"reason": reason})

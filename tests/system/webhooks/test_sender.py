@@ -367,7 +367,7 @@ def test_a_node_with_pause_jobs_sends_nothing_and_the_next_one_catches_up(stand)
     assert stand.names_up_to("a") == ["a"]
 
 
-def test_a_secondary_delivers_nothing_until_its_promotion(stand) -> None:
+def test_a_secondary_delivers_nothing_until_its_promotion(stand):
     fake = stand.vault.fake
     stand.create()
 

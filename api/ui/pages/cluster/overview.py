@@ -3,9 +3,9 @@
 It also works without a quorum and on a secondary, where no session can be checked or begun. There it shows only what the API
 tells every client. So it is declared without authentication, and resumes the session itself.
 
-A refresh makes three audited calls at most: the members, the metrics and replication. The page passes the token's rights on
-in the query's `may`, so that they are not queried again; they only select what is tried and offered. A refresh does not
-extend the session.
+A refresh makes two audited calls at most: the members and the metrics. The page passes the token's rights on in the query's
+`may`, so that they are not queried again; they only select what is tried and offered. A refresh does not extend the
+session.
 """
 
 import time

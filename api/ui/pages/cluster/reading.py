@@ -36,7 +36,7 @@ async def rights_of(api: ApiClient) -> set[str]:
 
 
 async def public_status(api: ApiClient) -> Status:
-    """Return what every client may know. This needs no quorum; only a primary's status of replication is audited."""
+    """Return what every client may know. These calls need no quorum, and are not audited."""
     seal, health = await api.read("sys/seal-status"), await api.read("sys/health")
     leader = await _try_read(api, "sys/leader") or {}
     is_leader = leader.get("is_self", not health["standby"])

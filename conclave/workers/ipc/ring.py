@@ -18,6 +18,8 @@ RELEASE_BYTES: Final = 256 << 10
 """Memory is returned in pieces of this size, a multiple of any page size."""
 KEPT_BYTES: Final = 1 << 20
 """Of flushed records, for workers that are slightly behind."""
+BUSY_BYTES: Final = 2 << 20
+"""After a flush of this size, the memory stays: the ring soon needs it again, and each new page costs a fault."""
 _HEADER: Final = struct.Struct("=qII")
 
 
@@ -48,7 +50,9 @@ class Ring:
         """Note the first record that LMDB lacks, and return the memory of those that the flush before has covered."""
         if start == self._start or not isinstance(self._memory, mmap.mmap):
             return
-        until, self._start = self._start - KEPT_BYTES, start
+        until, is_busy, self._start = self._start - KEPT_BYTES, start - self._start >= BUSY_BYTES, start
+        if is_busy:
+            return
         position = max(self._released, self.end - self.size_bytes)
         while position + RELEASE_BYTES <= until:
             offset = PAGE_BYTES + position % self.size_bytes

@@ -76,3 +76,17 @@ def test_only_flushed_records_give_their_memory_back():
             assert ring.read(position) == (record, ring.end)
         assert memory[:PAGE_BYTES] == page
         assert os.fstat(file.fileno()).st_blocks * 512 < 3 << 20
+
+
+def test_a_busy_ring_keeps_its_memory_until_a_small_flush():
+    with os.fdopen(os.memfd_create("ring"), "wb") as file:
+        file.truncate(16 << 20)
+        ring, used = Ring(mmap.mmap(file.fileno(), 0)), []
+        for size in [3 << 20] * 4 + [100]:
+            ring.append(b"r" * size)
+
+            ring.release(ring.end)
+
+            used.append(os.fstat(file.fileno()).st_blocks * 512)
+        assert used[-2] >= 12 << 20
+        assert used[-1] < 3 << 20

@@ -132,6 +132,8 @@ class Admission:
         self._connections = connections
         self._shed = shed
         self._started: dict[Hashable, OrderedDict[object, float]] = {}  # start times, by kind and request
+        self._kinds: dict[object, Hashable] = {}  # of those requests
+        self._unsorted: dict[object, tuple[Request, float]] = {}  # Their kinds matter only once a queue may be long.
         self._pending_rejections = 0
 
     def handle(self, request: Request, done: _Done, /) -> None:
@@ -154,30 +156,26 @@ class Admission:
             self._start(request, done, now)
 
     def _start(self, request: Request, done: _Done, now: float) -> None:
-        if self._started and self._is_behind(request, now):
+        if len(self._unsorted) + len(self._kinds) > SHORT_QUEUE and self._is_behind(request, now):
             self._reject(done)
             return
-        kind: Hashable = None
-        ticket, is_done = object(), False
+        ticket = object()
+        self._unsorted[ticket] = request, now
+        self._handler.handle(request, partial(self._finish, ticket, done))
 
-        def finished(outcome: Outcome) -> None:
-            nonlocal is_done
-            if kind is not None and not is_done:
-                queue = self._started[kind]
-                del queue[ticket]
-                if not queue:
-                    del self._started[kind]
-            is_done = True
-            done(outcome)
-
-        self._handler.handle(request, finished)
-        if not is_done:
-            kind = _kind_of(request)
-            if kind not in self._started:
-                self._started[kind] = OrderedDict()
-            self._started[kind][ticket] = now
+    def _finish(self, ticket: object, done: _Done, outcome: Outcome) -> None:
+        if self._unsorted.pop(ticket, None) is None and (kind := self._kinds.pop(ticket, None)) is not None:
+            queue = self._started[kind]
+            del queue[ticket]
+            if not queue:
+                del self._started[kind]
+        done(outcome)
 
     def _is_behind(self, request: Request, now: float) -> bool:
+        for ticket, (other, began) in self._unsorted.items():
+            kind = self._kinds[ticket] = _kind_of(other)
+            self._started.setdefault(kind, OrderedDict())[ticket] = began
+        self._unsorted.clear()
         queue = self._started.get(_kind_of(request))
         if queue is None or len(queue) <= SHORT_QUEUE:
             return False

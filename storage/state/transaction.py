@@ -111,12 +111,12 @@ class Transaction:
         It is 0 if the caller must read the records: this transaction may see uncommitted ones, or records its reads.
         """
         overlay = self._overlay
-        if self._reads is not None or (
-            self.is_writable and (self._changes or any(map(overlay.proposes_under, prefixes)))
-        ):
+        if self._reads is not None or self._changes:
             return 0
         version = 0
         for prefix in prefixes:
+            if self.is_writable and overlay.proposes_under(prefix):
+                return 0
             version = version << VERSION_BITS | overlay.versions[prefix]
         return version
 

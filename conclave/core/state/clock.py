@@ -144,7 +144,7 @@ class ClusterClock:
     def now_ns(self) -> int:
         """Return nanoseconds since 1970."""
         steady_ns, base_ns = self._steady_ns(), self._base_ns
-        if self._is_settled:
+        if self._is_settled and base_ns != self._goal_ns:
             most_ns = (steady_ns - self._counted_ns) // SLEW_DIVISOR
             base_ns += max(-most_ns, min(most_ns, self._goal_ns - base_ns))
         self._counted_ns = steady_ns

@@ -1,4 +1,7 @@
+from contextlib import suppress
+
 import pytest
+from playwright.sync_api import Error
 
 from tests.e2e.ui.browser import DESKTOP, WAIT_MILLISECONDS_MAX, chromium, sign_in
 from tests.support.ui import running_site
@@ -32,9 +35,13 @@ def new_page(browser):
         return page
 
     yield opened
+    found = list(errors)
     for context in contexts:
+        for page in context.pages:  # Closing has no time limit, and can hang while a page is loading.
+            with suppress(Error):
+                page.goto("about:blank", timeout=2000)
         context.close()
-    assert not errors
+    assert not found
 
 
 @pytest.fixture

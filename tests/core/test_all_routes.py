@@ -213,10 +213,10 @@ def test_every_request_and_every_response_is_recorded(mount: str, tmp_path: Path
         for number, (declared, path) in enumerate(routes(mount)):
             if (
                 declared.while_sealed
-                or path in NOT_ASKED_OF_ONE_NODE
+                or path in (*NOT_ASKED_OF_ONE_NODE, "sys/replication/status", "sys/replication/dr/status")
                 or (declared.is_local and not declared.authenticated)
             ):
-                continue  # a sealed node could not record them either
+                continue  # routes of sealed nodes, and those that monitors poll
             token = vault.new_token(policies=["root"]).client_token
             asked[f"ask-{number}"] = (declared.operation, path)
             ask(vault, declared, path, token, f"ask-{number}")

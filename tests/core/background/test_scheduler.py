@@ -151,7 +151,7 @@ async def test_a_lease_that_does_not_open_holds_up_nothing_else() -> None:
         sealed = view.transaction.get(key)
         assert sealed is not None
         view.transaction.put(key, sealed[:-1])
-        fake.replica.node_state = NodeState.LEADER
+        fake.replica.node_state, fake.vault.runs_jobs = NodeState.LEADER, True
         await fake.commit(view)
         fake.clock.advance(31)
         token = await new_token(fake)

@@ -4,7 +4,7 @@
     a secondary                 only `SECONDARY_PATHS`     none    only local records, from the proposal of a demotion on
     a primary, newly active     writes wait                wait    only local records, until it has looked for a claim
 
-The same applies to a primary whose active node was frozen.
+After a stall, new writes wait for another look. After a long one, the node counts as newly active.
 Jobs are all that the active node writes or sends by itself. They follow `Event.JOBS_STARTED` and `Event.JOBS_STOPPED`.
 """
 
@@ -28,7 +28,9 @@ CLAIM_SECONDS_MAX: Final = 5.0
 """How long a primary's new active node waits for its archive. Cut off from it, the cluster must still serve."""
 TICK_SECONDS: Final = 0.25
 STALL_SECONDS: Final = 1.0
-"""A primary whose event loop has stood still for this long looks for a claim again, like a new leader."""
+"""A primary whose event loop has stood still for this long looks for a claim before it starts another write."""
+LONG_STALL_SECONDS: Final = 10.0
+"""Then jobs wait, too. That cancels running requests and resets lockouts, which an overload must not cause."""
 
 
 class RoleGate:
@@ -41,7 +43,7 @@ class RoleGate:
     def __init__(self, node: LocalNode) -> None:
         self.look_for_claim: Callable[[], Awaitable[object]] | None = None
         self._node = node
-        self._is_active = False
+        self._is_active = self._holds_jobs = False
         self._looking: asyncio.Task[None] | None = None
         self._ticker: asyncio.TimerHandle | None = None  # on a primary's active node
         self._awake_seconds = 0.0
@@ -75,9 +77,13 @@ class RoleGate:
     def _became_active(self) -> None:
         self._is_active = True
         self._schedule_tick()
+        self._begin_look(holds_jobs=True)
+
+    def _begin_look(self, *, holds_jobs: bool) -> None:
         if self._looking is not None:
             self._looking.cancel()
         if self._node.role.is_primary and self.look_for_claim is not None:
+            self._holds_jobs = holds_jobs
             self._node.store.gate.hold_writes(is_held=True)
             self._looking = self._node.spawn(self._look(self.look_for_claim))
         self._consider_jobs()
@@ -102,8 +108,11 @@ class RoleGate:
 
     def _notice_stall(self) -> None:
         """Each write calls this, too, because the event loop may read sockets before it runs timers."""
-        if self._ticker is not None and self._node.store.monotonic_seconds() - self._awake_seconds > STALL_SECONDS:
-            self._became_active()
+        seconds = self._node.store.monotonic_seconds() - self._awake_seconds
+        if self._ticker is not None and seconds > STALL_SECONDS:
+            self._schedule_tick()
+            if seconds > LONG_STALL_SECONDS or not self._node.store.gate.holds_writes:  # A look keeps its time limit.
+                self._begin_look(holds_jobs=seconds > LONG_STALL_SECONDS)
 
     async def _look(self, look_for_claim: Callable[[], Awaitable[object]]) -> None:
         try:
@@ -114,14 +123,13 @@ class RoleGate:
         self._release()
 
     def _release(self) -> None:
+        self._holds_jobs = False
         self._node.store.gate.hold_writes(is_held=False)
         self._consider_jobs()
 
     def _consider_jobs(self) -> None:
         node = self._node
-        runs_jobs = self._is_active and not (
-            node.role.is_secondary or node.store.gate.holds_writes or self._is_demoted()
-        )
+        runs_jobs = self._is_active and not (node.role.is_secondary or self._holds_jobs or self._is_demoted())
         if runs_jobs != node.runs_jobs:
             node.runs_jobs = runs_jobs
             if runs_jobs:
@@ -138,9 +146,8 @@ class RoleGate:
 
     def _check_write(self, transaction: Transaction, write_set: WriteSet) -> None:
         """Reject a change of replicated records, unless it is part of a promotion."""
-        self._notice_stall()
         node, is_demoted = self._node, self._is_demoted()
-        if not (is_demoted or node.store.gate.holds_writes):
+        if not (is_demoted or self._holds_jobs):
             return
         keys = node.serving_keys()
         if is_demoted and not read_role(node.view(keys, transaction)).is_secondary:

@@ -65,8 +65,11 @@ class Validation(Validator):
         if not node.is_active:
             done(Reply.NOT_HAPPENED)
             return
+        node.store.notice_stall()
         now_ns, batch = node.store.now_ns(), node.store.writing(may_share=True)
-        is_able = node.runs_jobs and node.store.gate.is_open and not node.store.is_frozen
+        is_able = (
+            node.runs_jobs and node.store.gate.is_open and not (node.store.is_frozen or node.store.gate.holds_writes)
+        )
         rules = self.rules_id() if is_able and node.membership.cluster_version() == PROTOCOL else b""
         verdicts = Verdicts(now_ns, [self._verdict_on(each, batch, rules, now_ns) for each in writes])
         response = _response_with(verdicts)

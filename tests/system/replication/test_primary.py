@@ -327,3 +327,17 @@ async def test_after_a_revocation_an_earlier_root_key_does_not_fetch_the_current
         await come_true(lambda: "denied the root key" in caplog.text or not vault.is_sealed)
 
         assert vault.is_sealed == is_revoked
+
+
+@pytest.mark.parametrize(("seconds", "runs_jobs"), [(2, True), (11, False)])
+@on_loop
+async def test_only_a_long_freeze_interrupts_the_jobs(tmp_path, seconds, runs_jobs):
+    async with paired(tmp_path, 0) as (site,):
+        await site.put("before")
+        site.fake.clock.advance(seconds)
+
+        site.fake.vault.store.notice_stall()
+
+        assert site.fake.vault.runs_jobs == runs_jobs
+        await site.put("after")
+        assert site.fake.vault.runs_jobs

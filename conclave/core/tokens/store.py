@@ -49,7 +49,7 @@ from conclave.sdk.engine import Feature, Storage, TokenView
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.names import DEFAULT, ROOT
 from conclave.sdk.records import Records
-from conclave.storage.barrier.cipher import Barrier
+from conclave.storage.barrier.cipher import Barrier, key_term_of
 from conclave.storage.errors import StorageError
 
 SERVICE_PREFIX: Final = "hvs."
@@ -155,6 +155,8 @@ class TokenRecord(Struct, array_like=True, frozen=True):
         return TokenView(self.accessor, self.policies, self.display_name, self.entity_id, self.is_root)
 
 
+BATCH_TERM_MIN: Final = "oldest-batch-term"
+"""The name of the record with the lowest key term of a valid batch token (big endian), in the root namespace."""
 REVOKED_PREFIXES: Final = "ended-prefixes"
 """The name of the record with the revoked prefixes."""
 
@@ -247,10 +249,11 @@ class Tokens:
     def _find_batch(self, storage: Storage, text: str) -> TokenRecord | None:
         namespace_id = namespace_id_of(storage)
         text = text.removesuffix(qualified("", namespace_id))
-        record = self._open_batch(text) or _open_imported_batch(storage, text)
+        root = storage.above("") if isinstance(storage, NamespaceRecords) else storage
+        record = self._open_batch(root, text) or _open_imported_batch(root, text)
         return record if record is not None and record.namespace_id == namespace_id else None
 
-    def _open_batch(self, text: str) -> TokenRecord | None:
+    def _open_batch(self, root: Storage, text: str) -> TokenRecord | None:
         try:
             encrypted = base64.b64decode(_padded(text.removeprefix(BATCH_PREFIX)), altchars=b"-_", validate=True)
         except (binascii.Error, ValueError):
@@ -258,6 +261,8 @@ class Tokens:
         try:
             plaintext = self._barrier.decrypt_record(_BATCH_LOCATION, encrypted)
         except StorageError:
+            return None
+        if key_term_of(encrypted) < int.from_bytes(root.recall(BATCH_TERM_MIN, bytes) or b""):
             return None
         record = _decoder.decode(plaintext)
         # Uses cannot be counted without a record; release 0.1.0 created batch tokens with a number of uses.
@@ -464,8 +469,13 @@ def _is_accessor(text: str) -> bool:
     return len(text.partition(".")[0]) in (TEXT_CHARACTERS, UUID_CHARACTERS) and "/" not in text
 
 
-def _open_imported_batch(storage: Storage, text: str) -> TokenRecord | None:
-    root = storage.above("") if isinstance(storage, NamespaceRecords) else storage
+def revoke_batch_tokens(root: Storage, new_key_term: int) -> None:
+    """Reject the batch tokens of all earlier key terms and of imports, because anyone with those keys can forge them."""
+    root.put(BATCH_TERM_MIN, new_key_term.to_bytes(4))
+    root.delete(BATCH_KEYS)
+
+
+def _open_imported_batch(root: Storage, text: str) -> TokenRecord | None:
     keys = root.recall(BATCH_KEYS, BatchKeys)
     if keys is None or (token := open_batch(text, keys)) is None:
         return None

@@ -25,7 +25,7 @@ from conclave.core.routing.namespaces import ROOT_NAMESPACE, Namespace
 from conclave.core.state.mount_index import view_of_mount
 from conclave.core.state.view import AREA_LEASES, AREA_TOKENS, StateView
 from conclave.core.tokens.imported import BATCH_KEYS
-from conclave.core.tokens.store import REVOKED_PREFIXES, TokenRecord, is_valid
+from conclave.core.tokens.store import BATCH_TERM_MIN, REVOKED_PREFIXES, TokenRecord, is_valid
 from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine.restores import Compared, Loss
 from conclave.sdk.records import Records
@@ -195,7 +195,7 @@ class _Survey:
                 if not is_clearing and restored.transaction.get(key) == live.transaction.get(key):
                     continue
                 name = then.directory.name_under(key)
-                if name is None or name.endswith("/") or name in (REVOKED_PREFIXES, BATCH_KEYS):
+                if name is None or name.endswith("/") or name in (REVOKED_PREFIXES, BATCH_KEYS, BATCH_TERM_MIN):
                     continue
                 old, new = then.get(name, TokenRecord), now.get(name, TokenRecord)
                 if old and is_valid(then, old, restored.now_ns) and not (new and is_valid(now, new, restored.now_ns)):

@@ -13,11 +13,14 @@ from conclave.core.local_node import Event
 from conclave.core.node.forwarding import NO_LEADER
 from conclave.core.seal import rotation
 from conclave.core.state.role import Mode, Role, read_role, store_role
+from conclave.core.state.view import AREA_TOKENS
+from conclave.core.tokens.store import revoke_batch_tokens
 from conclave.crypto.primitives import new_uuid
 from conclave.sdk.engine import Engine, Feature, Response, operation
 from conclave.sdk.errors import InvalidRequest, Unavailable
 from conclave.sdk.fields.marks import NOT_SECRET
 from conclave.storage.barrier.keyring import KEY_BYTES
+from conclave.storage.barrier.seal import KEYRING_KEY
 from conclave.system.backup.archive_settings import (
     NAME,
     NAME_RULE,
@@ -38,6 +41,7 @@ SECONDARIES_MAX: Final = 16
 ARCHIVE_SECONDS_MAX: Final = 20.0
 """How long a pairing or a demotion waits for the archive. Both can be repeated."""
 NOT_A_PRIMARY: Final = "this cluster is not a DR primary"
+UNKNOWN_ID: Final = "there is no secondary with this id; sys/replication/dr/status lists them"
 UNFINISHED: Final = (
     "this cluster accepts no more writes, but its last ones are not archived yet; "
     "repeat the request until it succeeds, before you promote a secondary"
@@ -54,6 +58,12 @@ class PrimaryEnable(Struct):
 
 class SecondaryId(Struct):
     id: Annotated[str, Meta(description="The secondary's name on this primary.")]
+
+
+class Revocation(SecondaryId):
+    revoke_batch_tokens: Annotated[
+        bool, Meta(description="End all batch tokens, which the secondary could forge. It may be revoked already.")
+    ] = False
 
 
 class SecondaryToken(SecondaryId):
@@ -138,14 +148,19 @@ class PrimaryOperations(Engine):
         store_pairings(ctx.view, others | {name: pairing})
         return pairing
 
-    @operation("replication/dr/primary/revoke-secondary", update=SecondaryId, sudo=True)
-    def revoke_secondary(self, ctx: RequestContext, body: SecondaryId) -> Response:
+    @operation("replication/dr/primary/revoke-secondary", update=Revocation, sudo=True)
+    def revoke_secondary(self, ctx: RequestContext, body: Revocation) -> Response:
         """End a pairing, and add a key term, so that the secondary cannot read later writes."""
         _primary_role(ctx)
         others = read_pairings(ctx.view)
         if others.pop(body.id, None) is None:
-            raise InvalidRequest("there is no secondary with this id; sys/replication/dr/status lists them")
+            if not body.revoke_batch_tokens:
+                raise InvalidRequest(UNKNOWN_ID)
+            ctx.warn(UNKNOWN_ID)
         self._revoke_all_but(ctx, others)
+        if body.revoke_batch_tokens:
+            _, keyring = self.lifecycle.vault.serving_keys().open_keyring(ctx.view.transaction.get(KEYRING_KEY) or b"")
+            revoke_batch_tokens(ctx.view.area(AREA_TOKENS), keyring.active)
         return Response()
 
     def _revoke_all_but(self, ctx: RequestContext, kept: dict[str, Pairing]) -> None:

@@ -7,7 +7,7 @@ import pytest
 
 from conclave.cluster.health import Check
 from conclave.core.seal.keys import Keys
-from conclave.sdk.errors import InvalidRequest, RequestError, Unavailable
+from conclave.sdk.errors import InvalidRequest, PermissionDenied, RequestError, Unavailable
 from conclave.storage.archive.catalog import Archive
 from conclave.storage.archive.directory import DirectoryStore
 from conclave.storage.archive.keyrings import keyring_in
@@ -15,7 +15,7 @@ from conclave.storage.archive.segment import claim_after
 from conclave.system.replication.pairing import PairingToken, public_key_text
 from conclave.system.routes import primaries
 from tests.support.fakes import on_loop
-from tests.support.replication import ARCHIVE, ARCHIVE_STATUS, CONFIG, paired, sites
+from tests.support.replication import ARCHIVE, ARCHIVE_STATUS, CONFIG, paired, sites, switch_over
 from tests.system.backup.archiving.test_writer import fail_appends, stall
 from tests.system.snapshot_files import come_true, restore, saved
 
@@ -341,3 +341,28 @@ async def test_only_a_long_freeze_interrupts_the_jobs(tmp_path, seconds, runs_jo
         assert site.fake.vault.runs_jobs == runs_jobs
         await site.put("after")
         assert site.fake.vault.runs_jobs
+
+
+@pytest.mark.parametrize("namespace", ["", "team/"])
+@on_loop
+async def test_a_revocation_can_end_the_batch_tokens_of_the_secondarys_key_terms(tmp_path, namespace):
+    async def new_token():
+        fields = {"type": "batch", "policies": ["default"]}
+        return (await site.fake.write(f"{namespace}auth/token/create-orphan", fields)).auth.client_token
+
+    async with paired(tmp_path) as (site, secondary):
+        await site.write("sys/namespaces/team")
+        await pair(site, "other")
+        old, lookup = await new_token(), f"{namespace}auth/token/lookup-self"
+        await site.dr("primary/revoke-secondary", id="other")
+        assert await site.read(lookup, token=old)
+
+        await site.dr("primary/revoke-secondary", id="other", revoke_batch_tokens=True)
+        new = await new_token()
+
+        with pytest.raises(PermissionDenied):
+            await site.read(lookup, token=old)
+        await switch_over(site, secondary)
+        assert await secondary.read(lookup, token=new)
+        with pytest.raises(PermissionDenied):
+            await secondary.read(lookup, token=old)

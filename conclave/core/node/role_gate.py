@@ -106,10 +106,10 @@ class RoleGate:
         self._notice_stall()
         self._schedule_tick()
 
-    def _notice_stall(self) -> None:
+    def _notice_stall(self, seconds_min: float = STALL_SECONDS) -> None:
         """Each write calls this, too, because the event loop may read sockets before it runs timers."""
         seconds = self._node.store.monotonic_seconds() - self._awake_seconds
-        if self._ticker is not None and seconds > STALL_SECONDS:
+        if self._ticker is not None and seconds > seconds_min:
             self._schedule_tick()
             if seconds > LONG_STALL_SECONDS or not self._node.store.gate.holds_writes:  # A look keeps its time limit.
                 self._begin_look(holds_jobs=seconds > LONG_STALL_SECONDS)
@@ -146,6 +146,7 @@ class RoleGate:
 
     def _check_write(self, transaction: Transaction, write_set: WriteSet) -> None:
         """Reject a change of replicated records, unless it is part of a promotion."""
+        self._notice_stall(LONG_STALL_SECONDS)  # for work that had begun before it
         node, is_demoted = self._node, self._is_demoted()
         if not (is_demoted or self._holds_jobs):
             return

@@ -56,17 +56,15 @@ class PrimaryEnable(Struct):
     archive: Annotated[str, Meta(description="The name of the snapshot-auto configuration that secondaries follow.")]
 
 
-class SecondaryId(Struct):
+class Revocation(Struct):
+    id: Annotated[str, Meta(description="The secondary's name; empty to revoke only the batch tokens.")] = ""
+    revoke_batch_tokens: Annotated[bool, Meta(description="End all batch tokens, which the secondary could forge.")] = (
+        False
+    )
+
+
+class SecondaryToken(Struct):
     id: Annotated[str, Meta(description="The secondary's name on this primary.")]
-
-
-class Revocation(SecondaryId):
-    revoke_batch_tokens: Annotated[
-        bool, Meta(description="End all batch tokens, which the secondary could forge. It may be revoked already.")
-    ] = False
-
-
-class SecondaryToken(SecondaryId):
     secondary_public_key: Annotated[str, Meta(description="From `secondary/generate-public-key`."), NOT_SECRET]
 
 
@@ -153,10 +151,8 @@ class PrimaryOperations(Engine):
         """End a pairing, and add a key term, so that the secondary cannot read later writes."""
         _primary_role(ctx)
         others = read_pairings(ctx.view)
-        if others.pop(body.id, None) is None:
-            if not body.revoke_batch_tokens:
-                raise InvalidRequest(UNKNOWN_ID)
-            ctx.warn(UNKNOWN_ID)
+        if (body.id or not body.revoke_batch_tokens) and others.pop(body.id, None) is None:
+            raise InvalidRequest(UNKNOWN_ID)
         self._revoke_all_but(ctx, others)
         if body.revoke_batch_tokens:
             _, keyring = self.lifecycle.vault.serving_keys().open_keyring(ctx.view.transaction.get(KEYRING_KEY) or b"")

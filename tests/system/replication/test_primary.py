@@ -357,7 +357,9 @@ async def test_a_revocation_can_end_the_batch_tokens_of_the_secondarys_key_terms
         await site.dr("primary/revoke-secondary", id="other")
         assert await site.read(lookup, token=old)
 
-        await site.dr("primary/revoke-secondary", id="other", revoke_batch_tokens=True)
+        with pytest.raises(InvalidRequest, match="no secondary with this id"):
+            await site.dr("primary/revoke-secondary", id="misspelt", revoke_batch_tokens=True)
+        await site.dr("primary/revoke-secondary", revoke_batch_tokens=True)
         new = await new_token()
 
         with pytest.raises(PermissionDenied):
@@ -366,3 +368,14 @@ async def test_a_revocation_can_end_the_batch_tokens_of_the_secondarys_key_terms
         assert await secondary.read(lookup, token=new)
         with pytest.raises(PermissionDenied):
             await secondary.read(lookup, token=old)
+
+
+@on_loop
+async def test_a_step_that_a_long_freeze_has_interrupted_is_not_committed(tmp_path):
+    async with paired(tmp_path, 0) as (site,):
+        view = site.fake.view()
+        view.mount_storage("any").put("a", b"b")
+        site.fake.clock.advance(60)
+
+        with pytest.raises(Unavailable, match="whether another cluster has been promoted"):
+            site.fake.vault.store.commit(view.transaction, lambda _: None)

@@ -9,7 +9,7 @@ if TYPE_CHECKING:
 
 _AT: Final = "conclave.cli.commands."
 
-COMMON: Final = ("read", "write", "delete", "list", "login", "server", "status", "unwrap")
+COMMON: Final = ("read", "write", "delete", "list", "login", "run", "server", "status", "unwrap")
 """The commands that help lists first."""
 
 GROUPS: Final = {
@@ -154,6 +154,7 @@ REGISTRY: Final = {
     "read": _AT + "generic:read",
     "recover": _AT + "loaded_snapshots:recover",
     "report": _AT + "report:report",
+    "run": _AT + "run:run",
     "scan": _AT + "generic:scan",
     "secrets disable": _AT + "secrets_engines:disable",
     "secrets enable": _AT + "secrets_engines:enable",

@@ -1,0 +1,76 @@
+"""Replaces secret values in a stream of bytes, however it is cut into pieces. Pure."""
+
+import json
+from collections.abc import Collection, Iterator
+from typing import Any, Final
+from urllib.parse import quote
+
+from conclave.formats.documents import compact_json
+
+MASK: Final = b"*****"
+MASKED_BYTES_MIN: Final = 4
+"""Shorter values, such as 1 or "on", occur in any output. Their masks would garble it, and thereby reveal them."""
+
+
+def patterns_of(value: Any) -> set[bytes]:
+    """Return the forms in which a program may print a value."""
+    return {pattern for text in _forms(value) if len(pattern := text.encode()) >= MASKED_BYTES_MIN}
+
+
+def _forms(value: Any) -> Iterator[str]:
+    if isinstance(value, str):
+        yield from (value, json.dumps(value)[1:-1], compact_json(value)[1:-1], quote(value, safe=""))
+        yield from (line.strip() for line in value.splitlines())
+        return
+    yield compact_json(value)
+    for inner in value.values() if isinstance(value, dict) else value if isinstance(value, list) else ():
+        yield from _forms(inner)
+
+
+class Masker:
+    """One stream. It holds back only an end that may be the start of a value. Values that overlap or touch get one mask."""
+
+    def __init__(self) -> None:
+        self._tail = b""
+        self._done = 0  # bytes of the tail that have been returned, or masked
+        self._ends_in_mask = False
+
+    @property
+    def held_bytes(self) -> int:
+        return len(self._tail) - self._done
+
+    def feed(self, piece: bytes, patterns: Collection[bytes]) -> bytes:
+        """Return the output that is safe to show after this piece."""
+        self._tail += piece
+        end = min((_unfinished_at(self._tail, pattern) for pattern in patterns), default=len(self._tail))
+        shown = self._until(end, patterns)
+        self._tail, self._done = self._tail[end:], self._done - end
+        return shown
+
+    def flush(self, patterns: Collection[bytes]) -> bytes:
+        """Return what is held back. If it becomes a value after all, the rest of that value is masked."""
+        return self._until(len(self._tail), patterns)
+
+    def _until(self, end: int, patterns: Collection[bytes]) -> bytes:
+        spans = sorted((at, at + len(each)) for each in patterns for at in _places(self._tail, each) if at <= end)
+        shown = bytearray()
+        for start, stop in (*spans, (end, end)):
+            if start > self._done:
+                shown += self._tail[self._done : start]
+                self._done, self._ends_in_mask = start, False
+            if stop > self._done:
+                shown += b"" if self._ends_in_mask else MASK
+                self._done, self._ends_in_mask = stop, True
+        return bytes(shown)
+
+
+def _unfinished_at(text: bytes, pattern: bytes) -> int:
+    """Return where the longest end of the text begins that is an incomplete pattern."""
+    starts = _places(text, pattern[:1], max(len(text) - len(pattern) + 1, 0))
+    return next((at for at in starts if pattern.startswith(memoryview(text)[at:])), len(text))
+
+
+def _places(text: bytes, pattern: bytes, at: int = 0) -> Iterator[int]:
+    while (at := text.find(pattern, at)) >= 0:
+        yield at
+        at += 1

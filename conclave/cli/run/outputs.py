@@ -1,0 +1,94 @@
+"""Carries the program's stdout and stderr through the mask. Where ours is a terminal, the program gets one, too."""
+
+import os
+import select
+import termios
+import threading
+import tty
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import Final
+
+from conclave.cli.run.masking import MASKED_BYTES_MIN, Masker
+
+PIECE_BYTES: Final = 1 << 16
+IDLE_SECONDS: Final = 0.2
+LAST_PIECES_MAX: Final = 256
+"""More than a pipe or a terminal buffers. A process that the program has left behind could write forever."""
+
+
+class MaskedOutputs:
+    """A channel and a thread for each output; only one if both go to the same place, which keeps their order.
+
+    Attributes:
+        descriptors: what the program gets instead of 1 and 2.
+        patterns: what to mask; replace the set to change it.
+        failure: why output was lost, unless its reader has gone.
+    """
+
+    def __init__(self) -> None:
+        self.descriptors: dict[int, int] = {}
+        self.patterns: set[bytes] = set()
+        self.failure: OSError | None = None
+        self._is_closed = False
+        self._threads: list[threading.Thread] = []
+        self.descriptors[1] = self._open(1)
+        self.descriptors[2] = self.descriptors[1] if os.path.sameopenfile(1, 2) else self._open(2)
+        self.resize()
+
+    def resize(self) -> None:
+        """Give the program's terminals the size of ours."""
+        for target, descriptor in self.descriptors.items():
+            with suppress(termios.error):
+                termios.tcsetwinsize(descriptor, termios.tcgetwinsize(target))
+
+    def close(self) -> None:
+        """Write the remaining output, after the program's exit."""
+        for descriptor in set(self.descriptors.values()):
+            os.close(descriptor)
+        self._is_closed = True
+        for thread in self._threads:
+            thread.join()
+
+    def _open(self, target: int) -> int:
+        source, descriptor = os.openpty() if os.isatty(target) else os.pipe()
+        if os.isatty(descriptor):
+            tty.setraw(descriptor)  # our own terminal converts the line ends
+        self._threads.append(threading.Thread(target=self._relay, args=(source, target), daemon=True))
+        self._threads[-1].start()
+        return descriptor
+
+    def _relay(self, source: int, target: int) -> None:
+        masker = Masker()
+        try:
+            for piece in self._pieces(source):
+                if piece:
+                    _write(target, masker.feed(piece, self.patterns))
+                elif 0 < masker.held_bytes < MASKED_BYTES_MIN and os.isatty(target):  # a prompt, or an echoed key
+                    _write(target, masker.flush(self.patterns))
+            _write(target, masker.flush(self.patterns))
+        except OSError as error:
+            self.failure = self.failure if isinstance(error, BrokenPipeError) else error
+        finally:
+            os.close(source)  # after a failure, the program's next write fails, too
+
+    def _pieces(self, source: int) -> Iterator[bytes]:
+        """Yield the output as it arrives, and b"" in each pause."""
+        left = LAST_PIECES_MAX
+        with suppress(OSError):  # a terminal ends with EIO
+            while left:
+                was_closed = self._is_closed
+                is_ready = select.select([source], [], [], IDLE_SECONDS)[0]
+                piece = os.read(source, PIECE_BYTES) if is_ready else b""
+                if not piece and (is_ready or was_closed):
+                    return
+                left -= was_closed
+                yield piece
+
+
+def _write(target: int, data: bytes) -> None:
+    while data:
+        try:
+            data = data[os.write(target, data) :]
+        except BlockingIOError:  # the program shares our terminal as its stdin, and may change that mode
+            select.select([], [target], [])

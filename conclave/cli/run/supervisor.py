@@ -1,0 +1,121 @@
+"""Stays beside the program until it exits: passes signals on, and restarts it when its variables change."""
+
+import math
+import signal
+import threading
+import time
+from collections.abc import Mapping, Sequence
+from contextlib import ExitStack, suppress
+from queue import Empty, SimpleQueue
+from typing import Final
+
+from conclave.cli.run.masking import MASKED_BYTES_MIN, patterns_of
+from conclave.cli.run.outputs import MaskedOutputs
+from conclave.cli.run.program import ENDING_SIGNALS, STOP_SECONDS_MAX, Program, handling
+from conclave.cli.run.sources import Reading, Sources, merged
+from conclave.client.errors import CommandError
+from conclave.formats.text import printable
+
+TICK_SECONDS: Final = 0.2
+"""The pause between looks at the readings. The upkeep starts after the first, so a short program does not wait for its imports."""
+_FORWARDED: Final = (*ENDING_SIGNALS, signal.SIGUSR1, signal.SIGUSR2, signal.SIGALRM, signal.SIGWINCH, signal.SIGCONT)
+_SHUTDOWN_SECONDS: Final[dict[int, float]] = {signal.SIGTERM: math.inf, signal.SIGINT: STOP_SECONDS_MAX}
+"""How long a signal holds back restarts, which would undo a shutdown. An interactive program survives Ctrl+C."""
+
+
+class Supervisor:
+    """The main thread.
+
+    Args:
+        inherited: the environment without the secrets.
+        watch_seconds: the pause between reads; 0 for none.
+    """
+
+    def __init__(
+        self,
+        command: Sequence[str],
+        inherited: Mapping[bytes, bytes],
+        sources: Sources,
+        watch_seconds: float,
+        *,
+        masks: bool,
+    ) -> None:
+        self._command = command
+        self._inherited = inherited
+        self._sources = sources
+        self._watch_seconds = watch_seconds
+        self._outputs = MaskedOutputs() if masks else None
+        self._signals: SimpleQueue[int] = SimpleQueue()
+        self._applied: list[Reading] = []
+
+    def run(self) -> int:
+        """Run the program, and return its exit code, or the negative number of the signal that ended it.
+
+        Raises:
+            CommandError: it cannot start, or its output cannot be written.
+        """
+        with ExitStack() as cleanup:
+            if self._outputs:
+                cleanup.callback(self._outputs.close)
+            with handling((*_FORWARDED, signal.SIGCHLD), self._signals.put):
+                code = self._supervise(cleanup)
+        if self._outputs and self._outputs.failure:
+            raise CommandError(f"Error: the output cannot be written: {self._outputs.failure.strerror}")
+        return code
+
+    def _supervise(self, cleanup: ExitStack) -> int:
+        program, restart_at = self._start(), 0.0
+        upkeep_at = time.monotonic() + TICK_SECONDS if self._watch_seconds or self._sources.lease_ids else math.inf
+        while (code := program.poll()) is None:
+            if time.monotonic() >= upkeep_at:
+                from conclave.cli.run.upkeep import upkeep
+
+                cleanup.enter_context(upkeep(self._sources, self._watch_seconds))
+                upkeep_at = math.inf
+            if self._signals.empty() and time.monotonic() >= restart_at and self._has_changed():
+                self._sources.warn("A secret has changed; restarting the program.")
+                program.stop()
+                while not self._signals.empty():
+                    if (number := self._next_signal()) in ENDING_SIGNALS:
+                        return -number
+                program = self._start()
+            elif (number := self._next_signal()) in _FORWARDED:
+                program.forward(number)
+                if number in _SHUTDOWN_SECONDS:
+                    restart_at = max(restart_at, time.monotonic() + _SHUTDOWN_SECONDS[number])
+        return code
+
+    def _next_signal(self) -> int:
+        """Wait for a signal; 0 after a tick without one."""
+        number = 0
+        with suppress(Empty):
+            number = self._signals.get(timeout=TICK_SECONDS)
+        if self._outputs and number in (signal.SIGWINCH, signal.SIGCONT):
+            self._outputs.resize()
+        return number
+
+    def _has_changed(self) -> bool:
+        readings = self._sources.readings
+        return readings != self._applied and _compared(readings) != _compared(self._applied)
+
+    def _start(self) -> Program:
+        before, self._applied = self._applied, list(self._sources.readings)
+        variables = merged(self._applied)
+        if self._outputs:  # The last output of the previous program may still be on its way.
+            values = [value for each in (*before, *self._applied) for value in each.fields.values()]
+            values.append(self._inherited.get(b"VAULT_TOKEN", b"").decode())
+            self._outputs.patterns = {pattern for value in values for pattern in patterns_of(value)}
+            if short := b", ".join(name for name, value in variables.items() if 0 < len(value) < MASKED_BYTES_MIN):
+                self._sources.warn(printable(f"Warning: too short to be masked: {short.decode()}"))
+        outputs = self._outputs.descriptors if self._outputs else {}
+        program = Program(self._command, {**self._inherited, **variables}, outputs)
+        if replaced := {each.lease_id for each in before} - {each.lease_id for each in self._applied}:
+            threading.Thread(target=self._sources.revoke, args=(replaced,), daemon=True).start()
+        return program
+
+
+def _compared(readings: list[Reading]) -> dict[bytes, bytes]:
+    """Return the variables without the `ttl` of static credentials, which counts down to their next rotation."""
+    return {
+        name: value for each in readings for name, value in each.variables.items() if each.mount.is_kv or name != b"ttl"
+    }

@@ -1,0 +1,116 @@
+"""Renews the token and the leases by the agent's rules, and reads secrets again for -watch.
+
+Each has a thread, so that a slow one delays no other. A failure never removes a reading: the program keeps running.
+"""
+
+import logging
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Final
+
+from typing_extensions import override
+
+from conclave.agent.auth.logins import look_up
+from conclave.agent.config import TemplateConfig
+from conclave.agent.errors import is_final
+from conclave.agent.leases import Lease, lease_of, renewed
+from conclave.agent.templates.queries import current_seconds
+from conclave.agent.threads import NEVER, Worker
+from conclave.agent.upstream import TlsContextCache, Upstream
+from conclave.cli.run.sources import Reading, Sources
+from conclave.client.errors import CommandError
+
+log = logging.getLogger(__name__)
+
+RETRY_SECONDS: Final = 2.0
+HALT_SECONDS_MAX: Final = 5.0
+"""How long the exit waits for a read in flight, whose lease it must revoke."""
+
+
+@contextmanager
+def upkeep(sources: Sources, watch_seconds: float) -> Iterator[None]:
+    """Keep the sources alive within a block; with `watch_seconds`, also current."""
+    logging.basicConfig(format="Warning: %(message)s: %(reason)s")
+    upstream = Upstream(TlsContextCache(sources.client.settings), keeps_alive=False)
+    secrets = [_Secret(sources, position, upstream, watch_seconds) for position in range(len(sources.readings))]
+    for worker in (_Token(upstream), *secrets):
+        worker.start(stepped=lambda: None, failed=lambda: None)
+    try:
+        yield
+    finally:
+        for secret, reading in zip(secrets, sources.readings, strict=True):
+            secret.halt(HALT_SECONDS_MAX if reading.lease_id else 0)
+
+
+class _Token(Worker):
+    """Leases expire with the token that has obtained them."""
+
+    def __init__(self, upstream: Upstream) -> None:
+        super().__init__()
+        self._upstream = upstream
+        self._lease: Lease | None = None
+        self._is_known = False
+
+    @override
+    def step(self) -> float:
+        token, now = self._upstream.settings.token, time.time()
+        if not self._is_known:
+            try:
+                self._lease = lease_of(look_up(self._upstream, token), token, now)
+            except CommandError as error:
+                if not is_final(error):
+                    return now + RETRY_SECONDS
+                log.warning("the token is not renewed", extra={"reason": str(error)})
+            self._is_known = True
+        if self._lease and now >= self._lease.due_at:
+            self._lease = _renewed_or_warn(self._lease, self._upstream, "the token")
+        return self._lease.due_at if self._lease else NEVER
+
+
+class _Secret(Worker):
+    def __init__(self, sources: Sources, position: int, upstream: Upstream, watch_seconds: float) -> None:
+        super().__init__()
+        self._sources = sources
+        self._position = position
+        self._upstream = upstream
+        self._watch_seconds = watch_seconds
+        self._adopt(sources.readings[position])
+
+    @override
+    def step(self) -> float:
+        reading = self._sources.readings[self._position]
+        if self._lease and time.time() >= self._lease.due_at:
+            self._lease = _renewed_or_warn(self._lease, self._upstream, f"the lease of {reading.path}")
+        if not self._lease and time.time() >= self._read_at:
+            try:
+                self._adopt(self._sources.read(reading.path, reading.mount))
+            except CommandError as error:
+                self._read_at = time.time() + self._watch_seconds
+                if str(error) != self._failure:
+                    self._failure = str(error)
+                    log.warning("the program keeps its values", extra={"reason": " ".join(self._failure.split())})
+        return self._lease.due_at if self._lease else self._read_at
+
+    def _adopt(self, reading: Reading) -> None:
+        self._sources.readings[self._position], self._failure = reading, ""
+        self._lease: Lease | None = lease_of(reading.response, self._upstream.settings.token, reading.read_at)
+        self._read_at: float = reading.read_at + self._pause_seconds(reading)
+
+    def _pause_seconds(self, reading: Reading) -> float:
+        if not self._watch_seconds:
+            return NEVER
+        if self._lease:
+            return 0  # as soon as it cannot be renewed
+        if reading.mount.subject(reading.path) or reading.mount.path == "cubbyhole/":
+            return self._watch_seconds
+        # Other paths may create a new value with each read.
+        return current_seconds(reading.response, TemplateConfig(), reading.read_at, is_static=False)
+
+
+def _renewed_or_warn(lease: Lease, upstream: Upstream, name: str) -> Lease | None:
+    longer = renewed(lease, upstream)
+    if longer is None:
+        seconds = max(lease.expires_at - time.time(), 0)
+        log.warning("no further renewal", extra={"reason": f"{name} expires within {seconds:.0f}s"})
+    return longer

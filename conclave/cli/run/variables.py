@@ -1,0 +1,126 @@
+"""The environment of the program: what it inherits, and what the secrets add.
+
+Whoever may write a secret must not thereby run code on the reader's machine, or redirect its traffic. So the names that common
+loaders, shells, interpreters and clients obey are rejected. No such list is complete: a program may obey any variable.
+"""
+
+import os
+from collections.abc import Collection, Mapping
+from typing import Any, Final
+
+from conclave.client.errors import CommandError
+from conclave.client.settings import Settings
+from conclave.formats.documents import compact_json
+from conclave.formats.text import printable
+
+VARIABLE_BYTES_MAX: Final = (128 << 10) - 1
+"""Linux's limit for NAME=value (MAX_ARG_STRLEN)."""
+TOKEN_CHARACTERS_MIN: Final = 16
+"""A shorter token, such as "root" in development, also occurs in variables that have nothing to do with it."""
+
+_DANGEROUS: Final = {
+    "decides which programs, libraries or settings are loaded": """
+        PATH HOME TMPDIR XDG_* LD_* DYLD_* LIBPATH SHLIB_PATH GLIBC_TUNABLES GCONV_PATH GETCONF_DIR LOCPATH NLSPATH MALLOC_*
+        TERMINFO* TERMCAP OPENSSL_* GTK_MODULES GTK_PATH GIO_EXTRA_MODULES GIO_MODULE_DIR QT_PLUGIN_PATH SASL_PATH KRB5_CONFIG
+        GNUPGHOME KUBECONFIG DOCKER_CONFIG AWS_CONFIG_FILE AWS_SHARED_CREDENTIALS_FILE CURL_HOME WGETRC PSQLRC""",
+    "changes what a shell runs": """
+        SHELL ENV BASH_* BASHOPTS SHELLOPTS IFS CDPATH FPATH GLOBIGNORE HISTFILE INPUTRC MAILPATH PROMPT_COMMAND
+        PS0 PS1 PS2 PS3 PS4 ZDOTDIR""",
+    "changes what an interpreter or a build tool runs": """
+        PYTHONPATH PYTHONHOME PYTHONSTARTUP PYTHONINSPECT PYTHONWARNINGS PYTHONBREAKPOINT PYTHONUSERBASE PYTHONEXECUTABLE
+        PYTHONPLATLIBDIR PYTHONPYCACHEPREFIX PYTEST_ADDOPTS PYTEST_PLUGINS PIP_* NODE_OPTIONS NODE_PATH
+        NODE_REPL_EXTERNAL_MODULE BUN_OPTIONS npm_config_* PERL5* PERLLIB RUBYOPT RUBYLIB RUBYPATH GEM_HOME GEM_PATH
+        BUNDLE_GEMFILE CLASSPATH JAVA_HOME JAVA_OPTS JAVA_TOOL_OPTIONS *_JAVA_OPTIONS MAVEN_OPTS GRADLE_OPTS PHPRC
+        PHP_INI_SCAN_DIR LUA_* TCLLIBPATH R_PROFILE* ERL_FLAGS ERL_AFLAGS ERL_ZFLAGS ERL_LIBS DOTNET_STARTUP_HOOKS
+        DOTNET_ADDITIONAL_DEPS DOTNET_ROOT CORECLR_* GOFLAGS GOPROXY GOROOT RUSTC* RUSTFLAGS CC CXX MAKEFLAGS MAKEFILES""",
+    "names a command that other programs run": """
+        EDITOR VISUAL PAGER MANPAGER BROWSER LESSOPEN LESSCLOSE VIMINIT EXINIT RSYNC_RSH TAR_OPTIONS *_ASKPASS *_EDITOR *_PAGER""",
+    "changes what git runs": """
+        GIT_SSH GIT_SSH_COMMAND GIT_CONFIG* GIT_DIR GIT_COMMON_DIR GIT_WORK_TREE GIT_EXEC_PATH GIT_EXTERNAL_DIFF
+        GIT_PROXY_COMMAND GIT_TEMPLATE_DIR GIT_ALLOW_PROTOCOL""",
+    "redirects connections": """
+        http_proxy https_proxy ftp_proxy grpc_proxy all_proxy no_proxy HOSTALIASES LOCALDOMAIN RES_OPTIONS RESOLV_HOST_CONF
+        DOCKER_HOST SSH_AUTH_SOCK""",
+    "changes the security of TLS": """
+        SSL_CERT_FILE SSL_CERT_DIR SSLKEYLOGFILE REQUESTS_CA_BUNDLE CURL_CA_BUNDLE AWS_CA_BUNDLE GIT_SSL_* NODE_EXTRA_CA_CERTS
+        NODE_TLS_REJECT_UNAUTHORIZED PYTHONHTTPSVERIFY GRPC_DEFAULT_SSL_ROOTS_FILE_PATH""",
+    "is a setting of the vault's clients": "VAULT_* BAO_* CONCLAVE_*",
+}
+"""Names by their effect. `*` stands for a start or an end; names in lower case count in any case."""
+_EFFECTS: Final = {pattern: effect for effect, patterns in _DANGEROUS.items() for pattern in patterns.split()}
+_PREFIXES: Final = ("VAULT_", "BAO_")
+
+
+def variables_of(path: str, fields: Mapping[str, Any], allowed: Collection[str]) -> dict[bytes, bytes]:
+    """Return a variable for each key: text as UTF-8, other types as JSON.
+
+    Raises:
+        CommandError: it names all keys that are dangerous, or that an environment cannot hold.
+    """
+    texts = {key: value if isinstance(value, str) else compact_json(value) for key, value in fields.items()}
+    problems = [
+        printable(f'The key "{key}" of {path} {problem}')
+        for key, text in texts.items()
+        if (problem := _problem(key, text, allowed))
+    ]
+    if problems:
+        raise CommandError("\n".join(problems))
+    return {key.encode(): text.encode() for key, text in texts.items()}
+
+
+def _problem(key: str, text: str, allowed: Collection[str]) -> str:
+    if not key or "=" in key or "\0" in key:
+        return "cannot be the name of a variable"
+    if "\0" in text:
+        return "has a null character in its value, which a variable cannot hold"
+    try:
+        if len(f"{key}={text}".encode()) > VARIABLE_BYTES_MAX:
+            return f"is too large for a variable: the limit is {VARIABLE_BYTES_MAX} bytes with the name"
+    except UnicodeEncodeError:
+        return "is not valid Unicode"
+    effect = "" if key in allowed else _effect(key) or _effect(key.lower())
+    return effect and f"{effect}. If you trust everybody who may write this secret, add -allow={key}"
+
+
+def _effect(name: str) -> str:
+    for pattern, effect in _EFFECTS.items():
+        start, star, end = pattern.partition("*")
+        if (name.startswith(start) and name.endswith(end)) if star else name == pattern:
+            return effect
+    return ""
+
+
+def inherited(environment: Mapping[str, str], settings: Settings, *, passes_token: bool) -> dict[bytes, bytes]:
+    """Return the caller's variables without any that holds a token; or with the token, and the settings of its server."""
+    own = {prefix + name for prefix in _PREFIXES for name in ("TOKEN", "MFA")}
+    tokens = {settings.token, *(environment.get(f"{prefix}TOKEN", "").strip() for prefix in _PREFIXES)} - {""}
+    kept = {
+        name: value
+        for name, value in environment.items()
+        if name not in own and (passes_token or not any(_holds(name, value, token) for token in tokens))
+    }
+    if passes_token:
+        login = {prefix + name: value for prefix in _PREFIXES for name, value in _login(settings).items()}
+        kept = {name: value for name, value in (kept | login).items() if value or name not in login}
+    return {os.fsencode(name): os.fsencode(value) for name, value in kept.items()}
+
+
+def _holds(name: str, value: str, token: str) -> bool:
+    return token in value if len(token) >= TOKEN_CHARACTERS_MIN else token == value.strip() and "TOKEN" in name.upper()
+
+
+def _login(settings: Settings) -> dict[str, str]:
+    """The empty ones are removed, so that no inherited setting sends the token elsewhere."""
+    return {
+        "TOKEN": settings.token,
+        "ADDR": settings.address,
+        "AGENT_ADDR": "",
+        "NAMESPACE": settings.namespace.rstrip("/"),
+        "CACERT": settings.ca_cert,
+        "CACERT_BYTES": settings.ca_cert_text,
+        "CAPATH": settings.ca_path,
+        "CLIENT_CERT": settings.client_cert,
+        "CLIENT_KEY": settings.client_key,
+        "TLS_SERVER_NAME": settings.tls_server_name,
+        "SKIP_VERIFY": "" if settings.is_tls_checked else "true",
+    }

@@ -90,6 +90,7 @@ class Request(Struct, omit_defaults=True):
     seconds_max: float = REQUEST_SECONDS_MAX  # its listener's `max_request_duration`; older nodes ignore it
     prefetched: bytes = b""  # see `core/prepared/prefetch.py`; older nodes ignore it
     snapshot: SnapshotAccess | None = None  # only with `is_for_leader`; never sent to older nodes
+    is_masked: bool = False  # for a page that shows no value, so reports count no use; older nodes ignore it
 
     @property
     def is_forwarding_refused(self) -> bool:

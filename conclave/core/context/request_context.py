@@ -286,7 +286,7 @@ class RequestContext(FeatureGates, MountContext):
     @override
     def note_use(self, stored: Stored, name: str) -> None:
         uses = self.runtime.uses
-        if uses is not None:
+        if uses is not None and not self.request.is_masked:
             uses.add(self.mount.uuid, stored, name, self.wall_ns)
 
     @override

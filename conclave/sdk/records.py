@@ -54,6 +54,10 @@ class Records:
         """
         return self.directory.derived(path, _decoders[as_type])
 
+    def revision(self, path: str) -> str:
+        """Return a text that changes with each write of a record, and tells nothing about it; "" if it does not exist."""
+        return self.directory.revision(path)
+
     def exists(self, path: str) -> bool:
         """Whether `path` has a record, without decrypting it."""
         return self.directory.exists(path)

@@ -17,6 +17,7 @@ The tree works on a `View` (a transaction, or a dictionary in tests), which the 
 Layout: docs/internals/storage.md; why: docs/internals/adr/0005-encrypted-names.md.
 """
 
+import hashlib
 import re
 from collections.abc import Callable, Iterable, Iterator, MutableMapping, Sequence
 from collections.abc import Set as AbstractSet
@@ -150,6 +151,11 @@ class Directory:
         value = derive(self._decrypt(key, record, self._locate(path)[1]))
         caches[derive].put(place, (key, record, value), _DERIVED_BYTES + len(path) + len(record) * DECODED_FACTOR)
         return value
+
+    def revision(self, path: str) -> str:
+        """Return a hash of the encrypted record at `path`, which its nonce makes unique; "" if there is no record."""
+        record = self._view.get(self._locate(path)[0])
+        return "" if record is None else hashlib.sha256(record).hexdigest()[:32]
 
     def exists(self, path: str) -> bool:
         """Whether there is a record at `path`, or with a slash at its end, a directory that has children.

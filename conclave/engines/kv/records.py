@@ -114,6 +114,13 @@ def exists(ctx: Context, path: str) -> bool:
     return load_config(ctx).upgrade_ns > 0 and ctx.storage.exists(UNVERSIONED + path)
 
 
+def revision_of(ctx: Context, path: str) -> str:
+    """Return a text that every change of a secret changes; "" if there is no secret."""
+    if not path or path.endswith("/"):
+        return ""
+    return ctx.storage.revision("meta/" + path) or ctx.storage.revision(UNVERSIONED + path)
+
+
 def directories(ctx: Context, path: str) -> list[str]:
     """Return the directories with the secrets below a path. Secrets move to the last one, so list them in this order."""
     return [UNVERSIONED + path, "meta/" + path] if load_config(ctx).upgrade_ns else ["meta/" + path]

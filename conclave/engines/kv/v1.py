@@ -4,10 +4,12 @@ The body is stored as JSON text (canonical, number literals unchanged) and retur
 readers how long to use it; nothing expires here. Source: Vault's API page "KV secrets engine, version 1".
 """
 
+from functools import partial
+
 import msgspec
 from typing_extensions import override
 
-from conclave.engines.kv import reports, search
+from conclave.engines.kv import reports, revisions, search
 from conclave.sdk import (
     Context,
     InvalidRequest,
@@ -61,6 +63,8 @@ class KvV1(SecretStore):
         if data is None:
             raise NotFound
         ctx.note_use(reports.UNVERSIONED_ONLY, path)
+        if ctx.request.query and revisions.is_wanted(ctx):
+            return Response({revisions.FIELD: ctx.storage.revision(f"data/{path}"), "data": msgspec.Raw(data)})
         return Response(
             msgspec.Raw(data), lease=Lease("", _ttl_seconds(data) or ctx.mount.default_lease_ttl_seconds, False)
         )
@@ -76,8 +80,11 @@ class KvV1(SecretStore):
 
     @operation("{path...}", delete=True)
     def delete(self, ctx: Context, path: str) -> Response:
-        """Remove a secret."""
-        if path and not path.endswith("/") and ctx.storage.delete(f"data/{path}"):
+        """Remove a secret; with `?revision=`, only if it has not changed."""
+        if not path or path.endswith("/"):
+            return Response()
+        revisions.check(revisions.expected_by(ctx), partial(ctx.storage.revision, f"data/{path}"))
+        if ctx.storage.delete(f"data/{path}"):
             ctx.emit("kv-v1/delete", path)
         return Response()
 

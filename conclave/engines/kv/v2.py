@@ -16,7 +16,7 @@ import msgspec
 from msgspec import Meta, Raw, Struct
 from typing_extensions import override
 
-from conclave.engines.kv import reports, search, upgrade
+from conclave.engines.kv import reports, revisions, search, upgrade
 from conclave.engines.kv.authors import describe_author
 from conclave.engines.kv.records import (
     REMOVED_MAX,
@@ -36,6 +36,7 @@ from conclave.engines.kv.records import (
     load_config,
     load_to_change,
     remove,
+    revision_of,
     save,
     shorten,
     undeleted,
@@ -356,7 +357,10 @@ class Kv(SecretStore):
         if secret is None:
             raise NotFound
         read_ns = ctx.last_use_ns(reports.VERSIONED, path)
-        return Response(_describe_secret(ctx, secret) | ({"last_read_time": rfc3339(read_ns)} if read_ns else {}))
+        shown = _describe_secret(ctx, secret) | ({"last_read_time": rfc3339(read_ns)} if read_ns else {})
+        if revisions.is_wanted(ctx):
+            shown[revisions.FIELD] = revision_of(ctx, path)
+        return Response(shown)
 
     @operation("metadata/{path...}", update=MetadataWrite)
     def write_metadata(self, ctx: Context, path: str, body: MetadataWrite) -> Response:
@@ -396,11 +400,11 @@ class Kv(SecretStore):
 
     @operation("metadata/{path...}", delete=True)
     def delete_metadata(self, ctx: Context, path: str) -> Response | Coroutine[Any, Any, Step]:
-        """Remove a secret with all its versions."""
+        """Remove a secret with all its versions; with `?revision=`, only if it has not changed."""
         secret = load(ctx, path)
         if secret is not None and len(secret.versions) > REMOVED_MAX:
             return _remove_in_steps(ctx, path)
-        return _remove(path, ctx)
+        return _remove(path, revisions.expected_by(ctx), ctx)
 
     # the mount
 
@@ -465,17 +469,19 @@ def _wrong_path(ctx: Context, path: str, command: str) -> Response:
 
 async def _remove_in_steps(ctx: Context, path: str) -> Step:
     """Remove a secret with too many versions for one step, the oldest first."""
-    is_long = True
+    is_long, expected = True, revisions.expected_by(ctx)
 
     def remove_some(step: Context) -> None:
-        nonlocal is_long
+        nonlocal is_long, expected
+        revisions.check(expected, partial(revision_of, step, path))
         removed = shorten(step, path)
+        expected = expected and revision_of(step, path)
         is_long = bool(removed)
         _emit_versions(step, "kv-v2/destroy", path, "destroyed_versions", removed)
 
     while is_long:
         await ctx.atomically(remove_some)
-    return partial(_remove, path)
+    return partial(_remove, path, expected)
 
 
 async def _destroy_in_steps(ctx: Context, path: str, numbers: list[int]) -> Step:
@@ -487,7 +493,8 @@ async def _destroy_in_steps(ctx: Context, path: str, numbers: list[int]) -> Step
     return steps[-1]
 
 
-def _remove(path: str, ctx: Context) -> Response:
+def _remove(path: str, expected: str | None, ctx: Context) -> Response:
+    revisions.check(expected, partial(revision_of, ctx, path))
     if remove(ctx, path):
         ctx.emit("kv-v2/metadata-delete", f"data/{path}")
     return Response()

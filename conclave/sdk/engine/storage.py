@@ -24,6 +24,9 @@ class Storage(Protocol):
         For frequently read records that may stay in memory unencrypted: settings and keys, not clients' secrets.
         """
 
+    def revision(self, path: str) -> str:
+        """Return a text that changes with each write of a record, and tells nothing about it; "" if it does not exist."""
+
     def exists(self, path: str) -> bool:
         """Whether a record exists, without decrypting it; with a trailing slash, whether a directory has any content."""
 

@@ -207,13 +207,31 @@ class ApiClient:
             RequestError: the API rejects it.
         """
         request = self._request(method, path, query or {}, wrap_ttl_seconds)
-        if body is not None:
-            text = encode_json(body)
-            translate.check_length(request, len(text), self._listener.request_bytes_max)
-            translate.take_body(request, text)
+        self._add_body(request, None if body is None else encode_json(body))
         return await self._send(request, path)
 
+    async def exchange(self, method: str, path: str, query: Mapping[str, str], body: bytes | None) -> tuple[int, bytes]:
+        """Return the status and the body that a client would get, also of a rejection."""
+        try:
+            request = self._request(method, path, query, 0)
+            self._add_body(request, body)
+            sent = envelope.respond(request, await self._respond(request, path))
+        except RequestError as error:
+            sent = envelope.rejection(error)
+        return sent.status, sent.body
+
+    def _add_body(self, request: Request, body: bytes | None) -> None:
+        if body is not None:
+            translate.check_length(request, len(body), self._listener.request_bytes_max)
+            translate.take_body(request, body)
+
     async def _send(self, request: Request, path: str) -> Reply:
+        response = await self._respond(request, path)
+        if request.path == translate.METRICS_PATH:  # the core only permits it, and the listener has the figures
+            return Reply(decode_json(await self._listener.metrics_page(is_prometheus=False)))
+        return _reply(request, response)
+
+    async def _respond(self, request: Request, path: str) -> Response:
         began_seconds = time.perf_counter()
         try:
             async with asyncio.timeout(self._listener.request_seconds_max):
@@ -228,9 +246,7 @@ class ApiClient:
             raise Unavailable(f"this node has no connection to the leader; open {leader}/ui/")
         if isinstance(outcome, RequestError):
             raise outcome
-        if request.path == translate.METRICS_PATH:  # the core only permits it, and the listener has the figures
-            return Reply(decode_json(await self._listener.metrics_page(is_prometheus=False)))
-        return _reply(request, outcome)
+        return outcome
 
     def _request(self, method: str, path: str, query: Mapping[str, str | int], wrap_ttl_seconds: int) -> Request:
         query = {**query, "read_snapshot_id": self._snapshot_id} if self._snapshot_id else query

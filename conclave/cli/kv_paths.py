@@ -5,12 +5,16 @@ there.
 """
 
 import posixpath
-from typing import Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from conclave.cli.command import Call
 from conclave.cli.flags import Flag
 from conclave.client.errors import Rejected, ServerError, UsageError
 
+if TYPE_CHECKING:
+    from conclave.migration.kv.model import Folder
+
+_KV_TYPES: Final = frozenset({"kv", "generic", "cubbyhole", "ns_cubbyhole"})
 MOUNT: Final = Flag("mount", "Mount path of the engine; the argument is then only the key.")
 
 
@@ -56,6 +60,27 @@ def kv_path(call: Call, position: int = 0) -> KvPath:
     is_versioned = str((response.get("options") or {}).get("version") or "") == "2"
     key = named if mount else named.removeprefix(found).strip("/")
     return KvPath(found or mount, key, is_versioned, str(response.get("type") or "kv"))
+
+
+def kv_folder(call: Call, position: int = 0) -> "Folder":
+    """Like `kv_path`, for commands on trees.
+
+    Raises:
+        UsageError: the argument is no path in a key/value engine.
+    """
+    from conclave.migration.kv.model import Folder, is_addressable
+
+    mount = call.flags.text("mount").strip("/ ")
+    if not call.path_argument(position) and not mount:
+        raise UsageError("Name a path, or a mount with -mount")
+    place = kv_path(call, position)
+    if place.engine_type not in _KV_TYPES:
+        raise UsageError(f"{place.mount}/ is not a key/value engine, but of type {place.engine_type}")
+    if mount.startswith(f"{place.mount}/"):  # The command would work on more than is meant.
+        raise UsageError(f"-mount must be {place.mount}, without a folder")
+    if place.key and not is_addressable(place.key):
+        raise UsageError('A path cannot start with "." or ".."')
+    return Folder(place.mount, place.key, place.is_versioned)
 
 
 def _clean(path: str) -> str:

@@ -10,13 +10,15 @@ class Outcome(Struct):
     """What happened at one path.
 
     Attributes:
-        result: "created", "updated" or "unchanged"; "" if it is left out.
+        result: "created", "updated", "unchanged" or "deleted"; "" if it is left out.
         is_failure: whether the command must exit with an error.
+        is_conflict: whether the target of a copy or move has a different secret, overwritten or not.
     """
 
     path: str
     result: str = ""
     is_failure: bool = False
+    is_conflict: bool = False
     skipped: list[Finding] = []
     notes: list[Finding] = []
 

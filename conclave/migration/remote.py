@@ -4,19 +4,20 @@ Requests are repeated after status 412, 429 and 5xx, and after a lost connection
 that concerns one path is a `Refused`; every other `ServerError` ends the command.
 """
 
+import re
 import threading
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import Future, ThreadPoolExecutor
 from http import HTTPStatus
 from itertools import count
-from typing import Any, Final, TypeVar
+from typing import Any, Final, Protocol, TypeVar
 
 import msgspec
 
 from conclave.client.api import Client
 from conclave.client.errors import Missing, NoResponse, Rejected, ServerError
-from conclave.client.responses import HttpReply
+from conclave.client.responses import HttpReply, json_object
 from conclave.client.settings import Settings
 from conclave.core.importing.values import without_values
 from conclave.formats.backoff import backoff_seconds
@@ -35,6 +36,7 @@ INTERNAL_ERROR_RETRIES_MAX: Final = 3
 """Vault also has status 500 for some invalid requests, which never succeed."""
 MESSAGE_CHARACTERS_MAX: Final = 400
 ONLY_LISTED: Final = "The source lists it, but a read finds nothing."
+_WRAPPED: Final = re.compile(rb'"wrap_info":\s*\{')
 _LISTING: Final = {"list": "true"}
 
 
@@ -61,14 +63,21 @@ class Refused(ServerError):
 
     def remedy(self, otherwise: str) -> str:
         """Return what the operator can do."""
-        return "Run the command again with a token that may do this." if self.is_denied else otherwise
+        return "Try again with a token that may do this." if self.is_denied else otherwise
+
+
+class Sender(Protocol):
+    """Sends one request, like `Client`."""
+
+    def request(self, method: str, path: str, *, params: Mapping[str, Any] | None, body: Any) -> HttpReply: ...
 
 
 class Remote:
-    """One server. Paths may start with a namespace."""
+    """One server, over HTTP unless there is a `sender`. Paths may start with a namespace."""
 
-    def __init__(self, settings: Settings, *, is_read_only: bool = False) -> None:
+    def __init__(self, settings: Settings, *, is_read_only: bool = False, sender: Sender | None = None) -> None:
         self._client = Client(settings._replace(retries_max=0), keeps_alive=True)
+        self._sender: Sender = sender or self._client
         self.namespace = settings.namespace
         self._is_read_only = is_read_only
         self._has_responded = False
@@ -137,15 +146,27 @@ class Remote:
         """Write, and return the response with its envelope."""
         return self._send("POST", path, None, fields).json()
 
-    def delete(self, path: str) -> None:
-        self._send("DELETE", path, None, None)
+    def delete(
+        self, path: str, params: Mapping[str, str] | None = None, is_needed: Callable[[], bool] | None = None
+    ) -> None:
+        """Delete a path. `is_needed` is asked right before each attempt."""
+        self._send("DELETE", path, params, None, is_needed)
 
-    def _send(self, method: str, path: str, params: Mapping[str, str] | None, fields: Any) -> HttpReply:
+    def _send(
+        self,
+        method: str,
+        path: str,
+        params: Mapping[str, str] | None,
+        fields: Any,
+        is_needed: Callable[[], bool] | None = None,
+    ) -> HttpReply:
         assert method == "GET" or not self._is_read_only, "a source is only read, and so is the target of a dry run"
         body = None if fields is None else msgspec.json.encode(fields)
         for attempt in count():
+            if is_needed and not is_needed():
+                return HttpReply(HTTPStatus.NO_CONTENT, b"", method, path)
             try:
-                reply = self._client.request(method, path, params=params, body=body)
+                reply = self._sender.request(method, path, params=params, body=body)
                 break
             except (Rejected, NoResponse) as error:
                 self._has_responded |= isinstance(error, Rejected)
@@ -158,6 +179,8 @@ class Remote:
         self._has_responded = True
         if reply.status >= HTTPStatus.MULTIPLE_CHOICES:
             raise ServerError(f"{reply.url} redirects to another server; use the address of the active node")
+        if _WRAPPED.search(reply.body) and json_object(reply.body).get("wrap_info"):  # by a control group
+            raise Refused(method, path, Rejected("", HTTPStatus.FORBIDDEN, ["this request needs an approval"]))
         return reply
 
     def _retries_after(self, error: Rejected | NoResponse) -> int:

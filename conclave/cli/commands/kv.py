@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from conclave.cli.command import ANY_NUMBER, FIELD, FORMAT, OUTPUT_FLAGS, Call, command, doing
+from conclave.cli.commands.kv_trees import TREE_FLAGS, delete_tree, is_tree_deletion, reject_folder
 from conclave.cli.flags import Flag, Kind
 from conclave.cli.kv_paths import MOUNT, KvPath, kv_path, nothing_at, version_numbers, versioned
 from conclave.cli.output import (
@@ -200,16 +201,20 @@ def _list(call: Call, verb: str) -> int:
     return show_names(call, secret, path)
 
 
-@command("kv delete [options] KEY", FIELD, FORMAT, MOUNT, _VERSIONS, arguments=(1, 1))
+@command("kv delete [options] KEY", FIELD, FORMAT, MOUNT, _VERSIONS, *TREE_FLAGS, arguments=(1, 1))
 def delete(call: Call) -> int:
     """Delete the newest version of a secret, or some versions; `undelete` restores them.
 
     $ conclave kv delete -mount=secret -versions=3,4 app
+    $ conclave kv delete -recursive secret/shop
     """
+    if is_tree_deletion(call):
+        return delete_tree(call, is_permanent=False)
     place = kv_path(call)
     numbers = version_numbers(call)
     path = place.api_path()
     with doing(f"Error deleting {path}"):
+        reject_folder(call, place)
         if numbers and place.is_versioned:
             secret = call.client.write(place.api_path("delete"), {"versions": numbers})
         else:
@@ -239,8 +244,10 @@ def _change_versions(call: Call, family: str) -> int:
     numbers = version_numbers(call)
     if not numbers:
         raise UsageError(f"No versions provided: use -versions to select the versions to {family}")
-    path = versioned(call).api_path(family)
+    place = versioned(call)
+    path = place.api_path(family)
     with doing(f"Error writing data to {path}"):
+        reject_folder(call, place)
         secret = call.client.write(path, {"versions": numbers})
     return show_written(call, secret, f"Success! Data written to: {path}")
 

@@ -4,6 +4,7 @@ from typing import Any, Final
 
 from conclave.cli.command import FORMAT, Call, command, doing
 from conclave.cli.commands.kv import path_heading, section
+from conclave.cli.commands.kv_trees import TREE_FLAGS, delete_tree, is_tree_deletion, reject_folder
 from conclave.cli.flags import Flag, Kind, Values
 from conclave.cli.kv_paths import MOUNT, nothing_at, versioned
 from conclave.cli.output import show_document, show_written
@@ -90,13 +91,18 @@ def settings_body(flags: Values) -> dict[str, Any]:
     return body
 
 
-@command("kv metadata delete [options] KEY", MOUNT, arguments=(1, 1))
+@command("kv metadata delete [options] KEY", MOUNT, *TREE_FLAGS, arguments=(1, 1))
 def delete(call: Call) -> int:
     """Delete a secret and all its versions.
 
     $ conclave kv metadata delete -mount=secret app
+    $ conclave kv metadata delete -recursive secret/shop
     """
-    path = versioned(call).api_path("metadata")
+    place = versioned(call)
+    if is_tree_deletion(call):
+        return delete_tree(call, is_permanent=True)
+    path = place.api_path("metadata")
     with doing(f"Error deleting {path}"):
+        reject_folder(call, place)
         secret = call.client.delete(path)
     return show_written(call, secret, f"Success! Data deleted (if it existed) at: {path}")

@@ -8,9 +8,10 @@ from pathlib import Path
 from typing import IO, TYPE_CHECKING, Final
 
 from conclave.cli.command import FORMAT, Call, command, doing
+from conclave.cli.commands.kv_trees import list_findings
 from conclave.cli.flags import Flag, Kind
 from conclave.cli.import_report import show_report
-from conclave.cli.kv_paths import MOUNT, kv_path, nothing_at
+from conclave.cli.kv_paths import MOUNT, kv_folder, nothing_at
 from conclave.cli.reading import STANDARD_INPUT
 from conclave.cli.settings import bulk_settings
 from conclave.client.errors import EXIT_OK, EXIT_SERVER, CommandError, UsageError
@@ -18,10 +19,9 @@ from conclave.formats.files import replacing
 from conclave.formats.text import TextError, printable
 
 if TYPE_CHECKING:
-    from conclave.migration.kv.model import Folder, Secret
+    from conclave.migration.kv.model import Secret
     from conclave.migration.outcome import Report
 
-_KV_TYPES: Final = frozenset({"kv", "generic", "cubbyhole", "ns_cubbyhole"})
 _FILE_TYPES: Final = ("export", "env", "kubernetes")
 _CONFLICT_REMEDY: Final = "-overwrite adds a version to it; -replace removes it first, with all its versions."
 
@@ -44,15 +44,15 @@ def export(call: Call) -> int:
 
     settings, report = bulk_settings(call.client.settings), Report()
     with doing("Error exporting"), closing(Remote(settings, is_read_only=True)) as remote:
-        folder = _folder(call)
+        folder = kv_folder(call)
         with_itself = bool(folder.key) and not call.argument(0).endswith("/")
         secrets = _counted(read_tree(remote, folder, report, with_itself=with_itself), report)
         with _output(call, call.argument(1)) as file:
             file.writelines(export_file.encode(secrets, report))
             if not report.counts["secrets"]:
-                _list_findings(call, report)
+                list_findings(call, report)
                 raise nothing_at(folder.shown(""))
-    _list_findings(call, report)
+    list_findings(call, report)
     if count := report.counts["deleted"]:
         call.warn(f"Deleted versions, whose data the API does not return: {count}. Undelete them to export it.")
     missing = len(report.skipped) + report.unlisted_count
@@ -64,12 +64,6 @@ def _counted(secrets: "Iterator[Secret]", report: "Report") -> "Iterator[Secret]
     for secret in secrets:
         report.counts.update(secrets=1, deleted=sum(not (each.data or each.destroyed) for each in secret.versions))
         yield secret
-
-
-def _list_findings(call: Call, report: "Report") -> None:
-    for label, findings in (("Left out", report.skipped), ("Note", report.changed)):
-        for finding in findings:
-            call.warn(printable(f"{label}: {finding.path}: {finding.reason}"))
 
 
 @contextmanager
@@ -126,7 +120,7 @@ def import_secrets(call: Call) -> int:
         closing(Remote(bulk_settings(call.client.settings))) as remote,
         tempfile.TemporaryFile() as scratch,
     ):
-        folder = _folder(call)
+        folder = kv_folder(call)
         with _input(call, call.argument(1)) as (file, source):
             spool = Spool(scratch, source)
             for line, secret in read_secrets(file, source, flags.text("type"), report, by_namespace=by_namespace):
@@ -155,14 +149,3 @@ def _input(call: Call, name: str) -> Iterator[tuple[IO[bytes], str]]:
         raise TextError(name, error.strerror or "it cannot be opened") from error
     with file:
         yield file, name
-
-
-def _folder(call: Call) -> "Folder":
-    from conclave.migration.kv.model import Folder
-
-    if not call.path_argument() and not call.flags.text("mount"):
-        raise UsageError("Name a path, or a mount with -mount")
-    place = kv_path(call)
-    if place.engine_type not in _KV_TYPES:
-        raise UsageError(f"{place.mount}/ is not a key/value engine, but of type {place.engine_type}")
-    return Folder(place.mount, place.key, place.is_versioned)

@@ -9,6 +9,8 @@ from conclave.formats.durations import parse_seconds
 from conclave.formats.timestamps import parse_deadline
 
 NO_DATA: Final = Raw(b"")
+LONG_AGO: Final = "1970-01-01T00:00:01Z"
+"""The `deletion_time` of a version that is deleted, whatever the clocks of server and client say."""
 
 
 class Version(Struct, omit_defaults=True, forbid_unknown_fields=True):
@@ -24,6 +26,11 @@ class Version(Struct, omit_defaults=True, forbid_unknown_fields=True):
     def deletion_seconds(self) -> float:
         """The time of its deletion since 1970; infinite if there is none."""
         return datetime.fromisoformat(self.deletion_time).timestamp() if self.deletion_time else float("inf")
+
+    @property
+    def is_deleted(self) -> bool:
+        """Whether it can be undeleted. Only a move knows its data then."""
+        return not self.destroyed and (not self.data or self.deletion_time == LONG_AGO)
 
 
 class Metadata(Struct, forbid_unknown_fields=True):
@@ -87,6 +94,10 @@ class Folder(NamedTuple):
     def shown(self, path: str) -> str:
         """Return a secret's path as users write it."""
         return "/".join(part for part in (self.mount, self.key, path) if part)
+
+    def contains(self, shown: str) -> bool:
+        """Tell whether a path, as users write it, is at or below this one."""
+        return f"{shown}/".startswith(f"{self.shown('')}/")
 
     def api_path(self, family: str, path: str) -> str:
         """Return a secret's path in the API; the family, such as "data", counts only for a versioned mount."""

@@ -6,12 +6,16 @@ from typing import Final
 from msgspec import UNSET, Raw, Struct, UnsetType
 
 from conclave.core.importing.report import Report
-from conclave.migration.kv.model import NO_DATA, Folder, Metadata, Secret, Version, is_addressable
+from conclave.migration.kv.model import LONG_AGO, NO_DATA, Folder, Metadata, Secret, Version, is_addressable
 from conclave.migration.remote import ONLY_LISTED, Refused, Remote, concurrently
 
 DATA_BYTES_MAX: Final = 128 << 20
 """Of all versions of one secret, which are in memory together."""
-_TRY_AGAIN: Final = "Check the path on that server, and run the command again."
+TRY_AGAIN: Final = "Check the path on that server, and try again."
+TOO_LARGE: Final = (f"Its versions have more than {DATA_BYTES_MAX >> 20} MiB.", "Destroy some of its old versions.")
+MAY_EXIST: Final = "The token may not read a secret at this very path, if there is one."
+UNDELETED_MARK: Final = "incomplete_move_undeleted_versions"
+"""In custom metadata: versions that count as deleted, although a move has undeleted them (`moving.py`)."""
 
 
 class _VersionState(Struct):
@@ -34,6 +38,11 @@ class State(Struct):
     owner: str | UnsetType = UNSET
     expire_time: str | UnsetType = UNSET
     rotation_period: str | UnsetType = UNSET
+
+    @property
+    def own_metadata(self) -> dict[str, str]:
+        """The custom metadata without the mark of a move."""
+        return {name: value for name, value in (self.custom_metadata or {}).items() if name != UNDELETED_MARK}
 
 
 class _Content(Struct):
@@ -68,18 +77,19 @@ def read_paths(remote: Remote, folder: Folder, paths: Iterable[str], report: Rep
         if isinstance(result, Secret):
             yield result
         elif isinstance(result, TooLarge):
-            reason = f"Its versions have more than {DATA_BYTES_MAX >> 20} MiB."
-            report.skip(folder.shown(path), reason, "Destroy some of its old versions.")
+            report.skip(folder.shown(path), *TOO_LARGE)
         elif isinstance(result, str):
-            report.skip(folder.shown(path), result, _TRY_AGAIN)
+            report.skip(folder.shown(path), result, TRY_AGAIN)
         elif result is not None and result.is_denied and not path:
-            report.note(folder.shown(""), "The token may not read a secret at this very path, if there is one.")
+            report.note(folder.shown(""), MAY_EXIST)
         elif result is not None:
-            report.skip(folder.shown(path), str(result), result.remedy(_TRY_AGAIN))
+            report.skip(folder.shown(path), str(result), result.remedy(TRY_AGAIN))
 
 
-def paths_below(remote: Remote, folder: Folder, report: Report, *, is_optional: bool = False) -> Iterator[str]:
-    """Yield the paths of all secrets below a folder; if it `is_optional`, the token need not be allowed to list it."""
+def paths_below(
+    remote: Remote, folder: Folder, report: Report, *, is_optional: bool = False, after: str = ""
+) -> Iterator[str]:
+    """Yield the sorted paths below a folder that follow `after`; if it `is_optional`, the token may be unable to list it."""
 
     def listed(path: str) -> list[str]:
         try:
@@ -89,13 +99,14 @@ def paths_below(remote: Remote, folder: Folder, report: Report, *, is_optional: 
                 report.note(folder.shown("") + "/", "The token may not list this folder, if there is one.")
             else:
                 reason = f"{str(error).removesuffix('.')}. All secrets below it are left out."
-                report.skip(folder.shown(path.removesuffix("/")) + "/", reason, error.remedy(_TRY_AGAIN))
+                report.skip(folder.shown(path.removesuffix("/")) + "/", reason, error.remedy(TRY_AGAIN))
             return []
         if path and not names:
             report.note(
                 folder.shown(path), "This folder is listed, but shows no names. Any secrets in it are left out."
             )
-        return [path + name for name in reversed(names)]
+        paths = (path + name for name in reversed(names))
+        return [each for each in paths if each > after or (each.endswith("/") and after.startswith(each))]
 
     pending = listed("")
     while pending:
@@ -115,18 +126,34 @@ def read_secret(remote: Remote, folder: Folder, path: str) -> Secret | None:
         Refused, TooLarge: see their classes.
     """
     if not folder.is_versioned:
-        data = remote.read(folder.api_path("", path), Raw)
-        return None if data is None else Secret(path, data)
+        return read_current(remote, folder, path)
     state = read_state(remote, folder, path)
-    if state is None:
-        return None
+    return None if state is None else read_versions(remote, folder, path, state)
+
+
+def read_current(remote: Remote, folder: Folder, path: str) -> Secret | None:
+    """Return a secret without its history, which needs no right to its metadata; None if it has no current data."""
+    data = read_version(remote, folder, path) if folder.is_versioned else remote.read(folder.api_path("", path), Raw)
+    return Secret(path, data) if data else None
+
+
+def read_version(remote: Remote, folder: Folder, path: str, number: int = 0) -> Raw:
+    """Return the data of a version, by default of the newest; empty if it cannot be read."""
+    content = remote.read(folder.api_path("data", path), _Content, {"version": str(number)} if number else None)
+    return NO_DATA if content is None else content.data
+
+
+def read_versions(remote: Remote, folder: Folder, path: str, state: State) -> Secret:
+    """Return the versioned secret that has this metadata, like `read_secret`."""
+    undeleted = (state.custom_metadata or {}).get(UNDELETED_MARK, "").split(",")
     versions: list[Version] = []
     size_bytes = 0
     for number, about in sorted((state.versions or {}).items()):
-        content = None
-        if not about.destroyed:  # Only the server's clock can tell whether it is deleted.
-            content = remote.read(folder.api_path("data", path), _Content, {"version": str(number)})
-        data = NO_DATA if content is None else content.data
+        if str(number) in undeleted:
+            versions.append(Version(number, about.created_time, LONG_AGO, about.destroyed))
+            continue
+        # Only the server's clock can tell whether it is deleted.
+        data = NO_DATA if about.destroyed else read_version(remote, folder, path, number)
         # A version that was removed after the read of the metadata counts as destroyed.
         is_destroyed = about.destroyed or not (data or about.deletion_time)
         versions.append(Version(number, about.created_time, about.deletion_time, is_destroyed, data))
@@ -138,7 +165,7 @@ def read_secret(remote: Remote, folder: Folder, path: str) -> Secret | None:
         state.cas_required,
         state.delete_version_after,
         state.metadata_cas_required,
-        state.custom_metadata or {},
+        state.own_metadata,
         state.owner,
         state.expire_time,
         state.rotation_period,

@@ -90,14 +90,7 @@ class Writer(Struct):
         for _ in range(ATTEMPTS_MAX):
             outcome = Outcome(self.folder.shown(secret.path))
             try:
-                found = read_secret(self.remote, self.folder, secret.path)
-                if self.is_conclave and not limits.is_storable(secret.current_data):
-                    outcome.fail(f"It is too large: its data has {limits.TOO_LARGE}.", "Split it into several secrets.")
-                elif secret.metadata is not None and self.folder.is_versioned:
-                    fitted = limits.fitted_history(secret, outcome) if self.is_conclave else secret
-                    self._write_history(fitted, found, outcome)
-                else:
-                    self._write_current(secret, found, outcome)
+                self.write_over(secret, read_secret(self.remote, self.folder, secret.path), outcome)
             except TooLarge:
                 outcome.fail("The target's secret is too large to compare.", "Destroy some of its old versions.")
             except Refused as error:
@@ -107,7 +100,22 @@ class Writer(Struct):
             break
         return outcome
 
-    def _is_same(self, one: Raw, other: Raw) -> bool:
+    def write_over(self, secret: Secret, found: Secret | None, outcome: Outcome) -> None:
+        """Write one secret, given the one that the target has.
+
+        Raises:
+            Refused, TooLarge: see their classes.
+        """
+        if self.is_conclave and not limits.is_storable(secret.current_data):
+            outcome.fail(f"It is too large: its data has {limits.TOO_LARGE}.", "Split it into several secrets.")
+        elif secret.metadata is not None and self.folder.is_versioned:
+            fitted = limits.fitted_history(secret, outcome) if self.is_conclave else secret
+            self._write_history(fitted, found, outcome)
+        else:
+            self._write_current(secret, found, outcome)
+
+    def is_same(self, one: Raw, other: Raw) -> bool:
+        """Compare data as exactly as the target returns it."""
         is_exact = self.is_conclave or not self.folder.is_versioned
         return (comparison.is_same_data if is_exact else comparison.is_same_when_rounded)(one, other)
 
@@ -117,7 +125,7 @@ class Writer(Struct):
         data = secret.current_data
         if not data:
             outcome.note("It is left out, because its current version is deleted, destroyed or missing.")
-        elif found is not None and self._is_same(data, found.current_data):
+        elif found is not None and self.is_same(data, found.current_data):
             outcome.result = "unchanged"
         elif found is not None and (found.versions or found.data) and self.existing is Existing.KEEP:
             outcome.fail("The target has a different secret.", self.conflict_remedy)
@@ -132,7 +140,7 @@ class Writer(Struct):
 
     def _verify_current(self, secret: Secret, outcome: Outcome) -> None:
         stored = read_secret(self.remote, self.folder, secret.path)
-        if stored is None or not self._is_same(secret.current_data, stored.current_data):
+        if stored is None or not self.is_same(secret.current_data, stored.current_data):
             outcome.fail("It was written, but the target returns other data.", _BY_HAND)
         elif not comparison.is_same_data(secret.current_data, stored.current_data):
             outcome.note(*_ROUNDED)
@@ -148,7 +156,7 @@ class Writer(Struct):
             outcome.note("The target does not support owner, expire_time and rotation_period.")
             plain = msgspec.structs.replace(secret.metadata, **dict.fromkeys(secret.metadata.upkeep(), msgspec.UNSET))
             secret = msgspec.structs.replace(secret, metadata=plain)
-        relation = comparison.relation(secret, found, time.time(), self._is_same)
+        relation = comparison.relation(secret, found, time.time(), self.is_same)
         if relation is Relation.SAME:
             outcome.result = "unchanged"
             return
@@ -175,7 +183,7 @@ class Writer(Struct):
             self._note_losses(secret, outcome)
 
     def _resolve(self, secret: Secret, found: Secret, outcome: Outcome) -> None:
-        has_data = self._is_same(secret.current_data, found.current_data)
+        has_data = self.is_same(secret.current_data, found.current_data)
         has_metadata = comparison.has_same_metadata(secret, found)
         if has_data and has_metadata:
             outcome.result = "unchanged"
@@ -253,7 +261,7 @@ class Writer(Struct):
 
     def _verify_history(self, secret: Secret, outcome: Outcome) -> None:
         stored = read_secret(self.remote, self.folder, secret.path)
-        if stored is None or comparison.relation(secret, stored, time.time(), self._is_same) is not Relation.SAME:
+        if stored is None or comparison.relation(secret, stored, time.time(), self.is_same) is not Relation.SAME:
             outcome.fail("It was written, but the target returns other versions or metadata.", _BY_HAND)
             return
         if (secret.metadata or Metadata()).metadata_cas_required > (

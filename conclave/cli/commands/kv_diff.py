@@ -1,0 +1,99 @@
+"""`kv diff`: the keys in which two secrets or trees differ. The work is in `migration/kv/differences.py`."""
+
+import json
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Any, Final
+
+from conclave.cli.command import FORMAT, Call, command
+from conclave.cli.commands.kv_trees import RECURSIVE, connected, list_findings, with_progress
+from conclave.cli.flags import Flag, Kind
+from conclave.cli.kv_paths import MOUNT, kv_folder, nothing_at
+from conclave.cli.output import show_document
+from conclave.client.errors import EXIT_OK, EXIT_SERVER
+from conclave.formats.documents import compact_json, parse_json
+from conclave.formats.text import printable
+
+if TYPE_CHECKING:
+    from conclave.migration.kv.differences import Difference
+    from conclave.migration.kv.model import Folder
+    from conclave.migration.outcome import Report
+    from conclave.migration.remote import Remote
+
+EXIT_DIFFERENT: Final = 1
+_SIGNS: Final = {"added": "+", "removed": "-", "changed": "~"}
+
+
+@command(
+    "kv diff [options] A B",
+    FORMAT,
+    MOUNT,
+    RECURSIVE,
+    Flag("show-values", "Print the values that differ.", Kind.BOOLEAN),
+    arguments=(2, 2),
+    usage_exit_code=EXIT_SERVER,
+)
+def diff(call: Call) -> int:
+    """Compare the current data of two secrets or trees, by key and without showing values.
+
+    "-" marks a key that only A has, "+" one that only B has, and "~" a different value. Two folders need no -recursive. As
+    with diff, the exit code is 0 if both are equal, 1 if they differ, and 2 if anything could not be compared.
+
+        $ conclave kv diff staging/shop production/shop
+        $ conclave kv diff -show-values -mount=secret shop/db shop/db-replica
+    """
+    with connected(call, "Error comparing") as (remote, report):
+        left, right = kv_folder(call, 0), kv_folder(call, 1)
+        rows, has_left, has_right = [], False, False
+        for each in _compared(call, remote, left, right, report):
+            has_left, has_right = has_left or each.left is not None, has_right or each.right is not None
+            if each.problem:
+                report.skip(left.shown(each.path), each.problem, "")
+            elif each.change != "equal":
+                keys = _keys(each, with_values=call.flags.boolean("show-values"))
+                rows.append({"a": left.shown(each.path), "b": right.shown(each.path), "change": each.change} | keys)
+    list_findings(call, report)
+    if not (report.skipped or (has_left and has_right)):
+        raise nothing_at((right if has_left else left).shown(""))
+    if not show_document(call, rows):
+        for row in rows:
+            call.out("\n".join(map(printable, _lines(row))))
+    return EXIT_SERVER if report.skipped else EXIT_DIFFERENT if rows else EXIT_OK
+
+
+def _compared(
+    call: Call, remote: "Remote", left: "Folder", right: "Folder", report: "Report"
+) -> "Iterator[Difference]":
+    """Compare two secrets if both arguments name one, and otherwise two trees."""
+    from conclave.migration.kv.differences import compare, walk_both
+    from conclave.migration.kv.trees import exists
+
+    with_itself = not all(each.endswith("/") for each in call.arguments)
+    if with_itself and not call.flags.boolean("recursive") and exists(remote, left) and exists(remote, right):
+        return compare(remote, left, right, [""])
+    paths = list(with_progress(call, "Listing", walk_both(remote, left, right, report, with_itself=with_itself)))
+    return with_progress(call, "Comparing", compare(remote, left, right, paths), len(paths))
+
+
+def _keys(difference: "Difference", *, with_values: bool) -> dict[str, Any]:
+    sides = {"a": difference.left or {}, "b": difference.right or {}} if with_values else {}
+    return {
+        "keys": [
+            {"key": key, "change": change}
+            | {side: parse_json(bytes(data[key])) for side, data in sides.items() if key in data}
+            for key, change in difference.keys()  # noqa: SIM118  (it is no mapping)
+            if change != "equal"
+        ]
+    }
+
+
+def _lines(row: dict[str, Any]) -> Iterator[str]:
+    yield f"--- {row['a']}" + (" (missing)" if row["change"] == "added" else "")
+    yield f"+++ {row['b']}" + (" (missing)" if row["change"] == "removed" else "")
+    for each in row["keys"]:
+        values = " -> ".join(_text(each[side]) for side in "ab" if side in each)
+        yield f"{_SIGNS[each['change']]} {each['key']}" + (f": {values}" if values else "")
+
+
+def _text(value: Any) -> str:
+    """Return JSON, which shows types and white space."""
+    return json.dumps(value, ensure_ascii=False) if isinstance(value, str) else compact_json(value)

@@ -1,0 +1,245 @@
+"""Trees of secrets on one server: copy, move, and the recursive deletions. The work is in `migration/kv/`."""
+
+from collections.abc import Iterable, Iterator
+from contextlib import closing, contextmanager
+from functools import partial
+from itertools import chain
+from typing import TYPE_CHECKING, Final, TypeVar
+
+from conclave.cli.command import FORMAT, Call, command, doing
+from conclave.cli.flags import Flag, Kind
+from conclave.cli.kv_paths import MOUNT, KvPath, kv_folder, nothing_at
+from conclave.cli.output import show_document
+from conclave.cli.settings import bulk_settings
+from conclave.client.errors import EXIT_OK, EXIT_SERVER, CommandError, Rejected, UsageError
+from conclave.formats.text import printable
+
+if TYPE_CHECKING:
+    from conclave.migration.kv.model import Folder
+    from conclave.migration.outcome import Outcome, Report
+    from conclave.migration.remote import Remote
+
+T = TypeVar("T")
+
+NAMED_MAX: Final = 10
+"""Paths that a question shows."""
+RECURSIVE: Final = Flag("recursive", "Include all secrets below the path.", Kind.BOOLEAN, aliases=("r",))
+TREE_FLAGS: Final = (
+    Flag("dry-run", "Change nothing; list what would be done.", Kind.BOOLEAN),
+    Flag("force", "Overwrite and delete without a question.", Kind.BOOLEAN, aliases=("f",)),
+    RECURSIVE,
+)
+_CURRENT_ONLY: Final = Flag(
+    "current-only", "Take only the current data; a move discards older versions and metadata.", Kind.BOOLEAN
+)
+
+
+@command("kv copy [options] SOURCE TARGET", FORMAT, MOUNT, _CURRENT_ONLY, *TREE_FLAGS, arguments=(2, 2))
+def copy(call: Call) -> int:
+    """Copy a secret or a tree, with versions and metadata, also to another mount.
+
+    TARGET is the new path; if it ends in a slash, a single secret keeps its name in that folder. After a question, a
+    different secret there gets the current data as a new version. The exit code is 2 if a secret is left out.
+
+        $ conclave kv copy secret/shop/db secret/shop/db-replica
+        $ conclave kv copy -recursive -dry-run staging/shop production/shop
+    """
+    with connected(call, "Error copying") as (remote, report):
+        return _transfer(call, remote, report, is_move=False)
+
+
+@command("kv move [options] SOURCE TARGET", FORMAT, MOUNT, _CURRENT_ONLY, *TREE_FLAGS, arguments=(2, 2))
+def move(call: Call) -> int:
+    """Move or rename a secret or a tree, with versions and metadata, also to another mount.
+
+    A secret is removed only after its copy is checked, and only if it has not changed. After an interruption, run the same
+    command again. It asks before it moves a tree, or adds versions to a different secret. Deleted versions are undeleted
+    for a moment, to read them. The exit code is 2 if a secret stays behind.
+
+        $ conclave kv move secret/shop/db secret/billing/
+        $ conclave kv move -recursive secret/shop apps/shop
+    """
+    with connected(call, "Error moving") as (remote, report):
+        return _transfer(call, remote, report, is_move=True)
+
+
+def _transfer(call: Call, remote: "Remote", report: "Report", *, is_move: bool) -> int:
+    from conclave.migration.kv.copying import Transfer
+
+    is_recursive, is_dry_run, is_forced = map(call.flags.boolean, ("recursive", "dry-run", "force"))
+    source, target = kv_folder(call, 0), kv_folder(call, 1)
+    if not is_recursive and (call.argument(1).endswith("/") or not target.key):
+        target = target._replace(key=f"{target.key}/{source.key.rpartition('/')[2]}".strip("/"))
+    options = {"is_move": is_move, "is_recursive": is_recursive, "is_current_only": call.flags.boolean("current-only")}
+    transfer = partial(Transfer, remote, source, target, **options)
+    first = transfer(overwrites=is_forced or is_dry_run, is_dry_run=is_dry_run)
+    paths = _paths(call, remote, source, report)
+    if not (paths or report.skipped):
+        raise nothing_at(source.shown(""))
+    confirmed = []
+    if not (is_forced or is_dry_run):
+        conflicts = with_progress(call, "Checking", transfer(is_dry_run=True).conflicts(paths), len(paths))
+        confirmed = [path for path, is_conflict in zip(paths, conflicts, strict=True) if is_conflict]
+        _confirm(
+            call,
+            _effect("moves", source, paths if is_move and is_recursive else [])
+            + _effect("overwrites" if target.is_versioned else "permanently overwrites", target, confirmed),
+        )
+    # A secret that appears on the target after the question is not overwritten.
+    others = sorted(set(paths).difference(confirmed))
+    outcomes = chain(first.run(others), transfer(overwrites=True).run(confirmed) if confirmed else ())
+    done = list(with_progress(call, "Moving" if is_move else "Copying", outcomes, len(paths)))
+    if is_move and is_recursive and not is_dry_run:
+        _report_new(call, remote, source, done, report)
+    return _show(call, "moved" if is_move else "copied", done, report, [*map(target.shown, others + confirmed)])
+
+
+def is_tree_deletion(call: Call) -> bool:
+    """Tell whether a command that deletes must call `delete_tree`."""
+    return call.flags.boolean("recursive") or call.flags.boolean("dry-run")
+
+
+def delete_tree(call: Call, *, is_permanent: bool) -> int:
+    """Delete the secrets at and below the argument; without `is_permanent`, only their newest versions if they have any."""
+    from conclave.migration.kv.trees import delete
+
+    if call.flags.is_given("versions") or call.flags.is_given("field"):
+        raise UsageError("-versions and -field cannot be used with -recursive or -dry-run")
+    with connected(call, "Error deleting") as (remote, report):
+        folder, is_dry_run = kv_folder(call), call.flags.boolean("dry-run")
+        is_permanent |= not folder.is_versioned
+        paths = _paths(call, remote, folder, report)
+        if not (paths or report.skipped):
+            raise nothing_at(folder.shown(""))
+        if not (is_dry_run or call.flags.boolean("force")):
+            verb = "permanently deletes" if is_permanent else "deletes the newest version of"
+            _confirm(call, _effect(verb, folder, paths))
+        outcomes = delete(remote, folder, paths, is_permanent=is_permanent, is_dry_run=is_dry_run)
+        done = list(with_progress(call, "Deleting", outcomes, len(paths)))
+    if paths and not is_permanent:
+        report.notices.append("They stay listed, and can be undeleted. `kv metadata delete -recursive` removes them.")
+    return _show(call, "deleted", done, report)
+
+
+def reject_folder(call: Call, place: KvPath) -> None:
+    """Check that the first argument of a command without -recursive does not mean a folder.
+
+    Raises:
+        UsageError: it does.
+    """
+    if call.client.settings.show:
+        return
+    client, has_slash = call.client.replaced(wrap_ttl=""), call.argument(0).endswith("/")
+    try:
+        listing = client.list_names(place.api_path("metadata"), {"limit": "1"})
+        has_names = bool(listing and listing.data and listing.data.get("keys"))
+        if not has_names:
+            return
+    except Rejected:  # The token may not list it.
+        has_names = False
+        if not has_slash:
+            return
+    from conclave.migration.kv.model import Folder
+    from conclave.migration.kv.trees import exists
+    from conclave.migration.remote import Remote
+
+    folder = Folder(place.mount, place.key, place.is_versioned)
+    with closing(Remote(client.settings)) as remote:
+        is_secret = exists(remote, folder)
+    name = printable(folder.shown(""))
+    if is_secret is False or (has_slash and (has_names or not is_secret)):
+        advice = "name a secret in it" if call.flags.is_given("versions") else "use -recursive for the secrets in it"
+        raise UsageError(f"{name}/ is a folder, so nothing is changed; {advice}")
+    if has_names:
+        call.warn(f"{name}/ is also a folder. The secrets in it are not affected.")
+
+
+@contextmanager
+def connected(call: Call, action: str) -> "Iterator[tuple[Remote, Report]]":
+    """Yield the server for many requests, and an empty report."""
+    from conclave.migration.outcome import Report
+    from conclave.migration.remote import Remote
+
+    if call.format in ("raw", "pretty"):
+        raise UsageError("-format must be table, json or yaml")
+    settings = bulk_settings(call.client.settings)
+    with doing(action), closing(Remote(settings, is_read_only=call.flags.boolean("dry-run"))) as remote:
+        yield remote, Report()
+
+
+def with_progress(call: Call, label: str, items: Iterable[T], total: int = 0) -> Iterator[T]:
+    from conclave.migration.progress import Progress
+
+    with closing(Progress(call.stderr)) as progress:
+        for count, item in enumerate(items, 1):
+            progress.show(label, count, total)
+            yield item
+
+
+def list_findings(call: Call, report: "Report") -> None:
+    for label, findings in (("Left out", report.skipped), ("Note", report.changed)):
+        for each in findings:
+            call.warn(printable(f"{label}: {each.path}: {each.reason.removesuffix('.')}. {each.remedy}".rstrip()))
+    if report.unlisted_count:
+        call.warn(f"{report.unlisted_count} more are not listed.")
+
+
+def _paths(call: Call, remote: "Remote", folder: "Folder", report: "Report") -> list[str]:
+    """Return the secrets that the first argument means. With a slash at its end, it is only a folder."""
+    from conclave.migration.kv.trees import exists, walk
+
+    if not call.flags.boolean("recursive"):
+        reject_folder(call, KvPath(*folder))
+        return [] if exists(remote, folder) is False else [""]
+    found = walk(remote, folder, report, with_itself=not call.argument(0).endswith("/"))
+    return list(with_progress(call, "Listing", found))
+
+
+def _report_new(call: Call, remote: "Remote", source: "Folder", done: "list[Outcome]", report: "Report") -> None:
+    from conclave.migration.outcome import Report
+
+    kept = {each.path for each in done if not each.result}
+    for path in map(source.shown, _paths(call, remote, source, Report())):
+        if path not in kept:
+            report.skip(path, "It was written during the move.", "Run the command again.")
+
+
+def _effect(verb: str, folder: "Folder", paths: list[str]) -> list[str]:
+    more = [f"  and {len(paths) - NAMED_MAX} more; -dry-run lists all"] if len(paths) > NAMED_MAX else []
+    named = [f"  {folder.shown(path)}" for path in paths[:NAMED_MAX]]
+    return [f"This {verb} {_secrets(len(paths))}:", *named, *more] if paths else []
+
+
+def _confirm(call: Call, effects: list[str]) -> None:
+    if not effects:
+        return
+    call.warn("\n".join(map(printable, effects)))
+    if call.flags.boolean("non-interactive") or not call.stdin.isatty():
+        raise CommandError("Nothing is changed. Confirm this with -force, or at a terminal.")
+    call.stderr.write("Continue? [y/N] ")
+    call.stderr.flush()
+    if call.stdin.readline().strip().lower() not in ("y", "yes"):
+        raise CommandError("Nothing is changed.")
+
+
+def _show(call: Call, verb: str, outcomes: "list[Outcome]", report: "Report", targets: list[str] | None = None) -> int:
+    is_dry_run, rows = call.flags.boolean("dry-run"), []
+    for index, each in enumerate(outcomes):
+        each.result = "overwritten" if each.result and each.is_conflict else each.result
+        each.add_to(report, "secrets")
+        if each.result:
+            rows.append({"path": each.path, "result": each.result} | ({"target": targets[index]} if targets else {}))
+    if not show_document(call, report.describe() | {"dry_run": is_dry_run, "secrets": rows}):
+        for row in rows if is_dry_run else ():
+            call.out(printable(f"{row['path']} -> {row['target']} ({row['result']})" if targets else row["path"]))
+        list_findings(call, report)
+        counts = ", ".join(f"{count} {kind.removeprefix('secrets_')}" for kind, count in sorted(report.counts.items()))
+        summary = f"Dry run: {_secrets(len(rows))} would be {verb}" if is_dry_run else f"{_secrets(len(rows))} {verb}"
+        summary += f" ({counts})" if targets and counts else ""
+        summary += f"; paths left out: {len(report.skipped)}." if report.skipped else "."
+        call.out(" ".join([summary, *report.notices]))
+    return EXIT_SERVER if report.skipped else EXIT_OK
+
+
+def _secrets(count: int) -> str:
+    return "1 secret" if count == 1 else f"{count} secrets"

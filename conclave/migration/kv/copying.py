@@ -1,0 +1,250 @@
+"""Copies and moves secrets on one server, with the reader of an export and the writer of an import.
+
+Each secret is handled alone, and all progress is on the server, so a transfer can be repeated after any request. Overwriting
+a versioned secret only adds versions. A source is removed only if the target returns all of it, and it has not changed.
+"""
+
+import time
+from collections.abc import Iterable, Iterator
+from typing import Final
+
+from conclave.client.errors import UsageError
+from conclave.migration.kv import comparison, histories, moving
+from conclave.migration.kv.comparison import Relation, first_marked_version
+from conclave.migration.kv.model import Folder, Secret, is_addressable
+from conclave.migration.kv.moving import Changed
+from conclave.migration.kv.reading import TOO_LARGE, TRY_AGAIN, TooLarge, read_current, read_secret
+from conclave.migration.kv.trees import exists
+from conclave.migration.kv.writing import Existing, Writer
+from conclave.migration.outcome import Outcome
+from conclave.migration.remote import Refused, Remote, concurrently
+
+_CHANGED: Final = ("It or its target has changed meanwhile, so the source is kept.", "Check both, and try again.")
+_MISSING: Final = ("There is no such secret, or it is deleted.", TRY_AGAIN)
+_NO_DATA: Final = ("Its current version is deleted, destroyed or missing.", "Undelete it, or choose another target.")
+_UNFINISHED: Final = ("It is an unfinished copy of another secret.", "Repeat the copy, move or import that wrote it.")
+_NO_HISTORY: Final = "The target's mount has no versions, so it gets only the current data"
+
+
+class Transfer:
+    """A copy or a move from one folder to another. Outcomes have the paths of the source.
+
+    Args:
+        is_recursive: False if the only path is "", the secret at the folder's own path.
+        overwrites: whether a different secret on the target is changed, instead of being reported.
+        is_current_only: leave out older versions and metadata; a move then discards them.
+
+    Raises:
+        UsageError: the target is the source, or lies in it.
+    """
+
+    def __init__(
+        self,
+        remote: Remote,
+        source: Folder,
+        target: Folder,
+        *,
+        is_move: bool = False,
+        is_recursive: bool = True,
+        overwrites: bool = False,
+        is_current_only: bool = False,
+        is_dry_run: bool = False,
+    ) -> None:
+        if not (is_addressable(source.shown("")) and is_addressable(target.shown(""))):
+            raise UsageError('A path cannot have an empty segment, "." or ".."')
+        if source == target:
+            raise UsageError("The source and the target are the same")
+        if is_recursive and source.contains(target.shown("")):
+            raise UsageError("The target is inside the source; choose a path outside of it")
+        self._remote, self._source, self._target = remote, source, target
+        self._is_move, self._overwrites, self._is_dry_run = is_move, overwrites, is_dry_run
+        self._is_current_only = is_current_only
+        self._has_history = source.is_versioned and target.is_versioned and not is_current_only
+        self._writer = Writer(remote, target, "", Existing.OVERWRITE, is_dry_run)
+        self._writer.read_config()
+
+    def run(self, paths: Iterable[str]) -> Iterator[Outcome]:
+        """Transfer several secrets at once; yield one outcome for each path, in their order."""
+        return concurrently(self._transfer, paths, self._remote)
+
+    def conflicts(self, paths: Iterable[str]) -> Iterator[bool]:
+        """Tell for each path whether the target has a different secret, with fewer requests than `run`."""
+        assert self._is_dry_run, "this must not write"
+
+        def is_conflict(path: str) -> bool:
+            return exists(self._remote, self._target, path) is not False and self._transfer(path).is_conflict
+
+        return concurrently(is_conflict, paths, self._remote)
+
+    def _transfer(self, path: str) -> Outcome:
+        outcome = Outcome(self._source.shown(path))
+        try:
+            if not (path or self._target.key):
+                outcome.fail("A secret cannot have the path of a mount.", "Give it a name there.")
+            elif path and self._source.contains(self._target.shown(path)):
+                outcome.fail("Its target is inside the source.", "Take it to a path outside of the source first.")
+            else:
+                (self._move if self._is_move else self._copy)(path, outcome)
+        except Changed:
+            outcome.fail(*_CHANGED)
+        except TooLarge:
+            outcome.fail(*TOO_LARGE)
+        except Refused as error:
+            outcome.fail(*(_CHANGED if "check-and-set" in str(error) else (str(error), error.remedy(TRY_AGAIN))))
+        return outcome
+
+    def _copy(self, path: str, outcome: Outcome) -> None:
+        is_whole = self._source.is_versioned and not self._is_current_only
+        secret = (read_secret if is_whole else read_current)(self._remote, self._source, path)
+        if secret is None:
+            (outcome.note if path else outcome.fail)(*_MISSING)
+        elif first_marked_version(secret):
+            outcome.fail(*_UNFINISHED)
+        elif self._has_history:
+            self._copy_history(secret, outcome)
+        elif secret.current_data:
+            self._copy_current(secret, outcome)
+            if outcome.result and _has_more_than_data(secret):
+                outcome.note(f"{_NO_HISTORY}.")
+        else:
+            (outcome.note if path else outcome.fail)(*_NO_DATA)
+
+    def _copy_current(self, secret: Secret, outcome: Outcome) -> None:
+        found = self._read_target(secret.path)
+        is_taken = bool(found.versions or found.data)
+        if self._may_write(outcome, is_taken and not self._writer.is_same(secret.current_data, found.current_data)):
+            self._writer.write_over(secret.without_history(), found if is_taken else None, outcome)
+
+    def _copy_history(self, secret: Secret, outcome: Outcome) -> None:
+        found = self._read_target(secret.path)
+        if found.metadata is None:
+            self._create(secret, outcome)
+            return
+        relation = comparison.relation(secret, found, time.time(), self._writer.is_same)
+        is_alike = self._writer.is_same(secret.current_data, found.current_data)
+        if relation is Relation.BEGINNING:
+            is_conflict = not _is_unfinished(secret, found)
+        else:
+            is_conflict = not (is_alike and comparison.has_same_metadata(secret, found))
+        if relation is Relation.DIFFERENT and not (is_alike or secret.current_data):
+            outcome.fail(*_NO_DATA)
+        elif self._may_write(outcome, is_conflict):
+            self._writer.write_over(secret, found, outcome)
+
+    def _create(self, secret: Secret, outcome: Outcome) -> None:
+        """Write a new secret. Several versions get the mark, which tells an interrupted copy from an outdated one."""
+        start = histories.marked(Secret(secret.path), 1) if secret.current_version > 1 else None
+        try:
+            self._writer.write_over(secret, start, outcome)
+        except Refused as error:
+            if not (start and error.is_denied) or self._read_target(secret.path).metadata:
+                raise
+            outcome.notes.clear()  # The token may not write metadata, which a plain history does not need.
+            self._writer.write_over(secret, None, outcome)
+        outcome.result = outcome.result and "created"
+
+    def _move(self, path: str, outcome: Outcome) -> None:
+        seen = moving.look(self._remote, self._source, path)
+        if seen is None:
+            outcome.fail(*_MISSING)
+            return
+        secret = moving.read_seen(self._remote, self._source, path, seen)
+        if first_marked_version(secret):
+            outcome.fail(*_UNFINISHED)
+            return
+        is_copied = (self._move_history if self._has_history else self._move_current)(secret, outcome)
+        if self._is_dry_run or outcome.is_failure:
+            return
+        if not is_copied:
+            outcome.fail("The target does not return exactly the same, so the source is kept.", "Compare both.")
+            return
+        if self._has_history and any(each.is_deleted for each in secret.versions):
+            seen = self._look_again(secret)
+        moving.remove(self._remote, self._source, path, seen)
+
+    def _look_again(self, secret: Secret) -> moving.Seen:
+        """Return the source's state after its deleted versions were read, if that is its only change."""
+        seen = moving.look(self._remote, self._source, secret.path)
+        if seen is None:
+            raise Changed
+        now = moving.read_seen(self._remote, self._source, secret.path, seen)
+        if _outline(now) != _outline(secret):
+            raise Changed
+        return seen
+
+    def _move_current(self, secret: Secret, outcome: Outcome) -> bool:
+        """Copy the current data, and tell whether the target returns it."""
+        if not secret.current_data:
+            outcome.fail(*_NO_DATA)
+            return False
+        self._copy_current(secret, outcome)
+        if outcome.result and _has_more_than_data(secret) and not self._is_current_only:
+            remedy = "To discard its older versions and metadata, move only the current data (-current-only)."
+            outcome.fail(f"{_NO_HISTORY}, and the source is kept.", remedy)
+        return comparison.is_same_data(secret.current_data, self._read_target(secret.path).current_data)
+
+    def _move_history(self, secret: Secret, outcome: Outcome) -> bool:
+        """Copy all versions, and tell whether the target returns them."""
+        remote, found = self._remote, self._read_target(secret.path)
+        # First without the data of deleted versions, because reading that changes a secret.
+        plan = self._plan(histories.with_deleted(secret, {}), histories.with_deleted(found, {}), outcome)
+        if plan is not None and not self._is_dry_run:
+            secret = moving.read_deleted(remote, self._source, secret)
+            plan = self._plan(secret, moving.read_deleted(remote, self._target, found), outcome)
+        if plan is None or self._is_dry_run:
+            return False
+        wanted, start = plan
+        if outcome.result == "unchanged":
+            return True
+        if outcome.result == "created":
+            self._create(wanted, outcome)
+        else:
+            self._writer.write_over(wanted, start, outcome)
+        return histories.is_complete(wanted, moving.read_deleted(remote, self._target, self._read_target(secret.path)))
+
+    def _plan(self, secret: Secret, found: Secret, outcome: Outcome) -> tuple[Secret, Secret] | None:
+        """Return the history that the target must get, and the state from which the writer continues; None if it may not."""
+        if found.metadata is None:
+            outcome.result = "created"
+            return secret, found
+        wanted, first = histories.continued(secret, found), found.current_version + 1
+        if wanted is not None and histories.is_complete(wanted, found):
+            outcome.result = "unchanged"
+            return wanted, found
+        outcome.result = "updated"
+        if wanted is None and _is_live(found) and not _is_live(secret):
+            outcome.fail(*_NO_DATA)
+        elif self._may_write(outcome, wanted is None or not _is_unfinished(secret, found)):
+            if wanted is None:
+                return histories.appended(secret, found, first), histories.marked(found, first)
+            return wanted, histories.marked(found, first_marked_version(found) or first)
+        return None
+
+    def _read_target(self, path: str) -> Secret:
+        """Return the target's secret; one without data and metadata if there is none."""
+        return read_secret(self._remote, self._target, path) or Secret(path)
+
+    def _may_write(self, outcome: Outcome, is_conflict: bool) -> bool:
+        outcome.is_conflict = is_conflict
+        if is_conflict and not self._overwrites:
+            outcome.fail("The target has a different secret.", "Compare both, and confirm that it is overwritten.")
+        return not outcome.is_failure
+
+
+def _is_unfinished(secret: Secret, found: Secret) -> bool:
+    """Tell whether the beginning of a secret on the target is left from an interruption."""
+    return bool(first_marked_version(found)) or (not found.versions and comparison.has_same_metadata(secret, found))
+
+
+def _is_live(secret: Secret) -> bool:
+    return bool(secret.current_data) and not secret.versions[-1].is_deleted
+
+
+def _has_more_than_data(secret: Secret) -> bool:
+    has_older = any(not each.destroyed for each in secret.versions[:-1])
+    return has_older or not comparison.has_same_metadata(secret, Secret(secret.path))
+
+
+def _outline(secret: Secret) -> object:
+    """Return all but the times of deletion."""
+    return secret.metadata, [(each.version, each.created_time, each.destroyed, each.data) for each in secret.versions]

@@ -1,0 +1,62 @@
+"""Compares the current data of two secrets or trees, key by key. A deleted or destroyed secret counts as absent."""
+
+import heapq
+from collections.abc import Iterable, Iterator
+from itertools import groupby
+from typing import NamedTuple
+
+import msgspec
+from msgspec import Raw
+
+from conclave.migration.kv.comparison import is_same_data
+from conclave.migration.kv.model import Folder
+from conclave.migration.kv.reading import read_current
+from conclave.migration.kv.trees import walk
+from conclave.migration.outcome import Report
+from conclave.migration.remote import Refused, Remote, concurrently
+
+
+class Difference(NamedTuple):
+    """The values at one path of both trees; None where there is no secret. With a `problem`, they are unknown."""
+
+    path: str
+    left: dict[str, Raw] | None = None
+    right: dict[str, Raw] | None = None
+    problem: str = ""
+
+    def keys(self) -> list[tuple[str, str]]:
+        """Return the sorted keys, each with "added" (only right), "removed" (only left), "changed" or "equal"."""
+        left, right = self.left or {}, self.right or {}
+        both = {key: "equal" if is_same_data(left[key], right[key]) else "changed" for key in left if key in right}
+        return sorted((dict.fromkeys(left, "removed") | dict.fromkeys(right, "added") | both).items())
+
+    @property
+    def change(self) -> str:
+        """The same word for the whole secret."""
+        if (self.left is None) != (self.right is None):
+            return "added" if self.left is None else "removed"
+        return "equal" if all(change == "equal" for _, change in self.keys()) else "changed"
+
+
+def walk_both(
+    remote: Remote, left: Folder, right: Folder, report: Report, *, with_itself: bool = True, after: str | None = None
+) -> Iterator[str]:
+    """Yield the paths that are in either tree, like `walk`."""
+    both = (walk(remote, folder, report, with_itself=with_itself, after=after) for folder in (left, right))
+    return (path for path, _ in groupby(heapq.merge(*both)))
+
+
+def compare(remote: Remote, left: Folder, right: Folder, paths: Iterable[str]) -> Iterator[Difference]:
+    """Yield one result for each path, in their order."""
+
+    def values(folder: Folder, path: str) -> dict[str, Raw] | None:
+        secret = read_current(remote, folder, path) if folder.key or path else None
+        return None if secret is None else msgspec.json.decode(secret.data, type=dict[str, Raw] | None) or {}
+
+    def compare_one(path: str) -> Difference:
+        try:
+            return Difference(path, values(left, path), values(right, path))
+        except Refused as error:
+            return Difference(path, problem=str(error))
+
+    return concurrently(compare_one, paths, remote)

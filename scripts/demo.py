@@ -141,11 +141,14 @@ def walk() -> None:
 def farewell() -> None:
     """Print where everything is, and the next commands."""
     lines = [f"export VAULT_ADDR={address(1)}", f"export VAULT_TOKEN={os.environ['VAULT_TOKEN']}"]
-    write_private(DIRECTORY / "env", "\n".join([*lines, f'export PATH="{CONCLAVE.parent}:$PATH"']) + "\n")
+    write_private(
+        DIRECTORY / "env", "\n".join([*lines, f'export PATH={shlex.quote(str(CONCLAVE.parent))}:"$PATH"']) + "\n"
+    )
     title("The cluster keeps running")
     for node in NODES:
         say(f"  node-{node}   {address(node)}   log: {DIRECTORY.name}/node-{node}.log")
     say("\nTo use it in this shell:\n\n  . .demo/env\n  conclave status\n  conclave kv get secret/database/config")
+    say("  conclave run -path=secret/database/config -- printenv password")
     say(f"\nIn a browser, with the token from .demo/env:\n\n  {address(1)}/ui/")
     say("\nTo stop it:\n\n  make demo-stop")
 

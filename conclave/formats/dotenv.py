@@ -34,10 +34,13 @@ _NOT_IN_DOUBLE_QUOTES: Final = re.compile(r"[$`]")
 """Shells expand these there, and python-dotenv would keep a backslash in front of them."""
 _NOT_IN_FILES: Final = re.compile("[\0\r]|\n\ufeff")
 _SHELL_NAME: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
-_EVALUATED_KEY: Final = re.compile(
-    r"BASH_ENV|BASHPID|HISTCMD|MAILCHECK|MAILPATH|OPTIND|PROMPT_COMMAND|PS[0-4]|S?RANDOM|SECONDS"
-)
+EVALUATED_KEYS: Final = "BASH_ENV|BASHPID|HISTCMD|MAILCHECK|MAILPATH|OPTIND|PROMPT_COMMAND|PS[0-4]|S?RANDOM|SECONDS"
 """Bash evaluates these variables, as arithmetic or later, and runs the commands in them despite any quotes."""
+_RESERVED_KEY: Final = re.compile(
+    rf"{EVALUATED_KEYS}|BASH_\w+|(BASH|SHELL)OPTS|DIRSTACK|EPOCH(REALTIME|SECONDS)"
+    "|E?UID|FUNCNAME|GROUPS|LINENO|PIPESTATUS|PPID|_"
+)
+"""Bash does not keep a value that is assigned to the others."""
 
 
 class Assignment(NamedTuple):
@@ -124,20 +127,15 @@ def _problem_of(binding: Binding, key: str) -> str:
 
 
 def format_dotenv(variables: Mapping[str, str]) -> str:
-    """Return a file in which `parse_dotenv` and a POSIX shell read exactly these values; the shell expands nothing.
+    """Return a file in which `parse_dotenv`, Docker Compose and a POSIX shell read exactly these values, and expand nothing.
 
     Raises:
-        ValueError: a key cannot be the name of a variable, or no quoting of a value means the same to both.
+        ValueError: a key cannot be the name of a variable, or no quoting of a value means the same to all.
     """
-    for key, value in variables.items():
-        if not _KEY.fullmatch(key) or (_EVALUATED_KEY.fullmatch(key) and not value.isdecimal()):
-            raise ValueError(f'a .env file cannot have the key "{key}"')
-    return "".join(_line(key, value) for key, value in variables.items())
-
-
-def _line(key: str, value: str) -> str:
-    """A shell would run a line such as `bin/a='b'` as a command. After `export`, it only rejects the name."""
-    return f"{'' if _SHELL_NAME.fullmatch(key) else 'export '}{key}={_quoted(key, value)}\n"
+    for key in variables:
+        if not _SHELL_NAME.fullmatch(key) or _RESERVED_KEY.fullmatch(key):
+            raise ValueError(f'a .env file cannot have the key "{key}": a shell rejects or reserves that name')
+    return "".join(f"{key}={_quoted(key, value)}\n" for key, value in variables.items())
 
 
 def _quoted(key: str, value: str) -> str:

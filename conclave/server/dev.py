@@ -123,7 +123,8 @@ def _write_private(file: str, content: str) -> None:
 
 def notice(created: DevVault, options: DevOptions, api_address: str) -> str:
     """Return the message for the start of development mode."""
-    authority = f"\n    export VAULT_CACERT='{Path(options.tls_directory) / AUTHORITY_FILE}'" if options.has_tls else ""
+    file = str(Path(options.tls_directory) / AUTHORITY_FILE).replace("'", r"'\''")
+    authority = f"\n    export VAULT_CACERT='{file}'" if options.has_tls else ""
     engine = f"A kv-v{options.kv_version} engine is mounted at secret/.\n" if options.kv_version else ""
     return f"""\
 WARNING: development mode. This node is unsealed and keeps everything in memory, and its root token is on your

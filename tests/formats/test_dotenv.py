@@ -1,13 +1,15 @@
 import itertools
+import json
 import subprocess
 from contextlib import suppress
 
 import pytest
-from hypothesis import given
+from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from conclave.formats.dotenv import LINES_MAX, SPACES_MAX, format_dotenv, parse_dotenv
 from conclave.formats.text import TextError
+from tests.support.programs import program
 
 FILE = """\
 # the shop
@@ -72,16 +74,50 @@ def writable(variables):
     return kept
 
 
-@given(st.dictionaries(st.from_regex(r"\w[\w.-]*", fullmatch=True), st.text() | st.text("\\'\"\r\n\ufeff$# n")))
+@given(st.dictionaries(st.from_regex(r"[A-Za-z0-9_]+", fullmatch=True), st.text() | st.text("\\'\"\r\n\ufeff$# n")))
 def test_a_written_file_is_read_back_exactly(variables):
     variables = writable(variables)
 
     assert parse_dotenv(format_dotenv(variables), ".env") == variables
 
 
-def test_a_key_that_is_no_variable_is_not_written():
-    with pytest.raises(ValueError, match='the key "a b"'):
-        format_dotenv({"a b": "1"})
+@pytest.mark.parametrize("key", ["a b", "a:b", "a/b", "a@b", "a-b", "a.b", "1a", "é", "UID", "RANDOM", "BASH_CMDS"])
+def test_a_key_that_is_no_variable_is_not_written(key):
+    with pytest.raises(ValueError, match=f'the key "{key}"'):
+        format_dotenv({key: "1"})
+
+
+def read_by_bash(directory, keys):
+    script = r". ./.env; printf '%s\0' " + " ".join(f'"${key}"' for key in keys)
+    printed = subprocess.check_output(["/bin/bash", "-ec", script], cwd=directory)
+    return dict(zip(keys, printed.decode().split("\0"), strict=False))
+
+
+def read_by_compose(directory, _keys):
+    (directory / "compose.yaml").write_text("{name: app, services: {app: {image: app, env_file: .env}}}")
+    command = [program("docker-compose"), "config", "--format=json"]
+    printed = json.loads(subprocess.check_output(command, cwd=directory, env={"HOME": str(directory)}))
+    # The output is a Compose file again, in which a dollar sign is doubled.
+    return {key: value.replace("$$", "$") for key, value in printed["services"]["app"]["environment"].items()}
+
+
+@pytest.mark.parametrize("read", [read_by_bash, pytest.param(read_by_compose, marks=pytest.mark.suite("package"))])
+@settings(max_examples=25, deadline=None)
+@given(values=st.lists(st.text() | st.text("\\'\"\n${A}`# n0"), min_size=20, max_size=40))
+def test_other_programs_read_back_any_written_value(read, values, tmp_path_factory):
+    directory = tmp_path_factory.mktemp("dotenv")
+    variables = writable({f"V{number}": value for number, value in enumerate(["$HOME", "it's", *values])})
+    (directory / ".env").write_text(format_dotenv(variables), encoding="utf-8")
+
+    assert read(directory, variables) == variables
+
+
+def test_no_written_key_is_one_whose_value_bash_drops(tmp_path):
+    own = subprocess.check_output(["/bin/bash", "-c", "true; compgen -v"], env={}, text=True).split()
+    variables = writable(dict.fromkeys(own, "text"))
+    (tmp_path / ".env").write_text(format_dotenv(variables))
+
+    assert read_by_bash(tmp_path, variables) == variables
 
 
 @pytest.mark.parametrize("shell", ["/bin/sh", "/bin/bash"])
@@ -110,10 +146,10 @@ def test_a_value_that_readers_would_disagree_on_is_refused_by_its_key(value):
 @pytest.mark.parametrize("key", ["OPTIND", "RANDOM", "SRANDOM", "HISTCMD", "PS4", "bin/a", "a.b", "1a", "é"])
 def test_no_key_makes_a_shell_run_a_command(key, tmp_path):
     value = "a[$(echo >ran)]"
-    program = tmp_path / f"{key}={value}"
-    program.parent.mkdir(exist_ok=True)
-    program.write_text("echo >ran")
-    program.chmod(0o700)
+    file = tmp_path / f"{key}={value}"
+    file.parent.mkdir(exist_ok=True)
+    file.write_text("echo >ran")
+    file.chmod(0o700)
 
     script = format_dotenv(writable({key: value})) + "true"
     subprocess.run(["/bin/bash", "-xc", script], cwd=tmp_path, env={"PATH": "."}, capture_output=True, check=True)

@@ -7,6 +7,7 @@ from typing import Final
 
 import msgspec
 
+from conclave.formats.dotenv import EVALUATED_KEYS
 from conclave.kubernetes.injector.annotations import PREFIX, Annotations, InvalidPod, Json, filled, invalid
 
 HOME: Final = "/home/vault"
@@ -16,7 +17,8 @@ _DEFAULT_TEMPLATES: Final = {
     "json": "{{ toJSON .Data }}\n",
     "env": (  # for a shell to source; it takes the fields out of the envelope of KV version 2
         '{{ $fields := .Data }}{{ if and (index .Data "metadata") (index .Data "data") }}{{ $fields = .Data.data }}{{ end }}'
-        '{{ range $key, $value := $fields }}export {{ regexReplaceAll "^[0-9]|[^A-Za-z0-9_]" "_" $key }}='
+        '{{ range $key, $value := $fields }}export {{ regexReplaceAll "^[0-9]|[^A-Za-z0-9_]" "_" $key'
+        ' | regexReplaceAll "^(' + EVALUATED_KEYS + ')$" "_$1" }}='
         "'{{ print $value | replaceAll `'` `'\\''` }}'\n{{ end }}"
     ),
 }

@@ -55,6 +55,7 @@ CONDA = {
     "kubernetes-helm=4": ["helm"],
     "seaweedfs=4.18": ["weed"],
     "actionlint": ["actionlint"],
+    "docker-compose=5": ["docker-compose"],
 }
 """Packages of conda-forge, and their programs. Their versions matter, so installed programs are not used."""
 UNSTABLE = {"etcd-client/sid etcd-server/sid": ["etcdutl"]}

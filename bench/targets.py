@@ -82,6 +82,7 @@ BENCHMARKS: Final = {
     "lists": Benchmark("pages of a large and a small folder", ["bench.comparisons.lists"]),
     "import": Benchmark("the import of 100,000 secrets and tokens", ["bench.importing"]),
     "agent": Benchmark("the agent's memory, beside OpenBao's", ["bench.agent"], ()),
+    "commands": Benchmark("`run` beside `kv get`; the growth of `kv copy`", ["bench.comparisons.commands"], ()),
     "signer": Benchmark("Kubernetes' token requests with the signer", ["bench.signer"], ("wrk", "kube-apiserver")),
     "events": Benchmark("events, read times and the audit chain", ["bench.observing"], flags={"FIGURES": "--figures"}),
     "integrity": Benchmark("fails if the checks of the state slow down writes", ["bench.integrity"]),

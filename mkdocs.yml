@@ -117,6 +117,7 @@ nav:
               - Encrypt Kubernetes Secrets: guides/operate/kubernetes-secret-encryption.md
               - Sign Kubernetes' tokens: guides/operate/kubernetes-signer.md
       - Clients:
+          - Run a program with secrets: guides/clients/run.md
           - Agent and proxy: guides/clients/agent.md
           - Events: guides/clients/events.md
           - Terraform and client libraries: guides/clients/terraform.md

@@ -50,6 +50,7 @@ NOT_HERE = {
     "kubernetes signer": "runs until it is stopped: tests/kubernetes/plugins/",
     "kubernetes kms": "runs until it is stopped: tests/kubernetes/plugins/",
     "debug": "takes its time: tests/cli/test_debug.py",
+    "run": "becomes another program: tests/cli/run/",
     "server": "starts one: tests/cli/test_server.py",
     "ssh": "looks up a host and runs ssh: tests/cli/test_ssh.py",
     "operator raft recover": "works on a node's data: tests/server/test_recover.py",

@@ -107,7 +107,8 @@ class Sources:
         for lease_id in self.lease_ids.intersection(lease_ids):
             while (error := _revoke(client, lease_id)) and not is_final(error) and time.monotonic() < deadline:
                 time.sleep(RETRY_SECONDS)
-            self.lease_ids.discard(lease_id)
+            if not error or is_final(error):
+                self.lease_ids.discard(lease_id)
             if error:
                 right = f'the token needs "update" at sys/leases/revoke/{lease_id.rpartition("/")[0]}/*'
                 reason = right if _is_denied(error) else " ".join(str(error).split())

@@ -17,7 +17,7 @@ from conclave.client.errors import CommandError
 from conclave.formats.text import printable
 
 TICK_SECONDS: Final = 0.2
-"""The pause between looks at the readings. The upkeep starts after the first, so a short program does not wait for its imports."""
+"""The pause between looks at the readings. The upkeep starts after the first, which spares a short program its imports."""
 _FORWARDED: Final = (*ENDING_SIGNALS, signal.SIGUSR1, signal.SIGUSR2, signal.SIGALRM, signal.SIGWINCH, signal.SIGCONT)
 _SHUTDOWN_SECONDS: Final[dict[int, float]] = {signal.SIGTERM: math.inf, signal.SIGINT: STOP_SECONDS_MAX}
 """How long a signal holds back restarts, which would undo a shutdown. An interactive program survives Ctrl+C."""

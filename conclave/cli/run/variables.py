@@ -1,6 +1,6 @@
 """The environment of the program: what it inherits, and what the secrets add.
 
-Whoever may write a secret must not thereby run code on the reader's machine, or redirect its traffic. So the names that common
+The writer of a secret must not thereby run code on the reader's machine, or redirect its traffic. So the names that common
 loaders, shells, interpreters and clients obey are rejected. No such list is complete: a program may obey any variable.
 """
 
@@ -34,7 +34,8 @@ _DANGEROUS: Final = {
         PHP_INI_SCAN_DIR LUA_* TCLLIBPATH R_PROFILE* ERL_FLAGS ERL_AFLAGS ERL_ZFLAGS ERL_LIBS DOTNET_STARTUP_HOOKS
         DOTNET_ADDITIONAL_DEPS DOTNET_ROOT CORECLR_* GOFLAGS GOPROXY GOROOT RUSTC* RUSTFLAGS CC CXX MAKEFLAGS MAKEFILES""",
     "names a command that other programs run": """
-        EDITOR VISUAL PAGER MANPAGER BROWSER LESSOPEN LESSCLOSE VIMINIT EXINIT RSYNC_RSH TAR_OPTIONS *_ASKPASS *_EDITOR *_PAGER""",
+        EDITOR VISUAL PAGER MANPAGER BROWSER LESSOPEN LESSCLOSE VIMINIT EXINIT RSYNC_RSH TAR_OPTIONS
+        *_ASKPASS GIT_*EDITOR KUBE_EDITOR SUDO_EDITOR AWS_PAGER GIT_PAGER PSQL_PAGER SYSTEMD_PAGER""",
     "changes what git runs": """
         GIT_SSH GIT_SSH_COMMAND GIT_CONFIG* GIT_DIR GIT_COMMON_DIR GIT_WORK_TREE GIT_EXEC_PATH GIT_EXTERNAL_DIFF
         GIT_PROXY_COMMAND GIT_TEMPLATE_DIR GIT_ALLOW_PROTOCOL""",
@@ -46,7 +47,7 @@ _DANGEROUS: Final = {
         NODE_TLS_REJECT_UNAUTHORIZED PYTHONHTTPSVERIFY GRPC_DEFAULT_SSL_ROOTS_FILE_PATH""",
     "is a setting of the vault's clients": "VAULT_* BAO_* CONCLAVE_*",
 }
-"""Names by their effect. `*` stands for a start or an end; names in lower case count in any case."""
+"""Names by their effect. `*` stands for any characters; names in lower case count in any case."""
 _EFFECTS: Final = {pattern: effect for effect, patterns in _DANGEROUS.items() for pattern in patterns.split()}
 _PREFIXES: Final = ("VAULT_", "BAO_")
 

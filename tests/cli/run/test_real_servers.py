@@ -1,0 +1,80 @@
+"""`run` against Conclave, OpenBao and Vault."""
+
+import json
+import re
+import subprocess
+from pathlib import Path
+
+import pytest
+from hypothesis import example, given, settings
+from hypothesis import strategies as st
+
+from tests.agent.stand import BAO, dev_server
+from tests.support.harness import conclave, environment, wait_until
+from tests.support.outside import outside_server
+from tests.support.programs import program
+
+pytestmark = [pytest.mark.servers, pytest.mark.slow]
+
+PAGE = (Path(__file__).parents[3] / "docs/guides/clients/run.md").read_text(encoding="utf-8")
+TEXTS = st.text(st.characters(codec="utf-8", exclude_characters="\0"))
+KEYS = st.text(st.characters(codec="utf-8", exclude_characters="\0=,"), min_size=1)
+VALUES = st.recursive(
+    TEXTS | st.none() | st.booleans() | st.integers(-(2**53), 2**53),  # the others round larger numbers
+    lambda inner: st.lists(inner) | st.dictionaries(TEXTS, inner),
+    max_leaves=4,
+)
+
+
+@pytest.fixture(scope="module", params=["conclave", "bao", pytest.param("vault", marks=pytest.mark.suite("vault"))])
+def real(request, tmp_path_factory):
+    home = tmp_path_factory.mktemp("home")
+    with dev_server({"conclave": conclave(), "bao": [BAO]}.get(request.param) or [program("vault")], home) as server:
+        server.write("sys/mounts/old/kv", type="kv")
+        server.environment = environment(home, VAULT_ADDR=server.address, VAULT_TOKEN="root", LC_ALL="C")
+        yield server
+
+
+@settings(max_examples=15, deadline=None)
+@given(
+    fields=st.dictionaries(KEYS, VALUES, min_size=8), mount=st.sampled_from(["secret", "old/kv"]), watches=st.booleans()
+)
+@example(fields={"data": {"a": 1}, "metadata": " $HOME'`\r\n\n", "é-1": ""}, mount="old/kv", watches=False)
+def test_any_value_arrives_unchanged(real, fields, mount, watches):
+    real.upstream.call("PUT", "secret/data/a%3F%23 b", "root", {"data": fields})
+    real.upstream.call("PUT", "old/kv/a%3F%23 b", "root", fields)
+    flags = [f"-path={mount}/a?# b", f"-watch={watches}", f"-allow={','.join(fields)}"]
+
+    printed = subprocess.check_output(conclave("run", *flags, "/usr/bin/env", "-0"), env=real.environment).decode()
+
+    got = dict(each.split("=", 1) for each in printed.split("\0")[:-1])
+    assert {key: got[key] if isinstance(fields[key], str) else json.loads(got[key]) for key in fields} == fields
+
+
+def test_the_commands_of_the_guide_work_as_they_stand(real):
+    script = "".join(re.findall(r"^```sh\n(.*?)^```", PAGE, re.DOTALL | re.MULTILINE))
+
+    printed = subprocess.check_output(["bash", "-ec", script], env=real.environment, text=True)
+
+    assert printed.endswith("postgres://db/shop\nmy-own-key\nthe key is *****\n")
+
+
+def test_an_account_lasts_as_long_as_the_program_with_the_policy_of_the_guide(real):
+    real.write("sys/policies/acl/shop", policy=re.search(r"```hcl\n(.*?)```", PAGE, re.DOTALL)[1])
+    token = real.write("auth/token/create", policies=["shop"], ttl="1h")["auth"]["client_token"]
+    with outside_server(lambda asked: (200, []) if asked.method == "GET" else (204, None)) as broker:
+        real.write("sys/mounts/database", type="rabbitmq", config={"default_lease_ttl": "9s"})
+        real.write("database/config/connection", connection_uri=broker.address, username="a", password="b")
+        real.write("database/roles/shop", tags="management")
+        command = conclave("run", "-path=database/creds/shop", "sh", "-c", "echo $username; cat")
+        pipes = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
+        with subprocess.Popen(command, env=real.environment | {"VAULT_TOKEN": token}, text=True, **pipes) as process:
+            name = process.stdout.readline().strip()
+            (key,) = real.upstream.call("LIST", "sys/leases/lookup/database/creds/shop/", "root")["data"]["keys"]
+            lease = {"lease_id": f"database/creds/shop/{key}"}
+            wait_until(
+                lambda: real.write("sys/leases/lookup", **lease)["data"]["last_renewal"], "a renewal", poll_seconds=0.5
+            )
+            assert process.communicate(timeout=60) == ("", "")
+
+        assert (broker.asked[-1].method, broker.asked[-1].path) == ("DELETE", f"/api/users/{name}")

@@ -124,6 +124,13 @@ class ApiClient:
         self.token = token
         self.namespace = namespace
         self._snapshot_id = ""
+        self._is_masked = False
+
+    def masked(self) -> "ApiClient":
+        """Return a client for reads whose values the page does not show. Reports do not count them as uses."""
+        client = self.in_snapshot(self._snapshot_id)
+        client._is_masked = True  # noqa: SLF001  (of this class)
+        return client
 
     def in_snapshot(self, snapshot_id: str) -> "ApiClient":
         """Return a client that reads and lists a loaded snapshot."""
@@ -268,6 +275,7 @@ class ApiClient:
             )
         except Redirected:  # a name that somebody has typed must not lead to another record
             raise InvalidRequest('a path cannot have an empty segment, "." or ".."') from None
+        request.is_masked = self._is_masked
         request.client_certificates = self._caller.certificates
         request.headers = translate.audited_headers_of(self._caller.headers, self._listener.rules.audited_headers)
         request.headers.pop("cookie", None)  # it is worth as much as the token

@@ -36,6 +36,7 @@ INTERNAL_ERROR_RETRIES_MAX: Final = 3
 """Vault also has status 500 for some invalid requests, which never succeed."""
 MESSAGE_CHARACTERS_MAX: Final = 400
 ONLY_LISTED: Final = "The source lists it, but a read finds nothing."
+NO_APPROVAL: Final = ("X-Conclave-No-Approval", "true")
 _WRAPPED: Final = re.compile(rb'"wrap_info":\s*\{')
 _LISTING: Final = {"list": "true"}
 
@@ -76,7 +77,8 @@ class Remote:
     """One server, over HTTP unless there is a `sender`. Paths may start with a namespace."""
 
     def __init__(self, settings: Settings, *, is_read_only: bool = False, sender: Sender | None = None) -> None:
-        self._client = Client(settings._replace(retries_max=0), keeps_alive=True)
+        headers = (*settings.headers, NO_APPROVAL)
+        self._client = Client(settings._replace(retries_max=0, headers=headers), keeps_alive=True)
         self._sender: Sender = sender or self._client
         self.namespace = settings.namespace
         self._is_read_only = is_read_only

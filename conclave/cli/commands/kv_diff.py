@@ -41,6 +41,7 @@ def diff(call: Call) -> int:
         $ conclave kv diff staging/shop production/shop
         $ conclave kv diff -show-values -mount=secret shop/db shop/db-replica
     """
+    with_values = call.flags.boolean("show-values")
     with connected(call, "Error comparing") as (remote, report):
         left, right = kv_folder(call, 0), kv_folder(call, 1)
         rows, has_left, has_right = [], False, False
@@ -49,7 +50,7 @@ def diff(call: Call) -> int:
             if each.problem:
                 report.skip(left.shown(each.path), each.problem, "")
             elif each.change != "equal":
-                keys = _keys(each, with_values=call.flags.boolean("show-values"))
+                keys = _keys(each, with_values=with_values)
                 rows.append({"a": left.shown(each.path), "b": right.shown(each.path), "change": each.change} | keys)
     list_findings(call, report)
     if not (report.skipped or (has_left and has_right)):
@@ -66,9 +67,12 @@ def _compared(
     """Compare two secrets if both arguments name one, and otherwise two trees."""
     from conclave.migration.kv.differences import compare, walk_both
     from conclave.migration.kv.trees import exists
+    from conclave.migration.outcome import Report
 
     with_itself = not all(each.endswith("/") for each in call.arguments)
     if with_itself and not call.flags.boolean("recursive") and exists(remote, left) and exists(remote, right):
+        if next(walk_both(remote, left, right, Report(), with_itself=False), ""):
+            call.warn("There are also secrets below these paths; -recursive compares them, too.")
         return compare(remote, left, right, [""])
     paths = list(with_progress(call, "Listing", walk_both(remote, left, right, report, with_itself=with_itself)))
     return with_progress(call, "Comparing", compare(remote, left, right, paths), len(paths))

@@ -31,7 +31,7 @@ async def with_remote(ctx: PageContext, work: Callable[[Remote], T]) -> T:
         RequestError: an error that does not concern just one secret.
     """
     loop = asyncio.get_running_loop()
-    remote = Remote(Settings(), sender=_Sender(ctx.api, loop))
+    remote = Remote(Settings(), sender=_Sender(ctx.api.masked(), loop))
     remote.stop_retrying()
     try:
         return await loop.run_in_executor(_threads, work, remote)

@@ -27,6 +27,8 @@ VALUES = {
     Kind.PAIRS: "a=b",
 }
 WORDS = {
+    "kv delete": [["p/x"], ["-recursive", "p/x"]],
+    "kv metadata delete": [["-recursive", "p/x"]],
     "kv destroy": [["-versions=1", "p/x"]],
     "kv rollback": [["-version=1", "p/x"]],
     "kv undelete": [["-versions=1", "p/x"]],

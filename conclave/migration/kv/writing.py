@@ -16,6 +16,7 @@ import msgspec
 from msgspec import Raw, Struct
 
 from conclave.core.importing.report import Report
+from conclave.engines.kv.records import VERSIONS_MAX
 from conclave.migration.kv import comparison, limits
 from conclave.migration.kv.comparison import MARK, PLACEHOLDER, Relation
 from conclave.migration.kv.model import Folder, Metadata, Secret, Version
@@ -230,7 +231,10 @@ class Writer(Struct):
     def _append_marked(self, secret: Secret, first: int, marked: int) -> None:
         """Write versions under temporary settings, so that the server prunes and deletes the same ones as the source."""
         path, by_number = secret.path, {each.version: each for each in secret.versions}
-        temporary = Metadata(max_versions=len(by_number), custom_metadata={MARK: str(marked)})
+        kept = (
+            VERSIONS_MAX if 1 in by_number else 0
+        )  # If none must be pruned, another client's write prunes none either.
+        temporary = Metadata(max_versions=max(kept, len(by_number)), custom_metadata={MARK: str(marked)})
         stored = None
         for number in range(first, secret.current_version + 1):
             version = by_number.get(number, Version(number))
@@ -240,7 +244,8 @@ class Writer(Struct):
                 self._set_metadata(path, stored := wanted)
             self._put(path, version.data or PLACEHOLDER, number - 1)
         state = read_state(self.remote, self.folder, path)
-        written = [by_number.get(n, Version(n)) for n in (state and state.versions) or () if n >= marked]
+        own = range(marked, secret.current_version + 1)  # Later versions are another client's.
+        written = [by_number.get(n, Version(n)) for n in (state and state.versions) or () if n in own]
         self._change("delete", path, [each for each in written if _is_deleted(each)])
         # A placeholder that is only deleted could be undeleted, and applications would get an empty secret.
         self._change("destroy", path, [each for each in written if not each.data])

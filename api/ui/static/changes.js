@@ -1,5 +1,5 @@
 // Keeps a page with `data-changes` current: after an event from that stream, it fetches the page and applies the differences.
-// A hidden tab has no stream, because browsers allow six connections to a server. Each new stream begins with a refresh.
+// A hidden tab follows nothing; visible ones share a stream (streams.js). Each new stream begins with a refresh.
 {
   const START_MILLISECONDS = 750; // a page that is left at once needs no stream
   const PAUSE_MILLISECONDS = 1000; // between refreshes; it grows while the changes go on
@@ -7,8 +7,8 @@
   const RETRY_MILLISECONDS_MAX = 60_000;
   const RESPONSE_MILLISECONDS_MAX = 10_000;
   const ANNOUNCEMENT_PAUSE_MILLISECONDS = 10_000;
-  const IN_USE = "#main form.value:not(.masked), #main :popover-open, #main [aria-busy], #session-ended";
-  let source, connectTimer, refreshTimer;
+  const IN_USE = "#main form.value:not(.masked), #main form.editor, #main dialog[open], #main :popover-open, #main [aria-busy], #session-ended";
+  let unfollow, connectTimer, refreshTimer;
   let [failures, announcedAt, isDue, hasEvent] = [0, -Infinity, false, false];
 
   const main = () => document.querySelector("main[data-changes]");
@@ -20,7 +20,8 @@
 
   function disconnect() {
     clearTimeout(connectTimer);
-    source?.close();
+    unfollow?.();
+    unfollow = null;
   }
 
   function connectIn(milliseconds) {
@@ -30,16 +31,17 @@
 
   function connect() {
     if (document.getElementById("session-ended")) return connectIn(PAUSE_MILLISECONDS); // another tab may sign in
-    source = new EventSource(main().dataset.changes);
-    source.onopen = () => {
-      failures = 0;
-      requestRefresh();
-    };
-    source.onmessage = () => {
-      hasEvent = true;
-      requestRefresh();
-    };
-    source.onerror = retry;
+    unfollow = followStream(main().dataset.changes, {
+      onGap() {
+        failures = 0;
+        requestRefresh();
+      },
+      onEvent() {
+        hasEvent = true;
+        requestRefresh();
+      },
+      onError: retry,
+    });
   }
 
   function retry() {

@@ -1,5 +1,7 @@
 """Everything that a page or an action uses: the request, the session, the API, and the ways to respond."""
 
+import math
+import re
 from collections.abc import Iterable
 from typing import Any, Final
 from urllib.parse import urlencode
@@ -22,6 +24,16 @@ NOTICE_SECONDS_MAX: Final = 60
 NOTICE_CHARACTERS_MAX: Final = 150
 NOTICE_WARNINGS_MAX: Final = 3
 """A notice with its warnings must fit into a cookie."""
+ORIGIN_CHARACTERS_MAX: Final = 300
+"""A host name has at most 253."""
+_ORIGIN: Final = re.compile(rf"https?://[\w.:\[\]-]{{1,{ORIGIN_CHARACTERS_MAX}}}", re.ASCII)
+
+
+class ProxiedOrigin(Struct, array_like=True):
+    """The browser's origin for requests whose headers suggest another one. Cookies also reach the host's other ports."""
+
+    apparent: str
+    actual: str
 
 
 class Notice(Struct, array_like=True):
@@ -38,6 +50,7 @@ class PageContext:
         path: the API path that the address mirrors.
         namespace: from the address, without slashes around it; empty for the root namespace.
         form: the fields of a POST.
+        origin: this server as the browser addresses it: "https://vault.example.com".
         session: None before a login.
         api: calls with the session's token, in the namespace.
         mounts: those that the token sees; empty on pages that need no session.
@@ -54,10 +67,10 @@ class PageContext:
         self.form = Fields()
         self.path = ""
         self.namespace = clean_value(self.query.get("namespace", "")).strip("/")
-        proxied_scheme = request.headers.get("x-forwarded-proto", request.headers.get("origin", ""))
-        self.is_secure = caller.has_tls or proxied_scheme.lower().startswith("https")
         self.is_sealed = not listener.rules.cookie_key
-        self.cookies = Cookies(request.cookies, listener.rules.cookie_key, is_secure=self.is_secure)
+        self.cookies = Cookies(request.cookies, listener.rules.cookie_key, is_secure=caller.has_tls)
+        self.origin = self._browser_origin(has_tls=caller.has_tls)
+        self.cookies.is_secure |= self.origin.startswith("https:")
         self.session = self.cookies.get(session.COOKIE, session.Session)
         token, home = (self.session.token, self.session.namespace) if self.session else ("", None)
         self.api = ApiClient(listener, caller, token, self.namespace, home)
@@ -67,6 +80,21 @@ class PageContext:
         self.tabs: list[Tab] = []
         self.changes_address = ""
         self._may_subscribe = False
+
+    def _browser_origin(self, *, has_tls: bool) -> str:
+        """A proxy may hide the scheme and the host. Browsers name both only in a POST, such as the login."""
+        headers = self.request.headers
+        is_https = has_tls or headers.get("x-forwarded-proto", "").lower().startswith("https")
+        apparent = f"{'https' if is_https else 'http'}://{csrf.host_of(headers)}"
+        known = self.cookies.get("origin", ProxiedOrigin)
+        origin = known.actual if known and known.apparent == apparent else apparent
+        named = headers.get("origin", "")
+        if self.is_post and named != origin and _ORIGIN.fullmatch(named) and csrf.is_same_origin(headers):
+            origin = named
+            if len(apparent) <= ORIGIN_CHARACTERS_MAX:
+                self.cookies.set("origin", ProxiedOrigin(apparent, origin), math.inf)
+            self.cookies.set_text(csrf.COOKIE, self.csrf_token)  # the first page could not know that it needs `Secure`
+        return origin
 
     async def load_mounts(self) -> None:
         """Fetch the mounts, the entries of the sidebar and the tabs, which also checks the session's token.
@@ -107,11 +135,6 @@ class PageContext:
     @property
     def is_post(self) -> bool:
         return self.request.method == "POST"
-
-    @property
-    def origin(self) -> str:
-        """This server as the browser addresses it: "https://vault.example.com"."""
-        return f"{'https' if self.is_secure else 'http'}://{csrf.host_of(self.request.headers)}"
 
     @property
     def address(self) -> str:

@@ -46,7 +46,7 @@ class Cookies:
         self._received = received
         self._cipher = AESGCM(key) if key else None
         self._suffix = "-" + hashlib.sha256(key).hexdigest()[:8]
-        self._is_secure = is_secure
+        self.is_secure = is_secure
         self._changes: dict[str, str | None] = {}
         self._lifetimes_seconds: dict[str, int] = {}
 
@@ -99,4 +99,4 @@ class Cookies:
         """Add the changes to a response."""
         for name, value in self._changes.items():
             max_age = 0 if value is None else self._lifetimes_seconds.get(name)
-            response.set_cookie(name, value or "", max_age, path="/ui", secure=self._is_secure, httponly=True)
+            response.set_cookie(name, value or "", max_age, path="/ui", secure=self.is_secure, httponly=True)

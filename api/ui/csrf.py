@@ -35,14 +35,16 @@ def host_of(headers: Mapping[str, str]) -> str:
     return headers.get("x-forwarded-host", "").partition(",")[0].strip() or headers.get("host", "")
 
 
-def check_origin(headers: Mapping[str, str]) -> None:
-    """Raise `Forged` if the browser names another origin."""
+def is_same_origin(headers: Mapping[str, str]) -> bool:
     site, origin = headers.get("sec-fetch-site"), headers.get("origin")
     if site is not None:
-        is_own = site == "same-origin"
-    else:
-        is_own = origin is None or origin.partition("://")[2] in (headers.get("host"), host_of(headers))
-    if not is_own:
+        return site == "same-origin"
+    return origin is None or origin.partition("://")[2] in (headers.get("host"), host_of(headers))
+
+
+def check_origin(headers: Mapping[str, str]) -> None:
+    """Raise `Forged` if the browser names another origin."""
+    if not is_same_origin(headers):
         raise Forged("this form comes from another origin; a proxy must pass on Host, or set X-Forwarded-Host")
 
 

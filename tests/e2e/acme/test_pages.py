@@ -1,6 +1,5 @@
 """The commands of the tutorial "Your own certificate authority", with real OpenSSL, certbot and nginx."""
 
-import getpass
 import re
 import ssl
 from pathlib import Path
@@ -10,21 +9,11 @@ import pytest
 from tests.e2e.acme.hosts import Hosts, conclave_with
 from tests.e2e.acme.programs import running, shell
 from tests.support.harness import environment, free_ports, wait_until
-from tests.support.programs import program
+from tests.support.nginx import nginx_in
 
 pytestmark = pytest.mark.programs("curl", "openssl")
 
 DOCS = Path(__file__).resolve().parents[3] / "docs"
-
-
-def nginx_in(directory: Path) -> list[str]:
-    temporary = "".join(f"{kind}_temp_path temp;" for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
-    (directory / "sites").mkdir()
-    (directory / "nginx.conf").write_text(
-        f"user {getpass.getuser()}; daemon off; pid nginx.pid; error_log stderr notice; events {{}}"
-        f"http {{ access_log off; {temporary} include sites/*.conf; }}"
-    )
-    return [str(program("nginx")), "-e", "stderr", "-p", str(directory), "-c", "nginx.conf"]
 
 
 @pytest.mark.slow

@@ -1,18 +1,16 @@
 """Decides how each part of the agent reaches the server. Flags override the environment, which overrides the files."""
 
 import logging
-from collections.abc import Mapping
-from contextlib import suppress
-from urllib.parse import urlsplit
+from pathlib import Path
 
-from conclave.agent.config import Cert, Config
+from conclave.agent.config import Cert, Config, TokenFile
 from conclave.agent.errors import AgentError
 from conclave.agent.failover import Failover, Nodes
 from conclave.agent.options import Options
 from conclave.agent.upstream import TlsContextCache, Upstream
+from conclave.client.http_proxy import is_address, proxy_for
 from conclave.client.settings import Settings
-from conclave.formats.network import proxies
-from conclave.formats.text import variable
+from conclave.client.stored_token import server_of
 
 log = logging.getLogger(__name__)
 
@@ -34,6 +32,8 @@ class Upstreams:
         self._is_plugin = is_plugin
         self._proxies = {address: proxy_for(address, options.environment) for address in _addresses(config, options)}
         settings = _settings(config, options, next(iter(self._proxies)))
+        if config.auto_auth and isinstance(method := config.auto_auth.method.config, TokenFile):
+            settings = settings._replace(server=server_of(Path(method.token_file_path), self._proxies))
         trust = TlsContextCache(settings)
         auth_trust = _auth_trust(config, trust)
         is_watched = is_plugin or len(self._proxies) > 1
@@ -70,7 +70,7 @@ def _addresses(config: Config, options: Options) -> tuple[str, ...]:
     if options.address and options.address not in addresses:
         log.warning("-address and VAULT_ADDR have no effect, because the configuration has vault.addresses")
     for address in addresses:
-        if not address.startswith("unix://") and not (address.startswith(("http://", "https://")) and _host(address)):
+        if not is_address(address):
             raise AgentError("the address of the server is not a URL like https://127.0.0.1:8200")
     return addresses
 
@@ -98,28 +98,3 @@ def _settings(config: Config, options: Options, address: str) -> Settings:
         tls_server_name=given.tls_server_name or vault.tls_server_name,
         is_tls_checked=not vault.tls_skip_verify if options.is_tls_checked is None else options.is_tls_checked,
     )
-
-
-def proxy_for(address: str, environment: Mapping[str, str]) -> str:
-    """Return the URL of the HTTP proxy for a server; "" for a direct connection. Only HTTPS uses a proxy.
-
-    Raises:
-        AgentError: the proxy's URL is invalid.
-    """
-    if not address.startswith("https://"):
-        return ""
-    proxy = variable(environment, "BAO_PROXY_ADDR", "VAULT_PROXY_ADDR", "BAO_HTTP_PROXY", "VAULT_HTTP_PROXY")[1]
-    proxy = proxy or proxies.proxy_for(address, environment)
-    if proxy and "://" not in proxy:
-        proxy = f"http://{proxy}"
-    if proxy and not (proxy.startswith("http://") and _host(proxy)):
-        raise AgentError("the address of the HTTP proxy is not a URL like http://proxy:3128")
-    return proxy
-
-
-def _host(url: str) -> str:
-    """Return the host of a URL; "" if the URL is invalid."""
-    with suppress(ValueError):
-        parts = urlsplit(url)
-        return (parts.hostname or "") if parts.port != 0 else ""
-    return ""

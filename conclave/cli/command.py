@@ -39,7 +39,8 @@ HTTP_FLAGS: Final = (
     Flag("non-interactive", "Never prompt for input.", Kind.BOOLEAN),
     Flag("output-curl-string", "Print the request as a curl command instead of sending it.", Kind.BOOLEAN),
     Flag("output-policy", "Print a policy that allows the request instead of sending it.", Kind.BOOLEAN),
-    Flag("policy-override", "Sent for compatibility; has no effect.", Kind.BOOLEAN),
+    Flag("policy-override", "Accepted for compatibility; has no effect.", Kind.BOOLEAN),
+    Flag("server", "A named server; see `conclave servers`. Also set by CONCLAVE_SERVER."),
     Flag("tls-server-name", "Server name to expect in the certificate.", variable="TLS_SERVER_NAME"),
     Flag("tls-skip-verify", "Do not check the server's certificate.", Kind.BOOLEAN, variable="SKIP_VERIFY"),
     Flag("unlock-key", "Unlock key of a namespace with a locked API."),
@@ -60,7 +61,7 @@ class Command(NamedTuple):
         flags: its own; `is_http` adds those of the client.
         arguments: minimum and maximum of their number.
         passes_arguments: whether they are for another program, so that none of them is read as a flag.
-        usage_exit_code: the exit code for wrong usage.
+        usage_exit_code: the exit code for wrong usage and local errors.
         own_formats: the values of -format that only this command has.
     """
 
@@ -123,16 +124,19 @@ class Call:
         self.stdin = stdin
         self.stdout = stdout
         self.stderr = stderr
+        self.needs_token = True  # a login does not ask the token helper for the old token
         self._client: Client | None = None
 
     @property
     def client(self) -> "Client":
-        """The client, configured by flags, environment and token file."""
+        """The client, configured by flags, environment and the stored token."""
         if self._client is None:
             from conclave.cli.settings import client_settings
             from conclave.client.api import Client
 
-            self._client = Client(client_settings(self.flags, self.environment))
+            self._client = Client(
+                client_settings(self.flags, self.environment, self.warn, needs_token=self.needs_token)
+            )
         return self._client
 
     @property

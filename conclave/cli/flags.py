@@ -50,19 +50,28 @@ class Flag(NamedTuple):
 
 
 # These are also accepted after the arguments, because people append them to the previous command line.
-TRAILING: Final = frozenset({"format", "output-curl-string", "output-policy"})
+TRAILING: Final = frozenset({"format", "output-curl-string", "output-policy", "server"})
 
 
 class Values:
     """The parsed flags of a command line; reading one as the wrong type is a bug in the command."""
 
-    def __init__(self, values: dict[str, Value], given: frozenset[str]) -> None:
+    def __init__(self, values: dict[str, Value], given: Mapping[str, bool]) -> None:
         self._values = values
-        self._given = given
+        self._given = given  # True: on the command line; False: in the environment
 
     def is_given(self, name: str) -> bool:
         """Tell whether the flag was given on the command line or in the environment."""
         return name in self._given
+
+    def is_typed(self, name: str) -> bool:
+        """Tell whether the flag was given on the command line."""
+        return self._given.get(name, False)
+
+    def with_defaults(self, defaults: Mapping[str, Value]) -> "Values":
+        """Return these flags with other values for those that are not on the command line."""
+        kept = {name: value for name, value in defaults.items() if not self.is_typed(name)}
+        return Values(self._values | kept, self._given)
 
     def text(self, name: str) -> str:
         """Return a string; "" if it was not given."""
@@ -116,21 +125,22 @@ def parse_flags(
     """
     by_name = {name: flag for flag in flags for name in (flag.name, *flag.aliases)}
     values: dict[str, Value] = {flag.name: flag.default for flag in flags}
-    given: set[str] = set()
+    given: dict[str, bool] = {}
     for flag in flags:
         text = setting(environment, flag.variable) if flag.variable else ""
         if text:
             _store(flag, flag.name, text, values, given)
+    given = dict.fromkeys(given, False)
     rest = list(words)
     while rest:
         word = rest[0]
         if word == "--":
-            return Parsed(Values(values, frozenset(given)), rest[1:], [])
+            return Parsed(Values(values, given), rest[1:], [])
         if not word.startswith("-") or word == "-":
             break
         rest = _take(by_name, rest, values, given)
     if passes_arguments:
-        return Parsed(Values(values, frozenset(given)), rest, [])
+        return Parsed(Values(values, given), rest, [])
     arguments: list[str] = []
     while rest:
         name = rest[0].lstrip("-").partition("=")[0]
@@ -139,7 +149,7 @@ def parse_flags(
         else:
             arguments.append(rest.pop(0))
     overlooked = [word for word in arguments if word.startswith("-") and word != "-"]
-    return Parsed(Values(values, frozenset(given)), arguments, overlooked)
+    return Parsed(Values(values, given), arguments, overlooked)
 
 
 def setting(environment: Mapping[str, str], name: str) -> str:
@@ -151,7 +161,7 @@ def setting(environment: Mapping[str, str], name: str) -> str:
     return variable(environment, "BAO_" + name, "VAULT_" + name)[1]
 
 
-def _take(by_name: Mapping[str, Flag], words: list[str], values: dict[str, Value], given: set[str]) -> list[str]:
+def _take(by_name: Mapping[str, Flag], words: list[str], values: dict[str, Value], given: dict[str, bool]) -> list[str]:
     """Read one flag at the start of `words`; return the remaining words."""
     word, rest = words[0], words[1:]
     body = word[2:] if word.startswith("--") else word[1:]
@@ -175,7 +185,7 @@ def _take(by_name: Mapping[str, Flag], words: list[str], values: dict[str, Value
 _NUMBERS: Final = frozenset({Kind.DURATION, Kind.INTEGER, Kind.COUNT})
 
 
-def _store(flag: Flag, name: str, text: str, values: dict[str, Value], given: set[str]) -> None:
+def _store(flag: Flag, name: str, text: str, values: dict[str, Value], given: dict[str, bool]) -> None:
     """Convert and store `text`; a repeatable flag adds to the earlier values of this command line.
 
     An empty number or duration counts as not given, for scripts with `-ttl="$TTL"`.
@@ -192,7 +202,7 @@ def _store(flag: Flag, name: str, text: str, values: dict[str, Value], given: se
         values[flag.name] = {**(before if isinstance(before, dict) else {}), key: value}
     else:
         values[flag.name] = _convert(flag.kind, name, text)
-    given.add(flag.name)
+    given[flag.name] = True
 
 
 _TRUE: Final = frozenset({"1", "t", "T", "true", "TRUE", "True"})

@@ -12,15 +12,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from conclave.cli.registry import ABSENT, REGISTRY, find, load
-from conclave.client.errors import (
-    EXIT_INTERRUPTED,
-    EXIT_LOCAL,
-    EXIT_OK,
-    EXIT_UNKNOWN_COMMAND,
-    CommandError,
-    OutputOnly,
-    UsageError,
-)
+from conclave.client.errors import EXIT_INTERRUPTED, EXIT_LOCAL, EXIT_OK, EXIT_UNKNOWN_COMMAND, CommandError, OutputOnly
 from conclave.formats.text import TextError
 
 if TYPE_CHECKING:
@@ -90,18 +82,16 @@ def _run(declared: "Command", words: list[str]) -> int:
         return shown.exit_code
     except CommandError as error:
         sys.stderr.write(f"{error}\n")
-        return declared.usage_exit_code if isinstance(error, UsageError) else error.exit_code
+        return declared.usage_exit_code if error.exit_code == EXIT_LOCAL else error.exit_code
     except TextError as error:
         sys.stderr.write(f"Error reading {error}\n")
-        return EXIT_LOCAL
     except BrokenPipeError:
         raise
     except UnicodeEncodeError:
         sys.stderr.write("Error: an argument or a value is not valid UTF-8\n")
-        return EXIT_LOCAL
     except Exception as error:  # noqa: BLE001  # the edge of the program: a traceback could show a secret
         sys.stderr.write(f"{_fault(error)}\n")
-        return EXIT_LOCAL
+    return declared.usage_exit_code
 
 
 def _fault(error: Exception) -> str:

@@ -73,6 +73,7 @@ def _source_settings(call: Call, target: Settings) -> Settings:
         tls_server_name=call.flags.text("from-tls-server-name"),
         are_redirects_followed=False,
         timeout_seconds=target.timeout_seconds,
+        proxy_variables=target.proxy_variables,
     )
 
 

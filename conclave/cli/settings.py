@@ -1,34 +1,105 @@
-"""The client's settings from flags, environment and the token file.
+"""The client's settings from flags, environment, named servers and the stored token.
 
-Flags have precedence over BAO_ variables, and these over VAULT_ variables. The token is BAO_TOKEN (VAULT_TOKEN), else the one
-that `login` stored in `~/.vault-token` (0600, no newline), a file shared with Vault's own clients; BAO_TOKEN_PATH sets
-another path.
+Flags have precedence over BAO_ variables, and these over VAULT_ variables. A named server replaces all variables that
+describe a server, so that the credentials of two servers never mix.
 """
 
-from collections.abc import Mapping
-from pathlib import Path
+import json
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
 from typing import Final
 
 from conclave.cli.flags import Values, setting
+from conclave.client import http_proxy
 from conclave.client.errors import UsageError
+from conclave.client.named_servers import FLAGS, SERVER_VARIABLE, NamedServers
 from conclave.client.settings import TIMEOUT_SECONDS, Settings
+from conclave.client.stored_token import ForeignToken, TokenStore
 from conclave.formats.durations import NANOSECONDS, format_duration_ns, parse_strict_duration_ns
-from conclave.formats.files import replacing
-from conclave.formats.text import clean_value, decode_text
+from conclave.formats.text import clean_value, variable
 
+DECISIVE_VARIABLES: Final = ("ADDR", "AGENT_ADDR", "TOKEN", "NAMESPACE")
+"""These say where a request goes, and as whom. Only the flag -server overrides them."""
+SERVER_VARIABLES: Final = (
+    *DECISIVE_VARIABLES,
+    *("TOKEN_PATH", "HEADERS", "CACERT", "CACERT_BYTES", "CAPATH"),
+    *("CLIENT_CERT", "CLIENT_KEY", "TLS_SERVER_NAME", "SKIP_VERIFY"),
+)
+"""The variables that a named server replaces."""
+_UNSUPPORTED_VARIABLES: Final = ("RATE_LIMIT", "SRV_LOOKUP")
 _DIGITS_MAX: Final = 18
 
 
-def client_settings(flags: Values, environment: Mapping[str, str]) -> Settings:
-    """Determine the settings for all requests.
+def client_settings(
+    flags: Values, environment: Mapping[str, str], warn: Callable[[str], None], *, needs_token: bool = True
+) -> Settings:
+    """Determine the settings for all requests of a command, and warn of variables that have no effect.
 
     Raises:
-        UsageError: a variable or header is invalid.
+        CommandError: a variable, header or name is invalid, or the token helper has failed.
     """
-    headers = flags.pairs("header")
-    for name in headers:
-        if name.lower().startswith("x-vault-"):
-            raise UsageError(f"-header must not set {name}: headers that start with X-Vault- are the client's own")
+    name = _chosen_server(flags, environment)
+    settings = server_settings(flags, environment, name)
+    if name and not setting(environment, "ADDR") and (unused := set_variables(environment, SERVER_VARIABLES)):
+        warn(f'Warning: the server "{name}" has its own settings and token, and ignores: {unused}')
+    if unused := set_variables(environment, _UNSUPPORTED_VARIABLES):
+        warn(f"Warning: not supported, and ignored: {unused}")
+    if settings.address.startswith("http://") and (unused := variable(environment, *http_proxy.OWN_VARIABLES)[0]):
+        warn(f"Warning: {unused} is ignored, because only HTTPS uses a proxy")
+    token = clean_value(flags.text("dr-token")) or ("" if name else setting(environment, "TOKEN"))
+    if needs_token and not token:
+        try:
+            token = TokenStore(environment, settings).read()
+        except ForeignToken as error:
+            warn(f"Warning: no token is sent: {error}")
+    if settings.show and (flags.is_typed("address") or NamedServers(environment).names()):
+        settings = settings._replace(token_flag=f"-server={name}" if name else f"-address={settings.address}")
+    return settings._replace(token=token)
+
+
+def _chosen_server(flags: Values, environment: Mapping[str, str]) -> str:
+    """Return the name of the command's server; "" if an address chooses it."""
+    if flags.is_given("server"):
+        if not flags.text("server"):  # `-server=$UNSET` must not reach the default server
+            raise UsageError("-server needs the name of a server")
+        return flags.text("server")
+    if flags.is_typed("address") or flags.is_typed("agent-address"):
+        return ""
+    name = variable(environment, SERVER_VARIABLE)[1]
+    if not (name or flags.text("address") or flags.text("agent-address")):
+        name = NamedServers(environment).default()
+    if name and (others := set_variables(environment, DECISIVE_VARIABLES)):
+        raise UsageError(
+            f'The server "{name}" has its own address, namespace and token. '
+            f"Run `unset {others}`, or choose with -server={name} or -address."
+        )
+    return name
+
+
+def set_variables(environment: Mapping[str, str], names: Iterable[str]) -> str:
+    """Return the full names of those variables that have a value, separated by spaces."""
+    return " ".join(
+        full for name in names for full in (f"BAO_{name}", f"VAULT_{name}") if variable(environment, full)[1]
+    )
+
+
+def server_settings(flags: Values, environment: Mapping[str, str], name: str) -> Settings:
+    """Return the settings without a token, for a named server, or for "".
+
+    Raises:
+        UsageError: a variable, header or name is invalid.
+    """
+    if name:
+        if flags.is_typed("address") or flags.is_typed("agent-address"):
+            raise UsageError("-server excludes -address and -agent-address: its token goes only to its own address")
+        flags = flags.with_defaults(
+            {**dict.fromkeys([*FLAGS, "agent-address"]), **NamedServers(environment).read(name)}
+        )
+    headers = ({} if name else _headers(environment)) | flags.pairs("header")
+    for header in headers:
+        if header.lower().startswith("x-vault-"):
+            source = "-header" if header in flags.pairs("header") else "VAULT_HEADERS"
+            raise UsageError(f"{source} must not set {header}: headers that start with X-Vault- are the client's own")
     namespace = clean_value(flags.text("namespace")).strip("/ ")
     wrap_ns = flags.integer("wrap-ttl")
     show = "curl" if flags.boolean("output-curl-string") else "policy" if flags.boolean("output-policy") else ""
@@ -36,14 +107,13 @@ def client_settings(flags: Values, environment: Mapping[str, str]) -> Settings:
         raise UsageError("cannot specify both -output-curl-string and -output-policy")
     return Settings(
         address=clean_value(flags.text("agent-address") or flags.text("address")) or Settings().address,
-        token=clean_value(flags.text("dr-token")) or read_token(environment),
         namespace=namespace + "/" if namespace else "",
         wrap_ttl=format_duration_ns(wrap_ns) if wrap_ns else "",
         mfa=tuple(flags.strings("mfa")),
         unlock_key=flags.text("unlock-key"),
         headers=tuple(headers.items()),
         ca_cert=flags.text("ca-cert"),
-        ca_cert_text=setting(environment, "CACERT_BYTES"),
+        ca_cert_text="" if name else setting(environment, "CACERT_BYTES"),
         ca_path=flags.text("ca-path"),
         client_cert=flags.text("client-cert"),
         client_key=flags.text("client-key"),
@@ -53,6 +123,8 @@ def client_settings(flags: Values, environment: Mapping[str, str]) -> Settings:
         retries_max=_number(environment, "MAX_RETRIES"),
         timeout_seconds=_timeout_seconds(environment),
         show=show,
+        server=name,
+        proxy_variables=tuple((each, environment[each]) for each in http_proxy.VARIABLES if each in environment),
     )
 
 
@@ -65,6 +137,14 @@ def bulk_settings(settings: Settings) -> Settings:
     if settings.show or settings.wrap_ttl:
         raise UsageError("This command sends many requests; it has no -output-curl-string, -output-policy or -wrap-ttl")
     return settings
+
+
+def _headers(environment: Mapping[str, str]) -> dict[str, str]:
+    with suppress(ValueError):
+        found = json.loads(setting(environment, "HEADERS") or "{}")
+        if isinstance(found, dict) and all(isinstance(value, str) for value in found.values()):
+            return found
+    raise UsageError("""VAULT_HEADERS must be a JSON object of strings, such as {"X-Team": "shop"}""")
 
 
 def _number(environment: Mapping[str, str], name: str) -> int:
@@ -84,36 +164,3 @@ def _timeout_seconds(environment: Mapping[str, str]) -> float | None:
     except ValueError as error:
         raise UsageError(f"BAO_CLIENT_TIMEOUT: {error}") from error
     return seconds if seconds > 0 else None
-
-
-def token_file(environment: Mapping[str, str]) -> Path:
-    """Return the path of the stored token."""
-    named = setting(environment, "TOKEN_PATH")
-    return Path(named) if named else Path(environment.get("HOME") or "/") / ".vault-token"
-
-
-def read_token(environment: Mapping[str, str]) -> str:
-    """Return the token of the environment, else that of the token file, else "".
-
-    Raises:
-        TextError: the file does not contain a token.
-    """
-    named = setting(environment, "TOKEN")
-    if named:
-        return named
-    file = token_file(environment)
-    try:
-        content = file.read_bytes()
-    except OSError:  # Usually the file does not exist; an unreadable one is treated the same.
-        return ""
-    return clean_value(decode_text(content, str(file)))
-
-
-def store_token(environment: Mapping[str, str], token: str) -> None:
-    """Store a token for later commands, readable only by its owner, replacing another one atomically.
-
-    Raises:
-        OSError: it cannot be written.
-    """
-    with replacing(token_file(environment)) as file:
-        file.write(token.encode())

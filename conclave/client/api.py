@@ -3,7 +3,7 @@
 Rules: The token is only sent in X-Vault-Token, and never unencrypted to another host. At most one redirect is followed, and
 never from https to http. Requests are only retried if BAO_MAX_RETRIES allows it, and only after responses that mean that
 nothing was done (412 and 5xx except 501). A request may be shown instead of sent.
-Not supported: proxies, compression. Connections are reused only on request; most commands make one to three requests.
+Not supported: compression. Connections are reused only on request; most commands make one to three requests.
 Source: Vault's pages "HTTP API" and "Commands (CLI)"; its environment variables.
 """
 
@@ -16,6 +16,7 @@ from urllib.parse import quote, urlencode
 from conclave.client.connection import COPY_BYTES, Exchange, HttpRequest, Reply, Transport, base_url
 from conclave.client.dry_run import curl_command, policy_for
 from conclave.client.errors import CommandError, Missing, OutputOnly, Rejected, ServerError
+from conclave.client.http_proxy import proxy_for
 from conclave.client.responses import HttpReply, Secret, json_object, rejection, secret_of
 from conclave.client.settings import Settings
 from conclave.client.tls import tls_context
@@ -40,7 +41,8 @@ class Client:
         self.settings = settings
         self._keeps_alive = keeps_alive
         self._pause = pause
-        self._transport = Transport(settings, lambda: tls_context(settings), header_encoding="utf-8")
+        proxy = proxy_for(settings.address, dict(settings.proxy_variables))
+        self._transport = Transport(settings, lambda: tls_context(settings), proxy=proxy, header_encoding="utf-8")
 
     def replaced(self, **changes: Any) -> "Client":
         """Return a client with some settings changed, such as `token`, `wrap_ttl` or `show`."""
@@ -198,7 +200,7 @@ class Client:
 
     def _show(self, sent: HttpRequest, path: str) -> None:
         if self.settings.show == "curl":
-            raise OutputOnly(curl_command(sent.method, sent.url, sent.headers, sent.body))
+            raise OutputOnly(curl_command(sent.method, sent.url, sent.headers, sent.body, self.settings))
         if self.settings.show == "policy":
             raise OutputOnly(policy_for(sent.method, path, sent.url))
 

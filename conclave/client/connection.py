@@ -18,6 +18,7 @@ from urllib.parse import SplitResult, unquote, urljoin, urlsplit
 
 from conclave.client.errors import NoResponse, ServerError, Unreachable
 from conclave.client.settings import Settings
+from conclave.formats.text import printable
 
 if TYPE_CHECKING:
     from conclave.client import wire
@@ -114,7 +115,11 @@ class Transport:
             return reply
         if reply.stream:  # the body of a redirect is only read to reuse the connection
             reply.stream.close()
-        return self.send(redirected(sent, reply.header("location")), timeout_seconds=timeout_seconds).reply(is_stream)
+        again = redirected(sent, reply.header("location"))
+        if (name := self._settings.server) and not again.url.startswith(base_url(self._settings.address) + "/"):
+            target = printable(again.url.partition("/v1/")[0])
+            raise Unreachable(f'the server "{name}" redirects to {target}, but its token goes only to its own address')
+        return self.send(again, timeout_seconds=timeout_seconds).reply(is_stream)
 
     def send(self, request: HttpRequest, *, keeps_alive: bool = False, timeout_seconds: float = 0) -> "Exchange":
         """Send a request, and wait for the head of its response.

@@ -5,14 +5,30 @@ from collections.abc import Mapping
 from typing import IO, Final
 from urllib.parse import urlsplit
 
+from conclave.client.settings import Settings
+
 _SPECIAL_IN_SHELLS: Final = re.compile(r'[\\"$`]')
 
 
-def curl_command(method: str, url: str, headers: Mapping[str, str], body: bytes | IO[bytes] | None) -> str:
+def curl_command(
+    method: str, url: str, headers: Mapping[str, str], body: bytes | IO[bytes] | None, settings: Settings
+) -> str:
     """Return the curl command for a request. Instead of the token, it contains the command that prints it."""
+    import shlex
+
     words = ["curl"] if method == "GET" else ["curl", "-X", method]
+    files = {
+        "--cacert": settings.ca_cert,
+        "--capath": settings.ca_path,
+        "--cert": settings.client_cert,
+        "--key": settings.client_key,
+        "--unix-socket": settings.address.partition("unix://")[2],
+    }
+    words += [] if settings.is_tls_checked else ["--insecure"]
+    words += [f"{option} {shlex.quote(file)}" for option, file in files.items() if file]
+    printing = shlex.join(filter(None, ["conclave", "print", "token", settings.token_flag]))
     for name in sorted(headers):
-        value = "$(conclave print token)" if name == "X-Vault-Token" else _for_shells(headers[name])
+        value = f"$({printing})" if name == "X-Vault-Token" else _for_shells(headers[name])
         words += ["-H", f'"{name}: {value}"']
     if isinstance(body, bytes):
         words += ["-d", "'" + body.decode().replace("'", "'\"'\"'") + "'"]
@@ -20,8 +36,8 @@ def curl_command(method: str, url: str, headers: Mapping[str, str], body: bytes 
 
 
 def _for_shells(text: str) -> str:
-    """Escape characters that a shell interprets between double quotes."""
-    return _SPECIAL_IN_SHELLS.sub(r"\\\g<0>", text)
+    """Escape characters that a shell interprets between double quotes. Only single quotes protect "!" from the history."""
+    return _SPECIAL_IN_SHELLS.sub(r"\\\g<0>", text).replace("!", "\"'!'\"")
 
 
 def policy_for(method: str, path: str, url: str) -> str:

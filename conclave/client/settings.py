@@ -17,6 +17,9 @@ class Settings(NamedTuple):
         retries_max: number of repetitions after a response that allows them.
         timeout_seconds: for each step of a request; None for no limit.
         show: "curl" or "policy" to raise `OutputOnly` instead of sending; "" to send.
+        token_flag: the flag with which `print token` finds this token, for the curl command.
+        server: the name of a named server. Then nothing may be sent to another address.
+        proxy_variables: the environment's variables about HTTP proxies.
     """
 
     address: str = "https://127.0.0.1:8200"
@@ -37,3 +40,6 @@ class Settings(NamedTuple):
     retries_max: int = 0
     timeout_seconds: float | None = TIMEOUT_SECONDS
     show: str = ""
+    token_flag: str = ""
+    server: str = ""
+    proxy_variables: tuple[tuple[str, str], ...] = ()

@@ -14,15 +14,18 @@ import msgspec
 from msgspec import Struct
 
 from conclave.api.handler import Handler, outcome_of
+from conclave.client.errors import CommandError
+from conclave.client.settings import Settings
+from conclave.client.stored_token import TokenStore
 from conclave.config.schema import InmemStorage, Listener, ServerConfig
 from conclave.config.values import PORT_MAX
 from conclave.crypto.primitives import new_uuid
+from conclave.formats.text import TextError
 from conclave.sdk.engine import Operation, Request, Response
 from conclave.server.dev_certificates import AUTHORITY_FILE, CERTIFICATE_FILE, KEY_FILE, certificates
 from conclave.server.options import DEV_LISTEN_ADDRESS, DevOptions
 
 EVERYWHERE: Final = ("", "0.0.0.0", "::")  # noqa: S104  (compared with, not bound to)
-TOKEN_FILE: Final = ".vault-token"  # noqa: S105  (no password: a file's name)
 
 
 class DevVault(Struct, frozen=True):
@@ -98,18 +101,18 @@ async def prepare(vault: Handler, options: DevOptions) -> DevVault:
 
 def store(created: DevVault, options: DevOptions, api_address: str) -> str:
     """Write the root token to the places where the command line and other programs look for it; return errors as a note."""
-    files = {}
+    writes = []
     if options.stores_token:
-        files[os.path.expanduser(f"~/{TOKEN_FILE}")] = created.root_token  # noqa: PTH111  (Path's raises for a user without a home)
+        writes.append(lambda: TokenStore(os.environ, Settings(api_address)).write(created.root_token))
     if options.cluster_file:
         authority = str(Path(options.tls_directory) / AUTHORITY_FILE) if options.has_tls else ""
         cluster = {"nodes": [{"api_address": api_address}], "ca_cert_path": authority, "root_token": created.root_token}
-        files[options.cluster_file] = msgspec.json.encode(cluster).decode()
+        writes.append(lambda: _write_private(options.cluster_file, msgspec.json.encode(cluster).decode()))
     failed = []
-    for file, content in files.items():
+    for write in writes:
         try:
-            _write_private(file, content)
-        except OSError as error:
+            write()
+        except (OSError, CommandError, TextError) as error:
             failed.append(f"The root token was not stored: {error}\n")
     return "".join(failed)
 

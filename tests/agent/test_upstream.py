@@ -2,9 +2,9 @@
 
 import pytest
 
-from conclave.agent.server_settings import proxy_for
 from conclave.agent.upstream import TlsContextCache, Upstream
 from conclave.client.errors import CommandError, Rejected
+from conclave.client.http_proxy import proxy_for
 from conclave.client.settings import Settings
 from tests.agent.stand import Server, upstream
 from tests.support.outside import OutsideServer

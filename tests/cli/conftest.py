@@ -27,11 +27,16 @@ class Shell:
         for name in ("ADDR", "TOKEN", "NAMESPACE", "FORMAT", "WRAP_TTL", "MAX_RETRIES", "CLIENT_TIMEOUT"):
             for prefix in ("BAO_", "VAULT_"):
                 monkeypatch.delenv(prefix + name, raising=False)
+        self.unset("CONCLAVE_SERVER", "XDG_CONFIG_HOME", "BAO_CONFIG_PATH", "VAULT_CONFIG_PATH", "VISUAL", "EDITOR")
         self.set(HOME=str(home), BAO_ADDR=server.address, BAO_TOKEN="hvs.test")
 
     def set(self, **variables: str) -> None:
         for name, value in variables.items():
             self._monkeypatch.setenv(name, value)
+
+    def unset(self, *names: str) -> None:
+        for name in names:
+            self._monkeypatch.delenv(name, raising=False)
 
     def __call__(self, *words: str, stdin: str = "") -> Run:
         out, err = StringIO(), StringIO()

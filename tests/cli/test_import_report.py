@@ -48,7 +48,7 @@ Behaves differently (1):
 
 def shown(report, form="table"):
     out = StringIO()
-    call = Call(Values({"format": form}, frozenset()), [], environment={}, stdin=out, stdout=out, stderr=out)
+    call = Call(Values({"format": form}, {}), [], environment={}, stdin=out, stdout=out, stderr=out)
     show_report(call, report, "Done.")
     return out.getvalue()
 

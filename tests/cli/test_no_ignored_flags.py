@@ -43,6 +43,7 @@ WORDS = {
     "plugin info": [["auth", "x"]],
     "patch": [["p/x"], ["p/x", "a=b"]],
     "recover": [["-snapshot-id=x", "p/x"]],
+    "servers add": [["a", "http://a"], ["a", "http://a"]],
     "write": [["p/x"], ["p/x", "a=b"]],
 }
 """Words behind the flag that let each flag of a command matter; for others, as many arguments as it takes, two at most."""
@@ -53,6 +54,7 @@ NOT_HERE = {
     "kubernetes kms": "runs until it is stopped: tests/kubernetes/plugins/",
     "debug": "takes its time: tests/cli/test_debug.py",
     "run": "becomes another program: tests/cli/run/",
+    "kv edit": "runs an editor: tests/cli/test_kv_edit.py",
     "server": "starts one: tests/cli/test_server.py",
     "ssh": "looks up a host and runs ssh: tests/cli/test_ssh.py",
     "operator raft recover": "works on a node's data: tests/server/test_recover.py",

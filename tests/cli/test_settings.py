@@ -4,13 +4,16 @@ import pytest
 
 from conclave.cli.command import HTTP_FLAGS
 from conclave.cli.flags import parse_flags
-from conclave.cli.settings import client_settings, read_token, store_token
+from conclave.cli.settings import client_settings
 from conclave.client.errors import UsageError
 from conclave.client.settings import TIMEOUT_SECONDS, Settings
+from conclave.client.stored_token import TokenStore
 
 
 def settings(**environment: str) -> Settings:
-    return client_settings(parse_flags(HTTP_FLAGS, [], environment).values, environment)
+    return client_settings(
+        parse_flags(HTTP_FLAGS, [], environment).values, {"HOME": "/nonexistent"} | environment, pytest.fail
+    )
 
 
 @pytest.mark.parametrize(
@@ -36,7 +39,7 @@ def test_retries_that_are_no_number_are_named(text: str) -> None:
 def test_the_token_may_be_kept_in_another_file(tmp_path: Path) -> None:
     environment = {"HOME": str(tmp_path), "VAULT_TOKEN_PATH": str(tmp_path / "mine")}
 
-    store_token(environment, "hvs.x")
+    TokenStore(environment, Settings()).write("hvs.x")
 
     assert [file.name for file in tmp_path.iterdir()] == ["mine"]
-    assert read_token(environment) == "hvs.x"
+    assert settings(**environment).token == "hvs.x"

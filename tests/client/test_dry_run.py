@@ -3,10 +3,11 @@
 import pytest
 
 from conclave.client.dry_run import curl_command, policy_for
+from conclave.client.settings import Settings
 
 
 def test_a_shown_read_has_no_method_and_no_body() -> None:
-    assert curl_command("GET", "http://h/v1/a?list=true", {"X-Vault-Request": "true"}, None) == (
+    assert curl_command("GET", "http://h/v1/a?list=true", {"X-Vault-Request": "true"}, None, Settings()) == (
         'curl -H "X-Vault-Request: true" "http://h/v1/a?list=true"'
     )
 
@@ -27,7 +28,7 @@ def test_a_policy_allows_just_the_request(method: str, path: str, url: str, capa
 
 
 def test_a_shell_takes_a_shown_path_as_it_is() -> None:
-    assert curl_command("GET", "http://h/v1/$(id)", {"X-Own": 'a"`b'}, None) == (
+    assert curl_command("GET", "http://h/v1/$(id)", {"X-Own": 'a"`b'}, None, Settings()) == (
         r'curl -H "X-Own: a\"\`b" "http://h/v1/\$(id)"'
     )
 

@@ -64,7 +64,7 @@ def _run(name: str, call: Call) -> int:
 def run_process(name: str, call: Call, run: "Callable[[Options], int]", overrides: dict[str, object]) -> int:
     """Run an agent or one of its relatives with the options of a command that has `CONFIG_FLAG` and `LOG_FLAGS`."""
     from conclave.agent.options import Options
-    from conclave.cli.settings import client_settings
+    from conclave.cli.settings import server_settings
 
     flags = call.flags
     paths = [Path(path) for path in flags.strings("config") if path]
@@ -73,11 +73,11 @@ def run_process(name: str, call: Call, run: "Callable[[Options], int]", override
     overrides = overrides | {
         flag.name.replace("-", "_"): value for flag in LOG_FLAGS if (value := flags.text(flag.name))
     }
-    client = client_settings(flags, call.environment)
+    client = server_settings(flags, call.environment, flags.text("server"))  # a default server would override the files
     if client.show or client.wrap_ttl:
         raise CommandError("Error: -output-curl-string, -output-policy and -wrap-ttl do not apply to this command")
-    address = flags.text("address").strip()  # not VAULT_AGENT_ADDR, which names this agent
-    is_tls_checked = client.is_tls_checked if flags.is_given("tls-skip-verify") else None
+    address = client.address if client.server else flags.text("address").strip()  # VAULT_AGENT_ADDR names this agent
+    is_tls_checked = client.is_tls_checked if client.server or flags.is_given("tls-skip-verify") else None
     try:
         return run(Options(name, paths, overrides, client, address, is_tls_checked, call.environment))
     except CommandError as error:

@@ -62,7 +62,7 @@ def generate_config(call: Call) -> int:
 
         $ conclave agent generate-config -type=env-template -exec="./app serve" -path=secret/db
     """
-    from conclave.cli.settings import token_file
+    from conclave.client.stored_token import TokenStore
 
     paths, program = call.flags.strings("path"), call.flags.text("exec")
     if call.flags.text("type") != "env-template":
@@ -72,7 +72,8 @@ def generate_config(call: Call) -> int:
     except ValueError as error:
         raise UsageError(f"-exec: {error}") from error
     text = _HEAD.format(
-        token_file=_quoted(str(token_file(call.environment))), address=_quoted(call.client.settings.address)
+        token_file=_quoted(str(TokenStore(call.environment, call.client.settings).file)),
+        address=_quoted(call.client.settings.address),
     )
     seen: dict[str, str] = {}
     with doing("Error reading the secrets"):

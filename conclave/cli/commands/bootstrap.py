@@ -48,7 +48,7 @@ def bootstrap(call: Call) -> int:
     namespace, _, name = call.flags.text("secret").partition("/")
     if not (namespace and name):
         raise UsageError("-secret must be NAMESPACE/NAME")
-    members = [call.client.replaced(address=address.rstrip("/"), retries_max=0) for address in call.arguments]
+    members = [call.client.replaced(address=address.rstrip("/"), token="", retries_max=0) for address in call.arguments]
     if _retry(wait_seconds, partial(_is_initialized, members)):
         print("The cluster is initialized already.", file=call.stdout)
         return 0

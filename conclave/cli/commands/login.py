@@ -11,9 +11,10 @@ from conclave.cli.login.mfa import requirement_of, show_requirement, with_codes
 from conclave.cli.output import auth_rows, field_of, show_field, show_rows, show_secret, show_warnings
 from conclave.cli.reading import line
 from conclave.cli.values import parse_data
-from conclave.client.errors import EXIT_OK, EXIT_SERVER, ServerError, UsageError
+from conclave.client.errors import EXIT_OK, EXIT_SERVER, CommandError, ServerError, UsageError
 from conclave.client.responses import Secret
-from conclave.formats.text import clean_value
+from conclave.client.stored_token import TokenStore
+from conclave.formats.text import TextError, clean_value, variable
 
 _STORED: Final = """\
 Success! You are now authenticated. The token information displayed below is
@@ -61,6 +62,7 @@ def login(call: Call) -> int:
 
         $ conclave login -method=oidc role=dev
     """
+    call.needs_token = False
     secret = _authenticate(call)
     if secret.auth is None and secret.wrap_info is None:
         raise ServerError("Error authenticating: the server returned no token")
@@ -222,19 +224,15 @@ _BODIES: Final[dict[str, _Body]] = {
 
 
 def _store(call: Call, token: str) -> bool:
-    """Store the token for later commands; if its file cannot be written, warn and return False."""
-    from conclave.cli.settings import store_token
-
-    for name in ("BAO_TOKEN", "VAULT_TOKEN"):
-        if call.environment.get(name):
-            call.warn(_SHADOWED.format(name=name))
-            break
+    """Store the token for later commands; if that fails, warn and return False."""
+    settings = call.client.settings
+    if not settings.server and (name := variable(call.environment, "BAO_TOKEN", "VAULT_TOKEN")[0]):
+        call.warn(_SHADOWED.format(name=name))
     try:
-        store_token(call.environment, token)
-    except OSError as error:
-        call.warn(
-            f"Error storing token: {error.strerror}. The login succeeded; the token is valid, but was not stored."
-        )
+        TokenStore(call.environment, settings).write(token)
+    except (OSError, CommandError, TextError) as error:
+        cause = error.strerror if isinstance(error, OSError) else error
+        call.warn(f"Error storing token: {cause}. The login succeeded; the token is valid, but was not stored.")
         return False
     return True
 

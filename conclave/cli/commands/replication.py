@@ -89,6 +89,7 @@ def status(call: Call) -> int:
 
         $ conclave operator replication status https://east.example.com:8200 https://west.example.com:8200
     """
+    call.needs_token = False
     clusters = [Cluster(call, address) for address in call.arguments] or [Cluster(call)]
     found = [{"address": cluster.address} | _fields(cluster) for cluster in clusters]
     faults = [f"{each['address']}: {each['reason']}" for each in found if each.get("reason")]

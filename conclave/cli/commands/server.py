@@ -33,7 +33,7 @@ _NO_RECOVERY_MODE: Final = """\
     Flag("dev", "One node in memory, initialized and unsealed: for experiments.", Kind.BOOLEAN),
     Flag("dev-root-token-id", "The root token of -dev; random by default.", variable="DEV_ROOT_TOKEN_ID"),
     Flag("dev-listen-address", "Listen address of -dev.", default="127.0.0.1:8200", variable="DEV_LISTEN_ADDRESS"),
-    Flag("dev-no-store-token", "Do not write the root token of -dev to ~/.vault-token.", Kind.BOOLEAN),
+    Flag("dev-no-store-token", "Do not store the root token of -dev, as `login` would.", Kind.BOOLEAN),
     Flag("dev-kv-v1", "Like -dev, with version 1 of the key/value engine at secret/.", Kind.BOOLEAN),
     Flag("dev-no-kv", "Like -dev, without an engine at secret/.", Kind.BOOLEAN),
     Flag("dev-tls", "Like -dev, with HTTPS and generated certificates.", Kind.BOOLEAN),

@@ -136,12 +136,10 @@ def version_history(call: Call) -> int:
     return EXIT_OK
 
 
-@command("print token", is_http=False)
+@command("print token [options]")
 def print_token(call: Call) -> int:
     """Print the token of the next request."""
-    from conclave.cli.settings import read_token
-
-    token = read_token(call.environment)
+    token = call.client.settings.token
     if not token:
         raise UsageError("Error: no token is set; log in, or set BAO_TOKEN")
     call.out(token)

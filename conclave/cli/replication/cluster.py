@@ -48,6 +48,11 @@ class Cluster:
         address = settings.address if address is None else clean_value(address)
         if not address.startswith(("https://", "http://", "unix://")):
             raise UsageError("A cluster's address must look like https://vault.example.com:8200")
+        if settings.server and settings.token and not token and address.rstrip("/") != settings.address:
+            raise UsageError(
+                f'The token of the server "{settings.server}" goes only to its own address. '
+                "To use one token for both clusters, set -address and VAULT_TOKEN."
+            )
         self.address = shown_address(address)
         self._call = call
         self._client = Client(settings._replace(address=address, token=token or settings.token, namespace=""))

@@ -1,0 +1,240 @@
+"""`kv edit`: a secret as JSON in the user's editor.
+
+The file is in a private directory, which also takes the editor's swap and backup files. The directory is removed at the end,
+unless the file has changes that the server has not stored.
+"""
+
+import json
+import os
+import re
+import shlex
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+from collections import Counter
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any, Final, NamedTuple, NoReturn
+
+from conclave.cli.command import OUTPUT_FLAGS, Call, command, doing
+from conclave.cli.commands.kv import show_version
+from conclave.cli.kv_paths import MOUNT, KvPath, kv_path
+from conclave.cli.settings import bulk_settings
+from conclave.client.connection import RESPONSE_BYTES_MAX
+from conclave.client.errors import EXIT_OK, CommandError, Missing, Rejected, ServerError, UsageError
+from conclave.client.responses import Secret
+from conclave.formats.documents import Literal, compact_json, pretty_json
+from conclave.formats.text import TextError, decode_text, printable, read_file, variable, without_last_commas
+
+_ESCAPE_OR_NOT_ASCII: Final = re.compile(r"\\u00(?:26|3c|3e)|\\.|[^\0-~]")
+
+
+class _Version(NamedTuple):
+    """The newest version of a secret; its number is 0 if there is none, or the engine has no versions."""
+
+    data: dict[str, Any]
+    number: int
+
+
+class _Conflict(ServerError):
+    def __init__(self) -> None:
+        super().__init__("The check-and-set failed: the secret was changed while you edited it. Nothing was written.")
+
+
+@command("kv edit [options] KEY", *OUTPUT_FLAGS, MOUNT, arguments=(1, 1))
+def edit(call: Call) -> int:
+    """Change or create a secret in your editor.
+
+    The editor is $EDITOR, else $VISUAL, else vi. It gets the secret as JSON. An unchanged or empty file writes nothing, and
+    somebody else's change is not overwritten. After an error, you can edit again, or the file is kept.
+
+        $ conclave kv edit -mount=secret app
+        $ EDITOR="code --wait" conclave kv edit secret/app
+    """
+    bulk_settings(call.client.settings)
+    editor, place = _editor(call), kv_path(call)
+    if not place.key or call.argument(0).endswith("/") or place.engine_type not in ("kv", "generic", "cubbyhole"):
+        raise UsageError("kv edit needs the path of one secret in a key/value engine")
+    base = _read(call, place)
+    if not base.data:
+        call.warn(f"{place.api_path()} has no current value; the editor starts with an empty secret.")
+    with _handling(lambda number: sys.exit(128 + number), signal.SIGTERM, signal.SIGHUP), _draft(call, base) as file:
+        while True:
+            _run_editor(call, [*editor, str(file)])
+            try:
+                data = _typed(file)
+                if data is None or compact_json(data) == compact_json(base.data):
+                    call.warn("Nothing was changed.")
+                    return EXIT_OK
+                written = _write(call, place, base, data)
+                break
+            except CommandError as error:
+                _ask_to_edit_again(call, error)
+                if isinstance(error, _Conflict):
+                    base = _merge(call, file, base, _read(call, place))
+    return show_version(call, written, place)
+
+
+def _read(call: Call, place: KvPath) -> _Version:
+    with doing(f"Error reading {place.api_path()}"):
+        try:
+            body = call.client.request("GET", place.api_path()).body
+        except Missing as error:  # a deleted version still has its number
+            body = error.body
+        response = json.loads(body, parse_float=Literal, parse_int=Literal)
+        if response.get("wrap_info"):
+            raise ServerError("the server has withheld the secret, which needs an approval")
+    found = response.get("data") or {}
+    if not place.is_versioned:
+        return _Version(found, 0)
+    return _Version(found.get("data") or {}, int((found.get("metadata") or {}).get("version", 0)))
+
+
+def _write(call: Call, place: KvPath, base: _Version, data: dict[str, Any]) -> Secret | None:
+    if not place.is_versioned and compact_json(_read(call, place).data) != compact_json(base.data):
+        raise _Conflict
+    body = compact_json({"data": data, "options": {"cas": base.number}} if place.is_versioned else data)
+    try:
+        with doing(f"Error writing data to {place.api_path()}"):
+            return call.client.write(place.api_path(), body.encode(errors="backslashreplace"))
+    except Rejected as error:
+        if "did not match the current version" in error.cause:
+            raise _Conflict from None
+        raise
+
+
+def _merge(call: Call, file: Path, base: _Version, newest: _Version) -> _Version:
+    """Add the other writer's changes to the file, except for keys that the user has changed too. Return the new base."""
+    typed = _typed(file) or {}
+    mine, theirs = _changed(base.data, typed), _changed(base.data, newest.data)
+    if both := mine & theirs & _changed(typed, newest.data):
+        keys = printable(", ".join(sorted(both)))
+        if _answer(call, f"Both of you changed: {keys}. Continue with your values? [y/N] ") not in ("y", "yes"):
+            raise _Conflict
+    kept = {key: value for key, value in newest.data.items() if key not in mine}
+    file.write_bytes(_document(kept | {key: value for key, value in typed.items() if key in mine}))
+    return newest
+
+
+def _changed(old: dict[str, Any], new: dict[str, Any]) -> set[str]:
+    return (old.keys() ^ new.keys()) | {key for key in old if compact_json(old[key]) != compact_json(new.get(key))}
+
+
+def _ask_to_edit_again(call: Call, error: CommandError) -> None:
+    """Raise the error, unless a person wants to try again."""
+    how = ", with the other changes merged in" if isinstance(error, _Conflict) else ""
+    if _answer(call, f"{error}\nEdit again{how}? [Y/n] ") not in ("", "y", "yes"):
+        raise error
+
+
+def _answer(call: Call, question: str) -> str:
+    if call.flags.boolean("non-interactive") or not call.stdin.isatty():
+        return "no"
+    print(question, end="", file=call.stderr, flush=True)
+    return (call.stdin.readline() or "no").strip().lower()
+
+
+# --- the file ---
+
+
+@contextmanager
+def _draft(call: Call, base: _Version) -> Iterator[Path]:
+    """Yield a private file with a secret; in memory, if the system has a place for that and TMPDIR names no other."""
+    places = (call.environment.get("TMPDIR"), call.environment.get("XDG_RUNTIME_DIR"), "/dev/shm")  # noqa: S108  (for mkdtemp)
+    parent = next((each for each in places if each and os.access(each, os.W_OK)), None)
+    file = Path(tempfile.mkdtemp(prefix="conclave-edit-", dir=parent)) / "secret.json"
+    content, is_kept = _document(base.data), False
+    try:
+        file.touch(0o600)
+        file.write_bytes(content)
+        yield file
+    except BaseException:
+        if is_kept := file.is_file() and file.read_bytes() not in (content, b""):
+            file.chmod(0o600)  # the editor may have replaced it
+            call.warn(f"Your text is kept in {file}\n`conclave kv put KEY @FILE` stores it. Then remove its directory.")
+        raise
+    finally:
+        if not is_kept:
+            shutil.rmtree(file.parent, ignore_errors=True)
+
+
+def _document(data: dict[str, Any]) -> bytes:
+    """Return JSON for people: "&", "<" and ">" as they are, and invisible characters as escapes."""
+
+    def legible(found: re.Match[str]) -> str:
+        if found[0].startswith("\\u00"):
+            return chr(int(found[0][-2:], 16))
+        return found[0] if found[0].isprintable() else json.dumps(found[0])[1:-1]
+
+    return _ESCAPE_OR_NOT_ASCII.sub(legible, pretty_json(data)).encode() + b"\n"
+
+
+def _typed(file: Path) -> dict[str, Any] | None:
+    """Return the secret in the file; None if the file is empty."""
+    try:
+        text = without_last_commas(decode_text(read_file(file, RESPONSE_BYTES_MAX), file.name))
+        if not text.strip():
+            return None
+        data = json.loads(text, parse_float=Literal, parse_int=Literal, parse_constant=_word, object_pairs_hook=_object)
+    except TextError as error:
+        raise CommandError(f"Error reading {error}") from None
+    except (ValueError, RecursionError) as error:
+        raise CommandError(f"Error: the text is not valid JSON: {error}") from None
+    if not isinstance(data, dict):
+        raise CommandError('Error: a secret must be a JSON object, such as {"key": "value"}')
+    return data
+
+
+def _object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    for key, count in Counter(key for key, _ in pairs).items():
+        if count > 1:
+            raise ValueError(f"the key {key!r} is repeated")
+    return dict(pairs)
+
+
+def _word(word: str) -> NoReturn:
+    raise ValueError(f"{word} needs quotes")
+
+
+# --- the editor ---
+
+
+def _editor(call: Call) -> list[str]:
+    """Return the editor's command line."""
+    name, text = variable(call.environment, "EDITOR", "VISUAL")
+    if not text and (call.flags.boolean("non-interactive") or not call.stdin.isatty()):
+        raise CommandError("Error: vi needs a person at a terminal; set EDITOR, or use `kv patch`")
+    try:
+        return [text] if shutil.which(text) else shlex.split(text) or ["vi"]
+    except ValueError as error:
+        raise CommandError(f"Error in {name}: {error}") from None
+
+
+def _run_editor(call: Call, words: list[str]) -> None:
+    """Wait for the editor. Ctrl+C reaches it too, and is left to it."""
+    try:
+        with (
+            _handling(lambda _: None, signal.SIGINT, signal.SIGQUIT),
+            subprocess.Popen(words, env=call.environment) as process,  # noqa: S603  (the user's own editor)
+        ):
+            try:
+                process.wait()
+            finally:
+                process.terminate()
+    except OSError as error:
+        raise CommandError(f"Error starting the editor {words[0]}: {error.strerror}; set EDITOR") from None
+    if process.returncode:
+        raise CommandError(f"The editor exited with {process.returncode}. Nothing was written.")
+
+
+@contextmanager
+def _handling(handler: Callable[[int], None], *numbers: int) -> Iterator[None]:
+    before = {each: signal.signal(each, lambda number, _: handler(number)) for each in numbers}
+    try:
+        yield
+    finally:
+        for each, old in before.items():
+            signal.signal(each, old)

@@ -1,0 +1,135 @@
+"""`servers add, list, use, remove`. Their files are in `client/named_servers.py`; `cli/settings.py` chooses among them."""
+
+import re
+import shutil
+from pathlib import Path
+
+from conclave.cli.command import FORMAT, HTTP_FLAGS, Call, command
+from conclave.cli.flags import Flag, Kind
+from conclave.cli.output import show_document
+from conclave.cli.settings import DECISIVE_VARIABLES, set_variables
+from conclave.cli.table import table
+from conclave.client.errors import EXIT_OK, UsageError
+from conclave.client.http_proxy import is_address
+from conclave.client.named_servers import FILE_FLAGS, FLAGS, SERVER_VARIABLE, NamedServers
+from conclave.client.settings import Settings
+from conclave.client.stored_token import TokenStore
+from conclave.formats.documents import cell
+from conclave.formats.text import TextError, clean_value
+
+
+@command(
+    "servers add [options] NAME ADDRESS",
+    *(flag._replace(variable="") for flag in HTTP_FLAGS if flag.name in FLAGS and flag.name != "address"),
+    Flag("force", "Replace a server of this name. It keeps its token only if the address is the same.", Kind.BOOLEAN),
+    arguments=(2, 2),
+    is_http=False,
+)
+def add(call: Call) -> int:
+    """Give a server a name.
+
+    The name stands for the address, the TLS settings and the namespace. Its token is never sent to another address.
+
+        $ conclave servers add -ca-cert=ca.pem -namespace=shop prod https://vault.example.com:8200
+        $ conclave login -server=prod -method=oidc
+        $ conclave kv get -server=prod secret/db
+    """
+    servers, name, address = NamedServers(call.environment), call.argument(0), clean_value(call.argument(1)).rstrip("/")
+    if not is_address(address) or re.search(r"^http.*[\s@?#]|^unix://[^/]", address):
+        raise UsageError("The address must look like https://vault.example.com:8200 or unix:///run/conclave.sock")
+    flags: dict[str, str | bool] = {"address": address}
+    for flag, kind in FLAGS.items():
+        if value := call.flags.boolean(flag) if kind is bool else clean_value(call.flags.text(flag)):
+            flags[flag] = _existing(flag, str(value)) if flag in FILE_FLAGS else value
+    if name in servers.names():
+        if not call.flags.boolean("force"):
+            raise UsageError(f'A server is already named "{name}"; -force replaces it')
+        if (old := _settings(call, name)).address != address:
+            TokenStore(call.environment, old).erase()
+    servers.write(name, flags)
+    call.out(f'Success! Saved the server "{name}". Log in with: conclave login -server={name}')
+    return EXIT_OK
+
+
+def _existing(flag: str, name: str) -> str:
+    """Return a path that works in any directory. Links stay links, because renewals replace them."""
+    path = Path(name).expanduser().absolute()
+    if not path.exists():
+        raise UsageError(f"-{flag}: {path} does not exist")
+    return str(path)
+
+
+@command("servers list [options]", FORMAT, is_http=False)
+def list_servers(call: Call) -> int:
+    """List the named servers, without contacting them."""
+    servers = NamedServers(call.environment)
+    found = [
+        {
+            "name": each.server,
+            "address": each.address,
+            "namespace": each.namespace,
+            "has_token": TokenStore(call.environment, each).is_stored(),
+            "default": each.server == servers.default(),
+        }
+        for each in (_settings(call, name) for name in servers.names())
+    ]
+    if not show_document(call, found):
+        rows = [[cell(value) for value in each.values()] for each in found]
+        heads = ["Name", "Address", "Namespace", "Has Token", "Default"]
+        call.out(table(heads, rows) if rows else "No server has a name; see `conclave servers add -h`")
+    _warn_of_variables(call)
+    return EXIT_OK
+
+
+@command(
+    "servers use [options] [NAME]",
+    Flag("none", "Have no default server.", Kind.BOOLEAN),
+    arguments=(0, 1),
+    is_http=False,
+)
+def use(call: Call) -> int:
+    """Make a named server the default.
+
+    It applies in all shells, unless -server, -address, CONCLAVE_SERVER or VAULT_ADDR chooses another one.
+
+        $ conclave servers use staging
+    """
+    name = call.argument(0)
+    if bool(name) == call.flags.boolean("none"):
+        raise UsageError("Give either the name of a server or -none")
+    NamedServers(call.environment).set_default(name)
+    call.out(f'Success! The default server is "{name}".' if name else "Success! There is no default server.")
+    _warn_of_variables(call)
+    return EXIT_OK
+
+
+@command("servers remove NAME", arguments=(1, 1), is_http=False)
+def remove(call: Call) -> int:
+    """Forget a named server and its token.
+
+    The token stays valid; `conclave token revoke -server=NAME -self` revokes it first.
+    """
+    servers, name = NamedServers(call.environment), call.argument(0)
+    TokenStore(call.environment, _settings(call, name)).erase()
+    if servers.default() == name:
+        servers.set_default("")
+    shutil.rmtree(servers.directory(name))
+    call.out(f'Success! Removed the server "{name}".')
+    return EXIT_OK
+
+
+def _settings(call: Call, name: str) -> Settings:
+    """Return the settings that find a server's token. A damaged server can still be listed, replaced and removed."""
+    try:
+        flags = NamedServers(call.environment).read(name)
+    except TextError as error:
+        call.warn(f"Warning: {error}")
+        flags = {}
+    return Settings(str(flags.get("address", "")), namespace=str(flags.get("namespace", "")).strip("/"), server=name)
+
+
+def _warn_of_variables(call: Call) -> None:
+    environment = call.environment
+    names = SERVER_VARIABLE if environment.get(SERVER_VARIABLE) else set_variables(environment, DECISIVE_VARIABLES)
+    if names and NamedServers(environment).default():
+        call.warn(f"Warning: the default server is not used in this shell until you run: unset {names}")

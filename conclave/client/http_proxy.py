@@ -1,0 +1,39 @@
+"""The HTTP proxy in front of a server, from Vault's variables or the usual ones."""
+
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Final
+from urllib.parse import urlsplit
+
+from conclave.client.errors import CommandError
+from conclave.formats.text import variable
+
+OWN_VARIABLES: Final = ("BAO_PROXY_ADDR", "VAULT_PROXY_ADDR", "BAO_HTTP_PROXY", "VAULT_HTTP_PROXY")
+VARIABLES: Final = (*OWN_VARIABLES, "HTTPS_PROXY", "https_proxy", "NO_PROXY", "no_proxy")
+
+
+def proxy_for(address: str, environment: Mapping[str, str]) -> str:
+    """Return the URL of the HTTP proxy for a server; "" for a direct connection. Only HTTPS uses a proxy.
+
+    Raises:
+        CommandError: the proxy's URL is invalid.
+    """
+    if not (environment and address.startswith("https://")):
+        return ""
+    from conclave.formats.network import proxies
+
+    proxy = variable(environment, *OWN_VARIABLES)[1] or proxies.proxy_for(address, environment)
+    if proxy and "://" not in proxy:
+        proxy = f"http://{proxy}"
+    if proxy and not (proxy.startswith("http://") and is_address(proxy)):
+        raise CommandError("the address of the HTTP proxy is not a URL like http://proxy:3128")
+    return proxy
+
+
+def is_address(url: str) -> bool:
+    """Tell whether a client can connect to a URL."""
+    with suppress(ValueError):
+        if url.startswith(("http://", "https://")):
+            parts = urlsplit(url)
+            return bool(parts.hostname) and parts.port != 0
+    return url.startswith("unix://")

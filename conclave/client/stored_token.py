@@ -1,0 +1,170 @@
+"""Where `login` keeps a token: in a file, or with the user's token helper.
+
+Without a named server, the file is `~/.vault-token` (0600, no newline), as for Vault's own clients. A named server has:
+
+    ADDRESS.server-token    its token, or
+    ADDRESS.TOKEN.helper    an empty file, if the helper has the token
+
+Both parts are digests. So a changed address finds no token, and a helper that keeps only one token cannot mix up servers.
+Source: the pages "Token helpers" of Vault and OpenBao.
+"""
+
+import os
+from collections.abc import Iterable, Mapping
+from pathlib import Path
+from typing import Final
+
+from conclave.client.errors import CommandError
+from conclave.client.named_servers import SERVER_VARIABLE, NamedServers, home, is_present, text_of
+from conclave.client.settings import Settings
+from conclave.formats.files import replacing
+from conclave.formats.text import TextError, clean_value, decode_text, read_file, variable
+
+_SUFFIX: Final = ".server-token"
+
+
+class ForeignToken(CommandError):
+    """A stored token belongs to another server."""
+
+
+class TokenStore:
+    """The stored token for the server of some settings. Failures raise `CommandError`, `TextError` or `OSError`.
+
+    Attributes:
+        file: the place of the token; None if a helper keeps it.
+    """
+
+    def __init__(self, environment: Mapping[str, str], settings: Settings) -> None:
+        self._environment = environment
+        self._settings = settings
+        self._servers = NamedServers(environment)
+        self._directory = self._servers.directory(settings.server) if settings.server else None
+        self._helper = _configured_helper(environment)
+        if self._directory:
+            file = self._directory / (_digest(settings.address) + _SUFFIX)
+        else:
+            named = variable(environment, "BAO_TOKEN_PATH", "VAULT_TOKEN_PATH")[1]
+            file = Path(named) if named else home(environment) / ".vault-token"
+        self.file = None if self._helper else file
+
+    def read(self) -> str:
+        """Return the token; "" if there is none.
+
+        Raises:
+            ForeignToken: it must not be sent to this server.
+        """
+        if self.file:
+            server_of(self.file, [self._settings.address])
+            return text_of(self.file) if os.access(self.file, os.R_OK) and not self.file.is_dir() else ""
+        token = self._ask("get")
+        mark, marks = self._mark(token), self._marks_of(token)
+        is_for_address = not marks or any(each.name == mark for each in marks)
+        is_own = self._directory / mark in marks if self._directory else is_for_address
+        if token and not is_own:
+            raise ForeignToken("the token helper has the token of another server or login; log in again")
+        return token
+
+    def write(self, token: str) -> None:
+        """Replace the token."""
+        kept = self.file
+        if kept:
+            with replacing(kept) as file:
+                file.write(token.encode())
+        else:
+            if self._directory:  # first, so that the helper never has the token without its mark
+                kept = self._directory / self._mark(token)
+                kept.touch(0o600)
+            self._ask("store", token)
+        self._remove_files(but=kept)
+
+    def erase(self) -> None:
+        """Forget the token of a named server."""
+        is_with_helper = self._helper and any(file.suffix != _SUFFIX for file in self._files())
+        if is_with_helper and set(self._marks_of(self._ask("get"))) & set(self._files()):
+            self._ask("erase")
+        self._remove_files(but=None)
+
+    def is_stored(self) -> bool:
+        """Tell whether a named server has had a login. This does not run the helper, which may prompt."""
+        start = _digest(self._settings.address)
+        return is_present(self.file) if self.file else any(f.match(f"{start}.*.helper") for f in self._files())
+
+    def _mark(self, token: str) -> str:
+        return f"{_digest(self._settings.address)}.{_digest(token)}.helper"
+
+    def _marks_of(self, token: str) -> list[Path]:
+        return self._servers.files(f"*.{_digest(token)}.helper")
+
+    def _files(self) -> list[Path]:
+        found = self._directory.iterdir() if self._directory else ()
+        return [file for file in found if file.suffix in (_SUFFIX, ".helper")]
+
+    def _remove_files(self, *, but: Path | None) -> None:
+        for file in self._files():
+            if file != but:
+                file.unlink(missing_ok=True)
+
+    def _ask(self, operation: str, token: str = "") -> str:
+        """Run the helper. It has no time limit, because a keychain may wait for its password."""
+        import subprocess
+
+        settings, variables = self._settings, dict(self._environment)
+        for name, value in (("ADDR", settings.address), ("NAMESPACE", settings.namespace.rstrip("/"))):
+            for full in (f"BAO_{name}", f"VAULT_{name}"):
+                if variables.get(full, "").strip("/") != value:  # the helper's key keeps the user's spelling
+                    variables[full] = value
+        done = subprocess.run(  # noqa: S603  (the user's own program; a shell also runs scripts without "#!")
+            ["/bin/sh", "-c", '"$0" "$1"', self._helper, operation],
+            input=token.encode(),
+            capture_output=True,
+            env=variables | {SERVER_VARIABLE: settings.server},
+            check=False,
+        )
+        if done.returncode:
+            said = done.stderr.decode(errors="replace").strip() or "no message"
+            said = said.replace(token, "***") if token else said
+            raise CommandError(f"The token helper `{self._helper} {operation}` exited with {done.returncode}: {said}")
+        return clean_value(decode_text(done.stdout, "the output of the token helper"))
+
+
+def server_of(file: Path, addresses: Iterable[str]) -> str:
+    """Return the named server whose token is in a file; "" for any other file.
+
+    Raises:
+        ForeignToken: one of the addresses is not that server's.
+    """
+    if file.suffix != _SUFFIX:
+        return ""
+    if any(_digest(address) != file.stem for address in addresses):
+        raise ForeignToken(f'the token file belongs to the server "{file.parent.name}", which has another address')
+    return file.parent.name
+
+
+def _configured_helper(environment: Mapping[str, str]) -> str:
+    """Return the path of the token helper, or "". Other files with these names, such as a server's, are ignored."""
+    named = variable(environment, "BAO_CONFIG_PATH", "VAULT_CONFIG_PATH")[1]
+    for file in [_expanded(name, environment) for name in ([named] if named else ["~/.bao", "~/.vault"])]:
+        if not (is_present(file) and file.is_file() and b"token_helper" in read_file(file).replace(b"\0", b"")):
+            continue
+        from conclave.formats import hcl
+
+        try:
+            item = hcl.parse(decode_text(read_file(file), str(file))).get("token_helper")
+        except hcl.HclError as error:
+            raise TextError(str(file), str(error)) from None
+        if item and item.value != "":
+            helper = _expanded(str(item.value), environment)
+            if not helper.is_absolute():  # it would run a program of whichever directory the user is in
+                raise TextError(str(file), f"line {item.line}: token_helper must be the absolute path of a program")
+            return str(helper)
+    return ""
+
+
+def _expanded(path: str, environment: Mapping[str, str]) -> Path:
+    return home(environment) / path[2:] if path.startswith("~/") else Path(path)
+
+
+def _digest(text: str) -> str:
+    import hashlib
+
+    return hashlib.sha256(text.rstrip("/").encode()).hexdigest()[:32]

@@ -15,25 +15,29 @@ from conclave.migration.kv.model import Folder
 from conclave.migration.kv.trees import walk
 from conclave.migration.outcome import Report
 from conclave.migration.remote import Remote
-from tests.e2e.importing.moves import PRODUCTS, started_move
+from tests.e2e.importing.moves import PRODUCTS, Server
 from tests.support.kv_trees import Kill, Meanwhile, Trees, served_in_memory
 
 A, B, C = ({"k": f"hunter-{each}"} for each in "abc")
 NAMES = ["", "/a", "/a-b", "/a/b", "/a/c/d", "/50%25off", "/q?x=1#y", "/space ", "/é", "/data/metadata"]
 PAIRS = [("two", "other"), ("two", "two"), ("one", "two"), ("two", "one"), ("one", "one")]
+REAL = [pytest.mark.suite("import"), pytest.mark.servers]
 ALL = "create read update delete list"
 
 
-@pytest.fixture(
-    scope="module", params=["conclave", *(pytest.param(each, marks=pytest.mark.suite("import")) for each in PRODUCTS)]
-)
+@pytest.fixture(scope="module", params=["conclave", *(pytest.param(each, marks=REAL) for each in PRODUCTS)])
 def kv(request, tmp_path_factory):
     if request.param == "conclave":
         with served_in_memory() as found:
             yield Trees(found, request.param)
     else:
-        with started_move(tmp_path_factory.mktemp("trees"), request.param) as move:
-            yield Trees(Settings(address=move.source.address, token=move.source.token), request.param)
+        server = Server(tmp_path_factory.mktemp("trees"), request.param)
+        try:
+            server.start()
+            yield Trees(Settings(address=server.address, token=server.token), request.param)
+        finally:
+            server.stop()
+            server.http.close()
 
 
 def rich(kv, path):

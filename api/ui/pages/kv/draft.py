@@ -166,13 +166,14 @@ class Draft:
             return False
 
     def _is_base(self, key: str | None, value: Any) -> bool:
-        return key is not None and self.base.get(key) == self._fingerprint(key, value)
+        return key is not None and self.base.get(key) == fingerprint(self._fingerprint_key, key, value)
 
     def _fingerprints(self, data: Mapping[str, Any]) -> dict[str, str]:
-        return {key: self._fingerprint(key, value) for key, value in data.items()}
+        return {key: fingerprint(self._fingerprint_key, key, value) for key, value in data.items()}
 
-    def _fingerprint(self, key: str, value: Any) -> str:
-        return hmac.digest(self._fingerprint_key, canonical(key) + canonical(value), "sha256")[:12].hex()
+
+def fingerprint(fingerprint_key: bytes, key: str, value: Any) -> str:
+    return hmac.digest(fingerprint_key, canonical(key) + canonical(value), "sha256")[:12].hex()
 
 
 def key_problem(key: str, count: int, *, is_stored: bool) -> str:

@@ -14,20 +14,11 @@ from conclave.api.ui import filters
 from conclave.api.ui.client import Denied, Reply
 from conclave.api.ui.context import PageContext
 from conclave.api.ui.pages.kv.form import ROWS_MAX, Editor, start_in
-from conclave.api.ui.pages.kv.store import (
-    Outdated,
-    Secret,
-    Snapshot,
-    Store,
-    is_folder,
-    open_secret,
-    secret_action,
-    secret_page,
-)
-from conclave.api.ui.pages.kv.values import canonical, patch_between
+from conclave.api.ui.pages.kv.places import name_problem
+from conclave.api.ui.pages.kv.store import Outdated, Secret, Snapshot, Store, open_secret, secret_action, secret_page
+from conclave.api.ui.pages.kv.values import canonical
 from conclave.formats.text import clean_value
 from conclave.sdk.errors import InvalidRequest, TooLarge, kind_of
-from conclave.sdk.fields.bodies import merge_patch
 
 _NOTHING: Final = Snapshot("missing", version=0)
 _NO_KEYS: Final = "a secret needs at least one key"
@@ -85,9 +76,8 @@ async def edit_as_json(ctx: PageContext, name: str) -> Response:
     editor = await _submitted(ctx, name)
     if editor.errors:
         return editor.render(400)
-    if editor.secret and not editor.secret.may.read and editor.draft.base:
-        await editor.secret.read()  # the denial names the missing rule
-    current = await _current(editor.secret)
+    # Revealing stored values counts as a use, and a denial names the missing rule.
+    current = await (editor.secret.read() if editor.secret and editor.draft.base else _current(editor.secret))
     if editor.mode == "closed":
         editor = Editor.opened(editor.store, editor.secret, current)
     if editor.secret and _has_conflict(editor, editor.secret, current):
@@ -113,7 +103,7 @@ async def save(ctx: PageContext, name: str) -> Response:
 async def _create(editor: Editor) -> Response:
     name = clean_value(editor.name).lstrip("/")
     data = _data(editor, {})
-    if problem := _name_problem(name):
+    if problem := name_problem(name):
         editor.errors["name"] = problem
     if data is None or editor.errors:
         return editor.render(400)
@@ -138,17 +128,6 @@ async def _create(editor: Editor) -> Response:
         raise
 
 
-def _name_problem(name: str) -> str:
-    segments = name.split("/")
-    if is_folder(name):
-        return "add a name for the secret; a folder exists as soon as a secret is in it"
-    if not {"", ".", ".."}.isdisjoint(segments):
-        return 'a path cannot have an empty part, "." or ".."'
-    if not name.isprintable() or any(each != each.strip() for each in segments):
-        return "this path has an invisible character, or a space beside a slash"
-    return ""
-
-
 def _taken(editor: Editor) -> Response:
     editor.errors["name"] = "a secret with this path already exists; choose another path, or edit that secret"
     return editor.render(409)
@@ -170,9 +149,7 @@ async def _update(editor: Editor, secret: Secret) -> Response:
     if data is None:
         return editor.render(400)
     try:
-        if secret.is_patched:
-            return _saved(secret, await secret.write(_patch(secret, current.data, data), current.version, "PATCH"))
-        return _saved(secret, await secret.write(data, current.version))
+        return _saved(secret, await secret.change(current, data))
     except Outdated:
         return await _conflict(editor, secret, await _current(secret))
 
@@ -190,13 +167,6 @@ def _data(editor: Editor, stored: Mapping[str, Any]) -> dict[str, Any] | None:
     elif data is None and editor.mode == "json":
         editor.errors["json"] = next(row.key_error for row in editor.draft.rows if row.key_error)
     return data or None
-
-
-def _patch(secret: Secret, before: Mapping[str, Any], after: Mapping[str, Any]) -> dict[str, Any]:
-    patch = patch_between(before, after)
-    if secret.may.read and merge_patch(canonical(before), canonical(patch)) != canonical(after):
-        raise InvalidRequest("your token may only patch this secret, and a patch cannot store null")
-    return patch
 
 
 def _has_conflict(editor: Editor, secret: Secret, current: Snapshot) -> bool:

@@ -5,17 +5,20 @@ be listed shows the paths below it that the policies name.
 """
 
 from collections.abc import Collection, Iterable
+from contextlib import suppress
 from typing import Final, NamedTuple
 
-from starlette.responses import Response
+from starlette.responses import JSONResponse, Response
 
 from conclave.api.ui import routing
 from conclave.api.ui.client import PAGE_NAMES, Listing, Permissions
 from conclave.api.ui.context import PageContext
-from conclave.api.ui.pages.kv.rules import rules_below, starting_point
-from conclave.api.ui.pages.kv.store import VERSIONED, Store, is_folder, last_part, secret_page
+from conclave.api.ui.mounts import mount_at
+from conclave.api.ui.pages.kv.facts import facts_of
+from conclave.api.ui.pages.kv.places import place_from
+from conclave.api.ui.pages.kv.rules import is_only_folder, may_copy, rules_below, starting_point
+from conclave.api.ui.pages.kv.store import KINDS, VERSIONED, Store, folder_of, is_folder, just_before, secret_page
 from conclave.api.ui.routing import page
-from conclave.formats.text import clean_value
 from conclave.sdk.errors import InvalidRequest, PermissionDenied
 
 EXAMINED_NAMES_MAX: Final = 10 * PAGE_NAMES
@@ -52,13 +55,18 @@ async def folder_page(ctx: PageContext, folder: str) -> Response:
                 raise
             return ctx.render("kv/no_cubbyhole.html", error=error)  # the sidebar also leads batch tokens here
     entries, next_after = await _entries(store, folder, listing or _starting_points(rules, after), rules)
+    secrets = [each.name for each in entries if not is_folder(each.name)]
+    span = sum(secrets[0] <= each <= secrets[-1] for each in listing.names) if listing and secrets else 0
     return ctx.render(
         "kv/folder.html",
         store=store,
         folder=folder,
-        title=last_part(folder) or store.mount.path,
+        title=store.mount.path + folder,
         crumbs=store.crumbs(permissions, folder),
         entries=entries,
+        facts=await facts_of(store, folder, secrets, span),
+        may=may,
+        can_copy=await may_copy(store, may),
         next_after=next_after,
         is_searchable=bool(store.mount.engine and store.mount.engine.searchable),
         is_listed=listing is not None,
@@ -111,19 +119,33 @@ def _entry(store: Store, permissions: Permissions, folder: str, name: str, ways:
 
 @secret_page("go")
 async def go_to(ctx: PageContext, name: str) -> Response:
-    """Lead to a typed secret or folder, or else to its place in the list. A full path starts from the mount."""
-    store = Store(ctx)
-    typed = clean_value(ctx.query.get("query", ""))
-    if not typed.isprintable():
-        raise InvalidRequest("this path has an invisible character")
-    is_full = typed.startswith(("/", store.mount.path))
-    target = typed.lstrip("/").removeprefix(store.mount.path) if is_full else name + typed
+    """Lead to a typed secret or folder, or else to its place in the list."""
+    store, target = await place_from(Store(ctx), name, ctx.query.get("query", ""))
     if is_folder(target):
         return ctx.redirect(store.url(target))
     secret = await store.secret(target)
-    if await secret.is_listed() is not False or await secret.is_also_folder():
+    if await secret.is_listed() is not False or await is_only_folder(secret):
         return ctx.redirect(secret.url())
     return ctx.redirect(store.url(secret.folder, after=secret.title))
+
+
+@secret_page("paths")
+async def complete_path(ctx: PageContext, name: str) -> Response:
+    """Respond with the mounts, folders and secrets that begin with a typed text; for a folder's page, without secrets."""
+    typed = ctx.query.get("typed", "")
+    paths = [each.path for each in ctx.mounts if each.kind in KINDS]
+    mount = mount_at(ctx.mounts, typed)
+    if mount and mount.kind in KINDS and typed.isprintable():
+        store, folder, start = Store(ctx, mount), folder_of(typed[len(mount.path) :]), typed.rpartition("/")[2]
+        with suppress(InvalidRequest):
+            rules, after = await rules_below(store, folder), start and just_before(start)
+            may_list = store.may_list(await ctx.api.permissions([store.path("metadata", folder)]), folder)
+            listing = await _listing(store, folder, after, is_required=False) if may_list else None
+            entries, _ = await _entries(store, folder, listing or _starting_points(rules, after), rules)
+            paths += [
+                mount.path + folder + each.name for each in entries if is_folder(each.name) or not is_folder(name)
+            ]
+    return JSONResponse([each for each in paths if each.startswith(typed) and each != typed])
 
 
 @page("{name...}", engine=VERSIONED)

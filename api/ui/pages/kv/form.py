@@ -18,7 +18,7 @@ from conclave.api.ui.context import PageContext
 from conclave.api.ui.filters import pretty_json
 from conclave.api.ui.pages.kv.draft import Draft, Row
 from conclave.api.ui.pages.kv.store import Secret, Snapshot, Store, folder_of
-from conclave.api.ui.pages.kv.values import UNKNOWN, key_in, parse_typed_json
+from conclave.api.ui.pages.kv.values import DAMAGED, UNKNOWN, key_in, parse_typed_json
 from conclave.formats.dotenv import parse_dotenv
 from conclave.formats.text import TextError, decode_text
 from conclave.sdk.errors import InvalidRequest, TooLarge
@@ -29,7 +29,6 @@ KEYS_MAX: Final = 5000
 """Keys in the JSON editor; the form has a fingerprint of each."""
 
 _ROW_FIELDS: Final = ("origin", "key", "value", "type", "stored")
-_DAMAGED: Final = "this form is damaged; reload the page"
 
 
 class Start(Struct, frozen=True):
@@ -72,7 +71,7 @@ class Editor:
         """Begin an edit."""
         _check_size(snapshot.data)
         salt = secrets.token_urlsafe(12)
-        draft = Draft.of(_fingerprint_key(store.ctx, salt), snapshot.data)
+        draft = Draft.of(fingerprint_key(store.ctx, salt), snapshot.data)
         is_large = len(draft.rows) > ROWS_MAX
         start = Start(secret is None, "closed" if is_large else "rows", snapshot.version, salt, {})
         return cls(store, secret, start, draft)
@@ -80,7 +79,7 @@ class Editor:
     @classmethod
     def submitted(cls, store: Store, secret: Secret | None, start: Start) -> "Editor":
         """Continue an edit; `errors` has what is not understood."""
-        editor = cls(store, secret, start, Draft(_fingerprint_key(store.ctx, start.salt), start.base, []))
+        editor = cls(store, secret, start, Draft(fingerprint_key(store.ctx, start.salt), start.base, []))
         if start.mode == "json":
             editor._take_json()
         elif start.mode == "rows":
@@ -143,10 +142,10 @@ def start_in(ctx: PageContext) -> Start:
     try:
         return msgspec.json.decode(ctx.form.get("start", ""), type=Start)
     except msgspec.DecodeError:
-        raise InvalidRequest(_DAMAGED) from None
+        raise InvalidRequest(DAMAGED) from None
 
 
-def _fingerprint_key(ctx: PageContext, salt: str) -> bytes:
+def fingerprint_key(ctx: PageContext, salt: str) -> bytes:
     """Return a key for one edit of one secret. It does not depend on the token, so an edit outlasts a new login."""
     purpose = msgspec.json.encode(["kv fingerprints", ctx.namespace, ctx.path, salt])
     return hmac.digest(ctx.listener.rules.cookie_key, purpose, "sha256")
@@ -160,7 +159,7 @@ def _check_size(data: Mapping[str, Any]) -> None:
 def _rows_in(ctx: PageContext) -> list[Row]:
     columns = [ctx.form.getlist(name) for name in _ROW_FIELDS]
     if len(set(map(len, columns))) > 1:
-        raise InvalidRequest(_DAMAGED)
+        raise InvalidRequest(DAMAGED)
     rows = (_row(*fields) for fields in zip(*columns, strict=True))
     return [row for row in rows if row.origin is not None or row.key or row.text]
 
@@ -177,4 +176,4 @@ def _from_base64(text: str) -> bytes:
     try:
         return base64.b64decode(text, validate=True)
     except ValueError:
-        raise InvalidRequest(_DAMAGED) from None
+        raise InvalidRequest(DAMAGED) from None

@@ -11,6 +11,7 @@ from conclave.api.ui.context import PageContext
 from conclave.api.ui.forms import Form
 from conclave.api.ui.pages.kv.draft import Row, key_problem
 from conclave.api.ui.pages.kv.folders import folder_page
+from conclave.api.ui.pages.kv.rules import is_only_folder
 from conclave.api.ui.pages.kv.store import VERSIONED, Secret, is_folder, open_secret, version_in
 from conclave.api.ui.pages.kv.values import patch_between
 from conclave.api.ui.routing import action, page
@@ -35,7 +36,7 @@ async def show_metadata(ctx: PageContext, name: str) -> Response:
     secret = await open_secret(ctx, name)
     secret.store.follow(name)
     metadata = await secret.metadata()
-    if not metadata and await secret.is_also_folder():
+    if not metadata and await is_only_folder(secret):
         return ctx.redirect(secret.store.url(f"{name}/"))
     if not metadata and (secret.may.read_metadata or not _may_edit(secret)):
         metadata = await ctx.api.read(secret.path("metadata"))  # its error tells a missing secret from a missing rule

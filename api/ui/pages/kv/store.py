@@ -6,13 +6,16 @@ and the cubbyhole have one path for each secret. A name is a path below the moun
 
 import datetime as dt
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
 from conclave.api.ui.client import Denied, Permissions, Reply
 from conclave.api.ui.context import PageContext
-from conclave.api.ui.pages.kv.values import UNKNOWN
+from conclave.api.ui.mounts import Mount
+from conclave.api.ui.pages.kv.values import UNKNOWN, canonical, patch_between
 from conclave.api.ui.routing import H, action, page
 from conclave.sdk.errors import InvalidRequest, NotFound
+from conclave.sdk.fields.bodies import merge_patch
 
 VERSIONED: Final = "kv-v2"
 _PATTERNS: Final = {VERSIONED: "data/{name...}", "kv": "{name...}", "cubbyhole": "{name...}"}
@@ -97,11 +100,11 @@ class Outdated(InvalidRequest):
 
 
 class Store:
-    """The paths and addresses of the current mount."""
+    """The paths and addresses of a mount, by default the page's."""
 
-    def __init__(self, ctx: PageContext) -> None:
+    def __init__(self, ctx: PageContext, mount: Mount | None = None) -> None:
         self.ctx = ctx
-        self.mount = ctx.mount
+        self.mount = mount or ctx.mount
         self.is_versioned = self.mount.kind == VERSIONED
         self._needs = _VERSIONED_RIGHTS if self.is_versioned else _UNVERSIONED_RIGHTS
 
@@ -140,6 +143,11 @@ class Store:
         linked = [(last_part(each), self.url(each) if self.may_list(permissions, each) else "") for each in folders]
         return [*self.ctx.mount_trail(), *linked]
 
+    async def crumbs_below(self, name: str) -> list[tuple[str, str]]:
+        """Return the breadcrumbs of a page that is below that of a secret or folder."""
+        above = self.crumbs(await self.ctx.api.permissions(self.paths_above(name)), name)
+        return [*above, (last_part(name), self.url(name))] if name else above
+
     async def secret(self, name: str, *more_paths: str) -> "Secret":
         """Return a secret; its `permissions` also cover `more_paths`."""
         paths = [*self.paths_of(name), *self.paths_above(name), self.path("metadata", f"{name}/"), *more_paths]
@@ -172,13 +180,23 @@ class Secret:
         """Whether changes are sent as a patch: the token may not write, or a write would drop keys that it cannot read."""
         return self.may.patch and not (self.may.read and self.may.update)
 
-    async def look(self, version: int = 0) -> Snapshot:
-        """Return a version, by default the newest, through the path that shows the token most."""
-        if self.may.read:
-            return await self.read(version)
+    async def outline(self, version: int = 0) -> Snapshot:
+        """Return a version like `look`, but read its values only if that is the token's one way to its keys."""
         if self.may.subkeys:
-            found = await self._get("subkeys", version)
-            return self._snapshot(found.get("metadata"), found.get("subkeys"), are_values_known=False)
+            with suppress(Denied):  # a token that may not query its capabilities
+                return await self._subkeys(version)
+        return await self.look(version)
+
+    async def comparable(self, version: int = 0) -> Snapshot:
+        """Return a version with its values, or else its keys. A denial names the missing rule."""
+        return await (self.look(version) if self.may.subkeys else self.read(version, is_masked=True))
+
+    async def look(self, version: int = 0) -> Snapshot:
+        """Return a version, by default the newest, through the path that shows the token most. This counts as no use."""
+        if self.may.read:
+            return await self.read(version, is_masked=True)
+        if self.may.subkeys:
+            return await self._subkeys(version)
         if not self.may.read_metadata:
             return Snapshot("unknown")
         metadata = await self.metadata()
@@ -186,20 +204,24 @@ class Secret:
         about = metadata.get("versions", {}).get(str(number))
         return Snapshot(state_of(about), {}, number, about) if about else Snapshot("missing", version=0)
 
-    async def read(self, version: int = 0) -> Snapshot:
-        """Return a version with its values.
+    async def read(self, version: int = 0, *, is_masked: bool = False) -> Snapshot:
+        """Return a version with its values; unless they stay masked, reports count that as a use.
 
         Raises:
             PermissionDenied: the token may not read them.
         """
-        found = await self._get("data", version)
+        found = await self._get("data", version, is_masked=is_masked)
         if self.store.is_versioned:
             return self._snapshot(found.get("metadata"), found.get("data"), are_values_known=True)
         return Snapshot("live", found) if found else Snapshot("missing")
 
-    async def _get(self, area: str, version: int) -> dict[str, Any]:
+    async def _subkeys(self, version: int) -> Snapshot:
+        found = await self._get("subkeys", version, is_masked=True)
+        return self._snapshot(found.get("metadata"), found.get("subkeys"), are_values_known=False)
+
+    async def _get(self, area: str, version: int, *, is_masked: bool) -> dict[str, Any]:
         try:
-            return await self._api.read(self.path(area), version=version or "")
+            return await (self._api.masked() if is_masked else self._api).read(self.path(area), version=version or "")
         except NotFound:
             return {}
 
@@ -217,8 +239,7 @@ class Secret:
 
     async def is_listed(self) -> bool | None:
         """Whether its folder has this name; None if the token may not list that."""
-        just_before = self.title[:-1] + chr(ord(self.title[-1]) - 1) + "\U0010ffff"
-        names = await self._first_name(self.folder, just_before)
+        names = await self._first_name(self.folder, just_before(self.title))
         return None if names is None else names == [self.title]
 
     async def is_also_folder(self) -> bool:
@@ -232,6 +253,15 @@ class Secret:
             return (await self._api.listing(self.store.path("metadata", folder), after, 1)).names
         except Denied:  # a token that may not query its capabilities
             return None
+
+    async def change(self, before: Snapshot, data: Mapping[str, Any]) -> Reply:
+        """Save the data that follows a state, as a write or a patch; raises like `write`."""
+        if not self.is_patched or (before.state == "missing" and self.may.create):
+            return await self.write(data, before.version)
+        patch = patch_between(before.data, data)
+        if self.may.read and merge_patch(canonical(before.data), canonical(patch)) != canonical(data):
+            raise InvalidRequest("your token may only patch this secret, and a patch cannot store null")
+        return await self.write(patch, before.version, "PATCH")
 
     async def write(self, data: Mapping[str, Any], version: int | None, method: str = "POST") -> Reply:
         """Replace or patch the data; with versions, only if `version` is the newest (0: there is none; None: any).
@@ -282,6 +312,11 @@ def version_in(fields: Mapping[str, str], name: str = "version") -> int:
 
 def is_folder(name: str) -> bool:
     return not name or name.endswith("/")
+
+
+def just_before(name: str) -> str:
+    """Return the `after` of a listing that begins with a name."""
+    return name[:-1] + chr(ord(name[-1]) - 1) + "\U0010ffff"
 
 
 def last_part(name: str) -> str:

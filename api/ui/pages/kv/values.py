@@ -16,6 +16,8 @@ from conclave.sdk.fields.bodies import canonical_json
 UNKNOWN: Final = object()
 """In place of a value that the token may not read."""
 
+DAMAGED: Final = "this form is damaged; reload the page"
+
 _ALTERED_BY_FORMS: Final = re.compile(r"[\r\0]")
 _TYPOGRAPHIC_QUOTES: Final = re.compile(r"[\u2018-\u201f«»]")
 _TYPES: Final = {bool: "boolean", int: "number", Number: "number", list: "list", dict: "object", type(None): "null"}
@@ -30,12 +32,31 @@ class Changes(NamedTuple):
 
 
 def changes_between(before: Mapping[str, object], after: Mapping[str, object]) -> Changes:
-    """Compare two states whose values are `canonical`, or fingerprints."""
+    """Compare two states whose values are fingerprints."""
     return Changes(
         [key for key in after if key not in before],
         [key for key in after if key in before and before[key] != after[key]],
         [key for key in before if key not in after],
     )
+
+
+class ComparedKey(NamedTuple):
+    key: str
+    field: str
+    change: str  # a field of `Changes`, "equal", or "unknown" if a value is
+
+
+def compared_keys(left: Mapping[str, Any], right: Mapping[str, Any]) -> list[ComparedKey]:
+    """Return the sorted keys of two secrets or versions."""
+
+    def change(key: str) -> str:
+        if key not in left or key not in right:
+            return "added" if key in right else "removed"
+        if UNKNOWN in (left[key], right[key]):
+            return "unknown"
+        return "equal" if canonical(left[key]) == canonical(right[key]) else "changed"
+
+    return [ComparedKey(key, key_field(key), change(key)) for key in sorted({*left, *right})]
 
 
 def canonical(value: Any) -> bytes:
@@ -128,4 +149,4 @@ def key_in(field: str) -> str:
     try:
         return msgspec.json.decode(field, type=str)
     except msgspec.DecodeError:
-        raise InvalidRequest("this form is damaged; reload the page") from None
+        raise InvalidRequest(DAMAGED) from None

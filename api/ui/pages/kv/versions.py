@@ -7,8 +7,16 @@ from starlette.responses import Response
 
 from conclave.api.ui.addresses import own_address
 from conclave.api.ui.context import PageContext
-from conclave.api.ui.pages.kv.store import VERSIONED, Snapshot, open_secret, secret_action, state_of, version_in
-from conclave.api.ui.pages.kv.values import canonical, changes_between, key_field
+from conclave.api.ui.pages.kv.store import (
+    VERSIONED,
+    Outdated,
+    Snapshot,
+    open_secret,
+    secret_action,
+    state_of,
+    version_in,
+)
+from conclave.api.ui.pages.kv.values import compared_keys
 from conclave.api.ui.routing import action, page
 from conclave.sdk.errors import InvalidRequest, NotFound
 
@@ -50,11 +58,10 @@ async def list_versions(ctx: PageContext, name: str) -> Response:
 async def compare_versions(ctx: PageContext, name: str) -> Response:
     """Compare the versions `from` and `to`; by default the newest with the one before it."""
     secret = await open_secret(ctx, name)
-    load = secret.look if secret.may.subkeys else secret.read
-    new = _existing(await load(version_in(ctx.query, "to")))
-    old = _existing(await load(version_in(ctx.query, "from") or max(1, (new.version or 0) - 1)))
-    changes = changes_between(*({key: canonical(value) for key, value in each.data.items()} for each in (old, new)))
-    rows = sorted((key, key_field(key), kind) for kind, keys in changes._asdict().items() for key in keys)
+    new = _existing(await secret.comparable(version_in(ctx.query, "to")))
+    old = _existing(await secret.comparable(version_in(ctx.query, "from") or max(1, (new.version or 0) - 1)))
+    keys = compared_keys(old.data, new.data)
+    rows = [each for each in keys if each.change not in ("equal", "unknown")]
     return ctx.render(
         "kv/diff.html",
         secret=secret,
@@ -62,7 +69,7 @@ async def compare_versions(ctx: PageContext, name: str) -> Response:
         new=new,
         rows=rows[:DIFFERENCES_SHOWN_MAX],
         hidden_count=max(0, len(rows) - DIFFERENCES_SHOWN_MAX),
-        other_count=len(new.data) - len(changes.added) - len(changes.changed),
+        other_count=len(keys) - len(rows),
         versions=_versions(await secret.metadata()),
     )
 
@@ -77,7 +84,7 @@ def _existing(snapshot: Snapshot) -> Snapshot:
 async def roll_back(ctx: PageContext, name: str) -> Response:
     """Write an old version's data as a new version, if the one that the person saw is still the newest."""
     secret, number = await open_secret(ctx, name), _chosen(ctx)
-    old = _existing(await secret.read(number))
+    old = _existing(await secret.read(number, is_masked=True))
     if old.state != "live":
         raise InvalidRequest(f"version {number} is {old.state}")
     reply = await secret.write(old.data, version_in(ctx.form, "newest"))
@@ -89,7 +96,7 @@ async def delete_version(ctx: PageContext, name: str) -> Response:
     secret, number = await open_secret(ctx, name), version_in(ctx.form)
     if number and secret.may.delete:
         await ctx.api.write(secret.path("delete"), {"versions": [number]})
-    elif number in (0, (await secret.look()).version):  # this path deletes whichever version is the newest
+    elif number in (0, (await secret.outline()).version):  # this path deletes whichever version is the newest
         await ctx.api.delete(secret.path())
     else:
         raise InvalidRequest("your token may only delete the newest version, and that is another one; reload the page")
@@ -113,6 +120,8 @@ async def destroy_version(ctx: PageContext, name: str) -> Response:
 @secret_action("remove")
 async def remove_secret(ctx: PageContext, name: str) -> Response:
     secret = await open_secret(ctx, name)
+    if (seen := version_in(ctx.form, "newest")) and (await secret.outline()).version not in (0, seen):
+        raise Outdated("this secret has a version that you have not seen; reload the page")
     await ctx.api.delete(secret.path("metadata"))
     return ctx.redirect(secret.back_url, f"{secret.title} is permanently deleted.")
 

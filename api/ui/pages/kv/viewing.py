@@ -8,7 +8,7 @@ from conclave.api.ui.client import PAGE_NAMES
 from conclave.api.ui.context import PageContext
 from conclave.api.ui.filters import pretty_json
 from conclave.api.ui.pages.kv.folders import folder_page
-from conclave.api.ui.pages.kv.rules import rules_below
+from conclave.api.ui.pages.kv.rules import is_only_folder, may_copy, rules_below
 from conclave.api.ui.pages.kv.store import Secret, Store, is_folder, open_secret, secret_action, secret_page, version_in
 from conclave.api.ui.pages.kv.values import editable_text, key_field, key_in, needs_json, plain_text, type_of
 from conclave.formats.dotenv import format_dotenv
@@ -27,13 +27,13 @@ async def show_secret(ctx: PageContext, name: str) -> Response:
     secret = await Store(ctx).secret(name, _WRAP, *_EXPLANATIONS)
     secret.store.follow(name)
     version = version_in(ctx.query) if secret.store.is_versioned else 0
-    shown = newest = await secret.look()
-    if newest.state in ("missing", "unknown") and await secret.is_also_folder() and not await secret.is_listed():
+    shown = newest = await secret.outline()
+    if newest.state in ("missing", "unknown") and await is_only_folder(secret):
         return ctx.redirect(secret.store.url(f"{name}/"))
     if not any(secret.may):
         await secret.read()  # the denial names the missing rule
     if version not in (0, newest.version):
-        shown = await secret.look(version)
+        shown = await secret.outline(version)
     keys = sorted(key for key in shown.data if "after" not in ctx.query or key > ctx.query["after"])
     has_metadata = newest.state != "missing" or bool(await secret.metadata())
     is_found = shown.state != "missing" or (not version and (has_metadata or await _is_expected(secret)))
@@ -45,9 +45,10 @@ async def show_secret(ctx: PageContext, name: str) -> Response:
         shown=shown,
         newest=newest,
         version=version,
-        keys=[(key, key_field(key), type_of(shown.data[key])) for key in keys[:PAGE_NAMES]],
+        keys=[(key, key_field(key)) for key in keys[:PAGE_NAMES]],
         next_after=keys[PAGE_NAMES - 1] if len(keys) > PAGE_NAMES else "",
         lifetimes=LIFETIMES_SECONDS if secret.may.read and secret.permissions.allows(_WRAP, "update") else (),
+        can_copy=await may_copy(secret.store, secret.may),
         can_explain=any(secret.permissions.allows(path, "update") for path in _EXPLANATIONS),
     )
 
@@ -61,21 +62,24 @@ async def _is_expected(secret: Secret) -> bool:
 async def reveal(ctx: PageContext, name: str) -> Response:
     """Respond with the value of one key; for the editor, in the form that it takes."""
     key = key_in(ctx.form.get("key", ""))
-    value = (await _chosen_data(await open_secret(ctx, name), key))[key]
+    data, news = await _chosen_data(await open_secret(ctx, name), key)
+    value = data[key]
     if ctx.form.get("format") == "editor":
         return PlainTextResponse(
             editable_text(value), headers={"x-value-type": "json" if needs_json(value) else "text"}
         )
-    return PlainTextResponse(plain_text(value))
+    return PlainTextResponse(plain_text(value), headers={"x-value-type": type_of(value), "x-news": news})
 
 
 @secret_action("export")
 async def export(ctx: PageContext, name: str) -> Response:
-    data = await _chosen_data(await open_secret(ctx, name))
+    data, news = await _chosen_data(await open_secret(ctx, name))
     if ctx.form.get("format") != "dotenv":
-        return PlainTextResponse(pretty_json(data))
+        return PlainTextResponse(pretty_json(data), headers={"x-news": news})
     try:
-        return PlainTextResponse(format_dotenv({key: plain_text(value) for key, value in data.items()}))
+        return PlainTextResponse(
+            format_dotenv({key: plain_text(value) for key, value in data.items()}), headers={"x-news": news}
+        )
     except ValueError as error:
         raise InvalidRequest(f"{error}; use JSON instead") from None
 
@@ -88,15 +92,23 @@ async def share(ctx: PageContext, name: str) -> Response:
     if seconds is None:
         raise InvalidRequest("choose one of the offered lifetimes")
     key = key_in(ctx.form["key"]) if ctx.form.get("key") else None
-    reply = await ctx.api.write(_WRAP, await _chosen_data(secret, key), wrap_ttl_seconds=seconds)
+    data, news = await _chosen_data(secret, key)
+    reply = await ctx.api.write(_WRAP, data, wrap_ttl_seconds=seconds)
     assert reply.wrap_info is not None, "this path only responds wrapped"
     link = f"{ctx.origin}{ctx.url('sys/wrapping/unwrap')}#token={reply.wrap_info['token']}"
-    return ctx.render("kv/shared.html", secret=secret, key=key, link=link, seconds=reply.wrap_info["ttl"])
+    return ctx.render("kv/shared.html", secret=secret, key=key, link=link, news=news, seconds=reply.wrap_info["ttl"])
 
 
-async def _chosen_data(secret: Secret, key: str | None = None) -> dict[str, Any]:
-    """Return one key or all, of the version that the form names."""
-    snapshot = await secret.read(version_in(secret.store.ctx.form))
+async def _chosen_data(secret: Secret, key: str | None = None) -> tuple[dict[str, Any], str]:
+    """Return one key or all, of the form's `version` or else the newest; and a message if the page has `shown` another."""
+    form = secret.store.ctx.form
+    snapshot = await secret.read(version_in(form))
     if snapshot.state != "live" or (key is not None and key not in snapshot.data):
         raise NotFound("this value has been deleted meanwhile")
-    return dict(snapshot.data) if key is None else {key: snapshot.data[key]}
+    is_newer = version_in(form, "shown") not in (0, snapshot.version)
+    news = (
+        f"The secret has changed since this page was loaded: this is from version {snapshot.version}."
+        if is_newer
+        else ""
+    )
+    return dict(snapshot.data) if key is None else {key: snapshot.data[key]}, news

@@ -14,7 +14,7 @@ ODD_NAMES = ["größe 漢字", "50%off", "a#b?c=d&e", "<b>bold<b>", "config", "m
 
 def names_in(response):
     tree = re.search(r'<ul class="tree">.*?</ul>', response.text, re.DOTALL)
-    rows = re.findall(r"<li><div>(.*?)</div>", tree[0] if tree else "", re.DOTALL)
+    rows = re.findall(r"<li><div>(.*?)(?:<small|</div>)", tree[0] if tree else "", re.DOTALL)
     return [unescape(re.sub(r"<[^>]*>", "", row)).strip() for row in rows]
 
 
@@ -36,8 +36,8 @@ def test_links_reach_every_name_and_no_page_has_a_value(site, admin, version):
     pages = crawl(admin, mount)
 
     assert [address for address, page in pages.items() if page.status_code != 200] == []
-    assert {f"{name} · Conclave" for name in ODD_NAMES} <= {
-        unescape(re.search("<title>(.*)</title>", page.text)[1]) for page in pages.values()
+    assert {f"{mount}/{name}/{name}" for name in ODD_NAMES} <= {
+        unescape(re.search("<title>(.*?) ·", page.text)[1]) for page in pages.values()
     }
     assert not any(VALUE in page.text or "<b>" in page.text for page in pages.values())
 

@@ -1,0 +1,117 @@
+"""Compares two secrets or two folders, and copies a key from one secret to the other. No page here has a value."""
+
+import secrets
+from itertools import islice
+from typing import Any, Final
+
+from starlette.responses import Response
+
+from conclave.api.ui import filters
+from conclave.api.ui.client import PAGE_NAMES
+from conclave.api.ui.context import PageContext
+from conclave.api.ui.pages.kv.draft import fingerprint
+from conclave.api.ui.pages.kv.form import fingerprint_key
+from conclave.api.ui.pages.kv.places import Place, place_at
+from conclave.api.ui.pages.kv.remote import with_remote
+from conclave.api.ui.pages.kv.store import (
+    Outdated,
+    Secret,
+    Snapshot,
+    Store,
+    is_folder,
+    open_secret,
+    secret_action,
+    secret_page,
+)
+from conclave.api.ui.pages.kv.values import compared_keys, key_in
+from conclave.migration.kv.differences import Difference, compare, walk_both
+from conclave.migration.outcome import Report
+from conclave.migration.remote import Remote
+from conclave.sdk.errors import InvalidRequest
+
+PAGE_SECRETS: Final = 500
+"""Paths that one page compares."""
+
+
+@secret_page("compare")
+async def compare_paths(ctx: PageContext, name: str) -> Response:
+    """Compare with the path in the query's `with`."""
+    left, typed = Place(Store(ctx), name), ctx.query.get("with", "")
+    values = {"left": left, "typed": typed, "crumbs": await left.store.crumbs_below(name), "error": ""}
+    if not typed:
+        return ctx.render("kv/compare.html", **values)
+    try:
+        right = (await place_at(ctx, typed)).like(left)
+    except InvalidRequest as error:
+        return ctx.render("kv/compare.html", status=400, **values | {"error": filters.message(error)})
+    if is_folder(name):
+        return ctx.render("kv/compare_folders.html", right=right, **values, **await _folders(ctx, left, right))
+    return ctx.render("kv/compare_secrets.html", right=right, **values, **await _secrets(ctx, left, right))
+
+
+async def _folders(ctx: PageContext, left: Place, right: Place) -> dict[str, Any]:
+    report = Report(PAGE_NAMES)
+
+    def work(remote: Remote) -> tuple[list[str], list[dict[str, Any]]]:
+        found = walk_both(remote, left.tree, right.tree, report, with_itself=False, after=ctx.query.get("after"))
+        paths = list(islice(found, PAGE_SECRETS + 1))
+        return paths, [_row(each) for each in compare(remote, left.tree, right.tree, paths[:PAGE_SECRETS])]
+
+    paths, rows = await with_remote(ctx, work)
+    return {
+        "rows": rows,
+        "findings": report.skipped + report.changed,
+        "next_after": paths[PAGE_SECRETS - 1] if len(paths) > PAGE_SECRETS else "",
+    }
+
+
+def _row(found: Difference) -> dict[str, Any]:
+    """Drop the values, so that a page holds only a few secrets at once."""
+    keys = [key for key, change in found.keys() if change != "equal"]  # noqa: SIM118  (not a mapping)
+    change = "unknown" if found.problem else found.change
+    return {"path": found.path, "change": change, "problem": found.problem, "key_names": keys}
+
+
+async def _secrets(ctx: PageContext, *places: Place) -> dict[str, Any]:
+    both = [await each.store.secret(each.name) for each in places]
+    states = [await each.comparable() for each in both]
+    after, salt = ctx.query.get("after"), secrets.token_urlsafe(12)
+    rows = [row for row in compared_keys(states[0].data, states[1].data) if after is None or row.key > after]
+    return {
+        "sides": list(zip(both, states, strict=True)),
+        "rows": rows[:PAGE_NAMES],
+        "next_after": rows[PAGE_NAMES - 1].key if len(rows) > PAGE_NAMES else "",
+        "salt": salt,
+        "seen": {row.key: _seen(ctx, salt, row.key, states) for row in rows[:PAGE_NAMES]},
+        "may_take": [_may_take(*each) for each in zip(both, states, strict=True)],
+    }
+
+
+def _may_take(secret: Secret, state: Snapshot) -> bool:
+    """Whether a key can be added. A new version of a deleted secret would bring it back with that key alone."""
+    return (
+        secret.may.create
+        if state.state == "missing"
+        else state.state == "live" and (secret.may.update or secret.may.patch)
+    )
+
+
+def _seen(ctx: PageContext, salt: str, key: str, states: list[Snapshot]) -> str:
+    """Return a fingerprint of one key in both secrets."""
+    secret_key = fingerprint_key(ctx, salt)
+    return " ".join(fingerprint(secret_key, key, each.data[key]) if key in each.data else each.state for each in states)
+
+
+@secret_action("copy-key")
+async def copy_key(ctx: PageContext, name: str) -> Response:
+    """Copy a key to the "left" or "right" secret, if both of its values are still those that were compared."""
+    here, key = await open_secret(ctx, name), key_in(ctx.form.get("key", ""))
+    there = (await place_at(ctx, ctx.query.get("with", ""))).like(Place(here.store, name))
+    both = [here, await there.store.secret(there.name)]
+    states = [await each.read(is_masked=True) for each in both]
+    side = int(ctx.form.get("to") == "right")
+    target, before, source = both[side], states[side], states[1 - side]
+    if key not in source.data or ctx.form.get("seen") != _seen(ctx, ctx.form.get("salt", ""), key, states):
+        raise Outdated("this key has changed since the comparison; reload the page")
+    reply = await target.change(before, {**before.data, key: source.data[key]})
+    return ctx.redirect(ctx.address, f"Copied {key} to {target.full_name}.", reply.warnings)

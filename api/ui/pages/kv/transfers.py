@@ -1,0 +1,188 @@
+"""Copies, moves and deletes secrets and folders, with the code of the commands: first as a preview, and then in fact.
+
+One request handles one batch. The form has the position, so any node can take the next batch, and a batch can be repeated.
+Only secrets that the preview has found are overwritten or deleted.
+"""
+
+import hashlib
+from collections.abc import Iterable
+from functools import partial
+from itertools import islice
+from typing import Any, Final, Literal
+
+import msgspec
+from msgspec import Struct
+from starlette.responses import Response
+
+from conclave.api.ui import filters
+from conclave.api.ui.context import PageContext
+from conclave.api.ui.pages.kv.places import Place, place_at
+from conclave.api.ui.pages.kv.remote import with_remote
+from conclave.api.ui.pages.kv.store import Store, is_folder, secret_action, secret_page
+from conclave.api.ui.pages.kv.values import DAMAGED
+from conclave.migration.kv import trees
+from conclave.migration.kv.copying import Transfer
+from conclave.migration.outcome import Outcome, Report
+from conclave.migration.remote import Remote
+from conclave.sdk.errors import InvalidRequest
+
+BATCH_SECRETS: Final = 100
+LISTED_MAX: Final = 100
+"""Paths that a page names for each kind of result; further ones are only counted."""
+
+
+class Job(Struct):
+    """The hidden state of the form.
+
+    Attributes:
+        after: the last path of the last batch.
+        total: the number of secrets in the preview.
+        previewed: a digest of the paths that each batch of the preview would overwrite or delete.
+        counts: by result: that of an `Outcome`, "conflict", "failed" or "skipped".
+        listed: the first paths of each result, with their remarks.
+    """
+
+    verb: Literal["copy", "move", "delete"]
+    target: str = ""
+    is_current_only: bool = False
+    is_permanent: bool = False
+    overwrites: bool = False
+    is_preview: bool = True
+    is_finished: bool = False
+    after: str | None = None
+    done: int = 0
+    total: int = 0
+    previewed: set[str] = set()
+    counts: dict[str, int] = {}
+    listed: dict[str, list[tuple[str, str]]] = {}
+
+    def add(self, outcome: Outcome) -> None:
+        result = "failed" if outcome.is_failure else "conflict" if outcome.is_conflict else outcome.result or "skipped"
+        self.counts[result] = self.counts.get(result, 0) + 1
+        remarks = " ".join(f"{filters.sentence(each.reason)} {each.remedy}" for each in outcome.skipped + outcome.notes)
+        rows = [*self.listed.get(result, ()), (outcome.path, remarks)]
+        self.listed[result] = sorted(rows, key=lambda row: not row[1])[:LISTED_MAX]
+
+    def check(self, endangered: Iterable[str]) -> None:
+        """Record the paths that a batch overwrites or deletes; after the preview, reject others."""
+        paths = list(endangered)
+        digest = hashlib.sha256(msgspec.json.encode(paths)).hexdigest()[:16]
+        if self.is_preview:
+            self.previewed.add(digest)
+        elif paths and digest not in self.previewed:
+            raise InvalidRequest(
+                f"stopped after {self.done} of {self.total}: the other secrets have changed since the preview"
+            )
+
+
+@secret_page("copy")
+@secret_page("move")
+@secret_page("delete")
+async def ask(ctx: PageContext, name: str) -> Response:
+    source = Place(Store(ctx), name)
+    return await _render("kv/transfer.html", source, _new_job(ctx, ctx.query.get("to", source.full_name)))
+
+
+@secret_action("preview")
+async def preview(ctx: PageContext, name: str) -> Response:
+    return await _advance(ctx, name, _new_job(ctx, ctx.form.get("target", "")))
+
+
+@secret_action("start")
+async def start(ctx: PageContext, name: str) -> Response:
+    job = _job_in(ctx)
+    job.overwrites, job.is_preview, job.total = "overwrite" in ctx.form, False, job.done
+    job.after, job.done, job.counts, job.listed = None, 0, {}, {}
+    return await _advance(ctx, name, job)
+
+
+@secret_action("continue")
+async def go_on(ctx: PageContext, name: str) -> Response:
+    return await _advance(ctx, name, _job_in(ctx))
+
+
+def _new_job(ctx: PageContext, target: str) -> Job:
+    fields = {
+        "verb": ctx.query.get("view"),
+        "target": target,
+        "is_current_only": "current_only" in ctx.form,
+        "is_permanent": "permanent" in ctx.form or not Store(ctx).is_versioned,
+    }
+    return _decoded(msgspec.json.encode(fields))
+
+
+def _job_in(ctx: PageContext) -> Job:
+    return _decoded(ctx.form.get("job", ""))
+
+
+def _decoded(text: str | bytes) -> Job:
+    try:
+        return msgspec.json.decode(text, type=Job)
+    except msgspec.DecodeError:
+        raise InvalidRequest(DAMAGED) from None
+
+
+async def _advance(ctx: PageContext, name: str, job: Job) -> Response:
+    source = Place(Store(ctx), name)
+    try:
+        target = source if job.verb == "delete" else await _target(job, source)
+        await with_remote(ctx, partial(_run_batch, job, source, target))
+    except InvalidRequest as error:
+        return await _render("kv/transfer.html", source, job, status=400, error=filters.message(error))
+    state = msgspec.json.encode(job).decode()
+    return await _render("kv/transfer_progress.html", source, job, target=target, state=state)
+
+
+async def _target(job: Job, source: Place) -> Place:
+    """Interpret the typed path only once: its meaning can depend on the secrets that exist."""
+    is_typed = job.is_preview and job.after is None
+    target = (await place_at(source.store.ctx, job.target, is_literal=not is_typed)).like(source)
+    job.target = target.full_name
+    return target
+
+
+def _run_batch(job: Job, source: Place, target: Place, remote: Remote) -> None:
+    report = Report()
+    found = (
+        trees.walk(remote, source.tree, report, with_itself=False, after=job.after) if is_folder(source.name) else [""]
+    )
+    paths = list(islice(found, BATCH_SECRETS))
+    if job.verb == "delete":
+        job.check(paths)
+        outcomes = list(
+            trees.delete(remote, source.tree, paths, is_permanent=job.is_permanent, is_dry_run=job.is_preview)
+        )
+    else:
+        outcomes = _transfer(job, source, target, remote, paths)
+    outcomes += [Outcome(each.path, is_failure=True, skipped=[each]) for each in report.skipped]
+    outcomes += [Outcome(each.path, notes=[each]) for each in report.changed]
+    for outcome in outcomes:
+        job.add(outcome)
+    job.done += len(paths)
+    job.is_finished, job.after = len(paths) < BATCH_SECRETS, paths[-1] if paths else job.after
+
+
+def _transfer(job: Job, source: Place, target: Place, remote: Remote, paths: list[str]) -> list[Outcome]:
+    transfer = partial(
+        Transfer,
+        remote,
+        source.tree,
+        target.tree,
+        is_move=job.verb == "move",
+        is_recursive=is_folder(source.name),
+        is_current_only=job.is_current_only,
+        overwrites=job.overwrites or job.is_preview,
+    )
+    if job.is_preview or job.overwrites:
+        planned = list(transfer(is_dry_run=True).run(paths))
+        job.check(each.path for each in planned if each.is_conflict)
+        if job.is_preview:
+            return planned
+    return list(transfer().run(paths))
+
+
+async def _render(template: str, source: Place, job: Job, error: str = "", **values: Any) -> Response:
+    crumbs = await source.store.crumbs_below(source.name)
+    return source.store.ctx.render(
+        template, source=source, job=job, error=error, crumbs=crumbs, current_tab="", **values
+    )

@@ -61,7 +61,7 @@ function followStream(address, { onGap, onEvent, onError }) {
     for (const path of new Set(windows.flatMap((each) => each.paths))) url.searchParams.append("path", path);
     source = new EventSource(url);
     source.onopen = () => publish(null);
-    source.onmessage = (message) => publish(JSON.parse(message.data).data.event.metadata.path);
+    source.onmessage = (message) => publish(JSON.parse(message.data).data.event.metadata.data_path);
     source.onerror = onError;
   }
 

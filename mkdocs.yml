@@ -90,6 +90,7 @@ nav:
               - Use all cores: guides/operate/workers.md
               - Clocks: guides/operate/clocks.md
               - External systems: guides/operate/external-systems.md
+              - Behind a reverse proxy: guides/operate/reverse-proxy.md
               - Quotas: guides/operate/quotas.md
               - Move from Vault or OpenBao: guides/operate/migration.md
           - Storage:
@@ -119,6 +120,7 @@ nav:
               - Sign Kubernetes' tokens: guides/operate/kubernetes-signer.md
       - Clients:
           - Run a program with secrets: guides/clients/run.md
+          - Named servers and token helpers: guides/clients/servers.md
           - Agent and proxy: guides/clients/agent.md
           - Events: guides/clients/events.md
           - Terraform and client libraries: guides/clients/terraform.md

@@ -389,7 +389,7 @@ def test_denied_parts_are_listed_and_stay(kv, verb):
     for name in ("open", "closed", "hidden/x"):
         kv.put(f"{old}/{name}", A)
     token = kv.token(
-        {"two/*": ALL, kv.api("data", f"{old}/closed"): "deny", kv.api("metadata", f"{old}/hidden/*"): "deny"}
+        {"two/*": ALL, kv.api("data", f"{old}/closed"): "deny", kv.api("metadata", f"{old}/hidden*"): "deny"}
     )
 
     run = kv.run(verb, "-recursive", *["-force"] * (verb != "diff"), old, *[new] * (verb != "delete"), token=token)

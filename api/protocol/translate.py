@@ -122,6 +122,7 @@ class RequestHeaders(Struct, frozen=True):
     stream: Stream | None = None
     rejection: RequestError | None = None  # for an invalid header; raised once the path is known
     implied_query: dict[str, str] | None = None  # headers that stand for fields of the query
+    is_approval_unwanted: bool = False
 
 
 def request_of(
@@ -172,6 +173,7 @@ def request_of(
         is_forwarding_rejected=request_headers.is_forwarding_rejected,
         is_for_leader=request_headers.is_for_leader,
         is_from_proxy=request_headers.is_from_proxy,
+        is_approval_unwanted=request_headers.is_approval_unwanted,
         stream=stream,
         namespace=namespace_routing.selected(_text(request_headers.namespace), path)
         if request_headers.namespace
@@ -386,6 +388,7 @@ def request_headers_of(headers: Mapping[bytes, bytes]) -> RequestHeaders:
         stream=_stream(headers),
         rejection=rejection,
         implied_query=implied_query,
+        is_approval_unwanted=headers.get(b"x-conclave-no-approval") == b"true",
     )
 
 

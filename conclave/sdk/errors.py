@@ -5,11 +5,14 @@ quoted addresses and headers are removed here (`formats/redaction.py`).
 """
 
 from collections.abc import Mapping
-from typing import TypeVar
+from typing import Final, TypeVar
 
 from conclave.formats.redaction import redacted
 
 T = TypeVar("T")
+
+NEEDS_APPROVAL: Final = "this request needs an approval"
+"""Clients match these words, in a denial and in the warning of a stored request."""
 
 
 class RequestError(Exception):

@@ -90,6 +90,8 @@ class Request(Struct, omit_defaults=True):
     seconds_max: float = REQUEST_SECONDS_MAX  # its listener's `max_request_duration`; older nodes ignore it
     prefetched: bytes = b""  # see `core/prepared/prefetch.py`; older nodes ignore it
     snapshot: SnapshotAccess | None = None  # only with `is_for_leader`; never sent to older nodes
+    is_approval_unwanted: bool = False  # X-Conclave-No-Approval: if it needs one, it is denied instead of stored
+    approval: str = ""  # the accessor of its approval; only the leader sets it, when it releases a stored request
     is_masked: bool = False  # for a page that shows no value, so reports count no use; older nodes ignore it
 
     @property

@@ -73,7 +73,9 @@ def test_a_token_has_this_layout() -> None:
     of_format_2 = structs.replace(record, has_lease=True, evidence="x")
     of_protocol_3, more = structs.replace(of_format_2, namespace_id="n"), "c3" + "a178" + "a16e"
     imported = structs.replace(of_protocol_3, groups=["g"], stored_lease_id="l", is_imported=True)
-    assert holds("dc001b" + fields + more + "91a167" + "a16c" + "c3", imported)
+    of_protocol_5 = fields + more + "91a167" + "a16c" + "c3"
+    assert holds("dc001c" + of_protocol_5 + "91a165", structs.replace(imported, creator_ids=("e",)))
+    assert msgspec.msgpack.decode(bytes.fromhex("dc001b" + of_protocol_5), type=TokenRecord) == imported
     assert msgspec.msgpack.decode(bytes.fromhex("dc0018" + fields + more), type=TokenRecord) == of_protocol_3
     assert msgspec.msgpack.decode(bytes.fromhex("dc0017" + fields + "c3" + "a178"), type=TokenRecord) == of_format_2
     assert msgspec.msgpack.decode(bytes.fromhex("dc0015" + fields), type=TokenRecord) == record  # of the first release

@@ -5,6 +5,7 @@ from collections.abc import Callable
 from msgspec import Struct
 
 from conclave.core.state.view import StateView
+from conclave.sdk.engine import Request
 
 
 class Attempt(Struct, eq=False):
@@ -21,6 +22,7 @@ class Attempt(Struct, eq=False):
         is_confidential: whether its response must stay out of the log, which a namespace's key does not encrypt.
         failure_event: recorded if its coroutine fails.
         store_lockout: the write of a rejected login, whose other changes are dropped.
+        released: the approved request that it has unwrapped, which is executed next, and whose outcome it gets.
     """
 
     request_id: bytes
@@ -33,3 +35,4 @@ class Attempt(Struct, eq=False):
     is_confidential: bool = False
     failure_event: bytes = b""
     store_lockout: Callable[[StateView], None] | None = None
+    released: Request | None = None

@@ -16,7 +16,7 @@ import asyncio
 import logging
 from collections.abc import Callable
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final, TypeAlias, TypeVar
 
 from msgspec import Struct
 from typing_extensions import override
@@ -35,7 +35,7 @@ from conclave.core.prepared import receipts
 from conclave.core.request import outcomes, wrapping
 from conclave.core.request.outcomes import LOST_IN_THE_MIDST, Outcome
 from conclave.core.request.request_audit import RequestAudit, SecondaryAudit
-from conclave.core.state.state_machine import ProposalResult, result_of
+from conclave.core.state.state_machine import ProposalResult
 from conclave.core.threads.pool import NODE, Requester, Threads
 from conclave.sdk.engine import Later, MountContext, Operation, Request, Response, Step
 from conclave.sdk.errors import RequestError, TooLarge, Unavailable
@@ -49,6 +49,7 @@ S = TypeVar("S", bound=Struct)
 T = TypeVar("T")
 Settled = Callable[[Outcome | Reply], None]
 """Called once with the result of a request."""
+Proposal: TypeAlias = asyncio.Future[ProposalResult]
 
 OVERLOADED: Final = "too many writes are in flight; try again"
 RESPONSE_LOST: Final = (
@@ -124,12 +125,20 @@ class Execution(Executor, Runtime):
                 store_lockout(node.view(keys, transaction))
         if isinstance(result, NotLoaded):
             result = result.for_client(is_forwarded=bool(request.forwarded_by))
-        if isinstance(result, (Response, RequestError)):
+        if attempt.released is not None and isinstance(result, Response):
+            if transaction.has_changes:  # This is a use of the token; the forwarded id belongs to the released request.
+                self.conclude(transaction, Attempt(b"", attempt.term), result, lambda _: None)
+            self._execute_in_term(attempt.term, attempt.released, request_id, done)
+        elif isinstance(result, (Response, RequestError)):
             done = done if transaction.has_changes else self._kept(request, request_id, done)
             self.conclude(transaction, attempt, result, done, may_share=plan.is_preparable)
         else:
             transaction.close()  # The coroutine keeps its context, and may only read through it.
-            later = self._execute_later(result, request, attempt, transaction, self._kept(request, request_id, done))
+            # The next request must already see the use of a token or an approval, so this cannot wait for the task.
+            use = (
+                self._propose(transaction, attempt, Unavailable(LOST_IN_THE_MIDST)) if transaction.has_changes else None
+            )
+            later = self._execute_later(result, request, attempt, use, self._kept(request, request_id, done))
             node.spawn(self._runner.slow_log.watch(later, request))
 
     @override
@@ -265,12 +274,12 @@ class Execution(Executor, Runtime):
     # -- coroutines --
 
     async def _execute_later(
-        self, work: Later, request: Request, attempt: Attempt, transaction: Transaction, done: Settled
+        self, work: Later, request: Request, attempt: Attempt, use: Proposal | None, done: Settled
     ) -> None:
         """Run a coroutine to its end; if its client does not get the response, roll back its work in external systems."""
         began_seconds = self._node.store.monotonic_seconds()
         try:
-            outcome = await self._outcome_of(work, request, attempt, transaction)
+            outcome = await self._outcome_of(work, request, attempt, use)
             if isinstance(outcome, RequestError):
                 self._jobs.emit_failure(attempt.failure_event)
             if attempt.lease_ids and isinstance(outcome, RequestError):
@@ -285,12 +294,12 @@ class Execution(Executor, Runtime):
         done(outcome)
 
     async def _outcome_of(
-        self, work: Later, request: Request, attempt: Attempt, transaction: Transaction
+        self, work: Later, request: Request, attempt: Attempt, use: Proposal | None
     ) -> Outcome | Reply:
-        """Return the result of a coroutine, after committing the use of its token in `transaction`."""
+        """Return the result of a coroutine, which starts once the use of its token or approval is committed."""
         try:
-            if transaction.has_changes:
-                await self._settle(transaction, attempt, Unavailable(LOST_IN_THE_MIDST))
+            if use is not None:
+                await self._settle(use, attempt, has_changes=True)
             return await work
         except RequestError as error:
             return await self._rejection(error, attempt)
@@ -362,7 +371,10 @@ class Execution(Executor, Runtime):
             if is_last and attempt.lease_ids:
                 step = _handing_out(step, attempt)
             response = node.pipeline.perform_step(step, context, view, is_last=is_last)
-            await self._settle(transaction, attempt, response if is_last else Unavailable(LOST_IN_THE_MIDST))
+            transaction.close()
+            has_changes = transaction.has_changes
+            proposal = self._propose(transaction, attempt, response if is_last else Unavailable(LOST_IN_THE_MIDST))
+            await self._settle(proposal, attempt, has_changes=has_changes)
         except NotLeader:
             if attempt.has_committed:
                 raise Unavailable(LOST_IN_THE_MIDST) from None
@@ -370,21 +382,25 @@ class Execution(Executor, Runtime):
         attempt.is_concluded = is_last
         return response
 
-    async def _settle(self, transaction: Transaction, attempt: Attempt, outcome: Outcome) -> None:
-        """Commit a transaction, and return once that is certain.
+    def _propose(self, transaction: Transaction, attempt: Attempt, outcome: Outcome) -> Proposal:
+        """Propose a step of a coroutine; another leader reports `outcome` if this node fails after the commit."""
+        proposal: Proposal = asyncio.get_running_loop().create_future()
+        try:
+            self._commit(
+                transaction, lambda result: None if proposal.done() else proposal.set_result(result), attempt, outcome
+            )
+        except Exception as error:  # noqa: BLE001  # `_settle` raises it within the coroutine's task.
+            proposal.set_exception(error)
+        return proposal
 
-        Args:
-            transaction: one step of a coroutine.
-            attempt: the attempt of the step.
-            outcome: of the request, for another leader's report if this node fails after the commit.
+    async def _settle(self, proposal: Proposal, attempt: Attempt, *, has_changes: bool) -> None:
+        """Return once it is certain that a step is committed.
 
         Raises:
             NotLeader: it did not happen.
             RequestError: it could not be proposed, or its outcome is unknown.
         """
-        transaction.close()
-        has_changes = transaction.has_changes
-        result = await result_of(lambda done: self._commit(transaction, done, attempt, outcome))
+        result = await proposal
         if result is ProposalResult.UNKNOWN:
             attempt.is_uncertain = True
             raise self._node.unavailable(UNKNOWN_OUTCOME)

@@ -1,7 +1,7 @@
 """A token's compiled policies: permitted requests, and the capabilities of a path. Pure.
 
 Rules for the same path in several policies are merged: capabilities are combined, `deny` overrides all others, parameter
-lists are merged. Exactly one rule applies to a request, the most specific match:
+lists and control groups are merged. Exactly one rule applies to a request, the most specific match:
 
     exact path  >  pattern with a later first wildcard  >  one that does not end in `*`  >  one with fewer `+`
                 >  the longer  >  the last in alphabetical order
@@ -26,6 +26,7 @@ from weakref import WeakKeyDictionary
 from msgspec import Struct
 from typing_extensions import override
 
+from conclave.core.policy.control_groups import ControlGroup, combined
 from conclave.core.policy.parameter_rules import parameters_fit
 from conclave.core.policy.policies import Policy, Rule, Scalar
 from conclave.core.policy.rule_tree import Branch, descend, rule_tree
@@ -61,6 +62,7 @@ class Permissions(Struct, frozen=True):
     max_wrapping_ttl_seconds: int
     is_plain: bool  # no conditions besides the capabilities
     event_types: frozenset[str] = frozenset()  # patterns of the events that `subscribe` grants
+    control_group: ControlGroup | None = None
 
     @property
     def is_denied(self) -> bool:
@@ -160,6 +162,7 @@ class Acl:
         exists: Callable[[], bool | None] | None = None,
         wrap_ttl_seconds: int | None = None,
         is_granted: bool = False,
+        is_approved: bool = False,
     ) -> bool:
         """Whether a request is permitted.
 
@@ -172,6 +175,7 @@ class Acl:
                 distinguishes the two.
             wrap_ttl_seconds: the requested lifetime of the wrapping token; None without wrapping.
             is_granted: whether the operation needs no capability; `deny` and conditions still apply.
+            is_approved: whether to permit an operation that a control group guards.
 
         Raises:
             InvalidRequest: the parameters need too many comparisons.
@@ -191,12 +195,23 @@ class Acl:
             return False
         if found.is_plain:
             return True
+        if found.control_group is not None and not is_approved:
+            is_new = operation is Operation.UPDATE and exists is not None and exists() is False
+            if found.control_group.of(Operation.CREATE if is_new else operation):
+                return False
         if not _wrapping_fits(found, wrap_ttl_seconds):
             return False
         if operation not in _CONSTRAINED:
             return True
         given = parameters() if parameters is not None else {}
         return found.required <= given.keys() and parameters_fit(found.allowed, found.denied, given)
+
+    def control_group(self, path: str, operation: Operation) -> ControlGroup | None:
+        """Return the factors that guard an operation, whether or not it is permitted; None if there are none."""
+        if operation.is_listing and not path.endswith("/"):
+            path += "/"
+        found = None if self.is_root else self._find(path)
+        return None if found is None or found.control_group is None else found.control_group.of(operation)
 
     def may_subscribe(self, path: str, event_type: str) -> bool:
         """Whether an event is permitted. As in Vault, `list` is not needed, and a rule's other conditions do not apply."""
@@ -504,6 +519,7 @@ def _permissions_of(rule: Rule) -> Permissions:
         rule.max_wrapping_ttl_seconds,
         rule.is_plain,
         rule.event_types,
+        rule.control_group,
     )
 
 
@@ -520,6 +536,7 @@ def _merge(one: Permissions, other: Permissions) -> Permissions:
         _least(one.max_wrapping_ttl_seconds, other.max_wrapping_ttl_seconds),
         is_plain,
         one.event_types | other.event_types,
+        combined(one.control_group, other.control_group),
     )
 
 

@@ -31,6 +31,7 @@ import msgspec
 from msgspec import Struct, structs
 
 from conclave.core.identity.templates import check_template
+from conclave.core.policy.control_groups import ControlGroup, combined, parse_control_group
 from conclave.core.state.namespace_view import namespace_id_of
 from conclave.formats import hcl
 from conclave.formats.durations import NANOSECONDS, parse_seconds
@@ -67,12 +68,12 @@ CAPABILITIES: Final = frozenset(
 )
 _NEWER_CAPABILITIES: Final = frozenset({"recover", "subscribe"})
 _RESTRICTIONS: Final = {
-    "control_group": "requests cannot wait for approvals",
     "list_scan_response_keys_filter_path": "listings are not filtered",
     "mfa_methods": "second factors are checked at login only; see identity/mfa/login-enforcement",
     "pagination_limit": "the size of a page cannot be limited",
 }
 """Keys that narrow a rule in Vault or OpenBao, and why they cannot be enforced."""
+_EMPTY: Final[tuple[hcl.Value, ...]] = ([], "", 0)
 _LEGACY: Final = {
     "deny": frozenset({"deny"}),
     "read": frozenset({"read", "list"}),
@@ -145,13 +146,14 @@ class Rule(Struct, frozen=True, omit_defaults=True, gc=False):
     line: int = 0  # the first line of its block in the document
     has_newer_words: bool = False  # which programs before `Feature.VAULT_POLICIES` reject
     event_types: frozenset[str] = frozenset()  # patterns of the events that `subscribe` grants
+    control_group: ControlGroup | None = None
     ends_ns = _ENDS_NS
 
     @property
     def is_plain(self) -> bool:
         """Whether it has only capabilities, and no other conditions."""
         parameters = self.allowed_parameters or self.denied_parameters or self.required_parameters
-        return not (parameters or self.min_wrapping_ttl_seconds or self.max_wrapping_ttl_seconds)
+        return not (parameters or self.min_wrapping_ttl_seconds or self.max_wrapping_ttl_seconds or self.control_group)
 
     @property
     def is_templated(self) -> bool:
@@ -171,6 +173,11 @@ class Policy(Struct, frozen=True, eq=False, dict=True, weakref=True):
     def templates(self) -> tuple[str, ...]:
         """The paths with templates."""
         return tuple(rule.path for rule in self.rules if rule.is_templated)
+
+    @property
+    def control_groups(self) -> list[ControlGroup]:
+        """Those of its rules."""
+        return [rule.control_group for rule in self.rules if rule.control_group is not None]
 
 
 class StoredPolicy(Struct, frozen=True, array_like=True, dict=True):
@@ -302,6 +309,7 @@ def parse_rule(block: hcl.Item) -> Rule:
     wrapping = {"min_wrapping_ttl": 0, "max_wrapping_ttl": 0}
     expires_ns = 0
     event_types: frozenset[str] = _one_of_each(())
+    control_group = None
     items = [item for item in block.value.items if not _is_unused(path, item)]
     has_newer_words = len(items) < len(block.value.items)
     for item in items:
@@ -322,6 +330,8 @@ def parse_rule(block: hcl.Item) -> Rule:
                 wrapping[item.key] = _seconds(path, item)
             case "subscribe_event_types":
                 event_types, has_newer_words = _one_of_each((*event_types, *_strings(path, item))), True
+            case "control_group":
+                control_group = combined(control_group, _control_group(path, item))
             case "expiration":
                 expires_ns = _point_in_time(path, item)
             case _:
@@ -343,14 +353,22 @@ def parse_rule(block: hcl.Item) -> Rule:
         block.line,
         has_newer_words,
         event_types,
+        control_group,
     )
+
+
+def _control_group(path: str, item: hcl.Item) -> ControlGroup:
+    try:
+        return parse_control_group(item)
+    except hcl.HclError as error:
+        _reject(path, structs.replace(item, line=error.line), f"control_group on line {error.line}: {error.problem}")
 
 
 def _is_unused(path: str, item: hcl.Item) -> bool:
     """Tell whether a key of a rule changes nothing on this server; reject one that would have to restrict the rule."""
     if item.key not in _RESTRICTIONS:
-        return False
-    if item.value not in ([], "", 0):
+        return item.key == "control_group" and item.value in _EMPTY
+    if item.value not in _EMPTY:
         _reject(
             path,
             item,

@@ -1,6 +1,7 @@
 """Authorization: the check of a request's token, and of the permission that its policies give.
 
 A token is found in its own namespace. Its policies are relative to that namespace, and grant nothing above or beside it.
+Only after a denial does it look for a control group, whose approval would permit the request.
 """
 
 import contextlib
@@ -21,7 +22,10 @@ from conclave.core.context.permissions import (
 from conclave.core.context.plans import Plan
 from conclave.core.context.request_context import RequestContext, Runtime
 from conclave.core.leases.revocation import note_cubbyhole, use_token
+from conclave.core.policy.control_groups import ControlGroup
 from conclave.core.request import wrapping
+from conclave.core.request.approvals.holding import use_approval
+from conclave.core.request.approvals.records import ROUTES
 from conclave.core.request.namespace_routing import UNWRAPPING_PATHS
 from conclave.core.routing.mounts import CUBBYHOLE_PATH
 from conclave.core.routing.namespaces import namespace_id_in
@@ -29,9 +33,10 @@ from conclave.core.state.view import AREA_TOKENS, StateView
 from conclave.core.tokens.operation_tokens import OPERATION_TOKEN, is_operation_token
 from conclave.core.tokens.store import TokenRecord, is_valid
 from conclave.sdk.engine import Operation, Request
-from conclave.sdk.errors import InvalidRequest, PermissionDenied, invalid_token, permission_denied
+from conclave.sdk.errors import NEEDS_APPROVAL, InvalidRequest, PermissionDenied, invalid_token, permission_denied
 
 USES_NOT_COUNTED: Final = "a DR secondary cannot count uses, so it needs a token without a use limit"
+_CANNOT_WAIT: Final = "operations on one node, a loaded snapshot or a DR secondary cannot wait for one"
 
 
 class NeedsLeader(Exception):
@@ -39,6 +44,16 @@ class NeedsLeader(Exception):
 
     Nothing was done or recorded.
     """
+
+
+class NeedsApproval(NeedsLeader):
+    """A control group guards the request, so the leader stores it instead of running it."""
+
+    def __init__(self, token: TokenRecord, operation: Operation, group: ControlGroup) -> None:
+        super().__init__()
+        self.token = token
+        self.operation = operation
+        self.group = group
 
 
 class Authorizer:
@@ -60,6 +75,7 @@ class Authorizer:
             PermissionDenied: there is no valid token, or its policies do not permit the request.
             InvalidRequest: the operation needs a wrapping token, and this is not one.
             NeedsLeader: this transaction cannot count the token's use, or create the named record.
+            NeedsApproval: the policies permit the request after an approval. No use was counted.
         """
         if not plan.is_authenticated:
             return None
@@ -70,7 +86,10 @@ class Authorizer:
                 raise NeedsLeader
             if self._is_secondary():
                 raise PermissionDenied(USES_NOT_COUNTED)
-        self._check_policies(plan, request, view, record, grant)
+        if not self._is_permitted(plan, request, view, record, grant):
+            self._check_guarded(plan, request, view, record, grant)
+        elif request.approval:  # Its control group was removed meanwhile.
+            use_approval(view, request.approval, None)
         is_left = plan.only_creates and not view.transaction.is_writable
         if is_left and not self._exists(plan, request, view, record):
             raise NeedsLeader
@@ -102,7 +121,10 @@ class Authorizer:
             unspent = structs.replace(authorized, num_uses=0)
             if not is_valid(view.above(record.namespace_id).area(AREA_TOKENS), unspent, view.now_ns):
                 raise invalid_token()
-        self._check_policies(plan, request, view, record, _usable_grant(request, view, record))
+        grant = _usable_grant(request, view, record)
+        is_approved = bool(request.approval) or request.path.startswith(ROUTES)
+        if not self._is_permitted(plan, request, view, record, grant, is_approved=is_approved):
+            raise permission_denied()
         return record
 
     def count_use(self, plan: Plan, request: Request, view: StateView) -> None:
@@ -138,12 +160,39 @@ class Authorizer:
             raise rejection_of_unknown(view, request.token)
         return record
 
-    def _check_policies(self, plan: Plan, request: Request, view: StateView, record: TokenRecord, grant: Grant) -> None:
+    def _check_guarded(self, plan: Plan, request: Request, view: StateView, record: TokenRecord, grant: Grant) -> None:
+        """Reject a request that `_is_permitted` has denied, unless it only needs an approval, and has one."""
+        if not self._is_permitted(plan, request, view, record, grant, is_approved=True):
+            raise permission_denied()
+        if request.path.startswith(ROUTES):  # Otherwise, with a guard on `sys/*`, each approval would need another.
+            return
+        operation = Operation.CREATE if self._exists(plan, request, view, record) is False else request.operation
+        group = grant.acl_in(view, record.namespace_id).control_group(plan.location.path, operation)
+        assert group is not None, "nothing else depends on is_approved"
+        if request.approval:
+            use_approval(view, request.approval, group)
+        elif plan.is_local or request.snapshot is not None or self._is_secondary():
+            raise PermissionDenied(f"permission denied: {NEEDS_APPROVAL}, but {_CANNOT_WAIT}")
+        elif request.is_approval_unwanted:
+            raise PermissionDenied(f"permission denied: {NEEDS_APPROVAL}")
+        else:
+            raise NeedsApproval(record, operation, group)
+
+    def _is_permitted(
+        self,
+        plan: Plan,
+        request: Request,
+        view: StateView,
+        record: TokenRecord,
+        grant: Grant,
+        *,
+        is_approved: bool = False,
+    ) -> bool:
         acl = grant.acl_in(view, record.namespace_id)
         if acl.is_root:
-            return
+            return True
         declared = plan.declaration
-        is_allowed = acl.check(
+        return acl.check(
             plan.location.path,
             request.operation,
             parameters=request.parameters,
@@ -151,9 +200,8 @@ class Authorizer:
             exists=lambda: self._exists(plan, request, view, record),
             wrap_ttl_seconds=request.wrap_ttl_seconds or None,
             is_granted=declared is not None and declared.is_granted and view.namespace.is_within(record.namespace_id),
+            is_approved=is_approved,
         )
-        if not is_allowed:
-            raise permission_denied()
 
     def _exists(self, plan: Plan, request: Request, view: StateView, record: TokenRecord) -> bool | None:
         """Distinguish create from update for policies; None if the engine does not."""

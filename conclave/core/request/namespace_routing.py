@@ -44,7 +44,7 @@ _OBJECT_BYTES_MAX: Final = 32_768  # twice the longest token
 _SUFFIX: Final = re.compile(rb"\.[A-Za-z0-9]{6}\b")
 _IN_NAMESPACES: Final = re.compile(
     r"sys/(auth|capabilities(-accessor|-self)?|events/(subscribe|webhooks)|internal/(counters|help|specs|ui)"
-    r"|leases|locked-users|mfa|mounts"
+    r"|control-group|leases|locked-users|mfa|mounts"
     r"|namespaces|plugins/(catalog|reload/backend)|policies|policy|remount|renew|revoke(-force|-prefix)?|search|tools"
     r"|reports/findings|version-history|wrapping)(/|\Z)"
 )

@@ -6,6 +6,8 @@
     run         the engine's handler, with its decoded fields       sdk/engine/
     complete    the token of a login, a wrapped response            completion.py
 
+A request that needs an approval is stored instead of run (`approvals/`).
+
 The steps run within one transaction and without waiting, so they see a single state. The caller in `core/node` decides what
 the response then waits for: a commit, the read lease or a read barrier. The order of rejections is Vault's.
 """
@@ -23,9 +25,11 @@ from conclave.core.context.caller import gets_events
 from conclave.core.context.node_context import NodeContext
 from conclave.core.context.plans import Plan
 from conclave.core.context.request_context import Advice, RequestContext, Runtime
+from conclave.core.leases.revocation import use_token
 from conclave.core.login.lockout import Lockouts, claimed_name, is_stored
 from conclave.core.login.mfa import is_enforced
-from conclave.core.request.authorization import Authorizer, NeedsLeader
+from conclave.core.request.approvals.holding import hold
+from conclave.core.request.authorization import Authorizer, NeedsApproval, NeedsLeader
 from conclave.core.request.completion import Completion, has_content, with_mount_type
 from conclave.core.request.observer import Handled, Observer
 from conclave.core.request.planning import Planner
@@ -127,8 +131,23 @@ class Pipeline:
             RequestError: the request was rejected, or could not be recorded.
             NeedsLeader: only a transaction that writes can serve it; nothing was recorded.
         """
-        token = self._authorize(plan, request, view, audit)
+        try:
+            token = self._authorize(plan, request, view, audit)
+        except NeedsApproval as need:
+            if attempt is None:
+                raise
+            return self._hold(plan, request, view, audit, need)
         return self.perform(plan, request, view, token, attempt)
+
+    def _hold(self, plan: Plan, request: Request, view: StateView, audit: Audit, need: NeedsApproval) -> Response:
+        token = use_token(view, need.token)
+        audit.authorized(partial(self.authorizer.subject, plan, request, view), token)
+        if plan.rejection is not None:
+            raise plan.rejection()
+        try:
+            return hold(view, request, token, need.operation, need.group)
+        except LimitExceeded as error:
+            raise TooLarge(str(error)) from error
 
     def _authorize(self, plan: Plan, request: Request, view: StateView, audit: Audit) -> TokenRecord | None:
         if not plan.is_authenticated and request.path in STATUS_PATHS and not request.wrap_ttl_seconds:

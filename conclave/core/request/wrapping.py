@@ -4,6 +4,8 @@ The token's policy only allows unwrapping. As in Vault, its cubbyhole has two re
 text, and `wrapinfo`, the time and path of its creation. Unwrapping returns the response and revokes the token in one
 atomic step, so if two clients try, one gets the response, and the other an error.
 
+A wrapping token may hold a request instead (`approvals/`). It has no use limit, so that an early attempt does not spend it.
+
 Source: Vault's pages "Response wrapping" and "sys/wrapping"; messages and JSON recorded from a real server.
 """
 
@@ -32,6 +34,8 @@ NOTHING_GIVEN: Final = "error validating wrapping token: token is empty"
 WRAPPING_NEEDED: Final = "endpoint requires response wrapping to be used"
 
 _APPROLE_ACCESSOR: Final = "secret_id_accessor"
+_HOLDER: Final = "control-group"
+"""The display name of a wrapping token that holds a request."""
 
 
 class _Wrapped(Struct):
@@ -73,8 +77,6 @@ def is_wrappable(response: Response) -> bool:
 
 def wrap(view: StateView, response: Response, request: Request) -> WrapInfo:
     """Store the response of a request for the requested lifetime, and return its location."""
-    if view.namespace.is_deleting:  # the deletion would wait for the new token
-        raise InvalidRequest("a namespace that is being deleted cannot wrap responses")
     lease = response.lease or Lease("", 0, renewable=False)
     wrapped = _Wrapped(
         request_id=request.id,
@@ -89,9 +91,25 @@ def wrap(view: StateView, response: Response, request: Request) -> WrapInfo:
         batch_failure_code=(response.status if response.status != HTTPStatus.NOT_FOUND else 0) or UNSET,
     )
     text = msgspec.json.encode(wrapped).decode()
-    is_directory = request.operation.is_listing and not request.path.endswith("/")
-    info = _put_away(view, text, ttl_seconds=request.wrap_ttl_seconds, creation_path=request.path + "/" * is_directory)
+    info, _ = _put_away(view, text, request.wrap_ttl_seconds, _creation_path(request))
     return structs.replace(info, wrapped_accessor=_accessor_in(response))
+
+
+def wrap_request(
+    view: StateView, request: Request, warning: str, ttl_seconds: int, parent: str
+) -> tuple[WrapInfo, TokenRecord]:
+    """Create the token that holds a request. Its `cubbyhole/response` has only the warning."""
+    text = msgspec.json.encode(_Wrapped(request.id, warnings=[warning])).decode()
+    return _put_away(view, text, ttl_seconds, _creation_path(request), is_holder=True, parent=parent)
+
+
+def holds_request(record: TokenRecord) -> bool:
+    """Whether a token comes from `wrap_request`."""
+    return record.display_name == _HOLDER and record.policies == [RESPONSE_WRAPPING]
+
+
+def _creation_path(request: Request) -> str:
+    return request.path + "/" * (request.operation.is_listing and not request.path.endswith("/"))
 
 
 def _accessor_in(response: Response) -> str:
@@ -101,7 +119,11 @@ def _accessor_in(response: Response) -> str:
     return str(response.data.get(_APPROLE_ACCESSOR, "")) if isinstance(response.data, dict) else ""
 
 
-def _put_away(view: StateView, text: str, *, ttl_seconds: int, creation_path: str) -> WrapInfo:
+def _put_away(
+    view: StateView, text: str, ttl_seconds: int, creation_path: str, *, is_holder: bool = False, parent: str = ""
+) -> tuple[WrapInfo, TokenRecord]:
+    if view.namespace.is_deleting:  # the deletion would wait for the new token
+        raise InvalidRequest("a namespace that is being deleted cannot wrap responses")
     token, record = tokens_of(view).create(
         view.area(AREA_TOKENS),
         now_ns=view.now_ns,
@@ -109,12 +131,14 @@ def _put_away(view: StateView, text: str, *, ttl_seconds: int, creation_path: st
         path=creation_path,
         ttl_seconds=ttl_seconds,
         explicit_max_ttl_seconds=ttl_seconds,
-        num_uses=1,
+        num_uses=0 if is_holder else 1,
+        parent=parent,
+        display_name=_HOLDER if is_holder else "",
     )
     register_token(view, record)
     created = rfc3339(view.wall_ns)
     _store(view, record, text, _Info(creation_path, created, ttl_seconds))
-    return WrapInfo(token, record.accessor, ttl_seconds, created, creation_path)
+    return WrapInfo(token, record.accessor, ttl_seconds, created, creation_path), record
 
 
 def add_imported(view: StateView, record: TokenRecord, text: str, creation_path: str, creation_time: str) -> None:
@@ -129,7 +153,7 @@ def add_imported(view: StateView, record: TokenRecord, text: str, creation_path:
 
 def _store(view: StateView, record: TokenRecord, text: str, info: _Info) -> None:
     place = cubbyhole_of(record.accessor)
-    storage = _cubbyholes(view)
+    storage = cubbyholes(view)
     storage.put(f"{place}/response", msgspec.json.encode(_Envelope(text)))
     storage.put(f"{place}/wrapinfo", msgspec.json.encode(info))
 
@@ -144,7 +168,7 @@ def unwrap(ctx: RequestContext, text: str = "") -> Response:
     Raises:
         InvalidRequest: it is not a wrapping token, or the response was already unwrapped.
     """
-    owner, record = _find(ctx, text)
+    owner, record = find(ctx, text)
     wrapped = msgspec.json.decode(_take(owner, record), type=_Wrapped)
     lease = Lease(wrapped.lease_id, wrapped.lease_duration, wrapped.renewable)
     return Response(
@@ -169,10 +193,12 @@ def rewrap(ctx: RequestContext, text: str = "") -> Response:
     Raises:
         InvalidRequest: as for `unwrap`.
     """
-    owner, record = _find(ctx, text)
+    owner, record = find(ctx, text)
+    if holds_request(record):  # Its approvers know it by its accessor.
+        raise InvalidRequest(f"{NOT_VALID}: a request that needs an approval cannot be rewrapped")
     info = _info(owner, record)
     text_of_response = _take(owner, record)
-    moved = _put_away(owner, text_of_response, ttl_seconds=info.creation_ttl, creation_path=info.creation_path)
+    moved, _ = _put_away(owner, text_of_response, info.creation_ttl, info.creation_path)
     return Response(wrap_info=moved)
 
 
@@ -185,10 +211,10 @@ def lookup(ctx: RequestContext, text: str = "") -> dict[str, Any]:
     """
     if not text and not ctx.request.token:
         raise PermissionDenied(NOTHING_GIVEN)
-    return msgspec.to_builtins(_info(*_find(ctx, text)))  # type: ignore[no-any-return]  # a Struct gives a dict
+    return msgspec.to_builtins(_info(*find(ctx, text)))  # type: ignore[no-any-return]  # a Struct gives a dict
 
 
-def _find(ctx: RequestContext, text: str) -> tuple[StateView, TokenRecord]:
+def find(ctx: RequestContext, text: str) -> tuple[StateView, TokenRecord]:
     """Return the namespace and the record of a wrapping token; its holder can open it from any namespace."""
     used = ctx.token_record
     if used is not None and text in ("", ctx.request.token):
@@ -207,7 +233,7 @@ def _find(ctx: RequestContext, text: str) -> tuple[StateView, TokenRecord]:
 
 def _take(view: StateView, record: TokenRecord) -> str:
     """Return the JSON text of a response, and revoke its token, whose cubbyhole is then deleted."""
-    stored = _cubbyholes(view).get(f"{cubbyhole_of(record.accessor)}/response")
+    stored = cubbyholes(view).get(f"{cubbyhole_of(record.accessor)}/response")
     if stored is None:
         raise InvalidRequest(NOT_VALID)
     revoke_token(view, record)
@@ -215,13 +241,14 @@ def _take(view: StateView, record: TokenRecord) -> str:
 
 
 def _info(view: StateView, record: TokenRecord) -> _Info:
-    stored = _cubbyholes(view).get(f"{cubbyhole_of(record.accessor)}/wrapinfo")
+    stored = cubbyholes(view).get(f"{cubbyhole_of(record.accessor)}/wrapinfo")
     if stored is None:
         raise InvalidRequest(NOT_VALID)
     return msgspec.json.decode(stored, type=_Info)
 
 
-def _cubbyholes(view: StateView) -> Records:
+def cubbyholes(view: StateView) -> Records:
+    """Return the storage of a namespace's cubbyholes."""
     mount = MountTable(view.area(AREA_MOUNTS)).at(CUBBYHOLE_PATH)
     assert mount is not None, "the cubbyhole mount always exists"
     return view.mount_storage(mount.uuid)

@@ -70,6 +70,8 @@ ACCESSOR_DIRECTORIES: Final = ("accessor", "")
 """The directories with accessors among their names; see `listed_accessor`."""
 ANCESTORS_MAX: Final = 128
 """Limit of a chain of parents, because each lookup follows it."""
+CREATORS_MAX: Final = 8
+"""The creators that a token remembers. Only roles with entity aliases lead to more than one."""
 TEXT_CHARACTERS_MAX: Final = 16_384
 """The longest token: that of a batch token contains its policies and metadata, and must fit into a header."""
 RECORD_CHARACTERS_MAX: Final = 32_768
@@ -114,6 +116,7 @@ class TokenRecord(Struct, array_like=True, frozen=True):
     groups: list[str] | None = None  # the names of its login's external groups, for renewals; None: unknown
     stored_lease_id: str = ""  # from Vault or OpenBao, or random for a chosen token; empty: derived from the name
     is_imported: bool = False
+    creator_ids: tuple[str, ...] = ()  # other entities whose tokens have led to it; they cannot approve its requests
 
     @property
     def is_root(self) -> bool:
@@ -293,6 +296,7 @@ class Tokens:
         max_ttl_seconds: int = 0,
         evidence: str = "",
         groups: list[str] | None = None,
+        creator_ids: tuple[str, ...] = (),
         cluster_version: int = 0,
     ) -> tuple[str, TokenRecord]:
         """Create a token.
@@ -315,6 +319,7 @@ class Tokens:
             max_ttl_seconds: its maximum age with renewals; 0: the system's.
             evidence: confidential data of the auth method, for renewals.
             groups: the names of the login's external groups, for renewals.
+            creator_ids: the entities behind the token that creates it.
             cluster_version: decides the form of the token, because every member must find it.
 
         Returns:
@@ -350,6 +355,8 @@ class Tokens:
             evidence="" if is_batch else evidence,
             namespace_id=namespace_id,
             groups=None if is_batch else groups,
+            creator_ids=creator_ids
+            and tuple(each for each in creator_ids if each not in ("", entity_id))[:CREATORS_MAX],
         )
         _check_size(record)
         _check_chain(storage, record)

@@ -424,6 +424,7 @@ def _create(
         role=role.name if role is not None else "",
         bound_cidrs=_bound_cidrs(role, parent if parent_name else None) if lived.expires_ns else [],
         text=body.id if token_type == SERVICE else "",
+        creator_ids=(*parent.creator_ids, parent.entity_id),
         cluster_version=ctx.cluster_version,
     )
     register_token(ctx.view, record)

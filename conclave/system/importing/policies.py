@@ -13,6 +13,7 @@ import msgspec
 
 from conclave.core.importing.context import NamespaceImport
 from conclave.core.policy import passwords
+from conclave.core.policy.control_groups import NO_SELF_APPROVAL, ControlGroup
 from conclave.core.policy.policies import (
     CEILING,
     EXPIRES_NS_MAX,
@@ -29,6 +30,8 @@ from conclave.core.policy.policies import (
 from conclave.core.routing.mounts import SYSTEM_PATH, MountTable
 from conclave.core.state.view import AREA_MOUNTS, AREA_POLICIES
 from conclave.formats import hcl
+from conclave.sdk.engine import Feature
+from conclave.sdk.errors import Unavailable
 from conclave.sdk.fields.bodies import VALUE_BYTES_MAX
 from conclave.sdk.importing import Record
 from conclave.sdk.names import DEFAULT, ROOT
@@ -67,8 +70,20 @@ def import_policies(namespace: NamespaceImport, obstacles: Obstacles) -> None:
                     text = "it replaces this cluster's changed policy, also for this cluster's tokens"
                     report.note(_path_of(namespace, name), text, "repeat the changes that you still need")
             store.put(policy)
-        if store.read(name) is None:  # the report names it; without its denials, tokens could do more than before
+        stored = store.read(name)
+        if stored is None:  # the report names it; without its denials, tokens could do more than before
             store.put(StoredPolicy(name, _HEADING + _denial("*"), 1, namespace.view.wall_ns))
+        elif groups := stored.parsed.control_groups:
+            _check_control_groups(namespace, _path_of(namespace, name), groups)
+
+
+def _check_control_groups(namespace: NamespaceImport, path: str, groups: list[ControlGroup]) -> None:
+    if (
+        namespace.run.runtime.cluster_version < Feature.CONTROL_GROUPS.version
+    ):  # An older node would not guard anything.
+        raise Unavailable(f"{path} has a control group, and can be imported once every node of the cluster is upgraded")
+    if any(each.asks_self_approval for each in groups):
+        namespace.run.report.note(path, NO_SELF_APPROVAL, "check that its groups have enough other members")
 
 
 def _path_of(namespace: NamespaceImport, name: str) -> str:

@@ -17,6 +17,7 @@ from conclave.core.context.request_context import RequestContext
 from conclave.core.events.emitting import emit
 from conclave.core.leases.revocation import tokens_of
 from conclave.core.policy.acl import Acl
+from conclave.core.policy.control_groups import NO_SELF_APPROVAL
 from conclave.core.policy.lint import warnings_for
 from conclave.core.policy.policies import (
     PARSED_AT_ONCE_MAX,
@@ -314,6 +315,10 @@ def _write(
         raise InvalidRequest(NOT_UPGRADED.format("one without an expiration" if expires_ns else PLAINER))
     if needs_vault_policies(written.parsed, written.text):
         ctx.require(Feature.VAULT_POLICIES)
+    if groups := written.parsed.control_groups:
+        ctx.require(Feature.CONTROL_GROUPS)
+        if any(each.asks_self_approval for each in groups):
+            ctx.warn(NO_SELF_APPROVAL)
     emit(ctx.view, "policy/write", f"sys/policies/acl/{written.name}", name=written.name, version=written.version)
     return Response()
 

@@ -16,6 +16,7 @@ from msgspec import Meta, Raw, Struct
 
 from conclave.core.context.request_context import RequestContext
 from conclave.core.request import wrapping
+from conclave.core.request.approvals.holding import approved_request, release
 from conclave.crypto.drbg import SEED_BYTES, hmac_drbg
 from conclave.formats import base64_text
 from conclave.formats.base64_text import Data
@@ -157,10 +158,12 @@ class ToolOperations(Engine):
             raise InvalidRequest(wrapping.WRAPPING_NEEDED)
         return Response(Raw(canonical_object(ctx.request.body)))
 
-    @operation("wrapping/unwrap", update=WhichToken)
+    # An approved request may call an external system, for which a standby has to wait.
+    @operation("wrapping/unwrap", update=WhichToken, calls_outside=True)
     def unwrap(self, ctx: RequestContext, body: WhichToken) -> Response:
-        """Unwrap a response, once."""
-        return wrapping.unwrap(ctx, body.token)
+        """Unwrap a response or run an approved request, once."""
+        held = approved_request(ctx, body.token)
+        return wrapping.unwrap(ctx, body.token) if held is None else release(ctx, held, body.token)
 
     @operation("wrapping/rewrap", update=WhichToken)
     def rewrap(self, ctx: RequestContext, body: WhichToken) -> Response:
@@ -170,7 +173,9 @@ class ToolOperations(Engine):
     @operation("wrapping/lookup", read=WhichToken, update=WhichToken, authenticated=False, writes=False)
     def lookup_wrapping(self, ctx: RequestContext, body: WhichToken) -> Response:
         """Look up a wrapping token without unwrapping it."""
-        return Response(wrapping.lookup(ctx, body.token))
+        info = wrapping.lookup(ctx, body.token)
+        approved_request(ctx, body.token)  # As in OpenBao, the token of a request is not valid before its approval.
+        return Response(info)
 
     # loggers of this node
 

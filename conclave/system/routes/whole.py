@@ -20,6 +20,7 @@ from conclave.system.routes.billing import BillingOperations
 from conclave.system.routes.ceremonies import CeremonyOperations
 from conclave.system.routes.clock import ClockOperations
 from conclave.system.routes.configuration import ConfigurationOperations
+from conclave.system.routes.control_groups import ControlGroupOperations
 from conclave.system.routes.explanations import ExplainOperations
 from conclave.system.routes.health import HealthOperations
 from conclave.system.routes.imports import ImportOperations
@@ -85,6 +86,7 @@ class System(
     PasswordOperations,
     QuotaOperations,
     ConfigurationOperations,
+    ControlGroupOperations,
     InspectionOperations,
     MonitorOperations,
     MfaOperations,
@@ -118,6 +120,7 @@ class System(
         "auth",
         "billing/",
         "capabilities",
+        "control-group/",
         "events/subscribe",
         "experiments",
         "generate-root",

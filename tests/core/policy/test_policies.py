@@ -509,9 +509,7 @@ def test_such_words_wait_for_older_members(words: str) -> None:
         assert rejection(vault.read("sys/policy/p")) == "NotFound"
 
 
-@pytest.mark.parametrize(
-    "words", ['mfa_methods = ["totp"]', 'control_group = { factor "ops" { } }', "pagination_limit = 5"]
-)
+@pytest.mark.parametrize("words", ['mfa_methods = ["totp"]', "pagination_limit = 5"])
 def test_words_that_restrict_are_rejected_with_the_reason(words: str) -> None:
     with client() as vault:
         told = rejection(vault.write("sys/policy/p", {"policy": f'path "a" {{\ncapabilities = ["read"]\n{words}\n}}'}))

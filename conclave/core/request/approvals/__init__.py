@@ -1,0 +1,9 @@
+"""Approvals: a request that a control group guards is stored instead of run, and runs once after its approval.
+
+* `holding`: stores a request, releases it, and uses up its approval
+* `approvers`: who may approve a request, and whose approvals still count
+* `records`: the stored requests and their limits
+
+`Acl.check` denies every guarded operation, so code that does not know this package cannot permit one. Start with
+`holding.py`; the routes are in `system/routes/control_groups.py`.
+"""

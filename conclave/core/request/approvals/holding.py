@@ -1,0 +1,146 @@
+"""The three steps of a guarded request on the leader.
+
+1. `hold` stores it instead of running it, and returns a wrapping token.
+2. `release` is the unwrapping of that token. It changes nothing, but has the stored request executed like a new one: with
+   the requester's token, the current policies, and audit records under its own path.
+3. `use_approval` is a part of that request's authorization, and removes the stored request in the same transaction. So a
+   plain handler commits its effect together with the use, and a coroutine commits the use before its first step.
+"""
+
+from typing import Final
+
+from msgspec import msgpack, structs
+
+from conclave.core.context.request_context import RequestContext
+from conclave.core.policy.control_groups import ControlGroup
+from conclave.core.request import wrapping
+from conclave.core.request.approvals.approvers import Approvers
+from conclave.core.request.approvals.records import (
+    BODY_BYTES_MAX,
+    Approval,
+    HeldRequest,
+    Requester,
+    add_to_index,
+    find_request,
+)
+from conclave.core.routing.namespaces import namespace_id_in
+from conclave.core.state.clock import last_restore
+from conclave.core.state.view import AREA_TOKENS, StateView
+from conclave.core.tokens.store import USES_SPENT, TokenRecord, name_of
+from conclave.crypto.primitives import hash_text
+from conclave.formats.text import clean_value
+from conclave.sdk.engine import Operation, Request, Response
+from conclave.sdk.errors import NEEDS_APPROVAL, InvalidRequest, PermissionDenied, TooLarge
+from conclave.sdk.fields.bodies import canonical_object
+from conclave.storage.barrier import keyring
+
+_HELD: Final = f"{NEEDS_APPROVAL} and has not run yet; once it is approved, unwrap the wrapping token"
+_PURPOSE: Final = b"held request"
+
+
+def hold(view: StateView, request: Request, token: TokenRecord, operation: Operation, group: ControlGroup) -> Response:
+    """Store a request that the policies of `token` permit after an approval.
+
+    Raises:
+        RequestError: it exceeds a limit, or could never be shown or released.
+    """
+    if len(request.body) > BODY_BYTES_MAX:
+        raise TooLarge(f"a request that needs an approval has at most {BODY_BYTES_MAX} bytes")
+    if token.num_uses == USES_SPENT:
+        raise PermissionDenied(f"permission denied: {NEEDS_APPROVAL}, and its token has no use left for the release")
+    canonical_object(request.body)
+    ttl_seconds = min(group.ttl_seconds, view.limits.max_lease_ttl_seconds)
+    if token.is_batch:  # It can be neither renewed nor a parent.
+        ttl_seconds = min(ttl_seconds, token.ttl_left_seconds(view.now_ns) or 1)
+    info, record = wrapping.wrap_request(view, request, _HELD, ttl_seconds, token.name or token.parent)
+    requester = Requester(
+        token.namespace_id, token_hash(request), token.display_name, token.entity_id, token.creator_ids
+    )
+    approval = Approval(operation.value, request.query, requester, group.factors, last_restore(view).time_ns)
+    held = HeldRequest(view, record, approval)
+    add_to_index(held, _counted_as(view, token) or requester.token_hash)
+    held.put("approval", approval)
+    held.put("body", request.body)
+    held.put("request", keyring.wrap(_key(info.token), _PURPOSE, msgpack.encode(structs.replace(request, body=b""))))
+    held.emit("request")
+    return Response(wrap_info=info, warnings=[_HELD])
+
+
+def token_hash(request: Request) -> str:
+    """Identify the token of a request, even a batch token."""
+    return name_of(clean_value(request.token))
+
+
+def _counted_as(view: StateView, token: TokenRecord) -> str:
+    """Return whose limit a request counts for. A new child token gets no new limit, unless a root token has created it."""
+    if token.entity_id:
+        return token.entity_id
+    while token.parent:
+        parent = view.above(namespace_id_in(token.parent)).area(AREA_TOKENS).recall(token.parent, TokenRecord)
+        if parent is None or parent.is_root:
+            break
+        token = parent
+    return token.creator_ids[0] if token.creator_ids else token.name
+
+
+def _key(wrapping_token: str) -> bytes:
+    return bytes.fromhex(hash_text(clean_value(wrapping_token), "conclave-held"))
+
+
+def approved_request(ctx: RequestContext, text: str) -> HeldRequest | None:
+    """Return the request of a wrapping token; None if that wraps a response. Empty `text` is the client's own token.
+
+    Raises:
+        InvalidRequest: it is not a wrapping token, or its request is not approved.
+    """
+    owner, record = wrapping.find(ctx, text)
+    return _approved(owner, record.accessor) if wrapping.holds_request(record) else None
+
+
+def _approved(view: StateView, accessor: str) -> HeldRequest:
+    held = find_request(view, accessor)
+    if held is None:
+        raise InvalidRequest(wrapping.NOT_VALID)
+    if not Approvers(held).is_approved:
+        reason = "was denied" if held.approval.denial else "needs further approval"
+        raise InvalidRequest(f"{wrapping.NOT_VALID}: its request {reason}")
+    return held
+
+
+def release(ctx: RequestContext, held: HeldRequest, text: str) -> Response:
+    """Have an approved request executed after this handler; its outcome replaces the returned response.
+
+    It has the id, the address and the time limit of the unwrapping request.
+    """
+    assert ctx.attempt is not None, "unwrapping writes"
+    opened = keyring.unwrap(_key(text or ctx.request.token), _PURPOSE, held.get("request"))
+    stored = msgpack.decode(opened, type=Request)
+    ctx.attempt.released = structs.replace(
+        ctx.request,
+        operation=stored.operation,
+        namespace=stored.namespace,
+        path=stored.path,
+        token=stored.token,
+        body=held.get("body"),
+        query=stored.query,
+        content_type=stored.content_type,
+        passed_headers=stored.passed_headers,
+        wrap_ttl_seconds=stored.wrap_ttl_seconds or ctx.request.wrap_ttl_seconds,
+        is_for_leader=True,
+        is_from_proxy=False,  # so that no cache keeps the response
+        approval=held.token.accessor,
+    )
+    return Response()
+
+
+def use_approval(view: StateView, accessor: str, current: ControlGroup | None) -> None:
+    """Use up the approval of a released request, which must also satisfy the control group that guards it now.
+
+    Raises:
+        RequestError: it is used already, or not sufficient.
+    """
+    held = _approved(view, accessor)
+    if current is not None and not Approvers(held).satisfy(current.factors):
+        raise PermissionDenied("permission denied: the request needs other approvals now; send it again")
+    held.remove()
+    held.emit("release")

@@ -1,0 +1,155 @@
+"""The requests that wait for approvals or for their release.
+
+A request lies in the cubbyhole of its wrapping token, which cannot read it. So it ends with that token: at its expiry, with
+the requester's token, which is its parent, and with the leases of its mount.
+
+    approval    the `Approval`
+    body        the request's body
+    request     the rest of the request; it has the requester's token, so the wrapping token encrypts it
+
+The area `tokens` of the requester's namespace has the index `approval/<accessor>` → requester. It may name ended requests.
+"""
+
+from collections.abc import Iterator
+from typing import Final
+
+from msgspec import Struct
+
+from conclave.core.events.emitting import emit
+from conclave.core.leases.revocation import revoke_token, tokens_of
+from conclave.core.policy.control_groups import Factor
+from conclave.core.request import wrapping
+from conclave.core.state.clock import last_restore
+from conclave.core.state.view import AREA_TOKENS, StateView
+from conclave.core.tokens.cubbyholes import cubbyhole_of
+from conclave.core.tokens.store import TokenRecord
+from conclave.sdk.errors import TooManyRequests
+
+ROUTES: Final = "sys/control-group/"
+REQUESTER_REQUESTS_MAX: Final = 64
+"""Open requests of one entity, or of one tree of tokens without an entity, so that nobody fills the inbox alone."""
+NAMESPACE_REQUESTS_MAX: Final = 512
+"""Open requests by the tokens of one namespace; a listing reads them all."""
+BODY_BYTES_MAX: Final = 256 * 1024
+"""With the limit above, the bodies of a namespace take at most 128 MiB."""
+_INDEX: Final = "approval/"
+
+
+class Requester(Struct, array_like=True, frozen=True):
+    """The token that has sent a request. New fields go last, with defaults."""
+
+    namespace_id: str  # also that of its policies, and so of the approving groups
+    token_hash: str
+    display_name: str
+    entity_id: str
+    creator_ids: tuple[str, ...]  # see `TokenRecord`
+
+
+class Decision(Struct, array_like=True, frozen=True):
+    """One approval or denial. New fields go last, with defaults."""
+
+    entity_id: str
+    display_name: str
+    reason: str = ""
+
+
+class Approval(Struct, array_like=True, frozen=True):
+    """What approvers see of a request besides its body, and their decisions. New fields go last, with defaults."""
+
+    operation: str  # as policies see it: "create" or "update"
+    query: dict[str, str]
+    requester: Requester
+    factors: tuple[Factor, ...]
+    restored_ns: int  # the cluster's last restore before the request
+    authorizations: tuple[Decision, ...] = ()
+    denial: Decision | None = None
+
+
+class HeldRequest(Struct, frozen=True):
+    """A stored request, within one transaction."""
+
+    view: StateView  # of the request's namespace
+    token: TokenRecord  # the wrapping token; its path is the request's
+    approval: Approval
+
+    @property
+    def home(self) -> StateView:
+        """The records of the requester's namespace."""
+        return self.view.above(self.approval.requester.namespace_id)
+
+    def get(self, name: str) -> bytes:
+        """Return one of its records."""
+        return wrapping.cubbyholes(self.view).get(f"{cubbyhole_of(self.token.accessor)}/{name}") or b""
+
+    def put(self, name: str, value: bytes | Approval) -> None:
+        """Store one of its records."""
+        wrapping.cubbyholes(self.view).put(f"{cubbyhole_of(self.token.accessor)}/{name}", value)
+
+    def remove(self) -> None:
+        revoke_token(self.view, self.token)
+        self.home.area(AREA_TOKENS).delete(_INDEX + self.token.accessor)
+
+    def emit(self, action: str, **metadata: str) -> None:
+        """Record an event. It has no part of the body or the query."""
+        approval, path = self.approval, self.token.path
+        emit(
+            self.view,
+            f"control-group/{action}",
+            f"{ROUTES}request/{path}",
+            accessor=self.token.accessor,
+            request_path=path,
+            request_operation=approval.operation,
+            requester=approval.requester.display_name,
+            groups=",".join(sorted({name for factor in approval.factors for name in factor.group_names})),
+            **metadata,
+        )
+
+
+def find_request(view: StateView, accessor: str) -> HeldRequest | None:
+    """Return a request of any namespace; None if it has ended, or its namespace is sealed.
+
+    A restore or a promotion ends all requests, because their approvals may have been used in the lost writes.
+    """
+    owner = view.view_of_id(accessor)
+    if owner is None or owner.is_sealed or owner.namespace.is_deleting:
+        return None
+    token = tokens_of(owner).lookup_accessor(owner.area(AREA_TOKENS), accessor, view.now_ns)
+    if token is None or not wrapping.holds_request(token):
+        return None
+    approval = wrapping.cubbyholes(owner).get(f"{cubbyhole_of(token.accessor)}/approval", Approval)
+    if approval is None or approval.restored_ns != last_restore(view).time_ns:
+        return None
+    return HeldRequest(owner, token, approval)
+
+
+def accessors(view: StateView) -> Iterator[str]:
+    """Yield the accessors of the requests by the tokens of a namespace and of its ancestors; some may have ended."""
+    for namespace_id in (*view.namespace.ancestors, view.namespace.id):
+        yield from view.above(namespace_id).area(AREA_TOKENS).list(_INDEX)
+
+
+def add_to_index(held: HeldRequest, counted_as: str) -> None:
+    """List a new request; raises `TooManyRequests` at a limit."""
+    home, requester = held.home, counted_as.encode()
+    index = home.area(AREA_TOKENS)
+    listed = index.list(_INDEX)
+    own = [each for each in listed if index.recall(_INDEX + each, bytes) == requester]
+    for some, limit, whose in (own, REQUESTER_REQUESTS_MAX, "requester"), (listed, NAMESPACE_REQUESTS_MAX, "namespace"):
+        if len(some) >= limit and not any(_drop_if_closed(home, each) for each in some):
+            raise TooManyRequests(
+                f"this {whose} has {limit} open requests for approval, which is the most; withdraw some, or let them expire"
+            )
+    index.put(_INDEX + held.token.accessor, requester)
+
+
+def _drop_if_closed(home: StateView, accessor: str) -> bool:
+    """Make room if a request has ended or was denied, and tell whether that was so."""
+    held = find_request(home, accessor)
+    if held is not None:
+        if held.approval.denial is not None:
+            held.remove()
+        return held.approval.denial is not None
+    if (owner := home.view_of_id(accessor)) is not None and owner.is_sealed:
+        return False
+    home.area(AREA_TOKENS).delete(_INDEX + accessor)
+    return True

@@ -1,0 +1,229 @@
+"""sys/control-group: review, approve, deny and withdraw the requests that control groups hold (`core/request/approvals`).
+
+`request` and `authorize` are OpenBao's routes, and need a rule as there, except for the client's own requests. The others
+need none, so that OpenBao's policies are sufficient. `sudo` on `requests` lists, denies and withdraws every request.
+
+Source: OpenBao's page "Control groups"; responses recorded from a real server.
+"""
+
+from functools import cached_property
+from typing import Annotated, Any, Final
+
+from msgspec import Meta, Raw, Struct, structs
+
+from conclave.core.context.permissions import acl_of
+from conclave.core.context.request_context import RequestContext
+from conclave.core.policy.control_groups import APPROVALS_MAX
+from conclave.core.request.approvals.approvers import Approvers
+from conclave.core.request.approvals.holding import token_hash
+from conclave.core.request.approvals.records import ROUTES, Decision, HeldRequest, accessors, find_request
+from conclave.core.request.namespace_routing import check_open
+from conclave.core.request.outcomes import json_text
+from conclave.formats.text import clean_value
+from conclave.formats.timestamps import rfc3339
+from conclave.sdk.cooperative import cooperatively
+from conclave.sdk.engine import Engine, Later, Response, operation
+from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied, RequestError, permission_denied
+from conclave.sdk.fields.bodies import canonical_object
+
+REASON_CHARACTERS_MAX: Final = 1024
+LISTED_AT_ONCE: Final = 32
+_DENIED: Final = "this request was denied"
+
+
+class WhichRequest(Struct):
+    accessor: Annotated[str, Meta(description="The accessor of the request's wrapping token.")] = ""
+
+
+class Denial(WhichRequest):
+    reason: Annotated[str, Meta(description="Shown to the requester and the other approvers.")] = ""
+
+
+class ControlGroupOperations(Engine):
+    """The control groups' part of `sys/`; mixed into `System`."""
+
+    type = "system-control-groups"
+
+    @operation("control-group/requests", list=True, is_granted=True)
+    def list_held_requests(self, ctx: RequestContext) -> Later:
+        """List the client's own requests and those that it may approve, the oldest first."""
+        return _list(ctx)
+
+    @operation("control-group/request", update=WhichRequest, writes=False, is_granted=True)
+    def read_held_request(self, ctx: RequestContext, body: WhichRequest) -> Response:
+        """Show a request and its approvals."""
+        review = _Review(ctx, body.accessor)
+        if not (review.is_own or review.may_decide or review.has("update", "request")):
+            raise permission_denied()
+        data = review.summary() | review.content() | {"request_entity": review.entity()}
+        return Response(Raw(json_text(data)))  # Numbers keep their digits.
+
+    @operation("control-group/authorize", update=WhichRequest)
+    def approve_request(self, ctx: RequestContext, body: WhichRequest) -> Response:
+        """Approve a request, as a member of one of its groups."""
+        review = _Review(ctx, body.accessor)
+        if (obstacle := review.obstacle()) is not None:
+            raise obstacle
+        if not review.is_member:  # OpenBao reports no error either.
+            ctx.warn("nothing was approved: your entity is in none of the groups that can approve this request")
+            return Response({"approved": review.approvers.is_approved})
+        decision = Decision(review.token.entity_id, review.token.display_name)
+        held = _changed(review.held, authorizations=(*review.held.approval.authorizations, decision))
+        is_approved = Approvers(held).is_approved
+        held.emit("authorize", approver=decision.display_name, approved=str(is_approved).lower())
+        return Response({"approved": is_approved})
+
+    @operation("control-group/deny", update=Denial, is_granted=True)
+    def deny_request(self, ctx: RequestContext, body: Denial) -> Response:
+        """Deny a request for good, even an approved one that has not run yet."""
+        review = _Review(ctx, body.accessor)
+        if not review.may_decide:
+            raise PermissionDenied("permission denied: only an approver of this request can deny it")
+        if review.held.approval.denial is not None:
+            raise InvalidRequest(_DENIED)
+        if len(body.reason) > REASON_CHARACTERS_MAX:
+            raise InvalidRequest(f"a reason has at most {REASON_CHARACTERS_MAX} characters")
+        decision = Decision(review.token.entity_id, review.token.display_name, body.reason)
+        _changed(review.held, denial=decision).emit("deny", approver=decision.display_name)
+        return Response()
+
+    @operation("control-group/withdraw", update=WhichRequest, is_granted=True)
+    def withdraw_request(self, ctx: RequestContext, body: WhichRequest) -> Response:
+        """Remove one of the client's own requests."""
+        review = _Review(ctx, body.accessor)
+        if not (review.is_own or review.has("sudo", "requests/")):
+            raise PermissionDenied("permission denied: only the requester can withdraw a request")
+        review.held.remove()
+        review.held.emit("withdraw")
+        return Response()
+
+
+async def _list(ctx: RequestContext) -> Response:
+    found = []
+    async for accessor in cooperatively(accessors(ctx.view), LISTED_AT_ONCE):
+        try:
+            review = _Review(ctx, accessor)
+        except RequestError:  # It has ended, or its namespace is elsewhere or locked.
+            continue
+        if review.is_own or review.may_decide:
+            found.append((review.held.token.created_ns, accessor, review.summary()))
+    if not found:
+        raise NotFound
+    summaries = {accessor: summary for _, accessor, summary in sorted(found)}
+    return Response({"keys": list(summaries), "key_info": summaries})
+
+
+def _changed(held: HeldRequest, **changes: object) -> HeldRequest:
+    approval = structs.replace(held.approval, **changes)
+    held.put("approval", approval)
+    return structs.replace(held, approval=approval)
+
+
+class _Review:
+    """What one client may see of a request, and do with it.
+
+    Raises:
+        RequestError: no open namespace at or below the client's has a request with this accessor.
+    """
+
+    def __init__(self, ctx: RequestContext, accessor: str) -> None:
+        assert ctx.token_record is not None, "these operations are authenticated"
+        held = find_request(ctx.view, clean_value(accessor))
+        if held is None or not held.view.namespace.is_within(ctx.view.namespace.id):
+            raise InvalidRequest("invalid accessor" if accessor else "missing accessor")
+        check_open(held.view)
+        self.held = held
+        self.token = ctx.token_record
+        self.approvers = Approvers(held)
+        self.is_member = self.approvers.is_member(self.token)
+        is_same_token = token_hash(ctx.request) == held.approval.requester.token_hash
+        self.is_own = is_same_token or self.approvers.is_requester(self.token)
+        self._acl = acl_of(ctx.view, self.token)
+
+    def has(self, capability: str, route: str) -> bool:
+        """Tell whether the client has a capability on one of these routes."""
+        return self._acl.is_root or capability in self._acl.capabilities(ROUTES + route)
+
+    @cached_property
+    def is_approver(self) -> bool:
+        return self.is_member and self.has("update", "authorize")
+
+    @cached_property
+    def may_decide(self) -> bool:
+        return self.is_approver or self.has("sudo", "requests/")
+
+    def obstacle(self) -> RequestError | None:
+        """Return why the client cannot approve, whatever its groups are."""
+        if self.is_own or self.approvers.is_excluded(self.token):
+            return PermissionDenied("token owner cannot be approver: nobody can approve their own request")
+        if not self.token.entity_id:
+            return PermissionDenied(
+                "a token without an entity cannot approve; log in as a member of an approving group"
+            )
+        if self.held.approval.denial is not None:
+            return InvalidRequest(_DENIED)
+        if self.approvers.has_approved(self.token):
+            return InvalidRequest("approver has already authorized")
+        if len(self.held.approval.authorizations) >= APPROVALS_MAX:
+            return InvalidRequest(f"a request has at most {APPROVALS_MAX} approvals")
+        return None
+
+    def summary(self) -> dict[str, Any]:
+        """Describe the request without its values."""
+        view, token, approval = self.held.view, self.held.token, self.held.approval
+        is_approved, denial = self.approvers.is_approved, approval.denial
+        return {
+            "accessor": token.accessor,
+            "approved": is_approved,
+            "status": "denied" if denial else "approved" if is_approved else "pending",
+            "namespace": view.namespace.path,
+            "request_path": token.path,
+            "request_operation": approval.operation,
+            "requester": approval.requester.display_name,
+            "creation_time": rfc3339(view.to_wall(token.created_ns)),
+            "expire_time": rfc3339(view.to_wall(token.expires_ns)),
+            "factors": [
+                {
+                    "name": factor.name,
+                    "group_names": list(factor.group_names),
+                    "approvals": factor.approvals,
+                    "approved": self.approvers.count(factor),
+                }
+                for factor in approval.factors
+            ],
+            "authorizations": [_author(each) for each in approval.authorizations],
+            "denial": denial and _author(denial) | {"reason": denial.reason},
+            "is_own": self.is_own,
+            "can_approve": self.is_approver and self.obstacle() is None,
+            "can_deny": self.may_decide and not self.is_own and denial is None,
+        }
+
+    def content(self) -> dict[str, Any]:
+        """Return the request's values: for approvers, root, and those of the requester's tokens that could send it."""
+        held, query = self.held, self.held.approval.query
+        could_send = held.approval.operation in acl_of(held.view, self.token).capabilities(held.token.path)
+        if not (self._acl.is_root or (could_send if self.is_own else self.is_approver)):
+            return {"request_data": None}
+        body = held.get("body")
+        if not body:
+            return {"request_data": query or None}
+        return {"request_data": Raw(canonical_object(body))} | ({"request_query": query} if query else {})
+
+    def entity(self) -> dict[str, Any]:
+        """Describe the requester's entity with OpenBao's names; empty if there is none."""
+        identities, home = self.approvers.identities, self.held.home
+        entity = identities.resolve_entity(self.held.approval.requester.entity_id)
+        if entity is None:
+            return {}
+        place = {"namespace_id": home.namespace.shown_id}
+        types = {mount.accessor: mount.type for mount in home.router.mounts}
+        aliases = [
+            {"ID": each.id, "name": each.name, "mount_accessor": each.mount_accessor, "mount_type": kind} | place
+            for each in identities.aliases_of(entity)
+            if (kind := types.get(each.mount_accessor))
+        ]
+        return {"ID": entity.id, "name": entity.name, "aliases": aliases} | place
+
+
+def _author(decision: Decision) -> dict[str, str]:
+    return {"entity_id": decision.entity_id, "entity_name": decision.display_name}

@@ -1,9 +1,13 @@
 """Secrets in any of the three engines, and their editor as a browser submits it."""
 
 import json
+import re
 from html.parser import HTMLParser
+from types import SimpleNamespace
 from urllib.parse import quote
 
+from tests.support.fakes import data_of
+from tests.support.pages import Inputs
 from tests.support.ui import links_of
 
 VALUE = "value-that-stays-hidden"
@@ -15,6 +19,20 @@ def policy(mount, capabilities_by_path):
         f'path "{mount}/{path}" {{ capabilities = {json.dumps(capabilities.split())} }}'
         for path, capabilities in capabilities_by_path.items()
     )
+
+
+def put(vault, *paths, **data):
+    """Write secrets at API paths of a node in memory."""
+    data = data or {"password": VALUE}
+    for path in paths:
+        data_of(vault.write(path, {"data": data} if "/data/" in path else data))
+
+
+def forms_of(page, action):
+    """Return the fields of each form of a page that runs an action."""
+    forms = re.findall(r"<form.*?</form>", page.text, re.DOTALL)
+    fields = (Inputs(SimpleNamespace(text=f"<main>{each}")).values for each in forms)
+    return [each for each in fields if each.get("action") == action]
 
 
 class Stored:

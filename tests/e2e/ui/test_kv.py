@@ -1,5 +1,8 @@
 """Secrets in the browser: each page, two people at one secret, and the loss of the leader during an edit."""
 
+import base64
+import re
+
 import pytest
 from playwright.sync_api import expect
 
@@ -19,6 +22,10 @@ def button(page, name):
 
 def link(page, name):
     return page.get_by_role("main").get_by_role("link", name=name, exact=True)
+
+
+def open_menu(page):
+    page.get_by_text("More actions").click()
 
 
 def edit(page, address, secret, **values):
@@ -60,7 +67,7 @@ def test_folders_expand_in_place_and_lead_to_a_name(site, page):
     page.go_back()
     page.get_by_label("Name or path").fill("shop/db")
     page.keyboard.press("Enter")
-    expect(page.get_by_role("heading", level=1)).to_have_text("db")
+    expect(page.get_by_role("heading", level=1)).to_have_text(f"{mount}/shop/db")
     assert faults_of(page) == []
 
 
@@ -172,12 +179,15 @@ def test_versions_are_compared_restored_deleted_and_destroyed(site, page, secret
     link(page, "Versions").click()
     button(page, "Restore").click()
     expect(page.get_by_text("restored as version 3")).to_be_visible()
+    open_menu(page)
     assert "version 3" in confirm(page, "Delete version")
     button(page, "Undelete version").click()
     expect(page.get_by_text("Version 3 is undeleted")).to_be_visible()
     assert secret.data["password"] == VALUE
+    open_menu(page)
     assert "lost for good" in confirm(page, "Destroy version")
     expect(page.get_by_text("This version is destroyed")).to_be_visible()
+    open_menu(page)
     confirm(page, "Delete everything")
 
     expect(page.get_by_text("db is permanently deleted")).to_be_visible()
@@ -229,6 +239,138 @@ def test_a_save_whose_response_is_lost_is_written_once(site, page, secret):
 
     expect(page.get_by_text("Your changes are already saved")).to_be_visible()
     assert (secret.metadata["current_version"], secret.data["user"]) == (2, "typed")
+
+
+@pytest.mark.ui
+def test_copy_gives_a_rotated_value_and_says_so(site, new_page, secret):
+    page = new_page()
+    sign_in(page, site.address, site.token('path "secret/data/*" { capabilities = ["read"] }'))
+    page.goto(f"{site.address}/ui/{secret.path}")
+    button(page, "Reveal password").click()
+    expect(page.get_by_text(VALUE)).to_be_visible()
+    secret.put({"password": "rotated"})
+
+    button(page, "Copy password").click()
+
+    expect(page.get_by_text("Copied. The secret has changed")).to_contain_text("version 2")
+    assert page.evaluate("navigator.clipboard.readText()") == "rotated"
+    expect(page.get_by_text("rotated")).to_be_visible()
+
+
+@pytest.mark.ui
+def test_a_revealed_value_has_marks_on_what_cannot_be_seen(site, page, secret):
+    secret.put({"password": " a b\u200b\nc\n"})
+    page.goto(f"{site.address}/ui/{secret.path}")
+
+    button(page, "Reveal password").click()
+
+    marks = page.locator("[data-mark]")
+    expect(marks).to_have_count(3)
+    assert [each.get_attribute("data-mark") for each in marks.all()] == ["·", "U+200B", "↵"]
+    assert page.locator("[data-value]").first.text_content() == secret.data["password"]
+    assert faults_of(page) == []
+
+
+@pytest.mark.ui
+def test_a_password_is_generated_in_its_row_and_saved_with_the_keyboard(site, page, secret):
+    page.goto(f"{site.address}/ui/{secret.path}")
+    button(page, "Edit user").click()
+    link(page, "Cancel").click()
+    expect(button(page, "Edit user")).to_be_focused()
+
+    button(page, "Edit password").click()
+    button(page, "Generate password").click()
+    assert faults_of(page) == []
+    page.keyboard.press("Control+Enter")
+
+    expect(page.get_by_text("Saved as version 2")).to_be_visible()
+    assert re.fullmatch("[A-Za-z0-9]{32}", secret.data["password"])
+    assert (secret.data["port"], secret.data["user"]) == (5432, "shop")
+
+
+@pytest.mark.ui
+def test_an_edit_in_a_row_shows_a_conflict_and_keeps_its_text(site, page, secret):
+    page.goto(f"{site.address}/ui/{secret.path}")
+    button(page, "Edit user").click()
+    page.get_by_label("Value of user").fill("mine")
+    secret.put({"user": "theirs"})
+
+    button(page, "Save").click()
+
+    expect(page.get_by_text("Not saved yet")).to_be_visible()
+    expect(page.get_by_label("Value of user")).to_have_value("mine")
+
+
+@pytest.mark.ui
+@pytest.mark.parametrize(
+    ("content", "stored"),
+    [(b"a\nb\n",) * 2, ("\ufeffgröße\r\n\0 ".encode(),) * 2, (b"\xff\x00", base64.b64encode(b"\xff\x00"))],
+    ids=["lines", "altered by fields", "binary"],
+)
+def test_a_value_is_uploaded_and_downloaded(site, page, secret, content, stored):
+    edit(page, site.address, secret)
+    with page.expect_file_chooser() as chooser:
+        button(page, "Upload user").click()
+    chooser.value.set_files({"name": "file", "mimeType": "application/octet-stream", "buffer": content})
+    expect(page.get_by_label("Value of user")).not_to_have_value("")
+    button(page, "Save").click()
+
+    with page.expect_download() as download:
+        button(page, "Download user").click()
+
+    assert secret.data["user"].encode() == download.value.path().read_bytes() == stored
+
+
+@pytest.mark.ui
+def test_a_large_folder_is_moved_and_deleted_without_a_click_for_each_batch(site, page):
+    mount = site.mount("kv-v2")
+    for number in range(105):
+        Stored(site, mount, f"a/{number}").put({"k": "v"})
+    page.goto(f"{site.address}/ui/{mount}/metadata/a/")
+    open_menu(page)
+    page.keyboard.press("Escape")
+    expect(link(page, "Move or rename")).to_be_hidden()
+    page.keyboard.press("Enter")
+
+    link(page, "Move or rename").click()
+    page.get_by_label("New path").fill(f"{mount}/")
+    expect(page.locator(f'option[value="{mount}/a/"]')).to_be_attached()
+    page.get_by_label("New path").fill(f"{mount}/b")
+    button(page, "Preview").click()
+    expect(page.get_by_text("105 secrets would be moved")).to_be_visible()
+    assert faults_of(page) == []
+    button(page, "Move").click()
+    link(page, "Open the target").click()
+    open_menu(page)
+    link(page, "Delete folder").click()
+    button(page, "Preview").click()
+    confirm(page, "Delete 105 secrets")
+
+    expect(page.get_by_text("Deleted 105 secrets.")).to_be_visible()
+    assert site.api("LIST", f"{mount}/metadata")["data"]["keys"] == ["b/"]
+    assert site.status("GET", f"{mount}/data/b/99") == 404
+
+
+@pytest.mark.ui
+def test_two_folders_are_compared_and_a_key_is_copied_across(site, page):
+    mount = site.mount("kv-v2")
+    Stored(site, mount, "staging/db").put({"host": "new"})
+    production = Stored(site, mount, "production/db").put({"host": "old", "password": VALUE})
+    page.goto(f"{site.address}/ui/{mount}/metadata/staging/")
+    open_menu(page)
+    link(page, "Compare").click()
+    page.get_by_label("Compare with").fill(f"{mount}/production")
+    button(page, "Compare").click()
+    expect(page.get_by_text("Equal: 0 of 1 secret")).to_be_visible()
+    assert faults_of(page) == []
+    link(page, "db").click()
+    expect(page.get_by_text("missing left")).to_be_visible()
+    assert faults_of(page) == []
+
+    assert f"Replace host in {mount}/production/db?" in confirm(page, "Copy across")
+
+    expect(page.get_by_text("Copied host")).to_be_visible()
+    assert production.data == {"host": "new", "password": VALUE}
 
 
 @pytest.fixture

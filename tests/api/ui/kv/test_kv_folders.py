@@ -154,6 +154,22 @@ def test_a_wrong_address_is_rejected(admin, shop, path, status):
     assert admin.get(f"{shop}/{path}").status_code == status
 
 
+@pytest.mark.parametrize("rules", [{"metadata/*": "read list"}, {"metadata/*": "list", "detailed-metadata/*": "list"}])
+def test_the_rows_of_a_folder_have_age_owner_expiry_and_deletion(site, person, kv, rules):
+    site.write(
+        Stored(site, kv, "db").put({"k": "v"}).metadata_path,
+        owner="ops",
+        expire_time="2001-01-01",
+        rotation_period="1d",
+    )
+    site.api("DELETE", Stored(site, kv, "gone").put({"k": "v"}).path)
+    site.write(f"{kv}/metadata/planned", max_versions=3)
+
+    text = text_of(person(site.token(policy(kv, rules | {"data/*": "read"}))).get(f"{kv}/"))
+
+    assert re.search("db Expired .* ago Owner: ops Written .* gone Deleted .* planned No data", text)
+
+
 def test_a_secret_and_a_folder_can_have_the_same_name(site, admin, kv):
     Stored(site, kv, "a").put({"outer": "1"})
     Stored(site, kv, "a/b").put({"inner": "2"})

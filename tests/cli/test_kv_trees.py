@@ -438,7 +438,7 @@ def test_a_step_that_needs_an_approval_is_no_success(kv, side, family, guarded):
     assert "approval" in run.err
 
 
-def test_a_move_stays_in_its_namespace(kv):
+def test_a_move_stays_in_its_namespace_unless_a_path_names_another(kv):
     if kv.product == "vault":
         return  # Its free edition has no namespaces.
     kv.client.write("sys/namespaces/team", {})
@@ -449,6 +449,7 @@ def test_a_move_stays_in_its_namespace(kv):
 
     assert team.run("move", old, new).code == 0
     assert [each.get(path) for each in (kv, team) for path in (old, new)] == [A, None, None, B]
+    assert (kv.run("move", old, f"team/{old}").code, kv.get(old), team.get(old)) == (0, None, A)
 
 
 # -- delete and diff --

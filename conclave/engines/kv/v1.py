@@ -28,6 +28,8 @@ from conclave.sdk.fields.values import SENT_BYTES_MAX, stored_object
 from conclave.sdk.formats import parse_seconds
 from conclave.sdk.search import Summary
 
+_decode_any_number = msgspec.json.Decoder(float_hook=float).decode  # the default rejects 1e999
+
 
 class KvV1(SecretStore):
     """Unversioned secrets by path."""
@@ -103,7 +105,7 @@ def _ttl_seconds(data: bytes) -> int:
     """Return the lifetime in the secret's own fields; 0 if there is no valid one."""
     if b'"ttl"' not in data and b'"lease"' not in data:
         return 0
-    fields = msgspec.json.decode(data)
+    fields = _decode_any_number(data)
     value = fields.get("ttl", fields.get("lease"))
     try:
         return max(0, parse_seconds(value)) if isinstance(value, (str, int, float)) else 0

@@ -87,6 +87,7 @@ _STORED_NAMES: Final = {
     "metadata_cas_required": "metadata_cas_required",
 }
 _UNSET: Final = Secret(0, 0)
+_decode_any_number = msgspec.json.Decoder(float_hook=float).decode  # the default rejects 1e999
 _encode_sorted = msgspec.json.Encoder(order="sorted").encode
 
 
@@ -313,7 +314,7 @@ class Kv(SecretStore):
         data = data_of(ctx.storage, path, secret, number)
 
         def shown() -> Response:
-            keys = msgspec.json.decode(data)
+            keys = _decode_any_number(data)
             # An empty secret has no keys; an empty object within one is shown as null.
             return Response({"metadata": about, "subkeys": {} if keys == {} else _without_values(keys, body.depth)})
 

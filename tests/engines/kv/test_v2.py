@@ -579,7 +579,7 @@ def test_a_detailed_listing_is_bounded_and_says_so() -> None:
 )
 def test_keys_are_shown_without_their_values(depth: str, subkeys: Any) -> None:
     with client() as vault:
-        put(vault, "app", {"a": [1], "e": {}, "k": {"l": 1, "m": {"n": 2}}})
+        put(vault, "app", {"a": [msgspec.Raw(b"1e999")], "e": {}, "k": {"l": 1, "m": {"n": 2}}})
 
         assert vault.data("secret/subkeys/app", query={"depth": depth})["subkeys"] == subkeys
 

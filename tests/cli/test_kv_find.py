@@ -81,3 +81,10 @@ def test_a_server_without_search_is_named_as_the_cause(shell, status, message):
 
     assert run.code == 2
     assert "this server has no search" in run.err
+
+
+def test_it_asks_for_a_folder_that_only_a_wildcard_grants(shell):
+    body = {"data": {"results": [], "next": "", "unknown_folders": ["apps/+/"]}}
+    shell.server.respond(f"{SEARCH}?limit=1000&query=db", body=body)
+
+    assert "add -path=apps/NAME/" in shell("kv", "find", "db").err

@@ -1,4 +1,4 @@
-"""The search page, and the suggestions below the search field of every page. Both show the results of `sys/search`."""
+"""The search page, and the suggestions below the search field of every page: secrets, policies and roles."""
 
 import unicodedata
 from collections.abc import Sequence
@@ -10,6 +10,7 @@ from starlette.responses import Response
 from conclave.api.ui import filters
 from conclave.api.ui.client import Permissions
 from conclave.api.ui.context import PageContext
+from conclave.api.ui.pages.named import policies_and_roles
 from conclave.api.ui.routing import page
 from conclave.core.search.entries import fold
 from conclave.formats.text import clean_value
@@ -42,6 +43,8 @@ class Hits(NamedTuple):
     next_after: str = ""
     warnings: Sequence[str] = ()
     error: str = ""
+    unknown_folders: Sequence[str] = ()
+    named: Sequence[Hit] = ()  # policies and roles
 
 
 @page(SEARCH)
@@ -49,6 +52,13 @@ async def search(ctx: PageContext) -> Response:
     query, prefix = clean_value(ctx.query.get("query", "")), clean_value(ctx.query.get("path", ""))
     hits = await _find(ctx, query, prefix, PAGE_RESULTS)
     return ctx.render("search/results.html", status=400 if hits.error else 200, query=query, prefix=prefix, hits=hits)
+
+
+@page(SEARCH, view="folder")
+async def search_named_folder(ctx: PageContext) -> Response:
+    """Search an unknown folder, whose `+` segments the person has filled in."""
+    path = "".join(clean_value(name).strip("/") + "/" for name in ctx.query.getlist("segment"))
+    return ctx.redirect(ctx.url(SEARCH, query=ctx.query.get("query"), path=path))
 
 
 @page(SEARCH, view="suggestions")
@@ -68,7 +78,14 @@ async def _find(ctx: PageContext, query: str, prefix: str, limit: int) -> Hits:
     results = reply.data["results"]
     permissions = await ctx.api.permissions(path for each in results for path in _pages_of(each))
     words = [word for each in fold(query).split() if (word := clean_value(each))]
-    return Hits([_hit(ctx, each, words, permissions) for each in results], reply.data["next"], reply.warnings)
+    named, is_complete = ([], True) if fields["after"] else await policies_and_roles(ctx, words, prefix, limit)
+    return Hits(
+        [_hit(ctx, each, words, permissions) for each in results],
+        reply.data["next"],
+        reply.warnings + ["There may be more policies and roles; add a word, or a path."] * (not is_complete),
+        unknown_folders=reply.data.get("unknown_folders", ()),
+        named=[Hit(_marked(path, words), ctx.url(path), [], [], 0) for path in named],
+    )
 
 
 def _pages_of(result: dict[str, Any]) -> list[str]:

@@ -48,12 +48,18 @@ def find(call: Call) -> int:
             return show_secret(call, page)
         results += page.data["results"]
         warnings += page.warnings or []
+        warnings += (_advice(folder, mount) for folder in page.data.get("unknown_folders", ()))
         after = page.data.get("next")
         if not after or len(results) == limit:
             break
     if after and call.format == "table":
         warnings.append(f"There are more than {limit} results.")
     return _show(call, results, list(dict.fromkeys(warnings)))
+
+
+def _advice(folder: str, mount: str) -> str:
+    path = "/".join("NAME" if name == "+" else name for name in folder.removeprefix(f"{mount}/").split("/"))
+    return f"Your policies grant folders at {folder} that you may not list. To search one, add -path={path}"
 
 
 def _page(call: Call, fields: dict[str, str]) -> Secret:

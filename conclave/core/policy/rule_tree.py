@@ -15,15 +15,17 @@ class Branch:
         wildcard: the branch after `+`.
         stems: the last segments of rules that end in `*`, without it.
         granted: the literal segments and stems of rules that grant something.
+        toward_wildcard: the segments of such rules that have a folder `+` here or further on.
     """
 
-    __slots__ = ("granted", "names", "stems", "wildcard")
+    __slots__ = ("granted", "names", "stems", "toward_wildcard", "wildcard")
 
     def __init__(self) -> None:
         self.names: dict[str, Branch] = {}
         self.wildcard: Branch | None = None
         self.stems: list[str] = []
         self.granted: set[str] = set()
+        self.toward_wildcard: set[str] = set()
 
 
 def rule_tree(rules: Iterable[tuple[str, bool]], *, has_wildcards: bool = True) -> Branch:
@@ -31,9 +33,13 @@ def rule_tree(rules: Iterable[tuple[str, bool]], *, has_wildcards: bool = True) 
     root = Branch()
     for path, grants in rules:
         segments = path.split("/")
+        wildcards = segments[:-1].count("+") if has_wildcards and grants else 0
         stem = segments.pop()[:-1] if has_wildcards and path.endswith("*") else ""
         branch = root
         for segment in segments:
+            if wildcards:
+                branch.toward_wildcard.add(segment)
+                wildcards -= segment == "+"
             branch = _grown(branch, None if has_wildcards and segment == "+" else segment, grants=grants)
         if stem:
             branch.stems.append(stem)

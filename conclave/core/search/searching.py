@@ -4,18 +4,22 @@ A search sees every write that was acknowledged before it began. Like a long lis
 ones. Secrets that the token may not see influence neither the results nor the cursor, which is the path of the last result.
 """
 
-from collections.abc import Iterator, Sequence
+import re
+from collections.abc import Iterator
+from functools import cached_property
 from operator import attrgetter
 from typing import Final
+from urllib.parse import unquote
 
 from msgspec import Struct
 
 from conclave.core.context.request_context import RequestContext
 from conclave.core.routing.mounts import Mount
-from conclave.core.search.entries import Entry, Matches, showing
+from conclave.core.search.entries import Entry, Matches, fold, showing
 from conclave.core.search.index import MountIndex
 from conclave.core.search.indexes import Indexes
 from conclave.core.search.visibility import Access, Visibility
+from conclave.formats.text import clean_value
 from conclave.sdk.engine import Engine
 from conclave.sdk.errors import Unavailable
 from conclave.sdk.search import Detail
@@ -23,22 +27,35 @@ from conclave.sdk.search import Detail
 INTERRUPTED: Final = "a seal, a mount or the whole state changed during the search; try again"
 PAGE_BYTES_MAX: Final = 1 << 20
 """A page ends early once its secrets have this much of names and metadata."""
+UNKNOWN_FOLDERS_MAX: Final = 5
+"""Each is a question to the person."""
+_ADDRESS: Final = re.compile(r"(?:https?://[^/]+)?/?(?:v1|ui)/([^?#]*)")
 
 
-class Query(Struct, frozen=True):
+class Query(Struct, frozen=True, dict=True):
     """What to search for.
 
     Attributes:
-        words: folded; all must match.
+        text: words that must all match.
         prefix: of the results' paths, which start with the mount.
         after: only results after this path.
         limit: the most results.
     """
 
-    words: Sequence[str]
+    text: str
     prefix: str
     after: str
     limit: int
+
+    @cached_property
+    def words(self) -> list[str]:
+        """The folded words. The longest comes first, because it tends to exclude the most."""
+        return sorted(dict.fromkeys(filter(None, map(clean_value, fold(self.text).split()))), key=len, reverse=True)
+
+    @cached_property
+    def paths(self) -> list[str]:
+        """The words with a slash, and the whole text, because names may have spaces."""
+        return [clean_value(each) for each in (self.text, *self.text.split()) if "/" in each]
 
 
 class Result(Struct, frozen=True):
@@ -56,6 +73,7 @@ class Search:
     Attributes:
         results: the page.
         next: the cursor of the next page; empty if there are no more results.
+        unknown_folders: those that would be searched if the client named them: "apps/+/".
     """
 
     def __init__(self, indexes: Indexes, ctx: RequestContext, query: Query) -> None:
@@ -63,6 +81,7 @@ class Search:
         assert acl is not None, "a search needs a token"
         self.results: list[Result] = []
         self.next = ""
+        self.unknown_folders: list[str] = []
         self._indexes = indexes
         self._epoch = indexes.epoch
         self._ctx = ctx
@@ -77,11 +96,37 @@ class Search:
         Raises:
             Unavailable: an index was dropped meanwhile.
         """
-        query = self._query
+        yield from self._search_mounts()
+        typed = self._query
+        if not self.results:  # A folder may really have the name "data", so the literal reading comes first.
+            text = re.sub(r"\S+", lambda word: self._plain(word[0]), typed.text)
+            self._query = Query(text, self._plain(typed.prefix), typed.after, typed.limit)
+            if self._query != typed:
+                yield from self._search_mounts()
+        if self.results and typed.paths:
+            self.unknown_folders = []
+
+    def _plain(self, typed: str) -> str:
+        """Return a path from a policy, the API or a browser as results spell it, and any other text unchanged."""
+        view, address = self._ctx.view, _ADDRESS.match(typed)
+        path = unquote(address[1]) if address else typed.lstrip("/").removesuffix("*")
+        for reading in (path, path.removeprefix(view.namespace.path)) if "/" in path else ():
+            mount = view.router.locate(reading).mount
+            if mount is not None and (engine := self._searchable(mount)) and engine.searchable:
+                rest = reading[len(mount.path) :]
+                areas = (each.area for each in engine.searchable.disclosures if rest.startswith(each.area))
+                return mount.path + rest.removeprefix(next(areas, ""))
+        return typed
+
+    def _searchable(self, mount: Mount) -> Engine | None:
+        engine = None if mount.is_auth else self._ctx.view.engine_of(mount)
+        return engine if engine is not None and engine.searchable and self._acl.reaches(mount.path) else None
+
+    def _search_mounts(self) -> Iterator[None]:
+        query, self.unknown_folders = self._query, []
         for mount in self._mounts:
-            engine = None if mount.is_auth else self._ctx.view.engine_of(mount)
             is_wanted = mount.overlaps(query.prefix) and query.after[: len(mount.path)] <= mount.path
-            if engine is not None and engine.searchable is not None and is_wanted and self._acl.reaches(mount.path):
+            if is_wanted and (engine := self._searchable(mount)):
                 yield from self._search_mount(mount, engine)
             if self.next:
                 return
@@ -91,7 +136,11 @@ class Search:
         assert engine.searchable is not None, "the caller has checked that"
         ctx, prefix = self._ctx, self._query.prefix[len(mount.path) :]
         wrap_ttl_seconds = ctx.request.wrap_ttl_seconds or None
-        visibility = Visibility(self._acl, mount.path, engine.searchable.disclosures, prefix, wrap_ttl_seconds)
+        disclosures = engine.searchable.disclosures
+        typed = [path.lstrip("/").removeprefix(mount.path) for path in self._query.paths]
+        visibility = Visibility(self._acl, mount.path, disclosures, prefix, wrap_ttl_seconds, typed=typed)
+        self.unknown_folders += (mount.path + each for each in visibility.unknown_folders(prefix))
+        del self.unknown_folders[UNKNOWN_FOLDERS_MAX:]
         if visibility.is_blind:
             return
         if self._epoch != self._indexes.epoch:
@@ -101,7 +150,9 @@ class Search:
             yield from self._indexes.catch_up(index)
             yield from self._scan(index, visibility, prefix, engine.searchable.version)
         if self._indexes.is_too_large(mount):
-            ctx.warn(f"The mount {mount.path} was not searched: its index needs more memory than the limit allows.")
+            warning = f"The mount {mount.path} was not searched: its index needs more memory than the limit allows."
+            if warning not in ctx.warnings:
+                ctx.warn(warning)
         elif index is not None and index.is_dropped:
             raise Unavailable(INTERRUPTED)
 

@@ -4,7 +4,7 @@ A token can only ask for a path whose names it knows. It knows the mount, and in
 
 * all names, if it may list the folder, or scan it or a known folder above;
 * the names that one of its rules spells out there, unless that rule grants nothing;
-* the name in the path from which the search starts.
+* the name in a path that the client has typed.
 
 Of a secret whose path it knows, it sees the most that any permitted `Disclosure` shows.
 
@@ -25,6 +25,8 @@ from conclave.sdk.search import Detail, Disclosure
 
 _ANY_NAME: Final = "x"
 """Stands for all names in a folder that the rules do not divide."""
+EXAMINED_FOLDERS_MAX: Final = 32
+"""On the ways to the wildcards of one mount; each costs a few decisions."""
 
 
 class Access(NamedTuple):
@@ -75,6 +77,7 @@ class Visibility:
         disclosures: those of the mount's engine.
         start: a path in the mount that the client has named; may be empty.
         wrap_ttl_seconds: that of the search, for rules that demand response wrapping.
+        typed: further paths like `start`.
     """
 
     def __init__(
@@ -84,6 +87,8 @@ class Visibility:
         disclosures: Sequence[Disclosure],
         start: str = "",
         wrap_ttl_seconds: int | None = None,
+        *,
+        typed: Sequence[str] = (),
     ) -> None:
         self._acl = acl
         self._mount_path = mount_path
@@ -91,8 +96,8 @@ class Visibility:
         self._wrap_ttl_seconds = wrap_ttl_seconds
         areas = dict.fromkeys(each.area for each in disclosures)
         branches = [branch for area in areas for branch in acl.branches(mount_path + area)]
-        if start:
-            branches.append(rule_tree([(start, True)], has_wildcards=False))
+        if start or typed:
+            branches.append(rule_tree([(path, True) for path in (start, *typed)], has_wildcards=False))
         self._top = self._known_folder("", branches, Detail.NOTHING)
 
     @property
@@ -108,6 +113,21 @@ class Visibility:
     def hides(self, folder: str) -> bool:
         """Whether it is certain that the token sees nothing below a folder ("a/b/")."""
         return self._descend(folder)[0] == _NO_ACCESS
+
+    def unknown_folders(self, start: str) -> Iterator[str]:
+        """Yield the folders below a known path that the rules grant as `+`, but no listing names: "teams/+/"."""
+        place, name = self._descend(start)
+        waiting = [(start.removesuffix(name), place)]
+        for path, folder in waiting:
+            if not isinstance(folder, _Folder):
+                continue
+            for name in sorted({each for branch in folder.branches for each in branch.toward_wildcard}):
+                if not (below := f"{path}{name}/").startswith(start):
+                    continue
+                if name == "+" and folder.listed is Detail.NOTHING:
+                    yield below
+                elif len(waiting) < EXAMINED_FOLDERS_MAX:
+                    waiting.append((below, self._enter(folder, name)))
 
     def _descend(self, path: str) -> tuple[_Folder | Access, str]:
         """Return the folder of a path, or the access to all secrets in it; and the last name of the path."""

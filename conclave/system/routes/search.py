@@ -8,7 +8,6 @@ from typing import Annotated, Final
 from msgspec import Meta, Struct, to_builtins
 
 from conclave.core.context.request_context import RequestContext
-from conclave.core.search.entries import fold
 from conclave.core.search.searching import Query, Search
 from conclave.formats.text import clean_value
 from conclave.sdk.engine import Engine, Later, Response, operation
@@ -43,25 +42,24 @@ class SearchOperations(Engine):
         """Find the kv secrets that the client's token could find by listing and reading; values are not searched."""
         if not 0 <= body.limit <= RESULTS_MAX:
             raise InvalidRequest(f"limit must be between 1 and {RESULTS_MAX}")
-        query = Query(_words(body.query), clean_value(body.path).lstrip("/"), body.after, body.limit or RESULTS_DEFAULT)
+        query = Query(body.query, clean_value(body.path).lstrip("/"), body.after, body.limit or RESULTS_DEFAULT)
+        _check_words(query)
         indexes = self.lifecycle.vault.search_indexes
         search = Search(indexes, ctx, query)
 
         async def respond() -> Response:
             await ctx.view.load_engines(mount for mount in ctx.view.router.mounts if not mount.is_auth)
             await indexes.slices.run(search.steps())
-            return Response({"next": search.next, "results": to_builtins(search.results)})
+            unknown = {"unknown_folders": search.unknown_folders} if search.unknown_folders else {}
+            return Response({"next": search.next, "results": to_builtins(search.results), **unknown})
 
         return respond()
 
 
-def _words(query: str) -> list[str]:
-    """Return the folded words of a query. The longest comes first, because it tends to exclude the most."""
-    if len(query) > QUERY_CHARACTERS_MAX:
+def _check_words(query: Query) -> None:
+    if len(query.text) > QUERY_CHARACTERS_MAX:
         raise InvalidRequest(f"a query has at most {QUERY_CHARACTERS_MAX} characters")
-    words = dict.fromkeys(filter(None, map(clean_value, fold(query).split())))
-    if not words:
+    if not query.words:
         raise InvalidRequest("missing query")
-    if len(words) > WORDS_MAX:
+    if len(query.words) > WORDS_MAX:
         raise InvalidRequest(f"a query has at most {WORDS_MAX} words")
-    return sorted(words, key=len, reverse=True)

@@ -20,10 +20,10 @@ CAPABILITIES = ["list", "list", "read", "read", "list read", "list read", "scan"
 
 
 class Explorer:
-    """Finds what it can with a token, starting from the names in its rules and in the path of the search."""
+    """Finds what it can with a token, starting from the names in its rules and in the paths of the search."""
 
-    def __init__(self, vault, token, rules, start):
-        self.vault, self.token, self.start = vault, token, start
+    def __init__(self, vault, token, rules, start, query):
+        self.vault, self.token, self.start, self.query = vault, token, start, query
         self.granting = [path.split("/") for path, granted in rules.items() if granted != "deny"]
         self.secrets = {}  # by mount and path: the version of the mount, the keys and the custom metadata
 
@@ -43,8 +43,10 @@ class Explorer:
             for rule in self.granting:
                 if len(rule) > len(above) and all(have in ("+", want) for have, want in zip(rule, above, strict=False)):
                     names.add(rule[len(above)].removesuffix("*"))
-        if self.start.startswith(mount + folder):
-            names.add(self.start.removeprefix(mount + folder).split("/")[0])
+        typed = [mount + word.removeprefix(mount) for word in self.query.split() if "/" in word]
+        for path in (self.start, *typed):
+            if path.startswith(mount + folder):
+                names.add(path.removeprefix(mount + folder).split("/")[0])
         return names - {"", "+"}
 
     def explore(self, mount, version, folder=""):
@@ -178,17 +180,17 @@ def test_search_finds_exactly_what_listing_and_reading_find(random, limit):
         for _ in range(8):
             rules, start = world.rules(), world.start()
             token = token_with(vault, rules)
-            explorer = Explorer(vault, token, rules, start)
-            for mount, version in world.mounts.items():
-                explorer.explore(mount, version)
 
             for query in ("/", *random.sample(QUERIES, 3)):
+                explorer = Explorer(vault, token, rules, start, query)
+                for mount, version in world.mounts.items():
+                    explorer.explore(mount, version)
                 expected, after = explorer.results(query), ""
                 for first in range(0, max(1, len(expected)), limit):
                     results = expected[first : first + limit]
                     cursor = results[-1]["mount"] + results[-1]["path"] if expected[first + limit :] else ""
                     got = page(vault, query, path=start, limit=limit, after=after, token=token)
-                    assert got == {"results": results, "next": cursor}, (rules, start, query)
+                    assert (got["results"], got["next"]) == (results, cursor), (rules, start, query)
                     after = cursor
 
             for _ in range(random.randint(0, 8)):

@@ -203,3 +203,46 @@ def test_a_token_cannot_search_above_its_namespace(namespace):
         outcome = Within(teams.vault, namespace).read("sys/search", query={"query": "kv"}, token=token)
 
         assert isinstance(outcome, PermissionDenied)
+
+
+@pytest.mark.parametrize(
+    "typed",
+    [
+        "secret/Stage 1/shop/db",
+        "Stage 1/shop/db",
+        "secret/Stage 1/",
+        "/secret/Stage 1/shop/db",
+        "secret/data/Stage 1/shop/db",
+        "/v1/secret/metadata/Stage 1/shop/db",
+        "https://vault.example.com/ui/secret/data/Stage%201/shop/db?view=edit",
+    ],
+)
+def test_a_typed_path_is_known_in_each_usual_spelling(vault, typed):
+    put(vault, "Stage 1/shop/db")
+    put(vault, "Stage 1/hr/db")
+    token = token_with(vault, {"secret/data/+/shop/*": "read", "secret/metadata/+/shop/*": "list"})
+
+    assert found(vault, typed, token=token) == ["secret/Stage 1/shop/db"]
+    assert found(vault, "secret/data/Stage 1/hr/db", token=token) == []
+
+
+def test_a_folder_named_data_comes_before_the_spelling_of_the_api(vault):
+    assert found(vault, "db", path="secret/data/shop/*") == ["secret/shop/orders-db"]
+    put(vault, "data/shop/db")
+
+    assert found(vault, "db", path="secret/data/shop/") == ["secret/data/shop/db"]
+
+
+@pytest.mark.parametrize(
+    ("rules", "path", "unknown"),
+    [
+        ({"secret/metadata/+/shop/*": "list"}, "", ["secret/+/"]),
+        ({"secret/metadata/+/shop/*": "list"}, "secret/staging/", None),
+        ({"secret/metadata/eu/+/+/*": "list"}, "secret/eu/a/", ["secret/eu/a/+/"]),
+        ({"secret/metadata/+/+/shop/*": "list", "secret/metadata/": "list"}, "", ["secret/+/+/"]),
+        ({"secret/metadata/+/shop/*": "list", "secret/metadata/": "list"}, "", None),
+        ({"secret/data/+/private/*": "deny", "secret/+/shop/*": "list"}, "", None),
+    ],
+)
+def test_a_search_names_the_granted_folders_that_it_cannot_know(vault, rules, path, unknown):
+    assert page(vault, "db", path=path, token=token_with(vault, rules)).get("unknown_folders") == unknown

@@ -1,0 +1,75 @@
+"""Finds policies and roles by their paths, for the search. They have no index, so their lists are read, within limits."""
+
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from typing import Final, NamedTuple
+
+from conclave.api.ui.context import PageContext
+from conclave.api.ui.mounts import Mount, mount_at
+from conclave.api.ui.pages.declared.outline import Collection, outline_of
+from conclave.api.ui.rules import granted_below
+from conclave.core.policy.acl import is_pattern
+from conclave.core.search.entries import fold
+from conclave.sdk.errors import RequestError
+
+LISTS_MAX: Final = 40
+NAMES_MAX: Final = 5000
+"""Of one list. Each pause in typing reads all these names."""
+CHECKED_PATHS_MAX: Final = 500
+"""The lists, and the matches, whose capabilities are queried."""
+_POLICIES: Final = "sys/policies/acl/"
+
+
+class Named(NamedTuple):
+    """The matching paths that the token may open, and whether no limit was reached."""
+
+    paths: list[str]
+    is_complete: bool
+
+
+async def policies_and_roles(ctx: PageContext, words: Sequence[str], prefix: str, limit: int) -> Named:
+    """Return those whose path has all folded words, one of them in the name."""
+    for mount in {mount.kind: mount for mount in ctx.mounts}.values():
+        await mount.load_engine()
+    folders = [_POLICIES, *(mount.path + each.list_path for mount in ctx.mounts for each in _roles(mount))]
+    folders = [each for each in folders if each.startswith(prefix) or prefix.startswith(each)]
+    permissions = await ctx.api.permissions(folders[:CHECKED_PATHS_MAX])
+    if not permissions.is_known:  # Trying would fill the audit log with denials.
+        return Named([], is_complete=True)
+    listable = [each for each in folders[:CHECKED_PATHS_MAX] if permissions.allows(each, "list")]
+    is_complete = len(listable) <= LISTS_MAX and len(folders) <= CHECKED_PATHS_MAX
+    paths = []
+    for folder in listable[:LISTS_MAX]:
+        with suppress(RequestError):  # one list that fails must not hide the others
+            listing = await ctx.api.listing(folder, limit=NAMES_MAX)
+            paths += [folder + name for name in listing.names if _matches(folder + name, words, prefix)]
+            is_complete &= not listing.next_after
+    permissions = await ctx.api.permissions(paths[:CHECKED_PATHS_MAX])
+    found = [path for path in paths[:CHECKED_PATHS_MAX] if permissions.allows(path, "read")]
+    if len(listable) < len(folders):
+        rules = await granted_below(ctx, "")
+        found += [path for path in rules if _matches(path, words, prefix) and _names_one(ctx, path)]
+    found = list(dict.fromkeys(found))
+    return Named(found[:limit], is_complete and len(found) <= limit and len(paths) <= CHECKED_PATHS_MAX)
+
+
+def _roles(mount: Mount) -> Iterator[Collection]:
+    collections = outline_of(mount.engine).collections if mount.engine else ()
+    return (each for each in collections if each.is_offered and each.item and each.noun.endswith("role"))
+
+
+def _matches(path: str, words: Sequence[str], prefix: str) -> bool:
+    folded = fold(path)
+    if not path.startswith(prefix) or not all(word in folded for word in words):
+        return False
+    return any(word.rpartition("/")[2] in folded.rpartition("/")[2] for word in words)
+
+
+def _names_one(ctx: PageContext, rule: str) -> bool:
+    """Whether a rule of the token is about one policy or role, or a use of it: "database/creds/app"."""
+    mount = mount_at(ctx.mounts, rule)
+    if is_pattern(rule) or mount is None or mount.engine is None:
+        return False
+    outline = outline_of(mount.engine)
+    found = outline.endpoint_at(rule.removeprefix(mount.path))
+    return rule.startswith(_POLICIES) or (found is not None and outline.owner_of(found[0]) in _roles(mount))

@@ -120,6 +120,11 @@ class PageContext:
             query = urlencode([("path", each) for each in (*patterns, *navigation.MOUNT_EVENTS)])
             self.changes_address = self.url(navigation.CHANGES_PATH) + ("&" if self.namespace else "?") + query
 
+    def note_dependent(self, name: str, *, exists: bool = True) -> None:
+        """Have the sign-out ask first, because it would revoke these credentials."""
+        assert self.session is not None, "the page is authenticated"
+        session.note_dependent(self.session, self.cookies, name, exists=exists)
+
     @property
     def is_background(self) -> bool:
         """Whether a script refreshes the page. That neither extends the session nor uses up a notice."""

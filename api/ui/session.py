@@ -3,6 +3,8 @@
 The session renews its token when half of the lifetime has passed, and ends with it.
 """
 
+import hashlib
+import math
 import time
 from contextlib import suppress
 from typing import Any, Final
@@ -21,6 +23,9 @@ REFRESH_SECONDS: Final = 600
 """A cookie in use is replaced at this age, which restarts its idle time."""
 LIMITS_PATH: Final = "sys/internal/ui/token"
 """Every valid token may read it, and spends no use."""
+DEPENDENTS_MAX: Final = 5
+"""The newest ones are named at a sign-out; they must fit into a cookie."""
+_DEPENDENTS_COOKIE: Final = "dependents"
 
 
 class Session(Struct, frozen=True, array_like=True):
@@ -35,6 +40,8 @@ class Session(Struct, frozen=True, array_like=True):
     renewed_seconds: float
     saved_seconds: float
     began_seconds: float = 0  # an open page recognizes another login by it
+    cluster_name: str = ""
+    person: bytes = b""  # the same for all logins of an entity
 
     @property
     def left_seconds(self) -> int | None:
@@ -47,6 +54,13 @@ class Session(Struct, frozen=True, array_like=True):
 
     def __repr__(self) -> str:
         return "Session()"
+
+
+class Dependents(Struct, frozen=True, array_like=True):
+    """The credentials that are revoked with a session's token. In the session's cookie, another tab could overwrite them."""
+
+    token_digest: bytes
+    names: list[str]
 
 
 async def begin(api: ApiClient, cookies: Cookies, *, owns_token: bool) -> Session:
@@ -62,6 +76,7 @@ async def begin(api: ApiClient, cookies: Cookies, *, owns_token: bool) -> Sessio
         raise InvalidRequest("this token has a use limit, and each page needs several uses; none of them was spent")
     api = api.using(namespace=limits["namespace_path"].strip("/"))
     found: dict[str, Any] = await api.try_read("auth/token/lookup-self") or {}
+    status = await api.using(namespace="").try_read("sys/seal-status") or {}
     previous, now_seconds = cookies.get(COOKIE, Session), time.time()
     session = Session(
         token=api.token,
@@ -73,10 +88,13 @@ async def begin(api: ApiClient, cookies: Cookies, *, owns_token: bool) -> Sessio
         renewed_seconds=now_seconds,
         saved_seconds=now_seconds,
         began_seconds=now_seconds,
+        cluster_name=status.get("cluster_name", "")[:60],
+        person=_digest(found.get("entity_id") or api.token),
     )
     cookies.set(COOKIE, session, IDLE_SECONDS_MAX)
     # A pasted token that has a parent may be a child of the previous one, and would be revoked with it.
-    if previous and previous.token != api.token and (owns_token or found.get("orphan")):
+    is_independent = owns_token or found.get("orphan")
+    if previous and previous.token != api.token and is_independent and not dependents(previous, cookies):
         with suppress(RequestError):  # it expires instead
             await _revoke(previous, api)
     return session
@@ -112,6 +130,24 @@ def save(session: Session, cookies: Cookies) -> Session:
     return session
 
 
+def dependents(session: Session, cookies: Cookies) -> list[str]:
+    """Return the names of the credentials that a sign-out would revoke."""
+    noted = cookies.get(_DEPENDENTS_COOKIE, Dependents)
+    return noted.names if noted and noted.token_digest == _digest(session.token) else []
+
+
+def note_dependent(session: Session, cookies: Cookies, name: str, *, exists: bool = True) -> None:
+    """Remember a lease or a child of the session's token, or forget it."""
+    if session.owns_token:
+        name = name.encode()[:120].decode(errors="ignore")
+        names = [name] * exists + [each for each in dependents(session, cookies) if each != name]
+        cookies.set(_DEPENDENTS_COOKIE, Dependents(_digest(session.token), names[:DEPENDENTS_MAX]), math.inf)
+
+
+def _digest(text: str) -> bytes:
+    return hashlib.sha256(text.encode()).digest()[:12]
+
+
 async def end(session: Session, api: ApiClient, cookies: Cookies) -> None:
     """End a session, and revoke the token if its login has created it.
 
@@ -119,6 +155,7 @@ async def end(session: Session, api: ApiClient, cookies: Cookies) -> None:
         RequestError: the token is not revoked. The session has ended anyway, because the person may walk away now.
     """
     cookies.delete(COOKIE)
+    cookies.delete(_DEPENDENTS_COOKIE)
     await _revoke(session, api)
 
 

@@ -23,6 +23,7 @@ ROTATE: Final = Use("rotate-role", "Rotate")
 CONNECTIONS: Final = Collection("config", "connection")
 ROLES: Final = Collection("roles", "role", (GENERATE,))
 STATIC_ROLES: Final = Collection("static-roles", "static role", (SHOW, ROTATE))
+_ACCOUNT: Final = "The database account "
 
 
 class Lease(NamedTuple):
@@ -64,6 +65,7 @@ async def renew(ctx: PageContext, name: str) -> Response:
 @action("creds/{name}", "revoke", engine="database")
 async def revoke(ctx: PageContext, name: str) -> Response:
     reply = await _change_lease(ctx, "revoke")
+    ctx.note_dependent(_ACCOUNT + ctx.form.get("username", ""), exists=False)
     address = ctx.url(f"{ctx.mount.path}creds/{name}")
     return ctx.redirect(address, "The lease is revoked, and its account is deleted.", reply.warnings)
 
@@ -94,7 +96,14 @@ async def _show_lease(ctx: PageContext, item: Item, reply: Reply, username: str)
             can_revoke=any(rights.allows(path, "update") for path in revocations),
         )
     password = reply.data.get("password")
-    return ctx.render("engines/database/lease.html", item=item, lease=lease, password=password, warnings=reply.warnings)
+    return ctx.render(
+        "engines/database/lease.html",
+        item=item,
+        lease=lease,
+        dependent=_ACCOUNT + username,
+        password=password,
+        warnings=reply.warnings,
+    )
 
 
 @page("static-creds/{name}", engine="database")
@@ -111,7 +120,7 @@ async def _show_static_role(ctx: PageContext, name: str, use: Use) -> Response:
     item, _ = await item_for(ctx, STATIC_ROLES, name, use)
     account = item.record  # The role is preferred: then the audit log shows a read of the password only on request.
     if not account and SHOW.label in item.links:
-        account = await ctx.api.read(f"{ctx.mount.path}static-creds/{name}")
+        account = await ctx.api.masked().read(f"{ctx.mount.path}static-creds/{name}")
         del account["password"]
     return ctx.render(
         "engines/database/static.html",

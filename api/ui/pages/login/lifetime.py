@@ -1,5 +1,7 @@
 """Keeps the session of an open page alive (`static/login.js`), and ends a session."""
 
+from typing import Final
+
 from starlette.responses import JSONResponse, Response
 
 from conclave.api.ui import filters, session
@@ -7,6 +9,8 @@ from conclave.api.ui.addresses import LOGIN_PATH, address_of
 from conclave.api.ui.context import PageContext
 from conclave.api.ui.routing import action, page
 from conclave.sdk.errors import PermissionDenied, RequestError
+
+_LOGOUT_PATH: Final = "vault/logout"
 
 
 @action(LOGIN_PATH, "keep-alive", authenticated=False)
@@ -25,10 +29,12 @@ async def keep_alive(ctx: PageContext) -> Response:
 @action(LOGIN_PATH, "logout", authenticated=False, while_sealed=True)
 async def log_out(ctx: PageContext) -> Response:
     """End the session. A sealed node cannot read the cookie, so it only removes it, and the token expires by itself."""
+    if ctx.session and "confirmed" not in ctx.form and session.dependents(ctx.session, ctx.cookies):
+        return ctx.redirect(address_of(_LOGOUT_PATH))
     ctx.cookies.delete(session.COOKIE)
     warnings = []
     try:
-        if ctx.session is not None:
+        if ctx.session is not None and "keep" not in ctx.form:
             await session.end(ctx.session, ctx.api, ctx.cookies)
     except RequestError as error:
         warnings.append(f"Your token could not be revoked, and expires instead: {filters.message(error)}")
@@ -36,7 +42,9 @@ async def log_out(ctx: PageContext) -> Response:
     return ctx.redirect(address_of(LOGIN_PATH, namespace), "You are signed out.", warnings)
 
 
-@page("vault/logout", authenticated=False)
-async def logout_page_of_vault(ctx: PageContext) -> Response:
-    """Ask first, because any site can link here."""
-    return ctx.render("login/logout.html") if ctx.session else ctx.redirect(ctx.url(LOGIN_PATH))
+@page(_LOGOUT_PATH, authenticated=False)
+async def logout_page(ctx: PageContext) -> Response:
+    """Ask first, because any site can link here, and name the credentials that would be revoked."""
+    if ctx.session is None:
+        return ctx.redirect(ctx.url(LOGIN_PATH))
+    return ctx.render("login/logout.html", dependents=session.dependents(ctx.session, ctx.cookies))

@@ -8,6 +8,8 @@ from pathlib import Path
 import kubernetes_validate
 import pytest
 
+from conclave.agent.config import AnyTemplate
+from conclave.agent.templates.rendering import Rendering
 from conclave.kubernetes.injector.settings import Settings
 from conclave.kubernetes.injector.webhook import Webhook
 from tests.kubernetes.api_server import NAMESPACE, Json
@@ -270,3 +272,15 @@ def test_the_agent_gets_the_workload_identity_of_its_cloud_only(cloud: str, vari
     assert (variables(agent)[variable], agent["volumeMounts"].count(mount)) == ("a", 1)
     assert variable not in variables(other)
     assert mount not in other["volumeMounts"]
+
+
+def test_bash_evaluates_nothing_in_the_env_template(tmp_path: Path) -> None:
+    (template,) = config(sidecar({"agent-inject-secret-app": "app", "agent-inject-default-template": "env"}))[
+        "template"
+    ]
+    fields = {"OPTIND": "a[$(echo >ran)]", "a-b": "it's `echo >ran` $HOME"}
+    script = Rendering(AnyTemplate(), template["contents"], lambda _: {"data": fields}).render()
+
+    printed = subprocess.check_output(["bash"], input=script + b"printenv _OPTIND a_b", cwd=tmp_path)
+
+    assert (printed.decode().splitlines(), list(tmp_path.iterdir())) == (list(fields.values()), [])

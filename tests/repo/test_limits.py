@@ -14,6 +14,8 @@ from conclave.api.sockets import client_certificates
 from conclave.api.ui import cookies, session, submission
 from conclave.api.ui.pages.kv import form as kv_form
 from conclave.api.ui.pages.reports import DOWNLOAD_BYTES_MAX
+from conclave.cli.run.masking import MASKED_BYTES_MIN
+from conclave.cli.run.variables import VARIABLE_BYTES_MAX
 from conclave.client.connection import RESPONSE_BYTES_MAX
 from conclave.cluster.external.node import CUT_OFF_SILENCES
 from conclave.cluster.external.stores.postgresql import statements, table
@@ -212,6 +214,7 @@ FIGURES: dict[str, list[float]] = {
     "kv secret": [bodies.VALUE_BYTES_MAX, kv_records.VERSIONS_MAX, v2.CUSTOM_KEYS_MAX, v2.SEGMENT_BYTES_MAX],
     "imported kv secret": [kv_importing.VERSIONS_MAX],
     "`.env` file": [FILE_BYTES_MAX, dotenv.LINES_MAX, dotenv.SPACES_MAX],
+    "variable of `run`": [VARIABLE_BYTES_MAX + 1, MASKED_BYTES_MIN],
     "`kv export`, `kv import`": [DATA_BYTES_MAX, VERSION_NUMBER_MAX, inputs.TEXT_CHARACTERS_MAX, manifests.DEPTH_MAX],
     "search": [search.QUERY_CHARACTERS_MAX, search.WORDS_MAX, search.RESULTS_MAX, PAGE_BYTES_MAX],
     "search indexes": [INDEX_BYTES_MAX],

@@ -65,7 +65,7 @@ SUITES = {
     ),
     "vault": Step(
         "Vault's client, agent and proxy",
-        _suite("vault", "tests/e2e/processes/test_recovery.py tests/e2e/processes/test_restored_accounts.py"),
+        _suite("vault", "tests/e2e/processes/test_recovery.py tests/e2e/processes/test_restored_accounts.py tests/cli"),
         "default vault gpg gpg-agent gpgconf",
     ),
     "terraform": Step(
@@ -82,7 +82,9 @@ SUITES = {
     "import": Step(
         "imports from Vault and OpenBao, also with kills (SEED)",
         'IMPORT_SEED="${SEED:-$(date +%s)}" IMPORT_SOURCES="bao vault" '
-        + _pytest("", "--suite=import --timeout=300 --dist loadfile tests/e2e/importing", CORES),
+        + _pytest(
+            "", "--suite=import --timeout=300 --dist loadfile tests/e2e/importing tests/cli/test_kv_trees.py", CORES
+        ),
         f"default {_PROVIDERS} rabbitmq-server",
     ),
     "events": Step(
@@ -117,7 +119,8 @@ SUITES = {
     "systemd": Step("the service under systemd", "tests/e2e/deploy/systemd"),
     "setup": Step("the set-up tutorial on three machines", "tests/e2e/deploy/setup"),
     "package": Step(
-        "the release files, and the package in a clean Debian", _pytest("suite", "--suite=package tests/e2e/deploy", 0)
+        "the release files, the package in a clean Debian, and .env files in Compose",
+        _pytest("suite", "--suite=package tests/e2e/deploy tests/formats", 0),
     ),
 }
 

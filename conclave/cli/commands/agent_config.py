@@ -9,7 +9,10 @@ from typing import Final
 
 from conclave.cli.command import Call, command, doing
 from conclave.cli.flags import Flag, Kind
+from conclave.cli.settings import bulk_settings
 from conclave.client.errors import EXIT_OK, CommandError, ServerError, UsageError
+from conclave.client.settings import Settings
+from conclave.client.stored_token import TokenStore
 
 _HEAD: Final = """\
 auto_auth {{
@@ -28,8 +31,7 @@ template_config {{
 }}
 
 vault {{
-  address = {address}
-}}
+{vault}}}
 
 """
 _VARIABLE: Final = """\
@@ -59,11 +61,10 @@ def generate_config(call: Call) -> int:
 
     The field `user` of the secret `db` becomes the variable DB_USER. The file is agent.hcl by default. The program gets
     new values at once if the token may read sys/events/subscribe/* and subscribe to the secrets; otherwise within 5 minutes.
+    `conclave run` needs no file, and keeps the names of the fields.
 
         $ conclave agent generate-config -type=env-template -exec="./app serve" -path=secret/db
     """
-    from conclave.client.stored_token import TokenStore
-
     paths, program = call.flags.strings("path"), call.flags.text("exec")
     if call.flags.text("type") != "env-template":
         raise UsageError('Please specify -type="env-template"; there is no other type')
@@ -71,17 +72,16 @@ def generate_config(call: Call) -> int:
         words = shlex.split(program) or ["env"]
     except ValueError as error:
         raise UsageError(f"-exec: {error}") from error
-    text = _HEAD.format(
-        token_file=_quoted(str(TokenStore(call.environment, call.client.settings).file)),
-        address=_quoted(call.client.settings.address),
-    )
+    file, settings = call.argument(0) or "agent.hcl", bulk_settings(call.client.settings)
+    text = _HEAD.format(token_file=_quoted(str(_token_file(call, file))), vault=_vault_block(settings))
+    if settings.headers or settings.ca_cert_text:
+        call.warn("Warning: the file cannot hold headers or VAULT_CACERT_BYTES. Give them to the agent, too.")
     seen: dict[str, str] = {}
     with doing("Error reading the secrets"):
         for name, contents in (variable for path in paths for variable in _variables(call, path.strip("/ "))):
             if seen.setdefault(name, contents) != contents:
                 call.warn(f"Warning: several fields become the variable {name}. Rename them in the file.")
             text += _VARIABLE.format(name=_quoted(name), contents=_quoted(contents))
-    file = call.argument(0) or "agent.hcl"
     try:
         Path(file).write_text(text + _EXEC.format(command=_quoted(words)), encoding="utf-8")
     except OSError as error:
@@ -89,6 +89,34 @@ def generate_config(call: Call) -> int:
     call.out(f'Successfully generated "{file}" configuration file!')
     call.warn("Warning: the file logs in with 'token_file', which is not suitable for production.")
     return EXIT_OK
+
+
+def _token_file(call: Call, config_file: str) -> Path:
+    """Return where the agent will look for its token, and warn unless this command's token is there."""
+    store = TokenStore(call.environment, call.client.settings)
+    file = (store.file or Path(f"{config_file}.token")).absolute()
+    stored = store.read() if store.file else ""
+    if not stored or stored != call.client.settings.token:
+        problem = "That file has another token than this command" if stored else "It waits until that file has one"
+        remedy = "Store yours with `conclave login`" if store.file else "Put the output of `conclave print token` there"
+        call.warn(
+            f"Warning: the agent reads its token from {file}, not from VAULT_TOKEN or a token helper. {problem}. "
+            f"{remedy}, or use `conclave run`."
+        )
+    return file
+
+
+def _vault_block(settings: Settings) -> str:
+    """Return the lines with which the agent reaches the same server and namespace, from any directory."""
+    files = {name: getattr(settings, name) for name in ("ca_cert", "ca_path", "client_cert", "client_key")}
+    keys: dict[str, object] = {
+        "address": settings.address,
+        "namespace": settings.namespace.rstrip("/"),
+        **{name: str(Path(file).expanduser().absolute()) for name, file in files.items() if file},
+        "tls_server_name": settings.tls_server_name,
+        "tls_skip_verify": not settings.is_tls_checked,
+    }
+    return "".join(f"  {name} = {_quoted(value)}\n" for name, value in keys.items() if value)
 
 
 def _variables(call: Call, path: str) -> Iterator[tuple[str, str]]:
@@ -114,5 +142,5 @@ def _variables(call: Call, path: str) -> Iterator[tuple[str, str]]:
             yield name, "{{ with secret " + _quoted(full) + " }}{{ " + value + " }}{{ end }}"
 
 
-def _quoted(value: str | list[str]) -> str:
+def _quoted(value: object) -> str:
     return json.dumps(value, ensure_ascii=False)

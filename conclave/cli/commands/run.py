@@ -2,16 +2,18 @@
 
 import signal
 import sys
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from conclave.cli.command import ANY_NUMBER, Call, command
 from conclave.cli.flags import Flag, Kind
 from conclave.cli.run.program import ENDING_SIGNALS, become, handling
-from conclave.cli.run.sources import Sources, merged
 from conclave.cli.run.variables import inherited
 from conclave.cli.settings import bulk_settings
 from conclave.client.errors import UsageError
 from conclave.formats.durations import NANOSECONDS
+
+if TYPE_CHECKING:
+    from conclave.cli.run.sources import Sources
 
 WATCH_SECONDS: Final = 5.0
 WATCH_SECONDS_MIN: Final = 0.1
@@ -39,6 +41,8 @@ def run(call: Call) -> int:
         $ conclave run -path=secret/shop/web -- ./shop serve
         $ conclave run -watch -mask -path=secret/shop/web -path=database/creds/shop -- npm start
     """
+    from conclave.cli.run.sources import Sources
+
     paths, watch_seconds = call.flags.strings("path"), _watch_seconds(call)
     if not (paths and all(path.strip("/ ") for path in paths) and call.argument(0)):
         raise UsageError("Name a secret and a program, as in: conclave run -path=secret/app -- ./app")
@@ -58,7 +62,9 @@ def run(call: Call) -> int:
     return code if code >= 0 else 128 - code
 
 
-def _run_program(call: Call, sources: Sources, watch_seconds: float) -> int:
+def _run_program(call: Call, sources: "Sources", watch_seconds: float) -> int:
+    from conclave.cli.run.sources import merged
+
     environment = inherited(call.environment, call.client.settings, passes_token=call.flags.boolean("pass-token"))
     masks = call.flags.boolean("mask")
     if not (masks or watch_seconds or sources.lease_ids):

@@ -3,18 +3,16 @@
 import time
 from collections.abc import Callable, Iterable
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from conclave.agent.errors import is_final
 from conclave.agent.mounts import Mount
 from conclave.cli.command import doing
 from conclave.cli.kv_paths import nothing_at
 from conclave.cli.run.variables import variables_of
+from conclave.client.api import Client
 from conclave.client.errors import CommandError, Missing, Rejected, ServerError
 from conclave.client.responses import json_object
-
-if TYPE_CHECKING:
-    from conclave.client.api import Client
 
 REVOKE_SECONDS_MAX: Final = 10.0
 """Long enough for an election. A lease that is not revoked still expires."""
@@ -52,7 +50,7 @@ class Sources:
         lease_ids: those that are still to be revoked, also of secrets that were not usable.
     """
 
-    def __init__(self, client: "Client", allowed: list[str], warn: Callable[[str], None]) -> None:
+    def __init__(self, client: Client, allowed: list[str], warn: Callable[[str], None]) -> None:
         self.client = client
         self.warn = warn
         self.readings: list[Reading] = []
@@ -120,7 +118,7 @@ def merged(readings: Iterable[Reading]) -> dict[bytes, bytes]:
     return {name: value for each in readings for name, value in each.variables.items()}
 
 
-def _revoke(client: "Client", lease_id: str) -> CommandError | None:
+def _revoke(client: Client, lease_id: str) -> CommandError | None:
     """Try both forms of the request, because a policy may allow either. Return the failure."""
     failure = None
     for path in (f"sys/leases/revoke/{lease_id}", "sys/leases/revoke"):

@@ -20,6 +20,7 @@ from conclave.agent.threads import NEVER, Worker
 from conclave.agent.upstream import TlsContextCache, Upstream
 from conclave.cli.run.sources import Reading, Sources
 from conclave.client.errors import CommandError
+from conclave.client.http_proxy import proxy_for
 
 log = logging.getLogger(__name__)
 
@@ -32,7 +33,9 @@ HALT_SECONDS_MAX: Final = 5.0
 def upkeep(sources: Sources, watch_seconds: float) -> Iterator[None]:
     """Keep the sources alive within a block; with `watch_seconds`, also current."""
     logging.basicConfig(format="Warning: %(message)s: %(reason)s")
-    upstream = Upstream(TlsContextCache(sources.client.settings), keeps_alive=False)
+    settings = sources.client.settings
+    proxy = proxy_for(settings.address, dict(settings.proxy_variables))
+    upstream = Upstream(TlsContextCache(settings), keeps_alive=False, proxy=proxy)
     secrets = [_Secret(sources, position, upstream, watch_seconds) for position in range(len(sources.readings))]
     for worker in (_Token(upstream), *secrets):
         worker.start(stepped=lambda: None, failed=lambda: None)

@@ -8,7 +8,9 @@ import os
 from collections.abc import Collection, Mapping
 from typing import Any, Final
 
+from conclave.cli.settings import SERVER_VARIABLES
 from conclave.client.errors import CommandError
+from conclave.client.named_servers import SERVER_VARIABLE
 from conclave.client.settings import Settings
 from conclave.formats.documents import compact_json
 from conclave.formats.text import printable
@@ -93,16 +95,15 @@ def _effect(name: str) -> str:
 
 def inherited(environment: Mapping[str, str], settings: Settings, *, passes_token: bool) -> dict[bytes, bytes]:
     """Return the caller's variables without any that holds a token; or with the token, and the settings of its server."""
-    own = {prefix + name for prefix in _PREFIXES for name in ("TOKEN", "MFA")}
-    tokens = {settings.token, *(environment.get(f"{prefix}TOKEN", "").strip() for prefix in _PREFIXES)} - {""}
-    kept = {
-        name: value
-        for name, value in environment.items()
-        if name not in own and (passes_token or not any(_holds(name, value, token) for token in tokens))
-    }
-    if passes_token:
-        login = {prefix + name: value for prefix in _PREFIXES for name, value in _login(settings).items()}
-        kept = {name: value for name, value in (kept | login).items() if value or name not in login}
+    if passes_token:  # No inherited setting may send the token elsewhere.
+        dropped = {SERVER_VARIABLE, *(prefix + name for prefix in _PREFIXES for name in SERVER_VARIABLES)}
+        login = {prefix + name: value for prefix in _PREFIXES for name, value in _login(settings).items() if value}
+        added = {name: value for name, value in login.items() if name.startswith("VAULT_") or name in environment}
+    else:
+        tokens = {settings.token, *(environment.get(f"{prefix}TOKEN", "").strip() for prefix in _PREFIXES)} - {""}
+        dropped = {name for name, value in environment.items() for token in tokens if _holds(name, value, token)}
+        added = {}
+    kept = {name: value for name, value in environment.items() if name not in dropped} | added
     return {os.fsencode(name): os.fsencode(value) for name, value in kept.items()}
 
 
@@ -111,11 +112,10 @@ def _holds(name: str, value: str, token: str) -> bool:
 
 
 def _login(settings: Settings) -> dict[str, str]:
-    """The empty ones are removed, so that no inherited setting sends the token elsewhere."""
     return {
         "TOKEN": settings.token,
         "ADDR": settings.address,
-        "AGENT_ADDR": "",
+        "HEADERS": compact_json(dict(settings.headers)) if settings.headers else "",
         "NAMESPACE": settings.namespace.rstrip("/"),
         "CACERT": settings.ca_cert,
         "CACERT_BYTES": settings.ca_cert_text,

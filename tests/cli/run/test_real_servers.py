@@ -6,9 +6,11 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from hypothesis import example, given, settings
+from hypothesis import Phase, example, given, settings
 from hypothesis import strategies as st
 
+from conclave.client.api import Client
+from conclave.client.settings import Settings
 from tests.agent.stand import BAO, dev_server
 from tests.support.harness import conclave, environment, wait_until
 from tests.support.outside import outside_server
@@ -35,14 +37,15 @@ def real(request, tmp_path_factory):
         yield server
 
 
-@settings(max_examples=15, deadline=None)
+@settings(max_examples=15, deadline=None, phases=[Phase.explicit, Phase.generate])  # shrinking takes minutes
 @given(
     fields=st.dictionaries(KEYS, VALUES, min_size=8), mount=st.sampled_from(["secret", "old/kv"]), watches=st.booleans()
 )
 @example(fields={"data": {"a": 1}, "metadata": " $HOME'`\r\n\n", "é-1": ""}, mount="old/kv", watches=False)
 def test_any_value_arrives_unchanged(real, fields, mount, watches):
-    real.upstream.call("PUT", "secret/data/a%3F%23 b", "root", {"data": fields})
-    real.upstream.call("PUT", "old/kv/a%3F%23 b", "root", fields)
+    client = Client(Settings(real.address, "root"))
+    client.write("secret/data/a?# b", {"data": fields})
+    client.write("old/kv/a?# b", fields)
     flags = [f"-path={mount}/a?# b", f"-watch={watches}", f"-allow={','.join(fields)}"]
 
     printed = subprocess.check_output(conclave("run", *flags, "/usr/bin/env", "-0"), env=real.environment).decode()

@@ -4,6 +4,8 @@ import pytest
 
 from tests.support.harness import wait_until
 
+pytestmark = pytest.mark.slow
+
 WATCH = "-watch -interval=100ms"
 APP = "echo started $PASSWORD$username; read line; exit 7"
 
@@ -96,7 +98,6 @@ def test_a_signal_during_a_restart_ends_the_command(runs):
     assert (process.returncode, runs.output.count("started")) == (143, 1)
 
 
-@pytest.mark.slow
 def test_a_program_that_ignores_the_restart_is_killed(runs):
     runs.start(f"{WATCH} -path=secret/app", f"trap '' TERM; {APP}")
     runs.wait_for("started")

@@ -48,7 +48,10 @@ def test_no_inherited_variable_holds_a_token():
 
 
 def test_a_passed_token_comes_with_its_own_server_only():
-    given = dict.fromkeys(("BAO_ADDR", "VAULT_AGENT_ADDR", "VAULT_NAMESPACE", "VAULT_SKIP_VERIFY"), "other")
+    given = dict.fromkeys(
+        ("BAO_ADDR", "BAO_TOKEN", "CONCLAVE_SERVER", "VAULT_AGENT_ADDR", "VAULT_NAMESPACE", "VAULT_SKIP_VERIFY"),
+        "other",
+    )
 
     passed = inherited(given, Settings("https://own", "t"), passes_token=True)
 

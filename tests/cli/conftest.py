@@ -38,9 +38,10 @@ class Shell:
         for name in names:
             self._monkeypatch.delenv(name, raising=False)
 
-    def __call__(self, *words: str, stdin: str = "") -> Run:
+    def __call__(self, *words: str, stdin: str = "", is_terminal: bool = False) -> Run:
         out, err = StringIO(), StringIO()
         self._monkeypatch.setattr("sys.stdin", StringIO(stdin))
+        self._monkeypatch.setattr("sys.stdin.isatty", lambda: is_terminal)
         self._monkeypatch.setattr("sys.stdout", out)
         self._monkeypatch.setattr("sys.stderr", err)
         code = main(words)

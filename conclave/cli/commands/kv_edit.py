@@ -21,7 +21,7 @@ from typing import Any, Final, NamedTuple, NoReturn
 
 from conclave.cli.command import OUTPUT_FLAGS, Call, command, doing
 from conclave.cli.commands.kv import show_version
-from conclave.cli.kv_paths import MOUNT, KvPath, kv_path
+from conclave.cli.kv_paths import MOUNT, KvPath, kv_folder
 from conclave.cli.settings import bulk_settings
 from conclave.client.connection import RESPONSE_BYTES_MAX
 from conclave.client.errors import EXIT_OK, CommandError, Missing, Rejected, ServerError, UsageError
@@ -55,9 +55,9 @@ def edit(call: Call) -> int:
         $ EDITOR="code --wait" conclave kv edit secret/app
     """
     bulk_settings(call.client.settings)
-    editor, place = _editor(call), kv_path(call)
-    if not place.key or call.argument(0).endswith("/") or place.engine_type not in ("kv", "generic", "cubbyhole"):
-        raise UsageError("kv edit needs the path of one secret in a key/value engine")
+    editor, place = _editor(call), KvPath(*kv_folder(call))
+    if not place.key or call.argument(0).endswith("/"):
+        raise UsageError("kv edit needs the path of one secret, not of a folder")
     base = _read(call, place)
     if not base.data:
         call.warn(f"{place.api_path()} has no current value; the editor starts with an empty secret.")

@@ -42,3 +42,17 @@ def test_a_proxy_can_name_the_host_that_the_browser_uses(admin):
     admin.submit("sys/login", "logout")
 
     assert not is_signed_in(admin)
+
+
+@pytest.mark.parametrize(
+    ("site_header", "origin", "is_learnt"),
+    [
+        ("same-origin", "https://vault.test", True),
+        ("cross-site", "https://vault.test", False),
+        ("same-origin", "null", False),
+    ],
+)
+def test_only_a_checked_origin_is_remembered(admin, site_header, origin, is_learnt):
+    response = admin.post("sys/login", headers={"sec-fetch-site": site_header, "origin": origin})
+
+    assert ("conclave-origin" in response.headers.get("set-cookie", "")) == is_learnt

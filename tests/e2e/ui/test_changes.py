@@ -4,6 +4,8 @@ import pytest
 from playwright.sync_api import expect
 
 from tests.e2e.ui.browser import faults_of, sign_in
+from tests.support.harness import wait_until
+from tests.support.logins import new_namespace
 from tests.support.ui_kv import Stored
 
 pytestmark = pytest.mark.ui
@@ -124,3 +126,42 @@ def test_the_result_of_an_action_outlasts_an_update(site, new_page):
 
     expect(page.get_by_text("Version 3, written")).to_be_visible()
     expect(page.locator("#notice")).to_be_visible()
+
+
+def windows_at(page, addresses):
+    page.goto("about:blank")
+    page.context.add_init_script(RECORD_STREAMS)
+    windows = [page.context.new_page() for _ in addresses]
+    for window, address in zip(windows, addresses, strict=True):
+        follow(window, address)
+    return windows
+
+
+def stream_count(windows):
+    return sum(each.evaluate("streams.filter(each => each.readyState !== each.CLOSED).length") for each in windows)
+
+
+def test_seven_windows_share_one_stream_which_outlasts_its_window(site, page):
+    secrets = [Stored(site, "secret", site.name("db(é")).put({"a": "old-value"}) for _ in range(7)]
+    windows = windows_at(page, [f"{site.address}/ui/{each.path}" for each in secrets])
+    wait_until(lambda: stream_count(windows) == 1, "one stream is left")
+    windows[1].get_by_role("button", name="Reveal a", exact=True).click()
+    expect(windows[1].get_by_text("old-value")).to_be_visible()
+
+    secrets[-1].put({"a": "2"})
+    expect(windows[-1].get_by_text("Version 2, written")).to_be_visible()
+    expect(windows[1].locator("#outdated")).to_have_count(0)
+    windows[0].close()
+    secrets[-1].put({"a": "3"})
+
+    expect(windows[-1].get_by_text("Version 3, written")).to_be_visible()
+
+
+def test_windows_in_many_namespaces_leave_connections_free_and_stay_current(site, page):
+    namespaces = [new_namespace(site) for _ in range(4)]
+    windows = windows_at(page, [f"{site.address}/ui/sys/policies/acl?namespace={each}" for each in namespaces])
+    wait_until(lambda: stream_count(windows) == 3, "three streams are left")
+
+    for namespace, window in zip(namespaces, windows, strict=True):
+        site.write(f"{namespace}/sys/policies/acl/fresh", policy="# no rules")
+        expect(link(window, "fresh")).to_be_visible()

@@ -1,0 +1,159 @@
+"""`kv edit`, on a node in memory and on the real Vault and OpenBao."""
+
+import json
+import shlex
+from pathlib import Path
+
+import pytest
+from hypothesis import HealthCheck, given, settings
+from hypothesis import strategies as st
+
+from conclave.cli.commands import kv_edit
+from conclave.formats.documents import Literal, compact_json
+from tests.cli.test_kv_trees import kv
+
+__all__ = ["kv"]
+
+
+@pytest.fixture
+def drafts(tmp_path):
+    (tmp_path / "my drafts").mkdir()
+    return tmp_path / "my drafts"
+
+
+@pytest.fixture
+def script(kv, shell, drafts):
+    """Edit with a shell script, whose file is $1."""
+    shell.set(BAO_ADDR=kv.client.settings.address, BAO_TOKEN=kv.client.settings.token, TMPDIR=str(drafts))
+
+    def run(path, text, *flags, answers=None):
+        shell.set(EDITOR=shlex.join(["sh", "-c", text, "editor"]))
+        return shell("kv", "edit", *flags, path, stdin=answers or "", is_terminal=answers is not None)
+
+    return run
+
+
+@pytest.fixture
+def edit(script, monkeypatch):
+    """Edit with functions from the old text to the new one, one for each start of the editor."""
+
+    def run(path, *changes, answers=None, encoding="utf-8"):
+        def editor(_call, words):
+            file = Path(words[-1])
+            file.write_text(left.pop(0)(file.read_text("utf-8")), encoding)
+
+        left = list(changes)
+        monkeypatch.setattr(kv_edit, "_run_editor", editor)
+        return script(path, "", answers=answers)
+
+    return run
+
+
+def stored(kv, data, mount="two"):
+    (path,) = kv.new(mount)
+    kv.put(path, data)
+    return path
+
+
+def kept(drafts):
+    return [file.read_text() for file in drafts.glob("*/*")]
+
+
+def test_the_file_is_private_and_removed_with_the_editor_s_backup(kv, script, drafts, tmp_path):
+    path = stored(kv, {"k": "a&b"})
+    text = 'ls -ld "${1%/*}" "$1" > ~/modes; sed -i.bak "s/a&b/c/" "$1"'
+
+    run = script(path[4:], text, "-mount=two", "-field=version")
+
+    assert (run, kv.get(path), list(drafts.iterdir())) == ((0, "2", ""), {"k": "c"}, [])
+    assert [line[:10] for line in (tmp_path / "modes").read_text().splitlines()] == ["drwx------", "-rw-------"]
+
+
+@pytest.mark.slow
+@settings(suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
+@given(
+    data=st.data(), mount=st.sampled_from(["one", "two"]), encoding=st.sampled_from(["utf-8", "utf-8-sig", "utf-16"])
+)
+def test_any_value_arrives_unchanged(kv, edit, data, mount, encoding):
+    numbers = st.integers(-(10**30), 10**30) | st.sampled_from(["1.50", "1e400", "1E-2"]).map(Literal)
+    texts = st.text() | st.sampled_from(["\\u0026<&", ",}", '",]', "\r\n", "\ufeff\u2028", "\\\x7f\U000e0001"])
+    leaves = st.none() | st.booleans() | texts | (numbers if kv.product == "conclave" else st.integers(0, 9))
+    values = st.recursive(leaves, lambda inner: st.lists(inner) | st.dictionaries(texts, inner), max_leaves=4)
+    old, typed = data.draw(st.dictionaries(texts, values, min_size=1, max_size=4)), data.draw(values)
+    path, key = stored(kv, old, mount), "+" + "".join(old)
+    start = compact_json({key: typed})[:-1]
+
+    run = edit(path, lambda text: f"{start},{text[1:]}".replace("\n", "\r\n"), encoding=encoding)
+
+    assert (run.code, compact_json(kv.get(path))) == (0, compact_json(old | {key: typed}))
+
+
+@pytest.mark.parametrize(
+    ("text", "code"),
+    [("true", 0), (': > "$1"', 0), ('echo >> "$1"', 0), ("kill -INT $PPID", 0), ("false", 1), ('rm "$1"', 1)],
+)
+def test_without_a_change_nothing_is_written_or_kept(kv, script, drafts, text, code):
+    path = stored(kv, {"k": 1})
+
+    assert (script(path, text).code, kv.values(path), list(drafts.iterdir())) == (code, [{"k": 1}], [])
+
+
+def test_a_closed_terminal_ends_the_editor_and_removes_the_file(kv, script, drafts):
+    with pytest.raises(SystemExit, match="129"):
+        script(stored(kv, {"k": 1}), "kill -HUP $PPID; exec sleep 60")
+
+    assert list(drafts.iterdir()) == []
+
+
+def test_a_missing_or_deleted_secret_starts_empty(kv, edit):
+    paths = [stored(kv, {"old": 1}), *kv.new("one", "two")]
+    kv.write("delete", paths[0], versions=[1])
+
+    for path in paths:
+        assert (edit(path, lambda text: text.replace("{}", '{"k": 1,}')).code, kv.get(path)) == (0, {"k": 1})
+
+
+@pytest.mark.parametrize(
+    "text", ['{"k": "hunter2"', '["hunter2"]', '{"k": "hunter2", "k": 2}', '{"k": NaN}', "hunter2\0"]
+)
+def test_invalid_text_is_kept_and_not_shown(kv, edit, drafts, text):
+    path = stored(kv, {"k": 1})
+
+    run = edit(path, lambda _: text)
+
+    assert (run.code, kept(drafts), kv.get(path)) == (1, [text], {"k": 1})
+    assert (str(drafts) in run.err, "hunter2" in run.err) == (True, False)
+
+
+def test_a_person_corrects_the_same_text(kv, edit, drafts):
+    path = stored(kv, {"k": 1})
+
+    run = edit(path, lambda _: '{"k": true', lambda text: text + "}", answers="\n")
+
+    assert (run.code, compact_json(kv.get(path)), kept(drafts)) == (0, '{"k":true}', [])
+
+
+@pytest.mark.parametrize(("end", "code"), [("true", 2), ("false", 1)])
+def test_a_denied_write_or_a_failed_editor_keeps_the_text(kv, shell, script, drafts, end, code):
+    shell.set(BAO_TOKEN=kv.token({"two/data/*": "read"}))
+
+    run = script(stored(kv, {"k": 1}), f"""echo '{{"k": 2}}' > "$1"; {end}""")
+
+    assert (run.code, kept(drafts)) == (code, ['{"k": 2}\n'])
+
+
+@pytest.mark.parametrize("mount", ["one", "two"])
+@pytest.mark.parametrize("answers", [None, "", "y\n\n", "y\ny\n"])
+def test_another_writer_s_change_is_merged_only_with_consent(kv, edit, drafts, mount, answers):
+    path = stored(kv, {"mine": 0, "theirs": 0, "both": 0, "gone": None}, mount)
+    theirs, mine = {"mine": 0, "theirs": 2, "both": 2}, json.dumps({"theirs": 0, "both": 1, "gone": None})
+
+    run = edit(path, lambda _: (kv.put(path, theirs), mine)[1], str, answers=answers)
+
+    expected = (0, {"theirs": 2, "both": 1}, []) if answers == "y\ny\n" else (2, theirs, [mine])
+    assert (run.code, kv.get(path), kept(drafts)) == expected
+
+
+@pytest.mark.parametrize("path", ["two", "two/a/", "sys/mounts"])
+def test_only_a_secret_can_be_edited(script, path):
+    assert script(path, "true").code == 1

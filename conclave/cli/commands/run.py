@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Final
 
 from conclave.cli.command import ANY_NUMBER, Call, command
 from conclave.cli.flags import Flag, Kind
-from conclave.cli.run.program import ENDING_SIGNALS, become, handling
+from conclave.cli.run.program import ENDING_SIGNALS, become, handling, original
 from conclave.cli.run.variables import inherited
 from conclave.cli.settings import bulk_settings
 from conclave.client.errors import UsageError
@@ -65,7 +65,9 @@ def run(call: Call) -> int:
 def _run_program(call: Call, sources: "Sources", watch_seconds: float) -> int:
     from conclave.cli.run.sources import merged
 
-    environment = inherited(call.environment, call.client.settings, passes_token=call.flags.boolean("pass-token"))
+    environment = inherited(
+        original(call.environment), call.client.settings, passes_token=call.flags.boolean("pass-token")
+    )
     masks = call.flags.boolean("mask")
     if not (masks or watch_seconds or sources.lease_ids):
         become(call.arguments, environment | merged(sources.readings))

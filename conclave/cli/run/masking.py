@@ -3,8 +3,9 @@
 import json
 from collections.abc import Collection, Iterator
 from typing import Any, Final
-from urllib.parse import quote
+from urllib.parse import quote, quote_plus
 
+from conclave.cli.run.variables import text_of
 from conclave.formats.documents import compact_json
 
 MASK: Final = b"*****"
@@ -18,11 +19,14 @@ def patterns_of(value: Any) -> set[bytes]:
 
 
 def _forms(value: Any) -> Iterator[str]:
-    if isinstance(value, str):
-        yield from (value, json.dumps(value)[1:-1], compact_json(value)[1:-1], quote(value, safe=""))
-        yield from (line.strip() for line in value.splitlines())
+    if value is None or isinstance(value, bool):  # as for short values
         return
-    yield compact_json(value)
+    text = text_of(value)
+    yield from (text, quote(text), quote(text, safe=""), quote_plus(text))
+    yield from (
+        each[1:-1] for each in (json.dumps(text), json.dumps(text, ensure_ascii=False), compact_json(text), repr(text))
+    )
+    yield from (line.strip() for line in text.splitlines())
     for inner in value.values() if isinstance(value, dict) else value if isinstance(value, list) else ():
         yield from _forms(inner)
 

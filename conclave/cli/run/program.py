@@ -10,8 +10,9 @@ import subprocess
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
+from functools import partial
 from pathlib import Path
-from typing import Final, NoReturn
+from typing import Any, Final
 
 from conclave.client.errors import EXIT_UNKNOWN_COMMAND, CommandError
 from conclave.formats.text import printable
@@ -23,7 +24,15 @@ ENDING_SIGNALS: Final = (signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SI
 _WITNESS: Final = "trap 'exit 1' INT QUIT; read line || kill -s KILL $0"
 
 
-def become(command: Sequence[str], environment: Mapping[bytes, bytes]) -> NoReturn:
+def original(environment: Mapping[str, str]) -> Mapping[str, str]:
+    """Return this process's environment without the LC_CTYPE that Python adds in the C locale (PEP 538)."""
+    with suppress(OSError):
+        if b"\0LC_CTYPE=" not in b"\0" + Path("/proc/self/environ").read_bytes():
+            return {name: value for name, value in environment.items() if name != "LC_CTYPE"}
+    return environment
+
+
+def become(command: Sequence[str], environment: Mapping[bytes, bytes]) -> None:
     """Replace this process with the program.
 
     Raises:
@@ -31,8 +40,7 @@ def become(command: Sequence[str], environment: Mapping[bytes, bytes]) -> NoRetu
     """
     for number in (signal.SIGPIPE, signal.SIGXFSZ):  # Python ignores these, and the program would inherit that.
         signal.signal(number, lambda *_: None)
-    with _starting(command):
-        os.execvpe(command[0], list(command), environment)  # noqa: S606  (the user's own command)
+    _started(lambda words: os.execvpe(words[0], words, environment), command)  # noqa: S606  (the user's own command)
 
 
 class Program:
@@ -50,10 +58,10 @@ class Program:
     """
 
     def __init__(self, command: Sequence[str], environment: Mapping[bytes, bytes], outputs: Mapping[int, int]) -> None:
-        with _starting(command):
-            self._process = subprocess.Popen(  # noqa: S603  (the user's own command)
-                command, env=environment, stdout=outputs.get(1), stderr=outputs.get(2), close_fds=False
-            )
+        start = partial(
+            subprocess.Popen, env=environment, stdout=outputs.get(1), stderr=outputs.get(2), close_fds=False
+        )
+        self._process: subprocess.Popen[Any] = _started(start, command)
         self._witness: subprocess.Popen[bytes] | None = None
         self._start_witness()
 
@@ -123,11 +131,12 @@ def handling(numbers: Iterable[int], handler: Callable[[int], object]) -> Iterat
             signal.signal(number, old)
 
 
-@contextmanager
-def _starting(command: Sequence[str]) -> Iterator[None]:
+def _started(start: Callable[[list[str]], Any], command: Sequence[str]) -> Any:
     try:
-        yield
+        return start(list(command))
     except OSError as error:
+        if error.errno == errno.ENOEXEC:  # A shell runs a script without "#!" itself.
+            return start(["/bin/sh", "-c", 'exec "$0" "$@"', *command])
         reason = "the secrets are too large for an environment" if error.errno == errno.E2BIG else error.strerror
         failure = CommandError(printable(f"Error starting {command[0]}: {reason}"))
         failure.exit_code = EXIT_UNKNOWN_COMMAND if error.errno == errno.ENOENT else EXIT_NOT_EXECUTABLE

@@ -38,6 +38,11 @@ class Reading(NamedTuple):
     def lease_id(self) -> str:
         return str(self.response.get("lease_id") or "")
 
+    @property
+    def is_stored(self) -> bool:
+        """Whether a client has written it, as opposed to an engine."""
+        return self.mount.is_kv or self.mount.path == "cubbyhole/"
+
 
 class Sources:
     """The secrets of one command.
@@ -89,7 +94,7 @@ class Sources:
         except Missing as error:
             if json_object(error.body).get("data"):
                 raise ServerError(f"{nothing_at(path)}: its newest version is deleted") from None
-            error.args = error.args if error.messages else nothing_at(path).args
+            error.args = error.args if error.messages else (f"{nothing_at(path)}: it is missing, or is a folder",)
             raise
         if response.get("lease_id"):
             self.lease_ids.add(response["lease_id"])

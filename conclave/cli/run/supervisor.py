@@ -117,5 +117,5 @@ class Supervisor:
 def _compared(readings: list[Reading]) -> dict[bytes, bytes]:
     """Return the variables without the `ttl` of static credentials, which counts down to their next rotation."""
     return {
-        name: value for each in readings for name, value in each.variables.items() if each.mount.is_kv or name != b"ttl"
+        name: value for each in readings for name, value in each.variables.items() if name != b"ttl" or each.is_stored
     }

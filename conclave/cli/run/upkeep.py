@@ -105,7 +105,7 @@ class _Secret(Worker):
             return NEVER
         if self._lease:
             return 0  # as soon as it cannot be renewed
-        if reading.mount.subject(reading.path) or reading.mount.path == "cubbyhole/":
+        if reading.is_stored or reading.mount.subject(reading.path):  # also static credentials
             return self._watch_seconds
         # Other paths may create a new value with each read.
         return current_seconds(reading.response, TemplateConfig(), reading.read_at, is_static=False)

@@ -5,6 +5,7 @@ loaders, shells, interpreters and clients obey are rejected. No such list is com
 """
 
 import os
+import re
 from collections.abc import Collection, Mapping
 from typing import Any, Final
 
@@ -34,7 +35,9 @@ _DANGEROUS: Final = {
         NODE_REPL_EXTERNAL_MODULE BUN_OPTIONS npm_config_* PERL5* PERLLIB RUBYOPT RUBYLIB RUBYPATH GEM_HOME GEM_PATH
         BUNDLE_GEMFILE CLASSPATH JAVA_HOME JAVA_OPTS JAVA_TOOL_OPTIONS *_JAVA_OPTIONS MAVEN_OPTS GRADLE_OPTS PHPRC
         PHP_INI_SCAN_DIR LUA_* TCLLIBPATH R_PROFILE* ERL_FLAGS ERL_AFLAGS ERL_ZFLAGS ERL_LIBS DOTNET_STARTUP_HOOKS
-        DOTNET_ADDITIONAL_DEPS DOTNET_ROOT CORECLR_* GOFLAGS GOPROXY GOROOT RUSTC* RUSTFLAGS CC CXX MAKEFLAGS MAKEFILES""",
+        DOTNET_ADDITIONAL_DEPS DOTNET_ROOT CORECLR_* GOFLAGS GOPROXY GOROOT RUSTC* RUSTFLAGS CC CXX MAKEFLAGS MAKEFILES
+        NODE_COMPILE_CACHE YARN_RC_FILENAME YARN_YARN_PATH YARN_*REGISTRY YARN_NPM_REGISTRY_SERVER UV_*INDEX UV_*INDEX_URL
+        CARGO_HOME CARGO_*RUNNER GOENV GOTOOLCHAIN TF_CLI_* ANSIBLE_CONFIG""",
     "names a command that other programs run": """
         EDITOR VISUAL PAGER MANPAGER BROWSER LESSOPEN LESSCLOSE VIMINIT EXINIT RSYNC_RSH TAR_OPTIONS
         *_ASKPASS GIT_*EDITOR KUBE_EDITOR SUDO_EDITOR AWS_PAGER GIT_PAGER PSQL_PAGER SYSTEMD_PAGER""",
@@ -43,7 +46,7 @@ _DANGEROUS: Final = {
         GIT_PROXY_COMMAND GIT_TEMPLATE_DIR GIT_ALLOW_PROTOCOL""",
     "redirects connections": """
         http_proxy https_proxy ftp_proxy grpc_proxy all_proxy no_proxy HOSTALIASES LOCALDOMAIN RES_OPTIONS RESOLV_HOST_CONF
-        DOCKER_HOST SSH_AUTH_SOCK""",
+        AWS_ENDPOINT_URL* DOCKER_HOST SSH_AUTH_SOCK""",
     "changes the security of TLS": """
         SSL_CERT_FILE SSL_CERT_DIR SSLKEYLOGFILE REQUESTS_CA_BUNDLE CURL_CA_BUNDLE AWS_CA_BUNDLE GIT_SSL_* NODE_EXTRA_CA_CERTS
         NODE_TLS_REJECT_UNAUTHORIZED PYTHONHTTPSVERIFY GRPC_DEFAULT_SSL_ROOTS_FILE_PATH""",
@@ -60,7 +63,7 @@ def variables_of(path: str, fields: Mapping[str, Any], allowed: Collection[str])
     Raises:
         CommandError: it names all keys that are dangerous, or that an environment cannot hold.
     """
-    texts = {key: value if isinstance(value, str) else compact_json(value) for key, value in fields.items()}
+    texts = {key: text_of(value) for key, value in fields.items()}
     problems = [
         printable(f'The key "{key}" of {path} {problem}')
         for key, text in texts.items()
@@ -69,6 +72,15 @@ def variables_of(path: str, fields: Mapping[str, Any], allowed: Collection[str])
     if problems:
         raise CommandError("\n".join(problems))
     return {key.encode(): text.encode() for key, text in texts.items()}
+
+
+def text_of(value: Any) -> str:
+    """Return text as it is, and anything else as JSON without Go's escapes for HTML."""
+    if isinstance(value, str):
+        return value
+    return re.sub(
+        r"\\u00(26|3c|3e)|\\.", lambda found: chr(int(found[1], 16)) if found[1] else found[0], compact_json(value)
+    )
 
 
 def _problem(key: str, text: str, allowed: Collection[str]) -> str:

@@ -36,6 +36,7 @@ def test_streams_descriptors_and_the_exit_code_pass_through_but_no_token(runs, f
     assert (process.communicate(b"\xff\r\n", 60)[0], runs.output, process.returncode) == (b"\xff\r\n", "y\n", 42)
     assert "VAULT_ADDR" in (variables := (runs.directory / "extra").read_text())
     assert TOKEN not in variables
+    assert "LC_CTYPE" not in variables
     assert {each.name for each in runs.directory.iterdir()} == {"extra", "output"}
 
 
@@ -45,6 +46,16 @@ def test_the_token_and_dangerous_names_are_passed_on_request(runs):
     runs.start(f"{PLAIN} -pass-token -allow=EDITOR,PAGER", "echo $VAULT_TOKEN $EDITOR $PAGER").wait(60)
 
     assert runs.output == f"{TOKEN} vi less\n"
+
+
+@pytest.mark.parametrize("flag", [PLAIN, LEASED])
+def test_a_script_without_an_interpreter_runs_and_keeps_its_flags(runs, flag):
+    (runs.directory / "app").write_text('echo "$@"')
+    (runs.directory / "app").chmod(0o700)
+
+    runs.spawn(conclave("run", flag, "./app", "-h", "-format=a  b")).wait(60)
+
+    assert runs.output == "-h -format=a  b\n"
 
 
 @pytest.mark.parametrize(("name", "code"), [("./missing", 127), ("./output", 126)])

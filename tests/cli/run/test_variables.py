@@ -11,11 +11,11 @@ DANGEROUS = """PATH LD_PRELOAD LD_AUDIT DYLD_INSERT_LIBRARIES BASH_ENV BASH_FUNC
 
 
 def test_other_types_become_json_with_all_digits():
-    fields = parse_json('{"n": 12345678901234567890123, "f": 1.50, "o": {"a": [true, null, "é"]}, "none": null}')
+    fields = parse_json('{"n": 12345678901234567890123, "f": 1.50, "o": {"a": [true, null, "é&"]}, "none": null}')
 
     values = [each.decode() for each in variables_of("p", fields, []).values()]
 
-    assert values == ["12345678901234567890123", "1.50", '{"a":[true,null,"é"]}', "null"]
+    assert values == ["12345678901234567890123", "1.50", '{"a":[true,null,"é&"]}', "null"]
 
 
 @pytest.mark.parametrize("name", DANGEROUS.split())

@@ -15,10 +15,10 @@ from urllib.parse import quote
 from conclave import __version__
 from conclave.agent.errors import SECONDARY, AgentError
 from conclave.client.connection import HttpRequest, Reply, Transport, base_url
-from conclave.client.errors import NoResponse, Rejected, ServerError
+from conclave.client.errors import NEEDS_APPROVAL, NoResponse, Rejected, ServerError
 from conclave.client.events import EVENT_STREAM
-from conclave.client.responses import json_object
-from conclave.client.settings import Settings
+from conclave.client.responses import held_request, json_object
+from conclave.client.settings import NO_APPROVAL, Settings
 from conclave.client.tls import tls_context
 from conclave.formats.redaction import redacted
 
@@ -96,7 +96,7 @@ class Upstream:
         """Call the API and return its response; `path` may have a query.
 
         Raises:
-            Rejected: the response has an error status.
+            Rejected: the response has an error status, or the request needs an approval.
             CommandError: there is no valid response.
         """
         headers = {
@@ -108,6 +108,8 @@ class Upstream:
         reply = self.send(Request(method, target, self.headers_for(token, headers), data), timeout_seconds)
         if reply.status >= 300:
             raise rejection_of(reply, method, path)
+        if held_request(path, reply.body, wants_wrapping=bool(wrap_seconds)):  # OpenBao ignores NO_APPROVAL.
+            raise Rejected(redacted(f"{method} {path}: {NEEDS_APPROVAL}"), 403, [NEEDS_APPROVAL])
         response = json_object(reply.body)
         if reply.body.strip() and not response:
             raise AgentError(f"{method} {path}: the response is not a JSON object")
@@ -121,6 +123,7 @@ class Upstream:
             "x-vault-token": token,
             "x-vault-namespace": self.settings.namespace,
             "x-vault-mfa": ",".join(self.settings.mfa),
+            NO_APPROVAL[0].lower(): NO_APPROVAL[1],
             **more,
         }
         return {name: value for name, value in headers.items() if value}

@@ -9,10 +9,11 @@ import os
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple, TextIO
 
 from conclave.cli.flags import Flag, Kind, Values, parse_flags
-from conclave.client.errors import EXIT_LOCAL, CommandError, ServerError, UsageError
+from conclave.client.errors import EXIT_LOCAL, NEEDS_APPROVAL, CommandError, Held, Rejected, ServerError, UsageError
 
 if TYPE_CHECKING:
     from conclave.client.api import Client
@@ -44,6 +45,7 @@ HTTP_FLAGS: Final = (
     Flag("tls-server-name", "Server name to expect in the certificate.", variable="TLS_SERVER_NAME"),
     Flag("tls-skip-verify", "Do not check the server's certificate.", Kind.BOOLEAN, variable="SKIP_VERIFY"),
     Flag("unlock-key", "Unlock key of a namespace with a locked API."),
+    Flag("wait-for-approval", "If a request needs an approval, wait for it and go on.", Kind.BOOLEAN),
     Flag("wrap-ttl", "Wrap the response in a token with this lifetime.", Kind.DURATION, variable="WRAP_TTL"),
 )
 FORMAT: Final = Flag("format", "table, json or yaml; for `read` also raw.", default="table", variable="FORMAT")
@@ -134,9 +136,13 @@ class Call:
             from conclave.cli.settings import client_settings
             from conclave.client.api import Client
 
-            self._client = Client(
-                client_settings(self.flags, self.environment, self.warn, needs_token=self.needs_token)
-            )
+            wait = None
+            if self.flags.boolean("wait-for-approval"):
+                from conclave.client.approvals import wait_for_result
+
+                wait = partial(wait_for_result, self.warn)
+            settings = client_settings(self.flags, self.environment, self.warn, needs_token=self.needs_token)
+            self._client = Client(settings, wait=wait)
         return self._client
 
     @property
@@ -224,7 +230,16 @@ def run(declared: Command, words: Sequence[str], environment: Mapping[str, str] 
         late = " ".join(parsed.overlooked)
         call.warn(f"Flags must precede the arguments. These are treated as arguments: [{late}]")
     check_count(declared.arguments, len(parsed.arguments))
-    return declared.run(call)
+    try:
+        return declared.run(call)
+    except Held as held:
+        from conclave.cli.commands.approvals import show_held
+
+        return show_held(call, declared, held)
+    except Rejected as error:
+        if error.cause.endswith(NEEDS_APPROVAL) and not call.flags.boolean("wait-for-approval"):
+            error.args = (f"{error}\nAdd -wait-for-approval to ask for one.",)
+        raise
 
 
 def check_count(bounds: tuple[int, int], count: int) -> None:

@@ -13,6 +13,7 @@ COMMON: Final = ("read", "write", "delete", "list", "login", "run", "server", "s
 """The commands that help lists first."""
 
 GROUPS: Final = {
+    "approval": "List, approve and deny requests that need approvals",
     "audit": "Manage audit devices, and verify their logs",
     "auth": "Manage auth methods",
     "events": "Follow the changes in the vault",
@@ -42,6 +43,11 @@ GROUPS: Final = {
 REGISTRY: Final = {
     "agent": _AT + "agent:agent",
     "agent generate-config": _AT + "agent_config:generate_config",
+    "approval approve": _AT + "approvals:approve",
+    "approval deny": _AT + "approvals:deny",
+    "approval list": _AT + "approvals:list_requests",
+    "approval read": _AT + "approvals:read",
+    "approval withdraw": _AT + "approvals:withdraw",
     "audit disable": _AT + "audit:disable",
     "audit enable": _AT + "audit:enable",
     "audit list": _AT + "audit:list_devices",

@@ -15,10 +15,10 @@ from urllib.parse import quote, urlencode
 
 from conclave.client.connection import COPY_BYTES, Exchange, HttpRequest, Reply, Transport, base_url
 from conclave.client.dry_run import curl_command, policy_for
-from conclave.client.errors import CommandError, Missing, OutputOnly, Rejected, ServerError
+from conclave.client.errors import NEEDS_APPROVAL, CommandError, Held, Missing, OutputOnly, Rejected, ServerError
 from conclave.client.http_proxy import proxy_for
-from conclave.client.responses import HttpReply, Secret, json_object, rejection, secret_of
-from conclave.client.settings import Settings
+from conclave.client.responses import HttpReply, Secret, held_request, json_object, rejection, secret_of
+from conclave.client.settings import NO_APPROVAL, Settings
 from conclave.client.tls import tls_context
 from conclave.formats.documents import compact_json
 from conclave.formats.text import printable
@@ -33,20 +33,37 @@ _PASSWORD: Final = re.compile(r"^(\w+://[^/@:]*):[^/@]*@")
 
 
 class Client:
-    """Sends requests to one server. With `keeps_alive`, it reuses its connections until `close`."""
+    """Sends requests to one server. With `keeps_alive`, it reuses its connections until `close`.
+
+    `wait` gets a request that is held for approval, and returns its final response.
+    """
 
     def __init__(
-        self, settings: Settings, *, pause: Callable[[float], None] = time.sleep, keeps_alive: bool = False
+        self,
+        settings: Settings,
+        *,
+        pause: Callable[[float], None] = time.sleep,
+        keeps_alive: bool = False,
+        wait: Callable[[Settings, Held], HttpReply] | None = None,
     ) -> None:
         self.settings = settings
         self._keeps_alive = keeps_alive
         self._pause = pause
+        self._wait = wait
         proxy = proxy_for(settings.address, dict(settings.proxy_variables))
         self._transport = Transport(settings, lambda: tls_context(settings), proxy=proxy, header_encoding="utf-8")
 
     def replaced(self, **changes: Any) -> "Client":
         """Return a client with some settings changed, such as `token`, `wrap_ttl` or `show`."""
-        return Client(self.settings._replace(**changes), pause=self._pause)
+        return Client(self.settings._replace(**changes), pause=self._pause, wait=self._wait)
+
+    def without_approvals(self) -> "Client":
+        """Return a client whose guarded requests are denied: for probes, and for many or repeated requests."""
+        return self.replaced(headers=(*self.settings.headers, NO_APPROVAL))
+
+    def needing_results(self) -> "Client":
+        """Return a client for reads that a command cannot go on without: it asks for an approval only if it waits."""
+        return self if self._wait else self.without_approvals()
 
     def close(self) -> None:
         """Close the idle connections."""
@@ -80,7 +97,7 @@ class Client:
 
     def unwrap(self, body: Any = None) -> Secret | None:
         """Return the wrapped response of a wrapping token; None if that response was a 404."""
-        return self._secret("PUT", "sys/wrapping/unwrap", body=body)
+        return self._secret("PUT", "sys/wrapping/unwrap", body=body, empty=Secret())
 
     def fetch(
         self, method: str, path: str, body: Any = None, params: Mapping[str, Any] | None = None
@@ -96,6 +113,7 @@ class Client:
         params: Mapping[str, Any] | None = None,
         body: Any = None,
         is_read: bool = True,
+        empty: Secret | None = None,
     ) -> Secret | None:
         try:
             response = self.request(method, path, params=params, body=body)
@@ -105,7 +123,7 @@ class Client:
             content = json_object(error.body)
             return secret_of(content) if content.get("data") or content.get("warnings") else None
         content = response.json()
-        return secret_of(content) if content else None
+        return secret_of(content) if content else empty
 
     # --- one request ---
 
@@ -118,11 +136,23 @@ class Client:
             Missing: status 404.
             Rejected: any other error status.
             Unreachable: there was no response.
+            Held: the request needs an approval, and the client does not wait.
             OutputOnly: the request must be shown, not sent.
         """
         data = body if body is None or isinstance(body, bytes) else compact_json(body).encode()
         sent = self._build(method, path, params, data)
         self._show(sent, path)
+        reply = self._retried(sent)
+        held = held_request(path, reply.body, wants_wrapping=bool(self.settings.wrap_ttl))
+        if held is None:
+            return reply
+        if NO_APPROVAL in self.settings.headers:  # OpenBao ignores the header.
+            raise Rejected(f"permission denied: {NEEDS_APPROVAL}", 403, [NEEDS_APPROVAL])
+        if self._wait is None:
+            raise held
+        return self._wait(self.settings, held)
+
+    def _retried(self, sent: HttpRequest) -> HttpReply:
         for attempt in range(self.settings.retries_max):
             try:
                 return self._checked(sent, self._send(sent))
@@ -146,6 +176,7 @@ class Client:
         """Send a GET whose response is read while it arrives."""
         sent = self._build("GET", path, params, None)
         self._show(sent, path)
+        sent.headers.update([NO_APPROVAL])
         reply = self._transport.request(sent, _REDIRECTS, lambda head: head.status < 300)
         if reply.stream is None:
             raise rejection(HttpReply(reply.status, reply.body, "GET", sent.url), self.settings.namespace)
@@ -156,7 +187,7 @@ class Client:
     ) -> HttpReply:
         """Send a file as the body of a POST, piece by piece."""
         sent = self._build("POST", path, params, source)
-        sent.headers["Content-Length"] = str(length_bytes)
+        sent.headers.update([NO_APPROVAL, ("Content-Length", str(length_bytes))])
         self._reject_dry_run()
         return self._checked(sent, self._send(sent))
 
@@ -167,6 +198,7 @@ class Client:
             ServerError: the server redirects the request.
         """
         sent = self._build("POST", path, params, None)
+        sent.headers.update([NO_APPROVAL])
         self._reject_dry_run()
         reply = self._transport.stream(sent, pieces).reply()
         if reply.status in _REDIRECTS:

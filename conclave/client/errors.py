@@ -5,13 +5,15 @@ that rejected the request or cannot be reached.
 """
 
 from collections.abc import Sequence
-from typing import Final
+from typing import Any, Final
 
 EXIT_OK: Final = 0
 EXIT_LOCAL: Final = 1
 EXIT_SERVER: Final = 2
 EXIT_UNKNOWN_COMMAND: Final = 127
 EXIT_INTERRUPTED: Final = 130
+NEEDS_APPROVAL: Final = "this request needs an approval"
+"""The server's words, in a denial and in the warning of a held request."""
 
 
 class CommandError(Exception):
@@ -68,6 +70,20 @@ class NoResponse(Unreachable):
         super().__init__(f'{method.capitalize()} "{url}": {reason}')
         self.reason = reason
         self.is_sent = is_sent
+
+
+class Held(CommandError):
+    """The server has stored the request for approval instead of running it; `response` has its wrapping token."""
+
+    exit_code = EXIT_SERVER
+
+    def __init__(self, path: str, response: dict[str, Any], *, is_from_conclave: bool) -> None:
+        super().__init__(
+            f"The request for {path} needs an approval, and has not run yet.\n"
+            f"An approver runs: conclave approval approve {response['wrap_info'].get('accessor')}"
+        )
+        self.response = response
+        self.is_from_conclave = is_from_conclave
 
 
 class OutputOnly(CommandError):

@@ -3,11 +3,12 @@
 Pure. Only the fields of Vault's envelope are kept, in the order of Vault's command line.
 """
 
+import re
 from contextlib import suppress
 from http import HTTPStatus
 from typing import Any, Final, NamedTuple
 
-from conclave.client.errors import Missing, Rejected, ServerError
+from conclave.client.errors import NEEDS_APPROVAL, Held, Missing, Rejected, ServerError
 from conclave.formats.documents import Fields, parse_json
 
 _AUTH_FIELDS: Final = {
@@ -24,6 +25,8 @@ _AUTH_FIELDS: Final = {
     "mfa_requirement": None,
 }
 _WRAP_FIELDS: Final = ("token", "accessor", "ttl", "creation_time", "creation_path", "wrapped_accessor")
+_WRAPPED: Final = re.compile(rb'"wrap_info":\s*\{')
+_ALWAYS_WRAPPED: Final = re.compile(r"(\A|/)sys/(wrapping/|replication/.*/secondary-token)")
 
 
 class HttpReply(NamedTuple):
@@ -104,6 +107,16 @@ def secret_of(response: dict[str, Any]) -> Secret:
         wrap_info=response.get("wrap_info"),
         mount_type=response.get("mount_type") or "",
     )
+
+
+def held_request(path: str, body: bytes, *, wants_wrapping: bool) -> Held | None:
+    """Recognize the response of a control group. OpenBao's differs from a wrapped one only in that nobody asked for it."""
+    if not (_WRAPPED.search(body) and (response := json_object(body)).get("wrap_info")):
+        return None
+    is_from_conclave = any(str(each).startswith(NEEDS_APPROVAL) for each in response.get("warnings") or ())
+    if is_from_conclave or not (wants_wrapping or _ALWAYS_WRAPPED.search(path)):
+        return Held(path, response, is_from_conclave=is_from_conclave)
+    return None
 
 
 def rejection(response: HttpReply, namespace: str) -> Rejected:

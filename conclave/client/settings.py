@@ -4,6 +4,8 @@ from typing import Final, NamedTuple
 
 TIMEOUT_SECONDS: Final = 60.0
 """Time limit of one request, unless BAO_CLIENT_TIMEOUT sets another."""
+NO_APPROVAL: Final = ("X-Conclave-No-Approval", "true")
+"""With this header, a request that needs an approval is denied instead of stored."""
 
 
 class Settings(NamedTuple):

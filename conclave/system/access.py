@@ -34,10 +34,11 @@ PIECE: Final = 64
 """Records examined before yielding to the event loop."""
 LOGIN_DIRECTORIES: Final = {"certs": "role", "groups": "directory group", "role": "role", "users": "user"}
 """Where auth methods list their records with policies, and the kind of these holders."""
+_DECISIVE: Final = frozenset({"allow", "approval", "deny"})
 
 
 class Effect(Struct, frozen=True):
-    """What one policy decides by itself: "allow", "deny", "insufficient" or "templated"."""
+    """What one policy decides by itself: "allow", "approval", "deny", "insufficient" or "templated"."""
 
     name: str
     effect: str
@@ -52,6 +53,7 @@ class Holder(Struct, frozen=True):
     path: str  # of its record in the API
     allowed: bool
     deciding_rules: list[RuleView]
+    needs_approval: bool
 
 
 class Survey:
@@ -124,6 +126,8 @@ class Survey:
         ]
         if found.is_allowed:
             effect = "allow"
+        elif found.needs_approval:
+            effect = "approval"
         elif any("deny" in rule.capabilities for rule in found.deciding):
             effect = "deny"
         else:
@@ -138,17 +142,19 @@ class Survey:
         policies = [self._policies[each] for each in sorted(held & self._policies.keys())]
         templates = [template for policy in policies for template in policy.templates] if entity else []
         effects = {self._effects[policy.name].effect for policy in policies if policy.name != DEFAULT}
-        if not templates and effects.isdisjoint({"allow", "deny"}):
+        if not templates and effects.isdisjoint(_DECISIVE):
             return
         try:
             filled = dict(zip(templates, fill_all(templates, entity), strict=True))
         except ForbiddenValue:  # every request of this entity is denied
             return
         found = explain(structs.replace(self._query, policies=policies, fill=filled.get))
-        if effects.isdisjoint({"allow", "deny"}) and not any("{{" in rule.path for rule in found.deciding):
+        if effects.isdisjoint(_DECISIVE) and not any("{{" in rule.path for rule in found.deciding):
             return
         if len(self._holders) < SHOWN_MAX:
-            self._holders.append(Holder(kind, name, path, found.is_allowed, found.deciding[:RULES_SHOWN_MAX]))
+            self._holders.append(
+                Holder(kind, name, path, found.is_allowed, found.deciding[:RULES_SHOWN_MAX], found.needs_approval)
+            )
         else:
             self._is_truncated = True
 

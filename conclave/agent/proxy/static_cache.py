@@ -122,7 +122,7 @@ class StaticCache:
         """Return an entry for a response; None if it may change without an event, or the token's uses are counted."""
         response, token = json_object(body), request.headers.get("x-vault-token", "")
         metadata = (response.get("data") or {}).get("metadata")
-        if response.get("mount_type") not in ("kv", "generic"):
+        if response.get("mount_type") not in ("kv", "generic") or response.get("wrap_info"):
             return None
         if isinstance(metadata, dict) and metadata.get("deletion_time"):
             return None

@@ -78,7 +78,7 @@ def debug(call: Call) -> int:
 
 class _Collector:
     def __init__(self, call: Call, targets: list[str]) -> None:
-        self._client: Client = call.client
+        self._client: Client = call.client.without_approvals()
         self._flags = call.flags
         self._targets = targets
         self._samples: dict[str, list[dict[str, Any]]] = {}

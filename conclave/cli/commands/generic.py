@@ -8,6 +8,7 @@ from conclave.cli.login.mfa import requirement_of, show_requirement, with_codes
 from conclave.cli.output import show_document, show_names, show_secret, show_written
 from conclave.cli.values import parse_data, parse_params
 from conclave.client.errors import EXIT_OK, CommandError, ServerError, UsageError
+from conclave.client.responses import Secret, secret_of
 
 _FORCE: Final = Flag("force", "Write without data.", Kind.BOOLEAN, aliases=("f",))
 _SNAPSHOT: Final = Flag("snapshot-id", "Read from this loaded snapshot instead of the live state.")
@@ -128,7 +129,7 @@ def _snapshot_query(call: Call) -> dict[str, str]:
 
 @command("unwrap [options] [TOKEN]", *OUTPUT_FLAGS, arguments=(0, 1))
 def unwrap(call: Call) -> int:
-    """Unwrap the response in a wrapping token. This works only once.
+    """Unwrap the response in a wrapping token, or run an approved request. This works only once.
 
     Without TOKEN, the client's own token is used.
 
@@ -138,10 +139,15 @@ def unwrap(call: Call) -> int:
     body = {"token": token} if own and token and token != own else None
     client = call.client if own else call.client.replaced(token=token)
     with doing("Error unwrapping"):
-        secret = client.unwrap(body)
+        if call.flags.boolean("wait-for-approval"):
+            from conclave.client.approvals import released
+
+            secret: Secret | None = secret_of(released(client, token or own, call.warn).json())
+        else:
+            secret = client.unwrap(body)
     if secret is None:
         raise ServerError("Could not find wrapped response")
-    return show_secret(call, secret)
+    return show_written(call, secret, "Success! The request has run.")
 
 
 @command("path-help [options] PATH", FORMAT, arguments=(1, 1))

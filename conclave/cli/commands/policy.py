@@ -36,8 +36,9 @@ def write(call: Call) -> int:
 def _findings(call: Call, name: str) -> list[str]:
     """Return the server's warnings about a policy; none if it cannot check policies, or the token may not read them."""
     is_script = call.argument(1) == "-" and not call.stderr.isatty()
+    check = {"check": "paths" if is_script else "all"}
     try:
-        secret = call.client.read(f"sys/policies/acl/{name}", {"check": "paths" if is_script else "all"})
+        secret = call.client.without_approvals().read(f"sys/policies/acl/{name}", check)
     except ServerError:
         return []
     return list(secret.data.get("findings", [])) if secret is not None and isinstance(secret.data, dict) else []
@@ -145,6 +146,7 @@ def test(call: Call) -> int:
         file app.hcl
         allow read   secret/data/app/db
         deny  delete secret/data/app/db
+        approval read secret/data/prod/db
 
     $ conclave policy test app.test
     """
@@ -161,16 +163,18 @@ def test(call: Call) -> int:
                 policies.append(name)
             case ["file", name]:
                 documents.append(_content(call, str(Path(call.argument(0)).parent / name), text))
-            case ["allow" | "deny" as expected, operation, path]:
+            case ["allow" | "approval" | "deny" as expected, operation, path]:
                 checks += 1
                 request = {"operation": operation, "path": path, "policies": policies, "document": "\n".join(documents)}
                 with doing(f"Error checking line {number}"):
                     found = _explained(call, request)
-                if found["allowed"] != (expected == "allow"):
+                if _result(found) != expected:
                     failures += 1
                     call.out(f"line {number}: expected {expected}: {operation} {path}\n  {found['reason']}")
             case _:
-                raise CommandError(f'{call.argument(0)}:{number}: expected "allow", "deny", "policy" or "file"')
+                raise CommandError(
+                    f'{call.argument(0)}:{number}: expected "allow", "deny", "approval", "policy" or "file"'
+                )
     if not checks:
         raise CommandError(f'{call.argument(0)}: nothing was tested; no line starts with "allow" or "deny"')
     call.out(f"{checks - failures} of {checks} results are as expected")
@@ -185,8 +189,13 @@ def _explained(call: Call, request: dict[str, Any]) -> dict[str, Any]:
     return data
 
 
+def _result(found: dict[str, Any]) -> str:
+    return "allow" if found["allowed"] else "approval" if found.get("needs_approval") else "deny"
+
+
 def _explanation_text(found: dict[str, Any]) -> str:
-    lines = [f"{'allowed' if found['allowed'] else 'denied'}: {found['reason']}"]
+    verdict = {"allow": "allowed", "approval": "needs an approval", "deny": "denied"}[_result(found)]
+    lines = [f"{verdict}: {found['reason']}"]
     for title, rules in (("Decides", found["deciding_rules"]), ("Has no effect", found["outranked_rules"])):
         lines += [f"{title}: {each['policy']}:{each['line']}  {each['path']}  {each['capabilities']}" for each in rules]
     if found["grant"]:

@@ -49,7 +49,7 @@ class Mount:
     """The mount under examination. Its methods raise `Unreadable`, or `ServerError` for other failures."""
 
     def __init__(self, client: Client, path: str) -> None:
-        self.client = client
+        self.client = client.needing_results()
         self.path = path
         self.tuning = f"/sys/mounts/{path}/tune"
         self.now = dt.datetime.now(dt.UTC)

@@ -19,6 +19,7 @@ LOSERS_MAX: Final = 50
 """The most rules without effect that an explanation names."""
 NEEDED: Final = {operation: operation.value for operation in Operation}
 _TEMPLATE: Final = re.compile(r"\{\{.*?\}\}", re.DOTALL)
+_NEVER_GUARDED: Final = "sys/control-group/"
 _AT_DIRECTORIES: Final = frozenset({"list", "scan"})
 
 
@@ -40,6 +41,7 @@ class Explanation(Struct, frozen=True):
         deciding: the rules of the deciding path; several policies can have one for the same path.
         outranked: rules that cover the path, too, and have no effect on it.
         grant: a policy text that allows the request and changes nothing else; empty if none can.
+        needs_approval: whether the request is not allowed at once, but after an approval.
     """
 
     is_allowed: bool
@@ -47,6 +49,7 @@ class Explanation(Struct, frozen=True):
     deciding: list[RuleView]
     outranked: list[RuleView]
     grant: str = ""
+    needs_approval: bool = False
 
 
 class Query(Struct, frozen=True):
@@ -72,10 +75,16 @@ def explain(query: Query) -> Explanation:
     rules = _active_rules(query)
     ranked = covering(rules, path)
     deciding = rules[ranked[0]] if ranked else []
-    is_allowed = _is_allowed(acl, query)
+    is_allowed = _is_allowed(acl, query, is_approved=True)
+    reason = _reason(query, path, deciding, is_allowed=is_allowed)
+    group = acl.control_group(path, query.operation) if is_allowed and not path.startswith(_NEVER_GUARDED) else None
+    if group is not None:
+        factors = (f"{each.approvals} of {' or '.join(map(repr, each.group_names))}" for each in group.factors)
+        reason += f", after the approval by {' and '.join(factors)}"
     return Explanation(
-        is_allowed=is_allowed,
-        reason=_reason(query, path, deciding, is_allowed=is_allowed),
+        is_allowed=is_allowed and group is None,
+        needs_approval=group is not None,
+        reason=reason,
         deciding=[_view(policy, rule) for policy, rule in deciding],
         outranked=[_view(policy, rule) for path in ranked[1:] for policy, rule in rules[path]][:LOSERS_MAX],
         grant=""
@@ -103,13 +112,14 @@ def _compiled(query: Query, more: Sequence[Policy]) -> Acl:
     return Acl.compile([*query.policies, *more], query.fill, query.now_ns, query.ahead_ns)
 
 
-def _is_allowed(acl: Acl, query: Query) -> bool:
+def _is_allowed(acl: Acl, query: Query, *, is_approved: bool = False) -> bool:
     return acl.check(
         query.path,
         query.operation,
         parameters=lambda: query.parameters,
         sudo_needed=query.sudo_needed,
         is_granted=query.is_granted,
+        is_approved=is_approved,
     )
 
 
@@ -159,6 +169,8 @@ def _reason(query: Query, path: str, deciding: list[tuple[Policy, Rule]], *, is_
 def _grant(query: Query, acl: Acl, path: str, deciding: list[Rule], *, is_exact: bool) -> str:
     """Return rules for exactly this path that allow the request and leave every other right as it is."""
     if is_pattern(path) or "{{" in path or '"' in path or not path.isprintable():
+        return ""
+    if any(acl.control_group(path, each) for each in Operation):  # a more specific rule would lift the guard
         return ""
     denied = any("deny" in rule.capabilities for rule in deciding)
     if denied and is_exact:

@@ -1,4 +1,4 @@
-"""Warnings about policy rules that no request can match. Pure.
+"""Warnings about policy rules that no request can match, and about control groups with gaps. Pure.
 
 Such a rule is valid, so it is never rejected: its mount may be enabled later.
 """
@@ -24,6 +24,8 @@ KV_V2_DIRECTORIES: Final = (
     "undelete",
 )
 """The first segments of all paths in a kv-v2 mount."""
+_ALTERNATIVES: Final = {"update": "patch", "patch": "update", "list": "scan", "scan": "list"}
+"""For a capability, another one that can have the same effect."""
 _API_PREFIX: Final = "v1/"
 _HALF_A_SUBSCRIPTION: Final = 'grants no events: that needs both the capability "subscribe" and subscribe_event_types'
 
@@ -55,6 +57,7 @@ def warnings_for(policy: Policy, router: Router, below: Below | None = None, *, 
                 yield Finding(rule.line, f'path "{rule.path}" {surprise}')
             if ("subscribe" in rule.capabilities) != bool(rule.event_types) and "deny" not in rule.capabilities:
                 yield Finding(rule.line, f'path "{rule.path}" {_HALF_A_SUBSCRIPTION}')
+            yield from (Finding(rule.line, f'path "{rule.path}" {gap}') for gap in _gaps(rule))
             literal = _literal_start(rule.path)
             is_open = literal != rule.path
             place = (router, literal) if below is None else below(literal, is_open=is_open)
@@ -65,6 +68,18 @@ def warnings_for(policy: Policy, router: Router, below: Below | None = None, *, 
                 yield Finding(rule.line, f'path "{rule.path}" matches no request: {cause}')
 
     return list(islice(found(), WARNINGS_MAX))
+
+
+def _gaps(rule: Rule) -> Iterator[str]:
+    """Name the ways in which a control group guards less than its author probably means."""
+    if rule.control_group is None or "deny" in rule.capabilities:
+        return
+    guarded = {name for factor in rule.control_group.factors for name in factor.capabilities}
+    if rule.capabilities and guarded.isdisjoint(rule.capabilities):
+        yield "needs no approval for any of its capabilities; check controlled_capabilities"
+    for one, other in _ALTERNATIVES.items():
+        if one in guarded and other in rule.capabilities - guarded:
+            yield f'needs an approval for "{one}", but not for "{other}", which can do the same'
 
 
 def _surprise(pattern: str) -> str:

@@ -128,6 +128,7 @@ def _respond(query: Query, path: str, owner: Namespace, found: Explanation) -> R
             "allowed": found.is_allowed,
             "deciding_rules": msgspec.to_builtins(found.deciding),
             "grant": found.grant,
+            "needs_approval": found.needs_approval,
             "operation": query.operation.value,
             "outranked_rules": msgspec.to_builtins(found.outranked),
             "path": path,

@@ -1,0 +1,88 @@
+"""Waits for the approval of a request, and releases it.
+
+The wait uses only the wrapping token, whose lookup fails until the approval. So it needs no rule, and spends no use of the
+requester's token. OpenBao rejects that lookup with the same words whether the request is pending or gone.
+"""
+
+import math
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Final
+
+from conclave.client.api import Client
+from conclave.client.errors import Held, NoResponse, Rejected, ServerError
+from conclave.client.responses import HttpReply
+from conclave.client.settings import Settings
+from conclave.formats.backoff import backoff_seconds
+from conclave.formats.durations import format_short
+from conclave.formats.text import printable
+
+ROUTES: Final = "sys/control-group/"
+POLL_SECONDS_MAX: Final = 5.0
+"""Each lookup leaves records in the audit log."""
+WITHDRAW_SECONDS_MAX: Final = 5.0
+_OUTAGES: Final = frozenset({412, 429, 502, 503, 504})
+
+
+class _Denied(ServerError):
+    """An approver has denied the request."""
+
+
+def wait_for_result(warn: Callable[[str], None], settings: Settings, held: Held) -> HttpReply:
+    """Return the response of a request after its approval. If the wait ends otherwise, withdraw it: nobody has its token.
+
+    Raises:
+        ServerError: it was denied, has ended, or has failed.
+    """
+    info = held.response["wrap_info"]
+    client, which = Client(settings).without_approvals().replaced(wrap_ttl=""), {"accessor": info["accessor"]}
+    try:
+        warn(f"{held}\nWaiting for at most {format_short(info['ttl'])}.")
+        return released(client, info["token"], warn, seconds_max=info["ttl"], is_conclave=held.is_from_conclave)
+    except _Denied as error:
+        with suppress(ServerError):
+            denial = client.fetch("PUT", ROUTES + "request", which)["data"]["denial"]
+            error.args = (printable(f"{error} by {denial['entity_name']}: {denial['reason'] or 'no reason given'}"),)
+        raise
+    except BaseException:
+        with suppress(ServerError):  # it expires instead
+            client.replaced(timeout_seconds=WITHDRAW_SECONDS_MAX, retries_max=0).write(ROUTES + "withdraw", which)
+        raise
+
+
+def released(
+    client: Client, token: str, warn: Callable[[str], None], *, seconds_max: float = math.inf, is_conclave: bool = True
+) -> HttpReply:
+    """Unwrap a token once its request is approved, through outages. Only Conclave is asked twice: OpenBao would run it twice.
+
+    Raises:
+        ServerError: the request was denied, has ended, or has failed.
+    """
+    holder, body = client.replaced(token=token, retries_max=0), {"token": token}
+    deadline, attempts, may_have_run, outage = time.monotonic() + seconds_max, 0, False, ""
+    while time.monotonic() < deadline and (is_conclave or not may_have_run):
+        is_approved = False
+        try:
+            holder.replaced(wrap_ttl="").write("sys/wrapping/lookup", body)
+            is_approved = True
+            return holder.request("PUT", "sys/wrapping/unwrap", body=body)
+        except (NoResponse, Rejected) as error:
+            if isinstance(error, NoResponse) or error.status in _OUTAGES:
+                may_have_run |= is_approved
+                if not outage:
+                    warn(f"Warning: {' '.join(str(error).split())}")
+                outage = str(error)
+            elif "its request was denied" in error.cause:
+                raise _Denied("the request was denied") from None
+            elif "needs further approval" in error.cause:
+                outage = ""
+            elif is_approved or "wrapping token is not valid" not in error.cause:
+                raise
+            elif is_conclave:
+                break
+        attempts += 1
+        time.sleep(backoff_seconds(attempts, longest_seconds=POLL_SECONDS_MAX))
+    if may_have_run:
+        raise ServerError(f"the request was approved and may have run; check that before you send it again: {outage}")
+    raise ServerError("the request has expired, was withdrawn or used, or has ended with its requester's token")

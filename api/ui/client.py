@@ -8,17 +8,18 @@ import asyncio
 import time
 from collections.abc import Iterable, Mapping, Sequence
 from decimal import Decimal, InvalidOperation
-from typing import Any, Final, NamedTuple, Self
+from typing import Annotated, Any, Final, NamedTuple, Self
 from urllib.parse import quote, urlencode
 
 import msgspec
-from msgspec import Struct
+from msgspec import Meta, Struct
 
 from conclave.api.handler import new_request_id, outcome_of, too_late
 from conclave.api.listener_context import Caller, ListenerContext
 from conclave.api.protocol import envelope, translate
 from conclave.sdk.engine import Download, Request, Response
 from conclave.sdk.errors import (
+    NEEDS_APPROVAL,
     InvalidRequest,
     NotFound,
     PermissionDenied,
@@ -82,6 +83,25 @@ class Denied(PermissionDenied):
         self.namespace = namespace
 
 
+class ApiCall(Struct, frozen=True):
+    """A request of a page, in a form that can be sent again."""
+
+    namespace: str
+    method: str
+    path: str
+    query: Mapping[str, str | int]
+    body: bytes | None
+    wrap_ttl_seconds: Annotated[int, Meta(ge=0, le=1 << 32)]
+
+
+class Guarded(Denied):
+    """A call that needs an approval. None was requested; a page that does not handle this offers that."""
+
+    def __init__(self, operation: str, call: ApiCall) -> None:
+        super().__init__(operation, call.path, call.namespace)
+        self.call = call
+
+
 class Listing(NamedTuple):
     """One page of a list."""
 
@@ -125,6 +145,7 @@ class ApiClient:
         self.namespace = namespace
         self._snapshot_id = ""
         self._is_masked = False
+        self.withheld: dict[str, Guarded] = {}  # the page's guarded reads by their paths; the layout names them
 
     def masked(self) -> "ApiClient":
         """Return a client for reads whose values the page does not show. Reports do not count them as uses."""
@@ -141,7 +162,11 @@ class ApiClient:
     def using(self, *, token: str | None = None, namespace: str | None = None) -> "ApiClient":
         """Return a client with another token or namespace. Paths about nodes need the root namespace, which is ""."""
         token, home = (self.token, self._home) if token is None else (token, None)
-        return ApiClient(self._listener, self._caller, token, self.namespace if namespace is None else namespace, home)
+        client = ApiClient(
+            self._listener, self._caller, token, self.namespace if namespace is None else namespace, home
+        )
+        client.withheld = self.withheld
+        return client
 
     async def read(self, path: str, **query: str | int) -> dict[str, Any]:
         """Return the data of a GET."""
@@ -213,9 +238,25 @@ class ApiClient:
         Raises:
             RequestError: the API rejects it.
         """
-        request = self._request(method, path, query or {}, wrap_ttl_seconds)
-        self._add_body(request, None if body is None else encode_json(body))
-        return await self._send(request, path)
+        encoded = None if body is None else encode_json(body)
+        return await self.send(ApiCall(self.namespace, method, path, query or {}, encoded, wrap_ttl_seconds))
+
+    async def send(self, call: ApiCall, *, may_be_held: bool = False) -> Reply:
+        """Like `call`. With `may_be_held`, a guarded call is stored for approval, and the reply has its wrapping token."""
+        request = self._request(call.method, call.path, call.query, call.wrap_ttl_seconds)
+        request.is_approval_unwanted = not may_be_held
+        self._add_body(request, call.body)
+        try:
+            return await self._send(request, call.path)
+        except PermissionDenied as error:
+            if not "".join(error.messages).endswith(NEEDS_APPROVAL):
+                raise
+        if call.method == "LIST":  # An approval is for one response, so that must have all names.
+            call = msgspec.structs.replace(call, query={})
+        guarded = Guarded(request.operation.value, call)
+        if call.method in ("GET", "LIST"):
+            self.withheld[call.path] = guarded
+        raise guarded
 
     async def exchange(self, method: str, path: str, query: Mapping[str, str], body: bytes | None) -> tuple[int, bytes]:
         """Return the status and the body that a client would get, also of a rejection."""
@@ -263,6 +304,7 @@ class ApiClient:
             wrap_ttl_seconds=wrap_ttl_seconds,
             content_type=translate.MERGE_PATCH if method == "PATCH" else "application/json",
             rejection=self._caller.rejection,
+            is_approval_unwanted=True,
         )
         try:
             request = translate.request_of(

@@ -7,8 +7,9 @@ from starlette.responses import Response
 from conclave.api.protocol.envelope import STATUS
 from conclave.api.ui import csrf, session
 from conclave.api.ui.addresses import LOGIN_PATH, UNSEAL_PATH
-from conclave.api.ui.client import Denied
+from conclave.api.ui.client import Denied, Guarded
 from conclave.api.ui.context import PageContext
+from conclave.api.ui.held_requests import file_request
 from conclave.core.request.namespace_routing import NAMESPACE_LOCKED
 from conclave.core.state.namespace_view import NAMESPACE_SEALED
 from conclave.core.state.role import PATH_DISABLED
@@ -52,7 +53,7 @@ async def failure_page(ctx: PageContext, error: RequestError) -> Response:
         ctx.session, ctx.sidebar = None, {}
         return _interrupted(ctx, LOGIN_PATH, "Your session has ended", "Sign in", 403, has_ended=has_ended)
     if isinstance(error, Denied):
-        return await _denial_page(ctx, error)
+        return await (_approval_page(ctx, error) if isinstance(error, Guarded) else _denial_page(ctx, error))
     if isinstance(error, NoMount):
         return await _no_mount_page(ctx)
     if PATH_DISABLED in error.messages:
@@ -79,6 +80,22 @@ def _render(ctx: PageContext, status: int, title: str, **values: Any) -> Respons
     empty = {"error": None, "remedy": None, "denied": None, "why": None, "may_be_missing": False}
     values.setdefault("is_unavailable", status == 503)
     return ctx.render("failure.html", status=status, title=title, typed=typed, current_tab="", **(empty | values))
+
+
+async def _approval_page(ctx: PageContext, guarded: Guarded) -> Response:
+    """Offer to request an approval. An action requests it at once, because no page may hold the secrets of its body."""
+    ctx.api.withheld.clear()
+    try:
+        address = await file_request(ctx, guarded.call) if ctx.is_post else ""
+    except RequestError as error:
+        return await failure_page(ctx, error)
+    if not isinstance(address, str):
+        changed = Unavailable(
+            f"the policy has just changed, so the request for {guarded.path} has run without approval"
+        )
+        return _render(ctx, 409, "The action was interrupted", error=changed)
+    status = 403 if ctx.is_post else 200
+    return ctx.render("approvals/needed.html", status=status, guarded=guarded, address=address, current_tab="")
 
 
 async def _denial_page(ctx: PageContext, denied: Denied) -> Response:

@@ -3,6 +3,7 @@
 Following the link only looks its token up, because chat programs and mail scanners follow links, too.
 """
 
+from base64 import b64encode
 from contextlib import suppress
 from http import HTTPStatus
 from typing import Any, Final
@@ -43,7 +44,9 @@ async def unwrap(ctx: PageContext) -> Response:
             raise
         form.status = HTTPStatus.BAD_REQUEST
         return await tool_page(ctx, "unwrap", form, found=None, is_gone=True)
-    return _contents_page(ctx, reply, found["creation_path"])
+    return contents_page(
+        ctx, reply, found["creation_path"], "Your secret", [("Tools", ""), ("Unwrap", ctx.url(UNWRAP))]
+    )
 
 
 async def _unwrapped(ctx: PageContext, token: str) -> Reply:
@@ -54,7 +57,9 @@ async def _unwrapped(ctx: PageContext, token: str) -> Reply:
     return await ctx.api.using(token=token).write(UNWRAP)
 
 
-def _contents_page(ctx: PageContext, reply: Reply, creation_path: str) -> Response:
+def contents_page(
+    ctx: PageContext, reply: Reply, creation_path: str, title: str, trail: list[tuple[str, str]]
+) -> Response:
     """Show the contents. This makes no further call, because a failure would lose them."""
     contents = _contents(reply, creation_path)
     shown = list(contents.items())[:KEYS_SHOWN_MAX]
@@ -64,10 +69,19 @@ def _contents_page(ctx: PageContext, reply: Reply, creation_path: str) -> Respon
         count=len(contents),
         as_json=filters.pretty_json(contents),
         reply=reply,
+        title=title,
+        trail=trail,
     )
 
 
 def _contents(reply: Reply, creation_path: str) -> dict[str, Any]:
+    if reply.raw is not None:
+        try:
+            return {"body": reply.raw.decode()}
+        except UnicodeDecodeError:
+            return {"body_base64": b64encode(reply.raw).decode()}
+    if reply.wrap_info is not None:
+        return reply.wrap_info
     if reply.auth is not None:
         return reply.data | {name: reply.auth[name] for name in ("client_token", "accessor")}
     is_version = creation_path != WRAP and "/data/" in creation_path and reply.data.keys() == {"data", "metadata"}

@@ -49,6 +49,7 @@ _AROUND: Final = (
     "\u2028\u2029\u202f\u205f\u3000" + _INVISIBLE
 )
 """All white space of Unicode, and invisible characters."""
+_WHITE_SPACE: Final = {" ": "a space", "\t": "a tab", "\n": "a line break", "\r": "a line break"}
 _WITHIN: Final = re.compile(rf"[\s{_INVISIBLE}]+")
 _LINE_END: Final = re.compile(r"\r\n?")
 _LATER_MARK: Final = re.compile(r"^\ufeff+", re.MULTILINE)
@@ -161,6 +162,20 @@ def clean_value(text: str) -> str:
 def one_word(text: str) -> str:
     """Remove all white space from a value that cannot contain any, such as one that was wrapped over several lines."""
     return _WITHIN.sub("", text)
+
+
+def unseen_in(text: str) -> str:
+    """Describe what a person cannot see in a value, such as "ends with a space"; empty if there is nothing.
+
+    A text of several lines may be indented, and may end with a line break.
+    """
+    if "\n" not in text.strip():
+        for place, end in (("ends", text[-1:]), ("begins", text[:1])):
+            if end in _WHITE_SPACE:
+                return f"{place} with {_WHITE_SPACE[end]}"
+    rest = re.sub(r"(?<=[^\0-\x7f])[\u200c\u200d](?=[^\0-\x7f])", "", text)  # emoji and some scripts need joiners
+    found = min((each for each in set(rest) if not each.isprintable() and each not in _WHITE_SPACE), default="")
+    return found and f"has an invisible character or a special space (U+{ord(found):04X})"
 
 
 def printable(text: str) -> str:

@@ -27,6 +27,7 @@ class Hints(Struct, frozen=True):
     lists: str = ""
     creates: bool = True
     edits: bool = True
+    wipes: bool = False
 
 
 def hints(
@@ -38,6 +39,7 @@ def hints(
     lists: str = "",
     creates: bool = True,
     edits: bool = True,
+    wipes: bool = False,
 ) -> Callable[[Handler], Handler]:
     """Describe all operations of a handler for the web interface.
 
@@ -53,10 +55,11 @@ def hints(
         lists: for a read that lists items, its object with their names: "data", or one within it, such as "data.headers".
         creates: False for a write that only changes existing items.
         edits: False for a write that only creates, or that replaces a record with a new secret.
+        wipes: whether it destroys so much that people confirm it by typing its path.
     """
 
     def mark(handler: Handler) -> Handler:
-        handler.__dict__[_HINTS] = Hints(title, is_viewable, destroys, belongs_to, lists, creates, edits)
+        handler.__dict__[_HINTS] = Hints(title, is_viewable, destroys, belongs_to, lists, creates, edits, wipes)
         return handler
 
     return mark

@@ -61,7 +61,9 @@ class Inputs(HTMLParser):
             self._textarea = name
         elif tag == "option" and self._select == "page":
             self.addresses += filter(None, [given["value"]])
-        elif tag == "option" and ("selected" in given or self._select not in self.values):
+        elif tag == "datalist":
+            self._select = None
+        elif tag == "option" and self._select and ("selected" in given or self._select not in self.values):
             self.values[self._select] = given["value"]
 
     def handle_data(self, data):

@@ -28,8 +28,14 @@ async function documentOf(response) {
 /** Return the text of a pending response, with its byte-order mark. Rejects with the cause of a failure. */
 async function answerOf(pending) {
   const response = await pending.catch(() => Promise.reject(new Error("The node does not respond.")));
-  if (!response.ok) throw new Error((await documentOf(response)).querySelector("[data-failure]")?.textContent ?? "The value is unavailable.");
+  if (!response.ok) throw new Error((await documentOf(response)).querySelector("[data-failure]")?.textContent ?? proxyFailure(response));
   return { text: new TextDecoder("utf-8", { ignoreBOM: true }).decode(await response.arrayBuffer()), headers: response.headers };
+}
+
+/** Describe a response that is not a page of the node. */
+function proxyFailure({ status, statusText }) {
+  const cause = status === 413 ? " The request is larger than the proxy allows." : status >= 502 && status <= 504 ? " The node does not respond." : "";
+  return `A proxy in front of the node responded with status ${`${status} ${statusText}`.trim()}.${cause}`;
 }
 
 /** Return the bytes of a chosen file. Rejects with the cause if it is too large or unreadable. */
@@ -43,8 +49,8 @@ function base64Of(bytes) {
 }
 
 /** Have the browser save a text as a file, without a request. */
-function saveFile(name, text) {
-  const href = URL.createObjectURL(new Blob([`${text.trimEnd()}\n`], { type: "application/octet-stream" }));
+function saveFile(name, text, { isExact = false } = {}) {
+  const href = URL.createObjectURL(new Blob([isExact ? text : `${text.trimEnd()}\n`], { type: "application/octet-stream" }));
   Object.assign(document.createElement("a"), { href, download: name }).click();
   setTimeout(() => URL.revokeObjectURL(href), 60_000);
 }

@@ -1,7 +1,14 @@
 // Submits forms in the background. If the node is unreachable or the request fails, the form stays with all that was typed.
 // A result such as a new password is not part of the browser's history, so a reload does not repeat the action.
+// A form with the class "unsaved" has input that would be lost, so the browser asks before it leaves the page.
 {
   const UNREACHABLE = "The node does not respond. Your input is kept; try again when it is back.";
+
+  on("input", "main form[method=post]:not(dialog *, [action^='/ui/sys/login'])", (form, event) => {
+    if (!event.target.closest("dialog")) form.classList.add("unsaved");
+  });
+  on("submit", "form[data-native]", (form) => form.classList.remove("unsaved"));
+  window.addEventListener("beforeunload", (event) => document.querySelector("form.unsaved") && event.preventDefault());
 
   on("submit", "form[method=post]:not([data-native], .value)", async (form, event) => {
     event.preventDefault();
@@ -10,19 +17,21 @@
     try {
       const response = await post(form, event.submitter);
       const location = response.headers.get("X-Location");
-      if (!location) return show(form, await documentOf(response));
+      if (!location) return show(form, await documentOf(response), response);
+      form.classList.remove("unsaved");
       form.dispatchEvent(new Event("conclave:done", { bubbles: true }));
       window.location.assign(location);
     } catch {
-      showFailure(form, unreachable());
+      showFailure(form, alertOf(UNREACHABLE));
     } finally {
       form.ariaBusy = null;
     }
   });
 
-  function show(form, page) {
+  function show(form, page, response) {
     const failure = page.querySelector("[data-failure]");
-    if (failure || !page.getElementById("main")) return showFailure(form, failure ?? unreachable()); // a proxy's own page
+    if (failure || !page.getElementById("main")) return showFailure(form, failure ?? alertOf(`${proxyFailure(response)} Your input is kept.`));
+    keepUnsaved(form, page, response.ok);
     document.title = page.title;
     document.body.replaceWith(page.body);
     const first = ["[aria-invalid]", "[data-result]", "[autofocus]:not(dialog *)", "#main"];
@@ -31,7 +40,19 @@
     document.dispatchEvent(new Event("conclave:content"));
   }
 
+  /** Move the other changed forms into the next page. The submitted one stays unsaved if it was rejected. */
+  function keepUnsaved(submitted, page, isAccepted) {
+    const purposeOf = (form) => [...form.querySelectorAll("input[name=action], input[name=kind]")].map((each) => each.value).join();
+    for (const form of document.querySelectorAll("form.unsaved")) {
+      const twins = [...page.querySelectorAll("main form[method=post]")].filter((each) => purposeOf(each) === purposeOf(form));
+      if (twins.length !== 1) continue;
+      if (form !== submitted) twins[0].replaceWith(form);
+      else if (!isAccepted) twins[0].classList.add("unsaved");
+    }
+  }
+
   function showFailure(form, failure) {
+    form.querySelector("dialog[open]")?.close();
     document.querySelector("[data-failure]")?.remove();
     if (!form.matches(".inline")) form.prepend(failure);
     else if (document.querySelector(".page-head")) document.querySelector(".page-head").after(failure);
@@ -39,12 +60,15 @@
     failure.scrollIntoView({ block: "center" });
   }
 
-  function unreachable() {
-    const failure = Object.assign(document.createElement("div"), { className: "alert error", role: "alert", textContent: UNREACHABLE });
+  function alertOf(textContent) {
+    const failure = Object.assign(document.createElement("div"), { className: "alert error", role: "alert", textContent });
     failure.dataset.failure = "";
     return failure;
   }
 
-  // A required field that is folded away cannot show its message.
-  document.addEventListener("invalid", (event) => event.target.closest("details")?.setAttribute("open", ""), true);
+  // A required field cannot show its message while it is folded away, or behind a dialog.
+  document.addEventListener("invalid", ({ target }) => {
+    target.closest("details")?.setAttribute("open", "");
+    if (!target.closest("dialog")) target.form?.querySelector("dialog[open]")?.close();
+  }, true);
 }

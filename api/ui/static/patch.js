@@ -8,7 +8,7 @@ function patch(old, fresh) {
     if (old.nodeValue !== fresh.nodeValue) old.nodeValue = fresh.nodeValue;
     return;
   }
-  if (old.matches("[data-live-keep], :popover-open, form.typed-in:not(dialog *)")) return;
+  if (old.matches("[data-live-keep], dialog[open], :popover-open, form.typed-in:not(dialog *)")) return;
   if (old.matches("details")) fresh.open = old.open;
   for (const name of old.getAttributeNames()) if (!fresh.hasAttribute(name)) old.removeAttribute(name);
   for (const { name, value } of fresh.attributes) if (old.getAttribute(name) !== value) old.setAttribute(name, value);
@@ -17,7 +17,7 @@ function patch(old, fresh) {
 
 /** Pair children by kind and name. Old ones are never moved, because that would take their focus. */
 function patchChildren(old, fresh) {
-  const STAYING = ":popover-open, form.typed-in:not(dialog *)";
+  const STAYING = "dialog[open], :popover-open, form.typed-in:not(dialog *)";
   const isElement = (node) => node.nodeType === Node.ELEMENT_NODE;
   const nameOf = (node) => isElement(node) && (node.id || (node.matches("li, tr") && node.querySelector("a, th, td")?.textContent));
   const remove = (node) => node.matches?.(`${STAYING}, :has(${STAYING})`) || node.remove();

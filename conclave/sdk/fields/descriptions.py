@@ -8,7 +8,7 @@ import msgspec
 from msgspec import Meta, Struct, inspect, structs
 
 from conclave.formats.duration_fields import SECONDS_KIND
-from conclave.sdk.fields.marks import COMMON_NAMES, FORM, IGNORED, KEEPS_OMITTED
+from conclave.sdk.fields.marks import COMMON_NAMES, FORM, IGNORED, KEEPS_OMITTED, Reference
 
 _KINDS: Final[dict[type[inspect.Type], str]] = {
     inspect.StrType: "string",
@@ -54,16 +54,22 @@ class Field(Struct, frozen=True):
     is_multiline: bool = False
     is_hidden: bool = False
     is_requested: bool = False
+    refers_to: Reference | None = None
+    offered: tuple[str, ...] = ()
+    reset_value: str | int | None = None
+    kept_while: tuple[str, ...] | None = None
+    group: str = ""
 
 
 @cache
 def fields_of(described: type[Struct]) -> tuple[Field, ...]:
     """Return the fields of a declared Struct, in the order of the source."""
     places = {name: place for place, name in enumerate(getattr(described, COMMON_NAMES, ()), 1)}
-    return tuple(
-        structs.replace(field, common_place=places.get(field.name, 0), is_kept=KEEPS_OMITTED in vars(described))
-        for field in map(_describe, structs.fields(described))
-    )
+    fields, group, is_kept = [], "", KEEPS_OMITTED in vars(described)
+    for field in map(_describe, structs.fields(described)):
+        group = field.group or group
+        fields.append(structs.replace(field, common_place=places.get(field.name, 0), is_kept=is_kept, group=group))
+    return tuple(fields)
 
 
 def _describe(field: structs.FieldInfo) -> Field:

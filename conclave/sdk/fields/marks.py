@@ -35,6 +35,23 @@ KEEPS_OMITTED: Final = "__conclave_keeps_omitted__"
 S = TypeVar("S", bound=type[Struct])
 
 
+class Reference(Struct, frozen=True):
+    """The objects that a field names; `refers_to` explains the attributes."""
+
+    lists: tuple[str, ...]
+    also: tuple[str, ...] = ()
+    is_checked: bool = True
+    admitted_by: str = ""
+    name_key: str = ""
+    id_key: str = ""
+
+
+POLICIES: Final = Reference(("/sys/policies/acl",))
+ENTITIES: Final = Reference(("/identity/entity/id",), name_key="name", id_key="id")
+GROUPS: Final = Reference(("/identity/group/id",), name_key="name", id_key="id")
+AUTH_MOUNTS: Final = Reference(("/sys/auth",), id_key="accessor")
+
+
 def _for_forms(**attributes: Any) -> Meta:
     return Meta(extra={FORM + name: value for name, value in attributes.items()})
 
@@ -47,6 +64,11 @@ NOT_SECRET: Final = _for_forms(is_confidential=False)
 """Marks a field that is not a secret, although its name suggests one."""
 REQUESTED: Final = _for_forms(is_requested=True)
 """Marks a boolean option of a read that pages set, because the response is incomplete without it."""
+POLICY_NAMES: Final = _for_forms(refers_to=POLICIES)
+PASSWORD_POLICY_NAME: Final = _for_forms(refers_to=Reference(("/sys/policies/password",)))
+ENTITY_IDS: Final = _for_forms(refers_to=ENTITIES)
+GROUP_IDS: Final = _for_forms(refers_to=GROUPS)
+AUTH_ACCESSORS: Final = _for_forms(refers_to=AUTH_MOUNTS)
 
 
 def needs(feature: Feature) -> Meta:
@@ -87,6 +109,50 @@ def read_with(items: tuple[str, ...]) -> Meta:
 def read_as_map(written_form: Callable[[Any], Any]) -> Meta:
     """Mark a string or list that reads return as a map; the function converts that back, for a form."""
     return _for_forms(written_form=written_form)
+
+
+def refers_to(
+    *lists: str,
+    also: tuple[str, ...] = (),
+    is_checked: bool = True,
+    admitted_by: str = "",
+    name_key: str = "",
+    id_key: str = "",
+) -> Meta:
+    """Mark a field that names other objects. Forms offer them, and warn about a name that does not exist.
+
+    Args:
+        lists: the paths that list them: below the mount, or whole paths with a leading slash.
+        also: valid values that no list has, such as "*".
+        is_checked: False if other values are usual, too: patterns, or objects that are created later.
+        admitted_by: the object's field with the globs that the name of the referring record must match.
+        name_key: for a list of ids, the entry of `key_info` with the name.
+        id_key: if the field takes ids, their entry of `key_info`; "id" for a list of ids. People then type names.
+    """
+    return _for_forms(refers_to=Reference(lists, also, is_checked, admitted_by, name_key, id_key))
+
+
+def one_of(*values: str) -> Meta:
+    """Mark the values that forms offer. Unlike with a `Literal`, the handler checks the field, with its own message."""
+    return _for_forms(offered=values)
+
+
+def reset_by(value: str | int) -> Meta:
+    """Mark a field that an empty value leaves unchanged. An emptied control sends this value instead."""
+    return _for_forms(reset_value=value)
+
+
+def kept_while(*unchanged: str) -> Meta:
+    """Mark a field that reads do not return, and that a form keeps while these fields, its address, are unchanged.
+
+    The write must keep the field if it is omitted, or else take `keep_stored` (`stored_fields.py`).
+    """
+    return _for_forms(kept_while=unchanged)
+
+
+def group(title: str) -> Meta:
+    """Start a group of fields, which ends at the next one. Forms fold each group away under its title."""
+    return _for_forms(group=title)
 
 
 def common(*names: str) -> Callable[[S], S]:

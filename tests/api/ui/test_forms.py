@@ -78,11 +78,11 @@ def test_an_untouched_form_sends_nothing():
 
 def test_typed_text_becomes_values():
     values = taken(
-        Form(fields_of(Whole)), names=" a \n\nb,c", keys="1\n2\n \n3\n", extra='{"a": [1]}', word=" x ", is_on=""
+        Form(fields_of(Whole)), names=" a \n\nb,c", keys="1\n2\n \n3\n", extra='{"a": [1]}', word="x y", is_on=""
     )
 
     assert (values["names"], values["keys"]) == (["a", "b", "c"], ["1\n2", "3"])
-    assert (values["extra"], values["word"]) == ({"a": [1]}, " x ")
+    assert (values["extra"], values["word"]) == ({"a": [1]}, "x y")
 
 
 def test_invalid_json_is_an_error_of_its_field():

@@ -1,6 +1,6 @@
 """The list of a collection, and the form that adds an item."""
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
 from starlette.responses import Response
@@ -90,15 +90,23 @@ def new_address(place: Place, collection: Collection, folder: str = "") -> str:
     return place.url(collection.list_path + folder, view="new") if is_allowed else ""
 
 
-async def new_page(place: Place, collection: Collection) -> Response:
-    """Show the form for a new item, or take it."""
+async def new_page(
+    place: Place,
+    collection: Collection,
+    fields: Iterable[Field] | None = None,
+    proposed: Mapping[str, Any] | None = None,
+    template: str = "declared/form.html",
+    **shown: Any,
+) -> Response:
+    """Show the form for a new item, or take it. A page of an engine may choose its fields and its template."""
     if collection.creator is None:
         raise NotFound("this list has no form for new items")
     is_named = collection.creator is collection.item
-    form = Form([*[_NAME] * is_named, *collection.creator.fields])
+    form = Form([*[_NAME] * is_named, *(collection.creator.fields if fields is None else fields)], proposed=proposed)
+    await form.load(place.ctx)
     if is_named:
         name_control = form.controls[_NAME.name]
-        name_control.label, name_control.text = "Name", _folder(place, collection)
+        name_control.label, name_control.text = "Name", _folder(place, collection) + name_control.text
     values = form.take(place.ctx) if place.ctx.is_post else None
     if values is not None and (created := await _create(place, collection, form, values)):
         return created
@@ -107,8 +115,8 @@ async def new_page(place: Place, collection: Collection) -> Response:
     if collection.path and trail[-1][1] and not (await place.listing(collection, limit=1)).names:
         trail[-1] = (collection.title, "")  # an empty list would only lead back here
     back = trail[-1][1] or place.url("")
-    title = f"New {collection.noun}"
-    return place.render("form", status=form.status, title=title, trail=trail, form=form, is_new=True, back=back)
+    shown = {"title": f"New {collection.noun}", "trail": trail, "form": form, "is_new": True, "back": back} | shown
+    return place.ctx.render(template, status=form.status, **shown)
 
 
 async def _create(place: Place, collection: Collection, form: Form, values: dict[str, Any]) -> Response | None:

@@ -10,7 +10,7 @@ from starlette.responses import Response
 
 from conclave.api.ui import confidential, filters
 from conclave.api.ui.client import Denied, Reply
-from conclave.api.ui.forms import Form
+from conclave.api.ui.forms import Form, check_confirmed
 from conclave.api.ui.pages.declared.outline import Call, Collection, Endpoint
 from conclave.api.ui.pages.declared.places import METHODS, Place
 from conclave.api.ui.pages.declared.values import Row, rows_of
@@ -49,6 +49,7 @@ class Card:
         self.form = Form([*in_path, *(field for field in call.fields if field.name not in taken)], saved=saved)
         for name in open_names:
             self.form.controls[_IN_PATH + name].label = filters.label(name)
+        self.is_prefilled = bool(saved)
         self.result: Result | None = None
 
 
@@ -61,15 +62,20 @@ async def operation_page(place: Place, endpoint: Endpoint, arguments: dict[str, 
     await place.load_permissions([place.path, f"{place.path}/", *item_paths], collection)
     title = endpoint.title(collection.item.pattern.partition("{")[0] if collection and collection.item else "")
     open_names = [each for each in endpoint.placeholders if each not in given]
-    cards = [
-        Card(call, title, open_names, await _prefilled(place, call, collection, name), endpoint.placeholders)
-        for call in _offered_calls(place, endpoint, collection)
-    ]
+
+    async def card_of(call: Call) -> Card:
+        card = Card(call, title, open_names, await _prefilled(place, call, collection, name), endpoint.placeholders)
+        await card.form.load(place.ctx)
+        return card
+
+    cards = [await card_of(call) for call in _offered_calls(place, endpoint, collection)]
     status = 200
     for card in cards:
         if place.ctx.is_post and place.ctx.form.get("kind") == card.kind:
             await _run(place, endpoint, given, card)
             status = card.form.status
+            if card.result and card.is_prefilled:  # the next change must not conflict with this one
+                card.form = (await card_of(card.call)).form
         elif card.kind is Operation.READ and card.call.hints.is_viewable and not (open_names or place.ctx.is_post):
             await _view(place, endpoint, card)
     return place.render(
@@ -122,6 +128,8 @@ async def _run(place: Place, endpoint: Endpoint, given: dict[str, str], card: Ca
     elif card.call.loss and "confirmed" not in place.ctx.form:
         card.form.reject(InvalidRequest("confirm this operation first"))
     else:
+        if card.call.hints.wipes:
+            check_confirmed(place.ctx, place.ctx.path.partition("{")[0])
         try:
             reply = await card.form.send(place.ctx, place.whole(path), values, METHODS[card.kind])
         except NotFound as error:

@@ -1,15 +1,16 @@
 """The page of a record, which is an item of a collection or a setting, with its edit form and its deletion."""
 
+from collections.abc import Iterable
 from typing import Any, NamedTuple
 
 from starlette.responses import PlainTextResponse, Response
 
-from conclave.api.ui.forms import Form
+from conclave.api.ui.forms import Form, check_confirmed
 from conclave.api.ui.pages.declared.outline import Collection, Endpoint
 from conclave.api.ui.pages.declared.places import Place
 from conclave.api.ui.pages.declared.values import rows_of
 from conclave.sdk.engine import Operation
-from conclave.sdk.errors import NotFound
+from conclave.sdk.errors import NotFound, RequestError
 from conclave.sdk.fields.descriptions import Field
 
 
@@ -69,19 +70,21 @@ async def record_page(record: Record) -> Response:
     )
 
 
-async def edit_page(record: Record) -> Response:
-    """Show the edit form, or take it."""
+async def edit_page(record: Record, fields: Iterable[Field] | None = None) -> Response:
+    """Show the edit form, or take it. A page of an engine may choose its fields."""
     place, endpoint, collection, name = record
     saved = await record.load()
     if not endpoint.is_editable and (collection or saved):
         raise NotFound("this record cannot be edited")
-    form = Form((field for field in record.fields if field.name not in endpoint.placeholders), saved=saved)
+    form = Form((field for field in fields or record.fields if field.name not in endpoint.placeholders), saved=saved)
+    await form.load(place.ctx)
     values = form.take(place.ctx) if place.ctx.is_post else None
     if values is not None:
         if saved and not any(control.is_changed or control.is_waived for control in form.controls.values()):
             return place.ctx.redirect(place.url(place.path), "Nothing has changed.")
         if reply := await form.send(place.ctx, place.whole(place.path), values):
-            return place.ctx.redirect(place.url(place.path), "Saved.", reply.warnings)
+            warnings = [*await _not_emptied(record, form), *reply.warnings]
+            return place.ctx.redirect(place.url(place.path), "Saved.", warnings)
     await place.load_permissions([], collection)
     back = place.url(place.path)
     trail = [*place.trail(collection), (record.title, back)]
@@ -89,8 +92,24 @@ async def edit_page(record: Record) -> Response:
     return place.render("form", status=form.status, title=title, trail=trail, form=form, is_new=False, back=back)
 
 
+async def _not_emptied(record: Record, form: Form) -> list[str]:
+    """Return a warning for each emptied field that still has its value: an engine may take empty for "unchanged"."""
+    emptied = [each for each in form.controls.values() if each.is_changed and each.text.strip() in ("", "0", "0s")]
+    try:
+        now = Form((each.field for each in form.controls.values()), saved=await record.load() if emptied else {})
+    except RequestError:  # the write has succeeded, and may have ended the token's rights
+        return []
+    return [
+        f"{each.label} cannot be empty or zero; it is still {each.saved_text}"
+        for each in emptied
+        if each.saved and each.saved_text != "0s" and now.controls[each.name].saved == each.saved
+    ]
+
+
 async def delete(record: Record) -> Response:
-    place, _, collection, name = record
+    place, endpoint, collection, name = record
+    if (deletion := endpoint.calls.get(Operation.DELETE)) and deletion.hints.wipes:
+        check_confirmed(place.ctx, place.ctx.path)
     reply = await place.ctx.api.delete(place.whole(place.path))
     await place.load_permissions([], collection)
     address = next(address for _, address in reversed(place.trail(collection)) if address)

@@ -1,34 +1,20 @@
-"""Forms from the declared fields of an operation: their controls, and the way from typed text to the API and back.
-
-    form = Form.of(ctx.mount, "issue/web", first=("common_name", "ttl"))
-    reply = await form.submit(ctx, "pki/issue/web")  # None: the form has the errors, and all that was typed
-
-Only fields with a value are sent, so the API applies its own defaults, and policies that restrict parameters work. An edit
-sends the other fields of the record back, unless the declaration says `keeps_omitted`. A stored secret is never in a control.
-"""
+"""One field of a form: its widget, its text, and the value that the text stands for. Pure."""
 
 import hashlib
 import re
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Mapping
 from contextlib import suppress
 from enum import StrEnum
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from conclave.api.protocol.envelope import STATUS
 from conclave.api.ui import confidential, filters
-from conclave.api.ui.client import Reply, decode_json
-from conclave.api.ui.context import PageContext
-from conclave.api.ui.mounts import Mount
+from conclave.api.ui.client import decode_json
 from conclave.formats.durations import format_short
-from conclave.formats.text import clean_value
-from conclave.sdk.engine import Operation
-from conclave.sdk.errors import InvalidRequest, RequestError, TooLarge, kind_of
-from conclave.sdk.fields.descriptions import Field, fields_of
-
-SHOWN_AT_FIRST: Final = 6
-"""The fields that are not folded away, unless the declaration or a page chooses them."""
+from conclave.formats.text import clean_value, unseen_in
+from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.fields.descriptions import Field
 
 _LONG: Final = re.compile(
     r"(?:\A|_)(?:cert|certificate|csr|pem|pem_bundle|ldif|(?:private|public)_key)\Z|\A(?:policy|template)\Z"
@@ -41,6 +27,23 @@ _WITH_COMMAS: Final = re.compile(
 """Lists whose items often have commas: "Example, Inc.", "web:dc1,dc2". None of them denies anything."""
 _OF_ADDRESSES: Final = re.compile(r"(?:_uris|uri_sans|_distribution_points|issuing_certificates)\Z")
 """Lists in which a comma separates only in front of the next address: "ldap:///cn=ca,dc=example" is one item."""
+_PAYLOADS: Final = frozenset({"content", "input", "plaintext"})
+"""Texts in which white space at the ends counts, as in a password. It does not in PEM, SQL or a template."""
+_CLEANED: Final = re.compile(r"token|wrapping_token|\w+_jwt|key|url")
+"""Secrets whose receivers remove the white space around them."""
+
+
+class Option(NamedTuple):
+    """An object that a control offers. People see its name; the field may take its id."""
+
+    name: str
+    id: str = ""
+    aliases: tuple[str, ...] = ()
+
+    @property
+    def label(self) -> str:
+        others = [each for each in self.aliases if each != self.name]
+        return f"{', '.join(others[:3])} ({self.name})" if others else self.name
 
 
 class Widget(StrEnum):
@@ -62,6 +65,10 @@ class Control:
         is_withheld: whether that record has a secret here, or may have one. The control is then empty.
         text: what the control shows.
         waiver: the label of a checkbox with which the person accepts a loss; empty if there is no such risk.
+        fingerprint: of the saved text that the person has seen.
+        options: what it offers beside typed text.
+        rival: the text that somebody else has saved since; None without a conflict.
+        unseen: what cannot be seen in the typed text, and so must be confirmed.
     """
 
     def __init__(self, field: Field, record: Mapping[str, Any] | None = None, widget: Widget | None = None) -> None:
@@ -75,20 +82,50 @@ class Control:
             saved = field.written_form(saved)
         is_secret = confidential.is_secret(field, saved)
         self.saved = None if is_secret and confidential.is_placeholder(saved) else saved
-        is_unread = bool(record) and self.saved is None and confidential.takes_secret(field)
+        self._has_record = bool(record)
+        self.can_keep = self._has_record and field.kept_while is not None
+        is_unread = self._has_record and self.saved is None and (self.can_keep or confidential.takes_secret(field))
         self.is_withheld = is_secret or (is_unread and bool((record or {}).get(field.set_if, True)))
         self.widget = widget or _widget_of(field, saved)
-        self.text = "" if self.is_withheld else self._text_of(field.default if self._shows_default else saved)
-        self.choices = field.choices or (("true", "false") if field.kind == "boolean" else ())
-        if self.choices and saved is not None and self.text not in self.choices:
-            self.choices = (self.text, *self.choices)
-        self.fingerprint = _fingerprint(self.text)
+        self._show_saved(field.default if self._shows_default else saved)
+        self.options = [Option(each) for each in field.choices or field.offered]
         is_incomplete = (self.is_withheld and self.saved is None) or (field.redaction is not None and bool(saved))
         self.waiver = (
             "Save without its stored secret, which cannot be read" if is_incomplete and not field.is_kept else ""
         )
-        self.is_waived = False
-        self.error = ""
+        self.is_waived = self.is_exact = False
+        self.rival: str | None = None
+        self.error = self.unseen = ""
+
+    def _show_saved(self, value: Any) -> None:
+        self.text = self.saved_text = "" if self.is_withheld else self.text_of(value)
+        self.fingerprint = _fingerprint(self.text)
+
+    def offer(self, options: list[Option], *, are_all: bool) -> None:
+        """Offer objects, and show saved ids as their names. If they are all that is valid, a line becomes a select."""
+        self.options = options
+        names = {each.id: each.name for each in options}
+        if self.saved and not self.is_changed:
+            self._show_saved([names.get(each, each) for each in items_of(self.saved)])
+        if options and are_all and self.widget is Widget.LINE:
+            self.widget = Widget.SELECT
+
+    @property
+    def choices(self) -> dict[str, str]:
+        """The values of a select, with their labels. Its current text is always one of them."""
+        labels = {each.name: each.label for each in self.options if each.name}
+        if self.field.kind == "boolean":
+            labels = {"true": "Yes", "false": "No"}
+        if not self.saved_text or self.field.refers_to or Option("") in self.options:
+            default = (
+                f"Default ({self.placeholder})"
+                if self.placeholder
+                else "Not set"
+                if self.field.refers_to
+                else "Default"
+            )
+            labels = {"": "Choose…" if self.is_required else default} | labels
+        return labels if self.text in labels else {self.text: self.text or "Default"} | labels
 
     @property
     def key(self) -> str:
@@ -99,8 +136,12 @@ class Control:
     def placeholder(self) -> str:
         """What an empty control means."""
         if self.is_withheld:
-            return "Enter it again" if self.waiver else "Unchanged"
-        return self._text_of(self.field.default) if self.field.default not in (None, "\0", 0) else ""
+            return "Enter it again" if self.waiver and not self.can_keep else "Unchanged"
+        return self.text_of(self._default)
+
+    @property
+    def _default(self) -> Any:
+        return self.field.reset_value or (None if self.field.default in ("\0", 0) else self.field.default)
 
     @property
     def is_required(self) -> bool:
@@ -114,7 +155,7 @@ class Control:
     def _shows_default(self) -> bool:
         return self.saved is None and self.widget is Widget.CHECKBOX
 
-    def _text_of(self, value: Any) -> str:
+    def text_of(self, value: Any) -> str:
         if value is None or value in ({}, []):
             return ""
         if isinstance(value, bool):
@@ -145,24 +186,52 @@ class Control:
         self.text = submitted.get(self.key, "false" if self.widget is Widget.CHECKBOX else self.text)
         self.fingerprint = submitted.get(f"was.{self.name}", self.fingerprint)
         self.is_waived = f"waive.{self.name}" in submitted
+        self.is_exact = f"exact.{self.name}" in submitted
+        current = _fingerprint(self.saved_text)
+        if current in (self.fingerprint, _fingerprint(self.text)):
+            return
+        if self.is_changed or not self._has_record:
+            self.rival = self.saved_text
+        else:
+            self.text = self.saved_text
+        self.fingerprint = current
 
-    def value(self) -> Any:
-        """Return the value to send; None for none.
+    def value(self, *, is_kept: bool = False) -> Any:
+        """Return the value to send; None for none. `is_kept`: the write keeps the stored secret.
 
         Raises:
-            InvalidRequest: the text is not a value of this field, or a secret would be lost.
+            InvalidRequest: the text is not a value of this field, may not be what it seems, or a secret would be lost.
         """
         if not self.is_changed:
-            if self.waiver and not self.is_waived:
+            if self.waiver and not (self.is_waived or is_kept):
+                self.can_keep = False
+                if self.field.kept_while:
+                    others = " and ".join(map(filters.label, self.field.kept_while))
+                    raise InvalidRequest(f"the stored secret is only kept with the same {others}; enter it again")
                 raise InvalidRequest("saving replaces the stored secret, which cannot be read; enter it again")
+            if self.is_waived and self.can_keep and self.saved is None:
+                return ""
             return None if self.field.is_kept else self.saved  # its text may not be exact
+        self.unseen = self._unseen()
+        if self.unseen and not self.is_exact:
+            raise InvalidRequest(f"this text {self.unseen}; remove that, or confirm it below")
         redaction = self.field.redaction
         if redaction and redaction in self.text and redaction in str(self.saved):
             raise InvalidRequest(f"{redaction} stands for a secret that cannot be read; enter it again in that place")
         return self.text if self.widget in (Widget.PASSWORD, Widget.TEXT) else self._parsed(clean_value(self.text))
 
+    def _unseen(self) -> str:
+        if self.widget is Widget.PASSWORD:
+            return "" if _CLEANED.fullmatch(self.name) else unseen_in(self.text)
+        if self.widget is Widget.TEXT and self.name in _PAYLOADS:
+            return unseen_in(self.text)
+        new_lines = set(self.text.split("\n")).difference(self.saved_text.split("\n"))
+        return max((unseen_in(clean_value(line)) for line in new_lines), default="")
+
     def _parsed(self, text: str) -> Any:
         if self.widget is Widget.LINES:
+            with suppress(ValueError):
+                return msgspec.json.decode(text, type=list[str])
             return [item for line in text.splitlines() for item in _items_in(self.name, clean_value(line))]
         if self.widget is Widget.BLOCKS:
             return [item for part in re.split(r"\n[ \t]*\n", text) if (item := clean_value(part))]
@@ -173,121 +242,18 @@ class Control:
                 raise InvalidRequest(f"this is not valid JSON: {error}") from None
         if self.field.kind == "boolean":
             return text == "true" if text else None
-        return text or ("" if self.field.kind == "string" else 0)  # the API converts numbers and durations
+        return text or self._default or ("" if self.field.kind == "string" else 0)  # the API converts numbers
 
 
-class Form:
-    """The controls of an operation: `common` ones, and `more` that are folded away.
-
-    Args:
-        fields: in the order of their declaration.
-        first: the names of the common fields, in order; by default the required ones and `common_names`.
-        saved: the record to edit, as the API shows it.
-        widgets: controls other than those that a field's type and name suggest.
-    """
-
-    def __init__(
-        self,
-        fields: Iterable[Field],
-        *,
-        first: Sequence[str] = (),
-        saved: Mapping[str, Any] | None = None,
-        widgets: Mapping[str, Widget] | None = None,
-    ) -> None:
-        offered = [field for field in fields if not field.is_ignored and (field.name in first or not field.is_hidden)]
-        record = flattened(saved or {}, offered)
-        self.controls = {field.name: Control(field, record, (widgets or {}).get(field.name)) for field in offered}
-        required = [name for name, control in self.controls.items() if control.field.is_required]
-        at_risk = [name for name, control in self.controls.items() if control.waiver]
-        names = dict.fromkeys((*(first or (*required, *common_names(offered))), *required, *at_risk))
-        self.common = [self.controls[name] for name in names if name in self.controls]
-        self.more = [control for name, control in self.controls.items() if name not in names]
-        self.error = ""  # one that belongs to no field
-        self.status = 200
-
-    @classmethod
-    def of(
-        cls,
-        mount: Mount,
-        path: str,
-        operation: Operation = Operation.UPDATE,
-        *,
-        extra: Sequence[Field] = (),
-        without: Collection[str] = (),
-        **options: Any,
-    ) -> "Form":
-        """Return the form of a path below a mount, with `extra` fields (a name for the path) and without some others."""
-        match = mount.engine.match(path, operation) if mount.engine else None
-        declared = fields_of(match.declaration.fields) if match and match.declaration.fields else ()
-        taken = {*without, *(field.name for field in extra)}
-        return cls([*extra, *(field for field in declared if field.name not in taken)], **options)
-
-    def take(self, ctx: PageContext) -> dict[str, Any] | None:
-        """Fill the controls from the submitted form, and return the request's fields; None if one is invalid."""
-        values = {}
-        for name, control in self.controls.items():
-            control.fill(ctx.form)
-            try:
-                value = control.value()
-            except InvalidRequest as error:
-                self.reject(error, name)
-                continue
-            if value is not None:
-                values[name] = value
-            elif control.field.is_required and control.widget is Widget.CHECKBOX:
-                values[name] = control.text == "true"
-            if control.is_required and not control.text.strip():
-                self.reject(InvalidRequest("this field is required"), name)
-        return values if self.status == 200 else None
-
-    async def submit(self, ctx: PageContext, path: str, method: str = "POST") -> Reply | None:
-        """Send the submitted form to an API path; None if its content is rejected."""
-        values = self.take(ctx)
-        return None if values is None else await self.send(ctx, path, values, method)
-
-    async def send(self, ctx: PageContext, path: str, values: Mapping[str, Any], method: str = "POST") -> Reply | None:
-        """Send the result of `take`, which a page may have changed."""
-        try:
-            if method in ("GET", "DELETE"):
-                return await ctx.api.call(method, path, query={name: _in_query(each) for name, each in values.items()})
-            return await ctx.api.call(method, path, values)
-        except (InvalidRequest, TooLarge) as error:
-            self.reject(error)
-            return None
-
-    def reject(self, error: RequestError, name: str = "") -> None:
-        """Show an error beside a field: this one, or else the first that the message names."""
-        text = filters.message(error)
-        self.status = STATUS[kind_of(error)]
-        named = (word for word in re.findall(r"(?<=[\"'`])\w+(?=[\"'`])|\b\w+_\w+\b|\A\w+", text))
-        control = self.controls.get(name or next(filter(self.controls.__contains__, named), ""))
-        if control is None:
-            self.error = text
-        else:
-            control.error = text.removeprefix(f'error converting input for field "{control.name}": ')
-
-
-def common_names(fields: Sequence[Field]) -> list[str]:
-    """Return the names of the fields that are marked as common, in their order; without marks, the first ones."""
-    marked = sorted((field for field in fields if field.common_place), key=lambda field: field.common_place)
-    return [field.name for field in marked or fields[:SHOWN_AT_FIRST]]
-
-
-def flattened(record: Mapping[str, Any], fields: Iterable[Field]) -> dict[str, Any]:
-    """Return a record without the objects that only group fields of its write, such as `connection_details`."""
-    names = {field.read_name or field.name for field in fields}
-    result = dict(record)
-    for name, value in record.items():
-        if name not in names and isinstance(value, dict) and names.intersection(value) - record.keys():
-            del result[name]
-            result = value | result
-    return result
+def items_of(value: Any) -> list[str]:
+    """Return the names in the value of a field that takes one, or a list."""
+    return [str(each) for each in (value if isinstance(value, list) else [value]) if each]
 
 
 def _widget_of(field: Field, saved: Any) -> Widget:
     if field.kind == "boolean":  # an optional one has a default that only its engine knows
         return Widget.SELECT if saved is None and field.default is None else Widget.CHECKBOX
-    if field.choices:
+    if (field.choices or field.offered) and field.kind != "array":
         return Widget.SELECT
     items = saved if isinstance(saved, list) else [saved]
     is_multiline = field.is_multiline or any(isinstance(item, str) and "\n" in item for item in items)
@@ -320,7 +286,3 @@ def _fingerprint(text: str) -> str:
     """Return a short hash of a text as a browser submits it."""
     submitted = text.replace("\r\n", "\n").replace("\r", "\n").replace("\0", "\ufffd")
     return hashlib.blake2s(submitted.encode(), digest_size=8).hexdigest()
-
-
-def _in_query(value: Any) -> str:
-    return ",".join(map(str, value)) if isinstance(value, list) else str(value)

@@ -1,0 +1,175 @@
+"""The objects that a field refers to: the options of its picker, the ids of typed names, and warnings about unknown ones.
+
+All come from the person's own token, and only from calls that it is known to allow, so the audit log gets no denials. Without
+them, a control takes typed text, and the API decides. `path` is always that of the form's write.
+"""
+
+import re
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
+from typing import Any, Final
+
+from conclave.api.ui.context import PageContext
+from conclave.api.ui.forms.controls import Control, Option, items_of
+from conclave.api.ui.mounts import mount_at
+from conclave.sdk.errors import InvalidRequest, NotFound, RequestError
+from conclave.sdk.fields.marks import POLICIES, Reference
+from conclave.sdk.formats import matches_glob
+from conclave.sdk.names import AUTH_PREFIX, ROOT
+
+OPTIONS_MAX: Final = 1000
+"""Of one picker, to keep its page small. Other names can be typed."""
+READS_MAX: Final = 50
+"""The names of one field that are checked by reading each."""
+_TABLES: Final = ("sys/auth", "sys/mounts")
+"""These are read, not listed."""
+_ID: Final = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-\S+|auth_\S+")
+"""An id or accessor that no list has may be of another namespace."""
+
+
+async def offer(ctx: PageContext, path: str, controls: Iterable[Control]) -> None:
+    """Give the controls their options."""
+    found: dict[Reference, list[Option] | None] = {}
+    for control in controls:
+        if (reference := control.field.refers_to) is None:
+            continue
+        if reference not in found:
+            found[reference] = await options_of(ctx, path, reference, OPTIONS_MAX + 1)
+        if options := found[reference]:
+            are_all = reference.is_checked and len(options) <= OPTIONS_MAX
+            is_policy = reference.lists == POLICIES.lists  # hardly any field takes the root policy
+            shown = [each for each in options[:OPTIONS_MAX] if not (is_policy and each.name == ROOT)]
+            control.offer(shown, are_all=are_all)
+
+
+async def options_of(ctx: PageContext, path: str, reference: Reference, limit: int = 0) -> list[Option] | None:
+    """Return the objects, or up to `limit` of each list, sorted by their labels; None if they cannot be listed."""
+    options = []
+    for folder in _folders(ctx, path, reference):
+        listed = await _listed(ctx, folder, limit)
+        if listed is None:
+            return None
+        options += [_option(reference, key, info) for key, info in listed.items() if key not in reference.also]
+    ordered = sorted(set(options), key=lambda each: (each.label.casefold(), each))
+    return [*(Option(each, each) for each in reference.also), *ordered]
+
+
+def _folders(ctx: PageContext, path: str, reference: Reference) -> list[str]:
+    mount = mount_at(ctx.mounts, path)
+    return [each[1:] if each.startswith("/") else mount.path + each if mount else "" for each in reference.lists]
+
+
+async def _listed(ctx: PageContext, folder: str, limit: int) -> dict[str, Any] | None:
+    """Return the keys of a list with their details. A failure must not take the form away."""
+    try:
+        if folder in _TABLES:
+            return await ctx.api.read(folder) if await _allowed(ctx, [folder], "read") else None
+        if not folder or not await _allowed(ctx, [f"{folder}/"], "list"):
+            return None
+        data = (await ctx.api.call("LIST", f"{folder}/", query={"limit": limit or ""})).data
+    except RequestError as error:
+        return {} if isinstance(error, NotFound) and not error.messages else None  # an empty list has no message
+    return {key: (data.get("key_info") or {}).get(key, {}) for key in data.get("keys") or ()}
+
+
+async def _allowed(ctx: PageContext, paths: list[str], capability: str) -> list[str]:
+    permissions = await ctx.api.permissions(paths)
+    return [path for path in paths if permissions.is_known and permissions.allows(path, capability)]
+
+
+def _option(reference: Reference, key: str, info: Mapping[str, Any]) -> Option:
+    """The alias of an AppRole is its role ID, which can be a whole credential."""
+    aliases = [info["alias"]] if info.get("alias") else info.get("aliases") or ()
+    names = dict.fromkeys(each["name"] for each in aliases if each.get("mount_type") not in ("approle", "", None))
+    return Option(info.get(reference.name_key) or key, info.get(reference.id_key) or key, tuple(names))
+
+
+class Index:
+    """Finds an object by its id, or else its name, or else one of its aliases."""
+
+    def __init__(self, options: Iterable[Option]) -> None:
+        self._exact: dict[str, Option] = {}
+        self._names: dict[str, set[Option]] = {}
+        self._aliases: dict[str, set[Option]] = {}
+        for each in options:
+            self._exact.setdefault(each.name, each)
+            self._exact[each.id] = each
+            self._names.setdefault(_folded(each.name), set()).add(each)
+            for alias in each.aliases:
+                self._aliases.setdefault(alias.lower(), set()).add(each)
+
+    def find(self, text: str) -> Option | None:
+        """Return the object that a text names.
+
+        Raises:
+            InvalidRequest: it names several.
+        """
+        if text in self._exact:
+            return self._exact[text]
+        found = sorted(self._names.get(_folded(text)) or self._aliases.get(text.lower(), ()))
+        if len(found) > 1:
+            raise InvalidRequest(f'"{text}" is ambiguous; choose one of {", ".join(each.name for each in found[:5])}')
+        return found[0] if found else None
+
+
+def _folded(name: str) -> str:
+    return name.lower().removeprefix(AUTH_PREFIX).removesuffix("/")
+
+
+async def ids_of(ctx: PageContext, path: str, control: Control, value: Any) -> Any:
+    """Return a value with ids instead of names.
+
+    Raises:
+        InvalidRequest: a name is unknown or ambiguous.
+    """
+    reference, saved = control.field.refers_to, set(items_of(control.saved))
+    assert reference is not None
+    options = None if value == control.saved else await options_of(ctx, path, reference)
+    if options is None:
+        return value
+    index, ids = Index(options), []
+    for text in items_of(value):
+        found = None if text in saved else index.find(text)
+        if found is None and reference.is_checked and text not in saved and not _ID.fullmatch(text):
+            raise InvalidRequest(f'"{text}" does not exist')
+        ids.append(found.id if found else text)
+    return list(dict.fromkeys(ids)) if isinstance(value, list) else ids[0]
+
+
+async def warnings_about(ctx: PageContext, path: str, control: Control, value: Any) -> list[str]:
+    """Return warnings about the names in a value that do not exist, or whose objects do not allow the record at `path`."""
+    reference = control.field.refers_to
+    assert reference is not None
+    if not reference.is_checked:
+        return []
+    names = [each.lower() if reference == POLICIES else each for each in items_of(value) if each not in reference.also]
+    options = await options_of(ctx, path, reference)
+    records = await _read_each(ctx, path, reference, names) if options is None or reference.admitted_by else {}
+    if options is None:
+        missing = [name for name, record in records.items() if record is None]
+    else:
+        known = {text for each in options for text in (each.name, each.id)}
+        missing = [name for name in names if known.isdisjoint((name, "".join(name.partition("/")[:2])))]
+    quoted = ", ".join(f'"{name}"' for name in missing)
+    warnings = [f"{control.label}: {quoted} {'do' if missing[1:] else 'does'} not exist"] if missing else []
+    own = path.rpartition("/")[2]
+    for name, record in records.items() if reference.admitted_by else ():
+        if record and not any(matches_glob(each, own) for each in record.get(reference.admitted_by) or ()):
+            warnings.append(f'"{name}" does not allow "{own}"; add it to {reference.admitted_by} there')
+    return warnings
+
+
+async def _read_each(
+    ctx: PageContext, path: str, reference: Reference, names: list[str]
+) -> dict[str, dict[str, Any] | None]:
+    """Return the objects that the token may read below their list; None for one that does not exist."""
+    folder, *others = _folders(ctx, path, reference)
+    paths = {f"{folder}/{name}": name for name in names[:READS_MAX] if folder and not (others or reference.name_key)}
+    records: dict[str, dict[str, Any] | None] = {}
+    with suppress(RequestError):
+        for each in await _allowed(ctx, list(paths), "read"):
+            try:
+                records[paths[each]] = await ctx.api.masked().read(each)
+            except NotFound:
+                records[paths[each]] = None
+    return records

@@ -1,0 +1,33 @@
+"""The field `keep_stored`, for writes that replace a whole configuration whose secrets no read returns. Pure."""
+
+from collections.abc import Mapping, Sequence
+from typing import Annotated, Any, Final, TypeAlias, TypeVar
+
+from msgspec import Meta, Struct, structs
+
+from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.fields.marks import HIDDEN
+
+S = TypeVar("S", bound=Struct)
+
+KEEP_STORED: Final = "keep_stored"
+KeepStored: TypeAlias = Annotated[
+    list[str],
+    Meta(description="Unreadable fields that keep their stored values. A token or secret needs the same address."),
+    HIDDEN,
+]
+
+
+def with_stored(sent: S, names: Sequence[str], stored: Mapping[str, Any]) -> S:
+    """Return a request's fields with the stored values of some.
+
+    Args:
+        stored: the values that may be kept. Leave a secret out if it would be sent to another address.
+
+    Raises:
+        InvalidRequest: a name is not among them.
+    """
+    for name in names:
+        if name not in stored:
+            raise InvalidRequest(f'"{name[:40]}" has no stored value to keep for this address; send it again')
+    return structs.replace(sent, **{name: stored[name] for name in names})

@@ -4,7 +4,6 @@ Requests are repeated after status 412, 429 and 5xx, and after a lost connection
 that concerns one path is a `Refused`; every other `ServerError` ends the command.
 """
 
-import re
 import threading
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -16,9 +15,9 @@ from typing import Any, Final, Protocol, TypeVar
 import msgspec
 
 from conclave.client.api import Client
-from conclave.client.errors import Missing, NoResponse, Rejected, ServerError
-from conclave.client.responses import HttpReply, json_object
-from conclave.client.settings import Settings
+from conclave.client.errors import NEEDS_APPROVAL, Missing, NoResponse, Rejected, ServerError
+from conclave.client.responses import HttpReply
+from conclave.client.settings import NO_APPROVAL, Settings
 from conclave.core.importing.values import without_values
 from conclave.formats.backoff import backoff_seconds
 
@@ -36,8 +35,6 @@ INTERNAL_ERROR_RETRIES_MAX: Final = 3
 """Vault also has status 500 for some invalid requests, which never succeed."""
 MESSAGE_CHARACTERS_MAX: Final = 400
 ONLY_LISTED: Final = "The source lists it, but a read finds nothing."
-NO_APPROVAL: Final = ("X-Conclave-No-Approval", "true")
-_WRAPPED: Final = re.compile(rb'"wrap_info":\s*\{')
 _LISTING: Final = {"list": "true"}
 
 
@@ -64,6 +61,8 @@ class Refused(ServerError):
 
     def remedy(self, otherwise: str) -> str:
         """Return what the operator can do."""
+        if NEEDS_APPROVAL in str(self):
+            return "Bulk operations ask for no approvals; read, write or delete this path by itself."
         return "Try again with a token that may do this." if self.is_denied else otherwise
 
 
@@ -181,8 +180,6 @@ class Remote:
         self._has_responded = True
         if reply.status >= HTTPStatus.MULTIPLE_CHOICES:
             raise ServerError(f"{reply.url} redirects to another server; use the address of the active node")
-        if _WRAPPED.search(reply.body) and json_object(reply.body).get("wrap_info"):  # by a control group
-            raise Refused(method, path, Rejected("", HTTPStatus.FORBIDDEN, ["this request needs an approval"]))
         return reply
 
     def _retries_after(self, error: Rejected | NoResponse) -> int:

@@ -163,7 +163,7 @@ def _merge_there(call: Call, place: KvPath, data: dict[str, Any]) -> Secret | No
 def _merge_here(call: Call, place: KvPath, data: dict[str, Any]) -> Secret | None:
     path = place.api_path()
     with doing(f"Error doing pre-read at {path}"):
-        before = call.client.replaced(show="", wrap_ttl="").read(path)
+        before = call.client.replaced(show="", wrap_ttl="").needing_results().read(path)
     content = before.data if before is not None and isinstance(before.data, dict) else {}
     if not isinstance(content.get("data"), dict):
         raise nothing_at(path)
@@ -268,7 +268,7 @@ def rollback(call: Call) -> int:
     if wanted <= 0:
         raise UsageError(f"Invalid version number {wanted}, must be greater than 0")
     path = versioned(call).api_path()
-    client = call.client.replaced(show="", wrap_ttl="")
+    client = call.client.replaced(show="", wrap_ttl="").needing_results()
     with doing(f"Error doing pre-read at {path}"):
         newest, old = client.read(path), client.read(path, {"version": str(wanted)})
     if newest is None or old is None:

@@ -129,7 +129,7 @@ def reject_folder(call: Call, place: KvPath) -> None:
     """
     if call.client.settings.show:
         return
-    client, has_slash = call.client.replaced(wrap_ttl=""), call.argument(0).endswith("/")
+    client, has_slash = call.client.replaced(wrap_ttl="").without_approvals(), call.argument(0).endswith("/")
     try:
         listing = client.list_names(place.api_path("metadata"), {"limit": "1"})
         has_names = bool(listing and listing.data and listing.data.get("keys"))

@@ -149,7 +149,7 @@ def _configured_helper(environment: Mapping[str, str]) -> str:
         from conclave.formats import hcl
 
         try:
-            item = hcl.parse(decode_text(read_file(file), str(file))).root.get("token_helper")
+            item = hcl.parse(decode_text(read_file(file), str(file))).body.get("token_helper")
         except hcl.HclError as error:
             raise TextError(str(file), str(error)) from None
         if item and item.value != "":

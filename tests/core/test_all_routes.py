@@ -113,9 +113,13 @@ OPEN: Final = {
 }
 """What takes no token; each checks for itself what its caller knows: a share, a password, a token in its body."""
 GRANTED: Final = {
+    "list sys/control-group/requests",
     "read sys/internal/ui/namespaces",
     "read sys/reports/findings",
     "read sys/search",
+    "update sys/control-group/deny",
+    "update sys/control-group/request",
+    "update sys/control-group/withdraw",
     "update sys/policies/check",
 }
 """What every valid token may use without a rule; each shows only what the token's policies allow."""

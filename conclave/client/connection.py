@@ -118,7 +118,10 @@ class Transport:
         again = redirected(sent, reply.header("location"))
         if (name := self._settings.server) and not again.url.startswith(base_url(self._settings.address) + "/"):
             target = printable(again.url.partition("/v1/")[0])
-            raise Unreachable(f'the server "{name}" redirects to {target}, but its token goes only to its own address')
+            raise Unreachable(
+                f'the server "{name}" redirects to {target}, but its token goes only to its own address; '
+                "give that node a name, and log in there"
+            )
         return self.send(again, timeout_seconds=timeout_seconds).reply(is_stream)
 
     def send(self, request: HttpRequest, *, keeps_alive: bool = False, timeout_seconds: float = 0) -> "Exchange":

@@ -109,7 +109,12 @@ class TokenStore:
         import subprocess
 
         settings, variables = self._settings, dict(self._environment)
-        for name, value in (("ADDR", settings.address), ("NAMESPACE", settings.namespace.rstrip("/"))):
+        namespace = settings.namespace
+        if (
+            settings.server and settings.address
+        ):  # -namespace does not change its token; a damaged server has no address
+            namespace = str(self._servers.read(settings.server).get("namespace", ""))
+        for name, value in (("ADDR", settings.address), ("NAMESPACE", namespace.strip("/"))):
             for full in (f"BAO_{name}", f"VAULT_{name}"):
                 if variables.get(full, "").strip("/") != value:  # the helper's key keeps the user's spelling
                     variables[full] = value
@@ -133,6 +138,7 @@ def server_of(file: Path, addresses: Iterable[str]) -> str:
     Raises:
         ForeignToken: one of the addresses is not that server's.
     """
+    file = Path(os.path.realpath(file))
     if file.suffix != _SUFFIX:
         return ""
     if any(_digest(address) != file.stem for address in addresses):

@@ -98,11 +98,31 @@ def test_without_a_change_nothing_is_written_or_kept(kv, script, drafts, text, c
     assert (script(path, text).code, kv.values(path), list(drafts.iterdir())) == (code, [{"k": 1}], [])
 
 
-def test_a_closed_terminal_ends_the_editor_and_removes_the_file(kv, script, drafts):
-    with pytest.raises(SystemExit, match="129"):
-        script(stored(kv, {"k": 1}), "kill -HUP $PPID; exec sleep 60")
+def test_a_termination_ends_the_editor_and_removes_the_file(kv, script, drafts):
+    with pytest.raises(SystemExit, match="143"):
+        script(stored(kv, {"k": 1}), "kill -TERM $PPID; exec sleep 60")
 
     assert list(drafts.iterdir()) == []
+
+
+@pytest.mark.usefixtures("script")
+@pytest.mark.parametrize("editor", ["~/my\\ editor", '"$HOME/my editor"', "{home}/my editor"])
+def test_the_editor_is_a_path_or_a_shell_s_command(kv, shell, editor):
+    (path,), file = kv.new("two"), shell.home / "my editor"
+    file.write_text("""echo '{"k": 2}' > "$1" """)
+    file.chmod(0o700)
+    shell.set(EDITOR=editor.format(home=shell.home))
+
+    assert (shell("kv", "edit", path).code, kv.get(path)) == (0, {"k": 2})
+
+
+def test_the_printed_command_stores_the_kept_text_only_over_the_edited_version(kv, shell, script):
+    path = stored(kv, {"k": 1})
+    run = script(path, """echo '{"k": 2}' > "$1"; false""")
+
+    words = shlex.split(run.err.partition("  conclave ")[2].splitlines()[0])
+
+    assert (shell(*words).code, shell(*words).code, kv.get(path)) == (0, 2, {"k": 2})
 
 
 def test_a_missing_or_deleted_secret_starts_empty(kv, edit):
@@ -154,6 +174,6 @@ def test_another_writer_s_change_is_merged_only_with_consent(kv, edit, drafts, m
     assert (run.code, kv.get(path), kept(drafts)) == expected
 
 
-@pytest.mark.parametrize("path", ["two", "two/a/", "sys/mounts"])
+@pytest.mark.parametrize("path", ["two", "two/a/", "two/data/a", "sys/mounts"])
 def test_only_a_secret_can_be_edited(script, path):
     assert script(path, "true").code == 1

@@ -26,7 +26,7 @@ case $1 in
   erase) rm "$file";;
 esac
 """
-ONE_TOKEN, BY_ADDRESS = HELPER % "all", HELPER % "${VAULT_ADDR##*:}"
+ONE_TOKEN, BY_ADDRESS = HELPER % "all", HELPER % "${VAULT_ADDR##*:}$VAULT_NAMESPACE"
 
 
 @pytest.fixture(autouse=True)
@@ -43,7 +43,7 @@ def name_both(shell, other):
     """Log in at "prod", the shell's server and the default, and then at "test"."""
     shell.unset("BAO_ADDR")
     assert shell("servers", "add", "-namespace=shop", "prod", shell.server.address + "/").code == 0
-    assert shell("servers", "add", "test", other.address).code == 0
+    assert shell("servers", "add", f"-address={other.address}", "test").code == 0
     assert shell("servers", "use", "prod").code == 0
     for name, each in (("prod", shell.server), ("test", other)):
         assert shell("login", f"-server={name}", f"hvs.{name}").err == ""
@@ -127,6 +127,15 @@ def test_a_changed_address_needs_a_new_login(named, server, other):
     assert (sent(server), sent(other), files_with(named, "hvs.prod")) == (["hvs.prod", None], [None], [])
 
 
+def test_a_link_to_the_token_file_does_not_take_it_elsewhere(named, server, other):
+    (named.home / ".vault-token").symlink_to(*files_with(named, "hvs.prod"))
+
+    for each in (server, other):
+        named("read", f"-address={each.address}", "a")
+
+    assert (sent(server), sent(other)) == (["hvs.prod"], [None])
+
+
 def test_a_redirect_is_followed_only_within_the_server(named, server, other):
     server.respond("GET /v1/near", 307, Location="/v1/a")
     server.respond("GET /v1/far", 307, Location=f"{other.address}/v1/a")
@@ -196,6 +205,8 @@ def test_a_damaged_server_is_named_and_can_be_removed(named, text):
         ("servers add x a:8200", "must look like"),
         ("servers add x https://me:hunter2@a", "must look like"),
         ("servers add -ca-cert=none.pem x https://a", "does not exist"),
+        ("servers add x https://a/ui/", "must look like"),
+        ("servers add x", "Give the address"),
         ("servers add prod http://a", "-force"),
         ("servers use", "-none"),
         ("servers use prd", "known: prod, test"),
@@ -244,7 +255,7 @@ def test_a_helper_keeps_and_erases_the_tokens_of_named_servers(shell, server, ot
 
     shell("read", "-server=test", "a")
     shell("servers", "remove", "test")
-    shell("read", "a")
+    shell("read", "-namespace=x", "a")
 
     assert (sent(server), sent(other), files_with(shell, "hvs.test")) == (["hvs.prod"], ["hvs.test"], [])
 

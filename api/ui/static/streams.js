@@ -6,6 +6,7 @@
 function followStream(address, { onGap, onEvent, onError }) {
   const STREAMS_MAX = 3; // windows in further namespaces refresh at each heartbeat
   const HEARTBEAT_MILLISECONDS = 5000; // a window that misses two has crashed or hangs
+  const QUERY_CHARACTERS_MAX = 2000; // proxies and the node limit an address
   const REPLY_MILLISECONDS = 100;
   const url = new URL(address, location.href);
   const own = { id: `${Date.now()} ${Math.random()}`, namespace: url.searchParams.get("namespace"), paths: url.searchParams.getAll("path") };
@@ -59,6 +60,7 @@ function followStream(address, { onGap, onEvent, onError }) {
     if (!ids) return;
     url.searchParams.delete("path");
     for (const path of new Set(windows.flatMap((each) => each.paths))) url.searchParams.append("path", path);
+    if (url.search.length > QUERY_CHARACTERS_MAX) url.searchParams.set("path", "*");
     source = new EventSource(url);
     source.onopen = () => publish(null);
     source.onmessage = (message) => publish(JSON.parse(message.data).data.event.metadata.data_path);

@@ -14,7 +14,7 @@ import subprocess
 import sys
 import tempfile
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Final, NamedTuple, NoReturn
@@ -22,9 +22,10 @@ from typing import Any, Final, NamedTuple, NoReturn
 from conclave.cli.command import OUTPUT_FLAGS, Call, command, doing
 from conclave.cli.commands.kv import show_version
 from conclave.cli.kv_paths import MOUNT, KvPath, kv_folder
+from conclave.cli.run.program import handling
 from conclave.cli.settings import bulk_settings
 from conclave.client.connection import RESPONSE_BYTES_MAX
-from conclave.client.errors import EXIT_OK, CommandError, Missing, Rejected, ServerError, UsageError
+from conclave.client.errors import EXIT_OK, CommandError, Held, Missing, Rejected, ServerError, UsageError
 from conclave.client.responses import Secret
 from conclave.formats.documents import Literal, compact_json, pretty_json
 from conclave.formats.text import TextError, decode_text, printable, read_file, variable, without_last_commas
@@ -59,9 +60,14 @@ def edit(call: Call) -> int:
     if not place.key or call.argument(0).endswith("/"):
         raise UsageError("kv edit needs the path of one secret, not of a folder")
     base = _read(call, place)
+    if place.is_versioned and not base.number and place.key.startswith("data/") and not call.flags.text("mount"):
+        raise UsageError('Leave out "data/", which belongs to the API\'s paths. For a folder of that name, use -mount.')
     if not base.data:
         call.warn(f"{place.api_path()} has no current value; the editor starts with an empty secret.")
-    with _handling(lambda number: sys.exit(128 + number), signal.SIGTERM, signal.SIGHUP), _draft(call, base) as file:
+    with (
+        handling((signal.SIGTERM, signal.SIGHUP), lambda number: sys.exit(128 + number)),
+        _draft(call, place, base) as file,
+    ):
         while True:
             _run_editor(call, [*editor, str(file)])
             try:
@@ -81,13 +87,10 @@ def edit(call: Call) -> int:
 def _read(call: Call, place: KvPath) -> _Version:
     with doing(f"Error reading {place.api_path()}"):
         try:
-            body = call.client.request("GET", place.api_path()).body
+            body = call.client.needing_results().request("GET", place.api_path()).body
         except Missing as error:  # a deleted version still has its number
             body = error.body
-        response = json.loads(body, parse_float=Literal, parse_int=Literal)
-        if response.get("wrap_info"):
-            raise ServerError("the server has withheld the secret, which needs an approval")
-    found = response.get("data") or {}
+    found = json.loads(body, parse_float=Literal, parse_int=Literal).get("data") or {}
     if not place.is_versioned:
         return _Version(found, 0)
     return _Version(found.get("data") or {}, int((found.get("metadata") or {}).get("version", 0)))
@@ -126,7 +129,7 @@ def _changed(old: dict[str, Any], new: dict[str, Any]) -> set[str]:
 def _ask_to_edit_again(call: Call, error: CommandError) -> None:
     """Raise the error, unless a person wants to try again."""
     how = ", with the other changes merged in" if isinstance(error, _Conflict) else ""
-    if _answer(call, f"{error}\nEdit again{how}? [Y/n] ") not in ("", "y", "yes"):
+    if isinstance(error, Held) or _answer(call, f"{error}\nEdit again{how}? [Y/n] ") not in ("", "y", "yes"):
         raise error
 
 
@@ -141,7 +144,7 @@ def _answer(call: Call, question: str) -> str:
 
 
 @contextmanager
-def _draft(call: Call, base: _Version) -> Iterator[Path]:
+def _draft(call: Call, place: KvPath, base: _Version) -> Iterator[Path]:
     """Yield a private file with a secret; in memory, if the system has a place for that and TMPDIR names no other."""
     places = (call.environment.get("TMPDIR"), call.environment.get("XDG_RUNTIME_DIR"), "/dev/shm")  # noqa: S108  (for mkdtemp)
     parent = next((each for each in places if each and os.access(each, os.W_OK)), None)
@@ -154,11 +157,21 @@ def _draft(call: Call, base: _Version) -> Iterator[Path]:
     except BaseException:
         if is_kept := file.is_file() and file.read_bytes() not in (content, b""):
             file.chmod(0o600)  # the editor may have replaced it
-            call.warn(f"Your text is kept in {file}\n`conclave kv put KEY @FILE` stores it. Then remove its directory.")
+            cas = f" -cas={base.number}" if place.is_versioned else ""
+            call.warn(
+                f"Your text is kept in {file}\nRemove its directory when you are done. This replaces the secret with it:\n"
+                f"  conclave kv put{cas} {shlex.join([*_where(call), f'{place.mount}/{place.key}', f'@{file}'])}"
+            )
         raise
     finally:
         if not is_kept:
             shutil.rmtree(file.parent, ignore_errors=True)
+
+
+def _where(call: Call) -> list[str]:
+    return [
+        f"-{name}={call.flags.text(name)}" for name in ("server", "address", "namespace") if call.flags.is_typed(name)
+    ]
 
 
 def _document(data: dict[str, Any]) -> bytes:
@@ -207,34 +220,19 @@ def _editor(call: Call) -> list[str]:
     name, text = variable(call.environment, "EDITOR", "VISUAL")
     if not text and (call.flags.boolean("non-interactive") or not call.stdin.isatty()):
         raise CommandError("Error: vi needs a person at a terminal; set EDITOR, or use `kv patch`")
-    try:
-        return [text] if shutil.which(text) else shlex.split(text) or ["vi"]
-    except ValueError as error:
-        raise CommandError(f"Error in {name}: {error}") from None
+    line = shlex.quote(text) if shutil.which(text) else text or "vi"
+    return ["/bin/sh", "-c", f'exec {line} "$1"', name or "EDITOR"]
 
 
 def _run_editor(call: Call, words: list[str]) -> None:
     """Wait for the editor. Ctrl+C reaches it too, and is left to it."""
-    try:
-        with (
-            _handling(lambda _: None, signal.SIGINT, signal.SIGQUIT),
-            subprocess.Popen(words, env=call.environment) as process,  # noqa: S603  (the user's own editor)
-        ):
-            try:
-                process.wait()
-            finally:
-                process.terminate()
-    except OSError as error:
-        raise CommandError(f"Error starting the editor {words[0]}: {error.strerror}; set EDITOR") from None
+    with (
+        handling((signal.SIGINT, signal.SIGQUIT), lambda _: None),
+        subprocess.Popen(words, env=call.environment) as process,  # noqa: S603  (the user's own editor)
+    ):
+        try:
+            process.wait()
+        finally:
+            process.terminate()
     if process.returncode:
         raise CommandError(f"The editor exited with {process.returncode}. Nothing was written.")
-
-
-@contextmanager
-def _handling(handler: Callable[[int], None], *numbers: int) -> Iterator[None]:
-    before = {each: signal.signal(each, lambda number, _: handler(number)) for each in numbers}
-    try:
-        yield
-    finally:
-        for each, old in before.items():
-            signal.signal(each, old)

@@ -21,8 +21,9 @@ from conclave.formats.text import TextError, clean_value
 @command(
     "servers add [options] NAME ADDRESS",
     *(flag._replace(variable="") for flag in HTTP_FLAGS if flag.name in FLAGS and flag.name != "address"),
+    Flag("address", "The address, instead of the second argument."),
     Flag("force", "Replace a server of this name. It keeps its token only if the address is the same.", Kind.BOOLEAN),
-    arguments=(2, 2),
+    arguments=(1, 2),
     is_http=False,
 )
 def add(call: Call) -> int:
@@ -34,10 +35,13 @@ def add(call: Call) -> int:
         $ conclave login -server=prod -method=oidc
         $ conclave kv get -server=prod secret/db
     """
-    servers, name, address = NamedServers(call.environment), call.argument(0), clean_value(call.argument(1)).rstrip("/")
-    if not is_address(address) or re.search(r"^http.*[\s@?#]|^unix://[^/]", address):
+    if bool(call.flags.text("address")) == bool(call.argument(1)):
+        raise UsageError("Give the address once: as the second argument, or with -address")
+    servers, name = NamedServers(call.environment), call.argument(0)
+    address = clean_value(call.argument(1) or call.flags.text("address")).rstrip("/")
+    if not is_address(address) or re.search(r"^http.*([\s@?#]|[^/]/(ui|v1)(/|$))|^unix://[^/]", address):
         raise UsageError("The address must look like https://vault.example.com:8200 or unix:///run/conclave.sock")
-    flags: dict[str, str | bool] = {"address": address}
+    flags: dict[str, str | bool] = {}
     for flag, kind in FLAGS.items():
         if value := call.flags.boolean(flag) if kind is bool else clean_value(call.flags.text(flag)):
             flags[flag] = _existing(flag, str(value)) if flag in FILE_FLAGS else value
@@ -46,7 +50,7 @@ def add(call: Call) -> int:
             raise UsageError(f'A server is already named "{name}"; -force replaces it')
         if (old := _settings(call, name)).address != address:
             TokenStore(call.environment, old).erase()
-    servers.write(name, flags)
+    servers.write(name, flags | {"address": address})
     call.out(f'Success! Saved the server "{name}". Log in with: conclave login -server={name}')
     return EXIT_OK
 

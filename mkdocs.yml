@@ -71,6 +71,7 @@ nav:
           - Auth methods: guides/auth/methods.md
           - Tokens and leases: guides/auth/tokens.md
           - Policies: guides/auth/policies.md
+          - Approvals: guides/auth/approvals.md
           - AppRole: guides/auth/approle.md
           - Single sign-on: guides/auth/single-sign-on.md
           - Log in from Google Cloud: guides/auth/gcp.md
@@ -237,3 +238,4 @@ nav:
           - "0040: prepared writes prefetch their calls": internals/adr/0040-prefetched-calls.md
           - "0041: an archive is a chain of write sets": internals/adr/0041-archives.md
           - "0042: a secondary replays the archive": internals/adr/0042-replication.md
+          - "0043: a release uses up its approval": internals/adr/0043-approvals.md

@@ -12,6 +12,7 @@ from conclave.api.load import admission, capacity
 from conclave.api.protocol import head, translate
 from conclave.api.sockets import client_certificates
 from conclave.api.ui import cookies, session, submission
+from conclave.api.ui.held_requests import BROWSER_REQUESTS_MAX
 from conclave.api.ui.pages.kv import form as kv_form
 from conclave.api.ui.pages.reports import DOWNLOAD_BYTES_MAX
 from conclave.cli.run.masking import MASKED_BYTES_MIN
@@ -33,7 +34,9 @@ from conclave.core.identity import attributes, mfa, templates
 from conclave.core.identity.groups import GROUPS_ABOVE_MAX
 from conclave.core.login import lockout
 from conclave.core.policy import parameter_rules, policies
+from conclave.core.policy.control_groups import APPROVALS_MAX
 from conclave.core.quotas.scopes import QUOTAS_MAX
+from conclave.core.request.approvals import records as approvals
 from conclave.core.routing import mounts, namespaces
 from conclave.core.search.indexes import INDEX_BYTES_MAX
 from conclave.core.search.searching import PAGE_BYTES_MAX
@@ -129,6 +132,7 @@ from conclave.system.reports.recording import BATCH_NOTES_MAX
 from conclave.system.routes import namespace_seals, search
 from conclave.system.routes import namespaces as namespace_routes
 from conclave.system.routes.archives import ARCHIVES_MAX
+from conclave.system.routes.control_groups import REASON_CHARACTERS_MAX
 from conclave.system.routes.explanations import SURVEYED_PATH_CHARACTERS_MAX
 from conclave.system.routes.policies import PATHS_MAX
 from conclave.system.routes.primaries import SECONDARIES_MAX
@@ -318,6 +322,12 @@ FIGURES: dict[str, list[float]] = {
     "`filter`": [filters.FILTER_CHARACTERS_MAX, filters.DEPTH_MAX],
     "slow subscriber": [subscriber.WAITING_MAX, streaming.STALLED_SECONDS_MAX],
     "message to the server over a WebSocket": [websocket.MESSAGE_BYTES_MAX],
+    "open requests for approval": [
+        approvals.REQUESTER_REQUESTS_MAX,
+        approvals.NAMESPACE_REQUESTS_MAX,
+        BROWSER_REQUESTS_MAX,
+    ],
+    "request for approval": [approvals.BODY_BYTES_MAX, APPROVALS_MAX, REASON_CHARACTERS_MAX],
     "webhooks": [webhook_records.WEBHOOKS_EACH_MAX, webhook_records.WEBHOOKS_MAX],
     "settings of a webhook": [
         webhooks.NAME_CHARACTERS_MAX,

@@ -22,6 +22,7 @@ class World:
     def __init__(self, stub):
         self.now, self.status, self.during_read = 0.0, 200, lambda: None
         self.limits, self.capabilities = {"ttl": None, "num_uses": 0}, ["subscribe"]
+        self.content = {"data": {"data": {}}}
         self._upstream = upstream(stub.address)
         stub.respond = self._respond
         self.start()
@@ -48,7 +49,7 @@ class World:
         if asked.path.endswith("/capabilities-self"):
             return 200, {"data": dict.fromkeys(asked.body["paths"], self.capabilities)}
         self.during_read()
-        return self.status, {"mount_type": "kv", "data": {"data": {}}}
+        return self.status, {"mount_type": "kv", **self.content}
 
 
 @pytest.fixture
@@ -95,6 +96,12 @@ def test_nothing_is_served_without_events_or_beyond_the_limits_of_the_token(worl
 @pytest.mark.parametrize("path", ["secret/metadata/app", "secret/data/app?list=true"])
 def test_only_values_are_cached(world, path):
     assert [world.send(path), world.send(path)] == [200, 200]
+
+
+def test_a_request_that_is_held_for_approval_is_not_cached(world):
+    world.content = {"wrap_info": {"token": "t"}}
+
+    assert [world.send(), world.send()] == [200, 200]
 
 
 def test_a_denial_after_the_refresh_interval_evicts(world):

@@ -1,0 +1,110 @@
+"""Pages that meet a control group, and the inbox."""
+
+import re
+from html import unescape
+
+import pytest
+
+from conclave.api.ui.held_requests import BROWSER_REQUESTS_MAX, INBOX
+from tests.support.approvals import Office
+from tests.support.ui import text_of
+
+pytestmark = pytest.mark.servers
+
+
+@pytest.fixture
+def office(site):
+    return Office(site.address, site.root_token)
+
+
+def request_from(who, path):
+    """Press the button of a guarded page."""
+    call = re.search(r'name="call" value="([^"]*)"', who.get(path).text)[1]
+    return who.submit(INBOX, "file", call=unescape(call))
+
+
+def test_opening_a_guarded_page_says_so_and_files_nothing(office, person):
+    alice = person(office.alice)
+
+    for path in office.secret, f"{office.name}/", f"{office.name}/metadata/db", f"{office.secret}?view=edit":
+        assert "You need an approval" in text_of(alice.get(path)), path
+    assert office.inbox() == []
+
+
+def test_an_approved_read_is_shown_once(office, person):
+    alice, bob = person(office.alice), person(office.bob)
+    address = request_from(alice, office.secret).url
+
+    assert request_from(alice, office.secret).url == address
+    assert [alice.submit(address, each).status_code for each in ("approve", "release")] == [403, 400]
+    assert "Waits for you" in text_of(bob.get(INBOX))
+    bob.submit(address, "approve")
+    assert bob.submit(address, "release").status_code == 400
+    assert "hunter2" in alice.submit(address, "release").text
+    assert alice.submit(address, "release").status_code == 404
+
+
+def test_a_guarded_action_is_filed_once_and_its_data_is_shown_only_on_request(office, person):
+    office.guard("sys/tools/hash")
+    alice, bob = person(office.alice), person(office.bob)
+
+    for _ in range(2):
+        assert "Your request" in text_of(alice.submit("sys/tools/hash", "hash", {"input": "abcdef"}))
+
+    (accessor,) = office.inbox()
+    assert "YWJjZGVm" not in bob.get(INBOX + accessor).text
+    assert "YWJjZGVm" in bob.submit(INBOX + accessor, "reveal").text
+
+
+def test_a_denied_request_shows_the_reason_and_can_be_sent_again(office, person):
+    alice = person(office.alice)
+    address = request_from(alice, office.secret).url
+
+    person(office.bob).submit(address, "deny", reason="<b>no</b>")
+
+    assert "bob: <b>no</b>" in text_of(alice.get(address))
+    assert request_from(alice, office.secret).url != address
+
+
+def test_the_next_user_of_a_browser_cannot_run_a_request(office, person):
+    browser = person(office.alice)
+    address = request_from(browser, office.secret).url
+    office.decide(*office.inbox())
+
+    browser.sign_in(office.bob)
+
+    assert browser.submit(address, "release").status_code == 400
+
+
+def test_a_browser_has_a_limit_of_open_requests(office, person):
+    alice = person(office.alice)
+    *_, last, rejected = (request_from(alice, f"{office.secret}{n}") for n in range(BROWSER_REQUESTS_MAX + 1))
+
+    assert (rejected.status_code, len(office.inbox())) == (429, BROWSER_REQUESTS_MAX)
+    alice.submit(last.url, "withdraw")
+    assert request_from(alice, office.secret).status_code == 200
+
+
+def test_a_request_in_a_namespace_is_approved_and_run_there(site, office, person):
+    team = site.name("team")
+    site.write(f"sys/namespaces/{team}")
+    site.write(f"{team}/sys/mounts/kv", type="kv")
+    site.write(f"{team}/kv/db", password="hunter3")
+    office.guard(f"{team}/kv/*")
+    alice = person(office.alice)
+    address = request_from(alice, f"kv/db?namespace={team}").url
+
+    person(office.bob).submit(address, "approve")
+
+    assert "hunter3" in alice.submit(address, "release").text
+
+
+@pytest.mark.parametrize("call", ["", "{}", "[1]"])
+def test_a_malformed_request_is_rejected(admin, call):
+    assert admin.submit(INBOX, "file", call=call).status_code == 400
+
+
+def test_a_person_whose_reads_are_guarded_can_open_the_editor(office, person):
+    office.guard(controlled=["read"])
+
+    assert 'value="save"' in person(office.alice).get(f"{office.secret}?view=edit").text

@@ -117,6 +117,10 @@ class OpenEditor(HTMLParser):
         data = {**self.fields, **columns, "action": action, **fields}
         return OpenEditor(self.person, self.person.post(address, data=data))
 
+    def confirm_exact(self):
+        """Save again, with the values confirmed that have something invisible."""
+        return self.press(exact=re.findall(r'name="exact" value="(\w+)"', self.response.text))
+
     @property
     def status(self):
         return self.response.status_code

@@ -118,10 +118,6 @@
     form.elements.dotenv_file.value = input.value = "";
   });
 
-  on("input", "form.editor", (form) => form.classList.add("unsaved"));
-  on("conclave:done", "form.editor", (form) => form.classList.remove("unsaved"));
-  window.addEventListener("beforeunload", (event) => document.querySelector("form.editor.unsaved") && event.preventDefault());
-
   on("input", "[data-path][list]", (input) => {
     clearTimeout(input.timer);
     input.timer = setTimeout(async (typed) => {

@@ -304,7 +304,7 @@ def test_an_edit_in_a_row_shows_a_conflict_and_keeps_its_text(site, page, secret
 @pytest.mark.ui
 @pytest.mark.parametrize(
     ("content", "stored"),
-    [(b"a\nb\n",) * 2, ("\ufeffgröße\r\n\0 ".encode(),) * 2, (b"\xff\x00", base64.b64encode(b"\xff\x00"))],
+    [(b"a\nb\n",) * 2, ("größe\r\n\0 ".encode(),) * 2, (b"\xff\x00", base64.b64encode(b"\xff\x00"))],
     ids=["lines", "altered by fields", "binary"],
 )
 def test_a_value_is_uploaded_and_downloaded(site, page, secret, content, stored):

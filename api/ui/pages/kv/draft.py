@@ -8,7 +8,7 @@ servers, so nobody can test guesses against it.
 
 import hmac
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from contextlib import suppress
 from typing import Any, Final
 
@@ -25,7 +25,7 @@ from conclave.api.ui.pages.kv.values import (
     parse_typed_json,
     plain_text,
 )
-from conclave.formats.text import clean_value
+from conclave.formats.text import clean_value, unseen_in
 
 _BOTH_CHANGED: Final = "Also changed by the other edit. Saving replaces that value with yours."
 _REMOVED_BY_THEM: Final = "Removed by the other edit. Saving adds it again."
@@ -38,6 +38,7 @@ class Row(Struct):
     Attributes:
         origin: the stored key that it came from; None for a new row.
         text: the typed or revealed value; None keeps the stored one.
+        exact: the fingerprint by which the person confirms a text with something invisible; empty for other texts.
     """
 
     key: str = ""
@@ -47,6 +48,7 @@ class Row(Struct):
     note: str = ""
     key_error: str = ""
     value_error: str = ""
+    exact: str = ""
 
     @classmethod
     def kept(cls, origin: str, value: Any, note: str = "") -> "Row":
@@ -105,6 +107,16 @@ class Draft:
             except ValueError as error:
                 row.value_error = str(error)
         return None if any(row.key_error or row.value_error for row in self.rows) else data
+
+    def has_unseen(self, confirmed: Collection[str], *, is_json: bool) -> bool:
+        """Give an error to each new value with something invisible that is not confirmed. JSON shows its white space."""
+        for row in self.rows:
+            text = "" if row.text is None or self._is_untouched(row) else row.text
+            if unseen := unseen_in(text.strip(" \t\n") if is_json or row.is_json else text):
+                row.exact = fingerprint(self._fingerprint_key, row.key, text)
+                if row.exact not in confirmed:
+                    row.value_error = f'the value of "{row.key}" {unseen}; remove that, or confirm it below'
+        return any(row.value_error for row in self.rows)
 
     def set_values(self, values: Mapping[str, Any], note: str = "") -> None:
         """Put values into the rows with their keys, or into new rows."""
@@ -184,4 +196,5 @@ def key_problem(key: str, count: int, *, is_stored: bool) -> str:
         return f'the key "{key}" occurs more than once'
     if key != clean_value(key) and not is_stored:
         return f'the key "{key}" begins or ends with a space or an invisible character'
-    return ""
+    unseen = "" if is_stored else unseen_in(key)
+    return unseen and f'the key "{key}" {unseen}'

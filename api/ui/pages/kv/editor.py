@@ -166,6 +166,8 @@ def _data(editor: Editor, stored: Mapping[str, Any]) -> dict[str, Any] | None:
         editor.errors[""] = _NO_KEYS
     elif data is None and editor.mode == "json":
         editor.errors["json"] = next(row.key_error for row in editor.draft.rows if row.key_error)
+    elif data and editor.draft.has_unseen(editor.store.ctx.form.getlist("exact"), is_json=editor.mode == "json"):
+        return None
     return data or None
 
 

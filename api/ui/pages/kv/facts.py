@@ -30,7 +30,7 @@ async def facts_of(store: Store, folder: str, names: Sequence[str], span: int) -
     """
     if not (store.is_versioned and names):
         return {}
-    api, detailed, plain = store.ctx.api, store.path("detailed-metadata", folder), store.path("metadata", folder)
+    api, detailed, plain = store.probe, store.path("detailed-metadata", folder), store.path("metadata", folder)
     window: dict[str, str | int] = {"after": just_before(names[0]), "limit": span}
     found: dict[str, Facts] = {}
 
@@ -53,7 +53,7 @@ async def facts_of(store: Store, folder: str, names: Sequence[str], span: int) -
 
 async def _undeleted(store: Store, path: str, window: Mapping[str, str | int]) -> set[str]:
     try:
-        return set((await store.ctx.api.call("LIST", path, query={**window, "exclude_deleted": "true"})).data["keys"])
+        return set((await store.probe.call("LIST", path, query={**window, "exclude_deleted": "true"})).data["keys"])
     except NotFound:
         return set()
 

@@ -35,10 +35,10 @@ async def show_metadata(ctx: PageContext, name: str) -> Response:
         return await folder_page(ctx, name)
     secret = await open_secret(ctx, name)
     secret.store.follow(name)
-    metadata = await secret.metadata()
+    may_read, metadata = secret.may.read_metadata, await secret.metadata()
     if not metadata and await is_only_folder(secret):
         return ctx.redirect(secret.store.url(f"{name}/"))
-    if not metadata and (secret.may.read_metadata or not _may_edit(secret)):
+    if not metadata and (may_read or not _may_edit(secret)):
         metadata = await ctx.api.read(secret.path("metadata"))  # its error tells a missing secret from a missing rule
     return ctx.render("kv/metadata.html", secret=secret, metadata=metadata, can_edit=_may_edit(secret))
 
@@ -61,12 +61,12 @@ async def edit_metadata(ctx: PageContext, name: str) -> Response:
 async def save_metadata(ctx: PageContext, name: str) -> Response:
     secret = await open_secret(ctx, name)
     saved = await secret.metadata()
-    form, rows = _form(secret, saved), _rows_in(ctx)
+    form, rows = _form(secret, saved), _rows_in(ctx, saved.get("custom_metadata") or {})
     values = form.take(ctx)
     if saved and saved["current_metadata_version"] != version_in(ctx.form):
         return _render(secret, form, rows, saved, status=409)
     if values is None or any(row.key_error or row.value_error for row in rows):
-        return _render(secret, form, rows, saved, status=400)
+        return _render(secret, form, rows, saved, status=max(400, form.status))
     custom = {row.key: row.text for row in rows}
     is_patch = secret.may.patch_metadata and not (saved and secret.may.update_metadata)
     if saved:
@@ -86,13 +86,13 @@ def _form(secret: Secret, saved: Mapping[str, Any]) -> Form:
     return Form.of(secret.store.mount, f"metadata/{secret.name}", without=without, first=_SETTINGS, saved=saved)
 
 
-def _rows_in(ctx: PageContext) -> list[Row]:
+def _rows_in(ctx: PageContext, stored: Mapping[str, str]) -> list[Row]:
     pairs = zip(ctx.form.getlist("key"), ctx.form.getlist("value"), strict=False)
-    rows = [Row(key, text=text) for key, text in pairs if key or text]
+    rows = [Row(key, text=text if text == stored.get(key) else clean_value(text)) for key, text in pairs if key or text]
     counts = Counter(row.key for row in rows)
     for row in rows:
-        row.key_error = key_problem(row.key, counts[row.key], is_stored=False)
-        row.value_error = "" if clean_value(row.text or "") else "type a value, or remove this row"
+        row.key_error = key_problem(row.key, counts[row.key], is_stored=row.key in stored)
+        row.value_error = "" if row.text else "type a value, or remove this row"
     return rows
 
 

@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
-from conclave.api.ui.client import Denied, Permissions, Reply
+from conclave.api.ui.client import ApiClient, Denied, Guarded, Permissions, Reply
 from conclave.api.ui.context import PageContext
 from conclave.api.ui.mounts import Mount
 from conclave.api.ui.pages.kv.values import UNKNOWN, canonical, patch_between
@@ -106,6 +106,8 @@ class Store:
         self.ctx = ctx
         self.mount = mount or ctx.mount
         self.is_versioned = self.mount.kind == VERSIONED
+        self.probe = ctx.api.using()  # for calls that a page can do without, so it offers no approval for them
+        self.probe.withheld = {}
         self._needs = _VERSIONED_RIGHTS if self.is_versioned else _UNVERSIONED_RIGHTS
 
     def path(self, area: str, name: str) -> str:
@@ -121,6 +123,11 @@ class Store:
         """Have the open page updated when a secret changes, or any secret below a folder."""
         if self.mount.kind != "cubbyhole":
             self.ctx.follow(self.path("+", f"{name}*" if is_folder(name) else name))
+
+    def note_write(self) -> None:
+        """Have the sign-out ask first, if it would delete what was written."""
+        if self.mount.kind == "cubbyhole":
+            self.ctx.note_dependent("Your cubbyhole")
 
     def paths_of(self, name: str) -> list[str]:
         """Return the paths that decide on the rights at a name."""
@@ -182,24 +189,27 @@ class Secret:
 
     async def outline(self, version: int = 0) -> Snapshot:
         """Return a version like `look`, but read its values only if that is the token's one way to its keys."""
-        if self.may.subkeys:
-            with suppress(Denied):  # a token that may not query its capabilities
-                return await self._subkeys(version)
-        return await self.look(version)
+        return await self._subkeys(version) or await self.look(version)
 
     async def comparable(self, version: int = 0) -> Snapshot:
         """Return a version with its values, or else its keys. A denial names the missing rule."""
-        return await (self.look(version) if self.may.subkeys else self.read(version, is_masked=True))
+        found = await self.look(version)
+        return found if self.may.read or self.may.subkeys else await self.read(version, is_masked=True)
 
     async def look(self, version: int = 0) -> Snapshot:
-        """Return a version, by default the newest, through the path that shows the token most. This counts as no use."""
+        """Return a version, by default the newest, through the path that shows the token most. This counts as no use.
+
+        A path that needs an approval is taken out of `may`.
+        """
         if self.may.read:
-            return await self.read(version, is_masked=True)
-        if self.may.subkeys:
-            return await self._subkeys(version)
+            with suppress(Guarded):
+                return await self.read(version, is_masked=True)
+            self.may = self.may._replace(read=False)
+        if keys := await self._subkeys(version):
+            return keys
+        metadata = await self.metadata()
         if not self.may.read_metadata:
             return Snapshot("unknown")
-        metadata = await self.metadata()
         number = version or metadata.get("current_version", 0)
         about = metadata.get("versions", {}).get(str(number))
         return Snapshot(state_of(about), {}, number, about) if about else Snapshot("missing", version=0)
@@ -210,18 +220,22 @@ class Secret:
         Raises:
             PermissionDenied: the token may not read them.
         """
-        found = await self._get("data", version, is_masked=is_masked)
+        found = await self._get(self._api.masked() if is_masked else self._api, "data", version)
         if self.store.is_versioned:
             return self._snapshot(found.get("metadata"), found.get("data"), are_values_known=True)
         return Snapshot("live", found) if found else Snapshot("missing")
 
-    async def _subkeys(self, version: int) -> Snapshot:
-        found = await self._get("subkeys", version, is_masked=True)
-        return self._snapshot(found.get("metadata"), found.get("subkeys"), are_values_known=False)
+    async def _subkeys(self, version: int) -> Snapshot | None:
+        if self.may.subkeys:
+            with suppress(Denied):  # an approval is needed, or the token may not query its capabilities
+                found = await self._get(self.store.probe, "subkeys", version)
+                return self._snapshot(found.get("metadata"), found.get("subkeys"), are_values_known=False)
+            self.may = self.may._replace(subkeys=False)
+        return None
 
-    async def _get(self, area: str, version: int, *, is_masked: bool) -> dict[str, Any]:
+    async def _get(self, api: ApiClient, area: str, version: int = 0) -> dict[str, Any]:
         try:
-            return await (self._api.masked() if is_masked else self._api).read(self.path(area), version=version or "")
+            return await api.read(self.path(area), version=version or "")
         except NotFound:
             return {}
 
@@ -235,7 +249,11 @@ class Secret:
 
     async def metadata(self) -> dict[str, Any]:
         """Return the metadata; empty if there is none, or the token may not read it."""
-        return (self.may.read_metadata and await self._api.try_read(self.path("metadata"))) or {}
+        if self.may.read_metadata:
+            with suppress(Denied):
+                return await self._get(self.store.probe, "metadata")
+            self.may = self.may._replace(read_metadata=False)
+        return {}
 
     async def is_listed(self) -> bool | None:
         """Whether its folder has this name; None if the token may not list that."""
@@ -250,7 +268,7 @@ class Secret:
         if not self.store.may_list(self.permissions, folder):
             return None
         try:
-            return (await self._api.listing(self.store.path("metadata", folder), after, 1)).names
+            return (await self.store.probe.listing(self.store.path("metadata", folder), after, 1)).names
         except Denied:  # a token that may not query its capabilities
             return None
 
@@ -270,6 +288,7 @@ class Secret:
             Outdated: another version is the newest.
         """
         if not self.store.is_versioned:
+            self.store.note_write()
             return await self._api.write(self.path(), data)
         options = {} if version is None else {"options": {"cas": version}}
         try:

@@ -16,6 +16,7 @@ from starlette.responses import Response
 
 from conclave.api.ui import filters
 from conclave.api.ui.context import PageContext
+from conclave.api.ui.forms import check_confirmed
 from conclave.api.ui.pages.kv.places import Place, place_at
 from conclave.api.ui.pages.kv.remote import with_remote
 from conclave.api.ui.pages.kv.store import Store, is_folder, secret_action, secret_page
@@ -91,6 +92,8 @@ async def preview(ctx: PageContext, name: str) -> Response:
 @secret_action("start")
 async def start(ctx: PageContext, name: str) -> Response:
     job = _job_in(ctx)
+    if job.verb == "delete" and job.is_permanent:
+        check_confirmed(ctx, ctx.mount.path + name)
     job.overwrites, job.is_preview, job.total = "overwrite" in ctx.form, False, job.done
     job.after, job.done, job.counts, job.listed = None, 0, {}, {}
     return await _advance(ctx, name, job)
@@ -129,6 +132,8 @@ async def _advance(ctx: PageContext, name: str, job: Job) -> Response:
         await with_remote(ctx, partial(_run_batch, job, source, target))
     except InvalidRequest as error:
         return await _render("kv/transfer.html", source, job, status=400, error=filters.message(error))
+    if job.target and not job.is_preview:
+        target.store.note_write()
     state = msgspec.json.encode(job).decode()
     return await _render("kv/transfer_progress.html", source, job, target=target, state=state)
 

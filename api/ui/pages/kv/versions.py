@@ -7,6 +7,7 @@ from starlette.responses import Response
 
 from conclave.api.ui.addresses import own_address
 from conclave.api.ui.context import PageContext
+from conclave.api.ui.pages.home import note_recent
 from conclave.api.ui.pages.kv.store import (
     VERSIONED,
     Outdated,
@@ -123,6 +124,7 @@ async def remove_secret(ctx: PageContext, name: str) -> Response:
     if (seen := version_in(ctx.form, "newest")) and (await secret.outline()).version not in (0, seen):
         raise Outdated("this secret has a version that you have not seen; reload the page")
     await ctx.api.delete(secret.path("metadata"))
+    note_recent(ctx, exists=False)
     return ctx.redirect(secret.back_url, f"{secret.title} is permanently deleted.")
 
 

@@ -7,6 +7,7 @@ from starlette.responses import PlainTextResponse, Response
 from conclave.api.ui.client import PAGE_NAMES
 from conclave.api.ui.context import PageContext
 from conclave.api.ui.filters import pretty_json
+from conclave.api.ui.pages.home import note_recent
 from conclave.api.ui.pages.kv.folders import folder_page
 from conclave.api.ui.pages.kv.rules import is_only_folder, may_copy, rules_below
 from conclave.api.ui.pages.kv.store import Secret, Store, is_folder, open_secret, secret_action, secret_page, version_in
@@ -37,6 +38,7 @@ async def show_secret(ctx: PageContext, name: str) -> Response:
     keys = sorted(key for key in shown.data if "after" not in ctx.query or key > ctx.query["after"])
     has_metadata = newest.state != "missing" or bool(await secret.metadata())
     is_found = shown.state != "missing" or (not version and (has_metadata or await _is_expected(secret)))
+    note_recent(ctx, exists=newest.state != "missing")
     return ctx.render(
         "kv/secret.html",
         status=200 if is_found else 404,

@@ -7,7 +7,7 @@ import httpx
 import pytest
 
 from tests.support.ui import text_of
-from tests.support.ui_kv import VALUE, OpenEditor, Stored, policy
+from tests.support.ui_kv import VALUE, OpenEditor, Stored, policy, put
 
 pytestmark = pytest.mark.servers
 EXACT = (
@@ -320,3 +320,40 @@ def test_a_token_that_cannot_read_does_not_overwrite_by_creating(site, person, k
 )
 def test_a_damaged_form_is_rejected(site, admin, kv, fields):
     assert OpenEditor.at(admin, Stored(site, kv).put({"a": "1"}).path).press(**fields).status == 400
+
+
+@pytest.mark.parametrize(
+    ("typed", "warning"),
+    [("hunter2\n", "ends with a line break"), (" x", "begins with a space"), ("a\u200bb", "U+200B")],
+)
+def test_a_value_with_something_invisible_is_saved_only_when_that_is_confirmed(vault, root, typed, warning):
+    warned = OpenEditor.at(root, "apps/data/db", "new").add("password", typed).press()
+    assert (warned.status, warning in text_of(warned.response)) == (400, True)
+
+    warned.confirm_exact()
+    again = OpenEditor.at(root, "apps/data/db").add("user", "shop")
+    again.row("password")["value"] = typed
+    again.press()
+
+    assert vault.data("apps/data/db")["data"] == {"password": typed, "user": "shop"}
+
+
+def test_a_secret_whose_read_needs_an_approval_is_patched_without_one(vault, limited):
+    put(vault, "apps/data/db")
+    person = limited("""path "apps/data/*" {
+      capabilities = ["read", "patch"]
+      control_group = {
+        factor "leads" {
+          controlled_capabilities = ["read"]
+          identity {
+            group_names = ["leads"]
+            approvals   = 1
+          }
+        }
+      }
+    }""")
+
+    saved = OpenEditor.at(person, "apps/data/db").add("user", "shop").press()
+
+    assert "Request approval" in text_of(saved.response)
+    assert vault.data("apps/data/db")["data"] == {"password": VALUE, "user": "shop"}

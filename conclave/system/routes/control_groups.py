@@ -138,6 +138,7 @@ class _Review:
         self.is_member = self.approvers.is_member(self.token)
         is_same_token = token_hash(ctx.request) == held.approval.requester.token_hash
         self.is_own = is_same_token or self.approvers.is_requester(self.token)
+        self._entity = self.approvers.identities.resolve_entity(held.approval.requester.entity_id)
         self._acl = acl_of(ctx.view, self.token)
 
     def has(self, capability: str, route: str) -> bool:
@@ -180,6 +181,7 @@ class _Review:
             "request_path": token.path,
             "request_operation": approval.operation,
             "requester": approval.requester.display_name,
+            "requester_entity": self._entity.name if self._entity else "",  # A requester can choose the display name.
             "creation_time": rfc3339(view.to_wall(token.created_ns)),
             "expire_time": rfc3339(view.to_wall(token.expires_ns)),
             "factors": [
@@ -211,8 +213,7 @@ class _Review:
 
     def entity(self) -> dict[str, Any]:
         """Describe the requester's entity with OpenBao's names; empty if there is none."""
-        identities, home = self.approvers.identities, self.held.home
-        entity = identities.resolve_entity(self.held.approval.requester.entity_id)
+        identities, home, entity = self.approvers.identities, self.held.home, self._entity
         if entity is None:
             return {}
         place = {"namespace_id": home.namespace.shown_id}

@@ -379,6 +379,7 @@ def test_only_approvers_and_the_requester_see_the_values_of_a_request(team: Team
 
     assert [each["request_data"] for each in shown] == [fields, fields, None, None]
     assert (shown[0]["request_operation"], shown[0]["request_entity"]["ID"]) == ("create", team.ids["alice"])
+    assert shown[0]["requester_entity"] == shown[0]["request_entity"]["name"]
 
 
 def test_each_step_has_an_event_and_audit_records_without_values(team: Team, tmp_path: Path) -> None:

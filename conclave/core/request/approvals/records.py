@@ -135,15 +135,21 @@ def add_to_index(held: HeldRequest, counted_as: str) -> None:
     listed = index.list(_INDEX)
     own = [each for each in listed if index.recall(_INDEX + each, bytes) == requester]
     for some, limit, whose in (own, REQUESTER_REQUESTS_MAX, "requester"), (listed, NAMESPACE_REQUESTS_MAX, "namespace"):
-        if len(some) >= limit and not any(_drop_if_closed(home, each) for each in some):
+        if len(some) >= limit and not _make_room(home, some):
             raise TooManyRequests(
                 f"this {whose} has {limit} open requests for approval, which is the most; withdraw some, or let them expire"
             )
     index.put(_INDEX + held.token.accessor, requester)
 
 
+def _make_room(home: StateView, listed: list[str]) -> bool:
+    """Drop one closed request. Of a long list, only a random part is examined, because other requests wait meanwhile."""
+    start = int.from_bytes(home.random(2)) % len(listed)
+    return any(_drop_if_closed(home, each) for each in (listed[start:] + listed[:start])[:REQUESTER_REQUESTS_MAX])
+
+
 def _drop_if_closed(home: StateView, accessor: str) -> bool:
-    """Make room if a request has ended or was denied, and tell whether that was so."""
+    """Drop a request if it has ended or was denied, and tell whether that was so."""
     held = find_request(home, accessor)
     if held is not None:
         if held.approval.denial is not None:

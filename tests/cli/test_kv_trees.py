@@ -158,7 +158,7 @@ def test_a_move_discards_history_only_on_request(kv):
 
     run = kv.run("move", "-force", old, new)
 
-    assert (run.code, kv.values(old), "-current-only" in run.err) == (2, [A, B], True)
+    assert (run.code, kv.values(old, new), "-current-only" in run.err) == (2, [A, B], True)
     assert (kv.run("move", "-current-only", old, new).code, kv.values(old, new)) == (0, [B])
 
 
@@ -222,9 +222,9 @@ def test_a_wrong_command_says_why_and_changes_nothing(kv, line, code, message):
     (top,) = kv.new("two")
     kv.put(f"{top}/a", A)
 
-    run = kv.run(*line.replace("P", top).split(), before=no_writes)
+    run = kv.run(*line.replace("P", top).split())
 
-    assert (run.code, run.out) == (code, "")
+    assert (run.code, run.out, kv.get(f"{top}/a"), kv.get(f"{top}/b")) == (code, "", A, None)
     assert message in run.err
 
 
@@ -380,7 +380,27 @@ def test_a_move_reports_changed_and_new_secrets_and_takes_them_next_time(kv):
     assert kv.history(f"{new}/a") == ({"custom_metadata": {"a": "b"}}, {1: (A, False), 2: (B, False)})
 
 
+@pytest.mark.parametrize(("mount", "fill"), [("one", plain), ("two", rich)])
+def test_two_moves_in_opposite_directions_leave_the_secret(kv, mount, fill):
+    old, new = kv.new(mount, mount)
+    fill(kv, old)
+    before = kv.history(old)
+
+    run = kv.run("move", old, new, before=Meanwhile("DELETE", partial(kv.run, "move", new, old)))
+
+    assert (run.code, kv.history(old), kv.history(new)) == (2, before, None)
+
+
 # -- rights --
+
+
+def test_a_token_with_one_use_deletes_a_version(kv):
+    (path,) = kv.new("two")
+    kv.put(path, A)
+    uses = 1 if kv.product == "conclave" else 2  # The query for the mount may count, too.
+    token = kv.client.write("auth/token/create", {"num_uses": uses}).auth["client_token"]
+
+    assert (kv.run("delete", path, token=token).code, kv.get(path)) == (0, None)
 
 
 @pytest.mark.parametrize("verb", ["copy", "move", "diff", "delete"])

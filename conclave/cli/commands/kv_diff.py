@@ -69,7 +69,7 @@ def _compared(
     from conclave.migration.kv.trees import exists
     from conclave.migration.outcome import Report
 
-    with_itself = not all(each.endswith("/") for each in call.arguments)
+    with_itself = not any(each.endswith("/") for each in call.arguments)
     if with_itself and not call.flags.boolean("recursive") and exists(remote, left) and exists(remote, right):
         if next(walk_both(remote, left, right, Report(), with_itself=False), ""):
             call.warn("There are also secrets below these paths; -recursive compares them, too.")

@@ -39,7 +39,8 @@ def copy(call: Call) -> int:
     """Copy a secret or a tree, with versions and metadata, also to another mount.
 
     TARGET is the new path; if it ends in a slash, a single secret keeps its name in that folder. After a question, a
-    different secret there gets the current data as a new version. The exit code is 2 if a secret is left out.
+    different secret there gets the current data as a new version, and its metadata is replaced. The exit code is 2 if a
+    secret is left out.
 
         $ conclave kv copy secret/shop/db secret/shop/db-replica
         $ conclave kv copy -recursive -dry-run staging/shop production/shop
@@ -83,7 +84,11 @@ def _transfer(call: Call, remote: "Remote", report: "Report", *, is_move: bool) 
         _confirm(
             call,
             _effect("moves", source, paths if is_move and is_recursive else [])
-            + _effect("overwrites" if target.is_versioned else "permanently overwrites", target, confirmed),
+            + _effect(
+                "overwrites the current data and the metadata of" if target.is_versioned else "permanently overwrites",
+                target,
+                confirmed,
+            ),
         )
     # A secret that appears on the target after the question is not overwritten.
     others = sorted(set(paths).difference(confirmed))
@@ -119,6 +124,17 @@ def delete_tree(call: Call, *, is_permanent: bool) -> int:
     if paths and not is_permanent:
         report.notices.append("They stay listed, and can be undeleted. `kv metadata delete -recursive` removes them.")
     return _show(call, "deleted", done, report)
+
+
+@contextmanager
+def rejecting_folder(call: Call, place: KvPath) -> Iterator[None]:
+    """Call `reject_folder` for a change of versions; afterwards if possible, because the token may have only one use."""
+    is_first = not place.is_versioned or not place.key or call.argument(0).endswith("/")
+    if is_first:
+        reject_folder(call, place)
+    yield
+    if not is_first:
+        reject_folder(call, place)
 
 
 def reject_folder(call: Call, place: KvPath) -> None:
@@ -230,7 +246,7 @@ def _show(call: Call, verb: str, outcomes: "list[Outcome]", report: "Report", ta
         if each.result:
             rows.append({"path": each.path, "result": each.result} | ({"target": targets[index]} if targets else {}))
     if not show_document(call, report.describe() | {"dry_run": is_dry_run, "secrets": rows}):
-        for row in rows if is_dry_run else ():
+        for row in rows if is_dry_run or (targets and len(rows) == 1) else ():
             call.out(printable(f"{row['path']} -> {row['target']} ({row['result']})" if targets else row["path"]))
         list_findings(call, report)
         counts = ", ".join(f"{count} {kind.removeprefix('secrets_')}" for kind, count in sorted(report.counts.items()))

@@ -8,6 +8,8 @@ import time
 from collections.abc import Iterable, Iterator
 from typing import Final
 
+from msgspec.structs import replace
+
 from conclave.client.errors import UsageError
 from conclave.migration.kv import comparison, histories, moving
 from conclave.migration.kv.comparison import Relation, first_marked_version
@@ -23,7 +25,7 @@ _CHANGED: Final = ("It or its target has changed meanwhile, so the source is kep
 _MISSING: Final = ("There is no such secret, or it is deleted.", TRY_AGAIN)
 _NO_DATA: Final = ("Its current version is deleted, destroyed or missing.", "Undelete it, or choose another target.")
 _UNFINISHED: Final = ("It is an unfinished copy of another secret.", "Repeat the copy, move or import that wrote it.")
-_NO_HISTORY: Final = "The target's mount has no versions, so it gets only the current data"
+_NO_HISTORY: Final = "The target's mount has no versions"
 
 
 class Transfer:
@@ -105,7 +107,7 @@ class Transfer:
         elif secret.current_data:
             self._copy_current(secret, outcome)
             if outcome.result and _has_more_than_data(secret):
-                outcome.note(f"{_NO_HISTORY}.")
+                outcome.note(f"{_NO_HISTORY}, so it gets only the current data.")
         else:
             (outcome.note if path else outcome.fail)(*_NO_DATA)
 
@@ -152,15 +154,19 @@ class Transfer:
         if first_marked_version(secret):
             outcome.fail(*_UNFINISHED)
             return
-        is_copied = (self._move_history if self._has_history else self._move_current)(secret, outcome)
+        copied = (self._move_history if self._has_history else self._move_current)(secret, outcome)
         if self._is_dry_run or outcome.is_failure:
             return
-        if not is_copied:
+        if copied is None:
             outcome.fail("The target does not return exactly the same, so the source is kept.", "Compare both.")
             return
         if self._has_history and any(each.is_deleted for each in secret.versions):
             seen = self._look_again(secret)
         moving.remove(self._remote, self._source, path, seen)
+        if exists(self._remote, self._target, path) is False:  # A move in the other direction has relied on the source.
+            writer = replace(self._writer, folder=self._source, existing=Existing.KEEP)
+            writer.write_over(copied, read_secret(self._remote, self._source, path), outcome)
+            raise Changed
 
     def _look_again(self, secret: Secret) -> moving.Seen:
         """Return the source's state after its deleted versions were read, if that is its only change."""
@@ -172,19 +178,21 @@ class Transfer:
             raise Changed
         return seen
 
-    def _move_current(self, secret: Secret, outcome: Outcome) -> bool:
-        """Copy the current data, and tell whether the target returns it."""
+    def _move_current(self, secret: Secret, outcome: Outcome) -> Secret | None:
+        """Copy the current data; return the secret if the target has it then."""
         if not secret.current_data:
             outcome.fail(*_NO_DATA)
-            return False
-        self._copy_current(secret, outcome)
-        if outcome.result and _has_more_than_data(secret) and not self._is_current_only:
+            return None
+        if _has_more_than_data(secret) and not self._is_current_only:
             remedy = "To discard its older versions and metadata, move only the current data (-current-only)."
-            outcome.fail(f"{_NO_HISTORY}, and the source is kept.", remedy)
-        return comparison.is_same_data(secret.current_data, self._read_target(secret.path).current_data)
+            outcome.fail(f"{_NO_HISTORY}, so the source is kept.", remedy)
+            return None
+        self._copy_current(secret, outcome)
+        stored = self._read_target(secret.path)
+        return secret if comparison.is_same_data(secret.current_data, stored.current_data) else None
 
-    def _move_history(self, secret: Secret, outcome: Outcome) -> bool:
-        """Copy all versions, and tell whether the target returns them."""
+    def _move_history(self, secret: Secret, outcome: Outcome) -> Secret | None:
+        """Copy all versions; return the secret with the deleted ones if the target has them then."""
         remote, found = self._remote, self._read_target(secret.path)
         # First without the data of deleted versions, because reading that changes a secret.
         plan = self._plan(histories.with_deleted(secret, {}), histories.with_deleted(found, {}), outcome)
@@ -192,15 +200,16 @@ class Transfer:
             secret = moving.read_deleted(remote, self._source, secret)
             plan = self._plan(secret, moving.read_deleted(remote, self._target, found), outcome)
         if plan is None or self._is_dry_run:
-            return False
+            return None
         wanted, start = plan
         if outcome.result == "unchanged":
-            return True
+            return secret
         if outcome.result == "created":
             self._create(wanted, outcome)
         else:
             self._writer.write_over(wanted, start, outcome)
-        return histories.is_complete(wanted, moving.read_deleted(remote, self._target, self._read_target(secret.path)))
+        stored = moving.read_deleted(remote, self._target, self._read_target(secret.path))
+        return secret if histories.is_complete(wanted, stored) else None
 
     def _plan(self, secret: Secret, found: Secret, outcome: Outcome) -> tuple[Secret, Secret] | None:
         """Return the history that the target must get, and the state from which the writer continues; None if it may not."""

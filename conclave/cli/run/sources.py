@@ -11,7 +11,7 @@ from conclave.cli.command import doing
 from conclave.cli.kv_paths import nothing_at
 from conclave.cli.run.variables import variables_of
 from conclave.client.api import Client
-from conclave.client.errors import CommandError, Missing, Rejected, ServerError
+from conclave.client.errors import NEEDS_APPROVAL, CommandError, Missing, Rejected, ServerError
 from conclave.client.responses import json_object
 
 REVOKE_SECONDS_MAX: Final = 10.0
@@ -51,12 +51,14 @@ class Sources:
         allowed: the dangerous names that keys may have.
 
     Attributes:
+        client: for later requests, which neither ask nor wait for an approval.
         readings: the newest usable one of each path, in the order of the flags. Other threads replace them.
         lease_ids: those that are still to be revoked, also of secrets that were not usable.
     """
 
     def __init__(self, client: Client, allowed: list[str], warn: Callable[[str], None]) -> None:
-        self.client = client
+        self.client = client.without_approvals()
+        self._first_client = client.needing_results()
         self.warn = warn
         self.readings: list[Reading] = []
         self.lease_ids: set[str] = set()
@@ -74,23 +76,28 @@ class Sources:
         namespace, found, key = f"/{path}/".partition(f"/{mount.path}")
         literal = f"{namespace}{found}data/{key}".strip("/") if mount.is_versioned else path
         try:
-            reading = self.read(literal, mount)
+            reading = self.read(self._first_client, literal, mount)
         except Rejected as error:
-            if error.status not in (403, 404) or not mount.is_versioned or not key.startswith("data/"):
+            is_absent = error.status in (403, 404) and NEEDS_APPROVAL not in error.cause
+            if not (is_absent and mount.is_versioned and key.startswith("data/")):
                 raise
-            reading = self.read(path, mount)
+            reading = self.read(self._first_client, path, mount)
+        for each in self.readings:  # An approval can take hours.
+            if each.lease_id and 0 < each.response["lease_duration"] < reading.read_at - each.read_at:
+                raise ServerError(
+                    f"The lease of {each.path} has expired during the wait for {path}; name that path first"
+                )
         self.readings.append(reading)
 
-    def read(self, path: str, mount: Mount) -> Reading:
+    def read(self, client: Client, path: str, mount: Mount) -> Reading:
         """Read a path of the API; from any thread.
 
         Raises:
             CommandError: as for `add`.
         """
-        now = time.time()
         try:
             with doing(f"Error reading {path}"):
-                response = self.client.fetch("GET", path)
+                response = client.fetch("GET", path)
         except Missing as error:
             if json_object(error.body).get("data"):
                 raise ServerError(f"{nothing_at(path)}: its newest version is deleted") from None
@@ -101,7 +108,7 @@ class Sources:
         fields = (response.get("data") or {}).get("data") if mount.is_versioned else response.get("data")
         if not isinstance(fields, dict):
             raise nothing_at(path)
-        return Reading(path, mount, response, now, fields, variables_of(path, fields, self._allowed))
+        return Reading(path, mount, response, time.time(), fields, variables_of(path, fields, self._allowed))
 
     def revoke(self, lease_ids: Iterable[str]) -> None:
         """Revoke leases, and warn of those that remain; from any thread."""

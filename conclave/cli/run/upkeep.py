@@ -19,7 +19,7 @@ from conclave.agent.templates.queries import current_seconds
 from conclave.agent.threads import NEVER, Worker
 from conclave.agent.upstream import TlsContextCache, Upstream
 from conclave.cli.run.sources import Reading, Sources
-from conclave.client.errors import CommandError
+from conclave.client.errors import NEEDS_APPROVAL, CommandError
 from conclave.client.http_proxy import proxy_for
 
 log = logging.getLogger(__name__)
@@ -87,9 +87,10 @@ class _Secret(Worker):
             self._lease = _renewed_or_warn(self._lease, self._upstream, f"the lease of {reading.path}")
         if not self._lease and time.time() >= self._read_at:
             try:
-                self._adopt(self._sources.read(reading.path, reading.mount))
+                self._adopt(self._sources.read(self._sources.client, reading.path, reading.mount))
             except CommandError as error:
-                self._read_at = time.time() + self._watch_seconds
+                is_guarded = NEEDS_APPROVAL in str(error)  # OpenBao would store a request for each attempt.
+                self._read_at = NEVER if is_guarded else time.time() + self._watch_seconds
                 if str(error) != self._failure:
                     self._failure = str(error)
                     log.warning("the program keeps its values", extra={"reason": " ".join(self._failure.split())})

@@ -34,6 +34,7 @@ def test_a_folder_named_data_is_read_as_kv_get_does_and_a_later_path_wins(runs):
     [
         (404, {"errors": []}, 2, "No value found at secret/data/app"),
         (404, {"data": {"data": None, "metadata": {"version": 1}}}, 2, "is deleted"),
+        (200, {"wrap_info": {"token": "t"}}, 2, "Add -wait-for-approval"),
         (403, DENIED, 2, "permission denied"),
         (200, {"data": {"data": {"LD_PRELOAD": "x"}}}, 1, "-allow=LD_PRELOAD"),
         (200, {"data": {"data": {}}}, 127, "Error starting /no/such/program"),
@@ -46,6 +47,12 @@ def test_a_failure_starts_nothing_and_revokes_earlier_leases(runs, shell, status
 
     assert (done.code, runs.revoked) == (code, ["1"])
     assert message in done.err
+
+
+def test_a_lease_that_expires_during_a_later_read_starts_nothing(runs, shell):
+    runs.account(1, seconds=1e-6)
+
+    assert "db/creds/app has expired" in shell("run", "-path=db/creds/app", "-path=secret/app", NO_PROGRAM).err
 
 
 def test_the_lease_of_a_rejected_secret_is_revoked_also_after_an_election(runs, shell):

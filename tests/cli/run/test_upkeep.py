@@ -73,6 +73,20 @@ def test_the_program_outlasts_an_outage_or_a_bad_change(runs, status, body):
     assert (runs.output.count("started"), runs.output.count("keeps its values")) == (2, 1)
 
 
+def test_an_approved_secret_starts_the_program_and_is_not_polled(runs):
+    runs.secret("other")
+    runs.set("GET secret/data/app", {"wrap_info": {"token": "t", "accessor": "a", "ttl": 600}})
+    runs.set("PUT sys/wrapping/lookup", {})
+    runs.set("PUT sys/wrapping/unwrap", {"data": {"data": {"PASSWORD": "approved"}}})
+    runs.start(f"{WATCH} -wait-for-approval -path=secret/app -path=secret/other", APP)
+
+    runs.wait_for("started approved")
+    runs.wait_for("keeps its values")
+    runs.wait_for_more("secret/data/other", 4)
+
+    assert runs.count("secret/data/app") == 2
+
+
 def test_a_countdown_or_an_overridden_value_restarts_nothing(runs):
     runs.set("GET sys/internal/ui/mounts/db/static-creds/app", {"data": {"path": "db/", "type": "database"}})
     runs.set("GET db/static-creds/app", {"data": {"PASSWORD": "static", "ttl": 60}})

@@ -67,7 +67,14 @@ SECTIONS: Final = {
             "Recovery", "history", "sys/recovery", (("sys/storage/raft/snapshot-load/", "list"),), is_only_in_root=True
         ),
         Entry("Namespaces", "layers", "sys/namespaces/", (("sys/namespaces/", "list"),)),
+        Entry("Approvals", "check", "sys/control-group/requests/"),
         Entry("Report", "file", "sys/reports/findings", covers=("sys/reports/",)),
+        Entry(
+            "Guided setups",
+            "plus",
+            "sys/guides",
+            tuple((path, "update") for path in ("identity/group", "sys/auth/oidc", "sys/mounts/pki")),
+        ),
         Entry("Tools", "tool", "sys/tools", covers=("sys/wrapping/",)),
         Entry("Settings", "sliders", "sys/", (("sys/mounts", "read"),)),
     ),

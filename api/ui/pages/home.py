@@ -77,4 +77,5 @@ async def _rows(ctx: PageContext) -> list[Row]:
         except RequestError:  # such as a secret that was moved or deleted
             continue
         rows.append(Row(names[path], path, changed))
+    ctx.api.withheld.clear()  # the person has not asked for these reads
     return rows

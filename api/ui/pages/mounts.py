@@ -11,8 +11,9 @@ from conclave import engines, methods
 from conclave.api.ui import navigation
 from conclave.api.ui.client import PAGE_NAMES, Permissions
 from conclave.api.ui.context import PageContext
-from conclave.api.ui.forms import Form
+from conclave.api.ui.forms import Form, check_confirmed
 from conclave.api.ui.mounts import Mount, mount_at, mounts_of, summaries
+from conclave.api.ui.pages.contents import contents_of
 from conclave.api.ui.routing import action, page
 from conclave.core.login.lockout import LockoutFields
 from conclave.core.routing.mounts import BUILT_IN_TYPES, FIXED_PATHS
@@ -38,6 +39,8 @@ _CHOICES: Final = {
     "listing_visibility": ("hidden", "unauth"),
     "token_type": ("default-service", "default-batch", "service", "batch"),
 }
+_FIRST_TYPES: Final = ("kv-v2", "database", "pki", "transit", "ssh", "oidc", "userpass", "approle")
+"""The most used types are offered first."""
 _DESCRIPTION: Final = Field("description", description="Shown in lists, to everybody who sees the mount.")
 
 
@@ -100,7 +103,7 @@ async def enable(ctx: PageContext) -> Response:
     table = _table(ctx)
     path_field = Field("path", description="Where clients reach it; by default, the name of its type.")
     form = Form([path_field, _DESCRIPTION, *_settings(is_auth=table is METHODS)], first=("path", "description"))
-    kind = ctx.form.get("type", "")
+    kind = ctx.form.get("type", "") if ctx.is_post else "kv-v2"
     if ctx.is_post and (config := form.take(ctx)) is not None:
         path = config.pop("path", "").strip("/") or kind
         body = {"type": kind, "description": config.pop("description", ""), "config": config}
@@ -117,6 +120,7 @@ async def enable(ctx: PageContext) -> Response:
         for name, summary in (await asyncio.to_thread(summaries, table.registry)).items()
         if name not in BUILT_IN_TYPES
     ]
+    types.sort(key=lambda each: (*_FIRST_TYPES, each[0]).index(each[0]))
     values = {"table": table, "form": form, "types": types, "chosen": kind}
     return ctx.render("mounts/new.html", status=form.status, list_address=await _list_address(ctx, table), **values)
 
@@ -156,6 +160,7 @@ async def move(ctx: PageContext, path: str) -> Response:
 @action("sys/auth/{path...}/tune", "disable")
 @action("sys/mounts/{path...}/tune", "disable")
 async def disable(ctx: PageContext, path: str) -> Response:
+    check_confirmed(ctx, path)
     table = _table(ctx)
     address = await _list_address(ctx, table) or ctx.url("")  # the session's token may end with its auth method
     reply = await ctx.api.delete(f"{table.path}/{path}")
@@ -227,6 +232,7 @@ async def _render_tuning(ctx: PageContext, mount: Mount, form: Form) -> Response
     own_path = table.path_of(mount)
     permissions = await ctx.api.permissions([table.path, own_path, ctx.path, _REMOUNT])
     is_removable = mount.path not in FIXED_PATHS and mount.is_auth == (table is METHODS)
+    can_disable = is_removable and table.allows(permissions, own_path, "delete")
     return ctx.render(
         "mounts/tune.html",
         status=form.status,
@@ -238,5 +244,6 @@ async def _render_tuning(ctx: PageContext, mount: Mount, form: Form) -> Response
         list_address=permissions.allows(table.path, "read") and ctx.url(table.path),
         can_tune=table.allows(permissions, ctx.path, "update"),
         can_move=is_removable and permissions.allows_with_sudo(_REMOUNT, "update"),
-        can_disable=is_removable and table.allows(permissions, own_path, "delete"),
+        can_disable=can_disable,
+        contents=await contents_of(ctx, mount) if can_disable else [],
     )

@@ -7,6 +7,7 @@ from starlette.responses import Response
 from conclave.api.ui import filters
 from conclave.api.ui.client import PAGE_NAMES
 from conclave.api.ui.context import PageContext
+from conclave.api.ui.forms import check_confirmed
 from conclave.api.ui.routing import action, page
 from conclave.formats.text import clean_value
 from conclave.sdk.errors import InvalidRequest, PermissionDenied
@@ -52,6 +53,7 @@ async def create_namespace(ctx: PageContext) -> Response:
 @action(PATH, "delete")
 async def delete_namespace(ctx: PageContext) -> Response:
     name = _name_of(ctx.form.get("name", ""))
+    check_confirmed(ctx, name)
     reply = await ctx.api.delete(f"{PATH}/{name}")
     return ctx.redirect(ctx.url(f"{PATH}/"), f"The namespace {name} is being deleted.", reply.warnings)
 

@@ -40,3 +40,24 @@
     for (const element of form.querySelectorAll("[data-value], [role=timer]")) element.replaceChildren();
   }
 }
+
+// Fetches the fields and proposals for another plugin, connection or type. Fields that the person has changed stay.
+on("change", "[data-deciding]", async (holder, { target }) => {
+  if (target.name !== holder.dataset.deciding) return target.closest(".field")?.classList.add("typed");
+  const { form, name, value } = target;
+  const address = new URL(form.getAttribute("action"), location);
+  address.searchParams.set(name, value);
+  const page = await fetch(address).then(documentOf).catch(() => null);
+  const fresh = page?.querySelector("[data-deciding] form");
+  if (target.value !== value) return;
+  if (!fresh) return announce("The fields for this choice could not be loaded.", 6000);
+  const focused = document.activeElement;
+  for (const control of [...form.elements]) {
+    const field = control.closest(".field");
+    const isChanged = field?.matches(".typed") || control === target || (control.matches("input, textarea") && control.value !== control.defaultValue);
+    if (isChanged && control.name.startsWith("field.")) fresh.elements[control.name]?.closest(".field").replaceWith(field);
+  }
+  form.replaceChildren(...fresh.children);
+  document.dispatchEvent(new Event("conclave:content"));
+  document.getElementById(focused.id)?.focus();
+});

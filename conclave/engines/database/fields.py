@@ -10,6 +10,7 @@ from conclave.engines.database.shown_address import REDACTION, shown_address
 from conclave.sdk import (
     HIDDEN,
     MULTILINE,
+    PASSWORD_POLICY_NAME,
     Context,
     Feature,
     InvalidRequest,
@@ -20,6 +21,7 @@ from conclave.sdk import (
     needs,
     read_as,
     redacted_in_reads,
+    refers_to,
 )
 from conclave.sdk.databases.statements import statement_list
 from conclave.sdk.fields.cron import next_ns
@@ -45,6 +47,7 @@ OWN_FIELDS: Final = frozenset(
         *RootRotation.__struct_fields__,
     }
 )
+_CONNECTION: Final = refers_to("config", admitted_by="allowed_roles")
 _KEYS: Final = frozenset({"tls_certificate_key", "private_key"})
 TLS_FIELDS: Final = (
     "tls",
@@ -58,7 +61,7 @@ TLS_FIELDS: Final = (
 """The fields that enable TLS, each in some of the plugins."""
 
 
-@common("plugin_name", "connection_url", "username", "password", "allowed_roles", "verify_connection")
+@common("plugin_name", "connection_url", "host", "port", "username", "password", "allowed_roles", "verify_connection")
 @keeps_omitted
 class WriteConnection(RootRotation):
     """The fields of a connection; those that are not sent stay as they are."""
@@ -81,16 +84,20 @@ class WriteConnection(RootRotation):
     self_managed: Annotated[bool | None, Meta(description="Must be false: only Vault Enterprise has this."), HIDDEN] = (
         None
     )
-    allowed_roles: Annotated[list[str] | None, Meta(description="Roles that may use the connection; `*` for all.")] = (
-        None
-    )
+    allowed_roles: Annotated[
+        list[str] | None,
+        Meta(description="Roles that may use the connection; `*` for all."),
+        refers_to("roles", "static-roles", is_checked=False),
+    ] = None
     root_rotation_statements: Annotated[
         Any,
         Meta(description="Statements that change the engine's own password."),
         read_as("root_credentials_rotate_statements"),
         MULTILINE,
     ] = None
-    password_policy: Annotated[str | None, Meta(description="The password policy for new passwords.")] = None
+    password_policy: Annotated[
+        str | None, Meta(description="The password policy for new passwords."), PASSWORD_POLICY_NAME
+    ] = None
     connection_url: Annotated[
         str | None,
         Meta(description="The address, with {{username}} and {{password}} in their places."),
@@ -171,7 +178,7 @@ class WriteConnection(RootRotation):
 class WriteRole(Struct):
     """The fields of a role; those that are not sent stay as they are."""
 
-    db_name: Annotated[str | None, Meta(description="The connection.")] = None
+    db_name: Annotated[str | None, Meta(description="The connection."), _CONNECTION] = None
     creation_statements: Annotated[Any, Meta(description="Statements that create an account."), MULTILINE] = None
     revocation_statements: Annotated[Any, Meta(description="Statements that delete it."), MULTILINE] = None
     renew_statements: Annotated[Any, Meta(description="Statements that renew it."), MULTILINE] = None
@@ -187,7 +194,7 @@ class WriteRole(Struct):
 class WriteStaticRole(Struct):
     """The fields of a static role; those that are not sent stay as they are."""
 
-    db_name: Annotated[str | None, Meta(description="The connection.")] = None
+    db_name: Annotated[str | None, Meta(description="The connection."), _CONNECTION] = None
     username: Annotated[str | None, Meta(description="The existing account.")] = None
     rotation_period: Annotated[Seconds | None, Meta(description="Time between two rotations of the password.")] = None
     rotation_schedule: Annotated[

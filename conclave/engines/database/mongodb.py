@@ -14,7 +14,7 @@ import contextlib
 import logging
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, ClassVar, Final
 
 import msgspec
 from msgspec import Struct
@@ -67,6 +67,20 @@ class MongoDb(Plugin):
         ' | replace "." "-" | truncate 100 }}'
     )
     tls_fields = ("tls_ca", "tls_certificate_key")
+    connection_fields = (
+        "connection_url",
+        "disable_escaping",
+        "username_template",
+        "max_open_connections",
+        "write_concern",
+        "connect_timeout",
+        "server_selection_timeout",
+        "socket_timeout",
+    )
+    samples: ClassVar = {
+        "connection_url": "mongodb://{{username}}:{{password}}@localhost:27017/admin",
+        "creation_statements": '{"db": "admin", "roles": [{"role": "read", "db": "app"}]}',
+    }
     library = ("pymongo", "mongodb")
 
     def __init__(self, settings: Settings) -> None:

@@ -22,6 +22,7 @@ from conclave.engines.database.mysql_address import Address, address_of, hosts_i
 from conclave.sdk import Unavailable
 from conclave.sdk.connectors.http_client import ConnectionLost, cause_of
 from conclave.sdk.databases import (
+    POOL_FIELDS,
     NameTaken,
     NotReached,
     NotReady,
@@ -66,6 +67,12 @@ class MySql(Plugin):
     syntax = MYSQL
     name_bytes_max = 0
     tls_fields = ("tls_ca", "tls_certificate_key", "tls_server_name", "tls_skip_verify")
+    connection_fields = ("connection_url", "username_template", *POOL_FIELDS)
+    samples: ClassVar = {
+        "connection_url": "{{username}}:{{password}}@tcp(localhost:3306)/",
+        "creation_statements": "CREATE USER '{{name}}'@'%' IDENTIFIED BY '{{password}}';\n"
+        "GRANT SELECT ON app.* TO '{{name}}'@'%';",
+    }
     library = ("aiomysql", "mysql")
     feature = None
 

@@ -29,6 +29,7 @@ from conclave.sdk import InvalidRequest
 from conclave.sdk.connectors.deadlines import seconds_left
 from conclave.sdk.connectors.http_client import ConnectionLost
 from conclave.sdk.databases import (
+    POOL_FIELDS,
     NameTaken,
     NotReached,
     NotReady,
@@ -112,6 +113,18 @@ class PostgreSql(Plugin):
     syntax = POSTGRESQL
     name_bytes_max = 63
     tls_fields = ("tls_ca", "tls_certificate", "private_key")
+    connection_fields = (
+        "connection_url",
+        "disable_escaping",
+        "password_authentication",
+        "username_template",
+        *POOL_FIELDS,
+    )
+    samples: ClassVar = {
+        "connection_url": "postgresql://{{username}}:{{password}}@localhost:5432/postgres",
+        "creation_statements": """CREATE ROLE "{{name}}" LOGIN PASSWORD '{{password}}' VALID UNTIL '{{expiration}}';\n"""
+        'GRANT SELECT ON ALL TABLES IN SCHEMA public TO "{{name}}";',
+    }
     library = ("asyncpg", "postgresql")
     feature = None
 

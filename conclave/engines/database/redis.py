@@ -16,7 +16,7 @@ from typing_extensions import override
 
 from conclave.sdk import InvalidRequest
 from conclave.sdk.connectors.http_client import ConnectionLost
-from conclave.sdk.databases import NotReached, NotReady, Plugin, Rejected, Settings, driver, hidden, reason
+from conclave.sdk.databases import POOL_FIELDS, NotReached, NotReady, Plugin, Rejected, Settings, driver, hidden, reason
 from conclave.sdk.databases.pool import Pool, limits
 from conclave.sdk.databases.statements import expanded
 from conclave.sdk.databases.tls import certificates_of
@@ -35,6 +35,8 @@ class Redis(Plugin):
     syntax = None
     name_bytes_max = 0
     tls_fields = ("tls", "ca_cert", "insecure_tls")
+    connection_fields = ("host", "port", *POOL_FIELDS)
+    samples: ClassVar = {"host": "localhost", "port": "6379", "creation_statements": default_creation[0]}
     library = ("redis", "redis")
     feature = None
 

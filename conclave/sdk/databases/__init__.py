@@ -8,7 +8,7 @@ import asyncio
 import importlib
 import re
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, ClassVar, Final, TypeVar
 
 from msgspec import Struct
@@ -24,6 +24,7 @@ INLINE_CHARACTERS_MAX: Final = 2_048
 MESSAGE_CHARACTERS_MAX: Final = 1_000
 FRAGMENT_CHARACTERS_MIN: Final = 6
 """The shortest part of a new password that is hidden in a message."""
+POOL_FIELDS: Final = ("max_open_connections", "max_idle_connections", "max_connection_lifetime")
 _ABOUT_ACCOUNTS: Final = re.compile(r"\b(?:role|user)\b", re.IGNORECASE)
 
 
@@ -96,6 +97,10 @@ class Plugin(ABC):
     """Where the database would cut a name off; 0 if it does not."""
     tls_fields: ClassVar[tuple[str, ...]] = ()
     """The fields about TLS that it applies."""
+    connection_fields: ClassVar[tuple[str, ...] | None] = None
+    """The other fields of a connection that it reads, besides username and password. Forms offer only these; None: all."""
+    samples: ClassVar[Mapping[str, str]] = {}
+    """Texts that the forms of a new connection and role propose, by field."""
     library: ClassVar[tuple[str, str] | None] = None
     """The module of an optional driver, and the extra that brings it."""
     feature: ClassVar[Feature | None] = Feature.PROVIDERS

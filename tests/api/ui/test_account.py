@@ -118,7 +118,9 @@ def test_people_change_their_own_password_if_a_policy_allows_it(site, person):
 
     mistyped = visitor.submit("sys/account", "password", password="tr0ub4dor", repeated="other")
     changed = visitor.submit("sys/account", "password", password="tr0ub4dor", repeated="tr0ub4dor")
+    padded = visitor.submit("sys/account", "password", password="tr0ub4dor ", repeated="tr0ub4dor ")
 
+    assert "This password ends with" in text_of(padded)
     assert (mistyped.status_code, "tr0ub4dor" in mistyped.text) == (400, False)
     assert "Your password is changed" in text_of(changed)
     assert site.status("POST", f"auth/{mount}/login/ada", {"password": "tr0ub4dor"}) == 200

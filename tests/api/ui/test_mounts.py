@@ -85,7 +85,7 @@ def test_a_mount_is_moved_and_disabled(site, admin, table, kind, prefix):
     assert f"Moved {prefix}{old}/ to {prefix}{new}/." in text_of(moved)
     assert f"{new}/" in site.read(table)
 
-    admin.submit(f"{table}/{new}/tune", "disable")
+    admin.submit(f"{table}/{new}/tune", "disable", confirmation=new)
     assert f"{new}/" not in site.read(table)
     assert admin.get(f"{table}/{new}/tune").status_code == 404
 

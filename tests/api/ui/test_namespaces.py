@@ -21,7 +21,7 @@ def test_a_namespace_is_created_and_deleted_below_the_current_one(site, admin):
     assert "No namespaces" in text_of(admin.get(address))
 
     created = admin.submit(address, "create", name=" app/ ")
-    admin.submit(address, "delete", name="app")
+    admin.submit(address, "delete", name="app", confirmation="app")
 
     assert choices_of(created) == [f"{parent}/app"]
     assert f"and groups in {parent}/app are deleted" in text_of(created)

@@ -39,6 +39,8 @@ def confirm(page, label):
     page.get_by_role("button", name=label, exact=True).first.click()
     dialog = page.get_by_role("dialog")
     text = dialog.inner_text()
+    for field in dialog.locator(".field:has([name=confirmation])").all():
+        field.locator("input").fill(field.locator("code").inner_text())
     dialog.get_by_role("button", name=label, exact=True).click()
     return text
 

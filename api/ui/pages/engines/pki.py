@@ -14,6 +14,7 @@ from conclave.api.ui.pages.engines.certificates import Summary, describe
 from conclave.api.ui.pages.engines.items import Collection, Item, Use, item_for, overview_of
 from conclave.api.ui.pages.engines.rights import Rights
 from conclave.api.ui.routing import action, page
+from conclave.formats.durations import format_short, parse_seconds
 from conclave.formats.text import clean_value
 from conclave.sdk.errors import NotFound, PermissionDenied, RequestError
 from conclave.sdk.fields.descriptions import Field
@@ -36,6 +37,12 @@ _IMPORT: Final = "issuers/import/bundle"
 _FORMAT_FIELDS: Final = ("format", "pkcs12_password", "pkcs12_encoder", "jks_password", "jks_private_key_alias")
 """These pages show PEM."""
 _KEY_TYPE: Final = Field("key_type", description="The type of the new key.", choices=("ec", "rsa", "ed25519"))
+_KEEP_LIMIT: Final = Field(
+    "keep_the_limit",
+    "boolean",
+    default=False,
+    description="Shorten the root to the mount's max lease TTL, instead of raising that.",
+)
 
 
 class Issuer(NamedTuple):
@@ -176,6 +183,7 @@ async def sign(ctx: PageContext, role: str) -> Response:
 
 
 async def _request_certificate(ctx: PageContext, role: Item, use: Use, form: Form) -> Response:
+    await form.load(ctx)
     reply = await form.submit(ctx, f"{ctx.mount.path}{use.directory}/{role.name}") if ctx.is_post else None
     if reply is None:
         return ctx.render("engines/pki/request.html", status=form.status, item=role, use=use, form=form)
@@ -204,6 +212,8 @@ async def generate_root(ctx: PageContext) -> Response:
     tune = f"/{ctx.mount.tuning_path}"
     rights = await Rights.of(ctx, [_GENERATE_ROOT, tune])
     rights.require(_GENERATE_ROOT, "update")
+    max_seconds = (await ctx.api.read(f"sys/internal/ui/mounts/{ctx.mount.path}"))["config"]["max_lease_ttl"]
+    can_raise = rights.allows(tune, "update")
     form = Form.of(
         ctx.mount,
         _GENERATE_ROOT,
@@ -212,6 +222,7 @@ async def generate_root(ctx: PageContext) -> Response:
                 "common_name", description="The name that clients show, such as `Example Root CA`.", is_required=True
             ),
             _KEY_TYPE,
+            *[_KEEP_LIMIT] * can_raise,
         ],
         without=(
             *_FORMAT_FIELDS,
@@ -221,21 +232,37 @@ async def generate_root(ctx: PageContext) -> Response:
             "managed_key_id",
             "external_key_ref",
         ),
-        first=("common_name", "issuer_name", "key_type", "ttl"),
+        first=("common_name", "issuer_name", "key_type", "ttl", _KEEP_LIMIT.name),
         saved={"key_type": "ec", "ttl": ROOT_SECONDS},
     )
-    if ctx.is_post and (reply := await form.submit(ctx, ctx.mount.path + _GENERATE_ROOT)):
-        return ctx.redirect(ctx.url(ctx.mount.path), "The root certificate is generated.", reply.warnings)
-    tune_address = rights.link(tune, "read")
-    settings = tune_address and await ctx.api.try_read(tune[1:])
-    max_seconds = settings["max_lease_ttl"] if settings else ROOT_SECONDS
+    await form.load(ctx)
+    if ctx.is_post and (values := form.take(ctx)) is not None:
+        is_raising = can_raise and not values.pop(_KEEP_LIMIT.name, False)
+        if done := await _write_root(ctx, form, values, max_seconds if is_raising else None):
+            return done
     return ctx.render(
-        "engines/pki/root.html",
-        status=form.status,
-        form=form,
-        tune_address=tune_address,
-        capped_seconds=max_seconds if max_seconds < ROOT_SECONDS else 0,
+        "engines/pki/root.html", status=form.status, form=form, max_seconds=max_seconds, can_raise=can_raise
     )
+
+
+async def _write_root(ctx: PageContext, form: Form, values: dict[str, Any], max_seconds: int | None) -> Response | None:
+    """Generate a root; None if it is rejected. One above `max_seconds` raises the mount's limit, unless it fails."""
+    if values.get("not_after") and not form.controls["ttl"].is_changed:
+        del values["ttl"]
+    seconds, before, reply, notice = 0, None, None, "The root certificate is generated."
+    with suppress(ValueError):  # the API names the fault
+        seconds = parse_seconds(values.get("ttl", 0))
+    if max_seconds is not None and seconds > max_seconds:
+        own = await ctx.api.try_read(ctx.mount.tuning_path.removesuffix("/tune"))  # only this shows an inherited limit
+        before = (own["config"]["max_lease_ttl"] or "system") if own else max_seconds
+        await ctx.api.write(ctx.mount.tuning_path, {"max_lease_ttl": seconds})
+        notice += f" The mount's max lease TTL is now {format_short(seconds)}."
+    try:
+        reply = await form.send(ctx, ctx.mount.path + _GENERATE_ROOT, values)
+    finally:
+        if before and reply is None:
+            await ctx.api.write(ctx.mount.tuning_path, {"max_lease_ttl": before})
+    return ctx.redirect(ctx.url(ctx.mount.path), notice, reply.warnings) if reply else None
 
 
 def _file_name(summary: Summary) -> str:

@@ -27,11 +27,15 @@ _IP: Final = Field("ip", description="The IP address of the host.", is_required=
 @page("", engine="ssh")
 async def start(ctx: PageContext) -> Response:
     overview = await overview_of(ctx, ROLES, paths=["config/ca", "issuers/"], after=ctx.query.get("after", ""))
+    return ctx.render("engines/ssh/start.html", overview=overview, public_key=await public_key_of(ctx))
+
+
+async def public_key_of(ctx: PageContext) -> str:
+    """Return the key of the mount's authority; empty if it has none yet."""
     try:
-        public_key = ((await ctx.api.call("GET", f"{ctx.mount.path}public_key")).raw or b"").decode().strip()
-    except InvalidRequest:  # the mount has no authority yet
-        public_key = ""
-    return ctx.render("engines/ssh/start.html", overview=overview, public_key=public_key)
+        return ((await ctx.api.call("GET", f"{ctx.mount.path}public_key")).raw or b"").decode().strip()
+    except InvalidRequest:
+        return ""
 
 
 @action("", "generate", engine="ssh")
@@ -50,8 +54,9 @@ async def sign(ctx: PageContext, name: str) -> Response:
         f"sign/{name}",
         extra=[_PUBLIC_KEY, _CERT_TYPE],
         first=("public_key", "valid_principals", "ttl", *["cert_type"] * is_for_hosts),
-        saved={"cert_type": "host"} if is_for_hosts and not item.record["allow_user_certificates"] else {},
+        proposed={"cert_type": "host"} if is_for_hosts and not item.record["allow_user_certificates"] else {},
     )
+    await form.load(ctx)
     if ctx.is_post and (reply := await form.submit(ctx, f"{ctx.mount.path}sign/{name}")):
         certificate, is_host = describe_ssh(reply.data["signed_key"]), form.controls["cert_type"].text == "host"
         return ctx.render("engines/ssh/signed.html", item=item, reply=reply, certificate=certificate, is_host=is_host)

@@ -9,7 +9,7 @@ from starlette.responses import Response
 
 from conclave.api.ui.client import Reply
 from conclave.api.ui.context import PageContext
-from conclave.api.ui.forms import Form, Widget
+from conclave.api.ui.forms import Form, Widget, check_confirmed
 from conclave.api.ui.pages.engines.items import ITEMS_MAX, Collection, Item, Use, item_for, overview_of
 from conclave.api.ui.routing import action, page
 from conclave.formats import base64_text
@@ -159,6 +159,7 @@ async def rotate(ctx: PageContext, name: str) -> Response:
 
 @action("keys/{name}", "delete", engine="transit")
 async def delete(ctx: PageContext, name: str) -> Response:
+    check_confirmed(ctx, name)
     await ctx.api.delete(f"{ctx.mount.path}keys/{name}")
     return ctx.redirect(ctx.url(ctx.mount.path), f"The key {name} is deleted.")
 

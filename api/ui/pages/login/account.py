@@ -9,7 +9,7 @@ from conclave.api.ui import filters, session
 from conclave.api.ui.client import ApiClient
 from conclave.api.ui.context import PageContext
 from conclave.api.ui.routing import action, page
-from conclave.formats.text import clean_value
+from conclave.formats.text import clean_value, unseen_in
 from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied
 
 PATH: Final = "sys/account"
@@ -49,6 +49,8 @@ async def change_password(ctx: PageContext) -> Response:
         raise InvalidRequest("your token does not come from a login with userpass")
     if not password or password != ctx.form.get("repeated"):
         return await _render(ctx, {"password": "type the same new password twice"})
+    if unseen := unseen_in(password):
+        return await _render(ctx, {"password": f"this password {unseen}"})
     try:
         reply = await api.write(path, {"password": password})
     except InvalidRequest as error:

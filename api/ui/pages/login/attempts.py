@@ -30,6 +30,7 @@ class Attempt(Struct, frozen=True, array_like=True):
     role: str = ""
     namespace: str = ""
     next: str = ""  # the wanted page
+    is_test: bool = False  # of a guided setup: the present session stays
 
     @property
     def is_for_application(self) -> bool:
@@ -57,6 +58,8 @@ class UnfinishedLogin(Struct, frozen=True, array_like=True):
 async def proceed(ctx: PageContext, attempt: Attempt, auth: dict[str, Any] | None) -> Response:
     """Finish a login that the API has accepted, or ask for its second factor."""
     assert auth is not None, "the response to a login has an auth block"
+    if attempt.is_test:
+        return show_test(ctx, attempt, auth=auth, is_revoked=await _discard(ctx, auth["client_token"]))
     requirement = auth.get("mfa_requirement")
     if not requirement:
         return await finish(ctx, attempt, auth["client_token"], owns_token=True)
@@ -75,9 +78,8 @@ async def finish(ctx: PageContext, attempt: Attempt, token: str, *, owns_token: 
     try:
         begun = await session.begin(attempt.client(ctx, token), ctx.cookies, owns_token=owns_token)
     except RequestError:
-        if owns_token:  # nobody will ever hold it
-            with suppress(RequestError):
-                await ctx.api.using(token=token, namespace="").write("auth/token/revoke-self")
+        if owns_token:
+            await _discard(ctx, token)
         raise
     ctx.cookies.delete(MFA_COOKIE)
     choices = urlencode({"kind": attempt.kind, "mount": attempt.mount, "role": attempt.role})
@@ -87,6 +89,18 @@ async def finish(ctx: PageContext, attempt: Attempt, token: str, *, owns_token: 
     if attempt.next and begun.reaches(dict(parse_qsl(urlsplit(attempt.next).query)).get("namespace", "").strip("/")):
         return ctx.redirect(attempt.next)
     return ctx.redirect(address_of("", attempt.namespace if begun.reaches(attempt.namespace) else begun.namespace))
+
+
+async def _discard(ctx: PageContext, token: str) -> bool:
+    """Revoke a token that nobody will ever hold, and tell whether that worked."""
+    with suppress(RequestError):
+        return bool(token and await ctx.api.using(token=token, namespace="").write("auth/token/revoke-self"))
+    return False
+
+
+def show_test(ctx: PageContext, attempt: Attempt, error: RequestError | None = None, **result: Any) -> Response:
+    """Return the page with the outcome of a test login."""
+    return ctx.render("guides/tested.html", status=400 if error else 200, attempt=attempt, error=error, **result)
 
 
 def leave(ctx: PageContext, address: str) -> Response:

@@ -38,18 +38,33 @@ class BegunLogin(Struct, frozen=True, array_like=True):
 
 @action(LOGIN_PATH, "oidc", authenticated=False)
 async def begin_login(ctx: PageContext) -> Response:
-    attempt, client_nonce = form.submitted(ctx, "oidc"), secrets.token_urlsafe(24)
+    attempt = form.submitted(ctx, "oidc")
     try:
-        address = await _page_of_provider(ctx, attempt, client_nonce)
-        state = dict(parse_qsl(address.partition("?")[2])).get("state", "")
-        ctx.cookies.set(COOKIE, BegunLogin(attempt, client_nonce, _digest(state)), LOGIN_SECONDS_MAX)
+        return await leave_for_provider(ctx, attempt)
     except RequestError as error:
         return await form.rejected(ctx, attempt, error)
+
+
+async def leave_for_provider(ctx: PageContext, attempt: Attempt) -> Response:
+    """Send the browser to the provider's login page.
+
+    Raises:
+        RequestError: the method or its role does not allow this login.
+    """
+    client_nonce = secrets.token_urlsafe(24)
+    address = await _page_of_provider(ctx, attempt, client_nonce)
+    state = dict(parse_qsl(address.partition("?")[2])).get("state", "")
+    ctx.cookies.set(COOKIE, BegunLogin(attempt, client_nonce, _digest(state)), LOGIN_SECONDS_MAX)
     return attempts.leave(ctx, address)
 
 
+def callback_address(ctx: PageContext, mount: str, namespace: str) -> str:
+    """Return the address to which the provider sends this browser back."""
+    return ctx.origin + address_of(_callback_path(mount), namespace)
+
+
 async def _page_of_provider(ctx: PageContext, attempt: Attempt, client_nonce: str) -> str:
-    callback = ctx.origin + address_of(_callback_path(attempt.mount), attempt.namespace)
+    callback = callback_address(ctx, attempt.mount, attempt.namespace)
     body = {"role": attempt.role, "redirect_uri": callback, "client_nonce": client_nonce}
     try:
         reply = await attempt.client(ctx).write(f"auth/{attempt.mount}/oidc/auth_url", body)
@@ -76,6 +91,8 @@ async def end_login(ctx: PageContext, mount: str) -> Response:
         reply = await begun.attempt.client(ctx).call("GET", f"auth/{mount}/oidc/callback", query=query)
         return await attempts.proceed(ctx, begun.attempt, reply.auth)
     except RequestError as error:
+        if begun.attempt.is_test:
+            return attempts.show_test(ctx, begun.attempt, error)
         return await form.rejected(ctx, begun.attempt, error)
 
 

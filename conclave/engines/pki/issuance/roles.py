@@ -26,8 +26,11 @@ from conclave.sdk import (
     Response,
     Storage,
     common,
+    group,
+    one_of,
     operation,
     or_not_found,
+    refers_to,
 )
 from conclave.sdk.engine.reports import roles_in
 from conclave.sdk.fields.cidrs import check_cidrs
@@ -55,21 +58,27 @@ class Domains(Struct, frozen=True):
 
 @common("allowed_domains", "allow_subdomains", "allow_bare_domains", "ttl", "max_ttl", "key_type")
 class Role(Struct, dict=True):
-    issuer_ref: fields.IssuerRef = DEFAULT
+    issuer_ref: Annotated[fields.IssuerRef, group("Issuer and validity"), refers_to("issuers", also=(DEFAULT,))] = (
+        DEFAULT
+    )
     ttl: Annotated[Seconds, Meta(description="The default lifetime; 0: the mount's.")] = 0
     max_ttl: Annotated[Seconds, Meta(description="The longest `ttl`; 0: the mount's.")] = 0
     not_before_duration: fields.Backdating = 30
     not_before: Annotated[String, Meta(description="A fixed start of the validity, as `YYYY-MM-DDTHH:MM:SSZ`.")] = ""
     not_after: Annotated[String, Meta(description="A fixed end of the validity.")] = ""
     not_before_bound: Annotated[
-        String, Meta(description="For a request's `not_before`: `permit`, `duration` or `forbid`.")
+        String,
+        Meta(description="For a request's `not_before`: `permit`, `duration` or `forbid`."),
+        one_of("permit", "duration", "forbid"),
     ] = "permit"
     not_after_bound: Annotated[
         String, Meta(description="For a request's `not_after`: `permit`, `ttl-limited`, `forbid`, or the latest time.")
     ] = "permit"
 
     allowed_domains: Annotated[
-        list[String], Meta(description="Domains, for the three `allow_…domains` options.", max_length=DOMAINS_MAX)
+        list[String],
+        Meta(description="Domains, for the three `allow_…domains` options.", max_length=DOMAINS_MAX),
+        group("Host names"),
     ] = []
     allowed_domains_template: Annotated[bool, Meta(description="Fill identity templates in the domains.")] = False
     allow_bare_domains: Annotated[bool, Meta(description="Allow the domains themselves.")] = False
@@ -81,29 +90,41 @@ class Role(Struct, dict=True):
     allow_any_name: Annotated[bool, Meta(description="Allow names in any domain.")] = False
     allow_token_displayname: Annotated[bool, Meta(description="Allow the display name of the client's token.")] = False
     enforce_hostnames: Annotated[bool, Meta(description="Allow only well-formed host names.")] = True
-    allow_ip_sans: Annotated[bool, Meta(description="Allow IP addresses.")] = True
+    allow_ip_sans: Annotated[bool, Meta(description="Allow IP addresses."), group("Other names")] = True
     allowed_ip_sans_cidr: Annotated[Strings, Meta(description="The ranges of these addresses; empty: all.")] = []
     allowed_uri_sans: Annotated[Strings, Meta(description="Allowed URIs, with globs.")] = []
     allowed_uri_sans_template: Annotated[bool, Meta(description="Fill identity templates in the URIs.")] = False
     allowed_other_sans: Annotated[Strings, Meta(description="Allowed other names, as `OID;UTF8:glob`; `*`: all.")] = []
     allowed_serial_numbers: Annotated[Strings, Meta(description="Allowed serial numbers of subjects, with globs.")] = []
     allowed_user_ids: Annotated[Strings, Meta(description="Allowed user ids, with globs.")] = []
-    require_cn: Annotated[bool, Meta(description="Reject requests without a common name.")] = True
+    require_cn: Annotated[bool, Meta(description="Reject requests without a common name."), group("Requests")] = True
     cn_validations: Annotated[
         Strings, Meta(description="Kinds of common names: `email`, `hostname`; `disabled` allows any text.")
     ] = field(default_factory=lambda: ["email", "hostname"])
     use_csr_common_name: Annotated[bool, Meta(description="Take the common name from the CSR.")] = True
     use_csr_sans: Annotated[bool, Meta(description="Take the alternative names from the CSR.")] = True
     serial_number_source: Annotated[
-        String, Meta(description="`json` ignores the serial number in a CSR's subject; `json-csr` uses it.")
+        String,
+        Meta(description="`json` ignores the serial number in a CSR's subject; `json-csr` uses it."),
+        one_of("json-csr", "json"),
     ] = "json-csr"
 
-    key_type: Annotated[String, Meta(description="`rsa`, `ec`, `ed25519` or `any`.")] = "rsa"
+    key_type: Annotated[
+        String,
+        Meta(description="`rsa`, `ec`, `ed25519` or `any`."),
+        one_of("rsa", "ec", "ed25519", "any"),
+        group("Key and signature"),
+    ] = "rsa"
     key_bits: fields.KeyBits = 0
     signature_bits: fields.SignatureBits = 0
     use_pss: fields.UsePss = False
-    key_usage: fields.KeyUsages = field(default_factory=lambda: list(extensions.LEAF_USAGES))
-    ext_key_usage: fields.Purposes = []
+    key_usage: Annotated[
+        fields.KeyUsages, group("Usages"), one_of(*extensions.LEAF_USAGES, "ContentCommitment", "DataEncipherment")
+    ] = field(default_factory=lambda: list(extensions.LEAF_USAGES))
+    ext_key_usage: Annotated[
+        fields.Purposes,
+        one_of("ServerAuth", "ClientAuth", "CodeSigning", "EmailProtection", "TimeStamping", "OCSPSigning"),
+    ] = []
     ext_key_usage_oids: fields.PurposeOids = []
     server_flag: Annotated[bool, Meta(description="Add the usage `ServerAuth`.")] = True
     client_flag: Annotated[bool, Meta(description="Add the usage `ClientAuth`.")] = True
@@ -114,7 +135,7 @@ class Role(Struct, dict=True):
     ] = []
     basic_constraints_valid_for_non_ca: fields.MarksLeaf = False
 
-    country: fields.SubjectPart = []
+    country: Annotated[fields.SubjectPart, group("Subject")] = []
     province: fields.SubjectPart = []
     locality: fields.SubjectPart = []
     street_address: fields.SubjectPart = []
@@ -123,7 +144,9 @@ class Role(Struct, dict=True):
     ou: fields.SubjectPart = []
 
     generate_lease: Annotated[
-        bool, Meta(description="Give each certificate a lease, whose expiry or revocation revokes it.")
+        bool,
+        Meta(description="Give each certificate a lease, whose expiry or revocation revokes it."),
+        group("Storage"),
     ] = False
     no_store: Annotated[bool, Meta(description="Do not store the certificates.")] = False
 

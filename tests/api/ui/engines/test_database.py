@@ -5,6 +5,9 @@ import re
 import pytest
 
 from tests.support.database_servers import running
+from tests.support.harness import wait_until
+from tests.support.logins import PASSWORD, new_userpass
+from tests.support.pages import Inputs, submit
 from tests.support.servers import PostgresServer
 from tests.support.ui import links_of, text_of
 from tests.support.ui_engines import database_mount, rule, values_of
@@ -107,3 +110,34 @@ def test_a_schedule_gives_the_next_rotation(site, admin, mount):
     site.write(f"{mount}/static-roles/batch", rotation_schedule="0 0 1 1 *")
 
     assert re.search(r'datetime="\d{4}-01-01T00:00:00Z"', admin.get(f"{mount}/static-creds/batch").text)
+
+
+@pytest.fixture
+def ada(site, person, mount):
+    """Return a person whose login has created the token."""
+    site.write(f"sys/policies/acl/{mount}", policy='path "*" { capabilities = ["read", "update"] }')
+    visitor, method = person(), new_userpass(site, token_policies=[mount])
+    visitor.submit("sys/login", "userpass", mount=method, username="ada", password=PASSWORD)
+    return visitor
+
+
+@pytest.mark.parametrize(("choice", "result"), [({}, None), ({"keep": "true"}, "1")])
+def test_signing_out_asks_before_it_drops_an_account(site, ada, mount, postgres, choice, result):
+    page = ada.submit(f"{mount}/creds/app", "generate")
+    login = values_of(page)[:2]
+
+    question = ada.submit("sys/login", "logout")
+
+    assert "in 1 hour Revoked with your token: when you sign out" in text_of(page)
+    assert login[0] in text_of(question)
+    token = ada.submit("sys/account", "copy").text
+    assert "You are signed out" in text_of(ada.post("sys/login", data=Inputs(question).values | choice))
+    assert site.status("GET", "auth/token/lookup-self", token=token) == (200 if choice else 403)
+    wait_until(lambda: postgres.ask("SELECT 1", login) == result, "the account follows the token")
+
+
+def test_signing_out_does_not_ask_about_a_revoked_account(ada, mount):
+    page = ada.submit(f"{mount}/creds/app", "generate")
+    submit(ada, page, action="revoke")
+
+    assert "You are signed out" in text_of(ada.submit("sys/login", "logout"))

@@ -127,6 +127,6 @@ def test_a_key_is_deleted_only_if_its_settings_allow_it(site, admin, mount):
     site.write(f"{path}/config", deletion_allowed=True)
 
     assert "Delete this key?" in text_of(admin.get(path))
-    admin.submit(path, "delete")
+    admin.submit(path, "delete", confirmation=path.rpartition("/")[2])
 
     assert site.status("GET", path) == 404

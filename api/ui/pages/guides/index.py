@@ -1,0 +1,64 @@
+"""The list of guided setups, and the first step of those that need a mount."""
+
+from itertools import count
+from typing import Final, NamedTuple
+
+from starlette.responses import Response
+
+from conclave.api.ui.context import PageContext
+from conclave.api.ui.forms import Form
+from conclave.api.ui.mounts import mount_at
+from conclave.api.ui.pages.mounts import ENGINES, METHODS, Table
+from conclave.api.ui.routing import action, page
+from conclave.sdk.errors import NotFound
+from conclave.sdk.fields.descriptions import Field
+
+
+class Guide(NamedTuple):
+    title: str
+    summary: str
+    icon: str
+    table: Table
+
+    @property
+    def view(self) -> str:
+        """That of the mount's page with the further steps. Engines have them on their start page."""
+        return "guide" if self.table is METHODS else ""
+
+
+GUIDES: Final = {
+    "oidc": Guide("Set up OIDC", "The sign-in page sends people to your identity provider.", "door", METHODS),
+    "kubernetes": Guide("Set up Kubernetes", "Pods log in with their service accounts.", "cluster", METHODS),
+    "database": Guide("Connect a database", "Each client gets an account that expires.", "database", ENGINES),
+    "pki": Guide("Set up a CA", "A certificate authority issues TLS certificates.", "certificate", ENGINES),
+}
+"""By the type of their mount."""
+_PATH: Final = Field("path", description="Where clients reach it.", is_required=True)
+
+
+@page("sys/guides")
+async def index(ctx: PageContext) -> Response:
+    paths = {kind: f"{guide.table.path}/{kind}" for kind, guide in GUIDES.items()}
+    permissions = await ctx.api.permissions([*paths.values(), "identity/group"])
+    guides = {kind: each for kind, each in GUIDES.items() if each.table.allows(permissions, paths[kind], "update")}
+    return ctx.render("guides/index.html", guides=guides, can_onboard=permissions.allows("identity/group", "update"))
+
+
+@page("sys/guides/{kind}")
+@action("sys/guides/{kind}", "enable")
+async def enable(ctx: PageContext, kind: str) -> Response:
+    if kind not in GUIDES:
+        raise NotFound("there is no such guide")
+    guide, table = GUIDES[kind], GUIDES[kind].table
+    names = (f"{kind}-{number}".removesuffix("-1") for number in count(1))
+    form = Form(
+        [_PATH], proposed={"path": next(each for each in names if not mount_at(ctx.mounts, table.prefix + each))}
+    )
+    if ctx.is_post and (values := form.take(ctx)) is not None:
+        path = values["path"].strip("/").removeprefix(table.prefix)
+        body = {"type": kind, "config": {"listing_visibility": "unauth"} if kind == "oidc" else {}}
+        if reply := await form.send(ctx, f"{table.path}/{path}", body):
+            mount = f"{table.prefix}{path}/"
+            return ctx.redirect(ctx.url(mount, view=guide.view), f"Enabled {mount}.", reply.warnings)
+    mounts = [mount for mount in ctx.mounts if mount.kind == table.prefix + kind]
+    return ctx.render("guides/enable.html", status=form.status, guide=guide, form=form, mounts=mounts)

@@ -78,7 +78,9 @@ class Upstream:
         is_lean: bool = False,
     ) -> None:
         self.trust = trust
-        self.settings = trust.settings._replace(address=address or trust.settings.address)
+        # Headers are sent as Latin-1, so that proxied ones keep their bytes; the server reads UTF-8.
+        namespace = trust.settings.namespace.encode().decode("latin-1")
+        self.settings = trust.settings._replace(address=address or trust.settings.address, namespace=namespace)
         self._keeps_alive = keeps_alive
         self._transport = Transport(self.settings, trust.context, proxy=proxy, is_lean=is_lean)
 

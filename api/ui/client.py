@@ -97,9 +97,10 @@ class ApiCall(Struct, frozen=True):
 class Guarded(Denied):
     """A call that needs an approval. None was requested; a page that does not handle this offers that."""
 
-    def __init__(self, operation: str, call: ApiCall) -> None:
+    def __init__(self, operation: str, call: ApiCall, *, is_preparation: bool) -> None:
         super().__init__(operation, call.path, call.namespace)
         self.call = call
+        self.is_preparation = is_preparation  # in an action, its result is not what the person has asked for
 
 
 class Listing(NamedTuple):
@@ -253,7 +254,7 @@ class ApiClient:
                 raise
         if call.method == "LIST":  # An approval is for one response, so that must have all names.
             call = msgspec.structs.replace(call, query={})
-        guarded = Guarded(request.operation.value, call)
+        guarded = Guarded(request.operation.value, call, is_preparation=self._is_masked or call.method == "LIST")
         if call.method in ("GET", "LIST"):
             self.withheld[call.path] = guarded
         raise guarded

@@ -86,7 +86,7 @@ async def _approval_page(ctx: PageContext, guarded: Guarded) -> Response:
     """Offer to request an approval. An action requests it at once, because no page may hold the secrets of its body."""
     ctx.api.withheld.clear()
     try:
-        address = await file_request(ctx, guarded.call) if ctx.is_post else ""
+        address = await file_request(ctx, guarded.call) if ctx.is_post and not guarded.is_preparation else ""
     except RequestError as error:
         return await failure_page(ctx, error)
     if not isinstance(address, str):

@@ -5,6 +5,8 @@ requester's token. OpenBao rejects that lookup with the same words whether the r
 """
 
 import math
+import signal
+import sys
 import time
 from collections.abc import Callable
 from contextlib import suppress
@@ -32,11 +34,14 @@ class _Denied(ServerError):
 def wait_for_result(warn: Callable[[str], None], settings: Settings, held: Held) -> HttpReply:
     """Return the response of a request after its approval. If the wait ends otherwise, withdraw it: nobody has its token.
 
+    Only for the main thread.
+
     Raises:
         ServerError: it was denied, has ended, or has failed.
     """
     info = held.response["wrap_info"]
     client, which = Client(settings).without_approvals().replaced(wrap_ttl=""), {"accessor": info["accessor"]}
+    before = signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))
     try:
         warn(f"{held}\nWaiting for at most {format_short(info['ttl'])}.")
         return released(client, info["token"], warn, seconds_max=info["ttl"], is_conclave=held.is_from_conclave)
@@ -49,10 +54,12 @@ def wait_for_result(warn: Callable[[str], None], settings: Settings, held: Held)
         with suppress(ServerError):  # it expires instead
             client.replaced(timeout_seconds=WITHDRAW_SECONDS_MAX, retries_max=0).write(ROUTES + "withdraw", which)
         raise
+    finally:
+        signal.signal(signal.SIGTERM, before)
 
 
 def released(
-    client: Client, token: str, warn: Callable[[str], None], *, seconds_max: float = math.inf, is_conclave: bool = True
+    client: Client, token: str, warn: Callable[[str], None], *, seconds_max: float = math.inf, is_conclave: bool = False
 ) -> HttpReply:
     """Unwrap a token once its request is approved, through outages. Only Conclave is asked twice: OpenBao would run it twice.
 
@@ -76,11 +83,13 @@ def released(
             elif "its request was denied" in error.cause:
                 raise _Denied("the request was denied") from None
             elif "needs further approval" in error.cause:
-                outage = ""
+                is_conclave, outage = True, ""
             elif is_approved or "wrapping token is not valid" not in error.cause:
                 raise
             elif is_conclave:
                 break
+            elif seconds_max == math.inf:  # Otherwise, a mistyped token would wait for ever.
+                raise
         attempts += 1
         time.sleep(backoff_seconds(attempts, longest_seconds=POLL_SECONDS_MAX))
     if may_have_run:

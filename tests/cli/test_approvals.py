@@ -2,6 +2,7 @@
 
 import json
 import re
+import signal
 import sys
 import time
 from types import SimpleNamespace
@@ -128,7 +129,14 @@ def test_a_guarded_secret_is_never_taken_for_an_empty_one(shell, office):
 
 
 @pytest.mark.parametrize(
-    "line", ["kv rollback -version=1 {}", "kv patch -method=rw {} a=b", "kv edit {}", "run -mask -path={} -- true"]
+    "line",
+    [
+        "kv get -field=password {}",
+        "kv rollback -version=1 {}",
+        "kv patch -method=rw {} a=b",
+        "kv edit {}",
+        "run -mask -path={} -- true",
+    ],
 )
 def test_a_command_that_needs_a_value_files_no_request_unless_it_waits(shell, office, line):
     shell.set(EDITOR="true")
@@ -182,6 +190,9 @@ def test_an_interrupted_or_failed_wait_leaves_no_request(shell, office, meanwhil
 
     meanwhile(interrupt)
     assert shell("read", WAIT, office.secret).code == 130
+    meanwhile(lambda _: signal.raise_signal(signal.SIGTERM))
+    with pytest.raises(SystemExit, match="143"):
+        shell("read", WAIT, office.secret)
     meanwhile(office.decide)
     assert "No value found" in shell("read", WAIT, f"{office.secret}-missing").err
     assert office.inbox() == []

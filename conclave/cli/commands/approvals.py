@@ -17,7 +17,7 @@ _SINGLE_REQUESTS: Final = (
     *("kv get", "kv put", "kv patch", "kv delete", "kv undelete", "kv destroy", "kv list", "kv scan"),
 )
 """As in OpenBao, these commands succeed with a wrapping token, which scripts then unwrap."""
-_COLUMNS: Final = ("Accessor", "Status", "Requester", "Operation", "Path", "Expires")
+_COLUMNS: Final = ("Accessor", "Status", "Requester", "Entity", "Operation", "Path", "Expires")
 
 
 def show_held(call: Call, declared: Command, held: Held) -> int:
@@ -96,7 +96,7 @@ def _facts(found: dict[str, Any]) -> dict[str, str]:
         "Accessor": found.get("accessor"),
         "Status": found.get("status", "approved" if found["approved"] else "pending"),
         "Requester": "you" if found.get("is_own") else found.get("requester"),
-        "Entity": (found.get("request_entity") or {}).get("name"),
+        "Entity": found.get("requester_entity") or (found.get("request_entity") or {}).get("name"),
         "Operation": found["request_operation"],
         "Path": found.get("namespace", "") + found["request_path"],
         "Query": found.get("request_query") and compact_json(found["request_query"]),

@@ -27,7 +27,6 @@ async def account_page(ctx: PageContext) -> Response:
 
 @action(PATH, "copy")
 async def copy_token(ctx: PageContext) -> Response:
-    ctx.note_dependent("The copy of your token")
     return PlainTextResponse(ctx.api.token)
 
 

@@ -128,7 +128,7 @@ def test_signing_out_asks_before_it_drops_an_account(site, ada, mount, postgres,
 
     question = ada.submit("sys/login", "logout")
 
-    assert "in 1 hour Revoked with your token: when you sign out" in text_of(page)
+    assert "in 1 hour Also revoked with your token: when you sign out" in text_of(page)
     assert login[0] in text_of(question)
     token = ada.submit("sys/account", "copy").text
     assert "You are signed out" in text_of(ada.post("sys/login", data=Inputs(question).values | choice))

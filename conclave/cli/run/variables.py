@@ -114,6 +114,7 @@ def inherited(environment: Mapping[str, str], settings: Settings, *, passes_toke
     else:
         tokens = {settings.token, *(environment.get(f"{prefix}TOKEN", "").strip() for prefix in _PREFIXES)} - {""}
         dropped = {name for name, value in environment.items() for token in tokens if _holds(name, value, token)}
+        dropped |= {f"{prefix}MFA" for prefix in _PREFIXES}
         added = {}
     kept = {name: value for name, value in environment.items() if name not in dropped} | added
     return {os.fsencode(name): os.fsencode(value) for name, value in kept.items()}

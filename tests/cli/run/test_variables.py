@@ -44,7 +44,7 @@ def test_what_no_environment_can_hold_is_rejected_without_its_value(fields):
 def test_no_inherited_variable_holds_a_token():
     given = {"BAO_TOKEN": TOKEN, "HEADER": f"Bearer {TOKEN}", "VAULT_TOKEN": "root", "MY_TOKEN": "root", "USER": "root"}
 
-    assert inherited(given, Settings(token=TOKEN), passes_token=False) == {b"USER": b"root"}
+    assert inherited(given | {"VAULT_MFA": "id:1"}, Settings(token=TOKEN), passes_token=False) == {b"USER": b"root"}
 
 
 def test_a_passed_token_comes_with_its_own_server_only():

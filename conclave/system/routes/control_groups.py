@@ -130,7 +130,7 @@ class _Review:
         assert ctx.token_record is not None, "these operations are authenticated"
         held = find_request(ctx.view, clean_value(accessor))
         if held is None or not held.view.namespace.is_within(ctx.view.namespace.id):
-            raise InvalidRequest("invalid accessor" if accessor else "missing accessor")
+            raise InvalidRequest("invalid accessor" if accessor else "missing accessor")  # Clients match these words.
         check_open(held.view)
         self.held = held
         self.token = ctx.token_record

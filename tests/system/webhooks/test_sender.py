@@ -40,6 +40,20 @@ def test_selected_events_arrive_signed_in_order_and_without_values(stand):
     stand.until(lambda: stand.status()["last_delivered_id"] == stand.receiver.requests[-1].id)
 
 
+def test_a_request_for_approval_arrives_with_its_accessor_and_without_values(stand):
+    factor = 'factor "f" { controlled_capabilities = ["create"] identity { group_names = ["g"] approvals = 1 } }'
+    policy = f'path "secret/*" {{ capabilities = ["create"] control_group {{ {factor} }} }}'
+    stand.vault.write("sys/policies/acl/guard", {"policy": policy})
+    token = stand.vault.new_token(policies=["guard"]).client_token
+    stand.create({"event_types": "control-group/*"})
+
+    held = stand.vault.write("secret/data/new", {"data": {"a": "s3cret"}}, token=token)
+
+    stand.until(lambda: stand.receiver.requests)
+    assert held.wrap_info.accessor.encode() in stand.receiver.requests[0].body
+    assert b"s3cret" not in stand.receiver.requests[0].body
+
+
 def test_the_timestamp_is_from_the_wall_clock(stand):
     fake = stand.vault.fake
     fake.store.ahead_ns = fake.pipeline.ahead_ns = 7200 * 10**9

@@ -102,6 +102,7 @@ def _approved(view: StateView, accessor: str) -> HeldRequest:
     if held is None:
         raise InvalidRequest(wrapping.NOT_VALID)
     if not Approvers(held).is_approved:
+        # The command line and the pages match these words, which `sys/wrapping/lookup` returns, too.
         reason = "was denied" if held.approval.denial else "needs further approval"
         raise InvalidRequest(f"{wrapping.NOT_VALID}: its request {reason}")
     return held

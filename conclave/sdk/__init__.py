@@ -67,6 +67,7 @@ from conclave.sdk.errors import (
 )
 from conclave.sdk.fields.marks import (
     AUTH_ACCESSORS,
+    COMMA_SEPARATED,
     ENTITY_IDS,
     GROUP_IDS,
     HIDDEN,
@@ -107,6 +108,7 @@ from conclave.sdk.records import Records
 __all__ = [
     "AUTH_ACCESSORS",
     "CALL_SECONDS_MAX",
+    "COMMA_SEPARATED",
     "ENTITY_IDS",
     "GROUP_IDS",
     "HIDDEN",

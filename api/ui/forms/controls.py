@@ -28,7 +28,7 @@ _WITH_COMMAS: Final = re.compile(
 _OF_ADDRESSES: Final = re.compile(r"(?:_uris|uri_sans|_distribution_points|issuing_certificates)\Z")
 """Lists in which a comma separates only in front of the next address: "ldap:///cn=ca,dc=example" is one item."""
 _PAYLOADS: Final = frozenset({"content", "input", "plaintext"})
-"""Texts in which white space at the ends counts, as in a password. It does not in PEM, SQL or a template."""
+"""Texts in which white space at the ends counts, as in a password. It does not in JSON, PEM, SQL or a template."""
 _CLEANED: Final = re.compile(r"token|wrapping_token|\w+_jwt|key|url")
 """Secrets whose receivers remove the white space around them."""
 
@@ -106,7 +106,7 @@ class Control:
         self.options = options
         names = {each.id: each.name for each in options}
         if self.saved and not self.is_changed:
-            self._show_saved([names.get(each, each) for each in items_of(self.saved)])
+            self._show_saved([names.get(each, each) for each in self.items_of(self.saved)])
         if options and are_all and self.widget is Widget.LINE:
             self.widget = Widget.SELECT
 
@@ -152,6 +152,16 @@ class Control:
         return _fingerprint(self.text) != self.fingerprint
 
     @property
+    def is_emptied(self) -> bool:
+        """Whether the person has removed a saved value other than its default, or a key of it. The text must be valid."""
+        if not (self.is_changed and self.saved) or self.is_withheld or self.saved_text in ("0s", self.placeholder):
+            return False
+        typed = self._parsed(clean_value(self.text))
+        if isinstance(typed, dict) and isinstance(self.saved, dict):
+            return bool(self.saved.keys() - typed.keys())
+        return clean_value(self.text) in ("", "0", "0s")
+
+    @property
     def _shows_default(self) -> bool:
         return self.saved is None and self.widget is Widget.CHECKBOX
 
@@ -168,6 +178,12 @@ class Control:
             separator = "\n\n" if self.widget is Widget.BLOCKS else ","
             return separator.join(str(item).strip("\n") for item in value)
         return format_short(value) if self.field.is_seconds and isinstance(value, int) else str(value)
+
+    def items_of(self, value: Any) -> list[str]:
+        """Return the names in a value of this field, which takes one or several."""
+        if self.field.is_comma_separated:
+            return _items_in(self.name, value or "")
+        return [str(each) for each in (value if isinstance(value, list) else [value]) if each]
 
     def check_unused(self, noun: str, *, exists: bool | None) -> None:
         """Check the name of a new record, which a write would replace. `exists` is None if the token cannot tell.
@@ -223,16 +239,18 @@ class Control:
     def _unseen(self) -> str:
         if self.widget is Widget.PASSWORD:
             return "" if _CLEANED.fullmatch(self.name) else unseen_in(self.text)
-        if self.widget is Widget.TEXT and self.name in _PAYLOADS:
+        if self.widget is Widget.TEXT and self.name in _PAYLOADS and not clean_value(self.text).startswith("{"):
             return unseen_in(self.text)
         new_lines = set(self.text.split("\n")).difference(self.saved_text.split("\n"))
         return max((unseen_in(clean_value(line)) for line in new_lines), default="")
 
     def _parsed(self, text: str) -> Any:
         if self.widget is Widget.LINES:
-            with suppress(ValueError):
-                return msgspec.json.decode(text, type=list[str])
-            return [item for line in text.splitlines() for item in _items_in(self.name, clean_value(line))]
+            try:
+                items = msgspec.json.decode(text, type=list[str])
+            except ValueError:
+                items = [item for line in text.splitlines() for item in _items_in(self.name, clean_value(line))]
+            return ",".join(items) if self.field.is_comma_separated else items
         if self.widget is Widget.BLOCKS:
             return [item for part in re.split(r"\n[ \t]*\n", text) if (item := clean_value(part))]
         if self.widget is Widget.JSON:
@@ -243,11 +261,6 @@ class Control:
         if self.field.kind == "boolean":
             return text == "true" if text else None
         return text or self._default or ("" if self.field.kind == "string" else 0)  # the API converts numbers
-
-
-def items_of(value: Any) -> list[str]:
-    """Return the names in the value of a field that takes one, or a list."""
-    return [str(each) for each in (value if isinstance(value, list) else [value]) if each]
 
 
 def _widget_of(field: Field, saved: Any) -> Widget:
@@ -261,7 +274,7 @@ def _widget_of(field: Field, saved: Any) -> Widget:
         return Widget.TEXT
     if "object" in (field.kind, field.item_kind) or any(isinstance(item, dict) for item in items):
         return Widget.JSON
-    if field.kind == "array":
+    if field.kind == "array" or field.is_comma_separated:
         return Widget.BLOCKS if is_multiline else Widget.LINES
     if is_multiline or (field.kind == "string" and _LONG.search(field.name)):
         return Widget.TEXT

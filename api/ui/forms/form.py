@@ -163,6 +163,15 @@ class Form:
         reply.warnings = [*self.warnings, *reply.warnings]
         return reply
 
+    def is_unused(self, name: str, noun: str, *, exists: bool | None) -> bool:
+        """Apply `check_unused` of a control, and show its error."""
+        try:
+            self.controls[name].check_unused(noun, exists=exists)
+        except InvalidRequest as error:
+            self.reject(error, name)
+            return False
+        return True
+
     def reject(self, error: RequestError, name: str = "") -> None:
         """Show an error beside a field: this one, or else the first that the message names."""
         text = filters.message(error)

@@ -10,7 +10,7 @@ from contextlib import suppress
 from typing import Any, Final
 
 from conclave.api.ui.context import PageContext
-from conclave.api.ui.forms.controls import Control, Option, items_of
+from conclave.api.ui.forms.controls import Control, Option
 from conclave.api.ui.mounts import mount_at
 from conclave.sdk.errors import InvalidRequest, NotFound, RequestError
 from conclave.sdk.fields.marks import POLICIES, Reference
@@ -40,6 +40,11 @@ async def offer(ctx: PageContext, path: str, controls: Iterable[Control]) -> Non
             is_policy = reference.lists == POLICIES.lists  # hardly any field takes the root policy
             shown = [each for each in options[:OPTIONS_MAX] if not (is_policy and each.name == ROOT)]
             control.offer(shown, are_all=are_all)
+
+
+async def suggested(ctx: PageContext, reference: Reference) -> list[Option]:
+    """Return the options for an input whose page finds the named object by itself."""
+    return await options_of(ctx, ctx.path, reference, OPTIONS_MAX) or []
 
 
 async def options_of(ctx: PageContext, path: str, reference: Reference, limit: int = 0) -> list[Option] | None:
@@ -122,13 +127,13 @@ async def ids_of(ctx: PageContext, path: str, control: Control, value: Any) -> A
     Raises:
         InvalidRequest: a name is unknown or ambiguous.
     """
-    reference, saved = control.field.refers_to, set(items_of(control.saved))
+    reference, saved = control.field.refers_to, set(control.items_of(control.saved))
     assert reference is not None
     options = None if value == control.saved else await options_of(ctx, path, reference)
     if options is None:
         return value
     index, ids = Index(options), []
-    for text in items_of(value):
+    for text in control.items_of(value):
         found = None if text in saved else index.find(text)
         if found is None and reference.is_checked and text not in saved and not _ID.fullmatch(text):
             raise InvalidRequest(f'"{text}" does not exist')
@@ -142,7 +147,11 @@ async def warnings_about(ctx: PageContext, path: str, control: Control, value: A
     assert reference is not None
     if not reference.is_checked:
         return []
-    names = [each.lower() if reference == POLICIES else each for each in items_of(value) if each not in reference.also]
+    names = [
+        each.lower() if reference == POLICIES else each
+        for each in control.items_of(value)
+        if each not in reference.also
+    ]
     options = await options_of(ctx, path, reference)
     records = await _read_each(ctx, path, reference, names) if options is None or reference.admitted_by else {}
     if options is None:

@@ -19,7 +19,6 @@
       const location = response.headers.get("X-Location");
       if (!location) return show(form, await documentOf(response), response);
       form.classList.remove("unsaved");
-      form.dispatchEvent(new Event("conclave:done", { bubbles: true }));
       window.location.assign(location);
     } catch {
       showFailure(form, alertOf(UNREACHABLE));

@@ -22,7 +22,7 @@ from conclave.core.tokens.store import BATCH, with_default
 from conclave.formats.duration_fields import Seconds
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.cidrs import check_cidrs
-from conclave.sdk.fields.marks import HIDDEN, common, keeps_omitted
+from conclave.sdk.fields.marks import HIDDEN, POLICY_NAMES, common, keeps_omitted, one_of
 from conclave.sdk.names import DEFAULT
 
 T = TypeVar("T")
@@ -40,15 +40,23 @@ _PATH_SUFFIX: Final = re.compile(r"\w[\w.-]+\w", re.ASCII)
 class RoleFields(Struct):
     """The fields of a role; None keeps the current value."""
 
-    allowed_policies: Annotated[list[str] | None, Meta(description="Policies that its tokens can have.")] = None
+    allowed_policies: Annotated[
+        list[str] | None, Meta(description="Policies that its tokens can have."), POLICY_NAMES
+    ] = None
     allowed_policies_glob: Annotated[list[str] | None, Meta(description="The same, with `*` for any string.")] = None
-    disallowed_policies: Annotated[list[str] | None, Meta(description="Policies that its tokens cannot have.")] = None
+    disallowed_policies: Annotated[
+        list[str] | None, Meta(description="Policies that its tokens cannot have."), POLICY_NAMES
+    ] = None
     disallowed_policies_glob: Annotated[list[str] | None, Meta(description="The same, with `*` for any string.")] = None
     allowed_entity_aliases: Annotated[list[str] | None, Meta(description="Names that `entity_alias` can take.")] = None
     orphan: Annotated[bool | None, Meta(description="Create its tokens without a parent.")] = None
     renewable: Annotated[bool | None, Meta(description="Whether its tokens can be renewed.")] = None
     path_suffix: Annotated[str | None, Meta(description="A suffix for the path of its tokens' leases.")] = None
-    token_type: Annotated[str | None, Meta(description="`service`, `batch`, or one of them by default.")] = None
+    token_type: Annotated[
+        str | None,
+        Meta(description="`service`, `batch`, or one of them by default."),
+        one_of("default-service", "default-batch", "service", "batch"),
+    ] = None
     token_period: Annotated[Seconds | None, Meta(description="The lifetime after each renewal, without a maximum.")] = (
         None
     )

@@ -18,6 +18,7 @@ from conclave.sdk import (
     Response,
     common,
     keeps_omitted,
+    one_of,
     operation,
     or_not_found,
 )
@@ -81,7 +82,9 @@ class WriteRole(Struct):
     """The fields of a role; omitted ones stay unchanged."""
 
     credential_type: Annotated[
-        str | None, Meta(description="One of `iam_user`, `assumed_role`, `federation_token` and `session_token`.")
+        str | None,
+        Meta(description="One of `iam_user`, `assumed_role`, `federation_token` and `session_token`."),
+        one_of("iam_user", *_STS_TYPES),
     ] = None
     role_arns: Annotated[
         list[str] | None, Meta(description="For `assumed_role`: the IAM roles that clients may assume.")

@@ -14,7 +14,7 @@ from conclave.providers.azure.account import PASSWORD_SECONDS_MAX
 from conclave.providers.azure.passwords import Registration
 from conclave.providers.azure.resource_ids import Guid, check_guid, check_id, is_guid, is_same
 from conclave.providers.azure.session import Session, literal
-from conclave.sdk import Collection, InvalidRequest, common
+from conclave.sdk import Collection, InvalidRequest, common, one_of
 from conclave.sdk.auth.checks import overwritten
 from conclave.sdk.formats import Seconds, clean_value
 
@@ -89,7 +89,9 @@ class WriteRole(Struct):
         str | None, Meta(description="An existing application; each lease gets a password of it.")
     ] = None
     sign_in_audience: Annotated[
-        str | None, Meta(description=f"Who can sign in to new applications: {', '.join(AUDIENCES)}.")
+        str | None,
+        Meta(description=f"Who can sign in to new applications: {', '.join(AUDIENCES)}."),
+        one_of("", *AUDIENCES),
     ] = None
     tags: Annotated[list[str] | None, Meta(description="Tags of new applications.")] = None
     ttl: Annotated[Seconds | None, Meta(description="Lifetime of a lease; 0 for the mount's default.")] = None

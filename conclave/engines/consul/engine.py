@@ -30,10 +30,13 @@ from conclave.sdk import (
     common,
     confidential,
     hints,
+    kept_while,
+    one_of,
     operation,
 )
 from conclave.sdk.crypto import new_uuid
 from conclave.sdk.engine.reports import roles_in
+from conclave.sdk.fields.stored_fields import KeepStored, with_stored
 from conclave.sdk.formats import clean_value, shown_address
 
 HEADER: Final = "X-Consul-Token"
@@ -88,15 +91,21 @@ class WriteAccess(Struct):
     """The fields of `config/access`; each write replaces all of them."""
 
     address: Annotated[str, Meta(description=f"Host and port of a Consul agent; {DEFAULT_ADDRESS} by default.")] = ""
-    scheme: Annotated[str, Meta(description="`http` or `https`.")] = "http"
+    scheme: Annotated[str, Meta(description="`http` or `https`."), one_of("http", "https")] = "http"
     token: Annotated[
         str,
         Meta(description="A token that may write ACLs. Without one, the engine bootstraps the ACLs of a new cluster."),
         confidential(),
+        kept_while("address", "scheme"),
     ] = ""
-    ca_cert: Annotated[str, Meta(description="Authorities of the agent's certificate, as PEM."), MULTILINE] = ""
-    client_cert: Annotated[str, Meta(description="A client certificate, as PEM."), MULTILINE] = ""
-    client_key: Annotated[str, Meta(description="The key of that certificate, as PEM."), confidential(), MULTILINE] = ""
+    ca_cert: Annotated[
+        str, Meta(description="Authorities of the agent's certificate, as PEM."), MULTILINE, kept_while()
+    ] = ""
+    client_cert: Annotated[str, Meta(description="A client certificate, as PEM."), MULTILINE, kept_while()] = ""
+    client_key: Annotated[
+        str, Meta(description="The key of that certificate, as PEM."), confidential(), MULTILINE, kept_while()
+    ] = ""
+    keep_stored: KeepStored = []
 
 
 class Consul(Engine):
@@ -112,7 +121,7 @@ class Consul(Engine):
     @hints(title="Connection")
     async def configure(self, ctx: MountContext, body: WriteAccess) -> Step:
         """Set how Consul is reached."""
-        config = new_config(body)
+        config = new_config(with_stored(body, body.keep_stored, _keepable(ctx, body)))
         access = checked_access(config.access)
         if not access.token:
             access = structs.replace(access, token=await bootstrap(ctx, HEADER, access))
@@ -184,6 +193,18 @@ def new_config(sent: WriteAccess) -> Config:
     scheme = "https" if (own_scheme.lower(), sent.scheme) == ("http", "https") else own_scheme
     access = Access(f"{scheme}://{place}", sent.token, sent.ca_cert, sent.client_cert, sent.client_key)
     return Config(address, sent.scheme, access)
+
+
+def _keepable(ctx: Context, sent: WriteAccess) -> dict[str, str]:
+    """Return the stored values for `keep_stored`. Unlike the token, the key is never sent to the address."""
+    before = ctx.storage.get("config/access", Config)
+    if before is None:
+        return {}
+    access = before.access
+    tls = {"ca_cert": access.ca_cert, "client_cert": access.client_cert, "client_key": access.client_key}
+    return tls | (
+        {"token": access.token} if (clean_value(sent.address), sent.scheme) == (before.address, before.scheme) else {}
+    )
 
 
 def _config(ctx: Context) -> Config:

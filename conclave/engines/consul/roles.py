@@ -4,7 +4,7 @@ from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct
 
-from conclave.sdk import HIDDEN, NOT_SECRET, Collection, InvalidRequest, common
+from conclave.sdk import HIDDEN, NOT_SECRET, Collection, InvalidRequest, common, one_of
 from conclave.sdk.formats import Seconds, base64_text, clean_value
 
 CLIENT: Final = "client"
@@ -66,6 +66,7 @@ class WriteRole(Struct):
         str,
         Meta(description="`client`, or in Consul before 1.11 `management` for legacy tokens with all rights."),
         NOT_SECRET,
+        one_of("client", "management"),
     ] = CLIENT
     policies: Annotated[list[str], Meta(description="An older name of consul_policies."), HIDDEN] = []
     lease: Annotated[Seconds, Meta(description="An older name of ttl."), HIDDEN] = 0

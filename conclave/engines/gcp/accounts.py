@@ -13,7 +13,7 @@ from conclave.providers.google.api import SETTLE_SECONDS, Google, Rejected, Serv
 from conclave.providers.google.credentials import ACCOUNT_ID, account_name
 from conclave.providers.google.keys import adopt, create_key, retire
 from conclave.providers.google.mounts import GoogleMount, google_of
-from conclave.sdk import MULTILINE, NOT_SECRET, Feature, InvalidRequest, MountContext, Response, read_as_map
+from conclave.sdk import MULTILINE, NOT_SECRET, Feature, InvalidRequest, MountContext, Response, one_of, read_as_map
 from conclave.sdk.connectors.locks import latest
 from conclave.sdk.formats import NANOSECONDS, clean_value
 from conclave.sdk.rotation import RESUME_SECONDS, Rotation
@@ -28,7 +28,10 @@ class AccountFields(Struct):
     """The fields that rolesets and static accounts share."""
 
     secret_type: Annotated[
-        str | None, Meta(description="`access_token` (default) or `service_account_key`; it cannot change."), NOT_SECRET
+        str | None,
+        Meta(description="`access_token` (default) or `service_account_key`; it cannot change."),
+        NOT_SECRET,
+        one_of("access_token", "service_account_key"),
     ] = None
     bindings: Annotated[
         str | None,

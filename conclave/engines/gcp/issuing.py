@@ -31,6 +31,7 @@ from conclave.sdk import (
     Step,
     Unavailable,
     hints,
+    one_of,
     operation,
 )
 from conclave.sdk.formats import NANOSECONDS, Seconds, base64_text
@@ -53,10 +54,18 @@ class KeyLease(Struct, frozen=True, array_like=True):
 class KeyOptions(Struct):
     """The fields of a new key."""
 
-    key_algorithm: Annotated[str, Meta(description="`KEY_ALG_RSA_2048` or `KEY_ALG_RSA_1024`."), NOT_SECRET] = (
-        "KEY_ALG_RSA_2048"
-    )
-    key_type: Annotated[str, Meta(description=f"`{JSON_FILE}` or `{PKCS12_FILE}`."), NOT_SECRET] = JSON_FILE
+    key_algorithm: Annotated[
+        str,
+        Meta(description="`KEY_ALG_RSA_2048` or `KEY_ALG_RSA_1024`."),
+        NOT_SECRET,
+        one_of("KEY_ALG_RSA_2048", "KEY_ALG_RSA_1024"),
+    ] = "KEY_ALG_RSA_2048"
+    key_type: Annotated[
+        str,
+        Meta(description=f"`{JSON_FILE}` or `{PKCS12_FILE}`."),
+        NOT_SECRET,
+        one_of("TYPE_GOOGLE_CREDENTIALS_FILE", "TYPE_PKCS12_FILE"),
+    ] = JSON_FILE
     ttl: Annotated[Seconds, Meta(description="Its lifetime; 0: the `ttl` of config.")] = 0
 
 

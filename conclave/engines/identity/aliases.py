@@ -12,6 +12,8 @@ from conclave.core.routing.mounts import Mount
 from conclave.engines.identity.records import TrimmedIds, auth_mounts, identities, in_pieces
 from conclave.engines.identity.settings import Name
 from conclave.sdk import (
+    AUTH_ACCESSORS,
+    ENTITY_IDS,
     HIDDEN,
     Engine,
     Feature,
@@ -35,8 +37,8 @@ class WriteAlias(TrimmedIds):
 
     id: Annotated[str, Meta(description="The id of the alias to change."), HIDDEN] = ""
     name: Annotated[str, Meta(description="The name at the auth mount.")] = ""
-    mount_accessor: Annotated[str, Meta(description="The auth mount's accessor.")] = ""
-    canonical_id: Annotated[str, Meta(description="The id of its entity.")] = ""
+    mount_accessor: Annotated[str, Meta(description="The auth mount's accessor."), AUTH_ACCESSORS] = ""
+    canonical_id: Annotated[str, Meta(description="The id of its entity."), ENTITY_IDS] = ""
     entity_id: Annotated[str, Meta(description="The older name of canonical_id."), HIDDEN] = ""
     custom_metadata: Annotated[dict[str, str] | None, Meta(description="Free text by name.")] = None
     external_id: Annotated[

@@ -14,7 +14,20 @@ from conclave.core.routing.namespaces import namespace_id_in
 from conclave.engines.identity.aliases import described_alias, mount_fields
 from conclave.engines.identity.records import Records, TrimmedIds, WriteRecord, auth_mounts, changes, identities
 from conclave.engines.identity.settings import Name
-from conclave.sdk import HIDDEN, Engine, Feature, InvalidRequest, Later, Page, Response, common, hints, operation
+from conclave.sdk import (
+    ENTITY_IDS,
+    HIDDEN,
+    POLICY_NAMES,
+    Engine,
+    Feature,
+    InvalidRequest,
+    Later,
+    Page,
+    Response,
+    common,
+    hints,
+    operation,
+)
 from conclave.sdk.fields.marks import ignored_until
 from conclave.sdk.formats import rfc3339
 from conclave.sdk.names import ROOT_NAME
@@ -33,7 +46,7 @@ class WriteEntity(WriteRecord):
 
     id: Annotated[str, Meta(description="The id of the entity to change."), HIDDEN] = ""
     name: Annotated[str, Meta(description="Its name.")] = ""
-    policies: Annotated[list[str] | None, Meta(description="Policies of its tokens.")] = None
+    policies: Annotated[list[str] | None, Meta(description="Policies of its tokens."), POLICY_NAMES] = None
     metadata: Annotated[dict[str, str] | None, Meta(description="Free text by name.")] = None
     disabled: Annotated[bool | None, Meta(description="Reject its tokens.")] = None
     external_id: Annotated[
@@ -44,16 +57,16 @@ class WriteEntity(WriteRecord):
 class Ids(TrimmedIds):
     """Several entities."""
 
-    entity_ids: Annotated[list[str], Meta(description="Their ids.")] = field(default_factory=list)
+    entity_ids: Annotated[list[str], Meta(description="Their ids."), ENTITY_IDS] = field(default_factory=list)
 
 
 class Merge(TrimmedIds):
     """Entities to merge. If both have an alias at the same mount, the request must choose one of them."""
 
-    from_entity_ids: Annotated[list[str], Meta(description="The entities to merge and remove.")] = field(
+    from_entity_ids: Annotated[list[str], Meta(description="The entities to merge and remove."), ENTITY_IDS] = field(
         default_factory=list
     )
-    to_entity_id: Annotated[str, Meta(description="The remaining entity.")] = ""
+    to_entity_id: Annotated[str, Meta(description="The remaining entity."), ENTITY_IDS] = ""
     conflicting_alias_ids_to_keep: Annotated[
         list[str], Meta(description="Of two aliases at one mount, the one to keep; only for a single merged entity.")
     ] = field(default_factory=list)

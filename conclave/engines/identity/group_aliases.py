@@ -11,6 +11,8 @@ from conclave.core.identity.groups import EXTERNAL, Group
 from conclave.engines.identity.aliases import check_accessor, ids_response, read_response, summary
 from conclave.engines.identity.records import TrimmedIds, auth_mounts, group_aliases, identities, in_pieces, new_group
 from conclave.sdk import (
+    AUTH_ACCESSORS,
+    GROUP_IDS,
     HIDDEN,
     Engine,
     InvalidRequest,
@@ -29,8 +31,10 @@ from conclave.sdk import (
 class WriteGroupAlias(TrimmedIds):
     id: Annotated[str, Meta(description="The id of the alias to change."), HIDDEN] = ""
     name: Annotated[str, Meta(description="The group's name at the auth mount.")] = ""
-    mount_accessor: Annotated[str, Meta(description="The auth mount's accessor.")] = ""
-    canonical_id: Annotated[str, Meta(description="The id of its group, which must have the type `external`.")] = ""
+    mount_accessor: Annotated[str, Meta(description="The auth mount's accessor."), AUTH_ACCESSORS] = ""
+    canonical_id: Annotated[
+        str, Meta(description="The id of its group, which must have the type `external`."), GROUP_IDS
+    ] = ""
 
 
 class GroupAliasOperations(Engine):

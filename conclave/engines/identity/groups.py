@@ -26,7 +26,22 @@ from conclave.engines.identity.records import (
     in_pieces,
     new_group,
 )
-from conclave.sdk import HIDDEN, Engine, InvalidRequest, Later, Page, Response, common, hints, list_details, operation
+from conclave.sdk import (
+    ENTITY_IDS,
+    GROUP_IDS,
+    HIDDEN,
+    POLICY_NAMES,
+    Engine,
+    InvalidRequest,
+    Later,
+    Page,
+    Response,
+    common,
+    hints,
+    list_details,
+    one_of,
+    operation,
+)
 from conclave.sdk.formats import DATA_KIND, clean_value, rfc3339
 from conclave.sdk.names import ROOT_NAME
 
@@ -42,11 +57,15 @@ class WriteGroup(WriteRecord):
 
     id: Annotated[str, Meta(description="The id of the group to change."), HIDDEN] = ""
     name: Annotated[str, Meta(description="Its name.")] = ""
-    type: Annotated[str, Meta(description="`internal` or `external`; cannot be changed.")] = ""
-    policies: Annotated[list[str] | None, Meta(description="Policies of its members' tokens.")] = None
+    type: Annotated[
+        str, Meta(description="`internal` or `external`; cannot be changed."), one_of("internal", "external")
+    ] = ""
+    policies: Annotated[list[str] | None, Meta(description="Policies of its members' tokens."), POLICY_NAMES] = None
     metadata: Annotated[dict[str, str] | None, Meta(description="Free text by name.")] = None
-    member_entity_ids: Annotated[list[str] | None, Meta(description="Its entities.", extra={"kind": DATA_KIND})] = None
-    member_group_ids: Annotated[list[str] | None, Meta(description="Groups in it.")] = None
+    member_entity_ids: Annotated[
+        list[str] | None, Meta(description="Its entities.", extra={"kind": DATA_KIND}), ENTITY_IDS
+    ] = None
+    member_group_ids: Annotated[list[str] | None, Meta(description="Groups in it."), GROUP_IDS] = None
 
 
 class Groups(Records[Group, WriteGroup]):

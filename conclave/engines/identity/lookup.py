@@ -10,7 +10,7 @@ from conclave.core.identity.groups import Group
 from conclave.engines.identity.entities import Entities
 from conclave.engines.identity.groups import Groups
 from conclave.engines.identity.records import TrimmedIds
-from conclave.sdk import Engine, InvalidRequest, Later, Response, hints, operation
+from conclave.sdk import AUTH_ACCESSORS, Engine, InvalidRequest, Later, Response, hints, operation
 
 
 class Lookup(TrimmedIds):
@@ -20,7 +20,7 @@ class Lookup(TrimmedIds):
     name: Annotated[str, Meta(description="A name.")] = ""
     alias_id: Annotated[str, Meta(description="An alias's id.")] = ""
     alias_name: Annotated[str, Meta(description="An alias's name; needs alias_mount_accessor.")] = ""
-    alias_mount_accessor: Annotated[str, Meta(description="The accessor of that alias's mount.")] = ""
+    alias_mount_accessor: Annotated[str, Meta(description="The accessor of that alias's mount."), AUTH_ACCESSORS] = ""
 
 
 class LookupOperations(Engine):

@@ -12,6 +12,9 @@ from conclave.core.routing.mounts import TOKEN_PATH
 from conclave.engines.identity.records import auth_mounts, identities, namespace_fields
 from conclave.engines.identity.settings import Names, shown, updated
 from conclave.sdk import (
+    AUTH_ACCESSORS,
+    ENTITY_IDS,
+    GROUP_IDS,
     Engine,
     Feature,
     InvalidRequest,
@@ -21,6 +24,7 @@ from conclave.sdk import (
     list_details,
     operation,
     or_not_found,
+    refers_to,
 )
 from conclave.sdk.crypto import new_uuid
 
@@ -29,11 +33,19 @@ from conclave.sdk.crypto import new_uuid
 class WriteEnforcement(Struct):
     """An enforcement, which applies if any of its conditions matches; missing fields stay unchanged."""
 
-    mfa_method_ids: Annotated[Names | None, Meta(description="MFA methods; a code of one of them is enough.")] = None
-    auth_method_accessors: Annotated[Names | None, Meta(description="Applies to logins at these mounts.")] = None
+    mfa_method_ids: Annotated[
+        Names | None,
+        Meta(description="MFA methods; a code of one of them is enough."),
+        refers_to("mfa/method", name_key="name", id_key="id"),
+    ] = None
+    auth_method_accessors: Annotated[
+        Names | None, Meta(description="Applies to logins at these mounts."), AUTH_ACCESSORS
+    ] = None
     auth_method_types: Annotated[Names | None, Meta(description="Applies to logins at mounts of these types.")] = None
-    identity_entity_ids: Annotated[Names | None, Meta(description="Applies to these entities.")] = None
-    identity_group_ids: Annotated[Names | None, Meta(description="Applies to these groups and their subgroups.")] = None
+    identity_entity_ids: Annotated[Names | None, Meta(description="Applies to these entities."), ENTITY_IDS] = None
+    identity_group_ids: Annotated[
+        Names | None, Meta(description="Applies to these groups and their subgroups."), GROUP_IDS
+    ] = None
 
 
 class MfaEnforcementOperations(Engine):

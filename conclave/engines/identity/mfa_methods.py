@@ -13,6 +13,7 @@ from conclave.core.identity.mfa import TOTP, Authenticator, Method
 from conclave.engines.identity.records import TrimmedIds, caller, identities, namespace_fields
 from conclave.engines.identity.settings import Duration, Name, shown, updated
 from conclave.sdk import (
+    ENTITY_IDS,
     HIDDEN,
     Engine,
     InvalidRequest,
@@ -26,6 +27,8 @@ from conclave.sdk import (
     operation,
     or_not_found,
     read_as,
+    refers_to,
+    reset_by,
 )
 from conclave.sdk.crypto import new_uuid
 from conclave.sdk.formats import base64_text
@@ -44,8 +47,8 @@ class WriteMethod(Struct):
         Name, Meta(description="A unique name, which logins may use instead of the id."), read_as("name")
     ] = field(default="", name="method_name")
     issuer: Annotated[Name, Meta(description="The organization that authenticator apps show.")] = ""
-    period_seconds: Annotated[Duration, Meta(description="Lifetime of a code; 30s by default.")] = field(
-        default=0, name="period"
+    period_seconds: Annotated[Duration, Meta(description="Lifetime of a code; 30s by default."), reset_by("30s")] = (
+        field(default=0, name="period")
     )
     key_size: Annotated[int | None, Meta(description="Bytes of a secret; 20 by default.")] = None
     qr_size: Annotated[int | None, Meta(description="Side of the QR code in pixels; 200 by default, 0 for none.")] = (
@@ -56,7 +59,9 @@ class WriteMethod(Struct):
     ] = None
     digits: Annotated[int | None, Meta(description="Length of a code: 6 (default) or 8.")] = None
     skew: Annotated[int | None, Meta(description="Tolerance for clocks, in periods: 0 or 1 (default).")] = None
-    max_validation_attempts: Annotated[int, Meta(description="Wrong codes before a pause; 5 by default.", ge=0)] = 0
+    max_validation_attempts: Annotated[
+        int, Meta(description="Wrong codes before a pause; 5 by default.", ge=0), reset_by(5)
+    ] = 0
 
 
 @common("method_name", "issuer")
@@ -84,13 +89,15 @@ class WriteTotp(WriteMethod):
 class OwnSecret(TrimmedIds):
     """An authenticator of the caller."""
 
-    method_id: Annotated[str, Meta(description="The id of the method.")] = ""
+    method_id: Annotated[
+        str, Meta(description="The id of the method."), refers_to("mfa/method", name_key="name", id_key="id")
+    ] = ""
 
 
 class EntitySecret(OwnSecret):
     """An authenticator of any entity."""
 
-    entity_id: Annotated[str, Meta(description="The id of the entity.")] = ""
+    entity_id: Annotated[str, Meta(description="The id of the entity."), ENTITY_IDS] = ""
 
 
 class MfaMethodOperations(Engine):

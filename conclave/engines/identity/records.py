@@ -7,6 +7,7 @@ of records, so listings are read in steps, yielding to other requests.
 
 from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Iterable, Iterator, Mapping
+from itertools import islice
 from typing import Annotated, Any, ClassVar, Final, Generic, Protocol, TypeVar
 
 from msgspec import Meta, Struct
@@ -199,7 +200,8 @@ class Records(ABC, Generic[Record, Fields]):
 
     async def list_ids(self, page: Page) -> Response:
         """List the ids of all records, with a summary of each."""
-        return list_details({record.id: self.summary(record) async for record in in_pieces(self.all())}, page)
+        records = islice(self.all(), page.limit if page.limit > 0 and not page.after else None)
+        return list_details({record.id: self.summary(record) async for record in in_pieces(records)}, page)
 
     async def list_names(self, page: Page) -> Response:
         """List the names of all records, sorted."""

@@ -14,6 +14,7 @@ from conclave.providers.ldap.sessions import Session, open_session
 from conclave.providers.ldap.settings import PASSWORD_CHARACTERS, SECRET_FIELDS, DirectoryConfig
 from conclave.sdk import (
     HIDDEN,
+    PASSWORD_POLICY_NAME,
     Context,
     Engine,
     Feature,
@@ -24,6 +25,7 @@ from conclave.sdk import (
     common,
     hints,
     keeps_omitted,
+    one_of,
     operation,
     or_not_found,
 )
@@ -129,12 +131,16 @@ class WriteConfig(RootRotation):
         str | None, Meta(description="The attribute that holds a user's name; by default as the schema has it.")
     ] = None
     schema: Annotated[
-        str | None, Meta(description="How entries keep their passwords: openldap (the default), ad or racf.")
+        str | None,
+        Meta(description="How entries keep their passwords: openldap (the default), ad or racf."),
+        one_of("openldap", "ad", "racf"),
     ] = None
     credential_type: Annotated[
         Literal["password", "phrase"] | None, Meta(description="What RACF users have: a password or a phrase.")
     ] = None
-    password_policy: Annotated[str | None, Meta(description="The password policy for new passwords.")] = None
+    password_policy: Annotated[
+        str | None, Meta(description="The password policy for new passwords."), PASSWORD_POLICY_NAME
+    ] = None
     length: Annotated[
         Annotated[int, Meta(ge=0, le=PASSWORD_CHARACTERS_MAX)] | None,
         Meta(description="The length of new passwords without a policy; 64 by default."),

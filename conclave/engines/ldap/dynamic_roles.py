@@ -26,6 +26,7 @@ from conclave.providers.ldap.sessions import TARGET, Session
 from conclave.providers.ldap.settings import PASSWORD_CHARACTERS
 from conclave.sdk import (
     MULTILINE,
+    PASSWORD_POLICY_NAME,
     Collection,
     Context,
     Engine,
@@ -105,6 +106,7 @@ class WriteRole(Struct):
         str | None,
         Meta(description="The password policy for its passwords; by default that of the configuration."),
         needs(Feature.VAULT_FIELDS),
+        PASSWORD_POLICY_NAME,
     ] = None
 
 

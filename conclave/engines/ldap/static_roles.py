@@ -20,6 +20,7 @@ from conclave.engines.ldap.accounts import (
 from conclave.engines.ldap.config import configured, engine_session
 from conclave.engines.ldap.names import UserName, checked
 from conclave.sdk import (
+    PASSWORD_POLICY_NAME,
     Collection,
     Context,
     Engine,
@@ -80,6 +81,7 @@ class WriteStaticRole(Struct):
         str | None,
         Meta(description="The password policy for its passwords; by default that of the configuration."),
         needs(Feature.VAULT_FIELDS),
+        PASSWORD_POLICY_NAME,
     ] = None
 
 

@@ -32,6 +32,8 @@ from conclave.sdk import (
     confidential,
     exists_in,
     hints,
+    kept_while,
+    one_of,
     operation,
     or_not_found,
 )
@@ -83,6 +85,7 @@ class WriteAccess(Struct):
         str | None,
         Meta(description="A management token. Without one, the engine bootstraps the ACLs of a new cluster."),
         confidential(),
+        kept_while("address"),
     ] = None
     max_token_name_length: Annotated[
         int,
@@ -98,6 +101,7 @@ class WriteAccess(Struct):
         Meta(description="The key of that certificate, as PEM."),
         confidential(set_if="client_cert"),
         MULTILINE,
+        kept_while(),
     ] = None
 
 
@@ -112,7 +116,9 @@ class WriteRole(Struct):
     """The fields of a role; those that are not sent stay as they are, except for the type."""
 
     policies: Annotated[list[str] | None, Meta(description="Names of Nomad's policies that the tokens get.")] = None
-    type: Annotated[str, Meta(description="`client`, or `management` for tokens with all rights.")] = "client"
+    type: Annotated[
+        str, Meta(description="`client`, or `management` for tokens with all rights."), one_of("client", "management")
+    ] = "client"
     is_global: Annotated[bool | None, Meta(description="Whether the tokens are valid in all regions.")] = field(
         default=None, name="global"
     )

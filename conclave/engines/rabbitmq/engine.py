@@ -20,6 +20,7 @@ from msgspec import Meta, Struct
 from typing_extensions import override
 
 from conclave.sdk import (
+    PASSWORD_POLICY_NAME,
     Collection,
     Context,
     Engine,
@@ -139,7 +140,9 @@ class WriteConnection(RootRotation):
     verify_connection: Annotated[
         bool, Meta(description="Whether to log in to the broker before the write succeeds.")
     ] = True
-    password_policy: Annotated[str, Meta(description="The password policy for the accounts' passwords.")] = ""
+    password_policy: Annotated[
+        str, Meta(description="The password policy for the accounts' passwords."), PASSWORD_POLICY_NAME
+    ] = ""
     username_template: Annotated[str, Meta(description="A template for the accounts' names.")] = ""
 
 

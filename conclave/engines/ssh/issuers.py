@@ -25,7 +25,9 @@ from conclave.sdk import (
     confidential,
     hints,
     list_details,
+    one_of,
     operation,
+    refers_to,
 )
 from conclave.sdk.crypto import new_uuid
 from conclave.sdk.fields.managed_keys import ManagedKey, reject_managed_key
@@ -116,7 +118,9 @@ class NewAuthority(Name):
     """A key pair, or the kind of key to generate."""
 
     generate_signing_key: Annotated[bool | None, Meta(description="Generate the key; the default without keys.")] = None
-    key_type: Annotated[str, Meta(description="rsa, ec, ed25519, or OpenSSH's name of a type.")] = "ssh-rsa"
+    key_type: Annotated[
+        str, Meta(description="rsa, ec, ed25519, or OpenSSH's name of a type."), one_of("rsa", "ec", "ed25519")
+    ] = "ssh-rsa"
     key_bits: Annotated[int, Meta(description="The size of the key; 0: 4096 for rsa, 256 for ec.")] = 0
     private_key: Annotated[
         str, Meta(description="An existing key without a passphrase.", max_length=TEXT_CHARACTERS_MAX), confidential()
@@ -135,7 +139,7 @@ class NewIssuer(NewAuthority):
 class Default(Struct):
     """The issuer for roles that name none."""
 
-    default: Annotated[str, Meta(description="Its id or name.")] = ""
+    default: Annotated[str, Meta(description="Its id or name."), refers_to("issuers", name_key="issuer_name")] = ""
 
 
 def issuers_of(ctx: Context) -> Issuers:
@@ -225,7 +229,7 @@ class IssuerOperations(Engine):
         return Response()
 
     @operation("config/ca", delete=True)
-    @hints(destroys="All issuers and their private keys are lost.")
+    @hints(destroys="All issuers and their private keys are lost.", wipes=True)
     def delete_issuers(self, ctx: Context) -> Response:
         """Delete all issuers."""
         count = len(issuers_of(ctx).by_id)

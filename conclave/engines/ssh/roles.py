@@ -23,8 +23,10 @@ from conclave.sdk import (
     hints,
     list_details,
     list_names,
+    one_of,
     operation,
     or_not_found,
+    refers_to,
 )
 from conclave.sdk.engine.reports import roles_in
 from conclave.sdk.fields.cidrs import check_cidrs
@@ -43,15 +45,23 @@ REPORTED_ROLES: Final = roles_in("roles/")
 class WriteRole(Struct, frozen=True):
     """The fields of a role. Lists are separated by commas."""
 
-    key_type: Annotated[str, Meta(description="ca for certificates, otp for one-time passwords.")] = ""
+    key_type: Annotated[
+        str, Meta(description="ca for certificates, otp for one-time passwords."), one_of("ca", "otp")
+    ] = ""
     default_user: Annotated[str, Meta(description="The user if a request names none.")] = ""
     allowed_users: Annotated[str, Meta(description="The users that a request may name; * for all.")] = ""
     cidr_list: Annotated[str, Meta(description="For otp: the address ranges of the hosts.")] = ""
     exclude_cidr_list: Annotated[str, Meta(description="For otp: exceptions from cidr_list.")] = ""
     port: Annotated[int, Meta(description="For otp: the port that clients connect to.", ge=0, le=65535)] = SSH_PORT
-    issuer_ref: Annotated[str, Meta(description="The id or name of the issuer.")] = DEFAULT
+    issuer_ref: Annotated[
+        str,
+        Meta(description="The id or name of the issuer."),
+        refers_to("issuers", also=(DEFAULT,), name_key="issuer_name"),
+    ] = DEFAULT
     algorithm_signer: Annotated[
-        str, Meta(description="For an RSA issuer: rsa-sha2-256 (default), rsa-sha2-512 or ssh-rsa.")
+        str,
+        Meta(description="For an RSA issuer: rsa-sha2-256 (default), rsa-sha2-512 or ssh-rsa."),
+        one_of("default", "rsa-sha2-256", "rsa-sha2-512", "ssh-rsa"),
     ] = DEFAULT
     ttl: Annotated[Seconds, Meta(description="The lifetime of a certificate; 0: the mount's default.")] = 0
     max_ttl: Annotated[Seconds, Meta(description="The longest lifetime; 0: the mount's maximum.")] = 0
@@ -113,7 +123,7 @@ class Role(WriteRole, frozen=True, array_like=True, dict=True):
 class WriteZeroAddress(Struct, frozen=True):
     """The roles whose one-time passwords are for any address."""
 
-    roles: Annotated[list[str], Meta(description="Their names.", max_length=256)] = []
+    roles: Annotated[list[str], Meta(description="Their names.", max_length=256), refers_to("roles")] = []
 
 
 class ZeroAddress(WriteZeroAddress, frozen=True, array_like=True):

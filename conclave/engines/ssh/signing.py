@@ -10,7 +10,7 @@ from conclave.engines.ssh.issuers import issuers_of
 from conclave.engines.ssh.keys import PublicKey
 from conclave.engines.ssh.roles import BODY_BYTES_MAX, REPORTED_ROLES, Role, find_role
 from conclave.engines.ssh.rules import CertificateRequest
-from conclave.sdk import Engine, InvalidRequest, Later, MountContext, Response, common, operation
+from conclave.sdk import Engine, InvalidRequest, Later, MountContext, Response, common, one_of, operation
 
 
 @common("public_key", "valid_principals", "cert_type", "ttl")
@@ -24,7 +24,7 @@ class Sign(CertificateRequest):
 class Issue(CertificateRequest):
     """The key to generate, and the content of its certificate."""
 
-    key_type: Annotated[str, Meta(description="rsa, ec or ed25519.")] = "rsa"
+    key_type: Annotated[str, Meta(description="rsa, ec or ed25519."), one_of("rsa", "ec", "ed25519")] = "rsa"
     key_bits: Annotated[int, Meta(description="The size of the key; 0: 4096 for rsa, 256 for ec.")] = 0
 
 

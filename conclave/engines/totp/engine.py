@@ -23,6 +23,7 @@ from conclave.sdk import (
     common,
     confidential,
     hints,
+    one_of,
     operation,
     or_not_found,
 )
@@ -65,7 +66,7 @@ class CreateKey(Struct):
     key: Annotated[str, Meta(description="The secret, base32."), confidential()] = ""
     issuer: Annotated[str, Meta(description="The name of the service; required with `generate`.")] = ""
     account_name: Annotated[str, Meta(description="The name of the account; required with `generate`.")] = ""
-    algorithm: Annotated[str, Meta(description="SHA1, SHA256 or SHA512.")] = "SHA1"
+    algorithm: Annotated[str, Meta(description="SHA1, SHA256 or SHA512."), one_of("SHA1", "SHA256", "SHA512")] = "SHA1"
     digits: Annotated[int, Meta(description="The length of a code: 6 or 8.")] = 6
     period: Annotated[Seconds, Meta(description="The lifetime of a code.")] = 30
     skew: Annotated[int, Meta(description="1 also accepts the previous and the next code, 0 does not.")] = 1

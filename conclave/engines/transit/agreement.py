@@ -11,13 +11,13 @@ from msgspec import Meta, Struct
 
 from conclave.engines.transit import keyset, primitives
 from conclave.engines.transit.keyset import HMAC_KEY_BYTES, Key, KeyVersion
-from conclave.sdk import MULTILINE, Context, Engine, InvalidRequest, Response, hints, operation
+from conclave.sdk import MULTILINE, Context, Engine, InvalidRequest, Response, hints, operation, refers_to
 
 
 class DeriveKey(Struct):
     """The two keys of an agreement."""
 
-    base_key_name: Annotated[str, Meta(description="An ECDSA key of this mount.")] = ""
+    base_key_name: Annotated[str, Meta(description="An ECDSA key of this mount."), refers_to("keys")] = ""
     base_key_version: Annotated[int, Meta(description="Its version; 0 for the latest.")] = 0
     peer_public_key: Annotated[
         str, Meta(description="The peer's key on the same curve, PEM.", max_length=16384), MULTILINE

@@ -16,11 +16,25 @@ from conclave.engines.transit import batches, keyset, primitives
 from conclave.engines.transit.batches import MISSING
 from conclave.engines.transit.keys import mount_config
 from conclave.engines.transit.keyset import Key
-from conclave.sdk import HIDDEN, Context, Engine, Feature, InvalidRequest, Later, Response, common, ignored, operation
+from conclave.sdk import (
+    HIDDEN,
+    Context,
+    Engine,
+    Feature,
+    InvalidRequest,
+    Later,
+    Response,
+    common,
+    ignored,
+    one_of,
+    operation,
+)
 
 DATA_KEY_BITS: Final = (128, 256, 512)
 Padding: TypeAlias = Annotated[
-    str, Meta(description="For an RSA key: oaep (the default), or pkcs1v15 for old systems.")
+    str,
+    Meta(description="For an RSA key: oaep (the default), or pkcs1v15 for old systems."),
+    one_of("oaep", "pkcs1v15"),
 ]
 Nonce: TypeAlias = Annotated[str, Meta(description="Must be empty: the server chooses each nonce."), HIDDEN]
 

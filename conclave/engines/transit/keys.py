@@ -7,7 +7,7 @@ from msgspec import Meta, Struct
 
 from conclave.engines.transit import batches, keyset
 from conclave.engines.transit.keyset import KEYS, Key
-from conclave.engines.transit.primitives import HMAC_BYTES_MAX, HMAC_BYTES_MIN, KeyType
+from conclave.engines.transit.primitives import HMAC_BYTES_MAX, HMAC_BYTES_MIN, KEY_TYPES, KeyType
 from conclave.engines.transit.rotation import check_period, described, forget, keep
 from conclave.sdk import (
     Context,
@@ -21,6 +21,7 @@ from conclave.sdk import (
     hints,
     ignored,
     keeps_omitted,
+    one_of,
     operation,
     or_not_found,
 )
@@ -33,9 +34,9 @@ CONFIG: Final = "config"
 
 @common("type", "auto_rotate_period", "exportable")
 class CreateKey(Struct):
-    type: Annotated[str, Meta(description="Its type, such as aes256-gcm96, ed25519, ecdsa-p256, rsa-2048.")] = (
-        "aes256-gcm96"
-    )
+    type: Annotated[
+        str, Meta(description="Its type, such as aes256-gcm96, ed25519, ecdsa-p256, rsa-2048."), one_of(*KEY_TYPES)
+    ] = "aes256-gcm96"
     derived: Annotated[
         bool, Meta(description="Derive a separate key for each context, which every request must contain.")
     ] = False

@@ -13,7 +13,7 @@ from conclave.engines.transit.batches import MISSING
 from conclave.engines.transit.keyset import Key
 from conclave.engines.transit.primitives import HASHES
 from conclave.engines.transit.signatures import MU, NO_HASH, SALT_AS_HASH, SALT_AUTO, SignatureRules
-from conclave.sdk import HIDDEN, Context, Engine, InvalidRequest, Later, Response, common, ignored, operation
+from conclave.sdk import HIDDEN, Context, Engine, InvalidRequest, Later, Response, common, ignored, one_of, operation
 from conclave.sdk.formats import Data
 
 RANDOM_BYTES_MAX: Final = 131_072
@@ -44,7 +44,9 @@ class Sign(Struct):
     input: Annotated[str, Meta(description="The message, base64; with `prehashed` its hash.")] = ""
     context: Annotated[str, Meta(description="For a derived key: its context, base64.")] = ""
     key_version: Annotated[int, Meta(description="The version to use; 0 for the latest.")] = 0
-    hash_algorithm: Annotated[str, Meta(description="Hash function: sha2-256 by default; none: see prehashed.")] = ""
+    hash_algorithm: Annotated[
+        str, Meta(description="Hash function: sha2-256 by default; none: see prehashed."), one_of(*HASHES, "none")
+    ] = ""
     algorithm: Annotated[str, Meta(description="The older name of hash_algorithm."), HIDDEN] = ""
     prehashed: Annotated[
         bool,
@@ -53,8 +55,12 @@ class Sign(Struct):
             "it is signed without the identifier of a hash function. For ML-DSA, set hash_algorithm=mldsa-mu."
         ),
     ] = False
-    marshaling_algorithm: Annotated[str, Meta(description="Form of ECDSA signatures: asn1 or jws.")] = "asn1"
-    signature_algorithm: Annotated[str, Meta(description="Scheme of RSA signatures: pss or pkcs1v15.")] = ""
+    marshaling_algorithm: Annotated[
+        str, Meta(description="Form of ECDSA signatures: asn1 or jws."), one_of("asn1", "jws")
+    ] = "asn1"
+    signature_algorithm: Annotated[
+        str, Meta(description="Scheme of RSA signatures: pss or pkcs1v15."), one_of("pss", "pkcs1v15")
+    ] = ""
     salt_length: Annotated[str, Meta(description="Salt of PSS: auto (or 0), hash (or -1), or a number of bytes.")] = (
         "auto"
     )
@@ -77,7 +83,7 @@ class Hmac(Struct):
     """The message for an HMAC."""
 
     input: Annotated[str, Meta(description="The message, base64.")] = MISSING
-    algorithm: Annotated[str, Meta(description="Hash function: sha2-256 by default.")] = "sha2-256"
+    algorithm: Annotated[str, Meta(description="Hash function: sha2-256 by default."), one_of(*HASHES)] = "sha2-256"
     key_version: Annotated[int, Meta(description="The version to use; 0 for the latest.")] = 0
     batch_input: Annotated[Raw, Meta(description="Several messages at once.")] = Raw(b"")
 
@@ -86,15 +92,15 @@ class Hash(Struct):
     """The message to hash."""
 
     input: Annotated[Data, Meta(description="The message, base64.")] = MISSING
-    algorithm: Annotated[str, Meta(description="Hash function: sha2-256 by default.")] = "sha2-256"
-    format: Annotated[str, Meta(description="hex or base64.")] = "hex"
+    algorithm: Annotated[str, Meta(description="Hash function: sha2-256 by default."), one_of(*HASHES)] = "sha2-256"
+    format: Annotated[str, Meta(description="hex or base64."), one_of("hex", "base64")] = "hex"
 
 
 class RandomBytes(Struct):
     """The number of bytes, and their encoding."""
 
     bytes: Annotated[int, Meta(description="How many.")] = 32
-    format: Annotated[str, Meta(description="hex or base64.")] = "base64"
+    format: Annotated[str, Meta(description="hex or base64."), one_of("hex", "base64")] = "base64"
     source: Annotated[str, Meta(description="platform, seal or all; each is the system's source.")] = "platform"
     drbg: Annotated[str, ignored("all bytes come from the system's source")] = ""
 

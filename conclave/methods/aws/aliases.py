@@ -6,7 +6,18 @@ from msgspec import Meta, Struct, structs
 
 from conclave.methods.aws.principals import Caller
 from conclave.methods.aws.roles import IAM, Role
-from conclave.sdk import HIDDEN, Context, Engine, InvalidRequest, Response, Storage, hints, keeps_omitted, operation
+from conclave.sdk import (
+    HIDDEN,
+    Context,
+    Engine,
+    InvalidRequest,
+    Response,
+    Storage,
+    hints,
+    keeps_omitted,
+    one_of,
+    operation,
+)
 from conclave.sdk.auth.checks import overwritten
 
 IDENTITY: Final = "config/identity"
@@ -51,7 +62,9 @@ class WriteIdentity(Struct):
     """The fields of `config/identity`. Fields that are left out keep their values."""
 
     iam_alias: Annotated[
-        str | None, Meta(description="Name of the alias: `role_id`, `unique_id`, `canonical_arn` or `full_arn`.")
+        str | None,
+        Meta(description="Name of the alias: `role_id`, `unique_id`, `canonical_arn` or `full_arn`."),
+        one_of("role_id", "unique_id", "canonical_arn", "full_arn"),
     ] = None
     iam_metadata: Annotated[
         list[str] | None,

@@ -6,7 +6,7 @@ from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct, structs
 
-from conclave.sdk import HIDDEN, InvalidRequest, TokenParameters, common, keeps_omitted, read_as_map
+from conclave.sdk import HIDDEN, InvalidRequest, TokenParameters, common, keeps_omitted, one_of, read_as_map
 from conclave.sdk.auth import token_fields
 from conclave.sdk.auth.checks import overwritten
 from conclave.sdk.auth.token_fields import TokenFields
@@ -62,7 +62,9 @@ def _label_texts(labels: dict[str, str]) -> list[str]:
 class WriteRole(TokenFields):
     """The fields of a role. Fields that are left out keep their values."""
 
-    type: Annotated[str | None, Meta(description="`iam` for service accounts, or `gce` for instances.")] = None
+    type: Annotated[
+        str | None, Meta(description="`iam` for service accounts, or `gce` for instances."), one_of("iam", "gce")
+    ] = None
     bound_service_accounts: Annotated[
         list[str] | None, Meta(description="Emails or ids of accepted service accounts, or `*`. Required for iam.")
     ] = None

@@ -9,7 +9,7 @@ from conclave.methods.gcp.tokens import Instance
 from conclave.providers.google.api import ServiceAccount
 from conclave.providers.google.credentials import Credentials
 from conclave.providers.google.mounts import AccessFields
-from conclave.sdk import HIDDEN, InvalidRequest, common, ignored, keeps_omitted
+from conclave.sdk import HIDDEN, InvalidRequest, common, ignored, keeps_omitted, one_of
 from conclave.sdk.auth.checks import overwritten
 
 SERVICES: Final = ("api", "iam", "crm", "compute", "oauth2")
@@ -60,10 +60,14 @@ class WriteConfig(AccessFields):
     """The fields of `config`. Fields that are left out keep their values."""
 
     iam_alias: Annotated[
-        str | None, Meta(description="Name of an iam login's alias: `role_id` (default), or the account's `unique_id`.")
+        str | None,
+        Meta(description="Name of an iam login's alias: `role_id` (default), or the account's `unique_id`."),
+        one_of("role_id", "unique_id"),
     ] = None
     gce_alias: Annotated[
-        str | None, Meta(description="Name of a gce login's alias: `role_id` (default), or `instance_id`.")
+        str | None,
+        Meta(description="Name of a gce login's alias: `role_id` (default), or `instance_id`."),
+        one_of("role_id", "instance_id"),
     ] = None
     iam_metadata: Annotated[
         list[str] | None, Meta(description="The metadata of an iam login; `default` for all that is known.")

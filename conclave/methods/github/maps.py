@@ -8,7 +8,9 @@ from typing_extensions import override
 
 from conclave.methods.github.api import Member
 from conclave.sdk import (
+    COMMA_SEPARATED,
     NOT_SECRET,
+    POLICY_NAMES,
     Context,
     Engine,
     InvalidRequest,
@@ -34,7 +36,13 @@ class Mapped(Struct, frozen=True, array_like=True):
 
 
 class WriteMapped(Struct):
-    value: Annotated[str, Meta(description="The policies, separated by commas.", max_length=16384), NOT_SECRET] = ""
+    value: Annotated[
+        str,
+        Meta(description="The policies, separated by commas.", max_length=16384),
+        NOT_SECRET,
+        POLICY_NAMES,
+        COMMA_SEPARATED,
+    ] = ""
 
 
 class MapOperations(Engine):

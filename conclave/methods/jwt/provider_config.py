@@ -85,3 +85,8 @@ def warnings_about(given: Mapping[str, Any]) -> list[str]:
 def without_secrets(given: Mapping[str, Any]) -> dict[str, Any]:
     """Return the settings for a read."""
     return {key: value for key, value in given.items() if key != _SECRET}
+
+
+def with_secret_of(stored: Mapping[str, Any], given: dict[str, Any]) -> dict[str, Any]:
+    """Return settings with the stored secret, unless they have their own or are for another provider."""
+    return {_SECRET: stored[_SECRET]} | given if _SECRET in stored and given.get("provider") == GSUITE else given

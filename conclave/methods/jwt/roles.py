@@ -12,7 +12,7 @@ import msgspec
 from msgspec import Meta, Struct
 
 from conclave.methods.jwt.claims import bound_values, check_bindable
-from conclave.sdk import HIDDEN, InvalidRequest, TokenParameters, common
+from conclave.sdk import HIDDEN, InvalidRequest, TokenParameters, common, one_of
 from conclave.sdk.auth import token_fields
 from conclave.sdk.auth.token_fields import TokenFields
 from conclave.sdk.formats import Seconds, SignedSeconds
@@ -63,12 +63,21 @@ class Role(Struct, frozen=True, array_like=True, dict=True):
 
 
 @common(
-    "role_type", "user_claim", "allowed_redirect_uris", "bound_audiences", "bound_claims", "token_policies", "token_ttl"
+    "role_type",
+    "user_claim",
+    "groups_claim",
+    "allowed_redirect_uris",
+    "bound_audiences",
+    "bound_claims",
+    "token_policies",
+    "token_ttl",
 )
 class WriteRole(TokenFields):
-    role_type: Annotated[str, Meta(description="`jwt` for login with a token, `oidc` for login through a browser.")] = (
-        BROWSER
-    )
+    role_type: Annotated[
+        str,
+        Meta(description="`jwt` for login with a token, `oidc` for login through a browser."),
+        one_of("oidc", "jwt"),
+    ] = BROWSER
     user_claim: Annotated[str | None, Meta(description="The claim with the name of the user.")] = None
     user_claim_json_pointer: Annotated[
         bool | None, Meta(description="Whether `user_claim` is a JSON pointer, such as `/org/id`.")
@@ -82,7 +91,9 @@ class WriteRole(TokenFields):
         Meta(description="Required claims, each with a value or a list of accepted values."),
     ] = None
     bound_claims_type: Annotated[
-        str, Meta(description="`glob` to allow `*` as a wildcard in `bound_claims`, or `string`.")
+        str,
+        Meta(description="`glob` to allow `*` as a wildcard in `bound_claims`, or `string`."),
+        one_of("string", "glob"),
     ] = "string"
     claim_mappings: Annotated[
         dict[str, str] | None, Meta(description="Claims to copy into metadata, each with the key to use there.")

@@ -10,10 +10,29 @@ from typing import Annotated, Any, Final
 from msgspec import Meta, Struct
 
 from conclave.methods.jwt.google_credentials import check_credentials
-from conclave.methods.jwt.provider_config import GSUITE, ProviderConfig, read_provider_config, without_secrets
-from conclave.sdk import HIDDEN, MULTILINE, Feature, InvalidRequest, common, confidential, needs, redacted_in_reads
+from conclave.methods.jwt.provider_config import (
+    GSUITE,
+    ProviderConfig,
+    read_provider_config,
+    with_secret_of,
+    without_secrets,
+)
+from conclave.sdk import (
+    HIDDEN,
+    MULTILINE,
+    Feature,
+    InvalidRequest,
+    common,
+    confidential,
+    kept_while,
+    needs,
+    one_of,
+    redacted_in_reads,
+    refers_to,
+)
 from conclave.sdk.auth.identity_provider import ProviderSettings
 from conclave.sdk.connectors.http_client import HttpClient, HttpSettings, check_address
+from conclave.sdk.fields.stored_fields import KeepStored, with_stored
 from conclave.sdk.jwt import ALGORITHMS, KEYS_MAX, read_public_key
 
 FORM_POST: Final = "form_post"
@@ -91,18 +110,24 @@ class WriteConfig(Struct):
     oidc_discovery_ca_pem: Annotated[str, Meta(description="CA certificates for the provider, as PEM."), MULTILINE] = ""
     oidc_client_id: Annotated[str, Meta(description="Client id at the provider.")] = ""
     oidc_client_secret: Annotated[
-        str, Meta(description="Client secret at the provider."), confidential(set_if="oidc_client_id")
+        str,
+        Meta(description="Client secret at the provider."),
+        confidential(set_if="oidc_client_id"),
+        kept_while("oidc_discovery_url"),
     ] = ""
-    oidc_response_mode: Annotated[str, Meta(description="`query` (the default) or `form_post`.")] = ""
+    oidc_response_mode: Annotated[
+        str, Meta(description="`query` (the default) or `form_post`."), one_of("query", FORM_POST)
+    ] = ""
     oidc_response_types: Annotated[
-        list[str], Meta(description="`code` (the default), or `id_token` with `form_post`.")
+        list[str], Meta(description="`code` (the default), or `id_token` with `form_post`."), one_of("code", "id_token")
     ] = []
     jwt_supported_algs: Annotated[
         list[str],
         Meta(description="Accepted signature algorithms; by default all, for logins through a browser RS256."),
+        one_of(*ALGORITHMS),
     ] = []
     bound_issuer: Annotated[str, Meta(description="The only accepted issuer (`iss`).")] = ""
-    default_role: Annotated[str, Meta(description="The role for logins without one.")] = ""
+    default_role: Annotated[str, Meta(description="The role for logins without one."), refers_to("role")] = ""
     skip_jwks_validation: Annotated[
         bool, Meta(description="Whether to save the configuration even if the provider does not respond.")
     ] = False
@@ -111,6 +136,7 @@ class WriteConfig(Struct):
         Meta(description="Settings for one `provider`: `azure`, `gsuite`, `ibmisam` or `secureauth`."),
         needs(Feature.VAULT_FIELDS),
         redacted_in_reads(),
+        kept_while("oidc_discovery_url"),
     ] = {}
     namespace_in_state: Annotated[
         bool | None,
@@ -126,6 +152,7 @@ class WriteConfig(Struct):
         Meta(description="Must be empty: the provider's certificate must name the host of its address."),
         HIDDEN,
     ] = []
+    keep_stored: KeepStored = []
 
 
 def checked(sent: WriteConfig, before: Config, *, is_confined: bool) -> Config:
@@ -138,6 +165,11 @@ def checked(sent: WriteConfig, before: Config, *, is_confined: bool) -> Config:
     Raises:
         InvalidRequest: a field is invalid.
     """
+    stored = {
+        "oidc_client_secret": before.client_secret,
+        "provider_config": with_secret_of(before.provider_config, sent.provider_config),
+    }
+    sent = with_stored(sent, sent.keep_stored, stored if sent.oidc_discovery_url.strip() == before.address else {})
     if sum(map(bool, (sent.jwt_validation_pubkeys, sent.jwks_url, sent.jwks_pairs, sent.oidc_discovery_url))) != 1:
         raise InvalidRequest(_NO_SOURCE)
     _check_browser_fields(sent)

@@ -30,9 +30,11 @@ from conclave.sdk import (
     Unavailable,
     common,
     confidential,
+    kept_while,
     needs,
     operation,
     or_not_found,
+    refers_to,
 )
 from conclave.sdk.auth.checks import check_origin, check_same_policies, check_unchanged
 from conclave.sdk.auth.named_roles import RoleMethod, role_at_renewal, role_path
@@ -50,6 +52,7 @@ from conclave.sdk.connectors.kubernetes_client import (
 from conclave.sdk.connectors.kubernetes_objects import checked_selector
 from conclave.sdk.engine.reports import Checked, roles_in
 from conclave.sdk.fields.bodies import decode_fields
+from conclave.sdk.fields.stored_fields import KeepStored, with_stored
 from conclave.sdk.formats import clean_value
 from conclave.sdk.jwt import (
     ALGORITHMS,
@@ -104,6 +107,7 @@ class WriteConfig(Struct):
             description="Token for TokenReview requests; by default that of the node's pod, or the token of the login."
         ),
         confidential(set_if="token_reviewer_jwt_set"),
+        kept_while("kubernetes_host"),
     ] = ""
     pem_keys: Annotated[
         list[str], Meta(description="Public keys or certificates for the signatures of tokens, as PEM."), MULTILINE
@@ -115,6 +119,7 @@ class WriteConfig(Struct):
             max_length=1024,
         ),
         needs(Feature.KUBERNETES_SIGNER),
+        refers_to("/sys/mounts", is_checked=False),
     ] = ""
     disable_local_ca_jwt: Annotated[
         bool,
@@ -128,6 +133,7 @@ class WriteConfig(Struct):
         bool,
         Meta(description=f"Whether to copy the account's annotations with the prefix `{ANNOTATION}` into its alias."),
     ] = False
+    keep_stored: KeepStored = []
 
 
 class TokenLogin(Struct):
@@ -189,7 +195,10 @@ class Kubernetes(RoleMethod):
     @operation("config", update=WriteConfig)
     async def write_config(self, ctx: MountContext, body: WriteConfig) -> Step:
         """Configure the cluster."""
-        config = await ctx.call(lambda: _checked(body))
+        before = ctx.storage.get("config", Config) or Config("")
+        is_same = body.kubernetes_host == (before.written_host or before.address)
+        sent = with_stored(body, body.keep_stored, {"token_reviewer_jwt": before.reviewer_token} if is_same else {})
+        config = await ctx.call(lambda: _checked(sent))
 
         def write(step: MountContext) -> Response:
             if config.signer_mount and step.public_keys_of(config.signer_mount) is None:

@@ -7,7 +7,19 @@ from msgspec import Meta, Struct
 from typing_extensions import override
 
 from conclave.methods.ldap.settings import Config
-from conclave.sdk import Context, InvalidRequest, Later, Page, Response, Storage, list_names, operation, or_not_found
+from conclave.sdk import (
+    POLICY_NAMES,
+    Context,
+    InvalidRequest,
+    Later,
+    Page,
+    Response,
+    Storage,
+    list_names,
+    operation,
+    or_not_found,
+    refers_to,
+)
 from conclave.sdk.auth.checks import policy_names
 from conclave.sdk.auth.mappings import EXTRA_GROUPS_MAX, Grant, Mappings
 
@@ -18,8 +30,12 @@ SLASHES_MAX: Final = 8
 class WriteUser(Struct):
     """The fields of a user. A write replaces both."""
 
-    policies: Annotated[list[str], Meta(description="The user's own policies.")] = []
-    groups: Annotated[list[str], Meta(description="Groups in addition to those of the directory.")] = []
+    policies: Annotated[list[str], Meta(description="The user's own policies."), POLICY_NAMES] = []
+    groups: Annotated[
+        list[str],
+        Meta(description="Groups in addition to those of the directory."),
+        refers_to("groups", is_checked=False),
+    ] = []
 
 
 class MappingOperations(Mappings):

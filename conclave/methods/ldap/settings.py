@@ -10,7 +10,17 @@ from msgspec import Meta, structs
 from conclave.methods.ldap.messages import Codec, Search
 from conclave.providers.ldap import settings as shared
 from conclave.providers.ldap.settings import SECRET_FIELDS, DirectoryConfig
-from conclave.sdk import HIDDEN, Feature, InvalidRequest, TokenParameters, common, keeps_omitted, needs
+from conclave.sdk import (
+    HIDDEN,
+    PASSWORD_POLICY_NAME,
+    Feature,
+    InvalidRequest,
+    TokenParameters,
+    common,
+    keeps_omitted,
+    needs,
+    one_of,
+)
 from conclave.sdk.auth import token_fields
 from conclave.sdk.auth.checks import overwritten, shown_fields
 from conclave.sdk.auth.token_fields import TokenFields
@@ -154,9 +164,13 @@ class WriteConfig(TokenFields):
         Meta(description="Whether only `CN=` in capitals shortens the DN of a group to its name."),
         needs(Feature.VAULT_FIELDS),
     ] = None
-    password_policy: Annotated[str | None, Meta(description="The password policy for `config/rotate-root`.")] = None
+    password_policy: Annotated[
+        str | None, Meta(description="The password policy for `config/rotate-root`."), PASSWORD_POLICY_NAME
+    ] = None
     schema: Annotated[
-        str | None, Meta(description="How `config/rotate-root` sets a password: openldap (the default), ad or racf.")
+        str | None,
+        Meta(description="How `config/rotate-root` sets a password: openldap (the default), ad or racf."),
+        one_of(*SCHEMAS),
     ] = None
     rotation_url: Annotated[str | None, Meta(description="Addresses for `config/rotate-root`, instead of url.")] = None
     rotation_period: Annotated[Seconds | None, _NO_SCHEDULE, HIDDEN] = None

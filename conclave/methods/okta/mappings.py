@@ -12,6 +12,7 @@ from msgspec import Meta, Struct
 from typing_extensions import override
 
 from conclave.sdk import (
+    POLICY_NAMES,
     Collection,
     Context,
     InvalidRequest,
@@ -22,6 +23,7 @@ from conclave.sdk import (
     list_keys,
     list_names,
     operation,
+    refers_to,
 )
 from conclave.sdk.auth.checks import policy_names
 from conclave.sdk.auth.mappings import EXTRA_GROUPS_MAX, Grant, Mappings
@@ -42,8 +44,10 @@ GROUPS: Final = Collection("groups/{name...}", "group", Grant, lambda name: _sto
 class WriteUser(Struct):
     """The fields of a user. A write replaces both."""
 
-    policies: Annotated[list[str], Meta(description="The user's own policies.")] = []
-    groups: Annotated[list[str], Meta(description="Groups in addition to those at Okta.")] = []
+    policies: Annotated[list[str], Meta(description="The user's own policies."), POLICY_NAMES] = []
+    groups: Annotated[
+        list[str], Meta(description="Groups in addition to those at Okta."), refers_to("groups", is_checked=False)
+    ] = []
 
 
 class MappingOperations(Mappings):

@@ -7,6 +7,7 @@ from msgspec import Meta, Struct, structs
 
 from conclave.methods.radius.exchange import ATTRIBUTE_BYTES_MAX, PASSWORD_BYTES_MAX, Config, RadiusClient
 from conclave.sdk import (
+    POLICY_NAMES,
     Collection,
     Context,
     Engine,
@@ -55,7 +56,7 @@ USERS: Final = Collection("users/{name}", "user", User, str.lower)
 
 
 class WriteUser(Struct):
-    policies: Annotated[list[str], Meta(description="The user's policies.")] = []
+    policies: Annotated[list[str], Meta(description="The user's policies."), POLICY_NAMES] = []
 
 
 @common("host", "port", "secret", "unregistered_user_policies")
@@ -67,7 +68,7 @@ class WriteConfig(TokenFields):
     port: Annotated[int | None, Meta(description="Its UDP port; 1812 by default.")] = None
     secret: Annotated[str | None, Meta(description="The shared secret."), confidential()] = None
     unregistered_user_policies: Annotated[
-        list[str] | None, Meta(description="Policies of users who have no entry below `users/`.")
+        list[str] | None, Meta(description="Policies of users who have no entry below `users/`."), POLICY_NAMES
     ] = None
     dial_timeout: Annotated[Seconds | None, Meta(description="Time limit for resolving the host's name.")] = None
     read_timeout: Annotated[Seconds | None, Meta(description="Time limit for the response; 10 seconds by default.")] = (

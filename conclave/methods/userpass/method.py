@@ -13,6 +13,7 @@ from typing_extensions import override
 
 from conclave.sdk import (
     HIDDEN,
+    POLICY_NAMES,
     Collection,
     Context,
     Engine,
@@ -69,7 +70,7 @@ class Password(Struct):
 
 
 class Policies(Struct):
-    token_policies: Annotated[list[str] | None, Meta(description="The policies.")] = None
+    token_policies: Annotated[list[str] | None, Meta(description="The policies."), POLICY_NAMES] = None
     policies: Annotated[list[str] | None, Meta(description="The older name of token_policies."), HIDDEN] = None
 
 

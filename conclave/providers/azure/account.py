@@ -15,6 +15,7 @@ from typing import Annotated, Any, Final
 from msgspec import Meta, Struct, structs
 
 from conclave.providers.azure.resource_ids import check_guid
+from conclave.sdk import one_of
 from conclave.sdk.connectors.http_client import check_address
 from conclave.sdk.engine import Context
 from conclave.sdk.engine.restores import Compared, Loss
@@ -93,7 +94,9 @@ class AccountFields(RootRotation):
         str | None, Meta(description="Its password; without one, the node's managed identity is used."), confidential()
     ] = None
     environment: Annotated[
-        str | None, Meta(description="`AzurePublicCloud` (the default), `AzureUSGovernmentCloud` or `AzureChinaCloud`.")
+        str | None,
+        Meta(description="`AzurePublicCloud` (the default), `AzureUSGovernmentCloud` or `AzureChinaCloud`."),
+        one_of("AzurePublicCloud", "AzureUSGovernmentCloud", "AzureChinaCloud"),
     ] = None
     authority_host: Annotated[str | None, Meta(description="Replaces the environment's address of Entra ID.")] = None
     graph_endpoint: Annotated[

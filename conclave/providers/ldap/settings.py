@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Annotated, Final, Self, TypeAlias
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
-from conclave.sdk import MULTILINE, confidential
+from conclave.sdk import MULTILINE, confidential, one_of
 from conclave.sdk.connectors.ldap_client import DirectorySettings, check_urls
 from conclave.sdk.formats import NANOSECONDS, Seconds
 
@@ -28,7 +28,11 @@ ClientCertificate: TypeAlias = Annotated[
     str | None, Meta(description="A client certificate for the directory, as PEM."), MULTILINE
 ]
 ClientKey: TypeAlias = Annotated[str | None, Meta(description="Its private key, as PEM."), confidential(), MULTILINE]
-TlsVersion: TypeAlias = Annotated[str | None, Meta(description="tls10, tls11, tls12 (the default) or tls13.")]
+TlsVersion: TypeAlias = Annotated[
+    str | None,
+    Meta(description="tls10, tls11, tls12 (the default) or tls13."),
+    one_of("tls10", "tls11", "tls12", "tls13"),
+]
 ConnectionTimeout: TypeAlias = Annotated[Seconds | None, Meta(description="Time limit for connecting to one address.")]
 RequestTimeout: TypeAlias = Annotated[Seconds | None, Meta(description="Time limit for one response.")]
 

@@ -7,6 +7,7 @@ from msgspec import Meta, Struct
 from conclave.sdk.auth.checks import policy_names
 from conclave.sdk.engine import Context, Engine, Response, operation
 from conclave.sdk.errors import or_not_found
+from conclave.sdk.fields.marks import POLICY_NAMES
 
 EXTRA_GROUPS_MAX: Final = 256
 
@@ -19,7 +20,7 @@ class Grant(Struct, frozen=True, array_like=True):
 
 
 class WriteGroup(Struct):
-    policies: Annotated[list[str], Meta(description="The policies of its members.")] = []
+    policies: Annotated[list[str], Meta(description="The policies of its members."), POLICY_NAMES] = []
 
 
 class Mappings(Engine):

@@ -13,7 +13,7 @@ from conclave.formats.duration_fields import Seconds
 from conclave.sdk.engine import Feature, TokenParameters
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.cidrs import check_cidrs
-from conclave.sdk.fields.marks import HIDDEN, ignored_until, needs
+from conclave.sdk.fields.marks import HIDDEN, POLICY_NAMES, ignored_until, needs, one_of
 from conclave.sdk.fields.metadata import check_metadata
 from conclave.sdk.names import ROOT
 
@@ -34,7 +34,9 @@ _OLDER_NAMES: Final = {
 
 
 class TokenFields(Struct):
-    token_policies: Annotated[list[str] | None, Meta(description="The policies of tokens from a login.")] = None
+    token_policies: Annotated[
+        list[str] | None, Meta(description="The policies of tokens from a login."), POLICY_NAMES
+    ] = None
     token_ttl: Annotated[Seconds | None, Meta(description="The lifetime of those tokens.")] = None
     token_max_ttl: Annotated[Seconds | None, Meta(description="Their maximum lifetime with renewals.")] = None
     token_explicit_max_ttl: Annotated[Seconds | None, Meta(description="Their final maximum lifetime.")] = None
@@ -44,7 +46,11 @@ class TokenFields(Struct):
     token_num_uses: Annotated[int | None, Meta(description="Number of uses; 0: unlimited.")] = None
     token_bound_cidrs: Annotated[list[str] | None, Meta(description="Networks from which they can be used.")] = None
     token_no_default_policy: Annotated[bool | None, Meta(description="Leave out the policy `default`.")] = None
-    token_type: Annotated[str | None, Meta(description="`service`, `batch`, or `default`: the mount's setting.")] = None
+    token_type: Annotated[
+        str | None,
+        Meta(description="`service`, `batch`, or `default`: the mount's setting."),
+        one_of("default", "service", "batch"),
+    ] = None
     token_strictly_bind_ip: Annotated[
         bool | None,
         Meta(description="Whether they can only be used from the address of the login."),

@@ -54,6 +54,7 @@ class Field(Struct, frozen=True):
     is_multiline: bool = False
     is_hidden: bool = False
     is_requested: bool = False
+    is_comma_separated: bool = False
     refers_to: Reference | None = None
     offered: tuple[str, ...] = ()
     reset_value: str | int | None = None

@@ -64,6 +64,8 @@ NOT_SECRET: Final = _for_forms(is_confidential=False)
 """Marks a field that is not a secret, although its name suggests one."""
 REQUESTED: Final = _for_forms(is_requested=True)
 """Marks a boolean option of a read that pages set, because the response is incomplete without it."""
+COMMA_SEPARATED: Final = _for_forms(is_comma_separated=True)
+"""Marks a string that is a list of names, so that forms treat it as one."""
 POLICY_NAMES: Final = _for_forms(refers_to=POLICIES)
 PASSWORD_POLICY_NAME: Final = _for_forms(refers_to=Reference(("/sys/policies/password",)))
 ENTITY_IDS: Final = _for_forms(refers_to=ENTITIES)

@@ -18,7 +18,7 @@ from conclave.core.request.namespace_routing import ONLY_IN_ROOT
 from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine import Engine, Feature, Response, operation
 from conclave.sdk.errors import InvalidRequest
-from conclave.sdk.fields.marks import keeps_omitted, needs
+from conclave.sdk.fields.marks import keeps_omitted, needs, one_of
 from conclave.sdk.listing import all_paths
 
 AT_ONCE: Final = 128
@@ -31,7 +31,10 @@ class Counting(Struct):
     """The settings of counting; missing fields stay unchanged."""
 
     enabled: Annotated[
-        str | None, Meta(description="`enable`, `disable`, or `default`, which is off."), needs(Feature.VAULT_FIELDS)
+        str | None,
+        Meta(description="`enable`, `disable`, or `default`, which is off."),
+        needs(Feature.VAULT_FIELDS),
+        one_of("default", "enable", "disable"),
     ] = None
     retention_months: Annotated[int | None, Meta(description="Past months to keep; 48 by default.")] = None
 

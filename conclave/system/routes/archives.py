@@ -15,7 +15,7 @@ from conclave.formats.durations import NANOSECONDS, parse_duration_ns
 from conclave.formats.text import clean_value
 from conclave.sdk.engine import Engine, Feature, Response, operation
 from conclave.sdk.errors import InvalidRequest, NotFound, Unavailable
-from conclave.sdk.fields.marks import NOT_SECRET, common, confidential, keeps_omitted
+from conclave.sdk.fields.marks import NOT_SECRET, common, confidential, keeps_omitted, one_of
 from conclave.sdk.hints import hints
 from conclave.sdk.listing import Page, list_keys
 from conclave.storage.errors import StorageError
@@ -48,7 +48,9 @@ _SECRETS: Final = ("aws_secret_access_key", "aws_session_token")
 class ArchiveWrite(Struct):
     """The changed settings. A request with both `storage_type` and `aws_s3_bucket` replaces all `aws_` settings."""
 
-    storage_type: Annotated[str | None, Meta(description="`local` or `aws-s3`; required.")] = None
+    storage_type: Annotated[
+        str | None, Meta(description="`local` or `aws-s3`; required."), one_of("local", "aws-s3")
+    ] = None
     path_prefix: Annotated[
         str | None, Meta(description="The prefix in the bucket, or a directory within the server's `allowed_paths`.")
     ] = None

@@ -20,7 +20,7 @@ from conclave.core.state.view import AREA_AUDIT
 from conclave.formats.timestamps import rfc3339
 from conclave.sdk.engine import Context, Engine, Feature, Operation, Request, Response, Step, operation
 from conclave.sdk.errors import InvalidRequest
-from conclave.sdk.fields.marks import common
+from conclave.sdk.fields.marks import common, one_of
 from conclave.sdk.hints import hints
 from conclave.system.lifecycle import Lifecycle
 
@@ -42,7 +42,7 @@ DECLARED: Final = (
 class EnableAudit(Struct):
     """The new device."""
 
-    type: Annotated[str, Meta(description="`file`, `socket` or `syslog`.")] = ""
+    type: Annotated[str, Meta(description="`file`, `socket` or `syslog`."), one_of("file", "socket", "syslog")] = ""
     description: Annotated[str, Meta(description="A human-readable description.")] = ""
     options: Annotated[
         dict[str, Any],

@@ -31,6 +31,7 @@ from conclave.formats.text import clean_value
 from conclave.formats.timestamps import rfc3339
 from conclave.sdk.engine import Engine, Later, Response, Step, operation
 from conclave.sdk.errors import InvalidRequest, NotFound, Unavailable, unsupported_path
+from conclave.sdk.hints import hints
 from conclave.sdk.listing import Page, list_names
 from conclave.sdk.registry import NotLoaded
 from conclave.system.lifecycle import Lifecycle
@@ -153,6 +154,7 @@ class LeaseOperations(Engine):
 
     @operation("leases/revoke-prefix/{prefix...}", update=RevokePrefix, sudo=True, calls_outside=True)
     @operation("revoke-prefix/{prefix...}", update=RevokePrefix, sudo=True, calls_outside=True)
+    @hints(wipes=True)
     def revoke_prefix(self, ctx: RequestContext, prefix: str, body: RevokePrefix) -> Response | Later:
         """Revoke all leases below a prefix."""
         if not prefix.strip("/"):
@@ -183,6 +185,7 @@ class LeaseOperations(Engine):
 
     @operation("leases/revoke-force/{prefix...}", update=RevokePrefix, sudo=True, calls_outside=True)
     @operation("revoke-force/{prefix...}", update=RevokePrefix, sudo=True, calls_outside=True)
+    @hints(wipes=True)
     def force_revocation(self, ctx: RequestContext, prefix: str, body: RevokePrefix) -> Response | Later:
         """Revoke all leases below a prefix, even if their engines cannot revoke the secrets."""
         del body

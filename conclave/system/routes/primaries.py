@@ -18,7 +18,7 @@ from conclave.core.tokens.store import revoke_batch_tokens
 from conclave.crypto.primitives import new_uuid
 from conclave.sdk.engine import Engine, Feature, Response, operation
 from conclave.sdk.errors import InvalidRequest, Unavailable
-from conclave.sdk.fields.marks import NOT_SECRET
+from conclave.sdk.fields.marks import NOT_SECRET, refers_to
 from conclave.storage.barrier.keyring import KEY_BYTES
 from conclave.storage.barrier.seal import KEYRING_KEY
 from conclave.system.backup.archive_settings import (
@@ -53,7 +53,11 @@ OVERTAKEN: Final = (
 
 
 class PrimaryEnable(Struct):
-    archive: Annotated[str, Meta(description="The name of the snapshot-auto configuration that secondaries follow.")]
+    archive: Annotated[
+        str,
+        Meta(description="The name of the snapshot-auto configuration that secondaries follow."),
+        refers_to("storage/raft/snapshot-auto/config"),
+    ]
 
 
 class Revocation(Struct):

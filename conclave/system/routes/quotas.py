@@ -21,7 +21,7 @@ from conclave.formats.durations import parse_seconds
 from conclave.formats.text import clean_value
 from conclave.sdk.engine import Engine, Feature, Response, operation
 from conclave.sdk.errors import InvalidRequest, NotFound, Unavailable
-from conclave.sdk.fields.marks import HIDDEN, common, ignored_until
+from conclave.sdk.fields.marks import HIDDEN, common, ignored_until, refers_to
 from conclave.sdk.hints import hints
 from conclave.sdk.listing import Page, list_keys
 
@@ -63,7 +63,7 @@ class RateLimitWrite(Struct):
     """A limit to create or change."""
 
     rate: Annotated[float, Meta(description="How many requests an address may send within the interval.")] = 0.0
-    path: Annotated[str, _PATH] = ""
+    path: Annotated[str, _PATH, refers_to("mounts", is_checked=False)] = ""
     interval: Annotated[str, Meta(description="The interval, a second by default.")] = ""
     block_interval: Annotated[str, Meta(description="How long a client is rejected after exceeding the rate.")] = ""
     type: Annotated[str, Meta(description="Always `rate-limit`.")] = ""
@@ -78,7 +78,7 @@ class LeaseQuotaWrite(Struct):
     """A lease-count quota to create or change."""
 
     max_leases: Annotated[int, Meta(description="The highest number of live leases.")] = 0
-    path: Annotated[str, _PATH] = ""
+    path: Annotated[str, _PATH, refers_to("mounts", is_checked=False)] = ""
     role: Annotated[str, _ROLE] = ""
     type: Annotated[str, Meta(description="Always `lease-count`.")] = ""
     inheritable: Annotated[bool | None, _INHERITABLE] = None

@@ -22,7 +22,7 @@ from conclave.formats.text import clean_value
 from conclave.formats.timestamps import rfc3339
 from conclave.sdk.engine import Engine, Feature, MountContext, Response, Step, operation
 from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied, TooManyRequests, Unavailable
-from conclave.sdk.fields.marks import MULTILINE, common, keeps_omitted, redacted_in_reads
+from conclave.sdk.fields.marks import MULTILINE, POLICY_NAMES, common, keeps_omitted, redacted_in_reads
 from conclave.sdk.hints import hints
 from conclave.sdk.listing import Page, list_page
 from conclave.system.lifecycle import Lifecycle
@@ -63,7 +63,9 @@ class WebhookWrite(Struct):
         None
     )
     policies: Annotated[
-        list[str] | None, Meta(description="Send only events that these policies allow, too, beside the writers'.")
+        list[str] | None,
+        Meta(description="Send only events that these policies allow, too, beside the writers'."),
+        POLICY_NAMES,
     ] = None
     ca_cert: Annotated[
         str | None, Meta(description="The authorities of the receiver, in PEM; by default the system's."), MULTILINE

@@ -9,7 +9,7 @@ AUTHORITY, OTHER = issue("CN=Authority", None, CA), issue("CN=Other", None, CA)
 
 SECRETS = {"password", "password_hash", "bindpass", "secret", "private_key", "oidc_client_secret", "client_tls_key"}
 SECRETS |= {"service_account_jwt", "token_reviewer_jwt", "tls_certificate_key"}
-SECRETS |= {"client_secret"}
+SECRETS |= {"client_secret", "keep_stored"}
 """Fields that no read returns."""
 
 SAMPLES: dict[str, Any] = {

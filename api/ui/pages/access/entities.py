@@ -4,11 +4,15 @@ from typing import Final
 
 from starlette.responses import Response
 
+from conclave.api.ui import filters
 from conclave.api.ui.context import PageContext
+from conclave.api.ui.forms import references
 from conclave.api.ui.pages.access import identities, related
 from conclave.api.ui.pages.access.aliases import AliasForm
 from conclave.api.ui.pages.access.identities import ENTITY, GROUP
 from conclave.formats.text import clean_value
+from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.fields.marks import ENTITIES
 
 _MERGE: Final = "identity/entity/merge"
 
@@ -48,10 +52,12 @@ async def preview_merge(ctx: PageContext, key: str) -> Response:
     """Show what a merge with the entity in the query's `other` would move and lose."""
     entity = await identities.read(ctx, key)
     name = clean_value(ctx.query.get("other", ""))
-    other = await identities.find(ctx, ENTITY, name) if name else {}
-    error = ""
+    try:
+        other, error = await _other(ctx, name) if name else {}, ""
+    except InvalidRequest as rejection:
+        other, error = {}, filters.message(rejection)
     if name and not other:
-        error = "No entity has this name."
+        error = error or "No entity has this name."
     elif other.get("id") == entity["id"]:
         other, error = {}, "Choose another entity than this one."
     own = {alias["mount_accessor"]: alias for alias in entity["aliases"]}
@@ -62,11 +68,17 @@ async def preview_merge(ctx: PageContext, key: str) -> Response:
         entity=entity,
         name=name,
         other=other,
+        options=[each for each in await references.suggested(ctx, ENTITIES) if each.id != entity["id"]],
         error=error,
         conflicts=[(own[each["mount_accessor"]], each) for each in aliases if each["mount_accessor"] in own],
         lost_policies=sorted({*(other.get("policies") or ())} - {*(entity["policies"] or ())}),
         list_address=await identities.list_address(ctx, ENTITY),
     )
+
+
+async def _other(ctx: PageContext, text: str) -> related.Details:
+    found = references.Index(await references.options_of(ctx, ctx.path, ENTITIES) or ()).find(text)
+    return await identities.find(ctx, ENTITY, found.name if found else text)
 
 
 @identities.record_action("merge", ENTITY)

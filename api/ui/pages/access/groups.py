@@ -1,4 +1,4 @@
-"""A group with its members, parents and alias. Members are added by name.
+"""A group with its members, parents and alias. Members are added by name or alias.
 
 The API replaces a group's members as a whole. So each change starts from a fresh read, never from the page that was shown.
 """
@@ -8,13 +8,14 @@ from typing import Final
 from starlette.responses import Response
 
 from conclave.api.ui.context import PageContext
-from conclave.api.ui.forms import Form
+from conclave.api.ui.forms import Form, references
 from conclave.api.ui.pages.access import identities, related
 from conclave.api.ui.pages.access.aliases import AliasForm
 from conclave.api.ui.pages.access.identities import ENTITY, GROUP, Kind
 from conclave.api.ui.pages.access.related import Details
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.descriptions import Field
+from conclave.sdk.fields.marks import ENTITIES
 
 _MEMBERS: Final = {ENTITY: "member_entity_ids", GROUP: "member_group_ids"}
 
@@ -33,6 +34,8 @@ async def show_group(ctx: PageContext, key: str) -> Response:
     shown, next_after = related.page_of(ctx, members)
     parents = [GROUP.list_path + each for each in group["parent_group_ids"] or ()][: related.ROWS_MAX]
     permissions = await ctx.api.permissions([*shown, *parents, *identities.paths_of(ctx, group)])
+    if group["type"] == "internal" and permissions.allows(ctx.path, "update"):
+        member_form.controls["name"].options = await references.suggested(ctx, ENTITIES)
     links = await identities.links(ctx, permissions, shown)
     return await identities.render(
         ctx,
@@ -50,7 +53,7 @@ async def show_group(ctx: PageContext, key: str) -> Response:
 
 def _member_form() -> Form:
     kind = Field("kind", choices=tuple(kind.name for kind in _MEMBERS))
-    name = Field("name", description="The name of an entity, or of a subgroup.", is_required=True)
+    name = Field("name", description="Of a user, an entity or a subgroup.", is_required=True)
     return Form([kind, name], first=("kind", "name"), saved={"kind": ENTITY.name})
 
 
@@ -59,13 +62,18 @@ async def _add_member(ctx: PageContext, group: Details, form: Form) -> Response 
     if values is None:
         return None
     kind = GROUP if values["kind"] == GROUP.name else ENTITY
-    member, before = await identities.find(ctx, kind, values["name"]), _member_ids(group, kind)
-    if not member:
+    try:
+        member_id = await identities.find_id(ctx, kind, values["name"])
+    except InvalidRequest as error:
+        form.reject(error, "name")
+        return None
+    before = _member_ids(await identities.read(ctx, group["name"]), kind)  # the search may have taken a while
+    if not member_id:
         form.reject(InvalidRequest(f"no {kind.name} has this name"), "name")
-    elif member["id"] in before:
+    elif member_id in before:
         form.reject(InvalidRequest(f"this {kind.name} is already a member"), "name")
-    elif reply := await form.send(ctx, ctx.path, {_MEMBERS[kind]: [*before, member["id"]]}):
-        return ctx.redirect(ctx.url(ctx.path), f"Added {member['name']}.", reply.warnings)
+    elif reply := await form.send(ctx, ctx.path, {_MEMBERS[kind]: [*before, member_id]}):
+        return ctx.redirect(ctx.url(ctx.path), f"Added {values['name']}.", reply.warnings)
     return None
 
 

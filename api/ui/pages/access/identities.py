@@ -12,7 +12,7 @@ from starlette.responses import Response
 
 from conclave.api.ui.client import PAGE_NAMES, Permissions
 from conclave.api.ui.context import PageContext
-from conclave.api.ui.forms import Form
+from conclave.api.ui.forms import Form, references
 from conclave.api.ui.mounts import Mount, mount_at
 from conclave.api.ui.pages.access import related
 from conclave.api.ui.pages.access.related import Details, Link
@@ -20,6 +20,7 @@ from conclave.api.ui.routing import H, action, page
 from conclave.formats.text import clean_value
 from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied
 from conclave.sdk.fields.descriptions import Field
+from conclave.sdk.fields.marks import ENTITIES, GROUPS
 
 _MOUNT: Final = Mount("identity/", "identity")
 _NAME: Final = Field("name", description="Unique in this namespace, regardless of case.", is_required=True)
@@ -28,6 +29,7 @@ _TYPE: Final = Field(
     description="You choose the members of an `internal` group; an auth method reports those of an `external` one.",
     choices=("internal", "external"),
 )
+_MEMBER_LABELS: Final = {"member_entity_ids": "Members", "member_group_ids": "Subgroups"}
 
 
 class Kind(NamedTuple):
@@ -130,7 +132,7 @@ def _matches(summary: Details, wanted: str) -> bool:
 @action("identity/group/id", "create")
 async def create(ctx: PageContext) -> Response:
     kind = kind_of(ctx)
-    form = _form(kind, [_NAME, _TYPE], {"type": "internal"}) if kind is GROUP else _form(kind, [_NAME])
+    form = await (_form(ctx, [_NAME, _TYPE], {"type": "internal"}) if kind is GROUP else _form(ctx, [_NAME], {}))
     address = await list_address(ctx, kind)
     if ctx.is_post and (values := form.take(ctx)):
         if await _is_taken(ctx, kind, name=values["name"]):  # the API would change that record
@@ -148,9 +150,7 @@ async def create(ctx: PageContext) -> Response:
 @record_action("save", ENTITY, GROUP)
 async def edit(ctx: PageContext, key: str) -> Response:
     kind, record = kind_of(ctx), await read(ctx, key)
-    form = _form(
-        kind, extra=[_NAME] if ctx.path.startswith(kind.list_path) else [], saved=record
-    )  # names cannot rename
+    form = await _form(ctx, [_NAME] if ctx.path.startswith(kind.list_path) else [], record)  # names cannot rename
     if ctx.is_post and (values := form.take(ctx)) is not None:
         changes = {name: value for name, value in values.items() if value != record.get(name)}
         if reply := await form.send(ctx, ctx.path, changes):
@@ -159,10 +159,17 @@ async def edit(ctx: PageContext, key: str) -> Response:
     return ctx.render("access/identity_form.html", status=form.status, **values)
 
 
-def _form(kind: Kind, extra: list[Field], saved: Details | None = None) -> Form:
-    without = ("id", "name", "type", "scim_client_id", "disabled", "member_entity_ids", "member_group_ids")
-    first = ("name", "type", "policies", "metadata")
-    return Form.of(_MOUNT, kind.name, extra=extra, without=without, first=first, saved=saved)
+async def _form(ctx: PageContext, extra: list[Field], saved: Details) -> Form:
+    """Return the form of a record. The members of a large group are only changed on its page, one at a time."""
+    count = sum(len(saved.get(name) or ()) for name in _MEMBER_LABELS)
+    members = _MEMBER_LABELS if saved.get("type") == "internal" and count <= references.OPTIONS_MAX else {}
+    without = ("id", "name", "type", "scim_client_id", "disabled", *(_MEMBER_LABELS.keys() - members))
+    first = ("name", "type", "policies", *members, "metadata")
+    form = Form.of(_MOUNT, kind_of(ctx).name, extra=extra, without=without, first=first, saved=saved)
+    await form.load(ctx)
+    for name, label in members.items():
+        form.controls[name].label = label
+    return form
 
 
 @record_action("delete", ENTITY, GROUP)
@@ -198,6 +205,19 @@ async def find(ctx: PageContext, kind: Kind, name: str) -> Details:
         return await ctx.api.read(kind.names_path + name)
     except NotFound:
         return {}
+
+
+async def find_id(ctx: PageContext, kind: Kind, text: str) -> str:
+    """Return the id of the record with a name, id or alias; empty if there is none.
+
+    Raises:
+        RequestError: several records have this alias, or the token may not look for any.
+    """
+    options = await references.options_of(ctx, ctx.path, ENTITIES if kind is ENTITY else GROUPS)
+    if options is None:
+        return str((await find(ctx, kind, text)).get("id", ""))
+    found = references.Index(options).find(text)
+    return found.id if found else ""
 
 
 async def _is_taken(ctx: PageContext, kind: Kind, name: str) -> bool:

@@ -8,7 +8,7 @@ from starlette.responses import Response
 from conclave.api.ui import filters
 from conclave.api.ui.client import Listing, Permissions, Reply
 from conclave.api.ui.context import PageContext
-from conclave.api.ui.forms import Form
+from conclave.api.ui.forms import Form, check_confirmed
 from conclave.api.ui.pages.access import related
 from conclave.api.ui.routing import action, page
 from conclave.sdk.errors import InvalidRequest, NotFound
@@ -64,12 +64,15 @@ async def renew(ctx: PageContext, name: str) -> Response:
 async def revoke(ctx: PageContext, name: str) -> Response:
     address = await _parent_address(ctx, name)
     if name.endswith("/"):
+        check_confirmed(ctx, name)
         return _revoked(ctx, address, name, await ctx.api.write(f"{_REVOKE_PREFIX}/{name}"))
     return _revoked(ctx, address, name, await ctx.api.write(await _path(ctx, _REVOKE, name), {"lease_id": name}))
 
 
 @action("sys/leases/lookup/{name...}", "force")
 async def force(ctx: PageContext, name: str) -> Response:
+    if name.endswith("/"):
+        check_confirmed(ctx, name)
     address = await _parent_address(ctx, name)
     return _revoked(ctx, address, name, await _force(ctx, name))
 

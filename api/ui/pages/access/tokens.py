@@ -131,6 +131,7 @@ async def _own_accessor(ctx: PageContext) -> str:
 async def create_token(ctx: PageContext, role: str = "") -> Response:
     permissions = await ctx.api.permissions([_CREATE_ORPHAN, _LOOKUP_ACCESSOR, _ROLES])
     form = await _creation_form(ctx, permissions, role)
+    await form.load(ctx)
     if ctx.is_post and (values := form.take(ctx)) is not None:
         reply = await form.send(ctx, _creation_path(permissions, role, values), values)
         if reply and reply.auth:

@@ -10,7 +10,7 @@ from conclave.api.ui.forms import Form
 from conclave.api.ui.pages.access import related
 from conclave.api.ui.routing import action, page
 from conclave.sdk.crypto import PASSWORD_BYTES_MAX
-from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied
 from conclave.sdk.fields.descriptions import Field
 
 _ENGINE: Final = "auth/userpass"
@@ -42,18 +42,30 @@ async def create_user(ctx: PageContext) -> Response:
     username = Field("username", description="Stored in lower case.", is_required=True)
     first = ("username", "password", "token_policies")
     form = Form.of(ctx.mount, "users/new", extra=(username, _PASSWORD), without=_NOT_OFFERED, first=first)
+    await form.load(ctx)
     list_address = await _list_address(ctx)
     if ctx.is_post and (values := form.take(ctx)):
         name = values.pop("username").lower()
         if "/" in name:
             form.reject(InvalidRequest("a username cannot have a slash"), "username")
-        elif await ctx.api.try_read(users + name) is not None:  # the API would replace the password
-            form.reject(InvalidRequest("a user with this name exists"), "username")
-        elif reply := await form.send(ctx, users + name, values):
+        elif await _is_free(ctx, form, users + name) and (reply := await form.send(ctx, users + name, values)):
             can_read = (await ctx.api.permissions([users + name])).allows(users + name, "read")
             address = ctx.url(users + name) if can_read else list_address or ctx.url(ctx.mount.path)
             return ctx.redirect(address, f"Created the user {name}.", reply.warnings)
     return ctx.render("access/user_new.html", status=form.status, form=form, list_address=list_address)
+
+
+async def _is_free(ctx: PageContext, form: Form, path: str) -> bool:
+    """Check that a write would not replace somebody's password; if it may, the form says so."""
+    try:
+        await ctx.api.read(path)
+        form.reject(InvalidRequest("a user with this name exists"), "username")
+    except NotFound:
+        return True
+    except PermissionDenied:
+        may_replace = (await ctx.api.permissions([path])).allows(path, "update")
+        return form.is_unused("username", "user", exists=None if may_replace else False)
+    return False
 
 
 @page("users/{name}", engine=_ENGINE)

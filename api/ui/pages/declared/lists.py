@@ -138,13 +138,7 @@ async def _is_free(place: Place, collection: Collection, form: Form, name: str) 
         problem = "would address another path; choose one without a slash" if "/" in name else "is reserved"
         form.reject(InvalidRequest(f"this name {problem}"), _NAME.name)
         return False
-    exists = await _exists(place, collection, name)
-    try:
-        form.controls[_NAME.name].check_unused(collection.noun, exists=exists)
-    except InvalidRequest as error:
-        form.reject(error, _NAME.name)
-        return False
-    return True
+    return form.is_unused(_NAME.name, collection.noun, exists=await _exists(place, collection, name))
 
 
 async def _exists(place: Place, collection: Collection, name: str) -> bool | None:

@@ -5,12 +5,12 @@ from typing import Any, NamedTuple
 
 from starlette.responses import PlainTextResponse, Response
 
-from conclave.api.ui.forms import Form, check_confirmed
+from conclave.api.ui.forms import Control, Form, check_confirmed
 from conclave.api.ui.pages.declared.outline import Collection, Endpoint
 from conclave.api.ui.pages.declared.places import Place
 from conclave.api.ui.pages.declared.values import rows_of
 from conclave.sdk.engine import Operation
-from conclave.sdk.errors import NotFound, RequestError
+from conclave.sdk.errors import InvalidRequest, NotFound, RequestError
 from conclave.sdk.fields.descriptions import Field
 
 
@@ -79,12 +79,8 @@ async def edit_page(record: Record, fields: Iterable[Field] | None = None) -> Re
     form = Form((field for field in fields or record.fields if field.name not in endpoint.placeholders), saved=saved)
     await form.load(place.ctx)
     values = form.take(place.ctx) if place.ctx.is_post else None
-    if values is not None:
-        if saved and not any(control.is_changed or control.is_waived for control in form.controls.values()):
-            return place.ctx.redirect(place.url(place.path), "Nothing has changed.")
-        if reply := await form.send(place.ctx, place.whole(place.path), values):
-            warnings = [*await _not_emptied(record, form), *reply.warnings]
-            return place.ctx.redirect(place.url(place.path), "Saved.", warnings)
+    if values is not None and (done := await _save(record, form, values, is_new=not saved)):
+        return done
     await place.load_permissions([], collection)
     back = place.url(place.path)
     trail = [*place.trail(collection), (record.title, back)]
@@ -92,18 +88,35 @@ async def edit_page(record: Record, fields: Iterable[Field] | None = None) -> Re
     return place.render("form", status=form.status, title=title, trail=trail, form=form, is_new=False, back=back)
 
 
-async def _not_emptied(record: Record, form: Form) -> list[str]:
-    """Return a warning for each emptied field that still has its value: an engine may take empty for "unchanged"."""
-    emptied = [each for each in form.controls.values() if each.is_changed and each.text.strip() in ("", "0", "0s")]
+async def _save(record: Record, form: Form, values: dict[str, Any], *, is_new: bool) -> Response | None:
+    """Write the record; None if the form has errors."""
+    place = record.place
+    changed = [each for each in form.controls.values() if each.is_changed or each.is_waived]
+    if not (changed or is_new):
+        return place.ctx.redirect(place.url(place.path), "Nothing has changed.")
+    reply = await form.send(place.ctx, place.whole(place.path), values)
+    if reply is None:
+        return None
+    stuck = {
+        each.name: f"{each.label} cannot be removed; it is still {each.saved_text}"
+        for each in await _stuck(record, form)
+    }
+    if stuck and len(stuck) == len(changed):
+        for name, problem in stuck.items():
+            form.reject(InvalidRequest(problem), name)
+        return None
+    notice = "Saved the other changes." if stuck else "Saved."
+    return place.ctx.redirect(place.url(place.path), notice, [*stuck.values(), *reply.warnings])
+
+
+async def _stuck(record: Record, form: Form) -> list[Control]:
+    """Return the emptied controls whose values have survived the write: an engine may take empty for "unchanged"."""
+    emptied = [each for each in form.controls.values() if each.is_emptied]
     try:
         now = Form((each.field for each in form.controls.values()), saved=await record.load() if emptied else {})
     except RequestError:  # the write has succeeded, and may have ended the token's rights
         return []
-    return [
-        f"{each.label} cannot be empty or zero; it is still {each.saved_text}"
-        for each in emptied
-        if each.saved and each.saved_text != "0s" and now.controls[each.name].saved == each.saved
-    ]
+    return [each for each in emptied if now.controls[each.name].saved == each.saved]
 
 
 async def delete(record: Record) -> Response:

@@ -13,7 +13,7 @@ from conclave.api.ui.pages.policies.documents import POLICIES, POLICY, read_poli
 from conclave.api.ui.pages.policies.findings import Finding, findings_of, lines_of
 from conclave.api.ui.routing import action, page
 from conclave.core.policy.policies import RESERVED
-from conclave.formats.text import clean_value, plain_lines
+from conclave.formats.text import clean_value, plain_lines, unseen_in
 from conclave.sdk.errors import InvalidRequest
 
 COMPARED_LINES_MAX: Final = 500
@@ -96,6 +96,8 @@ async def save_draft(ctx: PageContext, name: str) -> Response:
     draft = await _checked(ctx, _submitted(ctx, name))
     if not draft.name:
         draft.errors["name"] = "a policy needs a name"
+    elif draft.is_new and (unseen := unseen_in(draft.name)):
+        draft.errors["name"] = f"this name {unseen}"
     if any(each.kind == "error" for each in draft.findings or ()):
         draft.errors["policy"] = "the policy is not saved, because it has an error"
     elif draft.digest not in ("", ctx.form.get("seen")):

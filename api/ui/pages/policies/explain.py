@@ -7,6 +7,7 @@ from starlette.responses import Response
 from conclave.api.ui import filters
 from conclave.api.ui.client import encode_json
 from conclave.api.ui.context import PageContext
+from conclave.api.ui.forms import references
 from conclave.api.ui.mounts import mount_at
 from conclave.api.ui.pages.policies.documents import ACCESS, EXPLAIN, POLICIES
 from conclave.api.ui.routing import page
@@ -14,6 +15,7 @@ from conclave.core.policy.lint import may_be_kv_path
 from conclave.formats.text import clean_value
 from conclave.sdk.engine import Operation
 from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.fields.marks import ENTITIES
 
 EVERYBODY: Final = "everybody"
 SUBJECTS: Final = {
@@ -89,6 +91,8 @@ async def _subject(ctx: PageContext, who: str, name: str) -> dict[str, Any]:
         return {"policies": [policy for each in name.split(",") if (policy := clean_value(each))]}
     if who == "accessor":
         return {"accessor": name}
+    if found := references.Index(await references.options_of(ctx, ctx.path, ENTITIES) or ()).find(name):
+        return {"entity_id": found.id}
     entity = await ctx.api.try_read(f"identity/entity/name/{name}")
     return {"entity_id": entity["id"] if entity else name}
 

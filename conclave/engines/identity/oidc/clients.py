@@ -10,6 +10,8 @@ from conclave.engines.identity.oidc.records import ALLOW_ALL, CONFIDENTIAL, PUBL
 from conclave.engines.identity.records import in_pieces
 from conclave.engines.identity.settings import Duration, Name, Names, shown, updated
 from conclave.sdk import (
+    ENTITY_IDS,
+    GROUP_IDS,
     NOT_SECRET,
     Context,
     Engine,
@@ -21,7 +23,10 @@ from conclave.sdk import (
     common,
     keeps_omitted,
     list_details,
+    one_of,
     operation,
+    refers_to,
+    reset_by,
 )
 from conclave.sdk.crypto import new_base62
 
@@ -32,16 +37,25 @@ _REDIRECT_URI: Final = re.compile(r"(?!javascript:|data:)[a-z][a-z0-9+.-]*:\S+",
 class WriteClient(Struct):
     """The settings of a client; missing ones stay unchanged."""
 
-    client_type: Annotated[Name, Meta(description="`confidential` (default) or `public`; cannot be changed.")] = ""
-    key: Annotated[Name, Meta(description="The signing key, by default `default`; cannot be changed."), NOT_SECRET] = ""
+    client_type: Annotated[
+        Name, Meta(description="`confidential` (default) or `public`; cannot be changed."), one_of(CONFIDENTIAL, PUBLIC)
+    ] = ""
+    key: Annotated[
+        Name,
+        Meta(description="The signing key, by default `default`; cannot be changed."),
+        NOT_SECRET,
+        refers_to("oidc/key"),
+    ] = ""
     redirect_uris: Annotated[Names | None, Meta(description="Addresses to which browsers may return.")] = None
-    assignments: Annotated[Names | None, Meta(description="Assignments of its users; `allow_all`: everyone.")] = None
-    id_token_ttl_seconds: Annotated[Duration, Meta(description="Lifetime of ID tokens; 24h by default.")] = field(
-        default=0, name="id_token_ttl"
-    )
-    access_token_ttl_seconds: Annotated[Duration, Meta(description="Lifetime of access tokens; 24h by default.")] = (
-        field(default=0, name="access_token_ttl")
-    )
+    assignments: Annotated[
+        Names | None, Meta(description="Assignments of its users; `allow_all`: everyone."), refers_to("oidc/assignment")
+    ] = None
+    id_token_ttl_seconds: Annotated[
+        Duration, Meta(description="Lifetime of ID tokens; 24h by default."), reset_by("24h")
+    ] = field(default=0, name="id_token_ttl")
+    access_token_ttl_seconds: Annotated[
+        Duration, Meta(description="Lifetime of access tokens; 24h by default."), reset_by("24h")
+    ] = field(default=0, name="access_token_ttl")
     authorization_code: Annotated[bool | None, Meta(description="Users may sign in to it; true by default.")] = None
     client_credentials: Annotated[bool | None, Meta(description="It may get signed tokens about itself.")] = None
 
@@ -50,8 +64,8 @@ class WriteClient(Struct):
 class WriteAssignment(Struct):
     """The users of applications; missing fields stay unchanged."""
 
-    entity_ids: Annotated[Names | None, Meta(description="Entities.")] = None
-    group_ids: Annotated[Names | None, Meta(description="Groups, including their subgroups.")] = None
+    entity_ids: Annotated[Names | None, Meta(description="Entities."), ENTITY_IDS] = None
+    group_ids: Annotated[Names | None, Meta(description="Groups, including their subgroups."), GROUP_IDS] = None
 
 
 class ClientOperations(Engine):

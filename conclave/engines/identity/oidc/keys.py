@@ -23,7 +23,10 @@ from conclave.sdk import (
     Step,
     Unavailable,
     hints,
+    one_of,
     operation,
+    refers_to,
+    reset_by,
 )
 from conclave.sdk.crypto import new_uuid
 from conclave.sdk.formats import NANOSECONDS
@@ -37,14 +40,22 @@ _TASK: Final = "rotate/"
 class WriteKey(Struct):
     """The settings of a key; missing ones stay unchanged."""
 
-    algorithm: Annotated[Name, Meta(description=f"One of {', '.join(ALGORITHMS)}; RS256 by default.")] = ""
-    rotation_period_seconds: Annotated[Duration, Meta(description="Time between rotations; 24h by default.")] = field(
-        default=0, name="rotation_period"
-    )
+    algorithm: Annotated[
+        Name, Meta(description=f"One of {', '.join(ALGORITHMS)}; RS256 by default."), one_of(*ALGORITHMS)
+    ] = ""
+    rotation_period_seconds: Annotated[
+        Duration, Meta(description="Time between rotations; 24h by default."), reset_by("24h")
+    ] = field(default=0, name="rotation_period")
     verification_ttl_seconds: Annotated[
-        Duration, Meta(description="How long a public key stays published after a rotation; 24h by default.")
+        Duration,
+        Meta(description="How long a public key stays published after a rotation; 24h by default."),
+        reset_by("24h"),
     ] = field(default=0, name="verification_ttl")
-    allowed_client_ids: Annotated[Names | None, Meta(description="Roles and clients that may use it; `*`: all.")] = None
+    allowed_client_ids: Annotated[
+        Names | None,
+        Meta(description="Roles and clients that may use it; `*`: all."),
+        refers_to("oidc/client", also=("*",), is_checked=False, id_key="client_id"),
+    ] = None
 
 
 class Rotate(Struct):

@@ -11,15 +11,32 @@ from conclave.engines.identity.oidc.discovery import WriteIssuer, checked_origin
 from conclave.engines.identity.oidc.records import OPENID, Provider, Scope, allows
 from conclave.engines.identity.records import in_pieces
 from conclave.engines.identity.settings import Name, Names, shown, updated
-from conclave.sdk import Context, Engine, InvalidRequest, Later, Page, Response, keeps_omitted, list_details, operation
+from conclave.sdk import (
+    Context,
+    Engine,
+    InvalidRequest,
+    Later,
+    Page,
+    Response,
+    keeps_omitted,
+    list_details,
+    operation,
+    refers_to,
+)
 
 
 @keeps_omitted
 class WriteProvider(WriteIssuer):
     """The settings of a provider; missing ones stay unchanged."""
 
-    allowed_client_ids: Annotated[Names | None, Meta(description="Clients that may use it; `*`: all.")] = None
-    scopes_supported: Annotated[Names | None, Meta(description="Scopes that clients can request.")] = None
+    allowed_client_ids: Annotated[
+        Names | None,
+        Meta(description="Clients that may use it; `*`: all."),
+        refers_to("oidc/client", also=("*",), is_checked=False, id_key="client_id"),
+    ] = None
+    scopes_supported: Annotated[
+        Names | None, Meta(description="Scopes that clients can request."), refers_to("oidc/scope")
+    ] = None
 
 
 class ListProviders(Page):

@@ -11,7 +11,19 @@ from conclave.engines.identity.oidc.keys import save_with_key
 from conclave.engines.identity.oidc.records import Key, Role, allows
 from conclave.engines.identity.records import caller, identities, template_entity
 from conclave.engines.identity.settings import Duration, Name, shown, updated
-from conclave.sdk import NOT_SECRET, Context, Engine, InvalidRequest, Page, Response, Step, hints, operation
+from conclave.sdk import (
+    NOT_SECRET,
+    Context,
+    Engine,
+    InvalidRequest,
+    Page,
+    Response,
+    Step,
+    hints,
+    operation,
+    refers_to,
+    reset_by,
+)
 from conclave.sdk.crypto import new_base62
 from conclave.sdk.formats import NANOSECONDS, clean_value
 from conclave.sdk.jwt import BadToken, read_token, verified_claims
@@ -21,10 +33,10 @@ from conclave.sdk.key_pairs import ALGORITHMS, public_key
 class WriteRole(Struct):
     """The settings of a role; missing ones stay unchanged."""
 
-    key: Annotated[Name, Meta(description="The name of the signing key."), NOT_SECRET] = ""
+    key: Annotated[Name, Meta(description="The name of the signing key."), NOT_SECRET, refers_to("oidc/key")] = ""
     template: Template = None
-    ttl_seconds: Annotated[Duration, Meta(description="Lifetime of its tokens; 24h by default.")] = field(
-        default=0, name="ttl"
+    ttl_seconds: Annotated[Duration, Meta(description="Lifetime of its tokens; 24h by default."), reset_by("24h")] = (
+        field(default=0, name="ttl")
     )
     client_id: Annotated[Name, Meta(description="The audience of its tokens; random by default.")] = ""
 

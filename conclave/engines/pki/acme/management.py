@@ -17,6 +17,7 @@ from conclave.sdk import (
     Response,
     hints,
     list_names,
+    one_of,
     operation,
     or_not_found,
 )
@@ -26,7 +27,7 @@ from conclave.sdk.formats import NANOSECONDS
 class WriteStatus(Struct):
     """The fields of a change of an account."""
 
-    status: Annotated[str, Meta(description="`revoked` or `valid`.")] = ""
+    status: Annotated[str, Meta(description="`revoked` or `valid`."), one_of("valid", "revoked")] = ""
 
 
 class ManagementOperations(Engine):

@@ -10,7 +10,7 @@ from typing import Annotated, Final
 from msgspec import Meta, Struct, structs
 
 from conclave.engines.pki.acme import authority
-from conclave.sdk import Context, Feature, InvalidRequest, Response, common, keeps_omitted, needs
+from conclave.sdk import Context, Feature, InvalidRequest, Response, common, keeps_omitted, needs, one_of, refers_to
 from conclave.sdk.fields import cidrs
 from conclave.sdk.formats import Seconds, variable
 
@@ -64,10 +64,14 @@ class WriteSettings(Struct):
     """The fields of `config/acme`."""
 
     enabled: Annotated[bool | None, Meta(description="Whether the mount serves ACME requests.")] = None
-    allowed_issuers: Annotated[list[str] | None, Meta(description="Issuers that a directory's URL may name, or *.")] = (
-        None
-    )
-    allowed_roles: Annotated[list[str] | None, Meta(description="Roles that ACME may use, or *.")] = None
+    allowed_issuers: Annotated[
+        list[str] | None,
+        Meta(description="Issuers that a directory's URL may name, or *."),
+        refers_to("issuers", also=("*", "default"), name_key="issuer_name"),
+    ] = None
+    allowed_roles: Annotated[
+        list[str] | None, Meta(description="Roles that ACME may use, or *."), refers_to("roles", also=("*",))
+    ] = None
     allow_role_ext_key_usage: Annotated[
         bool | None, Meta(description="Use the role's extended key usages instead of only ServerAuth.")
     ] = None
@@ -75,7 +79,9 @@ class WriteSettings(Struct):
         str | None, Meta(description="For directories without a role: sign-verbatim, forbid or role:NAME.")
     ] = None
     dns_resolver: Annotated[str | None, Meta(description="DNS server for challenges, as IP:port.")] = None
-    eab_policy: Annotated[str | None, Meta(description="not-required, new-account-required or always-required.")] = None
+    eab_policy: Annotated[
+        str | None, Meta(description="not-required, new-account-required or always-required."), one_of(*_EAB_POLICIES)
+    ] = None
     max_ttl: Annotated[Seconds | None, Meta(description="Longest lifetime of a certificate; initially 90 days.")] = None
     challenge_permitted_ip_ranges: Annotated[
         list[str] | None,

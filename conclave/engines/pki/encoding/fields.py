@@ -4,7 +4,7 @@ from typing import Annotated, Final, TypeAlias, TypeVar
 
 from msgspec import Meta, Struct, structs
 
-from conclave.sdk import MULTILINE, Context, InvalidRequest, Operation
+from conclave.sdk import MULTILINE, Context, InvalidRequest, Operation, one_of, refers_to
 from conclave.sdk.formats import Seconds
 
 S = TypeVar("S", bound=Struct)
@@ -19,18 +19,42 @@ KEYSTORE_PASSWORD: Final = "changeit"  # noqa: S105  # Java's well-known default
 String: TypeAlias = Annotated[str, Meta(max_length=TEXT_CHARACTERS_MAX)]
 Strings: TypeAlias = Annotated[list[String], Meta(max_length=NAMES_MAX)]
 Csr: TypeAlias = Annotated[str, Meta(description="The certificate signing request, in PEM form."), MULTILINE]
-IssuerRef: TypeAlias = Annotated[String, Meta(description="The name or id of the issuer, or `default`.")]
+IssuerRef: TypeAlias = Annotated[
+    String,
+    Meta(description="The name or id of the issuer, or `default`."),
+    refers_to("issuers", also=("default",), name_key="issuer_name"),
+]
 IssuerName: TypeAlias = Annotated[str, Meta(description="A name for the issuer, unique in the mount.")]
 KeyName: TypeAlias = Annotated[str, Meta(description="A name for the key, unique in the mount.")]
-KeyRef: TypeAlias = Annotated[String, Meta(description="For the type `existing`: the name or id of the key.")]
-KeyType: TypeAlias = Annotated[String, Meta(description="`rsa`, `ec` or `ed25519`.")]
+KeyRef: TypeAlias = Annotated[
+    String,
+    Meta(description="For the type `existing`: the name or id of the key."),
+    refers_to("keys", also=("default",), name_key="key_name"),
+]
+KeyType: TypeAlias = Annotated[String, Meta(description="`rsa`, `ec` or `ed25519`."), one_of("rsa", "ec", "ed25519")]
 KeyBits: TypeAlias = Annotated[
     int, Meta(description="RSA: 2048 (default), 3072, 4096 or 8192. EC: 224, 256 (default), 384 or 521.")
 ]
 SignatureBits: TypeAlias = Annotated[int, Meta(description="The hash of RSA signatures: 256 (default), 384 or 512.")]
 UsePss: TypeAlias = Annotated[bool, Meta(description="Use PSS instead of PKCS#1 v1.5 for RSA signatures.")]
-KeyUsages: TypeAlias = Annotated[Strings, Meta(description="Key usages, such as `DigitalSignature`.")]
-Purposes: TypeAlias = Annotated[Strings, Meta(description="Extended key usages, such as `ServerAuth`.")]
+KeyUsages: TypeAlias = Annotated[
+    Strings,
+    Meta(description="Key usages, such as `DigitalSignature`."),
+    one_of(
+        "DigitalSignature",
+        "ContentCommitment",
+        "KeyEncipherment",
+        "DataEncipherment",
+        "KeyAgreement",
+        "CertSign",
+        "CRLSign",
+    ),
+]
+Purposes: TypeAlias = Annotated[
+    Strings,
+    Meta(description="Extended key usages, such as `ServerAuth`."),
+    one_of("ServerAuth", "ClientAuth", "CodeSigning", "EmailProtection", "TimeStamping", "OCSPSigning"),
+]
 PurposeOids: TypeAlias = Annotated[Strings, Meta(description="Further extended key usages, as OIDs.")]
 Backdating: TypeAlias = Annotated[Seconds, Meta(description="How far in the past the validity starts.")]
 SubjectPart: TypeAlias = Annotated[Strings, Meta(description="The values of this attribute in the subject.")]
@@ -52,12 +76,18 @@ class CertificateFields(Struct):
     not_before: Annotated[String, Meta(description="The start of the validity, as `YYYY-MM-DDTHH:MM:SSZ`.")] = ""
     not_after: Annotated[String, Meta(description="The end of the validity, instead of `ttl`.")] = ""
     format: Annotated[
-        str, Meta(description="`pem`, `pem_bundle`; in Base64: `der`, `pkcs12_bundle` or `jks_bundle`.")
+        str,
+        Meta(description="`pem`, `pem_bundle`; in Base64: `der`, `pkcs12_bundle` or `jks_bundle`."),
+        one_of("pem", "pem_bundle", "der", *KEYSTORE_FORMATS),
     ] = "pem"
-    private_key_format: Annotated[str, Meta(description="`pkcs8` returns a private key as PKCS#8.")] = "der"
+    private_key_format: Annotated[
+        str, Meta(description="`pkcs8` returns a private key as PKCS#8."), one_of("der", "pkcs8")
+    ] = "der"
     pkcs12_password: Annotated[String, Meta(description="The password of a `pkcs12_bundle`.")] = KEYSTORE_PASSWORD
     pkcs12_encoder: Annotated[
-        String, Meta(description="`modern2026` uses PBMAC1; programs that lack it need `modern2023`.")
+        String,
+        Meta(description="`modern2026` uses PBMAC1; programs that lack it need `modern2023`."),
+        one_of("modern2026", "modern2023"),
     ] = "modern2026"
     jks_password: Annotated[String, Meta(description="The password of a `jks_bundle`.")] = KEYSTORE_PASSWORD
     jks_private_key_alias: Annotated[String, Meta(description="The name of the key in a `jks_bundle`.")] = "1"

@@ -9,14 +9,24 @@ from conclave.engines.pki.encoding.fields import String, merged
 from conclave.engines.pki.encoding.settings import Cluster, CrlSettings, Urls
 from conclave.engines.pki.store import crl
 from conclave.engines.pki.store.catalog import DEFAULT, catalog_of, editable_catalog
-from conclave.sdk import Context, Engine, InvalidRequest, MountContext, Response, hints, operation
+from conclave.sdk import Context, Engine, InvalidRequest, MountContext, Response, hints, operation, refers_to
 from conclave.sdk.formats import clean_value
 
 
 class SetDefault(Struct):
-    """The choice of a default issuer or key."""
+    """The choice of a default issuer."""
 
-    default: Annotated[String, Meta(description="The name or id of the new default.")] = ""
+    default: Annotated[
+        String, Meta(description="The name or id of the new default."), refers_to("issuers", name_key="issuer_name")
+    ] = ""
+
+
+class SetDefaultKey(Struct):
+    """The choice of a default key."""
+
+    default: Annotated[
+        String, Meta(description="The name or id of the new default."), refers_to("keys", name_key="key_name")
+    ] = ""
 
 
 class SetDefaultIssuer(SetDefault):
@@ -111,8 +121,8 @@ class ConfigOperations(Engine):
         """Return the default key."""
         return Response({"default": catalog_of(ctx.storage).default_key})
 
-    @operation("config/keys", update=SetDefault)
-    def write_default_key(self, ctx: Context, body: SetDefault) -> Response:
+    @operation("config/keys", update=SetDefaultKey)
+    def write_default_key(self, ctx: Context, body: SetDefaultKey) -> Response:
         """Set the default key."""
         catalog = editable_catalog(ctx.storage)
         catalog.default_key = catalog.key(_reference(body, "key")).id
@@ -120,7 +130,7 @@ class ConfigOperations(Engine):
         return self.read_default_key(ctx)
 
 
-def _reference(body: SetDefault, kind: str) -> str:
+def _reference(body: SetDefault | SetDefaultKey, kind: str) -> str:
     if body.default in ("", DEFAULT):
         raise InvalidRequest(f"Invalid {kind} specification; must be non-empty and can't be 'default'.")
     return body.default

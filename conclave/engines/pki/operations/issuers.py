@@ -118,7 +118,7 @@ class IssuerOperations(Engine):
         return self.read_issuer(ctx, issuer.id)
 
     @operation("root", delete=True, sudo=True)
-    @hints(title="Delete all issuers and keys", destroys="All issuers and their private keys are lost.")
+    @hints(title="Delete all issuers and keys", destroys="All issuers and their private keys are lost.", wipes=True)
     def delete_root(self, ctx: MountContext) -> Response:
         """Delete all issuers and all keys."""
         catalog = editable_catalog(ctx.storage)

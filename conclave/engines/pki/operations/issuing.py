@@ -18,7 +18,19 @@ from conclave.engines.pki.issuance.leaves import draft_leaf, draft_verbatim, kee
 from conclave.engines.pki.issuance.roles import REPORTED_ROLES, Role, role_of
 from conclave.engines.pki.operations.revocation import LeasedCertificate
 from conclave.engines.pki.store.catalog import Catalog, Issuer, catalog_of
-from conclave.sdk import HIDDEN, Context, Engine, InvalidRequest, MountContext, Response, Step, common, operation
+from conclave.sdk import (
+    HIDDEN,
+    Context,
+    Engine,
+    InvalidRequest,
+    MountContext,
+    Response,
+    Step,
+    common,
+    one_of,
+    operation,
+    refers_to,
+)
 from conclave.sdk.formats import NANOSECONDS
 
 Result: TypeAlias = Response | Coroutine[Any, Any, Step]
@@ -32,13 +44,16 @@ class LeafFields(fields.CertificateFields):
     issuer_ref: Annotated[
         fields.String,
         Meta(description="The issuer for `sign-verbatim` without a role; else the path or the role names it."),
+        refers_to("issuers", also=("default",), name_key="issuer_name"),
     ] = ""
     cert_metadata: Annotated[str, Meta(description="Must be empty: certificates have no metadata."), HIDDEN] = ""
 
 
 @common("common_name", "alt_names", "ip_sans", "ttl")
 class Issue(LeafFields):
-    key_type: Annotated[str, Meta(description="`rsa`, `ec` or `ed25519`, if the role's type is `any`.")] = ""
+    key_type: Annotated[
+        str, Meta(description="`rsa`, `ec` or `ed25519`, if the role's type is `any`."), one_of("rsa", "ec", "ed25519")
+    ] = ""
     key_bits: fields.KeyBits = 0
 
 
@@ -51,7 +66,9 @@ class Sign(LeafFields):
 class SignVerbatim(Sign):
     """The fields of `sign-verbatim`. Usages in the CSR override those given here."""
 
-    role: Annotated[fields.String, Meta(description="A role for the issuer, the lifetimes, leases and storage.")] = ""
+    role: Annotated[
+        fields.String, Meta(description="A role for the issuer, the lifetimes, leases and storage."), refers_to("roles")
+    ] = ""
     key_usage: fields.KeyUsages = field(default_factory=lambda: list(LEAF_USAGES))
     ext_key_usage: fields.Purposes = []
     ext_key_usage_oids: fields.PurposeOids = []

@@ -122,19 +122,43 @@ def test_an_edit_leaves_the_untouched_fields_as_they_are(name, outside):  # noqa
         before = record.values()
         page = person.get(f"{record.path}?view=edit")
         shown = Inputs(page).values
-        again = {name: SECRET for name in PLANTED if f'name="waive.{name}"' in page.text}
+        addresses = {each for field in fields_of(WRITES[name]) for each in field.kept_while or ()}
         retyped = [key.removeprefix("field.") for key, text in shown.items() if key.startswith("field.") and text]
-        retyped = [field for field in retyped if field not in RECORDS[name].shown]
+        retyped = [field for field in retyped if field not in {*RECORDS[name].shown, *addresses}]
 
         for touched in ([], retyped[:1], retyped[-1:]):  # with another fingerprint, the same text is parsed and sent
-            more = {f"was.{field}": "other" for field in touched} | {
-                "waive.provider_config": "on",
-                "waive.client_key": "on",
-            }
-            saved = submit(person, page, again, **more)
+            saved = submit(person, page, **{f"was.{field}": "other" for field in touched})
 
             assert saved.status_code == 200, (touched, text_of(saved))
             assert record.values() == before, touched
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", sorted(filter(is_editable, RECORDS)))
+def test_an_emptied_field_is_reset_or_rejected(name, outside):  # noqa: F811  (fixture)
+    with client() as vault, signed_in(vault) as person:
+        address = f"{Filled(vault, name, outside).path}?view=edit"
+        page, stuck = person.get(address), []
+        for field in fields_of(WRITES[name]):
+            text = Inputs(page).values.get(f"field.{field.name}")
+            is_typed = field.kind != "boolean" and not (field.choices or field.offered)
+            if is_typed and text not in (None, "", "0", "0s") and f'placeholder="{text}"' not in page.text:
+                is_saved = submit(person, page, {field.name: ""}).status_code == 200
+                page = person.get(address)
+                stuck += [(field.name, text)] * (is_saved and Inputs(page).values[f"field.{field.name}"] == text)
+
+    assert stuck == []
+
+
+@pytest.mark.parametrize("mount", sorted(MOUNTS))
+def test_each_reference_names_a_list(mount):
+    fields = [field for endpoint in outline_of(MOUNTS[mount]).endpoints.values() for field in endpoint.fields]
+    paths = {path for field in fields if field.refers_to for path in field.refers_to.lists}
+    places = {tuple(path[1:].split("/", 1)) if path.startswith("/") else (mount, path) for path in paths}
+
+    unlisted = {(owner, path) for owner, path in places if not outline_of(MOUNTS[owner]).collection_at(path)}
+
+    assert unlisted <= {("sys", "auth"), ("sys", "mounts")}
 
 
 def test_generated_secrets_are_only_sent_on_request():

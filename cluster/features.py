@@ -66,6 +66,7 @@ class Feature(Enum):
     AZURE_CLEANUP = 6, "removing Azure role assignments after their lease"
     TIME_RESET = 6, "resetting the cluster's time"
     REPLICATION = 6, "replication"
+    KEEP_STORED = 6, "keeping a stored secret in a new configuration"
     CONTROL_GROUPS = 6, "a policy with a control group"
 
     def __init__(self, version: int, subject: str) -> None:

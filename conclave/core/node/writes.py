@@ -133,6 +133,8 @@ class Writes:
                 self._check_leader_has(Feature.FORWARDING_EXTENSIONS)
             if request.needs_token:  # An older leader with an open listener would accept any token.
                 self._check_leader_has(Feature.CEREMONY_TOKENS)
+            if request.path.endswith(("/config", "/config/access")) and b'"keep_stored"' in request.body:
+                self._check_leader_has(Feature.KEEP_STORED)  # An older leader would drop the stored secret.
             if request.snapshot and node.membership.cluster_version() < Feature.LOADED_SNAPSHOTS.version:
                 raise Unavailable(OLDER_MEMBER)  # noqa: TRY301  # If it leads, it serves the live record instead.
             if len(request.body) > FIELDS_BYTES_MAX and node.store.gate.is_open:

@@ -58,8 +58,10 @@ from conclave.sdk import (
     exists_in,
     ignored,
     list_renamed,
+    one_of,
     operation,
     or_not_found,
+    refers_to,
     unsupported_path,
 )
 from conclave.sdk.engine.reports import roles_in
@@ -94,13 +96,17 @@ class Create(Struct):
     """The new token."""
 
     id: Annotated[str, Meta(description="The token itself; needs sudo. Random by default.")] = ""
-    policies: Annotated[list[str], Meta(description="Its policies; the parent's by default.")] = []
+    policies: Annotated[
+        list[str],
+        Meta(description="Its policies; the parent's by default."),
+        refers_to("/sys/policies/acl", is_checked=False),
+    ] = []
     meta: Annotated[dict[str, str] | None, Meta(description="Metadata: strings by name.")] = None
     no_parent: Annotated[bool, Meta(description="Create it without a parent; needs sudo.")] = False
     no_default_policy: Annotated[bool, Meta(description="Leave the policy `default` out.")] = False
     renewable: Annotated[bool, Meta(description="Whether it can be renewed.")] = True
     ttl: Annotated[str, Meta(description="Its lifetime.")] = ""
-    type: Annotated[str, Meta(description="`service` or `batch`.")] = ""
+    type: Annotated[str, Meta(description="`service` or `batch`."), one_of("service", "batch")] = ""
     explicit_max_ttl: Annotated[str, Meta(description="The maximum lifetime, regardless of renewals.")] = ""
     display_name: Annotated[str, Meta(description="A display name.")] = ""
     num_uses: Annotated[int, Meta(description="Number of uses; 0: unlimited.")] = 0

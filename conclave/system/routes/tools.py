@@ -23,6 +23,7 @@ from conclave.formats.base64_text import Data
 from conclave.sdk.engine import Context, Engine, Later, Response, operation
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.bodies import canonical_object
+from conclave.sdk.fields.marks import one_of
 from conclave.sdk.hints import hints
 
 RANDOM_BYTES_DEFAULT: Final = 32
@@ -93,7 +94,11 @@ class EncodedToken(Struct):
 
 
 class Level(Struct):
-    level: Annotated[str, Meta(description="`trace`, `debug`, `info`, `warn` or `error`.")] = ""
+    level: Annotated[
+        str,
+        Meta(description="`trace`, `debug`, `info`, `warn` or `error`."),
+        one_of("trace", "debug", "info", "warn", "error"),
+    ] = ""
 
 
 class ToolOperations(Engine):

@@ -38,10 +38,10 @@ def test_a_created_user_can_log_in_and_is_listed_with_policies(site, admin, name
     method = f"auth/{site.auth('userpass')}"
 
     page = admin.submit(
-        f"{method}/users/", "create", {"username": name, "password": " p ", "token_policies": "default\nnone"}
+        f"{method}/users/", "create", {"username": name, "password": "p q", "token_policies": "default\nnone"}
     )
 
-    assert site.write(f"{method}/login/{quote(name)}", password=" p ")["auth"]["policies"] == ["default", "none"]
+    assert site.write(f"{method}/login/{quote(name)}", password="p q")["auth"]["policies"] == ["default", "none"]
     assert "default none (does not exist)" in text_of(page)
     assert {link for link in links_of(page) if "acl/" in link} == {
         "/ui/sys/policies/acl/",
@@ -262,7 +262,11 @@ def test_a_tokens_lease_gives_away_neither_the_token_nor_its_accessor(site, admi
 def test_a_lease_or_a_prefix_is_revoked(site, admin, action, is_prefix):
     (auth, prefix), (other, _) = leased_token(site), leased_token(site)
 
-    page = admin.submit(prefix + ("" if is_prefix else site.api("LIST", prefix)["data"]["keys"][0]), action)
+    page = admin.submit(
+        prefix + ("" if is_prefix else site.api("LIST", prefix)["data"]["keys"][0]),
+        action,
+        confirmation=prefix.partition("lookup/")[2],
+    )
 
     assert "Revoked the lease" in text_of(page)
     assert site.status("GET", "auth/token/lookup-self", token=auth["client_token"]) == 403

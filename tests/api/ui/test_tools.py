@@ -130,7 +130,7 @@ def test_a_rewrapped_token_replaces_the_old_one(site, admin):
     ],
 )
 def test_text_and_base64_are_hashed(admin, fields, data):
-    response = admin.submit("sys/tools/hash", "hash", fields | {"algorithm": "sha3-256"})
+    response = admin.submit("sys/tools/hash", "hash", fields | {"algorithm": "sha3-256"}, **{"exact.input": "on"})
 
     assert values_of(response) == [hashlib.sha3_256(data).hexdigest()]
 

@@ -133,7 +133,7 @@ def test_an_edit_leaves_the_untouched_fields_as_they_are(name, outside):  # noqa
             assert record.values() == before, touched
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("name", sorted(filter(is_editable, RECORDS)))
 def test_an_emptied_field_is_reset_or_rejected(name, outside):  # noqa: F811  (fixture)
     with client() as vault, signed_in(vault) as person:

@@ -96,7 +96,7 @@ def test_a_token_that_cannot_read_users_confirms_that_it_may_replace_one(vault):
     vault.write(
         "sys/policies/acl/hr", {"policy": 'path "auth/userpass/users/*" { capabilities = ["create", "update"] }'}
     )
-    with signed_in(vault, vault.token("hr")) as person:
+    with signed_in(vault, vault.write("auth/token/create", {"policies": ["hr"]}).auth.client_token) as person:
         asked = submit(person, person.get("auth/userpass/users/?view=new"), {"username": "ada", "password": "p"})
         submit(person, asked, **{"waive.username": "on"})
 

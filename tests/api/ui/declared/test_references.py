@@ -48,14 +48,14 @@ def entity_of(vault, alias, mount="userpass"):
     "path", [NEW_ROLE, "auth/userpass/users/?view=new", "identity/entity/id/?view=new", "auth/token/create"]
 )
 def test_the_policies_are_offered(admin, path):
-    assert offered(admin.get(path)) == ["default", "pay"]
+    assert offered(admin.get(path)) == ["default", "default-ceiling", "pay"]
 
 
 def test_a_namespace_offers_its_own_objects(vault, admin):
     vault.write("sys/namespaces/team", {})
     vault.write("team/sys/policies/acl/ours", {"policy": "# none"})
 
-    assert offered(admin.get("identity/entity/id/?view=new&namespace=team")) == ["default", "ours"]
+    assert offered(admin.get("identity/entity/id/?view=new&namespace=team")) == ["default", "default-ceiling", "ours"]
 
 
 def test_a_misspelt_policy_is_saved_with_a_warning(admin):
@@ -77,9 +77,10 @@ def test_policies_in_one_string_are_edited_as_a_list(vault, admin):
 
 @pytest.mark.parametrize(("right", "is_warned"), [("read", True), ("deny", False)])
 def test_a_token_that_cannot_list_types_names(vault, right, is_warned):
-    rules = f'path "auth/approle/*" {{ capabilities = ["create", "read"] }}\npath "sys/policies/acl/*" {{ capabilities = ["{right}"] }}'
+    rules = 'path "auth/approle/*" { capabilities = ["create", "read"] }\n'
+    rules += f'path "sys/policies/acl/*" {{ capabilities = ["{right}"] }}'
     vault.write("sys/policies/acl/roles", {"policy": rules})
-    with signed_in(vault, vault.token("roles")) as person:
+    with signed_in(vault, vault.write("auth/token/create", {"policies": ["roles"]}).auth.client_token) as person:
         page = person.get(NEW_ROLE)
         created = submit(person, page, {"item-name": "web", "token_policies": "pay,pya"})
 

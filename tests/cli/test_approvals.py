@@ -248,3 +248,11 @@ def test_a_wait_survives_outages_and_repeats_a_release_only_on_conclave(
 
     assert text in done.out + done.err
     assert sum("wrapping/unwrap" in str(each) for each in server.seen) == unwraps
+
+
+def test_an_edit_waits_for_its_read_and_its_write(shell, office, meanwhile):
+    shell.set(EDITOR="sed -i s/hunter2/new/")
+    meanwhile(office.decide)
+
+    assert shell("kv", "edit", WAIT, f"{office.name}/db").err.count("Waiting") == 2
+    assert office.stored() == {"password": "new"}

@@ -6,8 +6,8 @@ from html import unescape
 import pytest
 
 from conclave.api.ui.held_requests import BROWSER_REQUESTS_MAX, INBOX
-from tests.support.approvals import Office
-from tests.support.ui import text_of
+from tests.support.approvals import ALL, Office, guarded_rule
+from tests.support.ui import links_of, text_of
 
 pytestmark = pytest.mark.servers
 
@@ -108,3 +108,15 @@ def test_a_person_whose_reads_are_guarded_can_open_the_editor(office, person):
     office.guard(controlled=["read"])
 
     assert 'value="save"' in person(office.alice).get(f"{office.secret}?view=edit").text
+
+
+@pytest.mark.slow
+def test_no_linked_page_fails_or_files_a_request_if_everything_is_guarded(site, office, person):
+    paths = [f"/ui/{site.mount(kind)}/" for kind in ("kv", "pki", "database", "transit", "ssh", "totp")]
+    office.guard(more=guarded_rule("*", group=office.name, granted=[*ALL, "sudo"]))
+    alice = person(office.alice)
+
+    links = {link for path in paths for link in links_of(alice.get(site.address + path)) if link.startswith("/ui/")}
+
+    assert [link for link in links if alice.get(site.address + link).status_code != 200] == []
+    assert office.inbox() == []

@@ -47,6 +47,7 @@ class Refused(ServerError):
         said = said.removeprefix("1 error occurred: * ")
         super().__init__(f"{method} {path}: status {error.status}: {said[:MESSAGE_CHARACTERS_MAX] or 'no message'}")
         self.status = error.status
+        self.needs_approval = NEEDS_APPROVAL in said
         # The status is also 404 at the wrong path of a kv mount, and in a mount whose plugin does not run.
         self.is_absent = self.status == HTTPStatus.NOT_FOUND and not warnings and "backend is nil" not in said
 
@@ -61,7 +62,7 @@ class Refused(ServerError):
 
     def remedy(self, otherwise: str) -> str:
         """Return what the operator can do."""
-        if NEEDS_APPROVAL in str(self):
+        if self.needs_approval:
             return "Bulk operations ask for no approvals; read, write or delete this path by itself."
         return "Try again with a token that may do this." if self.is_denied else otherwise
 

@@ -2,6 +2,7 @@
 
 import itertools
 import json
+import os
 from functools import partial
 
 import pytest
@@ -204,6 +205,7 @@ def test_a_folder_moves_up_but_not_onto_its_own_secrets(kv):
         ("copy P/a sys/x", 1, "not a key/value engine"),
         ("copy -format=raw P/a P/b", 1, "-format"),
         ("copy -wrap-ttl=1m P/a P/b", 1, "many requests"),
+        ("copy -wait-for-approval P/a P/b", 1, "cannot wait"),
         ("move P/b P/a", 2, "No value found"),
         ("delete -recursive -force P/b", 2, "No value found"),
         ("delete -recursive -force -mount=P /", 1, "without a folder"),
@@ -456,6 +458,7 @@ def test_a_step_that_needs_an_approval_is_no_success(kv, side, family, guarded):
 
     assert (run.code, kv.get(paths[0])) == (2, A)
     assert "approval" in run.err
+    assert guarded != "read" or "approval" in kv.run("export", paths[0], os.devnull, token=token).err
 
 
 def test_a_move_stays_in_its_namespace_unless_a_path_names_another(kv):

@@ -8,13 +8,12 @@ from pathlib import Path
 from typing import IO, TYPE_CHECKING, Final
 
 from conclave.cli.command import FORMAT, Call, command, doing
-from conclave.cli.commands.kv_trees import list_findings
+from conclave.cli.commands.kv_trees import list_findings, tree_settings
 from conclave.cli.flags import Flag, Kind
 from conclave.cli.import_report import show_report
 from conclave.cli.kv_paths import MOUNT, kv_folder, nothing_at
 from conclave.cli.reading import STANDARD_INPUT
-from conclave.cli.settings import bulk_settings
-from conclave.client.errors import EXIT_OK, EXIT_SERVER, CommandError, UsageError
+from conclave.client.errors import EXIT_OK, EXIT_SERVER, CommandError, ServerError, UsageError
 from conclave.formats.files import replacing
 from conclave.formats.text import TextError, printable
 
@@ -42,7 +41,7 @@ def export(call: Call) -> int:
     from conclave.migration.outcome import Report
     from conclave.migration.remote import Remote
 
-    settings, report = bulk_settings(call.client.settings), Report()
+    settings, report = tree_settings(call), Report()
     with doing("Error exporting"), closing(Remote(settings, is_read_only=True)) as remote:
         folder = kv_folder(call)
         with_itself = bool(folder.key) and not call.argument(0).endswith("/")
@@ -51,7 +50,7 @@ def export(call: Call) -> int:
             file.writelines(export_file.encode(secrets, report))
             if not report.counts["secrets"]:
                 list_findings(call, report)
-                raise nothing_at(folder.shown(""))
+                raise ServerError("no secret could be read") if report.skipped else nothing_at(folder.shown(""))
     list_findings(call, report)
     if count := report.counts["deleted"]:
         call.warn(f"Deleted versions, whose data the API does not return: {count}. Undelete them to export it.")
@@ -117,7 +116,7 @@ def import_secrets(call: Call) -> int:
         raise UsageError(f"-type must be one of {', '.join(_FILE_TYPES)}")
     with (
         doing("Error importing"),
-        closing(Remote(bulk_settings(call.client.settings))) as remote,
+        closing(Remote(tree_settings(call))) as remote,
         tempfile.TemporaryFile() as scratch,
     ):
         folder = kv_folder(call)

@@ -12,6 +12,7 @@ from conclave.cli.kv_paths import MOUNT, KvPath, kv_folder, nothing_at
 from conclave.cli.output import show_document
 from conclave.cli.settings import bulk_settings
 from conclave.client.errors import EXIT_OK, EXIT_SERVER, CommandError, Rejected, UsageError
+from conclave.client.settings import Settings
 from conclave.formats.text import printable
 
 if TYPE_CHECKING:
@@ -178,9 +179,16 @@ def connected(call: Call, action: str) -> "Iterator[tuple[Remote, Report]]":
 
     if call.format in ("raw", "pretty"):
         raise UsageError("-format must be table, json or yaml")
-    settings = bulk_settings(call.client.settings)
+    settings = tree_settings(call)
     with doing(action), closing(Remote(settings, is_read_only=call.flags.boolean("dry-run"))) as remote:
         yield remote, Report()
+
+
+def tree_settings(call: Call) -> Settings:
+    """Return the client's settings, after rejecting the flags that only make sense for one secret."""
+    if call.flags.boolean("wait-for-approval"):
+        raise UsageError("This command cannot wait for approvals; use kv get, put or delete for such a secret")
+    return bulk_settings(call.client.settings)
 
 
 def with_progress(call: Call, label: str, items: Iterable[T], total: int = 0) -> Iterator[T]:

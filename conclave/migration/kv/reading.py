@@ -80,7 +80,7 @@ def read_paths(remote: Remote, folder: Folder, paths: Iterable[str], report: Rep
             report.skip(folder.shown(path), *TOO_LARGE)
         elif isinstance(result, str):
             report.skip(folder.shown(path), result, TRY_AGAIN)
-        elif result is not None and result.is_denied and not path:
+        elif result is not None and result.is_denied and not (path or result.needs_approval):
             report.note(folder.shown(""), MAY_EXIST)
         elif result is not None:
             report.skip(folder.shown(path), str(result), result.remedy(TRY_AGAIN))

@@ -90,9 +90,12 @@ class Control:
         self._show_saved(field.default if self._shows_default else saved)
         self.options = [Option(each) for each in field.choices or field.offered]
         is_incomplete = (self.is_withheld and self.saved is None) or (field.redaction is not None and bool(saved))
-        self.waiver = (
-            "Save without its stored secret, which cannot be read" if is_incomplete and not field.is_kept else ""
+        loss = (
+            "Remove the stored value"
+            if self.can_keep and not saved
+            else "Save without its stored secret, which cannot be read"
         )
+        self.waiver = loss if is_incomplete and not field.is_kept else ""
         self.is_waived = self.is_exact = False
         self.rival: str | None = None
         self.error = self.unseen = ""

@@ -16,7 +16,8 @@
   on("change", ".picker", (picker, { target: box }) => {
     const field = picker.previousElementSibling;
     const items = itemsOf(field).slice(0, picker.isNarrowed ? -1 : undefined).filter((each) => each !== itemOf(box));
-    field.value = [...items, ...(box.checked ? [itemOf(box)] : []), ""].join("\n");
+    if (box.checked) items.push(itemOf(box));
+    field.value = [...items, ""].join(items.some((each) => each.startsWith('"')) ? "\n" : ", "); // a quoted name needs its own line
     field.scrollTop = field.scrollHeight;
     update(picker);
   });

@@ -332,6 +332,19 @@ async def test_an_older_leader_is_not_asked_for_what_it_does_not_know() -> None:
 
 
 @on_loop
+async def test_a_leader_that_would_drop_a_stored_secret_is_not_asked() -> None:
+    async with started_vault() as leader, started_standby(leader) as standby:
+        leader.replica.protocol = 5
+        body = {"keep_stored": ["token_reviewer_jwt"]}
+
+        outcome = await standby.ask(
+            Operation.UPDATE, "auth/kubernetes/config", body, token=leader.root, is_for_leader=True
+        )
+
+        assert rejection(outcome) == f"Unavailable: {OLDER_LEADER}"
+
+
+@on_loop
 async def test_a_leader_that_would_not_check_the_token_of_a_ceremony_is_not_asked() -> None:
     async with started_vault() as leader, started_standby(leader) as standby:
         leader.replica.protocol = 3

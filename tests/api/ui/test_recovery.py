@@ -137,6 +137,14 @@ def test_a_long_recovery_is_continued(admin, past, monkeypatch, path, action):
     assert "is recovered" in text_of(submit(admin, first))
 
 
+def test_go_to_takes_api_paths_and_folders_without_a_slash(admin, past):
+    typed = ["/v1/two/data/team/a", "two/metadata/team", "two/team", "two"]
+
+    pages = [admin.get(past, params={"view": "go", "path": each}) for each in typed]
+
+    assert [each.url.path.partition("/two/")[2] for each in pages] == ["team/a", "team/", "team/", ""]
+
+
 def test_a_secret_of_a_namespace_is_recovered(vault, admin, past):
     shown = admin.get(past, params={"view": "go", "path": "kv/a", "namespace": "shop"})
 

@@ -55,7 +55,8 @@ async def _folders(ctx: PageContext, left: Place, right: Place) -> dict[str, Any
     def work(remote: Remote) -> tuple[list[str], list[dict[str, Any]]]:
         found = walk_both(remote, left.tree, right.tree, report, with_itself=False, after=ctx.query.get("after"))
         paths = list(islice(found, PAGE_SECRETS + 1))
-        return paths, [_row(each) for each in compare(remote, left.tree, right.tree, paths[:PAGE_SECRETS])]
+        results = compare(remote, left.tree, right.tree, paths[:PAGE_SECRETS])
+        return paths, [_row(each) for each in results if each != Difference(each.path)]  # else neither side has data
 
     paths, rows = await with_remote(ctx, work)
     return {

@@ -119,7 +119,12 @@ async def _create(editor: Editor) -> Response:
     elif existing.state not in ("missing", "unknown"):
         return _taken(editor)
     try:
-        return _saved(secret, await secret.write(data, 0))
+        reply = await secret.write(data, 0)
+        if name.startswith(secret.store.mount.path):
+            reply.warnings.append(
+                'its path has the name of the mount twice; if that is a mistake, use "Move or rename"'
+            )
+        return _saved(secret, reply)
     except Outdated:
         return _taken(editor)
     except Denied:

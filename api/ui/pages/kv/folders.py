@@ -4,6 +4,7 @@ A name is shown if the token's policies cover it, and linked if its page has som
 be listed shows the paths below it that the policies name.
 """
 
+import re
 from collections.abc import Collection, Iterable
 from contextlib import suppress
 from typing import Final, NamedTuple
@@ -11,6 +12,7 @@ from typing import Final, NamedTuple
 from starlette.responses import JSONResponse, Response
 
 from conclave.api.ui import routing
+from conclave.api.ui.addresses import ROOT, VAULT_PREFIX, own_address
 from conclave.api.ui.client import PAGE_NAMES, Listing, Permissions
 from conclave.api.ui.context import PageContext
 from conclave.api.ui.mounts import mount_at
@@ -19,6 +21,7 @@ from conclave.api.ui.pages.kv.places import place_from
 from conclave.api.ui.pages.kv.rules import is_only_folder, may_copy, rules_below, starting_point
 from conclave.api.ui.pages.kv.store import KINDS, VERSIONED, Store, folder_of, is_folder, just_before, secret_page
 from conclave.api.ui.routing import page
+from conclave.formats.text import clean_value
 from conclave.sdk.errors import InvalidRequest, PermissionDenied
 
 EXAMINED_NAMES_MAX: Final = 10 * PAGE_NAMES
@@ -120,7 +123,10 @@ def _entry(store: Store, permissions: Permissions, folder: str, name: str, ways:
 @secret_page("go")
 async def go_to(ctx: PageContext, name: str) -> Response:
     """Lead to a typed secret or folder, or else to its place in the list."""
-    store, target = await place_from(Store(ctx), name, ctx.query.get("query", ""))
+    typed = clean_value(ctx.query.get("query", ""))
+    if of_vault := re.fullmatch(f"https?://[^/]+({ROOT}{VAULT_PREFIX}.*)", typed):
+        return ctx.redirect(own_address(of_vault[1]))
+    store, target = await place_from(Store(ctx), name, typed)
     if is_folder(target):
         return ctx.redirect(store.url(target))
     secret = await store.secret(target)

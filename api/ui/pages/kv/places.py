@@ -60,7 +60,8 @@ async def place_at(ctx: PageContext, typed: str, *, is_literal: bool = False) ->
         raise InvalidRequest(f"begin with a key/value mount that your token can use, such as {ctx.mount.path}")
     if is_literal:
         return place
-    if problem := place.name and name_problem(place.name.removesuffix("/")):
+    name = place.name.removesuffix("/")
+    if place.name and (problem := name_problem(name)) and not (is_addressable(name) and await place.exists()):
         raise InvalidRequest(problem)
     return await _without_area(place)
 

@@ -288,8 +288,9 @@ class Secret:
             Outdated: another version is the newest.
         """
         if not self.store.is_versioned:
+            reply = await self._api.write(self.path(), data)
             self.store.note_write()
-            return await self._api.write(self.path(), data)
+            return reply
         options = {} if version is None else {"options": {"cas": version}}
         try:
             reply = await self._api.call(method, self.path(), {"data": data, **options})

@@ -1,11 +1,12 @@
 """Copies, moves and deletes secrets and folders, with the code of the commands: first as a preview, and then in fact.
 
-One request handles one batch. The form has the position, so any node can take the next batch, and a batch can be repeated.
-Only secrets that the preview has found are overwritten or deleted.
+One request handles one batch. The form has the position, so any node can take the next batch. Only secrets that the preview
+has found are overwritten or deleted; so if such a batch fails halfway, the rest needs a new preview.
 """
 
 import hashlib
 from collections.abc import Iterable
+from contextlib import suppress
 from functools import partial
 from itertools import islice
 from typing import Any, Final, Literal
@@ -23,8 +24,9 @@ from conclave.api.ui.pages.kv.store import Store, is_folder, secret_action, secr
 from conclave.api.ui.pages.kv.values import DAMAGED
 from conclave.migration.kv import trees
 from conclave.migration.kv.copying import Transfer
+from conclave.migration.kv.reading import read_state
 from conclave.migration.outcome import Outcome, Report
-from conclave.migration.remote import Remote
+from conclave.migration.remote import Refused, Remote, concurrently
 from conclave.sdk.errors import InvalidRequest
 
 BATCH_SECRETS: Final = 100
@@ -153,7 +155,8 @@ def _run_batch(job: Job, source: Place, target: Place, remote: Remote) -> None:
     )
     paths = list(islice(found, BATCH_SECRETS))
     if job.verb == "delete":
-        job.check(paths)
+        loses_versions = job.is_permanent and source.store.is_versioned
+        job.check(concurrently(partial(_with_version, remote, source), paths, remote) if loses_versions else paths)
         outcomes = list(
             trees.delete(remote, source.tree, paths, is_permanent=job.is_permanent, is_dry_run=job.is_preview)
         )
@@ -165,6 +168,14 @@ def _run_batch(job: Job, source: Place, target: Place, remote: Remote) -> None:
         job.add(outcome)
     job.done += len(paths)
     job.is_finished, job.after = len(paths) < BATCH_SECRETS, paths[-1] if paths else job.after
+
+
+def _with_version(remote: Remote, source: Place, path: str) -> str:
+    """Return a path with its newest version, if the token may know that."""
+    with suppress(Refused):
+        if state := read_state(remote, source.tree, path):
+            return f"{path} {state.current_version}"
+    return path
 
 
 def _transfer(job: Job, source: Place, target: Place, remote: Remote, paths: list[str]) -> list[Outcome]:

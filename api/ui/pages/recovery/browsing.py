@@ -1,5 +1,6 @@
 """The pages of a loaded snapshot: its mounts, folders and secrets. Today's policies decide what they show."""
 
+from contextlib import suppress
 from typing import Any, Final
 
 from starlette.responses import PlainTextResponse, Response
@@ -13,7 +14,7 @@ from conclave.api.ui.pages.recovery.loading import status_of
 from conclave.api.ui.pages.recovery.past import KV_KINDS, PAST, Past, api_path_of, mount_route, open_past
 from conclave.api.ui.routing import action, page
 from conclave.formats.text import clean_value
-from conclave.sdk.errors import NotFound
+from conclave.sdk.errors import NotFound, PermissionDenied
 
 _CONTENTS: Final = {"database": "roles/", "pki": "roles/", "ssh": "roles/", "totp": "keys/", "transit": "keys/"}
 """For other engines than kv, the list by which a person recognises a mount."""
@@ -102,5 +103,22 @@ async def progress(ctx: PageContext, snapshot_id: str, path: str) -> Response:
 
 @page(PAST, view="go")
 async def go_to(ctx: PageContext, snapshot_id: str, path: str) -> Response:
-    del snapshot_id
-    return ctx.redirect(ctx.url(ctx.path.removesuffix(path) + clean_value(ctx.query.get("path", "")).lstrip("/")))
+    """Lead to a typed secret or folder, also by its API path or without its last slash."""
+    del path
+    past = await open_past(ctx, snapshot_id)
+    typed = clean_value(ctx.query.get("path", "")).lstrip("/")
+    whole = typed if mount_at(past.mounts, typed) else typed.removeprefix("v1/")
+    mount = mount_at(past.mounts, whole)
+    if mount is None or mount.kind not in KV_KINDS or not whole.startswith(mount.path):
+        return ctx.redirect(past.url(whole))
+    area, _, name = whole.removeprefix(mount.path).partition("/")
+    readings = [whole, mount.path + name] if mount.kind == "kv-v2" and area in ("data", "metadata") else [whole]
+    for each in readings:
+        folder = each.removesuffix("/") + "/"
+        with suppress(PermissionDenied):
+            if each != folder and await past.secret(each) is not None:
+                return ctx.redirect(past.url(each))
+        listing = await past.listing(api_path_of(mount, folder, "metadata"))
+        if listing and listing.names:
+            return ctx.redirect(past.url(folder))
+    return ctx.redirect(past.url(readings[-1]))

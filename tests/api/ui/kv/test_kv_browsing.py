@@ -27,6 +27,7 @@ def db(vault):
         ("", "data/staging/shop/db", DB),
         ("", f"/v1/{DB}", DB),
         ("", "https://vault.example.com/ui/apps/data/staging/shop/d%62?view=edit", DB),
+        ("", "https://vault.example.com/ui/vault/secrets/apps/show/staging/shop/db", DB),
         ("staging/", "shop", "apps/metadata/staging/shop/"),
         ("staging/shop/", "apps/metadata/staging/shop/db", DB),
         ("staging/shop/", "staging/shop/db", DB),
@@ -39,6 +40,12 @@ def test_go_to_takes_each_usual_spelling_below_a_wildcard(limited, folder, typed
     page = person.get(f"apps/data/{folder}", params={"view": "go", "query": typed})
 
     assert (page.status_code, page.url.path) == (200, f"/ui/{shown}")
+
+
+def test_a_new_secret_whose_path_repeats_the_mount_has_a_warning(root):
+    saved = OpenEditor.at(root, "apps/data/", "new").add("a", "1").press(name="apps/x")
+
+    assert "the name of the mount twice" in text_of(saved.response)
 
 
 def test_a_folder_that_is_called_data_is_taken_literally(vault, root):

@@ -77,6 +77,12 @@ def test_folders_are_compared_page_by_page(vault, root, monkeypatch):
     assert "/ui/old/one/x/y?view=copy&to=apps/staging/x/y" in links_of(second)
 
 
+def test_an_existing_name_is_compared_even_if_it_could_not_be_created_here(vault, root):
+    put(vault, "old/one/a /b", same=VALUE)
+
+    assert "same equal" in text_of(root.get("apps/data/staging/db?view=compare&with=old/one/a+/b"))
+
+
 def test_an_unreadable_secret_is_not_called_equal_or_missing(limited):
     person = limited(policy("apps", {"*": "read list"}) + policy("old/one", {"*": "list"}))
 

@@ -101,6 +101,13 @@ def test_a_secret_that_appears_after_the_preview_is_not_deleted(vault, root):
     assert vault.data("apps/data/shop/new")["data"]
 
 
+def test_a_version_that_appears_after_the_preview_is_not_destroyed(vault, root):
+    page = preview(root, "apps/data/shop/?view=delete", permanent="true")
+    put(vault, "apps/data/shop/a", password="unseen")
+
+    assert "Stopped after 0 of 5" in text_of(start(root, page, confirmation="apps/shop/"))
+
+
 def test_a_deleted_folder_can_be_undeleted(vault, root):
     start(root, preview(root, "apps/data/shop/?view=delete"))
 

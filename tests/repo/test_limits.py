@@ -12,6 +12,7 @@ from conclave.api.load import admission, capacity
 from conclave.api.protocol import head, translate
 from conclave.api.sockets import client_certificates
 from conclave.api.ui import cookies, session, submission
+from conclave.api.ui.forms import references
 from conclave.api.ui.held_requests import BROWSER_REQUESTS_MAX
 from conclave.api.ui.pages.kv import form as kv_form
 from conclave.api.ui.pages.reports import DOWNLOAD_BYTES_MAX
@@ -357,6 +358,7 @@ FIGURES: dict[str, list[float]] = {
     "spans": [spans.CHILDREN_MAX, export.QUEUED_SPANS_MAX],
     "form of a page": [submission.FORM_BYTES_MAX, submission.FORM_FIELDS_MAX, submission.ANONYMOUS_FORM_BYTES_MAX],
     "session": [session.IDLE_SECONDS_MAX // 3600, cookies.VALUE_CHARACTERS_MAX],
+    "picker of a form": [references.OPTIONS_MAX, references.READS_MAX],
     "editors of a secret": [kv_form.ROWS_MAX, kv_form.KEYS_MAX],
     "configuration, template source, `file`": [FILE_BYTES_MAX],
     "one rendering": [AGENT_BUDGET.steps, AGENT_BUDGET.value_characters, AGENT_BUDGET.characters],

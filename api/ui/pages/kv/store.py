@@ -336,7 +336,8 @@ def is_folder(name: str) -> bool:
 
 def just_before(name: str) -> str:
     """Return the `after` of a listing that begins with a name."""
-    return name[:-1] + chr(ord(name[-1]) - 1) + "\U0010ffff"
+    last = "\ud7ff" if name[-1] == "\ue000" else chr(ord(name[-1]) - 1)  # UTF-8 has nothing between these two
+    return name[:-1] + last + "\U0010ffff"
 
 
 def last_part(name: str) -> str:

@@ -27,6 +27,10 @@ _WITH_COMMAS: Final = re.compile(
 """Lists whose items often have commas: "Example, Inc.", "web:dc1,dc2". None of them denies anything."""
 _OF_ADDRESSES: Final = re.compile(r"(?:_uris|uri_sans|_distribution_points|issuing_certificates)\Z")
 """Lists in which a comma separates only in front of the next address: "ldap:///cn=ca,dc=example" is one item."""
+_QUOTED: Final = re.compile(r'(?:\A|,) *+("(?:[^"\\]|\\.)*") *+(?=,|\Z)')
+_OF_WORDS: Final = re.compile(r"policies|roles|service_account|namespaces|domains|audiences|scopes")
+"""Lists whose items hardly ever have one of the `_SEPARATORS`, which the API does not split at."""
+_SEPARATORS: Final = re.compile(r"""[\s;'"\[\]\uff0c\u3001]""")
 _PAYLOADS: Final = frozenset({"content", "input", "plaintext"})
 """Texts in which white space at the ends counts, as in a password. It does not in JSON, PEM, SQL or a template."""
 _CLEANED: Final = re.compile(r"token|wrapping_token|\w+_jwt|key|url")
@@ -233,7 +237,7 @@ class Control:
             return None if self.field.is_kept else self.saved  # its text may not be exact
         self.unseen = self._unseen()
         if self.unseen and not self.is_exact:
-            raise InvalidRequest(f"this text {self.unseen}; remove that, or confirm it below")
+            raise InvalidRequest(f"this text {self.unseen}; correct that, or confirm it below")
         redaction = self.field.redaction
         if redaction and redaction in self.text and redaction in str(self.saved):
             raise InvalidRequest(f"{redaction} stands for a secret that cannot be read; enter it again in that place")
@@ -244,8 +248,24 @@ class Control:
             return "" if _CLEANED.fullmatch(self.name) else unseen_in(self.text)
         if self.widget is Widget.TEXT and self.name in _PAYLOADS and not clean_value(self.text).startswith("{"):
             return unseen_in(self.text)
+        if self.widget is Widget.LINES and _OF_WORDS.search(self.name):
+            known = {*self.items_of(self.saved), *(each.name for each in self.options)}
+            for item in self._typed_items():
+                if item not in known and "{{" not in item and _SEPARATORS.search(item):
+                    return f'has "{item[:60]}" as one name, because only commas and lines separate names'
         new_lines = set(self.text.split("\n")).difference(self.saved_text.split("\n"))
         return max((unseen_in(clean_value(line)) for line in new_lines), default="")
+
+    def _typed_items(self) -> list[str]:
+        return self.items_of(self._parsed(clean_value(self.text)))
+
+    @property
+    def differences(self) -> dict[str, list[str]]:
+        """The items that saving a list would "add" to the stored one, and "remove" from it."""
+        if self.widget is not Widget.LINES:
+            return {}
+        mine, theirs = set(self._typed_items()), set(self.items_of(self._parsed(self.saved_text)))
+        return {"add": sorted(mine - theirs), "remove": sorted(theirs - mine)}
 
     def _parsed(self, text: str) -> Any:
         if self.widget is Widget.LINES:
@@ -285,13 +305,17 @@ def _widget_of(field: Field, saved: Any) -> Widget:
 
 
 def _items_in(name: str, line: str) -> list[str]:
-    """Split a line of a list at its commas, as the API does. A line of JSON strings has exactly those items."""
-    if line.startswith('"'):
-        with suppress(ValueError):
-            return msgspec.json.decode(f"[{line}]", type=list[str])
+    """Split a line of a list at its commas, as the API does. A JSON string is exactly one item."""
     separator = r",(?=\s*(?:[\w+.-]+:|\*|\Z))" if _OF_ADDRESSES.search(name) else ","
-    parts = [line] if _WITH_COMMAS.fullmatch(name) else re.split(separator, line)
-    return [item for part in parts if (item := clean_value(part))]
+    items = []
+    for place, piece in enumerate(_QUOTED.split(line)):
+        if place % 2:
+            with suppress(ValueError):
+                items.append(msgspec.json.decode(piece, type=str))
+                continue
+        parts = [piece] if _WITH_COMMAS.fullmatch(name) else re.split(separator, piece)
+        items += filter(None, (clean_value(part.removeprefix(",")) for part in parts))
+    return items
 
 
 def _line_of(name: str, item: str) -> str:

@@ -3,6 +3,7 @@
 on("click", "[popovertarget]", ({ popoverTargetElement: dialog }, event) => {
   if (!dialog?.matches("dialog")) return;
   event.preventDefault();
+  for (const typed of dialog.querySelectorAll("[name=confirmation]")) typed.value = "";
   if (dialog.open) dialog.close();
   else dialog.showModal();
 });

@@ -3,6 +3,7 @@
 // A form with the class "unsaved" has input that would be lost, so the browser asks before it leaves the page.
 {
   const UNREACHABLE = "The node does not respond. Your input is kept; try again when it is back.";
+  const LEAVING_MILLISECONDS = 5000; // while the next page loads, another click must not repeat the action
 
   on("input", "main form[method=post]:not(dialog *, [action^='/ui/sys/login'])", (form, event) => {
     if (!event.target.closest("dialog")) form.classList.add("unsaved");
@@ -20,6 +21,7 @@
       if (!location) return show(form, await documentOf(response), response);
       form.classList.remove("unsaved");
       window.location.assign(location);
+      await new Promise((resolve) => setTimeout(resolve, LEAVING_MILLISECONDS));
     } catch {
       showFailure(form, alertOf(UNREACHABLE));
     } finally {
@@ -44,9 +46,10 @@
     const purposeOf = (form) => [...form.querySelectorAll("input[name=action], input[name=kind]")].map((each) => each.value).join();
     for (const form of document.querySelectorAll("form.unsaved")) {
       const twins = [...page.querySelectorAll("main form[method=post]")].filter((each) => purposeOf(each) === purposeOf(form));
-      if (twins.length !== 1) continue;
-      if (form !== submitted) twins[0].replaceWith(form);
-      else if (!isAccepted) twins[0].classList.add("unsaved");
+      const twin = twins.length === 1 ? twins[0] : null;
+      if (form === submitted) twin?.classList.toggle("unsaved", !isAccepted || twin.matches(".unsaved"));
+      else if (twin) twin.replaceWith(form);
+      else page.getElementById("main").append(form);
     }
   }
 

@@ -17,7 +17,7 @@
     const field = picker.previousElementSibling;
     const items = itemsOf(field).slice(0, picker.isNarrowed ? -1 : undefined).filter((each) => each !== itemOf(box));
     if (box.checked) items.push(itemOf(box));
-    field.value = [...items, ""].join(items.some((each) => each.startsWith('"')) ? "\n" : ", "); // a quoted name needs its own line
+    field.value = [...items, ""].join(", ");
     field.scrollTop = field.scrollHeight;
     update(picker);
   });

@@ -113,7 +113,7 @@ class WriteConfig(Struct):
         str,
         Meta(description="Client secret at the provider."),
         confidential(set_if="oidc_client_id"),
-        kept_while("oidc_discovery_url"),
+        kept_while("oidc_discovery_url", "oidc_client_id"),
     ] = ""
     oidc_response_mode: Annotated[
         str, Meta(description="`query` (the default) or `form_post`."), one_of("query", FORM_POST)

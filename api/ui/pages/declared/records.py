@@ -73,7 +73,12 @@ async def record_page(record: Record) -> Response:
 async def edit_page(record: Record, fields: Iterable[Field] | None = None) -> Response:
     """Show the edit form, or take it. A page of an engine may choose its fields."""
     place, endpoint, collection, name = record
-    saved = await record.load()
+    try:
+        saved = await record.load()
+    except NotFound:
+        if place.ctx.is_post:
+            raise NotFound(f'"{name}" was deleted while you were editing it; your input is not saved') from None
+        raise
     if not endpoint.is_editable and (collection or saved):
         raise NotFound("this record cannot be edited")
     form = Form((field for field in fields or record.fields if field.name not in endpoint.placeholders), saved=saved)

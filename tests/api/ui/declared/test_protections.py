@@ -35,7 +35,7 @@ def address(outside):  # noqa: F811  (fixture)
     return outside
 
 
-@pytest.mark.parametrize("typed", ["admin,ops", "ops ,\nadmin", '["admin", "ops"]'])
+@pytest.mark.parametrize("typed", ["admin,ops", '"admin", ops', 'ops, "admin"', "ops ,\nadmin", '["admin", "ops"]'])
 def test_a_role_does_not_issue_a_policy_that_was_disallowed_in_a_typed_list(vault, admin, typed):
     fields = {"item-name": "ci", "allowed_policies_glob": "*", "disallowed_policies": typed}
 
@@ -61,10 +61,27 @@ def test_a_field_that_somebody_else_has_changed_is_a_conflict(vault, admin, path
     conflict = submit(admin, page, {field: "admin\nlogs\npay"})
 
     assert (conflict.status_code, vault.data(path)[field]) == (409, ["pay"])
-    assert "replaces their change. pay" in text_of(conflict)
+    assert "replaces their change. pay Your list would add: admin, logs" in text_of(conflict)
     assert Inputs(conflict).values[f"field.{field}"] == "admin\nlogs\npay"
     submit(admin, conflict, {field: "logs\npay"})
     assert vault.data(path)[field] == ["logs", "pay"]
+
+
+@pytest.mark.parametrize("typed", ["admin ops", "admin;ops", "[admin, ops]", "admin\uff0cops", "'admin'"])
+def test_names_with_other_separators_must_be_confirmed(admin, typed):
+    asked = submit(
+        admin, admin.get("auth/token/roles/?view=new"), {"item-name": "ci", "disallowed_policies_glob": typed}
+    )
+
+    assert (asked.status_code, "as one name" in text_of(asked)) == (400, True)
+
+
+def test_an_edit_of_a_deleted_role_says_so(vault, admin):
+    vault.write(ROLE, BOUND)
+    page = admin.get(f"{ROLE}?view=edit")
+    vault.delete(ROLE)
+
+    assert "was deleted while you were editing" in text_of(submit(admin, page, {"token_ttl": "1m"}))
 
 
 def test_changes_of_different_fields_are_both_kept_also_after_an_error(vault, admin):

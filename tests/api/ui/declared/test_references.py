@@ -172,3 +172,10 @@ def test_a_picker_is_bounded_and_other_names_can_be_typed(vault, admin, monkeypa
     submit(admin, page, {"item-name": "all", "entity_ids": "a,b,c,d,e"})
 
     assert (len(offered(page)), sorted(vault.data("identity/oidc/assignment/all")["entity_ids"])) == (2, sorted(ids))
+
+
+@pytest.mark.parametrize("kind", ["entity", "group"])
+def test_a_limited_list_has_the_first_ids(vault, kind):
+    ids = [vault.write(f"identity/{kind}", {"name": f"n{number}"}).data["id"] for number in range(40)]
+
+    assert vault.keys(f"identity/{kind}/id", query={"limit": "5"}) == sorted(ids)[:5]

@@ -6,6 +6,7 @@ Each step is one write, and the mount's records tell which step is next. So anyb
 from collections.abc import Mapping
 from typing import Any, Final
 
+from msgspec import structs
 from starlette.responses import Response
 
 from conclave.api.ui.context import PageContext
@@ -55,7 +56,7 @@ async def guide(ctx: PageContext) -> Response:
     if ctx.is_post and (values := form.take(ctx)) is not None:
         if step == 3:
             return await _test_login(ctx, values)
-        path = "config" if step == 1 else f"role/{checked_name(values.pop('name'))}"
+        path = "config" if step == 1 else f"role/{checked_name(config.get('default_role') or values.pop('name'))}"
         if reply := await form.send(ctx, ctx.mount.path + path, values):
             return ctx.redirect(ctx.url(ctx.mount.path, view="guide"), "Saved.", reply.warnings)
     template = "guides/oidc.html" if _is_oidc(ctx) else "guides/kubernetes.html"
@@ -71,17 +72,34 @@ def _name_of(ctx: PageContext) -> str:
 
 
 def _config_form(ctx: PageContext) -> Form:
-    first = (*_OIDC_CONFIG, "default_role") if _is_oidc(ctx) else ()
+    if not _is_oidc(ctx):
+        return Form.of(ctx.mount, "config")
     # The role does not exist yet, so this field refers to nothing.
-    extra = [Field("default_role", description="The next step creates it.")] * _is_oidc(ctx)
-    return Form.of(ctx.mount, "config", extra=extra, first=first, proposed={"default_role": _DEFAULT_ROLE})
+    extra = [Field("default_role", description="The next step creates it.")]
+    form = Form.of(
+        ctx.mount,
+        "config",
+        extra=extra,
+        first=(*_OIDC_CONFIG, "default_role"),
+        proposed={"default_role": _DEFAULT_ROLE},
+    )
+    for control in form.common:
+        control.field = structs.replace(control.field, is_required=True)
+    return form
 
 
 def _role_form(ctx: PageContext, config: Mapping[str, Any], callbacks: list[str]) -> Form:
-    proposed = {"name": config.get("default_role") or _DEFAULT_ROLE, "token_ttl": "8h" if _is_oidc(ctx) else "1h"}
+    proposed = {"name": _DEFAULT_ROLE, "token_ttl": "8h" if _is_oidc(ctx) else "1h"}
     proposed |= {"user_claim": "sub", "allowed_redirect_uris": "\n".join(callbacks)}
     first = ("name", *(_OIDC_ROLE if _is_oidc(ctx) else _KUBERNETES_ROLE), "token_policies", "token_ttl")
-    return Form.of(ctx.mount, "role/new", extra=[_NAME], without=["role_type"], first=first, proposed=proposed)
+    return Form.of(
+        ctx.mount,
+        "role/new",
+        extra=[] if config.get("default_role") else [_NAME],
+        without=["role_type"],
+        first=first,
+        proposed=proposed,
+    )
 
 
 def _test_form(ctx: PageContext, config: Mapping[str, Any], roles: list[str]) -> Form:

@@ -18,6 +18,7 @@ def test_the_title_and_the_top_bar_name_the_cluster(vault, root):
 
     assert "<title>Secrets engines · team · test · Conclave</title>" in page
     assert ">test</small>" in page
+    assert "<title>New role · auth/token/ · test" in root.get("auth/token/roles/?view=new").text
 
 
 def test_the_start_page_lists_a_persons_own_recent_secrets_that_still_exist(vault, root):

@@ -1,5 +1,6 @@
 """Regenerates the pictures of the manual from a cluster of three nodes with sample data: `make screenshots`."""
 
+import re
 import tempfile
 from contextlib import contextmanager
 from pathlib import Path
@@ -7,6 +8,7 @@ from pathlib import Path
 from playwright.sync_api import expect
 
 from tests.e2e.ui.browser import DESKTOP, chromium
+from tests.support.approvals import guarded_rule
 from tests.support.ui import running_site
 
 PICTURES = Path(__file__).parents[3] / "docs" / "tutorials" / "pictures"
@@ -32,12 +34,13 @@ def main():
     PICTURES.mkdir(exist_ok=True)
     with sample_site() as site, chromium() as browser:
         page = browser.new_page(viewport=DESKTOP, color_scheme="light")
+        page.on("dialog", lambda question: question.accept())  # before leaving a changed form
         page.goto(f"{site.address}/ui/sys/login?with=userpass")
         page.get_by_label("Username").fill("operator")
         page.get_by_label("Password").fill(PASSWORD)
         page.get_by_label("Password").press("Enter")
         page.wait_for_url(f"{site.address}/ui/")
-        for arrange in (secret, search, policy, recovery, cluster):
+        for arrange in (secret, search, policy, team, approvals, recovery, cluster):
             arrange(page, site)
             page.screenshot(path=PICTURES / f"{arrange.__name__}.png", animations="disabled")
 
@@ -57,6 +60,26 @@ def policy(page, site):
     page.goto(f"{site.address}/ui/sys/policies/acl/shop?view=edit")
     page.locator("textarea").fill(FAULTY_POLICY + "\n" + POLICIES["shop"].partition("\n\n")[2])
     expect(page.get_by_text("Line 2").first).to_be_visible()
+
+
+def team(page, site):
+    for name in ("ada", "grace", "linus"):
+        log_in(site, name)
+    page.goto(f"{site.address}/ui/sys/guides/team")
+    page.get_by_label("Name", exact=True).fill("payments")
+    page.get_by_role("checkbox", name=re.compile(r"\bgrace\b")).check()
+
+
+def approvals(page, site):
+    site.write("identity/group/name/leads", member_entity_ids=[log_in(site, "operator", "admin")["entity_id"]])
+    site.write("sys/policies/acl/on-call", policy=guarded_rule("secret/data/shop/*"))
+    site.api("GET", "secret/data/shop/payments", token=log_in(site, "grace", "on-call")["client_token"])
+    page.goto(f"{site.address}/ui/sys/control-group/requests/")
+
+
+def log_in(site, name, *policies):
+    site.write(f"auth/userpass/users/{name}", password=PASSWORD, token_policies=policies)
+    return site.write(f"auth/userpass/login/{name}", password=PASSWORD)["auth"]
 
 
 def recovery(page, site):

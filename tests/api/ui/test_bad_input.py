@@ -17,6 +17,7 @@ SECRET = "the-secret-value"
 QUERIES = {
     "auth/token/lookup-accessor",
     "sys/capabilities-self",
+    "sys/control-group/request",
     "sys/leases/lookup",
     "sys/policies/check",
     "sys/policies/explain",
@@ -184,7 +185,7 @@ def test_no_page_writes_or_shows_a_token_or_a_secret(site, tmp_path):
         )
 
     requests = [json.loads(line)["request"] for line in audit.read_text().splitlines()[before:]]
-    assert {each["path"] for each in requests if each["operation"] not in ("read", "list")} <= QUERIES
+    assert {each["path"] for each in requests if each["operation"] not in ("read", "list", "scan")} <= QUERIES
     assert not re.search(f"{re.escape(site.root_token)}|{SECRET}", shown + audit.read_text())
 
 

@@ -9,7 +9,7 @@ from starlette.responses import Response
 
 from conclave import engines, methods
 from conclave.api.ui import navigation
-from conclave.api.ui.client import PAGE_NAMES, Permissions
+from conclave.api.ui.client import PAGE_NAMES, Permissions, Reply
 from conclave.api.ui.context import PageContext
 from conclave.api.ui.forms import Form, check_confirmed
 from conclave.api.ui.mounts import Mount, mount_at, mounts_of, summaries
@@ -57,6 +57,13 @@ class Table(NamedTuple):
     def path_of(self, mount: Mount) -> str:
         """Return the API path that enables and disables a mount."""
         return f"{self.path}/{mount.path.removeprefix(self.prefix).rstrip('/')}"
+
+    async def enable(self, ctx: PageContext, form: Form, path: str, body: Mapping[str, Any]) -> Reply | None:
+        """Enable a mount at a typed path; None if the form has errors."""
+        if not path or path.endswith("/tune"):  # that request would tune another mount
+            form.reject(InvalidRequest("a path cannot be empty, or end in /tune"), "path")
+            return None
+        return await form.send(ctx, f"{self.path}/{path}", body)
 
     def allows(self, permissions: Permissions, path: str, capability: str) -> bool:
         """Whether the token has a capability at a path of this table; auth methods also need sudo."""
@@ -109,7 +116,7 @@ async def enable(ctx: PageContext) -> Response:
         body = {"type": kind, "description": config.pop("description", ""), "config": config}
         if not kind:
             form.reject(InvalidRequest("choose a type"))
-        elif reply := await form.send(ctx, f"{table.path}/{path}", body):
+        elif reply := await table.enable(ctx, form, path, body):
             await ctx.load_mounts()
             address = _address(ctx, f"{table.prefix}{path}/") or await _list_address(ctx, table) or ctx.url("")
             return ctx.redirect(address, f"Enabled {table.prefix}{path}/.", reply.warnings)

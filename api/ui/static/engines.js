@@ -42,8 +42,9 @@
 }
 
 // Fetches the fields and proposals for another plugin, connection or type. Fields that the person has changed stay.
+on("input", "[data-deciding] .field", (field) => field.classList.add("typed"));
 on("change", "[data-deciding]", async (holder, { target }) => {
-  if (target.name !== holder.dataset.deciding) return target.closest(".field")?.classList.add("typed");
+  if (target.name !== holder.dataset.deciding) return;
   const { form, name, value } = target;
   const address = new URL(form.getAttribute("action"), location);
   address.searchParams.set(name, value);
@@ -54,7 +55,7 @@ on("change", "[data-deciding]", async (holder, { target }) => {
   const focused = document.activeElement;
   for (const control of [...form.elements]) {
     const field = control.closest(".field");
-    const isChanged = field?.matches(".typed") || control === target || (control.matches("input, textarea") && control.value !== control.defaultValue);
+    const isChanged = field?.matches(".typed") || holder.dataset.typed.split(" ").includes(control.name);
     if (isChanged && control.name.startsWith("field.")) fresh.elements[control.name]?.closest(".field").replaceWith(field);
   }
   form.replaceChildren(...fresh.children);

@@ -70,7 +70,10 @@ def test_a_connected_postgresql_gives_an_account(page):
         begin(page, "Connect a database")
         press(page, "Enable and continue")
         follow(page, "New connection")
-        page.get_by_label("Name", exact=True).fill("shop")  # It must survive both choices.
+        page.get_by_label("Name", exact=True).fill("shop")  # It must survive a rejection and both choices.
+        page.get_by_label("Connection URL", exact=True).clear()
+        press(page, "Create")
+        expect(page.get_by_role("alert")).to_be_visible()
         page.get_by_label("Plugin name").select_option("redis-database-plugin")
         expect(page.get_by_label("Port", exact=True)).to_have_value("6379")
         page.get_by_label("Plugin name").select_option("postgresql-database-plugin")

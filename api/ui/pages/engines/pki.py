@@ -9,12 +9,13 @@ from starlette.responses import Response
 
 from conclave.api.ui.client import Reply
 from conclave.api.ui.context import PageContext
+from conclave.api.ui.filters import duration
 from conclave.api.ui.forms import Form
 from conclave.api.ui.pages.engines.certificates import Summary, describe
 from conclave.api.ui.pages.engines.items import Collection, Item, Use, item_for, overview_of
 from conclave.api.ui.pages.engines.rights import Rights
 from conclave.api.ui.routing import action, page
-from conclave.formats.durations import format_short, parse_seconds
+from conclave.formats.durations import parse_seconds
 from conclave.formats.text import clean_value
 from conclave.sdk.errors import NotFound, PermissionDenied, RequestError
 from conclave.sdk.fields.descriptions import Field
@@ -256,7 +257,7 @@ async def _write_root(ctx: PageContext, form: Form, values: dict[str, Any], max_
         own = await ctx.api.try_read(ctx.mount.tuning_path.removesuffix("/tune"))  # only this shows an inherited limit
         before = (own["config"]["max_lease_ttl"] or "system") if own else max_seconds
         await ctx.api.write(ctx.mount.tuning_path, {"max_lease_ttl": seconds})
-        notice += f" The mount's max lease TTL is now {format_short(seconds)}."
+        notice += f" The mount's max lease TTL is now {duration(seconds)}."
     try:
         reply = await form.send(ctx, ctx.mount.path + _GENERATE_ROOT, values)
     finally:

@@ -37,7 +37,9 @@ async def new_connection(ctx: PageContext) -> Response:
     plugin = await _plugin(name)
     fields = _fields_for(plugin, declared, {})
     proposed = {**plugin.samples, "plugin_name": name, "allowed_roles": "*"}
-    return await lists.new_page(place, connections, fields, proposed, _VARYING, deciding="plugin_name")
+    return await lists.new_page(
+        place, connections, fields, proposed, _VARYING, samples=proposed, deciding="plugin_name"
+    )
 
 
 @page("config/{name}", view="edit", engine="database")
@@ -47,7 +49,9 @@ async def edit_connection(ctx: PageContext, name: str) -> Response:
     assert connections.item is not None, "the engine declares it"
     record = records.Record(place, connections.item, connections, name)
     saved = await record.load()
-    fields = _fields_for(await _plugin(saved["plugin_name"]), declared, saved["connection_details"])
+    fields = _fields_for(
+        await _plugin(_chosen(ctx, "plugin_name") or saved["plugin_name"]), declared, saved["connection_details"]
+    )
     return await records.edit_page(record, fields)
 
 
@@ -65,7 +69,7 @@ async def new_database_role(ctx: PageContext) -> Response:
             connection = await ctx.api.try_read(place.whole(f"config/{name}"))
     plugin = await _plugin((connection or {}).get("plugin_name", ""))
     proposed = {**plugin.samples, "db_name": name, "default_ttl": "1h", "rotation_period": "1d"}
-    return await lists.new_page(place, roles, declared, proposed, _VARYING, deciding="db_name")
+    return await lists.new_page(place, roles, declared, proposed, _VARYING, samples=proposed, deciding="db_name")
 
 
 @page("roles", view="new", engine="pki")
@@ -78,7 +82,7 @@ async def new_pki_role(ctx: PageContext) -> Response:
     mount = await ctx.api.read(f"sys/internal/ui/mounts/{ctx.mount.path}")
     longest = min(longest, mount["config"]["default_lease_ttl"], mount["config"]["max_lease_ttl"])
     ttl = next((each for each in CERTIFICATE_SECONDS if each <= longest), CERTIFICATE_SECONDS[-1])
-    proposed = {"ttl": ttl, "allow_subdomains": True, "allow_bare_domains": True}
+    proposed = {"ttl": ttl, "allowed_domains": "example.com", "allow_subdomains": True, "allow_bare_domains": True}
     return await lists.new_page(*_collection(ctx, "roles"), proposed)
 
 
@@ -92,7 +96,11 @@ async def new_ssh_role(ctx: PageContext) -> Response:
     }
     if proposed["key_type"] == "otp":
         first = ("key_type", "default_user", "allowed_users", "cidr_list", "exclude_cidr_list", "port")
-        declared = tuple(structs.replace(field, common_place=1) for field in declared if field.name in first)
+        declared = tuple(
+            structs.replace(field, common_place=1, is_required=field.name == "cidr_list")
+            for field in declared
+            if field.name in first
+        )
     else:
         proposed |= {
             "allowed_users": "deploy",
@@ -100,7 +108,7 @@ async def new_ssh_role(ctx: PageContext) -> Response:
             "default_extensions": {"permit-pty": ""},
             "ttl": "8h",
         }
-    return await lists.new_page(place, roles, declared, proposed, _VARYING, deciding="key_type")
+    return await lists.new_page(place, roles, declared, proposed, _VARYING, samples=proposed, deciding="key_type")
 
 
 def _collection(ctx: PageContext, path: str) -> tuple[Place, Collection, tuple[Field, ...]]:

@@ -57,7 +57,7 @@ async def enable(ctx: PageContext, kind: str) -> Response:
     if ctx.is_post and (values := form.take(ctx)) is not None:
         path = values["path"].strip("/").removeprefix(table.prefix)
         body = {"type": kind, "config": {"listing_visibility": "unauth"} if kind == "oidc" else {}}
-        if reply := await form.send(ctx, f"{table.path}/{path}", body):
+        if reply := await table.enable(ctx, form, path, body):
             mount = f"{table.prefix}{path}/"
             return ctx.redirect(ctx.url(mount, view=guide.view), f"Enabled {mount}.", reply.warnings)
     mounts = [mount for mount in ctx.mounts if mount.kind == table.prefix + kind]

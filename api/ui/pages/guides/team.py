@@ -15,6 +15,7 @@ from conclave.api.ui.forms import Form
 from conclave.api.ui.mounts import Mount, mount_at
 from conclave.api.ui.pages.engines.rights import Rights
 from conclave.api.ui.routing import action, page
+from conclave.core.policy.policies import RESERVED
 from conclave.sdk.errors import InvalidRequest, NotFound
 from conclave.sdk.fields import marks
 from conclave.sdk.fields.descriptions import Field
@@ -73,7 +74,13 @@ async def onboard(ctx: PageContext) -> Response:
         except InvalidRequest as error:
             form.reject(error)
         else:
-            return ctx.render("guides/team_created.html", team=team, group_id=group_id, warnings=form.warnings)
+            return ctx.render(
+                "guides/team_created.html",
+                team=team,
+                group_id=group_id,
+                provider_group=values.get("provider_group"),
+                warnings=form.warnings,
+            )
     return ctx.render("guides/team.html", status=form.status, form=form)
 
 
@@ -112,6 +119,10 @@ def _team(ctx: PageContext, values: dict[str, Any]) -> Team:
     name, may_write = values["name"].lower(), not values.get("read_only")
     if not _NAME.fullmatch(name):
         raise InvalidRequest("name must have up to 64 letters and digits, with - and _ between them")
+    if name in RESERVED:
+        raise InvalidRequest("name is in use by a policy; choose another")
+    if reserved := RESERVED.intersection(map(str.lower, values.get("further_policies", ()))):
+        raise InvalidRequest(f"further_policies cannot include {min(reserved)}")
     if values["engine"] == OWN_ENGINE:
         return Team(name, Mount(f"{name}/", "kv-v2", f"The secrets of the team {name}"), "", may_write)
     mount = mount_at(ctx.mounts, values["engine"])

@@ -30,7 +30,6 @@ from conclave.sdk import (
     one_of,
     operation,
     or_not_found,
-    refers_to,
 )
 from conclave.sdk.engine.reports import roles_in
 from conclave.sdk.fields.cidrs import check_cidrs
@@ -58,9 +57,7 @@ class Domains(Struct, frozen=True):
 
 @common("allowed_domains", "allow_subdomains", "allow_bare_domains", "ttl", "max_ttl", "key_type")
 class Role(Struct, dict=True):
-    issuer_ref: Annotated[fields.IssuerRef, group("Issuer and validity"), refers_to("issuers", also=(DEFAULT,))] = (
-        DEFAULT
-    )
+    issuer_ref: Annotated[fields.IssuerRef, group("Issuer and validity")] = DEFAULT
     ttl: Annotated[Seconds, Meta(description="The default lifetime; 0: the mount's.")] = 0
     max_ttl: Annotated[Seconds, Meta(description="The longest `ttl`; 0: the mount's.")] = 0
     not_before_duration: fields.Backdating = 30
@@ -118,13 +115,10 @@ class Role(Struct, dict=True):
     key_bits: fields.KeyBits = 0
     signature_bits: fields.SignatureBits = 0
     use_pss: fields.UsePss = False
-    key_usage: Annotated[
-        fields.KeyUsages, group("Usages"), one_of(*extensions.LEAF_USAGES, "ContentCommitment", "DataEncipherment")
-    ] = field(default_factory=lambda: list(extensions.LEAF_USAGES))
-    ext_key_usage: Annotated[
-        fields.Purposes,
-        one_of("ServerAuth", "ClientAuth", "CodeSigning", "EmailProtection", "TimeStamping", "OCSPSigning"),
-    ] = []
+    key_usage: Annotated[fields.KeyUsages, group("Usages")] = field(
+        default_factory=lambda: list(extensions.LEAF_USAGES)
+    )
+    ext_key_usage: fields.Purposes = []
     ext_key_usage_oids: fields.PurposeOids = []
     server_flag: Annotated[bool, Meta(description="Add the usage `ServerAuth`.")] = True
     client_flag: Annotated[bool, Meta(description="Add the usage `ClientAuth`.")] = True

@@ -1,15 +1,10 @@
 """The steps of pki, ssh and database work with what their forms propose."""
 
-import re
-
 import pytest
 
 from conclave.engines import DATABASES
 from conclave.engines.database.fields import WriteConnection
-from tests.engines.database.world import CERTIFICATE
-from tests.support.database_servers import MariaDbServer, RedisServer, running
 from tests.support.pages import Inputs, submit
-from tests.support.providers.services import MongoDbServer
 from tests.support.ui import text_of
 from tests.support.ui_engines import SSH_KEY
 
@@ -32,7 +27,7 @@ def test_a_root_gets_its_lifetime_and_issues_a_first_certificate(site, admin, fi
     mount = site.mount("pki")
 
     start = send(admin, f"{mount}/root/generate/internal", common_name="Root", **fields)
-    new_role(admin, mount, allowed_domains="example.com", key_type="ec")
+    new_role(admin, mount, key_type="ec")
 
     assert f"Root Default in {lifetime}" in text_of(start)
     assert "Save the private key" in text_of(send(admin, f"{mount}/issue/web", common_name="www.example.com"))
@@ -105,18 +100,6 @@ def test_database_forms_have_only_the_fields_and_samples_of_the_chosen_plugin(si
     assert set(DATABASES[plugin].connection_fields) <= set(WriteConnection.__struct_fields__)
 
 
-@pytest.mark.suite("contract")
-@pytest.mark.parametrize(
-    ("kind", "new_server"),
-    [("mysql", MariaDbServer), ("mongodb", MongoDbServer), ("redis", lambda: RedisServer(CERTIFICATE))],
-)
-def test_the_samples_create_an_account_in_the_real_database(site, admin, kind, new_server):
-    mount = site.mount("database")
-    new = admin.get(f"{mount}/config/?view=new&field.plugin_name={kind}-database-plugin")
-    with running(new_server()) as server:
-        url = re.sub(r"localhost:\d+", f"127.0.0.1:{server.port}", Inputs(new).values.get("field.connection_url", ""))
-        place = {"connection_url": url, "host": "127.0.0.1", "port": server.port}
-        submit(admin, new, {"item-name": "shop", "username": server.ADMIN[0], "password": server.ADMIN[1], **place})
-        new_role(admin, mount)
-
-        site.write("sys/leases/revoke", lease_id=site.api("GET", f"{mount}/creds/web")["lease_id"], sync=True)
+@pytest.mark.parametrize("path", ["/", "secret/tune"])
+def test_a_path_that_would_enable_nothing_is_rejected(admin, path):
+    assert submit(admin, admin.get("sys/guides/pki"), {"path": path}).status_code == 400

@@ -42,6 +42,7 @@ def test_the_policy_covers_only_the_place_of_the_team(vault, root, fields, path,
         ({"name": "ops"}, "in use by a group"),
         ({"name": "secret", "engine": OWN_ENGINE}, "in use by an engine"),
         ({"name": "+"}, "letters and digits"),
+        ({"further_policies": "Root"}, "cannot include root"),
         ({"members": "nobody"}, "nobody"),
     ],
 )

@@ -101,7 +101,7 @@
     form.querySelector(".chosen textarea").focus();
   });
 
-  on("click", ".in-row .editor-buttons > a", (cancel, event) => {
+  on("click", "tr .in-row .editor-buttons > a", (cancel, event) => {
     event.preventDefault();
     const line = cancel.closest("tr").previousElementSibling;
     cancel.closest("tr").remove();

@@ -1,1 +1,5 @@
-"""Guided setups. `index.py` lists them and enables a mount, `methods.py` sets up a login, and `team.py` onboards a team."""
+"""Guided setups, which build on the pages of other areas.
+
+`index.py` lists them and enables a mount. `methods.py` sets up a login, `team.py` onboards a team, and `proposals.py`
+fills the forms that the steps of database, pki and ssh lead to.
+"""

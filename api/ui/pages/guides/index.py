@@ -8,7 +8,7 @@ from starlette.responses import Response
 from conclave.api.ui.context import PageContext
 from conclave.api.ui.forms import Form
 from conclave.api.ui.mounts import mount_at
-from conclave.api.ui.pages.mounts import ENGINES, METHODS, Table
+from conclave.api.ui.pages.mounts.tables import ENGINES, METHODS, Table
 from conclave.api.ui.routing import action, page
 from conclave.sdk.errors import NotFound
 from conclave.sdk.fields.descriptions import Field

@@ -2,7 +2,7 @@
 
 import pytest
 
-from conclave.api.ui.pages import contents
+from conclave.api.ui.pages.mounts import contents
 from tests.core.search.searches import put, token_with
 from tests.support.fakes import data_of
 from tests.support.pages import Inputs, signed_in

@@ -13,7 +13,7 @@ from conclave.api.ui.client import PAGE_NAMES, Permissions, Reply
 from conclave.api.ui.context import PageContext
 from conclave.api.ui.forms import Form, check_confirmed
 from conclave.api.ui.mounts import Mount, mount_at, mounts_of, summaries
-from conclave.api.ui.pages.contents import contents_of
+from conclave.api.ui.pages.mounts.contents import contents_of
 from conclave.api.ui.routing import action, page
 from conclave.core.login.lockout import LockoutFields
 from conclave.core.routing.mounts import BUILT_IN_TYPES, FIXED_PATHS

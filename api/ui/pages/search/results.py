@@ -10,7 +10,7 @@ from starlette.responses import Response
 from conclave.api.ui import filters
 from conclave.api.ui.client import Permissions
 from conclave.api.ui.context import PageContext
-from conclave.api.ui.pages.named import policies_and_roles
+from conclave.api.ui.pages.search.named import policies_and_roles
 from conclave.api.ui.routing import page
 from conclave.core.search.entries import fold
 from conclave.formats.text import clean_value

@@ -13,7 +13,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple, TextIO
 
 from conclave.cli.flags import Flag, Kind, Values, parse_flags
-from conclave.client.errors import EXIT_LOCAL, NEEDS_APPROVAL, CommandError, Held, Rejected, ServerError, UsageError
+from conclave.client.errors import EXIT_LOCAL, CommandError, ServerError, UsageError
 
 if TYPE_CHECKING:
     from conclave.client.api import Client
@@ -214,8 +214,8 @@ def doing(what: str) -> Iterator[None]:
         raise
 
 
-def run(declared: Command, words: Sequence[str], environment: Mapping[str, str] = os.environ) -> int:
-    """Parse a command line and run the command; the caller prints errors."""
+def parse_call(declared: Command, words: Sequence[str], environment: Mapping[str, str] = os.environ) -> Call:
+    """Parse a command line into the input of its command; the caller prints errors."""
     parsed = parse_flags(declared.all_flags, words, environment, passes_arguments=declared.passes_arguments)
     call = Call(
         parsed.values,
@@ -232,16 +232,7 @@ def run(declared: Command, words: Sequence[str], environment: Mapping[str, str] 
         late = " ".join(parsed.overlooked)
         call.warn(f"Flags must precede the arguments. These are treated as arguments: [{late}]")
     check_count(declared.arguments, len(parsed.arguments))
-    try:
-        return declared.run(call)
-    except Held as held:
-        from conclave.cli.commands.approvals import show_held
-
-        return show_held(call, declared, held)
-    except Rejected as error:
-        if error.cause.endswith(NEEDS_APPROVAL) and not call.flags.boolean("wait-for-approval"):
-            error.args = (f"{error}\nAdd -wait-for-approval to ask for one.",)
-        raise
+    return call
 
 
 def check_count(bounds: tuple[int, int], count: int) -> None:

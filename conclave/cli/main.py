@@ -12,7 +12,17 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from conclave.cli.registry import ABSENT, REGISTRY, find, load
-from conclave.client.errors import EXIT_INTERRUPTED, EXIT_LOCAL, EXIT_OK, EXIT_UNKNOWN_COMMAND, CommandError, OutputOnly
+from conclave.client.errors import (
+    EXIT_INTERRUPTED,
+    EXIT_LOCAL,
+    EXIT_OK,
+    EXIT_UNKNOWN_COMMAND,
+    NEEDS_APPROVAL,
+    CommandError,
+    Held,
+    OutputOnly,
+    Rejected,
+)
 from conclave.formats.text import TextError
 
 if TYPE_CHECKING:
@@ -73,10 +83,8 @@ def _flags_in_front(words: Sequence[str]) -> list[str]:
 
 
 def _run(declared: "Command", words: list[str]) -> int:
-    from conclave.cli.command import run
-
     try:
-        return run(declared, words)
+        return _call(declared, words)
     except OutputOnly as shown:
         sys.stdout.write(f"{shown}\n")
         return shown.exit_code
@@ -92,6 +100,22 @@ def _run(declared: "Command", words: list[str]) -> int:
     except Exception as error:  # noqa: BLE001  # the edge of the program: a traceback could show a secret
         sys.stderr.write(f"{_fault(error)}\n")
     return declared.usage_exit_code
+
+
+def _call(declared: "Command", words: list[str]) -> int:
+    from conclave.cli.command import parse_call
+
+    call = parse_call(declared, words)
+    try:
+        return declared.run(call)
+    except Held as held:
+        from conclave.cli.output import show_held
+
+        return show_held(call, declared, held)
+    except Rejected as error:
+        if error.cause.endswith(NEEDS_APPROVAL) and not call.flags.boolean("wait-for-approval"):
+            error.args = (f"{error}\nAdd -wait-for-approval to ask for one.",)
+        raise
 
 
 def _fault(error: Exception) -> str:

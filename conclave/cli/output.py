@@ -8,10 +8,10 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from conclave.cli import table
-from conclave.cli.command import Call
-from conclave.client.errors import EXIT_OK, EXIT_SERVER, CommandError, ServerError, UsageError
-from conclave.client.responses import Secret
-from conclave.formats.documents import Fields, cell, pretty_json, quoted_list, scalar, yaml_document
+from conclave.cli.command import Call, Command
+from conclave.client.errors import EXIT_OK, EXIT_SERVER, CommandError, Held, ServerError, UsageError
+from conclave.client.responses import Secret, secret_of
+from conclave.formats.documents import Fields, cell, compact_json, pretty_json, quoted_list, scalar, yaml_document
 from conclave.formats.durations import format_short
 
 _TOKEN_FIELDS: Final = {
@@ -31,6 +31,11 @@ _WRAPPING_FIELDS: Final = {
     "wrapping_token_creation_path": "creation_path",
     "wrapped_accessor": "wrapped_accessor",
 }
+_SINGLE_REQUESTS: Final = (
+    *("read", "write", "patch", "delete", "list", "scan", "token create", "kv metadata"),
+    *("kv get", "kv put", "kv patch", "kv delete", "kv undelete", "kv destroy", "kv list", "kv scan"),
+)
+"""As in OpenBao, these commands succeed with a wrapping token, which scripts then unwrap."""
 
 
 def show_document(call: Call, value: Any) -> bool:
@@ -205,6 +210,16 @@ def show_written(call: Call, secret: Secret | None, done: str) -> int:
             call.out(done)
         return EXIT_OK
     return show_secret(call, secret)
+
+
+def show_held(call: Call, declared: Command, held: Held) -> int:
+    """Print the wrapping token of a request in place of a command's result."""
+    call.warn(f"{held}\nThen `conclave unwrap WRAPPING_TOKEN` runs it. With -wait-for-approval, a command waits.")
+    if call.flags.text("format").lower() in ("raw", "pretty", *declared.own_formats):
+        call.out(compact_json(held.response))
+    else:
+        show_secret(call, secret_of(held.response)._replace(warnings=None))
+    return EXIT_OK if declared.usage.startswith(_SINGLE_REQUESTS) else EXIT_SERVER
 
 
 def change(call: Call, method: str, path: str, body: Any = None) -> None:

@@ -1,33 +1,17 @@
-"""Requests that need approvals: list, read, approve, deny, withdraw; and the output of a command whose request is held."""
+"""Requests that need approvals: list, read, approve, deny, withdraw."""
 
 from typing import Any, Final
 
 from conclave.cli import table
-from conclave.cli.command import FORMAT, Call, Command, command, doing
+from conclave.cli.command import FORMAT, Call, command, doing
 from conclave.cli.flags import Flag
-from conclave.cli.output import show_document, show_rows, show_secret
+from conclave.cli.output import show_document, show_rows
 from conclave.client.approvals import ROUTES
-from conclave.client.errors import EXIT_OK, EXIT_SERVER, Held, Missing, ServerError
-from conclave.client.responses import secret_of
+from conclave.client.errors import EXIT_OK, Missing, ServerError
 from conclave.formats.documents import compact_json
 from conclave.formats.text import clean_value, printable
 
-_SINGLE_REQUESTS: Final = (
-    *("read", "write", "patch", "delete", "list", "scan", "token create", "kv metadata"),
-    *("kv get", "kv put", "kv patch", "kv delete", "kv undelete", "kv destroy", "kv list", "kv scan"),
-)
-"""As in OpenBao, these commands succeed with a wrapping token, which scripts then unwrap."""
 _COLUMNS: Final = ("Accessor", "Status", "Requester", "Entity", "Operation", "Path", "Expires")
-
-
-def show_held(call: Call, declared: Command, held: Held) -> int:
-    """Print the wrapping token of a request in place of a command's result."""
-    call.warn(f"{held}\nThen `conclave unwrap WRAPPING_TOKEN` runs it. With -wait-for-approval, a command waits.")
-    if call.flags.text("format").lower() in ("raw", "pretty", *declared.own_formats):
-        call.out(compact_json(held.response))
-    else:
-        show_secret(call, secret_of(held.response)._replace(warnings=None))
-    return EXIT_OK if declared.usage.startswith(_SINGLE_REQUESTS) else EXIT_SERVER
 
 
 @command("approval list [options]", FORMAT)

@@ -21,8 +21,8 @@ from conclave.cluster.external import records
 from conclave.cluster.external.log import StoredLog
 from conclave.cluster.external.records import DATA_KEYS, ROW_OVERHEAD_BYTES, Batch, Checkpoint, Head
 from conclave.cluster.external.stores.store import Store
-from conclave.core.state.view import AREA_LOGICAL, ROOT
-from conclave.storage.barrier.cipher import Barrier
+from conclave.core.state.view import AREA_LOGICAL
+from conclave.storage.barrier.cipher import ROOT, Barrier
 from conclave.storage.barrier.keyring import unwrap_keyring
 from conclave.storage.barrier.seal import KEYRING_KEY, ROOT_KEY_KEY, unwrap_root_key
 from conclave.storage.barrier.tree import Directory

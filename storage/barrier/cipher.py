@@ -35,6 +35,8 @@ HEADER_BYTES: Final = 1 + 4 + NONCE_BYTES
 RECORD_OVERHEAD_BYTES: Final = HEADER_BYTES + 16
 COPIED_BYTES_MAX: Final = 16 << 10
 """Up to this size, it is cheaper to copy a ciphertext than to use a view of its record."""
+ROOT: Final = bytes(16)
+"""The parent of all areas; nothing is stored in it directly."""
 CACHED_PATH_CHARACTERS_MAX: Final = 256
 """Longer paths are not cached, because clients choose them, and could evict much with few requests."""
 _PATH_BYTES: Final = 220  # the memory of a cached path or name, without its characters
@@ -56,6 +58,7 @@ class Barrier:
 
     Attributes:
         caches: of decrypted data, one for each function that derives it. They are dropped at a seal, also a namespace's.
+        area_ids: the id of each directory directly below `ROOT`, by its name without a slash.
     """
 
     def __init__(self, keyring: Keyring, encryption_count: int = 0) -> None:
@@ -70,7 +73,9 @@ class Barrier:
         # The caches must not refer to this object: the cycle would keep the keys in memory until a garbage collection.
         self._directory_ids = Memo(partial(_descend, keyring.name_key), _size_of_path)
         self._marker_keys = Memo(partial(_location, keyring.name_key), _size_of_path)
+        self.area_ids: Memo[str, bytes] = Memo(partial(_area_id, keyring.name_key), lambda *_: _PATH_BYTES)
         self._child_hash = blake2b(digest_size=ID_BYTES, key=keyring.name_key, person=_PERSON_CHILD)
+        self._row_hash = blake2b(digest_size=ID_BYTES, key=keyring.name_key, person=_PERSON_ROW)
         self._names: Cache[bytes, str] = Cache()
         self.caches: defaultdict[object, Cache[Any, Any]] = defaultdict(Cache)
         self.sorted_names = SortedNamesCache()
@@ -195,7 +200,9 @@ class Barrier:
 
     def row_key(self, table_id: bytes, time_ns: int, ident: bytes) -> bytes:
         """Return the storage key of a table's row: table id (16), time (8, big endian), keyed hash of `ident` (16)."""
-        return table_id + time_ns.to_bytes(8, "big") + _hash(self._name_key, table_id, ident, _PERSON_ROW)
+        hashed = self._row_hash.copy()
+        hashed.update(table_id + ident)
+        return table_id + time_ns.to_bytes(8, "big") + hashed.digest()
 
 
 def in_bucket(key: bytes, bucket_key: bytes) -> bytes:
@@ -232,6 +239,10 @@ def _descend(name_key: bytes, place: tuple[bytes, str]) -> bytes:
     for name in path.encode().split(b"/")[:-1]:
         directory_id = _hash(name_key, directory_id, name + b"/", _PERSON_DIRECTORY)
     return directory_id
+
+
+def _area_id(name_key: bytes, name: str) -> bytes:
+    return _descend(name_key, (ROOT, name + "/"))
 
 
 def _location(name_key: bytes, place: tuple[bytes, str]) -> bytes:

@@ -41,8 +41,7 @@ _LENGTH_BYTES: Final = 2
 _DERIVED_BYTES: Final = 400
 DECODED_FACTOR: Final = 5
 """A cached record takes about that many bytes, and this many for each of its own."""
-_MISSING: Final = "missing"
-"""Missing records have a cache of their own, so that invalid tokens evict each other rather than valid ones."""
+_MISSING: Final = "missing"  # the cache of missing records, which all functions share
 
 _Names: TypeAlias = list[str]
 T = TypeVar("T")

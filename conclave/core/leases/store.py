@@ -108,8 +108,11 @@ class Leases:
         Raises:
             TooManyRequests: its quota is full.
         """
-        self.quotas.check_capacity(lease.path, lease.role)
-        self._schedule(lease)
+        if self.quotas.is_empty:
+            self._store(lease)
+        else:
+            self.quotas.check_capacity(lease.path, lease.role)
+            self._schedule(lease)
 
     def add_imported(self, lease: LeaseRecord) -> None:
         """Store a lease from an import; it already exists, so no quota rejects it."""

@@ -55,9 +55,15 @@ class Writes:
         if not is_paced or pacer.admit(is_costly=plan.is_costly):
             self.start(plan, request, done)
         else:
-            pacer.defer(partial(self._runner.run, partial(self._resume, plan), request, done), is_costly=plan.is_costly)
+            pacer.defer(partial(self._resume, plan, request, done), is_costly=plan.is_costly)
 
     def _resume(self, plan: Plan, request: Request, done: Done) -> None:
+        if self._node.is_active:
+            self.start(plan, request, done)  # The execution is a step of the runner itself.
+        else:
+            self._runner.run(partial(self._start_if_unsealed, plan), request, done)
+
+    def _start_if_unsealed(self, plan: Plan, request: Request, done: Done) -> None:
         if self._node.keys is None:
             raise Sealed(VAULT_IS_SEALED)
         self.start(plan, request, done)
@@ -71,8 +77,7 @@ class Writes:
         elif (prepared := self._prepare(plan, request)) is None:
             self._hand_over(plan, request, done)
         elif isinstance(prepared, NeedsPrefetch):
-            resume = partial(self._runner.run, partial(self._resume, plan), request, done)
-            self._prefetcher.start(prepared, request, resume)
+            self._prefetcher.start(prepared, request, partial(self._resume, plan, request, done))
         else:
             self.submissions.submit(prepared.write, partial(self._submitted, prepared, request, done))
 

@@ -68,6 +68,11 @@ class LeaseQuotas:
         self._storage = storage
         self._rules = storage.recall(RULES, _Rules) or _NO_RULES
 
+    @property
+    def is_empty(self) -> bool:
+        """Whether there are no quotas, in any namespace."""
+        return not self._rules.quotas
+
     # -- counts --
 
     def of(self, path: str, role: str) -> LeaseQuota | None:

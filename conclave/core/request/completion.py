@@ -98,4 +98,4 @@ def with_mount_type(response: Response, plan: Plan) -> Response:
 
 def has_content(response: Response) -> bool:
     """Tell whether a response has data, a token or a lease."""
-    return any(part is not None for part in (response.data, response.auth, response.login, response.lease))
+    return not (response.data is None and response.auth is None and response.login is None and response.lease is None)

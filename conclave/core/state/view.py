@@ -24,13 +24,10 @@ from conclave.core.state.token_buckets import BUCKETED_LEASE, BUCKETED_NAME
 from conclave.sdk.engine import Engine
 from conclave.sdk.engine.times import Times
 from conclave.sdk.records import Records
-from conclave.storage.barrier.cipher import Barrier
+from conclave.storage.barrier.cipher import ROOT, Barrier
 from conclave.storage.barrier.tables import OrderedTable
 from conclave.storage.barrier.tree import Directory
 from conclave.storage.state.transaction import Transaction
-
-ROOT: Final = bytes(16)
-"""The parent of all areas; nothing is stored in it directly."""
 
 AREA_CLUSTER: Final = "cluster"
 AREA_MOUNTS: Final = "mounts"
@@ -63,7 +60,7 @@ NAMESPACE_AREAS: Final = _SEALABLE_AREAS | {AREA_DISABLED_MOUNTS, AREA_PENDING_D
 
 def area_id(barrier: Barrier, name: str) -> bytes:
     """Return the 16-byte directory id of an area with the core's own records."""
-    return barrier.descend(ROOT, name + "/")
+    return barrier.area_ids[name]
 
 
 class Limits:
@@ -159,7 +156,7 @@ class StateView(Times):
         records = self.directories.get(name)
         if records is None:
             records = self.directories[name] = Records(
-                Directory(self.transaction, self.barrier, area_id(self.barrier, name), _BUCKETINGS.get(name))
+                Directory(self.transaction, self.barrier, self.barrier.area_ids[name], _BUCKETINGS.get(name))
             )
         return records
 
@@ -179,7 +176,7 @@ class StateView(Times):
     @property
     def expiry(self) -> OrderedTable:
         """The table of the leases of all namespaces, ordered by expiry."""
-        return OrderedTable(self.transaction, self.barrier, area_id(self.barrier, TABLE_EXPIRY))
+        return OrderedTable(self.transaction, self.barrier, self.barrier.area_ids[TABLE_EXPIRY])
 
     @property
     def cipher(self) -> NamespaceCipher | None:

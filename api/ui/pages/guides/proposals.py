@@ -17,7 +17,6 @@ from conclave.api.ui.pages.engines.rights import Rights
 from conclave.api.ui.pages.engines.ssh import public_key_of
 from conclave.api.ui.routing import action, page
 from conclave.engines import DATABASES
-from conclave.engines.database.fields import OWN_FIELDS
 from conclave.sdk.databases import Plugin
 from conclave.sdk.errors import InvalidRequest, PermissionDenied
 from conclave.sdk.fields.descriptions import Field
@@ -134,6 +133,8 @@ async def _plugin(name: str) -> type[Plugin]:
 
 def _fields_for(plugin: type[Plugin], declared: Iterable[Field], saved: Mapping[str, Any]) -> list[Field]:
     """Return the fields of a connection that its plugin reads, or that have a value."""
+    from conclave.engines.database.fields import OWN_FIELDS  # noqa: PLC0415  (only with such a mount)
+
     used = {*OWN_FIELDS, "username", *plugin.tls_fields, *(plugin.connection_fields or ()), *saved}
     return [
         structs.replace(field, choices=tuple(DATABASES), is_required=True) if field.name == "plugin_name" else field

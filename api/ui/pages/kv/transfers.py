@@ -23,7 +23,6 @@ from conclave.api.ui.pages.kv.remote import with_remote
 from conclave.api.ui.pages.kv.store import Store, is_folder, secret_action, secret_page
 from conclave.api.ui.pages.kv.values import DAMAGED
 from conclave.migration.kv import trees
-from conclave.migration.kv.copying import Transfer
 from conclave.migration.kv.reading import read_state
 from conclave.migration.outcome import Outcome, Report
 from conclave.migration.remote import Refused, Remote, concurrently
@@ -179,6 +178,8 @@ def _with_version(remote: Remote, source: Place, path: str) -> str:
 
 
 def _transfer(job: Job, source: Place, target: Place, remote: Remote, paths: list[str]) -> list[Outcome]:
+    from conclave.migration.kv.copying import Transfer  # noqa: PLC0415  (it loads the kv engine)
+
     transfer = partial(
         Transfer,
         remote,

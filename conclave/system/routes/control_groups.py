@@ -23,8 +23,9 @@ from conclave.formats.text import clean_value
 from conclave.formats.timestamps import rfc3339
 from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine import Engine, Later, Response, operation
-from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied, RequestError, permission_denied
+from conclave.sdk.errors import InvalidRequest, PermissionDenied, RequestError, permission_denied
 from conclave.sdk.fields.bodies import canonical_object
+from conclave.sdk.listing import Page, list_details
 
 REASON_CHARACTERS_MAX: Final = 1024
 LISTED_AT_ONCE: Final = 32
@@ -44,10 +45,10 @@ class ControlGroupOperations(Engine):
 
     type = "system-control-groups"
 
-    @operation("control-group/requests", list=True, is_granted=True)
-    def list_held_requests(self, ctx: RequestContext) -> Later:
+    @operation("control-group/requests", list=Page, is_granted=True)
+    def list_held_requests(self, ctx: RequestContext, body: Page) -> Later:
         """List the client's own requests and those that it may approve, the oldest first."""
-        return _list(ctx)
+        return _list(ctx, body)
 
     @operation("control-group/request", update=WhichRequest, writes=False, is_granted=True)
     def read_held_request(self, ctx: RequestContext, body: WhichRequest) -> Response:
@@ -70,7 +71,7 @@ class ControlGroupOperations(Engine):
         decision = Decision(review.token.entity_id, review.token.display_name)
         held = _changed(review.held, authorizations=(*review.held.approval.authorizations, decision))
         is_approved = Approvers(held).is_approved
-        held.emit("authorize", approver=decision.display_name, approved=str(is_approved).lower())
+        held.emit("control-group/authorize", approver=decision.display_name, approved=str(is_approved).lower())
         return Response({"approved": is_approved})
 
     @operation("control-group/deny", update=Denial, is_granted=True)
@@ -84,7 +85,7 @@ class ControlGroupOperations(Engine):
         if len(body.reason) > REASON_CHARACTERS_MAX:
             raise InvalidRequest(f"a reason has at most {REASON_CHARACTERS_MAX} characters")
         decision = Decision(review.token.entity_id, review.token.display_name, body.reason)
-        _changed(review.held, denial=decision).emit("deny", approver=decision.display_name)
+        _changed(review.held, denial=decision).emit("control-group/deny", approver=decision.display_name)
         return Response()
 
     @operation("control-group/withdraw", update=WhichRequest, is_granted=True)
@@ -94,11 +95,11 @@ class ControlGroupOperations(Engine):
         if not (review.is_own or review.has("sudo", "requests/")):
             raise PermissionDenied("permission denied: only the requester can withdraw a request")
         review.held.remove()
-        review.held.emit("withdraw")
+        review.held.emit("control-group/withdraw")
         return Response()
 
 
-async def _list(ctx: RequestContext) -> Response:
+async def _list(ctx: RequestContext, page: Page) -> Response:
     found = []
     async for accessor in cooperatively(accessors(ctx.view), LISTED_AT_ONCE):
         try:
@@ -107,10 +108,8 @@ async def _list(ctx: RequestContext) -> Response:
             continue
         if review.is_own or review.may_decide:
             found.append((review.held.token.created_ns, accessor, review.summary()))
-    if not found:
-        raise NotFound
     summaries = {accessor: summary for _, accessor, summary in sorted(found)}
-    return Response({"keys": list(summaries), "key_info": summaries})
+    return list_details(summaries, page)
 
 
 def _changed(held: HeldRequest, **changes: object) -> HeldRequest:

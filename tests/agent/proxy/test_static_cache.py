@@ -104,6 +104,14 @@ def test_a_request_that_is_held_for_approval_is_not_cached(world):
     assert [world.send(), world.send()] == [200, 200]
 
 
+def test_a_new_guard_evicts_as_soon_as_a_denial(world):
+    world.send()
+    world.now, world.content = 11, {"wrap_info": {"token": "t"}}
+    assert world.send() == 200
+    world.status = 503
+    assert world.send() == 503
+
+
 def test_a_denial_after_the_refresh_interval_evicts(world):
     world.send()
     world.now, world.status = 11, 403

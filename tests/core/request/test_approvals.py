@@ -19,6 +19,7 @@ from conclave.sdk.messages import SnapshotAccess
 from conclave.testing.client import Client
 from conclave.testing.server import Server
 from conclave.testing.vault import request_for
+from tests.support.approvals import guarded_rule
 
 SECRET, UNWRAP, INBOX = "secret/data/a", "sys/wrapping/unwrap", "sys/control-group/requests"
 CALLS: list[str] = []
@@ -214,6 +215,23 @@ def test_everything_is_checked_again_at_the_release(team: Team, change: Any) -> 
         team.unwrap(info)
 
 
+@pytest.mark.parametrize("granted", [["create"], ["create", "update"]])
+def test_an_approved_create_overwrites_only_with_the_right_and_the_approvals_of_an_update(
+    team: Team, granted: list[str]
+) -> None:
+    rules = (
+        guarded_rule("secret/*", [each], approvals=count, granted=granted)
+        for each, count in (("create", 1), ("update", 2))
+    )
+    team.policy("guard", "".join(rules))
+    info = team.approved(team.alice.write("secret/data/new", {"data": {}}))
+
+    team.server.write("secret/data/new", {"data": {}})
+
+    with pytest.raises(PermissionDenied):
+        team.unwrap(info)
+
+
 def merge(team: Team, source: str, target: str) -> None:
     kept = team.server.read(f"identity/entity/id/{team.ids[target]}").data["aliases"][0]["id"]
     fields = {"from_entity_ids": [team.ids[source]], "to_entity_id": team.ids[target]}
@@ -273,9 +291,12 @@ def test_nobody_approves_the_request_of_a_token_that_they_created(team: Team, ro
     assert team.unwrap(team.approved(response)).data
 
 
-def test_a_token_that_the_requester_created_for_another_entity_cannot_approve(team: Team) -> None:
+@pytest.mark.parametrize("route", ["", "create-orphan"])
+def test_a_token_that_the_requester_created_for_another_entity_cannot_approve(team: Team, route: str) -> None:
+    requester = child(team.carol, route) if route else team.carol
+
     with pytest.raises(PermissionDenied, match="token owner"):
-        ask(child(team.carol, "create/people", entity_alias="bob"), "authorize", held(team.carol.read(SECRET)))
+        ask(child(team.carol, "create/people", entity_alias="bob"), "authorize", held(requester.read(SECRET)))
 
 
 def test_self_auth_allowed_gets_a_warning_and_allows_nothing(team: Team) -> None:
@@ -330,6 +351,7 @@ def test_the_inbox_has_the_open_requests_oldest_first(team: Team) -> None:
 
     assert team.bob.list(INBOX) == team.server.list(INBOX) == [first.accessor, second.accessor]
     assert team.carol.list(INBOX) == [second.accessor]
+    assert team.bob.read(INBOX, {"list": True, "limit": 1}).data["keys"] == [min(first.accessor, second.accessor)]
 
 
 def test_a_guard_on_all_of_sys_leaves_the_routes_of_approvals_usable(team: Team) -> None:

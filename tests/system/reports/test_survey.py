@@ -169,7 +169,7 @@ def test_a_report_has_exactly_what_its_token_could_find_by_listing_and_reading(v
         while pages[-1]["next"]:
             pages.append(page(vault, token, path=start, limit=random.randint(1, 4), after=pages[-1]["next"]).data)
 
-        explorer = Explorer(vault, token, rules, start)
+        explorer = Explorer(vault, token, rules, start, "")
         explorer.explore("one/", 1)
         explorer.explore("secret/", 2)
         seen = {

@@ -46,9 +46,12 @@ class Approvers:
         return bool(self._current([token.entity_id]) & self._requester_ids)
 
     def is_excluded(self, token: TokenRecord) -> bool:
-        """Tell whether a token and the requester's have the same entity, or the entity of one has created the other."""
+        """Tell whether a token and the requester's have the same entity, or the entity of one has created the other.
+
+        A requester without an entity, such as an orphan token, stands for its creators.
+        """
         own, creators = self._current([token.entity_id]), self._current(token.creator_ids)
-        return bool(own & self._excluded_ids or creators & self._requester_ids)
+        return bool(own & self._excluded_ids or creators & (self._requester_ids or self._excluded_ids))
 
     def has_approved(self, token: TokenRecord) -> bool:
         return bool(self._current([token.entity_id]) & self._approver_ids)

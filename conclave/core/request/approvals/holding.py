@@ -62,7 +62,7 @@ def hold(view: StateView, request: Request, token: TokenRecord, operation: Opera
     held.put("approval", approval)
     held.put("body", request.body)
     held.put("request", keyring.wrap(_key(info.token), _PURPOSE, msgpack.encode(structs.replace(request, body=b""))))
-    held.emit("request")
+    held.emit("control-group/request")
     return Response(wrap_info=info, warnings=[_HELD])
 
 
@@ -144,4 +144,4 @@ def use_approval(view: StateView, accessor: str, current: ControlGroup | None) -
     if current is not None and not Approvers(held).satisfy(current.factors):
         raise PermissionDenied("permission denied: the request needs other approvals now; send it again")
     held.remove()
-    held.emit("release")
+    held.emit("control-group/release")

@@ -89,12 +89,12 @@ class HeldRequest(Struct, frozen=True):
         revoke_token(self.view, self.token)
         self.home.area(AREA_TOKENS).delete(_INDEX + self.token.accessor)
 
-    def emit(self, action: str, **metadata: str) -> None:
+    def emit(self, event_type: str, **metadata: str) -> None:
         """Record an event. It has no part of the body or the query."""
         approval, path = self.approval, self.token.path
         emit(
             self.view,
-            f"control-group/{action}",
+            event_type,
             f"{ROUTES}request/{path}",
             accessor=self.token.accessor,
             request_path=path,

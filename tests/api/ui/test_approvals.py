@@ -5,6 +5,8 @@ from html import unescape
 
 import pytest
 
+from conclave.api.ui.client import ApiCall
+from conclave.api.ui.filters import pretty_json
 from conclave.api.ui.held_requests import BROWSER_REQUESTS_MAX, INBOX
 from tests.support.approvals import ALL, Office, guarded_rule
 from tests.support.ui import links_of, text_of
@@ -54,6 +56,19 @@ def test_a_guarded_action_is_filed_once_and_its_data_is_shown_only_on_request(of
     (accessor,) = office.inbox()
     assert "YWJjZGVm" not in bob.get(INBOX + accessor).text
     assert "YWJjZGVm" in bob.submit(INBOX + accessor, "reveal").text
+
+
+def test_a_sign_out_asks_before_it_revokes_approved_credentials(site, office, person):
+    office.guard("auth/token/create")
+    mount, ann = site.auth("userpass"), person()
+    site.write(f"auth/{mount}/users/ann", password="secret", token_policies=[office.name])
+    ann.submit("sys/login", "userpass", mount=mount, username="ann", password="secret")
+    call = ApiCall("", "POST", "auth/token/create", {}, b"{}", 0)
+    address = ann.submit(INBOX, "file", call=pretty_json(call)).url
+    office.decide(*office.inbox())
+
+    assert "when you sign out" in text_of(ann.submit(address, "release"))
+    assert "Credentials from auth/token/create" in text_of(ann.submit("sys/login", "logout"))
 
 
 def test_a_denied_request_shows_the_reason_and_can_be_sent_again(office, person):

@@ -41,7 +41,7 @@ def test_a_secret_is_requested_approved_and_revealed(office, people):
     alice, bob = people
     office.guard(controlled=["read"])
     alice.get_by_role("link", name=office.name).first.click()
-    alice.get_by_role("link", name="db").click()
+    alice.get_by_role("main").get_by_role("link", name="db").click()
     expect(alice.get_by_text(f"approval to read {office.secret}")).to_be_visible()
     assert not faults_of(alice)
     alice.get_by_role("button", name="Request approval").click()

@@ -48,7 +48,7 @@ def set_hidden(page, *, is_hidden):
 
 
 def test_a_downloaded_snapshot_passes_inspection(site, page, tmp_path):
-    page.get_by_role("link", name="Cluster").click()
+    page.get_by_role("link", name="Cluster", exact=True).click()
 
     file = downloaded(page, "Download a snapshot")
 
@@ -150,7 +150,7 @@ def test_the_picture_follows_a_step_down_a_seal_and_the_loss_of_members(tmp_path
         here, sealed, lost = cluster.nodes
         site.write("sys/storage/raft/autopilot/configuration", last_contact_threshold="3s")
         sign_in(page, here.address, site.root_token)
-        page.get_by_role("link", name="Cluster").click()
+        page.get_by_role("link", name="Cluster", exact=True).click()
 
         confirm(page, "Step down")
         expect(row(page, here)).to_contain_text("Standby")

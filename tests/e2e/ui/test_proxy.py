@@ -19,7 +19,7 @@ DIRECTIVES = {
     "nothing": "",
     "host": "proxy_set_header Host $http_host;",
     "host without port": "proxy_set_header Host $host;",
-    "guide": re.search(r"proxy_pass \S+;([^}]+)", GUIDE)[1],
+    "guide": re.findall(r"proxy_pass \S+;([^}]+)", GUIDE)[0],
 }
 LARGE = "x" * 1_100_000
 

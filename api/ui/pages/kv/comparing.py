@@ -37,7 +37,8 @@ PAGE_SECRETS: Final = 500
 async def compare_paths(ctx: PageContext, name: str) -> Response:
     """Compare with the path in the query's `with`."""
     left, typed = Place(Store(ctx), name), ctx.query.get("with", "")
-    values = {"left": left, "typed": typed, "crumbs": await left.store.crumbs_below(name), "error": ""}
+    crumbs = await left.store.crumbs_below(name)
+    values: dict[str, Any] = {"left": left, "typed": typed, "crumbs": crumbs, "error": ""}
     if not typed:
         return ctx.render("kv/compare.html", **values)
     try:

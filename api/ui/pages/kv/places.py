@@ -91,10 +91,14 @@ def name_problem(name: str) -> str:
 
 
 def _cleaned(typed: str) -> str:
-    path = clean_value(typed)
+    path = _printable(clean_value(typed))
+    return path.removesuffix("*") if path.endswith("/*") else path
+
+
+def _printable(path: str) -> str:
     if not path.isprintable():
         raise InvalidRequest("this path has an invisible character")
-    return path.removesuffix("*") if path.endswith("/*") else path
+    return path
 
 
 def _in_mount(ctx: PageContext, path: str) -> Place | None:
@@ -102,7 +106,7 @@ def _in_mount(ctx: PageContext, path: str) -> Place | None:
     if address := _ADDRESS.fullmatch(path):
         if parse_qs(address[2] or "").get("namespace", [ctx.namespace])[0].strip("/") != ctx.namespace:
             raise InvalidRequest("this address is in another namespace")
-        readings.append(unquote(address[1]))
+        readings.append(_printable(unquote(address[1])))
     for each in (*readings, readings[-1].removeprefix(f"{ctx.namespace}/")):
         if (mount := mount_at(ctx.mounts, each)) and mount.kind in KINDS:
             return Place(Store(ctx, mount), each[len(mount.path) :])

@@ -72,4 +72,4 @@ def _names_one(ctx: PageContext, rule: str) -> bool:
         return False
     outline = outline_of(mount.engine)
     found = outline.endpoint_at(rule.removeprefix(mount.path))
-    return rule.startswith(_POLICIES) or (found is not None and outline.owner_of(found[0]) in _roles(mount))
+    return rule.startswith(_POLICIES) or (found is not None and outline.owner_of(found[0]) in list(_roles(mount)))

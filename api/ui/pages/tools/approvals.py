@@ -78,7 +78,9 @@ async def release(ctx: PageContext, accessor: str) -> Response:
 
 def _result_page(ctx: PageContext, reply: Reply, path: str) -> Response:
     if reply.data or reply.auth or reply.wrap_info or reply.raw:
-        return contents_page(ctx, reply, path, "The request has run", [("Approvals", ctx.url(INBOX))])
+        ends_with_token = reply.lease_id or (reply.auth and not reply.auth.get("orphan"))
+        dependent = f"Credentials from {path}" if ends_with_token else ""
+        return contents_page(ctx, reply, path, "The request has run", [("Approvals", ctx.url(INBOX))], dependent)
     return ctx.redirect(ctx.url(INBOX), "The request has run.", reply.warnings)
 
 

@@ -58,7 +58,7 @@ async def _unwrapped(ctx: PageContext, token: str) -> Reply:
 
 
 def contents_page(
-    ctx: PageContext, reply: Reply, creation_path: str, title: str, trail: list[tuple[str, str]]
+    ctx: PageContext, reply: Reply, creation_path: str, title: str, trail: list[tuple[str, str]], dependent: str = ""
 ) -> Response:
     """Show the contents. This makes no further call, because a failure would lose them."""
     contents = _contents(reply, creation_path)
@@ -71,6 +71,7 @@ def contents_page(
         reply=reply,
         title=title,
         trail=trail,
+        dependent=dependent,
     )
 
 

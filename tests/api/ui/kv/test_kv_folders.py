@@ -148,6 +148,7 @@ def test_a_typed_path_leads_to_its_page(admin, shop, asked, shown):
         ("data/shop/?view=edit", 404),
         ("data/?view=go&query=a//b", 400),
         ("data/?view=go&query=a%EE%80%80", 400),
+        ("data/?view=go&query=/v1/secret/%2500", 400),
     ],
 )
 def test_a_wrong_address_is_rejected(admin, shop, path, status):

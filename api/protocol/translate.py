@@ -123,6 +123,7 @@ class RequestHeaders(Struct, frozen=True):
     rejection: RequestError | None = None  # for an invalid header; raised once the path is known
     implied_query: dict[str, str] | None = None  # headers that stand for fields of the query
     is_approval_unwanted: bool = False
+    is_from_go: bool = False  # Vault Proxy does not name itself when it checks the capabilities of a token.
 
 
 def request_of(
@@ -172,7 +173,7 @@ def request_of(
         remote_port=remote[1],
         is_forwarding_rejected=request_headers.is_forwarding_rejected,
         is_for_leader=request_headers.is_for_leader,
-        is_from_proxy=request_headers.is_from_proxy,
+        is_from_proxy=request_headers.is_from_proxy or (request_headers.is_from_go and path == "sys/capabilities-self"),
         is_approval_unwanted=request_headers.is_approval_unwanted,
         stream=stream,
         namespace=namespace_routing.selected(_text(request_headers.namespace), path)
@@ -389,6 +390,7 @@ def request_headers_of(headers: Mapping[bytes, bytes]) -> RequestHeaders:
         rejection=rejection,
         implied_query=implied_query,
         is_approval_unwanted=headers.get(b"x-conclave-no-approval") == b"true",
+        is_from_go=headers.get(b"user-agent", b"").startswith(b"Go-http-client/"),
     )
 
 

@@ -36,7 +36,7 @@ from conclave.formats.duration_fields import Seconds
 from conclave.formats.durations import NANOSECONDS
 from conclave.formats.timestamps import rfc3339
 from conclave.sdk.cooperative import cooperatively
-from conclave.sdk.engine import Engine, Feature, Later, Response, operation
+from conclave.sdk.engine import Engine, Feature, Later, Operation, Response, operation
 from conclave.sdk.errors import InvalidRequest, NotFound
 from conclave.sdk.fields.marks import MULTILINE
 from conclave.sdk.listing import Page, list_details, list_keys
@@ -240,7 +240,7 @@ class CapabilityOperations(Engine):
     def own_capabilities(self, ctx: RequestContext, body: Paths) -> Response | Later:
         """Show the capabilities of the client's own token at some paths."""
         assert ctx.acl is not None, "this operation is authenticated"
-        return _capabilities(ctx.acl, body.paths or body.path)
+        return _capabilities(ctx.acl, body.paths or body.path, is_for_cache=ctx.request.is_from_proxy and not body.path)
 
     @operation("capabilities", update=TokenPaths, writes=False)
     def token_capabilities(self, ctx: RequestContext, body: TokenPaths) -> Response | Later:
@@ -406,13 +406,20 @@ def _acl_of_valid(ctx: RequestContext, record: TokenRecord | None) -> Acl:
     return acl_of(ctx.view, record)
 
 
-def _capabilities(acl: Acl, paths: list[str]) -> Response | Later:
+def _capabilities(acl: Acl, paths: list[str], *, is_for_cache: bool = False) -> Response | Later:
     if not paths:
         raise InvalidRequest("paths must be supplied")
     if len(paths) > PATHS_MAX:
         raise InvalidRequest(f"at most {PATHS_MAX} paths can be checked at once, not {len(paths)}")
-    found = ((path, acl.capabilities(path.removeprefix("/"))) for path in paths)
+    shown: Callable[[Acl, str], list[str]] = _without_guarded_read if is_for_cache else Acl.capabilities
+    found = ((path, shown(acl, path.removeprefix("/"))) for path in paths)
     return _capable(dict(found), paths) if len(paths) <= PATHS_AT_ONCE else _capable_later(found, paths)
+
+
+def _without_guarded_read(acl: Acl, path: str) -> list[str]:
+    """Return the capabilities for Vault Proxy, which serves a cached secret for as long as they include `read`."""
+    is_guarded = acl.control_group(path, Operation.READ) is not None
+    return [each for each in acl.capabilities(path) if not (is_guarded and each == "read")] or ["deny"]
 
 
 async def _capable_later(found: Iterable[tuple[str, list[str]]], paths: list[str]) -> Response:

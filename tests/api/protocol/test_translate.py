@@ -235,3 +235,9 @@ def test_the_authorization_endpoint_of_a_provider_leads_to_its_sign_in_page() ->
         path_of(b"/ui/vault/identity/oidc/provider/corp/authorize", b"state=a%20b")
 
     assert raised.value.location == "/v1/identity/oidc/provider/corp/sign-in?state=a%20b"
+
+
+def test_only_the_capability_check_of_an_unnamed_go_client_counts_as_vaults_proxy() -> None:
+    assert parse(b"PUT", b"/v1/sys/capabilities-self", user_agent=b"Go-http-client/1.1").is_from_proxy
+    assert not parse(b"PUT", b"/v1/sys/capabilities-self", user_agent=b"curl/8").is_from_proxy
+    assert not parse(b"GET", b"/v1/secret/a", user_agent=b"Go-http-client/1.1").is_from_proxy

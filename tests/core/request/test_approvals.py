@@ -429,6 +429,22 @@ def test_the_requesters_token_is_not_stored_in_clear(team: Team) -> None:
     assert team.alice.token.encode() not in stored.get("request") + stored.get("approval")
 
 
+@pytest.mark.parametrize(
+    ("is_from_proxy", "field", "shows_read"), [(True, "paths", False), (True, "path", True), (False, "paths", True)]
+)
+def test_vaults_proxy_is_told_that_it_may_not_serve_a_guarded_secret(
+    team: Team, field: str, *, is_from_proxy: bool, shows_read: bool
+) -> None:
+    fields = {field: [SECRET, "cubbyhole/a"]}
+
+    response = team.server.run(
+        team.fake.write("sys/capabilities-self", fields, token=team.alice.token, is_from_proxy=is_from_proxy)
+    )
+
+    assert isinstance(response, Response)
+    assert ["read" in response.data[path] for path in fields[field]] == [shows_read, True]
+
+
 def test_a_search_does_not_find_a_guarded_secret(team: Team) -> None:
     assert team.alice.read("sys/search", {"query": "password"}).data["results"] == []
 

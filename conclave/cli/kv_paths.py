@@ -26,12 +26,14 @@ class KvPath(NamedTuple):
         key: below the mount, may be "".
         is_versioned: whether the engine has versions.
         engine_type: the type of the mount.
+        has_unlimited_uses: whether the token is known to have no use limit. Only Conclave tells that, on request.
     """
 
     mount: str
     key: str
     is_versioned: bool
     engine_type: str = "kv"
+    has_unlimited_uses: bool = False
 
     def api_path(self, family: str = "data") -> str:
         """Return the API path. Versioned engines have several families of paths: "data", "metadata", "delete"..."""
@@ -39,7 +41,7 @@ class KvPath(NamedTuple):
         return "/".join(part for part in parts if part)
 
 
-def kv_path(call: Call, position: int = 0) -> KvPath:
+def kv_path(call: Call, position: int = 0, *, with_uses: bool = False) -> KvPath:
     """Query the server for the mount of an argument's key.
 
     Raises:
@@ -48,8 +50,9 @@ def kv_path(call: Call, position: int = 0) -> KvPath:
     named, mount = _clean(call.argument(position)), call.flags.text("mount").strip("/ ")
     path = mount or named
     client = call.client.replaced(show="", wrap_ttl="")
+    params = {"uses": "true"} if with_uses else None
     try:
-        response = client.fetch("GET", f"sys/internal/ui/mounts/{path}").get("data") or {}
+        response = client.fetch("GET", f"sys/internal/ui/mounts/{path}", params=params).get("data") or {}
     except Rejected as error:
         if error.status != 404:
             raise
@@ -59,7 +62,8 @@ def kv_path(call: Call, position: int = 0) -> KvPath:
     found = str(response.get("path") or "").strip("/")
     is_versioned = str((response.get("options") or {}).get("version") or "") == "2"
     key = named if mount else named.removeprefix(found).strip("/")
-    return KvPath(found or mount, key, is_versioned, str(response.get("type") or "kv"))
+    is_unlimited = bool(response.get("conclave_unlimited_uses"))
+    return KvPath(found or mount, key, is_versioned, str(response.get("type") or "kv"), is_unlimited)
 
 
 def kv_folder(call: Call, position: int = 0) -> "Folder":
@@ -89,13 +93,13 @@ def _clean(path: str) -> str:
     return posixpath.normpath(inner) if inner else ""
 
 
-def versioned(call: Call, position: int = 0) -> KvPath:
+def versioned(call: Call, position: int = 0, *, with_uses: bool = False) -> KvPath:
     """Like `kv_path`, for commands that need versions.
 
     Raises:
         UsageError: the engine is not versioned.
     """
-    found = kv_path(call, position)
+    found = kv_path(call, position, with_uses=with_uses)
     if not found.is_versioned:
         raise UsageError("This command needs a versioned key/value engine (version 2)")
     return found

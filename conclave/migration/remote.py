@@ -144,9 +144,9 @@ class Remote:
             raise
         return {path.strip("/"): each for path, each in (described.get("paths") or {}).items()}
 
-    def write(self, path: str, fields: Any) -> dict[str, Any]:
+    def write(self, path: str, fields: Any, params: Mapping[str, str] | None = None) -> dict[str, Any]:
         """Write, and return the response with its envelope."""
-        return self._send("POST", path, None, fields).json()
+        return self._send("POST", path, params, fields).json()
 
     def delete(
         self, path: str, params: Mapping[str, str] | None = None, is_needed: Callable[[], bool] | None = None

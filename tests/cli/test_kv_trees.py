@@ -9,9 +9,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from conclave.client.errors import ServerError
 from conclave.client.settings import Settings
 from conclave.formats.documents import Literal, compact_json
-from conclave.migration.kv import moving
+from conclave.migration.kv import copying, moving
 from conclave.migration.kv.model import Folder
 from conclave.migration.kv.trees import walk
 from conclave.migration.outcome import Report
@@ -393,16 +394,70 @@ def test_two_moves_in_opposite_directions_leave_the_secret(kv, mount, fill):
     assert (run.code, kv.history(old), kv.history(new)) == (2, before, None)
 
 
+@pytest.mark.parametrize(
+    ("mount", "fill"), [("one", plain), ("two", plain), pytest.param("two", deleted, marks=pytest.mark.slow)]
+)
+def test_opposite_moves_that_are_killed_after_their_removals_leave_the_secret(kv, mount, fill, monkeypatch):
+    if kv.product != "conclave":
+        return  # It has no conditional removal.
+
+    def killed(*_):
+        raise ServerError("killed")
+
+    monkeypatch.setattr(copying, "exists", killed)  # the step after the removal
+    for step in itertools.count():
+        old, new = kv.new(mount, mount)
+        fill(kv, old)
+        values, back = kv.values(old), Meanwhile(step, partial(kv.run, "move", "-force", new, old))
+
+        kv.run("move", "-force", old, new, before=back)
+
+        assert all(each in kv.values(old, new) for each in values), step
+        if not back.method:
+            break
+
+
+@pytest.mark.parametrize("mount", ["one", "two"])
+def test_a_move_onto_an_equal_secret_keeps_a_concurrent_write_to_that(kv, mount):
+    if kv.product != "conclave":
+        return  # The move does not write there.
+    old, new = kv.new(mount, mount)
+    kv.put(old, A)
+    kv.put(new, A)
+    write = partial(kv.put, new, C) if mount == "one" else partial(only_metadata, kv, new)
+
+    run = kv.run("move", old, new, before=Meanwhile("POST", write))
+
+    assert (run.code, kv.get(old)) == (2, A)
+    assert kv.history(new) != kv.history(old)
+
+
+@pytest.mark.parametrize(("flags", "name"), [([], ""), (["-recursive", "-force"], "/a")])
+def test_a_repeated_move_says_that_only_its_target_exists(kv, flags, name):
+    old, new = kv.new("two", "two")
+    assert "exists" not in kv.run("move", *flags, old, new).err
+    kv.put(new + name, A)
+
+    run = kv.run("move", *flags, old, new)
+
+    assert (run.code, f"{new} exists" in run.err) == (2, True)
+
+
 # -- rights --
 
 
-def test_a_token_with_one_use_deletes_a_version(kv):
-    (path,) = kv.new("two")
+@pytest.mark.parametrize(("mount", "verb"), [("two", "delete"), ("two", "metadata delete"), ("one", "delete")])
+def test_a_token_with_one_use_deletes_and_one_with_more_notices_a_folder(kv, mount, verb):
+    path, top = kv.new(mount, mount)
+    kv.put(f"{top}/a", A)
     kv.put(path, A)
     uses = 1 if kv.product == "conclave" else 2  # The query for the mount may count, too.
     token = kv.client.write("auth/token/create", {"num_uses": uses}).auth["client_token"]
 
-    assert (kv.run("delete", path, token=token).code, kv.get(path)) == (0, None)
+    assert (kv.run(*verb.split(), path, token=token).code, kv.get(path)) == (0, None)
+
+    run = kv.run(*verb.split(), top, token=kv.client.write("auth/token/create", {"num_uses": 9}).auth["client_token"])
+    assert (run.code, run.out, "use -recursive" in run.err) == (1, "", True)
 
 
 @pytest.mark.parametrize("verb", ["copy", "move", "diff", "delete"])
@@ -499,7 +554,8 @@ def test_a_secret_that_is_also_a_folder_is_deleted_alone(kv, mount):
     kv.put(f"{top}/a", B)
 
     assert (kv.run("delete", f"{top}/").code, kv.run("delete", "-dry-run", top).code, kv.get(top)) == (1, 0, A)
-    assert "also a folder" in kv.run("delete", top).err
+    run = kv.run("delete", top)
+    assert (run.code, "also a folder" in run.err) == (int(mount == "one" and kv.product != "conclave"), True)
     assert (kv.get(top), kv.get(f"{top}/a")) == (None, B)
     assert kv.run("delete", f"{top}/a", token=kv.token({f"{mount}/*": "delete"})).code == 0
 

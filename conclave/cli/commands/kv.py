@@ -210,10 +210,10 @@ def delete(call: Call) -> int:
     """
     if is_tree_deletion(call):
         return delete_tree(call, is_permanent=False)
-    place = kv_path(call)
+    place = kv_path(call, with_uses=True)
     numbers = version_numbers(call)
     path = place.api_path()
-    with doing(f"Error deleting {path}"), rejecting_folder(call, place):
+    with doing(f"Error deleting {path}"), rejecting_folder(call, place, removes=not place.is_versioned):
         if numbers and place.is_versioned:
             secret = call.client.write(place.api_path("delete"), {"versions": numbers})
         else:

@@ -1,7 +1,7 @@
 """Trees of secrets on one server: copy, move, and the recursive deletions. The work is in `migration/kv/`."""
 
 from collections.abc import Iterable, Iterator
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from functools import partial
 from itertools import chain
 from typing import TYPE_CHECKING, Final, TypeVar
@@ -77,7 +77,11 @@ def _transfer(call: Call, remote: "Remote", report: "Report", *, is_move: bool) 
     first = transfer(overwrites=is_forced or is_dry_run, is_dry_run=is_dry_run)
     paths = _paths(call, remote, source, report)
     if not (paths or report.skipped):
-        raise nothing_at(source.shown(""))
+        error = nothing_at(source.shown(""))
+        if is_move and _has_secrets(remote, target, is_recursive=is_recursive):  # A misspelt source looks the same.
+            advice = "If this repeats an interrupted move, that move is complete; otherwise check the source's path."
+            error.args = (f"{error}, but {printable(target.shown(''))} exists. {advice}",)
+        raise error
     confirmed = []
     if not (is_forced or is_dry_run):
         conflicts = with_progress(call, "Checking", transfer(is_dry_run=True).conflicts(paths), len(paths))
@@ -98,6 +102,13 @@ def _transfer(call: Call, remote: "Remote", report: "Report", *, is_move: bool) 
     if is_move and is_recursive and not is_dry_run:
         _report_new(call, remote, source, done, report)
     return _show(call, "moved" if is_move else "copied", done, report, [*map(target.shown, others + confirmed)])
+
+
+def _has_secrets(remote: "Remote", folder: "Folder", *, is_recursive: bool) -> bool:
+    from conclave.migration.kv.trees import exists, walk
+    from conclave.migration.outcome import Report
+
+    return next(walk(remote, folder, Report()), None) is not None if is_recursive else bool(exists(remote, folder))
 
 
 def is_tree_deletion(call: Call) -> bool:
@@ -128,17 +139,17 @@ def delete_tree(call: Call, *, is_permanent: bool) -> int:
 
 
 @contextmanager
-def rejecting_folder(call: Call, place: KvPath) -> Iterator[None]:
-    """Call `reject_folder` for a change of versions; afterwards if possible, because the token may have only one use."""
-    is_first = not place.is_versioned or not place.key or call.argument(0).endswith("/")
+def rejecting_folder(call: Call, place: KvPath, *, removes: bool = False) -> Iterator[None]:
+    """Call `reject_folder` for a change; afterwards if possible, because the token may have only one use."""
+    is_first = (removes and place.has_unlimited_uses) or not place.key or call.argument(0).endswith("/")
     if is_first:
         reject_folder(call, place)
     yield
     if not is_first:
-        reject_folder(call, place)
+        reject_folder(call, place, is_removed=removes)
 
 
-def reject_folder(call: Call, place: KvPath) -> None:
+def reject_folder(call: Call, place: KvPath, *, is_removed: bool = False) -> None:
     """Check that the first argument of a command without -recursive does not mean a folder.
 
     Raises:
@@ -161,9 +172,13 @@ def reject_folder(call: Call, place: KvPath) -> None:
     from conclave.migration.remote import Remote
 
     folder = Folder(place.mount, place.key, place.is_versioned)
-    with closing(Remote(client.settings)) as remote:
+    name, is_secret = printable(folder.shown("")), None
+    if is_removed:  # Nothing tells any more whether there was a secret.
+        raise UsageError(
+            f"{name} is deleted if it was a secret, but it is also a folder, whose secrets remain; use -recursive for them"
+        )
+    with closing(Remote(client.settings)) as remote, suppress(Rejected):  # The listing may have been the last use.
         is_secret = exists(remote, folder)
-    name = printable(folder.shown(""))
     if is_secret is False or (has_slash and (has_names or not is_secret)):
         advice = "name a secret in it" if call.flags.is_given("versions") else "use -recursive for the secrets in it"
         raise UsageError(f"{name}/ is a folder, so nothing is changed; {advice}")

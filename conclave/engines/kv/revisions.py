@@ -2,6 +2,7 @@
 
 A read with `?revision=true` also returns the revision of the secret's record, and a DELETE with `?revision=…` succeeds only
 while the record has it. The parameter is not a declared field: these routes ignore all others, without Vault's warning.
+In version 1, a write takes it, too.
 """
 
 from collections.abc import Callable

@@ -76,6 +76,8 @@ class KvV1(SecretStore):
         """Write a secret."""
         if not path or path.endswith("/"):
             raise InvalidRequest("cannot write to a path ending in '/'")
+        if ctx.request.query:
+            revisions.check(revisions.expected_by(ctx), partial(ctx.storage.revision, f"data/{path}"))
         ctx.storage.put(f"data/{path}", stored_object(ctx.request.body))
         ctx.emit("kv-v1/write", path)
         return Response()

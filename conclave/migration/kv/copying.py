@@ -160,12 +160,30 @@ class Transfer:
         if copied is None:
             outcome.fail("The target does not return exactly the same, so the source is kept.", "Compare both.")
             return
-        if self._has_history and any(each.is_deleted for each in secret.versions):
+        has_undeleted = self._has_history and any(each.is_deleted for each in secret.versions)
+        if has_undeleted:
             seen = self._look_again(secret)
+        if has_undeleted or outcome.result == "unchanged":
+            self._claim_target(copied)
         moving.remove(self._remote, self._source, path, seen)
-        if exists(self._remote, self._target, path) is False:  # A move in the other direction has relied on the source.
+        if exists(self._remote, self._target, path) is False:  # Without revisions, an opposite move can do that.
             writer = replace(self._writer, folder=self._source, existing=Existing.KEEP)
             writer.write_over(copied, read_secret(self._remote, self._source, path), outcome)
+            raise Changed
+
+    def _claim_target(self, copied: Secret) -> None:
+        """Change the target's revision, and check that it still has the copy.
+
+        Every move writes its target after the last look at its source. So of two opposite moves, at most one removes.
+        """
+        moving.touch(self._remote, self._target, copied.path)
+        found = histories.with_deleted(self._read_target(copied.path), {})
+        if self._has_history:
+            wanted = histories.continued(copied, found)
+            has_copy = wanted is not None and histories.is_complete(wanted, found)
+        else:
+            has_copy = comparison.is_same_data(copied.current_data, found.current_data)
+        if not has_copy:
             raise Changed
 
     def _look_again(self, secret: Secret) -> moving.Seen:

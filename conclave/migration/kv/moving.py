@@ -98,6 +98,25 @@ def _mark(remote: Remote, folder: Folder, path: str, numbers: list[int]) -> None
     remote.write(folder.api_path("metadata", path), fields)
 
 
+def touch(remote: Remote, folder: Folder, path: str) -> None:
+    """Give a secret a new revision, if it has one, by writing what it has with check-and-set.
+
+    Raises:
+        Changed, Refused: see their classes.
+    """
+    seen = look(remote, folder, path)
+    if seen is None:
+        raise Changed
+    if not seen.revision:
+        return
+    content, api_path = seen.content, folder.api_path("metadata", path)
+    if isinstance(content, State):
+        version = content.current_metadata_version or 0
+        remote.write(api_path, {"custom_metadata": content.custom_metadata, "metadata_cas": version})
+    else:
+        remote.write(api_path, content, {revisions.PARAMETER: seen.revision})
+
+
 def remove(remote: Remote, folder: Folder, path: str, seen: Seen) -> None:
     """Remove a secret that is still as it was seen. Without a revision, a write just before the request goes unnoticed.
 

@@ -6,6 +6,7 @@ Source: Vault's API page "sys/internal/ui/mounts"; recorded from a real server.
 from typing import Any
 
 from conclave.core.context.caller import acl_of_caller
+from conclave.core.context.permissions import find_token
 from conclave.core.context.request_context import RequestContext
 from conclave.core.request import namespace_routing
 from conclave.core.routing.mounts import Mount
@@ -32,7 +33,11 @@ class PreflightOperations(Engine):
                 f'"{path.strip("/")}/"'
             )
         below = view.namespace.path.removeprefix(ctx.view.namespace.path)
-        return Response(described_for_clients(ctx, mount) | {"path": below + mount.table_path})
+        described = described_for_clients(ctx, mount) | {"path": below + mount.table_path}
+        if ctx.request.query.get("uses") == "true":  # A lookup of the token would spend one.
+            record = find_token(view, ctx.request.token)
+            described["conclave_unlimited_uses"] = record is not None and not record.num_uses
+        return Response(described)
 
 
 def described_for_clients(ctx: RequestContext, mount: Mount) -> dict[str, Any]:

@@ -5,7 +5,7 @@
   const UNREACHABLE = "The node does not respond. Your input is kept; try again when it is back.";
   const LEAVING_MILLISECONDS = 5000; // while the next page loads, another click must not repeat the action
 
-  on("input", "main form[method=post]:not(dialog *, [action^='/ui/sys/login'])", (form, event) => {
+  on("input", "main form[method=post]:not(dialog *, [action^='/ui/sys/login'], [action^='/ui/sys/unseal'])", (form, event) => {
     if (!event.target.closest("dialog")) form.classList.add("unsaved");
   });
   on("submit", "form[data-native]", (form) => form.classList.remove("unsaved"));

@@ -17,7 +17,7 @@ def questions_of(page):
 
 def try_to_leave(page):
     with page.expect_event("dialog"):
-        page.get_by_role("navigation", name="Main").get_by_role("link", name="secret/").click(no_wait_after=True)
+        page.get_by_role("link", name="Cluster", exact=True).click(no_wait_after=True)
 
 
 def test_a_group_is_created_with_pickers(site, page):

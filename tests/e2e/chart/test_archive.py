@@ -84,3 +84,11 @@ def test_the_command_starts_the_archive_and_can_be_repeated(bucket, tmp_path):
 
         wait_until(lambda: site.read(status)["newest_time"], "a base is stored")
         assert (site.read(status)["state"], site.read(config)["retain"]) == ("running", 3)
+
+
+def test_a_job_reaches_the_server_without_the_proxy_of_the_server():
+    values = [f"server.extraEnvironmentVars.{name}=x" for name in ("HTTPS_PROXY", "VAULT_CACERT")]
+
+    names = [each["name"] for each in container_of(render(BUCKET, TOKEN, *values))["env"]]
+
+    assert names == ["VAULT_CACERT", "ARCHIVE_TOKEN", "HOME"]

@@ -83,7 +83,9 @@ containers:
     {{- include "conclave.fields" (list $root (dict "volumeMounts" $user.volumeMounts "resources" $server.init.resources)) | nindent 4 }}
     env:
       {{- include "conclave.authorityVariable" (list $root "VAULT_CACERT_BYTES") | nindent 6 }}
-      {{- include "conclave.extraEnvironment" (pick $server "extraEnvironmentVars") | nindent 6 }}
+      {{- /* The server's proxy leads out of the cluster. */}}
+      {{- $variables := omit ($server.extraEnvironmentVars | default dict) "HTTPS_PROXY" "https_proxy" }}
+      {{- include "conclave.extraEnvironment" (dict "extraEnvironmentVars" $variables) | nindent 6 }}
       {{- range $name, $source := .optionalVariables }}
       - {name: {{ $name }}, valueFrom: {secretKeyRef: {{ set $source "optional" true | toJson }}}}
       {{- end }}

@@ -6,7 +6,7 @@ token is printed, and all data is lost when the process exits.
 
 import contextlib
 import os
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any, Final
 
@@ -101,7 +101,7 @@ async def prepare(vault: Handler, options: DevOptions) -> DevVault:
 
 def store(created: DevVault, options: DevOptions, api_address: str) -> str:
     """Write the root token to the places where the command line and other programs look for it; return errors as a note."""
-    writes = []
+    writes: list[Callable[[], None]] = []
     if options.stores_token:
         writes.append(lambda: TokenStore(os.environ, Settings(api_address)).write(created.root_token))
     if options.cluster_file:

@@ -97,6 +97,8 @@ class Program:
         self._end_witness()
 
     def _start_witness(self) -> None:
+        # A child that is suspended between vfork and exec blocks its parent, and the shell would wait forever.
+        before = signal.pthread_sigmask(signal.SIG_BLOCK, (signal.SIGTSTP, signal.SIGTTIN, signal.SIGTTOU))
         with suppress(OSError):  # without a shell, all signals are passed on
             self._witness = subprocess.Popen(  # noqa: S603
                 ("/bin/sh", "-c", _WITNESS, str(self._process.pid)),
@@ -105,6 +107,7 @@ class Program:
                 stdout=subprocess.DEVNULL,
                 stderr=subprocess.DEVNULL,
             )
+        signal.pthread_sigmask(signal.SIG_SETMASK, before)
 
     def _end_witness(self) -> bool:
         """Tell whether a signal has reached it."""

@@ -119,7 +119,7 @@ class Sources:
                 time.sleep(RETRY_SECONDS)
             if not error or is_final(error):
                 self.lease_ids.discard(lease_id)
-            if error:
+            if error and not (_is_denied(error) and _shorten(client, lease_id)):
                 right = f'the token needs "update" at sys/leases/revoke/{lease_id.rpartition("/")[0]}/*'
                 reason = right if _is_denied(error) else " ".join(str(error).split())
                 self.warn(f"Warning: the lease {lease_id} is not revoked, and lasts until it expires: {reason}")
@@ -143,6 +143,15 @@ def _revoke(client: Client, lease_id: str) -> CommandError | None:
         else:
             return None
     return failure
+
+
+def _shorten(client: Client, lease_id: str) -> bool:
+    """Let a lease expire in a second, and tell whether it will. The default policy allows only renewals."""
+    try:
+        response = client.fetch("PUT", "sys/leases/renew", {"lease_id": lease_id, "increment": 1})
+    except CommandError:
+        return False
+    return response.get("lease_duration") in (0, 1)
 
 
 def _is_denied(error: CommandError) -> bool:

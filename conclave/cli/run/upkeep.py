@@ -72,6 +72,10 @@ class _Token(Worker):
 
 
 class _Secret(Worker):
+    _lease: Lease | None
+    _read_at: float
+    _failure: str
+
     def __init__(self, sources: Sources, position: int, upstream: Upstream, watch_seconds: float) -> None:
         super().__init__()
         self._sources = sources
@@ -98,8 +102,8 @@ class _Secret(Worker):
 
     def _adopt(self, reading: Reading) -> None:
         self._sources.readings[self._position], self._failure = reading, ""
-        self._lease: Lease | None = lease_of(reading.response, self._upstream.settings.token, reading.read_at)
-        self._read_at: float = reading.read_at + self._pause_seconds(reading)
+        self._lease = lease_of(reading.response, self._upstream.settings.token, reading.read_at)
+        self._read_at = reading.read_at + self._pause_seconds(reading)
 
     def _pause_seconds(self, reading: Reading) -> float:
         if not self._watch_seconds:

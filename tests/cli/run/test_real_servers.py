@@ -81,3 +81,10 @@ def test_an_account_lasts_as_long_as_the_program_with_the_policy_of_the_guide(re
             assert process.communicate(timeout=60) == ("", "")
 
         assert (broker.asked[-1].method, broker.asked[-1].path) == ("DELETE", f"/api/users/{name}")
+
+        real.write("sys/policies/acl/shop", policy='path "database/creds/shop" { capabilities = ["read"] }')
+        real.write("sys/mounts/database/tune", default_lease_ttl="1h")
+        variables = real.environment | {"VAULT_TOKEN": token}
+        name = subprocess.check_output(command, env=variables, input="", stderr=subprocess.STDOUT, text=True).strip()
+        removal = ("DELETE", f"/api/users/{name}")
+        wait_until(lambda: removal in [(each.method, each.path) for each in broker.asked], "the shortened lease ends")

@@ -64,6 +64,18 @@ def test_the_lease_of_a_rejected_secret_is_revoked_also_after_an_election(runs, 
     assert (done.code, runs.revoked, "not revoked" in done.err) == (1, ["1", "1"], False)
 
 
+@pytest.mark.parametrize(("status", "warns"), [(200, False), (400, True)])
+def test_a_lease_that_may_not_be_revoked_is_shortened_to_a_second(runs, shell, status, warns):
+    runs.set("PUT sys/leases/revoke/db/creds/app/1", DENIED, 403)
+    runs.set("PUT sys/leases/revoke", DENIED, 403)
+    runs.set("PUT sys/leases/renew", {"lease_duration": 1}, status)
+
+    done = shell("run", "-path=db/creds/app", NO_PROGRAM)
+
+    assert runs.server.seen[-1].body == {"lease_id": "db/creds/app/1", "increment": 1}
+    assert ("not revoked" in done.err) == warns
+
+
 @pytest.mark.parametrize(("status", "warns"), [(200, False), (403, True)])
 def test_either_right_revokes_and_a_missing_one_is_named(runs, shell, status, warns):
     runs.set("PUT sys/leases/revoke/db/creds/app/1", DENIED, 403)

@@ -75,7 +75,7 @@ def test_names_are_listed_level_by_level(vault: Client) -> None:
 def test_a_ttl_beyond_all_floats_does_not_prevent_a_read(vault: Client) -> None:
     vault.write("kv/a", {"ttl": msgspec.Raw(b"1e999")})
 
-    assert bytes(vault.read("kv/a").data) == b'{"ttl":1e999}'
+    assert msgspec.json.encode(vault.read("kv/a").data) == b'{"ttl":1e999}'
 
 
 def test_a_secret_is_not_patched(vault: Client) -> None:

@@ -111,7 +111,7 @@ class Index:
         """
         if text in self._exact:
             return self._exact[text]
-        found = sorted(self._names.get(_folded(text)) or self._aliases.get(text.lower(), ()))
+        found = sorted(self._names.get(_folded(text)) or self._aliases.get(text.lower()) or ())
         if len(found) > 1:
             raise InvalidRequest(f'"{text}" is ambiguous; choose one of {", ".join(each.name for each in found[:5])}')
         return found[0] if found else None

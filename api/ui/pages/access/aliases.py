@@ -23,7 +23,7 @@ class AliasForm(Form):
         self.accessors = accessors
 
     @classmethod
-    async def load(cls, ctx: PageContext) -> "AliasForm":
+    async def fetch(cls, ctx: PageContext) -> "AliasForm":
         """Return the form, with the auth methods that the token sees."""
         can_list = (await ctx.api.permissions(["sys/auth"])).allows("sys/auth", "read")
         table = await ctx.api.try_read("sys/auth") if can_list else None

@@ -20,7 +20,7 @@ _MERGE: Final = "identity/entity/merge"
 @identities.record_page(ENTITY)
 @identities.record_action("add-alias", ENTITY)
 async def show_entity(ctx: PageContext, key: str) -> Response:
-    entity, alias_form = await identities.read(ctx, key), await AliasForm.load(ctx)
+    entity, alias_form = await identities.read(ctx, key), await AliasForm.fetch(ctx)
     if ctx.is_post and (added := await alias_form.add(ctx, entity)):
         return added
     groups, next_after = related.page_of(ctx, (GROUP.list_path + each for each in entity["group_ids"]))

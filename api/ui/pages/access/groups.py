@@ -25,7 +25,7 @@ _MEMBERS: Final = {ENTITY: "member_entity_ids", GROUP: "member_group_ids"}
 @identities.record_action("add-member", GROUP)
 async def show_group(ctx: PageContext, key: str) -> Response:
     group = await identities.read(ctx, key)
-    alias_form, member_form = await AliasForm.load(ctx), _member_form()
+    alias_form, member_form = await AliasForm.fetch(ctx), _member_form()
     if ctx.is_post:
         is_alias = ctx.form["action"] == "add-alias"
         if added := await (alias_form.add(ctx, group) if is_alias else _add_member(ctx, group, member_form)):

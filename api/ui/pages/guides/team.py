@@ -128,6 +128,8 @@ def _team(ctx: PageContext, values: dict[str, Any]) -> Team:
     mount = mount_at(ctx.mounts, values["engine"])
     if mount is None or mount.kind not in _CAPABILITIES:
         raise InvalidRequest("engine no longer exists; choose another")
+    if "+" in mount.path.split("/") or "{{" in mount.path:
+        raise InvalidRequest("engine has a path that a policy would read as a wildcard or template; choose another")
     return Team(name, mount, f"{name}/", may_write)
 
 

@@ -56,6 +56,14 @@ def test_a_rejected_team_writes_no_policy(vault, root, fields, said):
     assert said in text_of(page)
 
 
+@pytest.mark.parametrize("mount", ["+", "apps/+", "{{identity.entity.name}}"])
+def test_the_path_of_an_engine_does_not_widen_the_policy(vault, root, mount):
+    vault.write(f"sys/mounts/{mount}", {"type": "kv"})
+
+    assert "wildcard or template" in text_of(onboard(root, engine=f"{mount}/"))
+    assert isinstance(vault.read("sys/policies/acl/pay"), NotFound)
+
+
 def test_a_missing_right_is_noticed_before_the_first_write(vault):
     rules = {"sys/*": "read create update", "secret/*": "read", "identity/*": "read"}
     with signed_in(vault, token_with(vault, rules)) as person:

@@ -2,7 +2,7 @@
 
 import hashlib
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from enum import StrEnum
 from typing import Any, Final, NamedTuple
@@ -219,8 +219,12 @@ class Control:
             self.text = self.saved_text
         self.fingerprint = current
 
-    def value(self, *, is_kept: bool = False) -> Any:
-        """Return the value to send; None for none. `is_kept`: the write keeps the stored secret.
+    def value(self, *, is_kept: bool = False, moved_by: Sequence[str] = ()) -> Any:
+        """Return the value to send; None for none.
+
+        Args:
+            is_kept: whether the write keeps the stored secret.
+            moved_by: the labels of the fields whose changes prevent that.
 
         Raises:
             InvalidRequest: the text is not a value of this field, may not be what it seems, or a secret would be lost.
@@ -228,8 +232,8 @@ class Control:
         if not self.is_changed:
             if self.waiver and not (self.is_waived or is_kept):
                 self.can_keep = False
-                if self.field.kept_while:
-                    others = " and ".join(map(filters.label, self.field.kept_while))
+                if moved_by:
+                    others = " and ".join(moved_by)
                     raise InvalidRequest(f"the stored secret is only kept with the same {others}; enter it again")
                 raise InvalidRequest("saving replaces the stored secret, which cannot be read; enter it again")
             if self.is_waived and self.can_keep and self.saved is None:

@@ -108,7 +108,7 @@ class Form:
         values: dict[str, Any] = {KEEP_STORED: kept} if kept and self._takes_kept_names else {}
         for name, control in self.controls.items():
             try:
-                value = control.value(is_kept=name in kept)
+                value = control.value(is_kept=name in kept, moved_by=self._moved_by(control))
             except InvalidRequest as error:
                 self.reject(error, name)
                 continue
@@ -123,10 +123,12 @@ class Form:
     def _keeps(self, control: Control) -> bool:
         """Whether the write is to keep a stored secret that the form cannot send back."""
         is_replaced = control.is_waived or (control.is_changed and control.field.redaction is None)
-        has_moved = any(
-            self.controls[name].is_changed for name in self.controls.keys() & (control.field.kept_while or ())
-        )
-        return control.can_keep and bool(control.waiver) and not (is_replaced or has_moved)
+        return control.can_keep and bool(control.waiver) and not (is_replaced or self._moved_by(control))
+
+    def _moved_by(self, control: Control) -> list[str]:
+        """Return the labels of the changed or removed fields that decide who receives a secret."""
+        deciding = (self.controls[name] for name in control.field.kept_while or () if name in self.controls)
+        return [each.label for each in deciding if each.is_changed or each.is_waived]
 
     async def resolve(self, ctx: PageContext, values: dict[str, Any], path: str = "") -> bool:
         """Replace names in `values` where the API takes ids, and note `warnings`; False if a name is rejected."""

@@ -96,7 +96,7 @@ class WriteAccess(Struct):
         str,
         Meta(description="A token that may write ACLs. Without one, the engine bootstraps the ACLs of a new cluster."),
         confidential(),
-        kept_while("address", "scheme"),
+        kept_while("address", "scheme", "ca_cert"),
     ] = ""
     ca_cert: Annotated[
         str, Meta(description="Authorities of the agent's certificate, as PEM."), MULTILINE, kept_while()
@@ -202,9 +202,9 @@ def _keepable(ctx: Context, sent: WriteAccess) -> dict[str, str]:
         return {}
     access = before.access
     tls = {"ca_cert": access.ca_cert, "client_cert": access.client_cert, "client_key": access.client_key}
-    return tls | (
-        {"token": access.token} if (clean_value(sent.address), sent.scheme) == (before.address, before.scheme) else {}
-    )
+    has_same_ca = "ca_cert" in sent.keep_stored or sent.ca_cert == access.ca_cert
+    is_same = has_same_ca and (clean_value(sent.address), sent.scheme) == (before.address, before.scheme)
+    return tls | ({"token": access.token} if is_same else {})
 
 
 def _config(ctx: Context) -> Config:

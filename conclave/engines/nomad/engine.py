@@ -85,7 +85,7 @@ class WriteAccess(Struct):
         str | None,
         Meta(description="A management token. Without one, the engine bootstraps the ACLs of a new cluster."),
         confidential(),
-        kept_while("address"),
+        kept_while("address", "ca_cert"),
     ] = None
     max_token_name_length: Annotated[
         int,

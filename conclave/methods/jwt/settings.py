@@ -113,7 +113,9 @@ class WriteConfig(Struct):
         str,
         Meta(description="Client secret at the provider."),
         confidential(set_if="oidc_client_id"),
-        kept_while("oidc_discovery_url", "oidc_client_id"),
+        kept_while(
+            "oidc_discovery_url", "oidc_discovery_ca_pem", "unsupported_critical_cert_extensions", "oidc_client_id"
+        ),
     ] = ""
     oidc_response_mode: Annotated[
         str, Meta(description="`query` (the default) or `form_post`."), one_of("query", FORM_POST)
@@ -165,11 +167,7 @@ def checked(sent: WriteConfig, before: Config, *, is_confined: bool) -> Config:
     Raises:
         InvalidRequest: a field is invalid.
     """
-    stored = {
-        "oidc_client_secret": before.client_secret,
-        "provider_config": with_secret_of(before.provider_config, sent.provider_config),
-    }
-    sent = with_stored(sent, sent.keep_stored, stored if sent.oidc_discovery_url.strip() == before.address else {})
+    sent = with_stored(sent, sent.keep_stored, _keepable(sent, before))
     if sum(map(bool, (sent.jwt_validation_pubkeys, sent.jwks_url, sent.jwks_pairs, sent.oidc_discovery_url))) != 1:
         raise InvalidRequest(_NO_SOURCE)
     _check_browser_fields(sent)
@@ -206,6 +204,20 @@ def checked(sent: WriteConfig, before: Config, *, is_confined: bool) -> Config:
         else sent.namespace_in_state,
         tolerated_extensions=oids,
     )
+
+
+def _keepable(sent: WriteConfig, before: Config) -> dict[str, Any]:
+    """Return the stored values for `keep_stored`. Only the client secret is sent to the provider's address."""
+    if sent.oidc_discovery_url.strip() != before.address:
+        return {}
+    stored: dict[str, Any] = {"provider_config": with_secret_of(before.provider_config, sent.provider_config)}
+    if (
+        sent.oidc_discovery_ca_pem == before.authorities_pem
+        and sent.unsupported_critical_cert_extensions == before.tolerated_extensions
+        and sent.oidc_client_id == before.client_id
+    ):
+        stored["oidc_client_secret"] = before.client_secret
+    return stored
 
 
 def _check_browser_fields(sent: WriteConfig) -> None:

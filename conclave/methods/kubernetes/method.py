@@ -107,7 +107,7 @@ class WriteConfig(Struct):
             description="Token for TokenReview requests; by default that of the node's pod, or the token of the login."
         ),
         confidential(set_if="token_reviewer_jwt_set"),
-        kept_while("kubernetes_host"),
+        kept_while("kubernetes_host", "kubernetes_ca_cert", "disable_local_ca_jwt"),
     ] = ""
     pem_keys: Annotated[
         list[str], Meta(description="Public keys or certificates for the signatures of tokens, as PEM."), MULTILINE
@@ -196,7 +196,11 @@ class Kubernetes(RoleMethod):
     async def write_config(self, ctx: MountContext, body: WriteConfig) -> Step:
         """Configure the cluster."""
         before = ctx.storage.get("config", Config) or Config("")
-        is_same = body.kubernetes_host == (before.written_host or before.address)
+        is_same = (
+            body.kubernetes_host == (before.written_host or before.address)
+            and body.kubernetes_ca_cert == before.authorities_pem
+            and body.disable_local_ca_jwt == before.ignores_pod  # it chooses between the pod's CAs and the system's
+        )
         sent = with_stored(body, body.keep_stored, {"token_reviewer_jwt": before.reviewer_token} if is_same else {})
         config = await ctx.call(lambda: _checked(sent))
 

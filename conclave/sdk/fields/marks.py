@@ -145,8 +145,9 @@ def reset_by(value: str | int) -> Meta:
 
 
 def kept_while(*unchanged: str) -> Meta:
-    """Mark a field that reads do not return, and that a form keeps while these fields, its address, are unchanged.
+    """Mark a field that reads do not return, and that a form keeps while these fields are unchanged.
 
+    Name all that decide who receives it: the address, the CA, and the settings of the verification.
     The write must keep the field if it is omitted, or else take `keep_stored` (`stored_fields.py`).
     """
     return _for_forms(kept_while=unchanged)

@@ -13,7 +13,7 @@ S = TypeVar("S", bound=Struct)
 KEEP_STORED: Final = "keep_stored"
 KeepStored: TypeAlias = Annotated[
     list[str],
-    Meta(description="Unreadable fields that keep their stored values. A token or secret needs the same address."),
+    Meta(description="Unreadable fields that keep their stored values. A secret needs the same address and CA."),
     HIDDEN,
 ]
 
@@ -22,12 +22,12 @@ def with_stored(sent: S, names: Sequence[str], stored: Mapping[str, Any]) -> S:
     """Return a request's fields with the stored values of some.
 
     Args:
-        stored: the values that may be kept. Leave a secret out if it would be sent to another address.
+        stored: the values that may be kept. Leave a secret out if its address, or how that is verified, changes.
 
     Raises:
         InvalidRequest: a name is not among them.
     """
     for name in names:
         if name not in stored:
-            raise InvalidRequest(f'"{name[:40]}" has no stored value to keep for this address; send it again')
+            raise InvalidRequest(f'"{name[:40]}" has no stored value to keep with these settings; send it again')
     return structs.replace(sent, **{name: stored[name] for name in names})

@@ -179,7 +179,7 @@ CONFIGS = {  # the fields of the address and the secret, others that it needs, a
         {"disable_local_ca_jwt": True},
         {"issuer": "other"},
     ),
-    "consul/config/access": ("address", "token", {}, {"ca_cert": AUTHORITY.pem}),
+    "consul/config/access": ("address", "token", {}, {"client_cert": AUTHORITY.pem, "client_key": AUTHORITY.key_pem}),
     "nomad/config/access": ("address", "token", {}, {"max_token_name_length": "100"}),
 }
 
@@ -230,6 +230,42 @@ def test_the_api_keeps_no_secret_for_another_address(vault, address, path):
     at, secret, needed, _ = CONFIGS[path]
 
     assert "no stored value" in str(vault.write(path, {at: f"{address}/other", "keep_stored": [secret], **needed}))
+
+
+@pytest.mark.parametrize(
+    ("path", "change"),
+    [
+        ("auth/oidc/config", {"oidc_discovery_ca_pem": AUTHORITY.pem}),
+        ("auth/oidc/config", {"unsupported_critical_cert_extensions": "1.2.3"}),
+        ("auth/oidc/config", {"oidc_client_id": "other"}),
+        ("auth/kubernetes/config", {"kubernetes_ca_cert": AUTHORITY.pem}),
+        ("auth/kubernetes/config", {"disable_local_ca_jwt": "false"}),
+        ("consul/config/access", {"ca_cert": AUTHORITY.pem}),
+        ("consul/config/access", {"scheme": "https"}),
+        ("nomad/config/access", {"ca_cert": AUTHORITY.pem}),
+    ],
+)
+def test_another_receiver_at_the_same_address_needs_the_secret_again(vault, admin, address, path, change):
+    configure(vault, path, address)
+    at, secret, needed, _ = CONFIGS[path]
+
+    asked = submit(admin, admin.get(f"{path}?view=edit"), change)
+
+    assert (asked.status_code, "only kept with the same" in text_of(asked)) == (400, True)
+    if not path.startswith("nomad/"):  # its API keeps all omitted fields, as Vault's does
+        assert "no stored value" in str(vault.write(path, {at: address, "keep_stored": [secret], **needed, **change}))
+
+
+def test_removing_an_unreadable_ca_needs_the_secret_again(vault, admin, address):
+    path = "consul/config/access"
+    vault.write("sys/mounts/consul", {"type": "consul"})
+    vault.write(path, {"address": address, "token": "old", "ca_cert": AUTHORITY.pem})
+
+    asked = submit(admin, admin.get(f"{path}?view=edit"), **{"waive.ca_cert": "on"})
+
+    assert "only kept with the same" in text_of(asked)
+    assert "no stored value" in str(vault.write(path, {"address": address, "keep_stored": ["token"]}))
+    assert isinstance(vault.write(path, {"address": address, "keep_stored": ["token", "ca_cert"]}), Response)
 
 
 def test_a_stored_secret_can_be_removed(vault, admin, address):

@@ -46,6 +46,9 @@ def client_settings(
         warn(f"Warning: not supported, and ignored: {unused}")
     if settings.address.startswith("http://") and (unused := variable(environment, *http_proxy.OWN_VARIABLES)[0]):
         warn(f"Warning: {unused} is ignored, because only HTTPS uses a proxy")
+    if settings.address.startswith("https://"):
+        for unused in http_proxy.unsupported(environment):
+            warn(f"Warning: {unused} is ignored, because only a proxy with http:// is supported")
     token = clean_value(flags.text("dr-token")) or ("" if name else setting(environment, "TOKEN"))
     if needs_token and not token:
         try:
@@ -124,7 +127,7 @@ def server_settings(flags: Values, environment: Mapping[str, str], name: str) ->
         timeout_seconds=_timeout_seconds(environment),
         show=show,
         server=name,
-        proxy_variables=tuple((each, environment[each]) for each in http_proxy.VARIABLES if each in environment),
+        proxy_variables=http_proxy.supported(environment),
     )
 
 

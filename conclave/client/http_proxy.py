@@ -9,7 +9,20 @@ from conclave.client.errors import CommandError
 from conclave.formats.text import variable
 
 OWN_VARIABLES: Final = ("BAO_PROXY_ADDR", "VAULT_PROXY_ADDR", "BAO_HTTP_PROXY", "VAULT_HTTP_PROXY")
-VARIABLES: Final = (*OWN_VARIABLES, "HTTPS_PROXY", "https_proxy", "NO_PROXY", "no_proxy")
+_ADDRESS_VARIABLES: Final = (*OWN_VARIABLES, "HTTPS_PROXY", "https_proxy")
+_VARIABLES: Final = (*_ADDRESS_VARIABLES, "NO_PROXY", "no_proxy")
+_OTHER_SCHEMES: Final = ("https://", "socks://", "socks4://", "socks4a://", "socks5://", "socks5h://")
+
+
+def unsupported(environment: Mapping[str, str]) -> list[str]:
+    """Return the variables with another kind of proxy. They are meant for other programs, and must not stop a command."""
+    return [each for each in _ADDRESS_VARIABLES if environment.get(each, "").strip().startswith(_OTHER_SCHEMES)]
+
+
+def supported(environment: Mapping[str, str]) -> tuple[tuple[str, str], ...]:
+    """Return the variables for `proxy_for`, with their values."""
+    unused = unsupported(environment)
+    return tuple((each, environment[each]) for each in _VARIABLES if each in environment and each not in unused)
 
 
 def proxy_for(address: str, environment: Mapping[str, str]) -> str:

@@ -327,3 +327,13 @@ def test_the_proxy_of_the_environment_is_used(shell, server):
         shell.set(VAULT_PROXY_ADDR=proxy.address, BAO_ADDR=server.address.replace("http", "https"))
 
         assert "Tunnel connection failed: 403" in shell("read", "a").err
+
+
+@pytest.mark.parametrize("scheme", ["socks5", "https"])
+def test_another_kind_of_proxy_is_ignored_with_a_warning(shell, scheme):
+    shell.set(VAULT_PROXY_ADDR=f"{scheme}://proxy.invalid", BAO_ADDR="https://vault.invalid")
+
+    result = shell("read", "-output-curl-string", "a")
+
+    assert "https://vault.invalid/v1/a" in result.out
+    assert "VAULT_PROXY_ADDR is ignored" in result.err

@@ -72,7 +72,8 @@ def test_a_revealed_value_stays_until_it_is_hidden(site, page):
 
 def test_mounts_policies_certificates_and_leases_change(site, page):
     follow(page, f"{site.address}/ui/sys/mounts")
-    pki = site.mount("pki")
+    pki = site.name("0-pki")  # The sidebar shows only the first mounts.
+    site.write(f"sys/mounts/{pki}", type="pki")
     expect(link(page, f"{pki}/")).to_be_visible()
     expect(page.get_by_role("navigation", name="Main")).to_contain_text(pki)
 

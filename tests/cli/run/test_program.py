@@ -152,15 +152,18 @@ def terminal(runs):
 
 
 @in_each_mode
-def test_the_program_has_the_terminal_and_obeys_job_control(runs, terminal, flags):
-    (runs.directory / "app").write_text("""echo "$PASSWORD $(stty size <&2)"
-        read line </dev/tty; echo "got $line"; read line; kill -TSTP $$; echo resumed; read line""")
+@pytest.mark.parametrize("keys", ["\x1a", "suspend\n"], ids=["ctrl+z", "by itself"])
+def test_the_program_has_the_terminal_and_obeys_job_control(runs, terminal, flags, keys):
+    (runs.directory / "app").write_text("""echo $$ > pid; echo "$PASSWORD $(stty size <&2)"
+        while read line; do if [ $line = suspend ]; then kill -TSTP $$; else echo "got $line"; fi; done </dev/tty""")
 
     shown = terminal(shlex.join(conclave("run", *flags.split(), "sh", "app")) + "\n", "31 97\r\n")
     terminal("one\n", "got one")
-    terminal("\x1a", "Stopped")
-    terminal("fg\ntwo\n", "Stopped")
-    terminal("fg\n", "resumed")
+    terminal(keys, "Stopped")
+    # The shell watches only the command. A read of the program that is not yet interrupted would take the next key.
+    status = Path("/proc", (runs.directory / "pid").read_text().strip(), "status")
+    wait_until(lambda: "(stopped)" in status.read_text(), "the program has stopped")
+    terminal("fg\ntwo\n", "got two")
     terminal("\x03", "bash-")
     terminal("echo code $?\n", "code 130")
 

@@ -16,6 +16,7 @@ from conclave.storage.barrier import shamir
 from conclave.storage.barrier.keyring import unwrap_keyring
 from conclave.storage.barrier.seal import KEYRING_KEY, ROOT_KEY_KEY, unwrap_root_key
 from conclave.storage.snapshot.archive import Checking
+from conclave.system.timekeeper import SERVED_AHEAD_NS
 from tests.e2e.backup import archives
 from tests.e2e.backup.archives import CONFIG, SNAPSHOT, wait_archived, write
 from tests.e2e.backup.oracle import MARKER, MOUNT, TOLERANCE_SECONDS, Timeline, Writer, check, read_folder
@@ -107,6 +108,7 @@ class Run:
     def kill_all(self):
         with self._bucket_that():
             self.cluster.restart_nodes()
+        time.sleep(SERVED_AHEAD_NS / 1e9)  # After a shorter stop, the cluster's dates are ahead of the oracle's clock.
         for node in self.cluster.nodes:
             self.cluster.enter_key(node)
 

@@ -60,6 +60,8 @@ _DATE_ERRORS: Final = (9, 10)  # X509_V_ERR_CERT_NOT_YET_VALID, X509_V_ERR_CERT_
 RECONNECT_SECONDS_MIN: Final = 0.02
 RECONNECT_SECONDS_MAX: Final = 1.0
 HANDSHAKE_SECONDS_MAX: Final = 5.0
+STALE_DIAL_SECONDS: Final = 1.0
+"""The limit of a dial during which the peer has connected. It may wait at the previous address of a replaced pod."""
 SHUTDOWN_SECONDS_MAX: Final = 1.0
 """How long an orderly close may take; then the connection is aborted."""
 INBOUND_CONNECTIONS_MAX: Final = 256
@@ -385,6 +387,7 @@ class TlsTransport(Transport):
         self._peers: dict[int, PeerAddress] = {}
         self._dialers: dict[tuple[int, Channel], asyncio.Task[None]] = {}
         self._awake: dict[tuple[int, Channel], asyncio.Event] = {}
+        self._attempts: dict[asyncio.Timeout, tuple[int, float]] = {}  # of running dials, with the peer and the start
         self._open: dict[tuple[int, Channel], _Outbound] = {}
 
     @property
@@ -438,6 +441,9 @@ class TlsTransport(Transport):
         for channel in Channel:
             if (peer, channel) in self._awake:
                 self._awake[peer, channel].set()
+        for timeout, (dialed, began) in self._attempts.items():
+            if dialed == peer and not timeout.expired():
+                timeout.reschedule(began + STALE_DIAL_SECONDS)
 
     def close_earlier(self, peer: int, channel: Channel) -> None:
         """Close a peer's earlier connection on a channel: its frames may come from an earlier process."""
@@ -526,17 +532,9 @@ class TlsTransport(Transport):
         while True:
             connection: _Outbound | None = None
             was_open = False
+            awake.clear()
             try:
-                # The kernel retries an unresponsive address for minutes, at growing intervals.
-                async with asyncio.timeout(HANDSHAKE_SECONDS_MAX):
-                    _, connection = await asyncio.get_running_loop().create_connection(
-                        lambda: _Outbound(self, peer, channel, address.incarnation),
-                        address.host,
-                        address.port,
-                        ssl=self._client_context,
-                        ssl_handshake_timeout=HANDSHAKE_SECONDS_MAX,
-                        ssl_shutdown_timeout=SHUTDOWN_SECONDS_MAX,
-                    )
+                connection = await self._connect(peer, channel, address)
                 was_open = await asyncio.shield(connection.closed)
             except (OSError, ssl.SSLError, asyncio.IncompleteReadError, ValueError) as error:
                 # ValueError: an invalid host name; there is no point in retrying sooner.
@@ -549,11 +547,30 @@ class TlsTransport(Transport):
                 self._forget(connection, peer, channel)
             failures = 1 if was_open else failures + 1
             pause = backoff_seconds(failures, RECONNECT_SECONDS_MIN, RECONNECT_SECONDS_MAX, jitter=0)
-            awake.clear()  # signs of life from before the end of the connection no longer count
+            if connection is not None:
+                awake.clear()  # signs of life from before the end of the connection no longer count
             await asyncio.sleep(RECONNECT_SECONDS_MIN)
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(pause * self._random()):
                     await awake.wait()
+
+    async def _connect(self, peer: int, channel: Channel, address: PeerAddress) -> _Outbound:
+        loop = asyncio.get_running_loop()
+        # The kernel retries an unresponsive address for minutes, at growing intervals.
+        async with asyncio.timeout(HANDSHAKE_SECONDS_MAX) as timeout:
+            self._attempts[timeout] = peer, loop.time()
+            try:
+                _, connection = await loop.create_connection(
+                    lambda: _Outbound(self, peer, channel, address.incarnation),
+                    address.host,
+                    address.port,
+                    ssl=self._client_context,
+                    ssl_handshake_timeout=HANDSHAKE_SECONDS_MAX,
+                    ssl_shutdown_timeout=SHUTDOWN_SECONDS_MAX,
+                )
+            finally:
+                del self._attempts[timeout]
+        return connection
 
     def _forget(self, connection: _Outbound | None, peer: int, channel: Channel) -> None:
         if connection is None:

@@ -381,6 +381,30 @@ def test_an_address_that_swallows_everything_is_dialed_again(monkeypatch: pytest
     play(scenario())
 
 
+def test_a_peer_that_dials_ends_the_wait_at_its_previous_address(monkeypatch):
+    monkeypatch.setattr(tls, "HANDSHAKE_SECONDS_MAX", 1000)
+    monkeypatch.setattr(tls, "backoff_seconds", lambda *_, **__: 1000)
+
+    async def scenario():
+        one, swallowed = End(1, jitter=1.0), asyncio.Queue()
+        silent = await asyncio.start_server(lambda _, writer: swallowed.put_nowait(writer), "127.0.0.1")
+        port = silent.sockets[0].getsockname()[1]
+        await started(one)
+        one.dial(2, PeerAddress("127.0.0.1", port, bytes([2]) * 16))
+        hanging = [await swallowed.get() for _ in Channel]
+        silent.close()
+        await started(two := End(2, port=port))
+
+        two.dial(1, one.address())
+
+        await one.until(lambda: len(one.connected) == len(Channel))
+        for writer in hanging:
+            writer.close()
+        await closed(one, two)
+
+    play(scenario())
+
+
 def test_what_a_peer_has_dialed_before_is_closed_when_it_dials_again() -> None:
     async def scenario() -> None:
         ended, again, two = End(1), End(1), End(2)

@@ -527,14 +527,14 @@ class TlsTransport(Transport):
 
     async def _dial(self, peer: int, channel: Channel, address: PeerAddress) -> None:
         """Keep one connection to a peer open while this task runs."""
-        failures = 1
+        failures, may_shorten = 1, True
         awake = self._awake[peer, channel] = asyncio.Event()
         while True:
             connection: _Outbound | None = None
             was_open = False
             awake.clear()
             try:
-                connection = await self._connect(peer, channel, address)
+                connection = await self._connect(peer, channel, address, may_shorten=may_shorten)
                 was_open = await asyncio.shield(connection.closed)
             except (OSError, ssl.SSLError, asyncio.IncompleteReadError, ValueError) as error:
                 # ValueError: an invalid host name; there is no point in retrying sooner.
@@ -549,16 +549,18 @@ class TlsTransport(Transport):
             pause = backoff_seconds(failures, RECONNECT_SECONDS_MIN, RECONNECT_SECONDS_MAX, jitter=0)
             if connection is not None:
                 awake.clear()  # signs of life from before the end of the connection no longer count
+            may_shorten = not awake.is_set()  # not twice in a row, because the network may just be slow
             await asyncio.sleep(RECONNECT_SECONDS_MIN)
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(pause * self._random()):
                     await awake.wait()
 
-    async def _connect(self, peer: int, channel: Channel, address: PeerAddress) -> _Outbound:
+    async def _connect(self, peer: int, channel: Channel, address: PeerAddress, *, may_shorten: bool) -> _Outbound:
         loop = asyncio.get_running_loop()
         # The kernel retries an unresponsive address for minutes, at growing intervals.
         async with asyncio.timeout(HANDSHAKE_SECONDS_MAX) as timeout:
-            self._attempts[timeout] = peer, loop.time()
+            if may_shorten:
+                self._attempts[timeout] = peer, loop.time()
             try:
                 _, connection = await loop.create_connection(
                     lambda: _Outbound(self, peer, channel, address.incarnation),
@@ -569,7 +571,7 @@ class TlsTransport(Transport):
                     ssl_shutdown_timeout=SHUTDOWN_SECONDS_MAX,
                 )
             finally:
-                del self._attempts[timeout]
+                self._attempts.pop(timeout, None)
         return connection
 
     def _forget(self, connection: _Outbound | None, peer: int, channel: Channel) -> None:

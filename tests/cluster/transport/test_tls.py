@@ -405,6 +405,29 @@ def test_a_peer_that_dials_ends_the_wait_at_its_previous_address(monkeypatch):
     play(scenario())
 
 
+def test_a_peer_that_keeps_dialing_does_not_starve_a_slow_dial(monkeypatch):
+    monkeypatch.setattr(tls, "STALE_DIAL_SECONDS", 0)
+
+    async def scenario():
+        await started(one := End(1), two := End(2))
+        loop = asyncio.get_running_loop()
+        connect = loop.create_connection
+
+        async def overtaken(*arguments, **options):
+            one.transport.is_there(2)
+            await asyncio.sleep(0)
+            return await connect(*arguments, **options)
+
+        monkeypatch.setattr(loop, "create_connection", overtaken)
+
+        one.dial(2, two.address())
+
+        await one.until(lambda: len(one.connected) == len(Channel))
+        await closed(one, two)
+
+    play(scenario())
+
+
 def test_what_a_peer_has_dialed_before_is_closed_when_it_dials_again() -> None:
     async def scenario() -> None:
         ended, again, two = End(1), End(1), End(2)

@@ -108,7 +108,7 @@ class Run:
     def kill_all(self):
         with self._bucket_that():
             self.cluster.restart_nodes()
-        time.sleep(SERVED_AHEAD_NS / 1e9)  # After a shorter stop, the cluster's dates are ahead of the oracle's clock.
+        time.sleep(SERVED_AHEAD_NS / 1e9)  # An earlier unseal puts the cluster's dates ahead of the oracle's clock.
         for node in self.cluster.nodes:
             self.cluster.enter_key(node)
 

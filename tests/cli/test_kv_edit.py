@@ -2,6 +2,8 @@
 
 import json
 import shlex
+import signal
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -103,6 +105,22 @@ def test_a_termination_ends_the_editor_and_removes_the_file(kv, script, drafts):
         script(stored(kv, {"k": 1}), "kill -TERM $PPID; exec sleep 60")
 
     assert list(drafts.iterdir()) == []
+
+
+def test_a_termination_during_the_start_of_the_editor_ends_it_too(kv, script, monkeypatch):
+    start, editors = subprocess.Popen, []
+
+    def interrupted(*arguments, **options):
+        editors.append(start(*arguments, **options))
+        signal.raise_signal(signal.SIGTERM)
+        return editors[0]
+
+    monkeypatch.setattr(subprocess, "Popen", interrupted)
+
+    with pytest.raises(SystemExit, match="143"):
+        script(stored(kv, {"k": 1}), "exec sleep 60")
+
+    assert editors[0].returncode == -signal.SIGTERM
 
 
 @pytest.mark.usefixtures("script")

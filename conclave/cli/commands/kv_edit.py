@@ -15,7 +15,7 @@ import sys
 import tempfile
 from collections import Counter
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any, Final, NamedTuple, NoReturn
 
@@ -30,6 +30,7 @@ from conclave.client.responses import Secret
 from conclave.formats.documents import Literal, compact_json, pretty_json
 from conclave.formats.text import TextError, decode_text, printable, read_file, variable, without_last_commas
 
+_ENDING_SIGNALS: Final = (signal.SIGTERM, signal.SIGHUP)
 _ESCAPE_OR_NOT_ASCII: Final = re.compile(r"\\u00(?:26|3c|3e)|\\.|[^\0-~]")
 
 
@@ -65,7 +66,7 @@ def edit(call: Call) -> int:
     if not base.data:
         call.warn(f"{place.api_path()} has no current value; the editor starts with an empty secret.")
     with (
-        handling((signal.SIGTERM, signal.SIGHUP), lambda number: sys.exit(128 + number)),
+        handling(_ENDING_SIGNALS, lambda number: sys.exit(128 + number)),
         _draft(call, place, base) as file,
     ):
         while True:
@@ -226,13 +227,13 @@ def _editor(call: Call) -> list[str]:
 
 def _run_editor(call: Call, words: list[str]) -> None:
     """Wait for the editor. Ctrl+C reaches it too, and is left to it."""
-    with (
-        handling((signal.SIGINT, signal.SIGQUIT), lambda _: None),
-        subprocess.Popen(words, env=call.environment) as process,  # noqa: S603  (the user's own editor)
-    ):
-        try:
-            process.wait()
-        finally:
-            process.terminate()
+    postponed: list[int] = []
+    with handling((signal.SIGINT, signal.SIGQUIT), lambda _: None), ExitStack() as stack:
+        with handling(_ENDING_SIGNALS, postponed.append):  # An exit during the start would leave the editor running.
+            process = stack.enter_context(subprocess.Popen(words, env=call.environment))  # noqa: S603  (the user's own)
+            stack.callback(process.terminate)
+        for number in postponed:
+            signal.raise_signal(number)
+        process.wait()
     if process.returncode:
         raise CommandError(f"The editor exited with {process.returncode}. Nothing was written.")

@@ -1,4 +1,4 @@
-"""A real node and a bucket: moto in `make test`, SeaweedFS in the suite `seaweedfs`."""
+"""A real node and a bucket: moto, or SeaweedFS in the suite `seaweedfs`."""
 
 import time
 
@@ -28,6 +28,7 @@ def password_in(file, cluster):
         return copy.get(copy.leader(), "secret/app")["password"]
 
 
+@pytest.mark.slow
 def test_a_bucket_and_its_copy_in_a_directory_restore_to_a_time(archiving, bucket, tmp_path):
     write(archiving, "secret/app", password="second")
     between = seconds_of(wait_archived(archiving)["newest_time"])

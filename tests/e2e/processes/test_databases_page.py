@@ -15,6 +15,7 @@ pytestmark = pytest.mark.programs("psql")
 PAGE = Path(__file__).resolve().parents[3] / "docs" / "guides/secrets/databases.md"
 
 
+@pytest.mark.slow
 def test_the_commands_create_and_revoke_an_account(tmp_path: Path) -> None:
     script = "\n".join(re.findall(r"^```sh\n(.*?)^```", PAGE.read_text(encoding="utf-8"), re.DOTALL | re.MULTILINE))
 

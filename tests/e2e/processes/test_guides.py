@@ -29,6 +29,7 @@ EXPECTED = {
 """Parts of each page's output, besides its `text` blocks. One space stands for several."""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("page", EXPECTED)
 def test_the_examples_print_what_the_page_says(page: str, tmp_path: Path) -> None:
     blocks = re.findall(r"^```(\w+)\n(.*?)^```", (GUIDES / page).read_text("utf-8"), re.DOTALL | re.MULTILINE)

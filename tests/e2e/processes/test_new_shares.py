@@ -8,6 +8,8 @@ import time
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from tests.support.harness import Cluster, Node, conclave, environment, wait_until
 
 INIT, UPDATE = "sys/rotate/root/init", "sys/rotate/root/update"
@@ -42,6 +44,7 @@ def save(directory: Path, cluster: Cluster, name: str) -> Path:
     return file
 
 
+@pytest.mark.slow
 def test_old_shares_open_the_backup_of_their_time_and_none_of_later(cluster: Cluster, tmp_path: Path) -> None:
     old_key = cluster.key
     cluster.write(cluster.leader(), "x", kind="before")
@@ -85,6 +88,7 @@ def test_a_member_that_was_frozen_when_the_shares_changed_serves_again_by_itself
     assert cluster.read(frozen, "x") == {"kind": "after"}
 
 
+@pytest.mark.slow
 def test_a_leader_killed_while_shares_change_leaves_a_vault_that_can_be_opened(cluster: Cluster) -> None:
     delays = random.Random(4)
     for _ in range(4):

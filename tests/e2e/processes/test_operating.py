@@ -6,6 +6,8 @@ import signal
 import subprocess
 from pathlib import Path
 
+import pytest
+
 from tests.support.harness import Cluster, Node, conclave, free_ports, started, wait_until
 
 MOVED_SECONDS_MAX = 15.0
@@ -79,6 +81,7 @@ def lose_quorum(cluster: Cluster) -> Node:
     return survivor
 
 
+@pytest.mark.slow
 def test_nodes_that_come_back_under_other_addresses_are_found_there(tmp_path: Path) -> None:
     with started(tmp_path) as cluster:
         moved = cluster.standbys()
@@ -99,6 +102,7 @@ def test_nodes_that_come_back_under_other_addresses_are_found_there(tmp_path: Pa
         assert cluster.read(moved[0], "moved") == {"by": moved[1].name}
 
 
+@pytest.mark.slow
 def test_all_nodes_that_come_back_under_other_addresses_find_each_other_by_retry_join(tmp_path: Path) -> None:
     with started(tmp_path) as cluster:
         for number in range(20):
@@ -116,6 +120,7 @@ def test_all_nodes_that_come_back_under_other_addresses_find_each_other_by_retry
         assert cluster.write(cluster.alive()[0], "later", value=1)[0] == 200
 
 
+@pytest.mark.slow
 def test_all_nodes_that_come_back_under_other_addresses_find_each_other_by_joining_again(tmp_path: Path) -> None:
     with started(tmp_path) as cluster:
         assert cluster.write(cluster.nodes[0], "kept", value=1)[0] == 200
@@ -171,6 +176,7 @@ def test_a_member_loses_its_vote_and_gets_it_back(tmp_path: Path) -> None:
         wait_until(lambda: members(cluster, other)[leader.name]["voter"], "it votes again, having caught up")
 
 
+@pytest.mark.slow
 def test_a_voter_without_which_the_cluster_would_stand_still_is_not_removed(tmp_path: Path) -> None:
     with started(tmp_path) as cluster:
         leader, (dead, alive) = cluster.leader(), cluster.standbys()
@@ -193,6 +199,7 @@ def test_a_voter_without_which_the_cluster_would_stand_still_is_not_removed(tmp_
         assert cluster.write(alive, "after", value=1)[0] == 200
 
 
+@pytest.mark.slow
 def test_a_lost_quorum_is_got_back_from_one_survivor(tmp_path: Path) -> None:
     with started(tmp_path) as cluster:
         assert cluster.write(cluster.leader(), "kept", value="before")[0] == 200
@@ -221,6 +228,7 @@ def test_a_lost_quorum_is_got_back_from_one_survivor(tmp_path: Path) -> None:
         assert cluster.read(former, "kept") == {"value": "after"}
 
 
+@pytest.mark.slow
 def test_a_node_on_an_older_copy_of_its_data_directory_is_rejected(tmp_path: Path) -> None:
     with started(tmp_path) as cluster:
         leader, node = cluster.leader(), cluster.standbys()[0]

@@ -103,6 +103,7 @@ def test_the_page_about_ssh_leads_to_logins(variables: dict[str, str], tmp_path:
     assert {"logged in", "logged in again", "logged in with the next issuer", "username     admin"} <= set(lines)
 
 
+@pytest.mark.slow
 @pytest.mark.programs("psql", "openssl")
 def test_the_page_about_encryption_keeps_a_column_readable(variables: dict[str, str]) -> None:
     with postgres_server() as database:

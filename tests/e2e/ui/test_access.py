@@ -31,6 +31,7 @@ def revealed(page, name):
     return value.inner_text()
 
 
+@pytest.mark.slow
 def test_an_auth_method_is_enabled_and_gets_a_user(site, page):
     path = site.name("staff")
     page.goto(f"{site.address}/ui/sys/auth?view=new")

@@ -47,6 +47,7 @@ def set_hidden(page, *, is_hidden):
     )
 
 
+@pytest.mark.slow
 def test_a_downloaded_snapshot_passes_inspection(site, page, tmp_path):
     page.get_by_role("link", name="Cluster", exact=True).click()
 
@@ -183,6 +184,7 @@ def test_the_picture_follows_a_step_down_a_seal_and_the_loss_of_members(tmp_path
         expect(page.get_by_text("This node does not respond.")).to_be_visible()
 
 
+@pytest.mark.slow
 def test_the_pages_of_both_clusters_follow_a_switchover(tmp_path, new_page):
     with paired(tmp_path, more_config="ui = true") as (primary, secondary):
         east, west = new_page(), new_page()

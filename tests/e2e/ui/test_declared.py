@@ -6,6 +6,7 @@ from playwright.sync_api import expect
 from tests.e2e.ui.browser import confirm, faults_of
 
 
+@pytest.mark.slow
 def test_a_record_is_added_edited_and_deleted(site, page):
     mount = site.mount("rabbitmq")
     page.goto(f"{site.address}/ui/{mount}/")

@@ -39,6 +39,7 @@ def downloaded(page, name):
     return started.value.suggested_filename, started.value.path().read_bytes()
 
 
+@pytest.mark.slow
 def test_an_issued_key_is_masked_and_saved_without_a_request(site, page):
     page.goto(f"{site.address}/ui/{pki_mount(site)}/")
     follow(page, "Issue: web")

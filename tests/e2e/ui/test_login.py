@@ -40,6 +40,7 @@ def expect_account(page, name):
     expect(page.get_by_role("button", name=f"Account: {name}")).to_be_visible()
 
 
+@pytest.mark.slow
 def test_a_person_signs_in_with_a_password_and_out_again(site, new_page):
     mount, page = new_userpass(site), new_page()
     page.goto(f"{site.address}/ui/sys/account")

@@ -8,6 +8,7 @@ from tests.e2e.ui.browser import confirm, faults_of, sign_in
 RULES = '# The shop.\npath "secret/data/shop/*" {\n  capabilities = ["read"]\n}\n'
 
 
+@pytest.mark.slow
 def test_the_editor_warns_by_line_while_typing_and_saves(site, page):
     name = site.name("typed")
     page.goto(f"{site.address}/ui/sys/policies/acl/?view=new")

@@ -121,6 +121,7 @@ def test_certificates_and_accounts_are_issued_throughout_an_upgrade(tmp_path: Pa
     assert working == ["1", "1"]
 
 
+@pytest.mark.slow
 def test_the_last_release_rejects_a_snapshot_of_this_version(tmp_path: Path) -> None:
     unpacked(packs()[-1], tmp_path)
     (tmp_path / "new").mkdir()

@@ -134,6 +134,7 @@ def restore(node: Node, snapshot: bytes, token: str) -> tuple[int, bytes]:
         connection.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("packed", packs(), ids=lambda path: path.name.partition(".")[0])
 def test_a_released_snapshot_is_restored(packed: Path, tmp_path: Path) -> None:
     pack, cluster = unpacked(packed, tmp_path), cluster_in(tmp_path)

@@ -45,7 +45,7 @@ help: ## list the targets
 check: tools ## check format, lint, types and imports
 	scripts/check
 
-test-unit: tools ## run the tests without servers
+test-unit: tools ## run the unit tests, which need no servers
 	$(RUN) suite unit
 
 test: tools ## run the checks and the quick tests, also with servers
@@ -81,7 +81,7 @@ screenshots: tools ## regenerate the pictures of the web interface
 lock: tools ## update requirements.lock (UPGRADE=all, or names)
 	$(BIN)/python scripts/lock.py $(UPGRADE)
 
-lowest: tools ## run the unit tests with the lowest declared versions
+lowest: tools ## test with the lowest declared versions
 	scripts/lowest
 
 dist: tools ## build the files of a release in dist/

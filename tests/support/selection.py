@@ -9,6 +9,26 @@ from tests.support import unit_level
 from tests.support.programs import path_with
 
 IS_CI = os.environ.get("CI") == "true"
+INTEGRATION = (
+    # Whole nodes or clusters in one process.
+    "tests/cli/run/",
+    "tests/cli/test_kv_trees.py",
+    "tests/cli/test_replication.py",
+    "tests/cluster/external/",
+    "tests/cluster/membership/test_renewal.py",
+    "tests/cluster/node/",
+    "tests/cluster/test_replica.py",
+    "tests/core/context/test_cache_agreement.py",
+    "tests/simulator/",
+    "tests/system/backup/",
+    "tests/system/replication/",
+    # Every page, flag, route or field.
+    "tests/api/ui/",
+    "tests/cli/test_no_ignored_flags.py",
+    "tests/core/test_all_routes.py",
+    "tests/repo/",
+    "tests/round_trip/",
+)
 
 
 def pytest_addoption(parser):
@@ -22,6 +42,8 @@ def pytest_collection_modifyitems(config, items):
     for item in items:
         if item.nodeid.startswith("tests/e2e/") or item.get_closest_marker("programs"):
             item.add_marker("servers")
+        if item.nodeid.startswith(INTEGRATION):
+            item.add_marker("integration")
         suite = item.get_closest_marker("suite")
         (selected if suite is None or suite.args[0] in config.option.suite else others).append(item)
     config.hook.pytest_deselected(items=others)

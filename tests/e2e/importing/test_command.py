@@ -69,7 +69,6 @@ def moved(tmp_path_factory):
         yield move
 
 
-@pytest.mark.slow
 def test_the_terminal_shows_prompts_and_a_bar_but_no_share(moved):
     assert "Key share 2 of 2 of the old server" in moved.screen
     assert "Key share 1 of 2 of namespace team/app/inner/" in moved.screen

@@ -45,8 +45,8 @@ def test_the_lists_of_linked_packages_agree(project: dict[str, Any]) -> None:
 
 
 def test_every_module_can_be_imported_and_no_linked_package_by_its_bare_name() -> None:
-    done = subprocess.run(
-        [sys.executable, "-W", "error", "-c", IMPORT_EVERYTHING],
+    done = subprocess.run(  # pyproject.toml explains the ignored warning.
+        [sys.executable, "-W", "error", "-W", "ignore:You are using a:FutureWarning", "-c", IMPORT_EVERYTHING],
         capture_output=True,
         text=True,
         check=False,

@@ -51,6 +51,7 @@ def run_step(name, output=None, *, is_short=False):
     code = _run(step, variables | os.environ | {"REPORT": str(report)}, output)
     is_skipped = code == CANNOT_RUN and os.environ.get("CI") != "true"
     verdict = "skipped" if is_skipped else "FAILED" if code else "passed"
+    _say(f"=== {name}: {verdict}")  # The summary can be more than an hour away.
     minutes, seconds = divmod(round(time.monotonic() - began), 60)
     return f"{verdict:9}{name:13}{minutes:3}:{seconds:02}  {_details(report)}".rstrip()
 

@@ -107,6 +107,7 @@ class Endpoint:
         except RequestError as error:
             response: HttpResponse | Response = envelope.rejection(error)
         else:
+            request.arrived_sealed = self._context.rules.is_sealed
             request.headers = audited_headers_of(http_request.state.caller.headers, self._context.rules.audited_headers)
             if TRACE_HEADER in self._context.rules.passed_headers:
                 request.passed_headers = {TRACE_HEADER: http_request.headers.getlist(TRACE_HEADER)}

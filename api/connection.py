@@ -390,6 +390,7 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
         except RequestError as error:
             return envelope.rejection(error)
         request.client_certificates = self._certificates
+        request.arrived_sealed = rules.is_sealed
         if rules.audited_headers is not self._audited_names:
             self._audited_names = rules.audited_headers
             self._audited = audited_headers_of(head.headers, rules.audited_headers)

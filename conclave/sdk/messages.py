@@ -93,6 +93,8 @@ class Request(Struct, omit_defaults=True):
     is_approval_unwanted: bool = False  # X-Conclave-No-Approval: if it needs one, it is denied instead of stored
     approval: str = ""  # the accessor of its approval; only the leader sets it, when it releases a stored request
     is_masked: bool = False  # for a page that shows no value, so reports count no use; older nodes ignore it
+    arrived_sealed: bool = False
+    """Its head was read while the node was sealed, so without the settings for CORS and for audited and passed headers."""
 
     @property
     def is_forwarding_refused(self) -> bool:

@@ -13,7 +13,7 @@ from collections.abc import Mapping
 from functools import partial
 
 from conclave.core.context.plans import Plan
-from conclave.core.local_node import LocalNode
+from conclave.core.local_node import VAULT_IS_SEALED, LocalNode
 from conclave.core.node.local import LocalOperations
 from conclave.core.node.reads import Reads
 from conclave.core.node.runner import Runner
@@ -23,7 +23,7 @@ from conclave.core.request.outcomes import Done, with_headers
 from conclave.core.state.view import StateView
 from conclave.core.tokens.operation_tokens import take_token_field
 from conclave.sdk.engine import Match, Request
-from conclave.sdk.errors import TooManyRequests
+from conclave.sdk.errors import Sealed, TooManyRequests
 from conclave.storage.barrier.seal import KEYRING_KEY
 
 
@@ -53,6 +53,8 @@ class Dispatcher:
         if node.role.archive:
             take_token_field(request)
         root = node.pipeline.committed(node.store.overlay, node.serving_keys().barrier, node.store.now_ns())
+        if request.arrived_sealed:
+            raise Sealed(VAULT_IS_SEALED)
         plan, routed, view = planner.route(request, root)
         if node.pipeline.observer is not None:
             node.pipeline.observer.planned(plan, request)

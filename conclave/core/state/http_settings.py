@@ -86,6 +86,11 @@ class HttpRules:
         self.poll_workers: Callable[[], Awaitable[None]] | None = None
 
     @property
+    def is_sealed(self) -> bool:
+        """Whether the node is sealed. Then the settings are missing or outdated."""
+        return not self.cookie_key
+
+    @property
     def settings(self) -> HttpSettings:
         return HttpSettings._make(getattr(self, name) for name in HttpSettings._fields)
 

@@ -135,6 +135,7 @@ class Serving:
         if (
             plan.rejection is not None
             or plan.is_local
+            or request.arrived_sealed
             or (routed is not request and self._is_for_main(routed))
             or (request.body and local.recorder is not None and local.recorder.is_too_large(request))
             or (plan.writes and not self.preparer.wants(plan, request))

@@ -1,5 +1,6 @@
 """What parts of a real server hear of each other: log lines that are watched, rules for browsers, audited headers."""
 
+import contextlib
 import http.client
 import json
 import signal
@@ -75,6 +76,31 @@ def test_settings_of_headers_hold_after_a_restart(single: Cluster, tmp_path: Pat
     records = [json.loads(line)["request"] for line in log.read_text().splitlines()]
     assert records[-1]["path"] == "auth/token/lookup-self"
     assert records[-1]["headers"] == {"x-build": ["b7"]}
+
+
+@pytest.mark.parametrize("workers", [0, 2])
+def test_a_request_from_before_the_unseal_is_not_served_without_its_audited_headers(tmp_path, workers):
+    with Cluster(tmp_path, "a", workers=workers) as cluster, contextlib.ExitStack() as stack:
+        cluster.start()
+        (node,) = cluster.nodes
+        node.end()
+        node.start()
+        token = {"X-Vault-Token": cluster.token}
+        clients = [stack.enter_context(contextlib.closing(node.connection())) for _ in range(6)]
+        for client in clients:
+            headers = token | {"Content-Length": "2", "Expect": "100-continue"}
+            client.request("POST", "/v1/auth/token/create", headers=headers)
+            assert client.sock.recv(100).startswith(b"HTTP/1.1 100 ")
+
+        cluster.unseal(node)
+        cluster.leader()
+
+        for client in clients:
+            client.send(b"{}")
+            response = client.getresponse()
+            assert (response.status, json.load(response).get("errors")) == (503, ["Vault is sealed"])
+            client.request("POST", "/v1/auth/token/create", "{}", token)
+            assert client.getresponse().status == 200
 
 
 def test_a_bundle_for_helpers_names_requests_in_flight_by_their_mounts(single: Cluster, tmp_path: Path) -> None:

@@ -303,6 +303,7 @@ class _Wire(asyncio.Transport):
 def protocols(handler: Handler) -> Callable[[], Connection]:
     """Return the factory of connections for a server with this handler."""
     shared = ListenerContext(handler, Metrics())
+    shared.rules.cookie_key = bytes(32)  # Without one, the listener takes its node for sealed.
     shared.set_date(b"Thu, 01 Jan 1970 00:00:00 GMT")
     return lambda: Connection(shared)
 

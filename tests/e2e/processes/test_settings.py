@@ -78,7 +78,7 @@ def test_settings_of_headers_hold_after_a_restart(single: Cluster, tmp_path: Pat
     assert records[-1]["headers"] == {"x-build": ["b7"]}
 
 
-@pytest.mark.parametrize("workers", [0, 2])
+@pytest.mark.parametrize("workers", [1, 2])
 def test_a_request_from_before_the_unseal_is_not_served_without_its_audited_headers(tmp_path, workers):
     with Cluster(tmp_path, "a", workers=workers) as cluster, contextlib.ExitStack() as stack:
         cluster.start()

@@ -67,7 +67,7 @@ class PageContext:
         self.form = Fields()
         self.path = ""
         self.namespace = clean_value(self.query.get("namespace", "")).strip("/")
-        self.is_sealed = not listener.rules.cookie_key
+        self.is_sealed = listener.rules.is_sealed
         self.cookies = Cookies(request.cookies, listener.rules.cookie_key, is_secure=caller.has_tls)
         self.origin = self._browser_origin(has_tls=caller.has_tls)
         self.cookies.is_secure |= self.origin.startswith("https:")

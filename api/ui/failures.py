@@ -45,7 +45,7 @@ class Why(NamedTuple):
 
 async def failure_page(ctx: PageContext, error: RequestError) -> Response:
     """Return the response to an error that no page has handled."""
-    if isinstance(error, Sealed) and ctx.listener.rules.cookie_key == b"":
+    if isinstance(error, Sealed) and ctx.listener.rules.is_sealed:
         return _interrupted(ctx, UNSEAL_PATH, "This node is sealed", "Unseal it", 503)
     if isinstance(error, SignedOut) or session.is_invalid_token(error):
         has_ended = ctx.session is not None

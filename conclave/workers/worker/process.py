@@ -61,18 +61,20 @@ def preload() -> None:
 
 async def run(descriptors: Descriptors) -> None:
     """Be a worker."""
-    try:
-        worker = Worker(descriptors)
-    except ConnectionError:  # The node has stopped before it sent the first configuration.
-        return
+    with contextlib.ExitStack() as sockets:
+        try:
+            worker = Worker(descriptors, sockets)
+        except ConnectionError:  # The node has stopped before it sent the first configuration.
+            return
+        sockets.pop_all()  # a running worker closes them itself
     await worker.run()
 
 
 class Worker:
-    def __init__(self, descriptors: Descriptors) -> None:
-        self._socket = socket.socket(fileno=descriptors.channel)
-        self._config_sync = socket.socket(fileno=descriptors.config_sync)
-        self._connections = socket.socket(fileno=descriptors.connections)
+    def __init__(self, descriptors: Descriptors, sockets: contextlib.ExitStack) -> None:
+        self._socket = sockets.enter_context(socket.socket(fileno=descriptors.channel))
+        self._config_sync = sockets.enter_context(socket.socket(fileno=descriptors.config_sync))
+        self._connections = sockets.enter_context(socket.socket(fileno=descriptors.connections))
         self._connections.setblocking(False)
         self._has_spare_cores = True
         generation, first = config_sync.receive(self._config_sync)

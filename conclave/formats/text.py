@@ -23,6 +23,8 @@ from typing import TYPE_CHECKING, Final
 if TYPE_CHECKING:
     from pathlib import Path  # its import takes a third of the time of `conclave version`
 
+QUOTED_CHARACTERS_MAX: Final = 2000
+"""Limit of the quoted text in an error message."""
 FILE_BYTES_MAX: Final = 1 << 20
 """The largest text file: 1 MiB, far more than any configuration, policy or bundle of certificates."""
 
@@ -181,6 +183,12 @@ def unseen_in(text: str) -> str:
 def printable(text: str) -> str:
     """Return text for one line of a terminal: control characters and invisible ones become escapes."""
     return text if text.isprintable() else "".join(each if each.isprintable() else ascii(each)[1:-1] for each in text)
+
+
+def shortened(message: str) -> str:
+    """Omit the middle of a message that quotes long input."""
+    half = QUOTED_CHARACTERS_MAX // 2
+    return f"{message[:half]}…{message[-half:]}" if len(message) > QUOTED_CHARACTERS_MAX else message
 
 
 def variable(environment: Mapping[str, str], *names: str) -> tuple[str, str]:

@@ -1,13 +1,13 @@
 """The one error of the snapshot's reader."""
 
-from conclave.formats.text import printable
+from conclave.formats.text import printable, shortened
 
 
 class Unreadable(Exception):
     """The snapshot cannot be read with these keys. The message is one line without a full stop, and has no secret."""
 
     def __init__(self, message: str) -> None:
-        super().__init__(printable(message))  # it may quote the file
+        super().__init__(shortened(printable(message)))  # it may quote the file
 
 
 def damaged(cause: str) -> Unreadable:

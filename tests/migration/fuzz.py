@@ -157,7 +157,7 @@ def try_case(seed, file):
         assert layer not in UNAUTHENTICATED or (dict(RECORDS).items() <= found.items() and len(found) == 8)
         return "read"
     assert message.isprintable()
-    assert len(message) < 300
+    assert len(message) < (2002 if "namespace " in message else 300)  # the operator needs a long path whole
     return re.sub(r"(record in|no record|namespace) .*", r"\1 …", message.partition(";")[0])
 
 

@@ -64,6 +64,11 @@ def test_a_fault_is_named_without_quoting_a_share(tmp_path, text, problem):
     assert not any(share[:12] in str(raised.value) for share in BASE64 + HEX)
 
 
+def test_the_error_about_a_very_long_name_is_short_and_keeps_its_cause():
+    with pytest.raises(Unreadable, match=r"^namespace a{,1000}…a{,1000}/ needs 2 key shares, but got 0$"):
+        ShareSeal([], 2, f"namespace {'a' * 100_000}/")
+
+
 def test_a_repeated_share_is_harmless_if_there_are_enough():
     assert ShareSeal([*KEYS.shares[:2], KEYS.shares[0]], 2).unseal_key == KEYS.unseal_key
 

@@ -35,6 +35,7 @@ from conclave.core.policy.control_groups import ControlGroup, combined, parse_co
 from conclave.core.state.namespace_view import namespace_id_of
 from conclave.formats import hcl
 from conclave.formats.durations import NANOSECONDS, parse_seconds
+from conclave.formats.text import shortened
 from conclave.sdk.engine import Storage
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.bodies import VALUE_BYTES_MAX
@@ -52,8 +53,6 @@ PARSED_AT_ONCE_MAX: Final = 4096
 EXPIRES_NS_MAX: Final = (1 << 64) - 1
 """The latest expiry that a record can hold, in the year 2554."""
 
-QUOTED_CHARACTERS_MAX: Final = 2000
-"""Limit of the quoted text in an error message."""
 SECONDS_DIGITS_MAX: Final = 11
 """Limit of digits for a time in seconds: until the year 5138."""
 _STRING: Final = re.compile(r'"[^"\n]*"')
@@ -228,8 +227,8 @@ class InvalidPolicy(InvalidRequest):
     """
 
     def __init__(self, message: str, problem: str, line: int) -> None:
-        super().__init__(f"failed to parse policy: {_shortened(message)}")
-        self.problem = _shortened(problem)
+        super().__init__(f"failed to parse policy: {shortened(message)}")
+        self.problem = shortened(problem)
         self.line = line
 
 
@@ -381,12 +380,6 @@ def _is_unused(path: str, item: hcl.Item) -> bool:
 def _reject(path: str, item: hcl.Item, what: str) -> NoReturn:
     place = f'path "{path}": '  # some of Vault's messages have it twice
     raise InvalidPolicy(place + what, what.removeprefix(place), item.line)
-
-
-def _shortened(problem: str) -> str:
-    """Omit the middle of a long quotation."""
-    half = QUOTED_CHARACTERS_MAX // 2
-    return f"{problem[:half]}…{problem[-half:]}" if len(problem) > QUOTED_CHARACTERS_MAX else problem
 
 
 def _strings(path: str, item: hcl.Item) -> list[str]:

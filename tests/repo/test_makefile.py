@@ -55,13 +55,14 @@ def test_all_runs_each_step_once_and_shows_a_failure_in_the_background(monkeypat
     for table in (SUITES, FAULTS):
         for name in table:
             monkeypatch.setitem(table, name, Step("", "echo the cause; false" if name == "soak" else "true"))
+    monkeypatch.setattr("os.sync", lambda: None)
 
     result = runner.main("all")
 
     output, _, summary = capsys.readouterr().out.partition("summary\n")
     assert sorted(line.split()[1] for line in summary.splitlines()) == sorted({*SUITES, *FAULTS} - {"unit"})
     assert (result, "the cause" in output) == (1, True)
-    assert output.index("=== failover: passed") < output.index("=== steady")
+    assert output.index("=== steady: passed") < output.index("=== failover")
 
 
 @pytest.mark.parametrize(("ci", "code", "text"), [("", 0, "1  needs luck"), ("true", 1, "may be skipped: needs luck")])

@@ -48,6 +48,8 @@ def run_step(name, output=None, *, is_short=False):
     _say(f"\n=== {name}: {step.summary}" + (f" (see {output.name})" if output else ""))
     report.unlink(missing_ok=True)
     variables = dict(each.split("=") for each in step.short.split() if is_short)
+    if name in TIMED:
+        os.sync()  # While the kernel writes back the files of the set-up, a node's sync can take 0.3 s.
     code = _run(step, variables | os.environ | {"REPORT": str(report)}, output)
     is_skipped = code == CANNOT_RUN and os.environ.get("CI") != "true"
     verdict = "skipped" if is_skipped else "FAILED" if code else "passed"

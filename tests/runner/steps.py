@@ -185,7 +185,7 @@ FAULTS = {
     ),
 }
 
-TIMED = ("failover", "steady")
-"""These judge times, so `make test-all` runs nothing beside them."""
+TIMED = ("steady", "failover")
+"""These judge times, so `make test-all` runs nothing beside them. The tighter bounds come last, on a quiet disk."""
 WAITING = ("soak", "chart", "kubernetes", "compose", "systemd", "setup", "package", "acme")
 """These leave the cores mostly idle, so it runs them beside the others."""

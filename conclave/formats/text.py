@@ -186,9 +186,15 @@ def printable(text: str) -> str:
 
 
 def shortened(message: str) -> str:
-    """Omit the middle of a message that quotes long input."""
-    half = QUOTED_CHARACTERS_MAX // 2
-    return f"{message[:half]}…{message[-half:]}" if len(message) > QUOTED_CHARACTERS_MAX else message
+    """Shorten a message that quotes long input. Long words are cut first, which keeps a cause between two of them."""
+    if len(message) > QUOTED_CHARACTERS_MAX:
+        message = " ".join(_ends(word, QUOTED_CHARACTERS_MAX // 4) for word in message.split(" "))
+    return _ends(message, QUOTED_CHARACTERS_MAX)
+
+
+def _ends(text: str, characters_max: int) -> str:
+    half = characters_max // 2
+    return f"{text[:half]}…{text[-half:]}" if len(text) > characters_max else text
 
 
 def variable(environment: Mapping[str, str], *names: str) -> tuple[str, str]:

@@ -69,6 +69,11 @@ def test_the_error_about_a_very_long_name_is_short_and_keeps_its_cause():
         ShareSeal([], 2, f"namespace {'a' * 100_000}/")
 
 
+def test_a_cause_between_two_very_long_names_is_kept():
+    assert " has its own seal; skip " in str(Unreadable("{0} has its own seal; skip {0}".format("a" * 5000)))
+    assert len(str(Unreadable("a " * 5000))) == 2001
+
+
 def test_a_repeated_share_is_harmless_if_there_are_enough():
     assert ShareSeal([*KEYS.shares[:2], KEYS.shares[0]], 2).unseal_key == KEYS.unseal_key
 

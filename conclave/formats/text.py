@@ -23,8 +23,6 @@ from typing import TYPE_CHECKING, Final
 if TYPE_CHECKING:
     from pathlib import Path  # its import takes a third of the time of `conclave version`
 
-QUOTED_CHARACTERS_MAX: Final = 2000
-"""Limit of the quoted text in an error message."""
 FILE_BYTES_MAX: Final = 1 << 20
 """The largest text file: 1 MiB, far more than any configuration, policy or bundle of certificates."""
 
@@ -185,11 +183,11 @@ def printable(text: str) -> str:
     return text if text.isprintable() else "".join(each if each.isprintable() else ascii(each)[1:-1] for each in text)
 
 
-def shortened(message: str) -> str:
+def shortened(message: str, characters_max: int) -> str:
     """Shorten a message that quotes long input. Long words are cut first, which keeps a cause between two of them."""
-    if len(message) > QUOTED_CHARACTERS_MAX:
-        message = " ".join(_ends(word, QUOTED_CHARACTERS_MAX // 4) for word in message.split(" "))
-    return _ends(message, QUOTED_CHARACTERS_MAX)
+    if len(message) > characters_max:
+        message = " ".join(_ends(word, characters_max // 4) for word in message.split(" "))
+    return _ends(message, characters_max)
 
 
 def _ends(text: str, characters_max: int) -> str:

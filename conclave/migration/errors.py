@@ -1,13 +1,17 @@
 """The one error of the snapshot's reader."""
 
+from typing import Final
+
 from conclave.formats.text import printable, shortened
+
+MESSAGE_CHARACTERS_MAX: Final = 2000
 
 
 class Unreadable(Exception):
     """The snapshot cannot be read with these keys. The message is one line without a full stop, and has no secret."""
 
     def __init__(self, message: str) -> None:
-        super().__init__(shortened(printable(message)))  # it may quote the file
+        super().__init__(shortened(printable(message), MESSAGE_CHARACTERS_MAX))  # it may quote the file
 
 
 def damaged(cause: str) -> Unreadable:

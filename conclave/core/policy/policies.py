@@ -53,6 +53,8 @@ PARSED_AT_ONCE_MAX: Final = 4096
 EXPIRES_NS_MAX: Final = (1 << 64) - 1
 """The latest expiry that a record can hold, in the year 2554."""
 
+QUOTED_CHARACTERS_MAX: Final = 2000
+"""Limit of the quoted text in an error message."""
 SECONDS_DIGITS_MAX: Final = 11
 """Limit of digits for a time in seconds: until the year 5138."""
 _STRING: Final = re.compile(r'"[^"\n]*"')
@@ -227,8 +229,8 @@ class InvalidPolicy(InvalidRequest):
     """
 
     def __init__(self, message: str, problem: str, line: int) -> None:
-        super().__init__(f"failed to parse policy: {shortened(message)}")
-        self.problem = shortened(problem)
+        super().__init__(f"failed to parse policy: {shortened(message, QUOTED_CHARACTERS_MAX)}")
+        self.problem = shortened(problem, QUOTED_CHARACTERS_MAX)
         self.line = line
 
 

@@ -4,9 +4,13 @@ The library's errors quote requests and responses, and those can contain credent
 error code, or the kind of network fault.
 """
 
+import atexit
 import contextlib
 import os
 import re
+import sys
+import threading
+import time
 from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Mapping, Sequence
 from datetime import timedelta
 from pathlib import Path
@@ -25,6 +29,8 @@ PARTS_IN_FLIGHT: Final = 2
 NAMES_MAX: Final = 1000
 """S3's limit for one page of a listing, and for one deletion."""
 RETRIES_MAX: Final = 3
+EXIT_SECONDS_MAX: Final = 5.0
+EXIT_POLL_SECONDS: Final = 0.001
 
 _ENDPOINT: Final = re.compile(
     r"(?:(https?)://)?([\w-]+(?:\.[\w-]+)*\.?|\[[0-9a-fA-F:]+\])(:\d{1,5})?((?:/[\w.~-]+)*)/?", re.ASCII
@@ -187,6 +193,21 @@ class S3Store(ObjectStore):
                 reason = _reason(str(error))
                 is_unsupported = verb == "create" and reason.startswith("status 501")
                 raise (ConditionUnsupported if is_unsupported else ObjectStoreError)(f"{failure}: {reason}") from None
+
+
+@atexit.register
+def _wait_for_library_threads() -> None:
+    """Let the library's threads return from the Python code that delivers their results.
+
+    Python ends such a thread during its exit, and Rust then aborts the process. The library cannot join its threads,
+    and a thread without a Python frame is not seen.
+    """
+    end = time.monotonic() + EXIT_SECONDS_MAX
+    while "obstore" in sys.modules and time.monotonic() < end:
+        in_python = sys._current_frames().keys()  # noqa: SLF001  (documented, despite its name)
+        if in_python <= {each.ident for each in threading.enumerate()}:
+            return
+        time.sleep(EXIT_POLL_SECONDS)
 
 
 def _reason(text: str) -> str:

@@ -207,7 +207,7 @@ def _wait_for_library_threads() -> None:
         in_python = sys._current_frames().keys()  # noqa: SLF001  (documented, despite its name)
         if in_python <= {each.ident for each in threading.enumerate()}:
             return
-        time.sleep(EXIT_POLL_SECONDS)
+        time.sleep(EXIT_POLL_SECONDS)  # Frees the GIL for them; their return has no event.
 
 
 def _reason(text: str) -> str:

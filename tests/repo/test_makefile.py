@@ -63,6 +63,7 @@ def test_all_runs_each_step_once_and_shows_a_failure_in_the_background(monkeypat
     assert sorted(line.split()[1] for line in summary.splitlines()) == sorted({*SUITES, *FAULTS} - {"unit"})
     assert (result, "the cause" in output) == (1, True)
     assert output.index("=== steady: passed") < output.index("=== failover")
+    assert output.index("=== package: passed") < output.index("=== ui")
 
 
 @pytest.mark.parametrize(("ci", "code", "text"), [("", 0, "1  needs luck"), ("true", 1, "may be skipped: needs luck")])

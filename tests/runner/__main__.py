@@ -9,7 +9,7 @@ from contextlib import suppress
 from pathlib import Path
 from xml.etree import ElementTree as ET
 
-from tests.runner.steps import FAULTS, SUITES, TIMED, WAITING
+from tests.runner.steps import FAULTS, LAST, SUITES, TIMED, WAITING
 from tests.support.programs import FOR_MAKE_TEST, Missing, path_with, program
 
 REPORTS = Path("build/reports")
@@ -36,10 +36,12 @@ def run_everything():
     background = ThreadPoolExecutor(1)
     try:
         later = background.map(_run_logged, WAITING)
-        lines += [run_step(name, is_short=True) for name in SUITES | FAULTS if name not in ("unit", *TIMED, *WAITING)]
-        return [*lines, *later]
+        others = [name for name in SUITES | FAULTS if name not in ("unit", *TIMED, *WAITING, *LAST)]
+        lines += [run_step(name, is_short=True) for name in others]
+        lines += later  # Waits for the background.
     finally:
         background.shutdown(cancel_futures=True)
+    return lines + [run_step(name, is_short=True) for name in LAST]
 
 
 def run_step(name, output=None, *, is_short=False):

@@ -189,3 +189,5 @@ TIMED = ("steady", "failover")
 """These judge times, so `make test-all` runs nothing beside them. The tighter bounds come last, on a quiet disk."""
 WAITING = ("soak", "chart", "kubernetes", "compose", "systemd", "setup", "package", "acme")
 """These leave the cores mostly idle, so it runs them beside the others."""
+LAST = ("ui",)
+"""These run alone at the end. Chromium aborts its requests when a container changes the host's network interfaces."""

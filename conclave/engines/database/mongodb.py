@@ -12,7 +12,7 @@ Source: Vault's page "MongoDB database plugin HTTP API"; MongoDB's "User Managem
 import asyncio
 import contextlib
 import logging
-from collections.abc import Sequence
+from collections.abc import Awaitable, Sequence
 from pathlib import Path
 from typing import Any, ClassVar, Final
 
@@ -255,6 +255,7 @@ class _Client:
         pymongo = driver("pymongo", "mongodb")
         logging.getLogger("pymongo").setLevel(logging.WARNING)  # it would log every command and heartbeat
         limit_iterations(driver("pymongo.asynchronous.auth", "mongodb"))
+        driver("pymongo.lock", "mongodb").wait_for = _wait_for
         own = pymongo.errors.PyMongoError, driver("bson.errors", "mongodb").BSONError
         self.errors = (*own, OSError, ValueError, TypeError, LookupError)
         files = {name: self._files.enter_context(pem.as_file(text)) for name, text in self._address.pem_options.items()}
@@ -275,6 +276,15 @@ class _Client:
                 if self._client is not None:
                     with driver("pymongo", "mongodb").timeout(CLOSE_SECONDS_MAX):
                         await self._client.close()
+
+
+async def _wait_for(condition: Awaitable[bool], seconds: float | None) -> bool:
+    """Wait in the caller's task, as `asyncio.wait_for` does from Python 3.12 on.
+
+    In 3.11 it starts a task, which can outlive a cancelled caller. That task then keeps the driver's lock for ever.
+    """
+    async with asyncio.timeout(seconds):
+        return await condition
 
 
 def _default_concern(client: Any) -> dict[str, Any]:

@@ -12,7 +12,7 @@ from conclave.engines.database.mongodb import MongoDb
 from conclave.engines.database.mongodb_address import Login, address_of
 from conclave.engines.database.shown_address import shown_address
 from conclave.sdk import InvalidRequest
-from conclave.sdk.databases import NotReached, Settings
+from conclave.sdk.databases import NotReached, NotReady, Settings
 from tests.clients import is_done, rejection
 from tests.engines.database.world import AUTHORITY, HOLDER, database_world
 from tests.support.providers.mongodb_mock import mongodb_mock
@@ -209,3 +209,33 @@ def test_options_of_other_tools_are_accepted_once_all_nodes_do(world):
     world.vault.fake.replica.cluster_version = lambda: 5
 
     assert "upgraded" in rejection(world.configure(connection_url=url))
+
+
+def test_requests_that_are_cancelled_while_they_wait_for_a_primary_do_not_block_a_revocation():
+    async def cancel_and_revoke(server):
+        plugin = MongoDb(settings(f"mongodb://{server.place}/?replicaSet=set"))
+        await plugin.exists("app", [])
+        server.hello |= {"ismaster": False, "secondary": True}
+        server.replies.append({"ok": 0, "code": 10107, "errmsg": "not primary"})
+        with pytest.raises(NotReady):
+            await plugin.delete("first", [], [])
+        requests = [asyncio.create_task(plugin.exists("app", [])) for _ in range(4)]
+        for _ in range(20):
+            await asyncio.sleep(0)
+
+        for _ in range(2):  # The first stands for the driver's own timeout.
+            for request in requests:
+                request.cancel()
+            await asyncio.sleep(0)
+        await asyncio.wait(requests)
+        server.hello |= {"ismaster": True, "secondary": False}
+        await plugin.delete("second", [], [])
+
+        assert all(request.cancelled() for request in requests)
+        await plugin.aclose()
+
+    with mongodb_mock() as server:
+        server.hello = {"setName": "set", "hosts": [server.place]}
+        asyncio.run(cancel_and_revoke(server))
+
+    assert server.commands[-1]["dropUser"] == "second"

@@ -14,7 +14,6 @@ import hashlib
 import json
 import sys
 import time
-from pathlib import Path
 from typing import Final
 
 from bench.reporting.results import RESULTS
@@ -26,6 +25,8 @@ TOLERANCE_OF_WAITING: Final = 2.0
 WAITING_LAYERS: Final = frozenset({"log", "overlay", "commit"})
 ROUNDS: Final = 3
 """The best round of each layer counts, because noise only makes it slower."""
+ROUNDS_MAX: Final = 8
+"""For a layer that exceeds its tolerance: noise ends, a regression stays."""
 BASELINE: Final = RESULTS / "baseline.json"
 _YARDSTICK_SECONDS: Final = 0.2
 
@@ -43,16 +44,22 @@ def yardstick_microseconds() -> float:
     return best
 
 
-def measure() -> dict[str, float]:
-    """Return each figure as a ratio to the yardstick."""
+def measure(baseline: dict[str, float]) -> dict[str, float]:
+    """Return each figure's best time as a ratio to the yardstick's best time.
+
+    The best ratio of a round would be too low whenever noise hits only the yardstick.
+    """
+    yardstick = float("inf")
+    best: dict[str, float] = {}
     multiples: dict[str, float] = {}
-    for _ in range(ROUNDS):
-        for layer, figures in LAYERS.items():
-            yardstick = yardstick_microseconds()
-            for figure in figures():
+    for finished in range(ROUNDS_MAX):
+        layers = set(map(_layer, slower(multiples, baseline))) if finished >= ROUNDS else LAYERS
+        for layer in layers:
+            yardstick = min(yardstick, yardstick_microseconds())
+            for figure in LAYERS[layer]():
                 name = f"{layer}: {figure.name}"
-                multiple = figure.cpu_microseconds / yardstick
-                multiples[name] = min(multiple, multiples.get(name, multiple))
+                best[name] = min(figure.cpu_microseconds, best.get(name, float("inf")))
+        multiples = {name: microseconds / yardstick for name, microseconds in best.items()}
     return multiples
 
 
@@ -63,24 +70,26 @@ def slower(measured: dict[str, float], baseline: dict[str, float]) -> dict[str, 
 
 
 def _tolerance(name: str) -> float:
-    return TOLERANCE_OF_WAITING if name.partition(":")[0] in WAITING_LAYERS else TOLERANCE
+    return TOLERANCE_OF_WAITING if _layer(name) in WAITING_LAYERS else TOLERANCE
+
+
+def _layer(name: str) -> str:
+    return name.partition(":")[0]
 
 
 def main() -> int:
     """Measure, then compare or store."""
     parser = argparse.ArgumentParser(prog="python -m bench.check", description="Guard against slower layers.")
     parser.add_argument("--accept", action="store_true", help="make this run the baseline")
-    accepts = parser.parse_args().accept
-    measured = measure()
-    if accepts:
-        rounded = {name: round(multiple, 3) for name, multiple in measured.items()}
+    if parser.parse_args().accept:
+        rounded = {name: float(f"{multiple:.4g}") for name, multiple in measure({}).items()}
         BASELINE.write_text(json.dumps(rounded, indent=2) + "\n")
         return 0
-    return _compare(measured, BASELINE)
+    baseline = json.loads(BASELINE.read_text())
+    return _compare(measure(baseline), baseline)
 
 
-def _compare(measured: dict[str, float], file: Path) -> int:
-    baseline = json.loads(file.read_text())
+def _compare(measured: dict[str, float], baseline: dict[str, float]) -> int:
     for name, multiple in measured.items():
         known = baseline.get(name)
         print(f"{name}: {multiple:.3f}" + (f", {multiple / known:.2f} of the baseline" if known else ", new"))

@@ -11,8 +11,8 @@ import asyncio
 import logging
 import threading
 from abc import ABC, abstractmethod
-from collections import OrderedDict
-from collections.abc import Callable, Coroutine
+from collections import OrderedDict, deque
+from collections.abc import Callable, Coroutine, Iterable
 from contextvars import copy_context
 from typing import Any, Final, NamedTuple, TypeVar
 
@@ -31,6 +31,8 @@ OPEN_MAX: Final = 1024
 """Limit of open resources, without lasting ones; when it is exceeded, the least recently used one is closed."""
 CALLS_MAX: Final = 16
 """Limit of simultaneous blocking calls per mount; further ones wait."""
+CLOSE_SECONDS_MAX: Final = 10.0
+"""Limit of the wait for resources to close, so that a hanging one cannot block a node's stop."""
 
 
 class Substitute(Struct, dict=True):
@@ -76,6 +78,7 @@ class ResourcePool:
     def __init__(self, spawn: Callable[[Coroutine[Any, Any, None]], object]) -> None:
         self._spawn = spawn
         self._opened: OrderedDict[tuple[str, str], _Opened] = OrderedDict()
+        self._to_close: deque[_Opened] = deque()  # Not a task's argument: a task can be cancelled before it starts.
 
     def get(self, mount_uuid: str, name: str, settings: S, make: Callable[[S], R]) -> R:
         """Return the open resource with this name and these settings, or open it."""
@@ -84,7 +87,7 @@ class ResourcePool:
         if opened is None or opened.settings != settings:
             opened = self._opened[key] = _Opened(settings, make(settings), set())
             if old := old or self._evicted():
-                self._spawn(_closed_when_unused(old))
+                self._close_when_unused(old)
         self._opened.move_to_end(key)
         if has_deadline() and (task := asyncio.current_task()) and task not in opened.users:
             opened.users.add(task)
@@ -114,13 +117,18 @@ class ResourcePool:
 
     def close(self, mount_uuid: str = "") -> None:
         """Close the resources of a mount, or all of them."""
+        if not mount_uuid:  # A node that stops has cancelled their first tasks.
+            for _ in range(len(self._to_close)):
+                self._spawn(self._close_next())
         for key in [key for key in self._opened if mount_uuid in ("", key[0])]:
             self._close(self._opened.pop(key))
 
     async def aclose(self) -> None:
         """Close all resources, and wait for that."""
-        while self._opened:
-            await _closed(self._opened.popitem()[1].resource)
+        resources = [opened.resource for opened in (*self._to_close, *self._opened.values())]
+        self._to_close.clear()
+        self._opened.clear()
+        await close_all(resources)
 
     def reopen(self, mount_uuid: str) -> None:
         """Close the resources of a mount, except lasting ones; each is opened again at its next use."""
@@ -129,15 +137,35 @@ class ResourcePool:
                 self._close(self._opened.pop(key))
 
     def _close(self, opened: _Opened) -> None:
-        self._spawn(_closed(opened.resource))
+        self._close_when_unused(opened._replace(users=set()))
+
+    def _close_when_unused(self, opened: _Opened) -> None:
+        self._to_close.append(opened)
+        self._spawn(self._close_next())
+
+    async def _close_next(self) -> None:
+        if not self._to_close:
+            return
+        opened = self._to_close.popleft()
+        try:
+            if opened.users:
+                await asyncio.wait(opened.users)
+        finally:
+            await close_all([opened.resource])
 
 
-async def _closed_when_unused(opened: _Opened) -> None:
-    try:
-        if opened.users:
-            await asyncio.wait(opened.users)
-    finally:
-        await _closed(opened.resource)
+async def close_all(resources: Iterable[Resource]) -> None:
+    """Close resources, and log their errors. A cancellation of the caller takes effect afterwards."""
+    closing = {asyncio.create_task(_closed(resource)) for resource in resources}
+    cancellation = None
+    while closing:
+        try:
+            await asyncio.wait(closing, timeout=CLOSE_SECONDS_MAX)
+            break
+        except asyncio.CancelledError as error:
+            cancellation = error
+    if cancellation is not None:
+        raise cancellation
 
 
 async def _closed(resource: Resource) -> None:

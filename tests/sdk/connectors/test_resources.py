@@ -107,3 +107,39 @@ async def test_lasting_resources_neither_make_room_nor_take_any(monkeypatch: pyt
     await turns()
 
     assert [thing.is_open for thing in opened] == [True, False, True, True]
+
+
+@pytest.mark.parametrize("steps", range(5))
+@on_loop
+async def test_a_replaced_resource_is_closed_once_whenever_its_node_stops(steps):
+    tasks, closed = [], []
+
+    class Slow(Thing):
+        async def aclose(self):
+            await turns()
+            closed.append(self.settings.address)
+
+    things = ResourcePool(lambda work: tasks.append(asyncio.create_task(work)))
+    for address in "ab":
+        things.get("mount", "name", Settings(address), Slow)
+    for _ in range(steps):
+        await asyncio.sleep(0)
+
+    tasks[0].cancel()
+    await asyncio.wait(tasks)
+    things.close()
+    await asyncio.wait(tasks)
+
+    assert sorted(closed) == ["a", "b"]
+
+
+@on_loop
+async def test_a_resource_that_hangs_does_not_keep_the_others_open(monkeypatch):
+    monkeypatch.setattr(resources, "CLOSE_SECONDS_MAX", 0.01)
+    things = ResourcePool(asyncio.ensure_future)
+    other, hanging = (things.get("mount", name, Settings("a"), Thing) for name in "ab")
+    hanging.aclose = asyncio.Event().wait
+
+    await things.aclose()
+
+    assert not other.is_open

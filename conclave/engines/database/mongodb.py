@@ -14,6 +14,7 @@ import contextlib
 import logging
 from collections.abc import Awaitable, Sequence
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any, ClassVar, Final
 
 import msgspec
@@ -32,6 +33,7 @@ from conclave.engines.database.mongodb_address import (
 from conclave.sdk import Feature, InternalError, Unavailable
 from conclave.sdk.connectors.deadlines import confirm_leadership, seconds_left
 from conclave.sdk.connectors.http_client import ConnectionLost
+from conclave.sdk.connectors.resources import close_all
 from conclave.sdk.databases import NameTaken, NotReached, NotReady, Plugin, Rejected, Settings, driver, hidden, reason
 from conclave.sdk.databases.pool import CLOSED
 from conclave.sdk.databases.scram import limit_iterations
@@ -106,8 +108,7 @@ class MongoDb(Plugin):
         try:
             return self._address.logins[await self._log_in(fresh)]
         finally:
-            for client in fresh.values():
-                await client.aclose()
+            await close_all(fresh.values())
 
     @override
     async def exists(self, name: str, hosts: Sequence[str]) -> bool | None:
@@ -158,8 +159,9 @@ class MongoDb(Plugin):
     @override
     async def aclose(self) -> None:
         self._is_closed = True
-        while self._clients and not self._running:
-            await self._clients.popitem()[1].aclose()
+        if not self._running:
+            clients, self._clients = self._clients, {}
+            await close_all(clients.values())
 
     async def _drop(self, database: str, name: str) -> bool:
         try:
@@ -255,7 +257,7 @@ class _Client:
         pymongo = driver("pymongo", "mongodb")
         logging.getLogger("pymongo").setLevel(logging.WARNING)  # it would log every command and heartbeat
         limit_iterations(driver("pymongo.asynchronous.auth", "mongodb"))
-        driver("pymongo.lock", "mongodb").wait_for = _wait_for
+        _replace_wait_for()
         own = pymongo.errors.PyMongoError, driver("bson.errors", "mongodb").BSONError
         self.errors = (*own, OSError, ValueError, TypeError, LookupError)
         files = {name: self._files.enter_context(pem.as_file(text)) for name, text in self._address.pem_options.items()}
@@ -272,19 +274,29 @@ class _Client:
 
     async def aclose(self) -> None:
         async with self._opening:
-            with self._files, contextlib.suppress(*self.errors):
+            with self._files:
                 if self._client is not None:
                     with driver("pymongo", "mongodb").timeout(CLOSE_SECONDS_MAX):
-                        await self._client.close()
+                        try:
+                            await self._client.close()
+                        except self.errors:  # It failed to end its sessions, and does not try that again.
+                            await self._client.close()
 
 
-async def _wait_for(condition: Awaitable[bool], seconds: float | None) -> bool:
-    """Wait in the caller's task, as `asyncio.wait_for` does from Python 3.12 on.
+def _replace_wait_for() -> None:
+    """Make the driver wait in the caller's task, as `asyncio.wait_for` does from Python 3.12 on.
 
-    In 3.11 it starts a task, which can outlive a cancelled caller. That task then keeps the driver's lock for ever.
+    In 3.11 it starts a task. If that task has just ended, a cancellation is lost, and the request's commands are still sent.
+    If it outlives a cancelled caller, it keeps the driver's lock for ever.
     """
-    async with asyncio.timeout(seconds):
-        return await condition
+    driver("pymongo.lock", "mongodb").wait_for = _wait_for
+    for module in ("pymongo.network_layer", "pymongo.pool_shared"):
+        driver(module, "mongodb").asyncio = SimpleNamespace(**vars(asyncio) | {"wait_for": _wait_for})
+
+
+async def _wait_for(work: Awaitable[object], timeout: float | None) -> object:  # noqa: ASYNC109  # asyncio's signature
+    async with asyncio.timeout(timeout):
+        return await work
 
 
 def _default_concern(client: Any) -> dict[str, Any]:

@@ -239,3 +239,59 @@ def test_requests_that_are_cancelled_while_they_wait_for_a_primary_do_not_block_
         asyncio.run(cancel_and_revoke(server))
 
     assert server.commands[-1]["dropUser"] == "second"
+
+
+@pytest.mark.parametrize("fault", ["cancellation", "damaged response"])
+@pytest.mark.parametrize("call", ["verify", "aclose"])
+def test_a_fault_while_the_sessions_end_leaves_no_connection_open(monkeypatch, call, fault):
+    monkeypatch.setattr("conclave.engines.database.mongodb.CLOSE_SECONDS_MAX", 60)
+
+    async def cancel(task):
+        for _ in range(2):  # a timeout, and then the node's stop
+            for _ in range(20):
+                await asyncio.sleep(0)
+            task.cancel()
+
+    async def interrupt(server):
+        plugin, respond = MongoDb(settings(f"mongodb://{server.place}")), server.respond
+        loop, before, faults = asyncio.get_running_loop(), asyncio.all_tasks(), []
+
+        def respond_with_fault(command):
+            if "endSessions" in command and not faults:
+                faults.append(fault)
+                if fault == "damaged response":
+                    return b"\x08\0\0\0\x55a\0\0"
+                asyncio.run_coroutine_threadsafe(cancel(task), loop).result()
+            return respond(command)
+
+        server.respond = respond_with_fault
+        await plugin.exists("app", [])
+        task = asyncio.create_task(getattr(plugin, call)())
+        await asyncio.wait([task])
+        await plugin.aclose()
+
+        assert faults
+        assert task.cancelled() == (fault == "cancellation")
+        assert asyncio.all_tasks() == before  # An open client has monitors.
+
+    with mongodb_mock() as server:
+        server.hello = {"logicalSessionTimeoutMinutes": 30}
+        asyncio.run(interrupt(server))
+
+
+def test_no_cancellation_is_lost_while_a_command_is_sent():
+    async def cancel_after(server, steps):
+        async with contextlib.aclosing(MongoDb(settings(f"mongodb://{server.place}"))) as plugin:
+            await plugin.exists("app", [])
+            task = asyncio.create_task(plugin.set_password("app", "new", []))
+            for _ in range(steps):
+                await asyncio.sleep(0)
+
+            was_running = task.cancel()
+            await asyncio.wait([task])
+
+            assert task.cancelled() == was_running
+
+    with mongodb_mock() as server:
+        for steps in range(12):
+            asyncio.run(cancel_after(server, steps))

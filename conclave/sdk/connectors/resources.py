@@ -11,7 +11,7 @@ import asyncio
 import logging
 import threading
 from abc import ABC, abstractmethod
-from collections import OrderedDict, deque
+from collections import OrderedDict
 from collections.abc import Callable, Coroutine, Iterable
 from contextvars import copy_context
 from typing import Any, Final, NamedTuple, TypeVar
@@ -78,7 +78,7 @@ class ResourcePool:
     def __init__(self, spawn: Callable[[Coroutine[Any, Any, None]], object]) -> None:
         self._spawn = spawn
         self._opened: OrderedDict[tuple[str, str], _Opened] = OrderedDict()
-        self._to_close: deque[_Opened] = deque()  # Not a task's argument: a task can be cancelled before it starts.
+        self._closing: set[asyncio.Task[None]] = set()
 
     def get(self, mount_uuid: str, name: str, settings: S, make: Callable[[S], R]) -> R:
         """Return the open resource with this name and these settings, or open it."""
@@ -117,18 +117,15 @@ class ResourcePool:
 
     def close(self, mount_uuid: str = "") -> None:
         """Close the resources of a mount, or all of them."""
-        if not mount_uuid:  # A node that stops has cancelled their first tasks.
-            for _ in range(len(self._to_close)):
-                self._spawn(self._close_next())
+        if self._closing and not mount_uuid:  # A node that stops has cancelled its earlier waits.
+            self._spawn(_wait_until_closed(set(self._closing)))
         for key in [key for key in self._opened if mount_uuid in ("", key[0])]:
             self._close(self._opened.pop(key))
 
     async def aclose(self) -> None:
         """Close all resources, and wait for that."""
-        resources = [opened.resource for opened in (*self._to_close, *self._opened.values())]
-        self._to_close.clear()
-        self._opened.clear()
-        await close_all(resources)
+        self.close()
+        await _wait_until_closed(set(self._closing))
 
     def reopen(self, mount_uuid: str) -> None:
         """Close the resources of a mount, except lasting ones; each is opened again at its next use."""
@@ -140,23 +137,26 @@ class ResourcePool:
         self._close_when_unused(opened._replace(users=set()))
 
     def _close_when_unused(self, opened: _Opened) -> None:
-        self._to_close.append(opened)
-        self._spawn(self._close_next())
+        task = asyncio.create_task(_closed_when_unused(opened))  # The owner only waits, so it cannot cancel this.
+        self._closing.add(task)
+        task.add_done_callback(self._closing.discard)
+        self._spawn(_wait_until_closed({task}))
 
-    async def _close_next(self) -> None:
-        if not self._to_close:
-            return
-        opened = self._to_close.popleft()
-        try:
-            if opened.users:
-                await asyncio.wait(opened.users)
-        finally:
-            await close_all([opened.resource])
+
+async def _closed_when_unused(opened: _Opened) -> None:
+    try:
+        if opened.users:
+            await asyncio.wait(opened.users)
+    finally:
+        await _closed(opened.resource)
 
 
 async def close_all(resources: Iterable[Resource]) -> None:
     """Close resources, and log their errors. A cancellation of the caller takes effect afterwards."""
-    closing = {asyncio.create_task(_closed(resource)) for resource in resources}
+    await _wait_until_closed({asyncio.create_task(_closed(resource)) for resource in resources})
+
+
+async def _wait_until_closed(closing: set[asyncio.Task[None]]) -> None:
     cancellation = None
     while closing:
         try:

@@ -462,7 +462,8 @@ def test_zeros_that_could_not_be_written_ahead_are_written_with_the_batch(
 @contextlib.contextmanager
 def no_free_descriptor() -> Iterator[None]:
     limits = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (0, limits[1]))
+    # The standard streams use all three. With a limit of 0, poll(2) fails in the threads of test servers.
+    resource.setrlimit(resource.RLIMIT_NOFILE, (3, limits[1]))
     try:
         yield
     finally:

@@ -41,6 +41,7 @@ FLUSH_SECONDS_MAX: Final = 2.0
 ALWAYS: Final = 100
 """Above every level; shown as info."""
 logging.addLevelName(ALWAYS, "INFO")
+logging.addLevelName(logging.INFO, "INFO")  # Otherwise `setLevel("INFO")` of a plugin or library would mean ALWAYS.
 LEVELS: Final = {
     "trace": logging.DEBUG,
     "debug": logging.DEBUG,

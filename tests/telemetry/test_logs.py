@@ -190,3 +190,8 @@ def test_a_line_has_no_credential_in_its_message_fields_or_traceback(form: str) 
     line = logs.formatter(form).format(event)
 
     assert ("canary" in line, line.count("https://host/keys")) == (False, 4)
+
+
+def test_the_name_info_keeps_its_level():
+    assert logging.getLevelNamesMapping()["INFO"] == logging.INFO
+    assert logging.getLevelName(logs.ALWAYS) == "INFO"

@@ -137,7 +137,8 @@ class ResourcePool:
         self._close_when_unused(opened._replace(users=set()))
 
     def _close_when_unused(self, opened: _Opened) -> None:
-        task = asyncio.create_task(_closed_when_unused(opened))  # The owner only waits, so it cannot cancel this.
+        # The owner only waits, so it cannot cancel this task.
+        task = asyncio.create_task(_closed_when_unused(opened), name=type(opened.resource).__name__)
         self._closing.add(task)
         task.add_done_callback(self._closing.discard)
         self._spawn(_wait_until_closed({task}))
@@ -153,17 +154,22 @@ async def _closed_when_unused(opened: _Opened) -> None:
 
 async def close_all(resources: Iterable[Resource]) -> None:
     """Close resources, and log their errors. A cancellation of the caller takes effect afterwards."""
-    await _wait_until_closed({asyncio.create_task(_closed(resource)) for resource in resources})
+    await _wait_until_closed({asyncio.create_task(_closed(each), name=type(each).__name__) for each in resources})
 
 
 async def _wait_until_closed(closing: set[asyncio.Task[None]]) -> None:
-    cancellation = None
-    while closing:
+    """Wait for tasks that are named after the types of their resources."""
+    clock = asyncio.get_running_loop().time
+    deadline, cancellation = clock() + CLOSE_SECONDS_MAX, None
+    while closing and clock() < deadline:
         try:
-            await asyncio.wait(closing, timeout=CLOSE_SECONDS_MAX)
+            await asyncio.wait(closing, timeout=deadline - clock())
             break
         except asyncio.CancelledError as error:
             cancellation = error
+    for task in closing:
+        if not task.done():
+            log.info("stopped waiting for a resource to close", extra={"kind": task.get_name()})
     if cancellation is not None:
         raise cancellation
 

@@ -143,3 +143,33 @@ async def test_a_resource_that_hangs_does_not_keep_the_others_open(monkeypatch):
     await things.aclose()
 
     assert not other.is_open
+
+
+@on_loop
+async def test_cancellations_do_not_extend_the_wait_for_a_hanging_resource(monkeypatch):
+    monkeypatch.setattr(resources, "CLOSE_SECONDS_MAX", 0.05)
+    hanging = Thing(Settings("a"))
+    hanging.aclose = asyncio.Event().wait
+    closing = asyncio.create_task(resources.close_all([hanging]))
+    await turns()
+
+    for _ in range(500):
+        closing.cancel()
+        if (await asyncio.wait([closing], timeout=0.002))[0]:
+            break
+
+    assert closing.cancelled()
+
+
+@on_loop
+async def test_only_a_resource_that_hangs_is_logged(monkeypatch, caplog):
+    class Hanging(Thing):
+        async def aclose(self):
+            await asyncio.Event().wait()
+
+    monkeypatch.setattr(resources, "CLOSE_SECONDS_MAX", 0.01)
+    caplog.set_level("INFO")
+
+    await resources.close_all([Thing(Settings("a")), Hanging(Settings("a"))])
+
+    assert [each.kind for each in caplog.records if "stopped waiting" in each.message] == ["Hanging"]

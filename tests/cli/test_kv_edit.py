@@ -192,6 +192,39 @@ def test_another_writer_s_change_is_merged_only_with_consent(kv, edit, drafts, m
     assert (run.code, kv.get(path), kept(drafts)) == expected
 
 
+@pytest.mark.parametrize(
+    ("family", "versions"), [("data", []), ("metadata", [{"theirs": 1}])], ids=["deleted", "created again"]
+)
+def test_a_change_that_keeps_the_version_number_is_a_conflict(kv, edit, drafts, family, versions):
+    path = stored(kv, {"k": 0})
+
+    def change(_):
+        kv.client.request("DELETE", kv.api(family, path))
+        kv.put(path, *versions)
+        return '{"k": 1}'
+
+    run = edit(path, change)
+
+    assert (run.code, kept(drafts), "was changed while you edited it" in run.err) == (2, ['{"k": 1}'], True)
+    assert {"k": 1} not in kv.values(path)
+
+
+def test_very_deep_nesting_is_an_error_that_keeps_the_text(kv, edit, drafts):
+    text = '{"k": ' + "[" * 700 + "]" * 700 + "}"
+
+    run = edit(stored(kv, {"k": 0}), lambda _: text)
+
+    assert ("not valid JSON" in run.err, kept(drafts)) == (True, [text])
+
+
+@pytest.mark.usefixtures("script")
+def test_the_editor_s_line_may_start_with_variables(kv, shell):
+    path = stored(kv, {"k": "old"})
+    shell.set(EDITOR="""NEW=new sh -c 'sed -i "s/old/$NEW/" "$1"' editor""")
+
+    assert (shell("kv", "edit", path).code, kv.get(path)) == (0, {"k": "new"})
+
+
 @pytest.mark.parametrize("path", ["two", "two/a/", "two/data/a", "sys/mounts"])
 def test_only_a_secret_can_be_edited(script, path):
     assert script(path, "true").code == 1

@@ -98,7 +98,10 @@ def _read(call: Call, place: KvPath) -> _Version:
 
 
 def _write(call: Call, place: KvPath, base: _Version, data: dict[str, Any]) -> Secret | None:
-    if not place.is_versioned and compact_json(_read(call, place).data) != compact_json(base.data):
+    # Check-and-set alone would miss a deletion, and a new secret that has reached the same version number.
+    # But a further read may need a further approval, and is outdated when the write is approved.
+    is_compared = not (place.is_versioned and call.flags.boolean("wait-for-approval"))
+    if is_compared and compact_json(_read(call, place).data) != compact_json(base.data):
         raise _Conflict
     body = compact_json({"data": data, "options": {"cas": base.number}} if place.is_versioned else data)
     try:
@@ -193,6 +196,7 @@ def _typed(file: Path) -> dict[str, Any] | None:
         if not text.strip():
             return None
         data = json.loads(text, parse_float=Literal, parse_int=Literal, parse_constant=_word, object_pairs_hook=_object)
+        compact_json([[data]])  # The parser takes deeper nesting than a request can be written with.
     except TextError as error:
         raise CommandError(f"Error reading {error}") from None
     except (ValueError, RecursionError) as error:
@@ -222,6 +226,7 @@ def _editor(call: Call) -> list[str]:
     if not text and (call.flags.boolean("non-interactive") or not call.stdin.isatty()):
         raise CommandError("Error: vi needs a person at a terminal; set EDITOR, or use `kv patch`")
     line = shlex.quote(text) if shutil.which(text) else text or "vi"
+    line = f"env {line}" if re.match(r"\w+=", line) else line  # as in "TERM=xterm vim"
     return ["/bin/sh", "-c", f'exec {line} "$1"', name or "EDITOR"]
 
 

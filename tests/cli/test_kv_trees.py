@@ -596,3 +596,20 @@ def test_a_walk_continues_after_any_path(kv):
     remote.close()
 
     assert rests == [paths[start:] for start in range(len(paths) + 1)]
+
+
+@pytest.mark.parametrize("line", ["metadata delete OLD", "move OLD NEW", "copy NEW OLD"])
+def test_a_name_that_ends_in_a_space_never_means_its_neighbour(kv, line):
+    old, new = kv.new("two", "two")
+    for path, data in ((old, A), (f"{old} ", B), (new, C)):
+        kv.put(f"{path}/db", data)
+
+    def run(spelling):
+        words = [{"OLD": spelling, "NEW": new}.get(word, word) for word in line.split()]
+        verbs = 2 if words[0] == "metadata" else 1
+        return kv.run(*words[:verbs], "-recursive", "-force", *words[verbs:])
+
+    refused, exact = run(f"{old} "), run(f"./{old} /.")
+
+    assert (refused.code, "white space" in refused.err, exact.code) == (1, True, 0)
+    assert (kv.values(f"{old}/db"), kv.values(f"{old} /db") != [B]) == ([A], True)

@@ -69,7 +69,7 @@ def _transfer(call: Call, remote: "Remote", report: "Report", *, is_move: bool) 
     from conclave.migration.kv.copying import Transfer
 
     is_recursive, is_dry_run, is_forced = map(call.flags.boolean, ("recursive", "dry-run", "force"))
-    source, target = kv_folder(call, 0), kv_folder(call, 1)
+    source, target = _exact_folder(call, 0), _exact_folder(call, 1)
     if not is_recursive and (call.argument(1).endswith("/") or not target.key):
         target = target._replace(key=f"{target.key}/{source.key.rpartition('/')[2]}".strip("/"))
     options = {"is_move": is_move, "is_recursive": is_recursive, "is_current_only": call.flags.boolean("current-only")}
@@ -123,7 +123,7 @@ def delete_tree(call: Call, *, is_permanent: bool) -> int:
     if call.flags.is_given("versions") or call.flags.is_given("field"):
         raise UsageError("-versions and -field cannot be used with -recursive or -dry-run")
     with connected(call, "Error deleting") as (remote, report):
-        folder, is_dry_run = kv_folder(call), call.flags.boolean("dry-run")
+        folder, is_dry_run = _exact_folder(call, 0), call.flags.boolean("dry-run")
         is_permanent |= not folder.is_versioned
         paths = _paths(call, remote, folder, report)
         if not (paths or report.skipped):
@@ -282,3 +282,12 @@ def _show(call: Call, verb: str, outcomes: "list[Outcome]", report: "Report", ta
 
 def _secrets(count: int) -> str:
     return "1 secret" if count == 1 else f"{count} secrets"
+
+
+def _exact_folder(call: Call, position: int) -> "Folder":
+    """Like `kv_folder`, but never trim the argument: "shop " and "shop" can be two trees."""
+    if (typed := call.argument(position)) != typed.strip():
+        raise UsageError(
+            f"The path {typed!r} starts or ends with white space. Remove that, or write ./NAME/. if the name has it."
+        )
+    return kv_folder(call, position)

@@ -23,6 +23,7 @@ def _forms(value: Any) -> Iterator[str]:
         return
     text = text_of(value)
     yield from (text, quote(text), quote(text, safe=""), quote_plus(text))
+    yield text.replace("'", "'\\''")  # as in the trace of a shell
     yield from (
         each[1:-1] for each in (json.dumps(text), json.dumps(text, ensure_ascii=False), compact_json(text), repr(text))
     )

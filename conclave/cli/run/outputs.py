@@ -4,6 +4,7 @@ import os
 import select
 import termios
 import threading
+import time
 import tty
 from collections.abc import Iterator
 from contextlib import suppress
@@ -13,6 +14,8 @@ from conclave.cli.run.masking import MASKED_BYTES_MIN, Masker
 
 PIECE_BYTES: Final = 1 << 16
 IDLE_SECONDS: Final = 0.2
+LINGER_SECONDS: Final = 2.0
+"""The wait for processes that still have an output after the program's exit, such as the `tee` of `exec > >(tee log)`."""
 LAST_PIECES_MAX: Final = 256
 """More than a pipe or a terminal buffers. A process that the program has left behind could write forever."""
 
@@ -24,12 +27,14 @@ class MaskedOutputs:
         descriptors: what the program gets instead of 1 and 2.
         patterns: what to mask; replace the set to change it.
         failure: why output was lost, unless its reader has gone.
+        is_cut_off: whether a process still had an output when that was closed.
     """
 
     def __init__(self) -> None:
         self.descriptors: dict[int, int] = {}
         self.patterns: set[bytes] = set()
         self.failure: OSError | None = None
+        self.is_cut_off = False
         self._is_closed = False
         self._threads: list[threading.Thread] = []
         self.descriptors[1] = self._open(1)
@@ -46,6 +51,9 @@ class MaskedOutputs:
         """Write the remaining output, after the program's exit."""
         for descriptor in set(self.descriptors.values()):
             os.close(descriptor)
+        deadline = time.monotonic() + LINGER_SECONDS
+        for thread in self._threads:
+            thread.join(deadline - time.monotonic())
         self._is_closed = True
         for thread in self._threads:
             thread.join()
@@ -80,10 +88,13 @@ class MaskedOutputs:
                 was_closed = self._is_closed
                 is_ready = select.select([source], [], [], IDLE_SECONDS)[0]
                 piece = os.read(source, PIECE_BYTES) if is_ready else b""
-                if not piece and (is_ready or was_closed):
+                if is_ready and not piece:
                     return
+                if was_closed and not piece:
+                    break
                 left -= was_closed
                 yield piece
+            self.is_cut_off = True
 
 
 def _write(target: int, data: bytes) -> None:

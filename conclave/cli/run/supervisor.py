@@ -59,6 +59,10 @@ class Supervisor:
                 cleanup.callback(self._outputs.close)
             with handling((*_FORWARDED, signal.SIGCHLD), self._signals.put):
                 code = self._supervise(cleanup)
+        if self._outputs and self._outputs.is_cut_off:
+            self._sources.warn(
+                "Warning: the program has left a process running; with -mask, its further output is lost"
+            )
         if self._outputs and self._outputs.failure:
             raise CommandError(f"Error: the output cannot be written: {self._outputs.failure.strerror}")
         return code

@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from conclave.cli.settings import SERVER_VARIABLES
 from conclave.client.errors import CommandError
+from conclave.client.http_proxy import OWN_VARIABLES
 from conclave.client.named_servers import SERVER_VARIABLE
 from conclave.client.settings import Settings
 from conclave.formats.documents import compact_json
@@ -109,6 +110,8 @@ def inherited(environment: Mapping[str, str], settings: Settings, *, passes_toke
     """Return the caller's variables without any that holds a token; or with the token, and the settings of its server."""
     if passes_token:  # No inherited setting may send the token elsewhere.
         dropped = {SERVER_VARIABLE, *(prefix + name for prefix in _PREFIXES for name in SERVER_VARIABLES)}
+        if not settings.address.startswith("https://"):  # Vault's clients would show the token to this proxy.
+            dropped.update(OWN_VARIABLES)
         login = {prefix + name: value for prefix in _PREFIXES for name, value in _login(settings).items() if value}
         added = {name: value for name, value in login.items() if name.startswith("VAULT_") or name in environment}
     else:

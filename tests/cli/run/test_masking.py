@@ -31,6 +31,7 @@ def test_exactly_the_bytes_of_values_are_masked_wherever_the_stream_is_cut(piece
         ({"password": ["hunter2"]}, b"password hunter2", b"password *****"),
         ('p@ss"', b'p%40ss%22 "p@ss\\""', b'***** "*****"'),
         ('pä&"', 'pä&\\"'.encode(), b"*****"),
+        ("it's mine", b"+ true 'it'\\''s mine'", b"+ true '*****'"),
         ({"on": True}, b"true", b"true"),
         (4711, b"\xff4711", b"\xff*****"),
         ("", b"text", b"text"),

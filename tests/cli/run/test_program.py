@@ -102,11 +102,19 @@ def test_an_ignored_signal_stays_ignored(runs):
     assert runs.spawn(["nohup", *conclave("run", LEASED, "sh", "-c", "kill -HUP 0")]).wait(60) == 0
 
 
-def test_both_outputs_are_masked_in_order_without_waiting_for_a_daemon(runs):
+def test_output_that_follows_the_program_s_exit_arrives(runs):
+    script = "(while kill -0 $$ 2>&-; do sleep 0.05; done; sleep 0.5; echo late $PASSWORD) & echo early"
+
+    assert (runs.start(MASKED, script).wait(60), runs.output) == (0, "early\nlate *****\n")
+
+
+def test_both_outputs_are_masked_in_order_and_a_daemon_gets_a_warning(runs):
     script = "sleep 600 & printf hun; sleep 0.3; echo ter2; echo $PASSWORD. >&2; seq 50000; printf hunt"
 
     assert runs.start(MASKED, script).wait(60) == 0
-    assert runs.output.split() == ["*****", "*****.", *map(str, range(1, 50001)), "hunt"]
+    output, _, warning = runs.output.partition("Warning: ")
+    assert output.split() == ["*****", "*****.", *map(str, range(1, 50001)), "hunt"]
+    assert "left a process running" in warning
 
 
 def test_values_that_are_too_short_for_the_mask_are_named(runs):

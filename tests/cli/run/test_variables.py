@@ -61,3 +61,10 @@ def test_a_passed_token_comes_with_its_own_server_only():
         b"VAULT_TOKEN": b"t",
         b"BAO_TOKEN": b"t",
     }
+
+
+@pytest.mark.parametrize(("address", "is_kept"), [("https://own", True), ("http://own", False)])
+def test_a_passed_token_goes_through_a_proxy_only_with_tls(address, is_kept):
+    passed = inherited({"VAULT_PROXY_ADDR": "http://proxy"}, Settings(address, "t"), passes_token=True)
+
+    assert (b"VAULT_PROXY_ADDR" in passed) == is_kept

@@ -98,6 +98,10 @@ class Groups:
         group_id = self._storage.get(f"group_name/{name_key(name)}") if name else None
         return None if group_id is None else self.find(group_id.decode())
 
+    def has_name(self, name: str) -> bool:
+        """Tell whether a group has this name, without reading its members."""
+        return bool(name) and self._storage.exists(f"group_name/{name_key(name)}")
+
     def all(self) -> Iterator[Group]:
         """Yield all groups, in order of their ids, reading each on demand."""
         return (group for group in map(self.find, self._storage.list("group")) if group is not None)

@@ -3,7 +3,7 @@
 Such a rule is valid, so it is never rejected: its mount may be enabled later.
 """
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import cache
 from itertools import islice
 from typing import Final, NamedTuple, Protocol
@@ -24,8 +24,14 @@ KV_V2_DIRECTORIES: Final = (
     "undelete",
 )
 """The first segments of all paths in a kv-v2 mount."""
-_ALTERNATIVES: Final = {"update": "patch", "patch": "update", "list": "scan", "scan": "list"}
-"""For a capability, another one that can have the same effect."""
+_ALTERNATIVES: Final = {
+    "create": ("update", "recover"),  # On many paths, every write counts as an update.
+    "update": ("patch", "recover"),
+    "patch": ("update", "recover"),
+    "list": ("scan",),
+    "scan": ("list",),
+}
+"""For a capability, the other ones that can have the same effect."""
 _API_PREFIX: Final = "v1/"
 _HALF_A_SUBSCRIPTION: Final = 'grants no events: that needs both the capability "subscribe" and subscribe_event_types'
 
@@ -44,8 +50,15 @@ class Finding(NamedTuple):
     message: str
 
 
-def warnings_for(policy: Policy, router: Router, below: Below | None = None, *, needs_mounts: bool) -> list[Finding]:
-    """Return a warning for each rule that cannot match; for missing mounts only with `needs_mounts`."""
+def warnings_for(
+    policy: Policy,
+    router: Router,
+    below: Below | None = None,
+    *,
+    needs_mounts: bool,
+    has_group: Callable[[str], bool] | None = None,
+) -> list[Finding]:
+    """Return a warning for each faulty rule; for missing mounts and groups only with `needs_mounts` and `has_group`."""
 
     @cache
     def beginnings(of: Router) -> set[str]:
@@ -57,7 +70,7 @@ def warnings_for(policy: Policy, router: Router, below: Below | None = None, *, 
                 yield Finding(rule.line, f'path "{rule.path}" {surprise}')
             if ("subscribe" in rule.capabilities) != bool(rule.event_types) and "deny" not in rule.capabilities:
                 yield Finding(rule.line, f'path "{rule.path}" {_HALF_A_SUBSCRIPTION}')
-            yield from (Finding(rule.line, f'path "{rule.path}" {gap}') for gap in _gaps(rule))
+            yield from (Finding(rule.line, f'path "{rule.path}" {gap}') for gap in _gaps(rule, has_group))
             literal = _literal_start(rule.path)
             is_open = literal != rule.path
             place = (router, literal) if below is None else below(literal, is_open=is_open)
@@ -70,16 +83,21 @@ def warnings_for(policy: Policy, router: Router, below: Below | None = None, *, 
     return list(islice(found(), WARNINGS_MAX))
 
 
-def _gaps(rule: Rule) -> Iterator[str]:
-    """Name the ways in which a control group guards less than its author probably means."""
+def _gaps(rule: Rule, has_group: Callable[[str], bool] | None) -> Iterator[str]:
+    """Name the ways in which a control group does not do what its author probably means."""
     if rule.control_group is None or "deny" in rule.capabilities:
         return
     guarded = {name for factor in rule.control_group.factors for name in factor.capabilities}
     if rule.capabilities and guarded.isdisjoint(rule.capabilities):
         yield "needs no approval for any of its capabilities; check controlled_capabilities"
-    for one, other in _ALTERNATIVES.items():
-        if one in guarded and other in rule.capabilities - guarded:
+    unguarded = rule.capabilities - guarded
+    pairs = ((other, one) for one, others in _ALTERNATIVES.items() if one in guarded for other in others)
+    for other, one in dict(pairs).items():
+        if other in unguarded:
             yield f'needs an approval for "{one}", but not for "{other}", which can do the same'
+    for name in dict.fromkeys(name for factor in rule.control_group.factors for name in factor.group_names):
+        if has_group is not None and not has_group(name):
+            yield f"needs approvals from the group {name!r}, which does not exist"
 
 
 def _surprise(pattern: str) -> str:

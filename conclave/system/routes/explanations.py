@@ -3,6 +3,7 @@
 `core/policy/explain.py` has the reasoning; this module finds the policies of a token, an entity, or a list of names.
 """
 
+from contextlib import suppress
 from functools import partial
 from typing import Annotated, Any, Final
 
@@ -20,7 +21,7 @@ from conclave.core.state.clock import rules_ahead_ns
 from conclave.core.state.view import AREA_TOKENS
 from conclave.core.tokens.store import TokenRecord
 from conclave.sdk.engine import Declaration, Engine, Later, Operation, Request, Response, operation
-from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.errors import InvalidRequest, RequestError
 from conclave.system.access import Survey
 from conclave.system.lifecycle import Lifecycle
 
@@ -72,13 +73,13 @@ class ExplainOperations(Engine):
         return response if isinstance(response, Response) else await response
 
     def _explain(self, ctx: RequestContext, body: Explain, document: Policy) -> Response | Later:
-        path, requested = _path(body.path), _operation(body.operation)
+        path = _path(body.path)
+        requested, declared = self._route(ctx, path, _operation(body.operation))
         acl_inputs, owner = _acl_inputs(ctx, body, document)
         whole_path = ctx.view.namespace.path + path
         filled = dict(
             zip((path for each in acl_inputs.policies for path in each.templates), acl_inputs.filled, strict=True)
         )
-        declared = self._declaration(ctx, path, requested)
         query = Query(
             acl_inputs.policies,
             whole_path.removeprefix(owner.path),
@@ -103,7 +104,7 @@ class ExplainOperations(Engine):
         path, requested = _path(body.path), _operation(body.operation)
         if len(path) > SURVEYED_PATH_CHARACTERS_MAX:
             raise InvalidRequest(f"the path has more than {SURVEYED_PATH_CHARACTERS_MAX} characters")
-        declared = self._declaration(ctx, path, requested)
+        requested, declared = self._route(ctx, path, requested)
         query = Query((), path, requested, now_ns=ctx.now_ns, ahead_ns=rules_ahead_ns(ctx.view))
         if declared is not None:
             query = msgspec.structs.replace(query, sudo_needed=declared.sudo, is_granted=declared.is_granted)
@@ -111,11 +112,18 @@ class ExplainOperations(Engine):
             ctx.warn("this request needs no policy that allows it")
         return Survey(ctx, query).respond()
 
-    def _declaration(self, ctx: RequestContext, path: str, requested: Operation) -> Declaration | None:
+    def _route(self, ctx: RequestContext, path: str, requested: Operation) -> tuple[Operation, Declaration | None]:
+        """Return the operation that policies judge, and its declaration."""
         usual = Operation.UPDATE if requested is Operation.CREATE else requested
         request = Request("", usual, path, namespace=ctx.view.namespace.path)
-        plan, _, _ = self.lifecycle.vault.pipeline.planner.route(request, ctx.view.root)
-        return plan.declaration
+        plan, request, view = self.lifecycle.vault.pipeline.planner.route(request, ctx.view.root)
+        if requested is Operation.CREATE and plan.engine is not None and plan.declaration is not None:
+            there = RequestContext(plan, request, view, ctx.token_record, ctx.runtime)
+            with suppress(RequestError):  # Only a route that looks for the record can reject its name.
+                if plan.engine.exists(there, plan.location.relative_path) is None:
+                    ctx.warn('at this path, every write counts as "update", even one that creates something')
+                    return usual, plan.declaration
+        return requested, plan.declaration
 
 
 async def _respond_later(ctx: RequestContext, query: Query, path: str, owner: Namespace) -> Response:

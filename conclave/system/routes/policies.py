@@ -41,6 +41,7 @@ from conclave.sdk.errors import InvalidRequest, NotFound
 from conclave.sdk.fields.marks import MULTILINE
 from conclave.sdk.listing import Page, list_details, list_keys
 from conclave.sdk.names import ROOT
+from conclave.system.routes.policy_checks import group_check
 
 EXPIRATION: Final = "When the policy expires: RFC 3339, or seconds since 1970."
 NOT_UPGRADED: Final = "some nodes may run a version that cannot read this policy; upgrade them first, or write {}"
@@ -153,7 +154,9 @@ class PolicyOperations(Engine):
         described = _describe(ctx, stored, "policy")
         if body.check:  # not part of a write, for which clients expect status 204
             below = partial(_below, ctx.view)
-            findings = warnings_for(stored.parsed, ctx.view.router, below, needs_mounts=body.check == "all")
+            is_full = body.check == "all"
+            has_group = group_check(ctx) if is_full else None
+            findings = warnings_for(stored.parsed, ctx.view.router, below, needs_mounts=is_full, has_group=has_group)
             described["findings"] = [f"line {line}: {message}" for line, message in findings]
         return Response(described)
 

@@ -1,18 +1,21 @@
 """sys/policies/check: the errors and warnings of a policy that is not written yet. Vault and OpenBao do not have it.
 
-Every valid token may use it, because the check knows only the mounts and namespaces that the token could list.
+Every valid token may use it, because the check knows only the mounts, namespaces and groups that the token could list.
 """
 
+from collections.abc import Callable
 from functools import partial
 from typing import Annotated
 
 from msgspec import Meta, Struct
 
 from conclave.core.context.request_context import RequestContext
+from conclave.core.identity.entities import Identities
 from conclave.core.policy.lint import Finding, warnings_for
 from conclave.core.policy.policies import PARSED_AT_ONCE_MAX, InvalidPolicy, Policy, parse_policy, plain_document
 from conclave.core.routing.namespaces import Namespace
 from conclave.core.routing.router import Router
+from conclave.core.state.view import AREA_IDENTITY
 from conclave.sdk.engine import Engine, Later, Operation, Response, operation
 from conclave.sdk.errors import InvalidRequest
 
@@ -53,8 +56,17 @@ def _respond(ctx: RequestContext, parsed: Policy | Finding) -> Response:
         return Response({"errors": [parsed._asdict()], "warnings": []})
     known = _KnownMounts(ctx)
     here = ctx.view.namespace
-    found = warnings_for(parsed, known.router(here), known.below, needs_mounts=known.are_all(here))
+    found = warnings_for(
+        parsed, known.router(here), known.below, needs_mounts=known.are_all(here), has_group=group_check(ctx)
+    )
     return Response({"errors": [], "warnings": [each._asdict() for each in found]})
+
+
+def group_check(ctx: RequestContext) -> Callable[[str], bool] | None:
+    """Return a function that tells whether a group's name exists; None if the client may not list those names."""
+    if ctx.acl is None or not ctx.acl.check("identity/group/name/", Operation.LIST):
+        return None
+    return Identities(ctx.view.area(AREA_IDENTITY), ctx.view.random, ctx.now_ns).groups.has_name
 
 
 class _KnownMounts:

@@ -78,3 +78,15 @@ def test_a_large_policy_is_explained_once_however_often_it_is_named(vault: Clien
     found = explained(vault, path="a/b/7/c", policies=["large", "LARGE"] * 100)
 
     assert (found["allowed"], found["policies"], len(found["deciding_rules"])) == (True, ["large"], 1)
+
+
+@pytest.mark.parametrize("capability", ["create", "update"])
+@pytest.mark.parametrize("path", ["sys/policies/acl/new", "secret/data/new", "cubbyhole/new"])
+def test_the_explanation_of_a_creation_agrees_with_the_request(vault, path, capability):
+    vault.write("sys/policies/acl/one", {"policy": f'path "{path}" {{ capabilities = ["{capability}"] }}'})
+    token = vault.new_token(policies=["one"]).client_token
+
+    found = explained(vault, path=path, operation="create", token=token)
+    outcome = vault.write(path, {"policy": APP, "data": {}}, token=token)
+
+    assert found["allowed"] == isinstance(outcome, Response)

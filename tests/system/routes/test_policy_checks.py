@@ -3,6 +3,7 @@
 import pytest
 
 from tests.clients import client, rejection
+from tests.support.approvals import guarded_rule
 from tests.support.fakes import data_of
 
 
@@ -90,3 +91,26 @@ def test_the_mounts_of_a_locked_namespace_stay_hidden(vault):
     vault.write("sys/namespaces/api-lock/lock/team", {})
 
     assert checked(vault, text)["warnings"] == []
+
+
+@pytest.mark.parametrize(
+    ("controlled", "other"), [(["create"], "update"), (["create", "update"], "recover"), (["list"], "scan")]
+)
+def test_an_unguarded_capability_with_the_same_effect_gets_one_warning(vault, controlled, other):
+    vault.write("identity/group", {"name": "leads"})
+
+    (warning,) = checked(vault, guarded_rule("secret/data/a", controlled, granted=[*controlled, other]))["warnings"]
+
+    assert f'but not for "{other}"' in warning["message"]
+
+
+@pytest.mark.parametrize(("group", "count"), [("Leads", 0), ("laeds", 1), ("", 1)])
+def test_a_missing_group_of_approvers_is_named_only_to_a_client_that_may_list_groups(vault, group, count):
+    vault.write("identity/group", {"name": "leads"})
+    text = guarded_rule("secret/data/a", group=group)
+    token = token_with(vault, text)
+
+    found = [each["message"] for each in checked(vault, text)["warnings"]]
+
+    assert found == [f'path "secret/data/a" needs approvals from the group {group!r}, which does not exist'] * count
+    assert checked(vault, text, token=token)["warnings"] == []

@@ -6,6 +6,8 @@ It also names the events that concern a path.
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 
+from conclave.client.responses import mount_in
+
 
 class Subject(NamedTuple):
     """Something whose changes have events.
@@ -38,11 +40,12 @@ class Mount(NamedTuple):
     is_versioned: bool = False
 
     @classmethod
-    def of(cls, response: Mapping[str, Any]) -> "Mount":
+    def of(cls, response: Mapping[str, Any], path: str = "") -> "Mount":
         """Read the response of sys/internal/ui/mounts/PATH."""
         data = response.get("data") or {}
         is_kv = data.get("type") in ("kv", "generic")
-        return cls(data.get("path", ""), is_kv, is_kv and (data.get("options") or {}).get("version") == "2")
+        is_versioned = is_kv and (data.get("options") or {}).get("version") == "2"
+        return cls(mount_in(path, data.get("path", "")), is_kv, is_versioned)
 
     def data_path(self, path: str) -> str:
         """Return the path that reads or writes a secret."""

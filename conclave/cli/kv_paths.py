@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from conclave.cli.command import Call
 from conclave.cli.flags import Flag
 from conclave.client.errors import Rejected, ServerError, UsageError
+from conclave.client.responses import mount_in
 
 if TYPE_CHECKING:
     from conclave.migration.kv.model import Folder
@@ -59,7 +60,7 @@ def kv_path(call: Call, position: int = 0, *, with_uses: bool = False) -> KvPath
         # A server without this endpoint has only unversioned engines; then the first segment of the path is the mount.
         first, _, rest = path.partition("/")
         return KvPath(mount or first, named if mount else rest, is_versioned=False)
-    found = str(response.get("path") or "").strip("/")
+    found = mount_in(path, str(response.get("path") or "")).strip("/")
     is_versioned = str((response.get("options") or {}).get("version") or "") == "2"
     key = named if mount else named.removeprefix(found).strip("/")
     is_unlimited = bool(response.get("conclave_unlimited_uses"))

@@ -141,3 +141,14 @@ def json_object(body: bytes) -> dict[str, Any]:
         if isinstance(value := parse_json(body), dict):
             return value
     return {}
+
+
+def mount_in(path: str, reported: str) -> str:
+    """Return the mount that sys/internal/ui/mounts/PATH has reported, without the namespace of the request.
+
+    If the path itself names a namespace, OpenBao reports the mount from the root namespace.
+    """
+    if f"/{reported}" in f"/{path}/":
+        return reported
+    ends = (reported.split("/", skipped)[-1] for skipped in range(1, reported.count("/")))
+    return next((each for each in ends if f"{path}/".startswith(each)), reported)

@@ -143,7 +143,7 @@ class StaticCache:
         if time.time() < until:
             return subject
         mount = Mount.of(
-            self._upstream.call("GET", f"sys/internal/ui/mounts/{quote(path)}", token, namespace=namespace)
+            self._upstream.call("GET", f"sys/internal/ui/mounts/{quote(path)}", token, namespace=namespace), path
         )
         subject = mount.subject(path) if mount.is_secret(path) else None
         whole, home = f"{namespace.strip('/')}/{path}".lstrip("/"), self._upstream.settings.namespace

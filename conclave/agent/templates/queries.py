@@ -101,7 +101,7 @@ class Fetcher:
     def _mount(self, path: str, token: str) -> Mount:
         try:
             target = f"sys/internal/ui/mounts/{path}"
-            return Mount.of(self._upstream.call("GET", target, token, timeout_seconds=self._quick_seconds))
+            return Mount.of(self._upstream.call("GET", target, token, timeout_seconds=self._quick_seconds), path)
         except CommandError as error:
             if not is_final(error):
                 raise

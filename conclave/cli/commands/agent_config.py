@@ -124,7 +124,7 @@ def _variables(call: Call, path: str) -> Iterator[tuple[str, str]]:
     from conclave.agent.mounts import Mount
 
     start = path.removesuffix("/*")
-    mount = Mount.of(call.client.fetch("GET", f"sys/internal/ui/mounts/{start}"))
+    mount = Mount.of(call.client.fetch("GET", f"sys/internal/ui/mounts/{start}"), start)
 
     def below(directory: str) -> Iterator[str]:
         for name in sorted(call.client.fetch("LIST", mount.list_path(directory))["data"]["keys"]):

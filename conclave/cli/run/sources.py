@@ -72,7 +72,7 @@ class Sources:
         """
         path, mount = "/".join(filter(None, typed.split("/"))), Mount()
         with doing(f"Error reading {path}"), suppress(Missing):  # a server without this route has no versions
-            mount = Mount.of(self.client.fetch("GET", f"sys/internal/ui/mounts/{path}"))
+            mount = Mount.of(self.client.fetch("GET", f"sys/internal/ui/mounts/{path}"), path)
         namespace, found, key = f"/{path}/".partition(f"/{mount.path}")
         literal = f"{namespace}{found}data/{key}".strip("/") if mount.is_versioned else path
         try:

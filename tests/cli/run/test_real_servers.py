@@ -88,3 +88,18 @@ def test_an_account_lasts_as_long_as_the_program_with_the_policy_of_the_guide(re
         name = subprocess.check_output(command, env=variables, input="", stderr=subprocess.STDOUT, text=True).strip()
         removal = ("DELETE", f"/api/users/{name}")
         wait_until(lambda: removal in [(each.method, each.path) for each in broker.asked], "the shortened lease ends")
+
+
+@pytest.mark.parametrize("real", ["conclave", "bao"], indirect=True)
+def test_a_path_may_name_a_namespace_below_that_of_the_flag(real):
+    real.write("sys/namespaces/team")
+    real.write("team/sys/namespaces/shop")
+    real.write("team/shop/sys/mounts/apps", type="kv-v2")
+    put = conclave("kv", "put", "-ns=team", "shop/apps/web", "KEY=value")
+    wait_until(lambda: not subprocess.run(put, env=real.environment, check=False).returncode, "the mount serves")
+
+    printed = subprocess.check_output(
+        conclave("run", "-ns=team", "-path=shop/apps/web", "printenv", "KEY"), env=real.environment
+    )
+
+    assert printed == b"value\n"

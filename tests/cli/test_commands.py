@@ -511,6 +511,12 @@ def test_access_is_explained_with_the_rule_that_would_grant_it(shell: Shell) -> 
     assert shell.server.seen[0].body == asked
 
 
+def test_an_explanation_shows_the_server_s_warning(shell):
+    shell.server.respond("PUT /v1/sys/policies/explain", body=envelope(data=REJECTED) | {"warnings": ["an update"]})
+
+    assert shell("policy", "explain", "create", "sys/mounts/new").err == "Warning: sys/mounts/new: an update\n"
+
+
 def test_a_policy_is_checked_against_expected_results(shell: Shell, tmp_path: Path) -> None:
     shell.server.respond("PUT /v1/sys/policies/explain", body=envelope(data=REJECTED))
     (tmp_path / "app.hcl").write_text('path "a" {}')

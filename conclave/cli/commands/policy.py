@@ -183,10 +183,11 @@ def test(call: Call) -> int:
 
 def _explained(call: Call, request: dict[str, Any]) -> dict[str, Any]:
     secret = call.client.write("sys/policies/explain", request)
-    data = secret.data if secret is not None else None
-    if not isinstance(data, dict):
+    if secret is None or not isinstance(secret.data, dict):
         raise ServerError("data from server response is empty")
-    return data
+    for warning in secret.warnings or ():
+        call.warn(f"Warning: {request['path']}: {warning}")
+    return secret.data
 
 
 def _result(found: dict[str, Any]) -> str:

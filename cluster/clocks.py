@@ -64,15 +64,11 @@ class Clocks:
     Args:
         name: of this node, as its peers pass it to `heard`.
         steady_seconds, utc_now: see `NodeRuntime`.
-
-    Attributes:
-        progress: returns this node's; without it, the node takes no part.
-        on_sample: called after a new reading of a peer.
     """
 
     def __init__(self, name: str, steady_seconds: Callable[[], float], utc_now: Callable[[], dt.datetime]) -> None:
-        self.progress: Callable[[], Progress] | None = None
-        self.on_sample: Callable[[], None] = lambda: None
+        self._progress: Callable[[], Progress] | None = None
+        self._on_sample: Callable[[], None] = lambda: None
         self._name = name
         self._steady_seconds = steady_seconds
         self._utc_now = utc_now
@@ -80,6 +76,10 @@ class Clocks:
         self._samples: dict[str, Sample] = {}
         self._hints: dict[str, Sample] = {}
         self._rejected_ns: dict[int, int] = {}
+
+    def connect(self, progress: Callable[[], Progress], on_sample: Callable[[], None] = lambda: None) -> None:
+        """Take part with the cluster's time on this node. `on_sample` is called after each new reading of a peer."""
+        self._progress, self._on_sample = progress, on_sample
         self._outvoted_by: int | None = None  # the majority's wall clock minus the steady clock, while it is an outlier
 
     def steady_ns(self) -> int:
@@ -93,15 +93,15 @@ class Clocks:
 
     def reading(self) -> Reading | None:
         """Return the reading for an announcement that is sent now."""
-        if self.progress is None:
+        if self._progress is None:
             return None
         now_ns = self.steady_ns()
         echoes = {name: each.reading.steady_ns + now_ns - each.taken_ns for name, each in self._arrivals.items()}
-        return Reading(now_ns, self._wall_ns(), self.progress(), echoes)
+        return Reading(now_ns, self._wall_ns(), self._progress(), echoes)
 
     def heard(self, name: str, reading: Reading | None) -> bool:
         """Note the reading of an authenticated peer; return whether that peer waits for one of this node."""
-        if reading is None or self.progress is None:
+        if reading is None or self._progress is None:
             return False
         now_ns = self.steady_ns()
         self._arrivals[name] = Sample(reading, now_ns, 0)
@@ -112,12 +112,12 @@ class Clocks:
             return False
         is_new = name not in self._samples
         self._samples[name] = Sample(reading, now_ns - trip_ns // 2, abs(trip_ns) // 2)
-        self.on_sample()
+        self._on_sample()
         return is_new
 
     def hinted(self, name: str, reading: Reading | None) -> None:
         """Note a recent reading from an external store. It is not authenticated, so it only affects `cautious_ns`."""
-        if reading is not None and self.progress is not None and name != self._name:
+        if reading is not None and self._progress is not None and name != self._name:
             self._hints[name] = Sample(reading, self.steady_ns(), 0)
 
     def certificate_rejected(self, raft_id: int) -> None:
@@ -160,7 +160,7 @@ class Clocks:
 
     def awaits(self, name: str, reading: Reading | None) -> bool:
         """Tell whether a node's only reading looks old, while this node's time could still settle on a wrong clock."""
-        if reading is None or self.progress is None or self.progress().is_settled or self._samples:
+        if reading is None or self._progress is None or self._progress().is_settled or self._samples:
             return False
         return name != self._name and name not in self._hints and self._wall_ns() - reading.wall_ns > OLD_NS_MIN
 

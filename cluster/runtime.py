@@ -2,6 +2,7 @@
 
 import datetime as dt
 import os
+import time
 from collections.abc import Callable
 
 from msgspec import Struct
@@ -21,11 +22,13 @@ class NodeRuntime(Struct, frozen=True):
         clock: seconds, monotone; includes the time that the machine is suspended.
         utc_now: the date and time; may be wrong, and may jump.
         random_bytes: returns this many unpredictable bytes.
+        monotonic: seconds, for deadlines; like the event loop's clock, it stands still while the machine is suspended.
     """
 
     clock: Callable[[], float] = boot_seconds
     utc_now: Callable[[], dt.datetime] = utc_now
     random_bytes: Callable[[int], bytes] = os.urandom
+    monotonic: Callable[[], float] = time.monotonic
 
 
 REAL = NodeRuntime()

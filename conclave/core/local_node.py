@@ -7,12 +7,14 @@ from typing import Any, Final, Protocol
 
 from conclave.cluster.health import Health
 from conclave.cluster.replica import Membership, Peers, Replica
+from conclave.core.levels import Level
 from conclave.core.request.pacing import Pacer
 from conclave.core.request.pipeline import Pipeline
 from conclave.core.request.slow_log import SlowLog
+from conclave.core.scope import Scope
 from conclave.core.seal.keys import Keys
 from conclave.core.state.role import Role
-from conclave.core.state.state_machine import ReplicatedState
+from conclave.core.state.state_machine import ProposalResult, ReplicatedState
 from conclave.core.state.view import StateView
 from conclave.sdk.errors import RequestError, Unavailable
 from conclave.storage.state.transaction import Transaction
@@ -21,35 +23,13 @@ VAULT_IS_SEALED: Final = "Vault is sealed"
 
 
 class Event(Enum):
-    """A change of a node that others can subscribe to."""
+    """A notice for work that keeps running. No subscriber may depend on another. To start or stop work, use a `Level`."""
 
-    ELECTED = auto()  # it leads, but may be sealed or still check its state
-    ACTIVE = auto()
-    STANDBY = auto()  # also when it is sealed
-    JOBS_STARTED = auto()  # it is active, and the cluster's role lets it write and reach external systems
-    JOBS_STOPPED = auto()
-    ROLE_CHANGED = auto()  # in replication; also when a node of such a cluster is unsealed or sealed
-    DEMOTING = auto()  # the last chance to write; only on the active node, if an operator demotes the cluster
-    SEAL_REQUESTED = auto()  # the last chance to use the keys; only if an operator seals it
-    KEYS_DROPPED = auto()  # before STANDBY and SEAL_CHANGED
-    SEAL_CHANGED = auto()
     RULES_CHANGED = auto()  # keys, audit devices, rate limits or settings of HTTP
-    STATE_DROPPED = auto()  # for a snapshot, which may not be readable yet
-    RULES_OUTDATED = auto()  # next, if this node has the keys of that snapshot; also for a new role
-    STATE_OPENED = auto()  # next, and after unsealing: the rules are those of the state
-    STATE_REPLACED = auto()  # by a snapshot; the last of these four
+    ROLE_CHANGED = auto()  # in replication
+    STATE_REPLACED = auto()  # by a snapshot
     STATE_FAILED = auto()  # it is corrupt, or in dispute
     CLOCK_STEERED = auto()  # the cluster's time, or its difference to the wall clock, may have changed
-
-
-class StopPhase(Enum):
-    """When a step of `Vault.stop_steps` runs, in this order."""
-
-    SERVING = auto()
-    HANDING_OVER = auto()  # just before a leader steps down
-    HANDED_OVER = auto()
-    DRAINED = auto()  # the listeners and workers have stopped
-    CLOSING = auto()  # no more requests start; the tasks are cancelled next
 
 
 class LocalNode(Protocol):
@@ -57,9 +37,8 @@ class LocalNode(Protocol):
 
     Attributes:
         keys: None while it is sealed.
-        leading_term: the term in which it leads; 0 if it does not.
         role: the cluster's committed role in replication; disabled while this node is sealed.
-        runs_jobs: true between `Event.JOBS_STARTED` and `Event.JOBS_STOPPED`.
+        is_stopping: whether it rejects new requests, because it is about to cancel the running ones.
     """
 
     node_id: str
@@ -72,14 +51,22 @@ class LocalNode(Protocol):
     pacer: Pacer
     slow_log: SlowLog
     keys: Keys | None
-    leading_term: int
-    is_stopping: bool
     role: Role
-    runs_jobs: bool
+    is_stopping: bool
 
     @property
-    def is_active(self) -> bool:
-        """Whether it leads and is unsealed."""
+    def level(self) -> Level:
+        """What it may do now."""
+
+    @property
+    def leads(self) -> bool:
+        """Whether it executes writes instead of forwarding them: its level is at least `LEADING`."""
+
+    def scope(self, level: Level) -> Scope:
+        """Return the scope of a level; an ended one if this node is below it."""
+
+    def spawn(self, work: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
+        """Run a task that outlasts every change of the level, such as a request. It is cancelled when the node stops."""
 
     def serving_keys(self) -> Keys:
         """Return the keys, if this node can serve.
@@ -92,8 +79,24 @@ class LocalNode(Protocol):
     def view(self, keys: Keys, transaction: Transaction) -> StateView:
         """Return the state within a transaction, at the current time."""
 
-    def spawn(self, work: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
-        """Run a coroutine as a task that is cancelled when the node stops."""
+    def writing(self, scope: Scope) -> StateView:
+        """Return the state after all proposed entries, for `propose`.
+
+        Raises:
+            NotLeader: the scope has ended, or this node does not lead.
+        """
+
+    def propose(self, scope: Scope, view: StateView, done: Callable[[ProposalResult], None]) -> None:
+        """Propose the changes of a view for work outside requests; raises like `writing` and `ReplicatedState.commit`."""
+
+    async def commit(self, scope: Scope, step: Callable[[StateView], object]) -> bool:
+        """Run a step, and commit its changes; return False if that has failed, or is uncertain. Raises like `propose`."""
+
+    async def confirm(self, scope: Scope) -> None:
+        """Raise `Unavailable` unless work of this scope may call an external system: no other node can have taken over."""
+
+    def notice_stall(self) -> None:
+        """Hold the writes of a primary whose process was paused (`node/role_gate.py`); each write calls this first."""
 
     def unavailable(self, reason: str) -> Unavailable:
         """Return the error for a request that the cluster could not serve; it names the fault of an external store."""
@@ -101,14 +104,8 @@ class LocalNode(Protocol):
     def failure(self, error: Exception, request_id: str = "") -> RequestError:
         """Report an unexpected exception, and return the client's error for it, without the exception's message."""
 
-    def subscribe(self, event: Event, subscriber: Callable[[], None]) -> Callable[[], None]:
-        """Call a function at each occurrence of an event; return a function that cancels the subscription."""
-
-    def while_active(self, start: Callable[[], None], stop: Callable[[], None]) -> None:
-        """Register work of the active node, except on a secondary. It is started again when the state is replaced."""
+    def subscribe(self, scope: Scope, event: Event, subscriber: Callable[[], object]) -> None:
+        """Call a function at each occurrence of an event, until the scope ends."""
 
     def publish(self, event: Event) -> None:
-        """Call the subscribers of an event, in the order of their subscription."""
-
-    def publish_despite_failures(self, *events: Event) -> None:
-        """Publish the events of a seal. A subscriber that fails must not leave keys with later ones, such as workers."""
+        """Call the subscribers of an event. One that fails does not keep the notice from the others."""

@@ -1,10 +1,7 @@
-"""The composition root: assembles a node from its parts.
+"""A server: one node (`system/assembly.py`) on the storage of a configuration, with its listeners and workers.
 
-    configuration ─▶ log (file), state (LMDB) ─▶ overlay ─▶ store ─┬─▶ node (Raft, transport) ─▶ peers
-                                                                   └─▶ core (pipeline, lifecycle) ─▶ listeners (HTTP)
-
-It decides nothing about requests, consensus or storage: it starts the parts in the order of that picture, and stops them in
-the reverse order, each within a bound.
+It decides nothing about requests, consensus or storage: it starts the parts, and stops them in the reverse order, each within
+a bound.
 
 A node that cannot start prints one line that names the cause (`StartFailed`), and exits with code 1.
 """
@@ -15,7 +12,6 @@ import contextlib
 import logging
 import os
 import sys
-import time
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -23,23 +19,18 @@ from typing import TYPE_CHECKING, Final
 from conclave.api.listener import Listeners
 from conclave.caching import BUDGET
 from conclave.cluster.errors import ClusterError
-from conclave.cluster.timing import boot_ns
 from conclave.config.addresses import Addresses
 from conclave.config.cpu_count import process_cache_bytes, worker_count
 from conclave.config.display import sanitized
 from conclave.config.schema import RaftStorage, ServerConfig
-from conclave.core.local_node import Event, StopPhase
-from conclave.core.node.vault import Vault
-from conclave.core.state.clock import ClusterClock
-from conclave.core.state.state_machine import ReplicatedState
+from conclave.core.levels import Level
+from conclave.core.local_node import Event
 from conclave.core.state.view import Limits
 from conclave.engines import REGISTRY as ENGINES
 from conclave.formats.network.address_rules import AddressRules
 from conclave.methods import REGISTRY as METHODS
 from conclave.sdk.seals import SealFailed
 from conclave.server import traces
-from conclave.server.declared_audit import DeclaredAudit, check
-from conclave.server.gauges import Gauges
 from conclave.server.options import StartFailed
 from conclave.server.recover import recover_stores
 from conclave.server.reloading import in_use
@@ -49,15 +40,13 @@ from conclave.server.settings import declared_devices, diagnostics, lockouts, no
 from conclave.server.sockets import join_targets, listener_settings, require_free_addresses, unsafe_options
 from conclave.server.storages import open_node_storage, open_storage, track_corruption
 from conclave.storage.errors import StorageError
-from conclave.storage.snapshot.stream import Pairs
-from conclave.storage.state.overlay import Overlay
 from conclave.storage.state.store import LmdbState
-from conclave.system.backup.schedule import ScheduledSnapshots, remove_unfinished
+from conclave.system.assembly import STOP_SECONDS_MAX, NodeOptions, VaultNode, bounded
+from conclave.system.backup.schedule import remove_unfinished
+from conclave.system.declared_audit import check
 from conclave.system.join.requests import JoinTarget
 from conclave.system.lifecycle import Lifecycle
-from conclave.system.routes.whole import System
 from conclave.system.seals import load_seals
-from conclave.system.timekeeper import Timekeeper
 from conclave.telemetry import logs
 from conclave.telemetry.runtime import CollectorWatch
 
@@ -68,10 +57,6 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-STEP_DOWN_SECONDS_MAX: Final = 5.0
-"""How long a stopping node tries to hand leadership over, and waits for each step of a feature."""
-STOP_SECONDS_MAX: Final = 10.0
-"""How long any one part may take to stop."""
 NO_RECOVERY: Final = "nodes on an external store need no recovery, because any one of them can lead"
 
 
@@ -115,35 +100,34 @@ class Server:
             remove_unfinished(schedule.directory)  # first, because opening the data may need the disk space
         self._storage = open_node_storage(config, where)
         node_id = self._node_id = self._storage.node_id
-        overlay = Overlay(self._storage.state)
-        clock = ClusterClock(boot_ns, lambda: overlay.now_ns)
-        self.store = ReplicatedState(overlay, wall_clock_ns=clock.now_ns, monotonic_seconds=time.monotonic)
-        self.store.advice_on_corruption = self._storage.advice_on_corruption
-        self.node = self._storage.new_node(self.store, self._is_authentic)
-        self.store.connect(self.node)
-        limits = Limits(int(config.default_lease_ttl_seconds), int(config.max_lease_ttl_seconds))
-        directory = self._storage.directory
-        private = () if directory is None else (directory.resolve(),)
-        self.vault = Vault(self.store, self.node, self.node, self.node, ENGINES, METHODS, limits, private)
-        self.vault.jobs.is_paused = config.pause_jobs
-        self._timekeeper = Timekeeper(self.vault, clock, config.storage.data_directory)
-        pipeline = self.vault.pipeline
-        pipeline.lockouts = lockouts(config)
-        self.lifecycle = Lifecycle(self.vault, node_info(config, where, node_id), unsafe_options(config), seals)
-        self.declared_audit = DeclaredAudit(self.vault, declared_devices(config), os.urandom)
-        self.vault.subscribe(Event.JOBS_STARTED, self.declared_audit.reconcile)
-        self.vault.subscribe(Event.STATE_REPLACED, self.declared_audit.reconcile)
-        self.system = System(self.lifecycle, sanitized(config, where), directory, diagnostics(config))
-        self.system.webhooks.rules = AddressRules(config.webhooks.allowed_addresses)
-        self.system.archives.allowed_paths = [Path(each) for each in config.snapshots.allowed_paths if each]
-        pipeline.install_system(self.system)
-        self.scheduled_snapshots = ScheduledSnapshots(self.vault, self.system.snapshots, schedule) if schedule else None
-        self.metrics = pipeline.metrics
+        options = NodeOptions(
+            info=node_info(config, where, node_id),
+            engines=ENGINES,
+            methods=METHODS,
+            seals=seals,
+            limits=Limits(int(config.default_lease_ttl_seconds), int(config.max_lease_ttl_seconds)),
+            lockouts=lockouts(config),
+            unsafe_options=unsafe_options(config),
+            audit_devices=declared_devices(config),
+            snapshot_schedule=schedule,
+            archive_paths=[Path(each) for each in config.snapshots.allowed_paths if each],
+            webhook_rules=AddressRules(config.webhooks.allowed_addresses),
+            directory=self._storage.directory,
+            time_directory=config.storage.data_directory,
+            is_paused=config.pause_jobs,
+            sanitized_config=sanitized(config, where),
+            diagnostics=diagnostics(config),
+        )
+        self.node = VaultNode(options, self._storage.state, self._storage.new_node)
+        self.vault, self.lifecycle, self.system = self.node.vault, self.node.lifecycle, self.node.system
+        self.node.store.advice_on_corruption = self._storage.advice_on_corruption
+        self.metrics = self.vault.pipeline.metrics
         self._storage.report_to(self.metrics)
-        track_corruption(self.store, self._storage.state, self.metrics)
+        track_corruption(self.node.store, self._storage.state, self.metrics)
         self.metrics.routes.prune = SeriesPruner(self.vault)
+        self.metrics.cache_used_bytes.follow(lambda: BUDGET.used_bytes)
+        BUDGET.on_evicted = self.metrics.cache_evictions.add
         self._collector = CollectorWatch(self.metrics)
-        self.vault.subscribe(Event.ACTIVE, Gauges(self.vault, self.metrics, has_votes=config.storage.takes_joins).start)
         self._pod_labels = _pod_labels(config, self.lifecycle)
         self.system.watch_log = logs.watch
         self.listeners = Listeners(
@@ -160,8 +144,17 @@ class Server:
                 count, fork_server, self.vault, self.listeners, state, adapts=not config.workers
             )
             self._pool.traces = None if config.traces is None else (config.traces, node_id)
-            self.node.on_read_lease = self._pool.feed.show_read_lease
         self._size_caches(config)
+
+    def _connect(self, pool: "Pool") -> None:
+        """Keep the workers up to date, until the node has stopped."""
+        vault, scope = self.vault, self.vault.scope(Level.CREATED)
+        self.node.replica.on_read_lease = pool.feed.show_read_lease
+        scope.defer(vault.store.follow_entries(pool.feed.applied, pool.feed.reloaded))
+        vault.subscribe(scope, Event.RULES_CHANGED, pool.sync_config)
+        vault.subscribe(scope, Event.CLOCK_STEERED, pool.feed.publish)
+        vault.http_rules.listeners.append(pool.in_flight)
+        vault.http_rules.poll_workers = pool.gather
 
     def _size_caches(self, config: ServerConfig) -> None:
         """Set the budget of this process; each worker gets the same."""
@@ -183,17 +176,9 @@ class Server:
             require_free_addresses(self.config, self.where)
             await self.listeners.prepare()
             if self._pool is not None:
+                self._connect(self._pool)
                 await self._pool.start()
-            self.store.start()
-            self.vault.spawn(self._timekeeper.run())
-            self.system.archives.follow()
-            await self.node.start()
-            require_complete(self.config, self.lifecycle)
-            self.lifecycle.announce()
-            self.lifecycle.start()
-            self.vault.comparison.start()
-            if self.scheduled_snapshots is not None:
-                self.scheduled_snapshots.start()
+            await self.node.start(lambda: require_complete(self.config, self.lifecycle))
             await self.listeners.start()
             if self._pod_labels is not None:
                 self._pod_labels.start()
@@ -206,9 +191,6 @@ class Server:
         except StartFailed:
             await self.stop()
             raise
-
-    def _is_authentic(self, index: int, records: Pairs) -> bool:
-        return self.vault.scrubber.is_authentic(index, records)
 
     def _join_targets(self) -> list[JoinTarget]:
         return [each for each in join_targets(self.config) if each.leader_api_address != self.where.api]
@@ -233,26 +215,21 @@ class Server:
         log.info("stopped")
 
     async def _stop_parts(self) -> None:
-        await self._run_steps(StopPhase.SERVING)
-        await self._run_steps(StopPhase.HANDING_OVER)
-        if self.vault.is_active:
-            await _bounded("handing leadership over", self.node.step_down(), STEP_DOWN_SECONDS_MAX)
-        await self._run_steps(StopPhase.HANDED_OVER)
+        labels = self._pod_labels
+        await self.node.prepare_hand_over()
+        if labels is not None:
+            await bounded("the pod's labels", labels.freeze())
+        await self.node.hand_over()
+        if labels is not None:
+            await bounded("moving the active Service", labels.linger())
+            await bounded("the pod's labels", labels.stop())
         draining = [part.stop() for part in (self.listeners, self._pool) if part is not None]
-        await _bounded("the listeners", asyncio.gather(*draining), STOP_SECONDS_MAX)
-        await self._run_steps(StopPhase.DRAINED)
-        await _bounded("the core", self.vault.stop(), STOP_SECONDS_MAX)
-        await _bounded("the archives", self.system.archives.stop(), STOP_SECONDS_MAX)
-        await _bounded("the node", self.node.stop(hand_over=False), STOP_SECONDS_MAX)
-        await _bounded("the store", self.store.stop(), STOP_SECONDS_MAX)
+        await bounded("the listeners", asyncio.gather(*draining), STOP_SECONDS_MAX)
+        await self.node.stop()
         self._storage.close()
         if self._stop_traces is not None:
             stop_traces, self._stop_traces = self._stop_traces, None
             await stop_traces()
-
-    async def _run_steps(self, phase: StopPhase) -> None:
-        for what, step in self.vault.stop_steps[phase].items():
-            await _bounded(what, step(), STEP_DOWN_SECONDS_MAX)
 
     def reloads(self) -> dict[str, Callable[[ServerConfig], Awaitable[None]]]:
         """Return the reload step of each subsystem (`reloading.py`)."""
@@ -261,7 +238,7 @@ class Server:
             await self.listeners.reload(listener_settings(config, self._node_id))
 
         async def audit(config: ServerConfig) -> None:
-            self.declared_audit.declare(declared_devices(config))
+            self.node.declared_audit.declare(declared_devices(config))
             await self.vault.audit_broker.reopen()
 
         async def settings(config: ServerConfig) -> None:
@@ -280,7 +257,7 @@ class Server:
         self.vault.publish(Event.RULES_CHANGED)
         self.lifecycle.unsafe_options = unsafe_options(config)
         self.system.diagnostics = diagnostics(config)
-        self.system.webhooks.rules = AddressRules(config.webhooks.allowed_addresses)
+        self.node.webhooks.rules = AddressRules(config.webhooks.allowed_addresses)
         self.system.sanitized_config = sanitized(in_use(self.config, config), self.where)
 
 
@@ -294,21 +271,6 @@ def _pod_labels(config: ServerConfig, lifecycle: Lifecycle) -> "PodLabels | None
 
     def condition() -> str:
         # An unhealthy node leads only if no other is fitter, so the Service for the active node keeps it.
-        return "active" if lifecycle.condition == "unhealthy" and lifecycle.vault.is_active else lifecycle.condition
+        return "active" if lifecycle.condition == "unhealthy" and lifecycle.vault.leads else lifecycle.condition
 
-    labels, steps = PodLabels(config.service_registration, os.environ, condition), lifecycle.vault.stop_steps
-    steps[StopPhase.HANDING_OVER]["the pod's labels"] = labels.freeze
-    steps[StopPhase.HANDED_OVER] |= {"moving the active Service": labels.linger, "the pod's labels": labels.stop}
-    return labels
-
-
-async def _bounded(what: str, work: Awaitable[object], seconds_max: float) -> None:
-    """Wait for one step of stopping; one that hangs or fails must not block the later steps."""
-    try:
-        await asyncio.wait_for(work, seconds_max)
-    except TimeoutError:
-        log.warning("did not stop in time", extra={"part": what, "seconds_max": seconds_max})
-    except (OSError, StorageError, ClusterError) as error:
-        log.warning("did not stop cleanly", extra={"part": what, "reason": str(error)})
-    except Exception:
-        log.exception("did not stop cleanly", extra={"part": what})
+    return PodLabels(config.service_registration, os.environ, condition)

@@ -163,17 +163,23 @@ def track_corruption(machine: ReplicatedState, state: StateStore, metrics: Metri
     if not isinstance(state, LmdbState):
         return
 
-    def changed(finding: str) -> None:
-        if not finding:
+    if marked := marked_damage(state.directory):
+        machine.note_corruption(Corrupt(marked))
+    marked = machine.finding
+
+    def changed() -> None:
+        nonlocal marked
+        if machine.finding == marked:
+            return
+        marked = machine.finding
+        if not marked:
             metrics.state_repairs.add()
         try:
-            mark_damage(state.directory, finding)
+            mark_damage(state.directory, marked)
         except OSError as error:
             log.warning("cannot record whether the state is corrupt", extra={"reason": str(error)})
 
-    if earlier := marked_damage(state.directory):
-        machine.note_corruption(Corrupt(earlier))
-    machine.on_corruption = changed
+    machine.replica.health.subscribe(changed)
 
 
 def open_storage(config: ServerConfig) -> tuple[LogStore, StateStore]:

@@ -8,7 +8,6 @@ from collections.abc import Awaitable, Callable
 from conclave.config.schema import Traces
 from conclave.config.trace_rules import invalid_numbers
 from conclave.core.node.vault import Vault
-from conclave.core.state.http_settings import TRACE_HEADER
 from conclave.server.options import StartFailed
 
 log = logging.getLogger(__name__)
@@ -42,7 +41,5 @@ def start(settings: Traces, node_id: str, vault: Vault) -> Callable[[], Awaitabl
         tracing = Tracing(settings, node_id)
     except ValueError as error:
         raise StartFailed(f"traces: {error}") from error
-    vault.pipeline.observer = vault.forwarder.observer = tracing
-    vault.store.observe_commit = tracing.commit
-    vault.http_rules.passed_headers = vault.own_headers = vault.own_headers | {TRACE_HEADER}
+    vault.trace_with(tracing)
     return tracing.stop

@@ -15,7 +15,7 @@ import contextlib
 import logging
 import os
 import uuid
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
 from msgspec import Struct, structs
@@ -24,10 +24,12 @@ import conclave
 from conclave.cluster.errors import ClusterError, JoinRejected, NoQuorum, NotAlone, NotLeader
 from conclave.cluster.replica import AutopilotRules, JoinTicket, NewMember, NodeState
 from conclave.core.background.job_runner import PAUSED
+from conclave.core.levels import Level
 from conclave.core.local_node import Event
 from conclave.core.node.vault import REMOVED, Vault
 from conclave.core.policy.policies import PolicyStore
 from conclave.core.routing.mounts import MountTable
+from conclave.core.scope import Scope
 from conclave.core.seal import join_proofs
 from conclave.core.seal.rotation import rotate
 from conclave.core.seal.shares import encode_share
@@ -173,10 +175,8 @@ class Lifecycle:
         self.vault = vault
         self.node = node
         self.autopilot = AutopilotRules()
-        self._unsubscribe_rules: Callable[[], None] = lambda: None
         self.unsafe_options = unsafe_options or UnsafeOptions()
         self.seals = seals or Seals()
-        vault.node_id = node.node_id
         self.rekey = Rekey()
         self.recovery_rekey = Rekey()
         self.root_generation = RootGeneration()
@@ -189,24 +189,41 @@ class Lifecycle:
         )
         self._unsealer = Unsealer(vault, self.seals, self._joiner, self._opening, self.seal_manager)
         self._joiner.on_contacted = self._unsealer.automatic.wake
-        vault.on_unknown_keyring = self.root_key_rotation.follow
         self._is_initializing = False
         self._authorizing: asyncio.Task[None] | None = None
-        vault.subscribe(Event.SEAL_CHANGED, self._sealed_changed)
-        vault.membership.set_authority_key(self._authority_key)
-        vault.subscribe(Event.STATE_REPLACED, self._state_replaced)
-        vault.subscribe(Event.ACTIVE, self._became_active)
-        vault.subscribe(Event.STANDBY, self._became_standby)
-        vault.subscribe(Event.JOBS_STARTED, self.seal_manager.housekeeping.wake)
-        vault.subscribe(Event.ROLE_CHANGED, self._cancel_ceremonies)
-        vault.store.overlay.subscribe(CLEAR_DIRECTORY, self._clear_record_changed)
 
-    def start(self) -> None:
-        """Start the background work of automatic seals; it stops with the core."""
-        self.vault.spawn(self._unsealer.automatic.run())
-        self.vault.spawn(self.seal_manager.housekeeping.run())
+    # -- its rows in the table of work --
+
+    def follow_seal_records(self, scope: Scope) -> None:
+        """Handle the arrival of a state, and of new keys for it."""
+        scope.defer(self.vault.store.overlay.subscribe(CLEAR_DIRECTORY, self._clear_record_changed))
+        self.vault.subscribe(scope, Event.STATE_REPLACED, self._state_replaced)
+
+    def unseal_automatically(self, scope: Scope) -> None:
+        """Keep this node unsealed with the key service of its seal, if it has one."""
+        scope.spawn(self._unsealer.automatic.run())
         for service in filter(None, (self.seals.current, self.seals.disabled)):
-            self.vault.spawn(service.run())
+            scope.spawn(service.run())
+
+    def announce_unsealed(self, scope: Scope) -> None:
+        """Tell the peers that this node is unsealed, and later that it is sealed."""
+        scope.defer(self._seal_changed)
+        self._seal_changed()
+
+    def follow_autopilot_rules(self, scope: Scope) -> None:
+        """Apply the stored rules of autopilot."""
+        prefix = area_id(self.vault.serving_keys().barrier, AREA_CLUSTER)
+        scope.defer(self.vault.store.overlay.subscribe(prefix, lambda _index, _key: self._use_rules()))
+        self._use_rules()
+
+    def hold_ceremonies(self, scope: Scope) -> None:
+        """Discard the entered shares of a rekey or a root generation with the scope, and at each change of the role."""
+        scope.defer(self._cancel_ceremonies)
+        self.vault.subscribe(scope, Event.ROLE_CHANGED, self._cancel_ceremonies)
+
+    def keep_authority(self, scope: Scope) -> None:
+        """Store the key of this node's own authority, if the state has another one."""
+        self._authorizing = scope.spawn(self._keep_authority(scope))
 
     @property
     def unsafe_options(self) -> UnsafeOptions:
@@ -250,7 +267,7 @@ class Lifecycle:
             return "sealed"
         if self.fault:
             return "unhealthy"
-        return "active" if self.vault.active_since_ns is not None else "standby"
+        return "active" if self.vault.level >= Level.ACTIVE else "standby"
 
     @property
     def fault(self) -> str:
@@ -448,30 +465,19 @@ class Lifecycle:
             self._unsealer.seal_config_changed()
         keys = self.vault.keys
         if key == KEYRING_KEY and keys is not None and not keys.refresh(self.vault.store):
-            self.vault.on_unknown_keyring()
+            self.root_key_rotation.follow()
 
     def _state_replaced(self) -> None:
+        self._seal_changed()
+        self._opening.state_changed()
+
+    def _seal_changed(self) -> None:
         self.announce()
         self._unsealer.automatic.wake()
-        self._cancel_ceremonies()
-        self._opening.state_changed()
-        self._use_rules()
 
     # -- data of the unsealed state for this node's part in the cluster --
 
-    def _sealed_changed(self) -> None:
-        self.announce()
-        self._unsealer.automatic.wake()
-        self._unsubscribe_rules()
-        self._unsubscribe_rules = lambda: None
-        keys = self.vault.keys
-        if keys is not None:
-            prefix = area_id(keys.barrier, AREA_CLUSTER)
-            self._unsubscribe_rules = self.vault.store.overlay.subscribe(prefix, lambda _index, _key: self._use_rules())
-            self._use_rules()
-
     def _use_rules(self) -> None:
-        """Apply the stored rules of autopilot."""
         view = self._reading()
         if view is None:
             return
@@ -484,17 +490,12 @@ class Lifecycle:
             self.autopilot = rules
             self.vault.membership.set_autopilot_rules(rules)
 
-    def _authority_key(self) -> bytes | None:
+    def authority_key(self) -> bytes | None:
+        """Return the key of the cluster's authority; None while this node is sealed."""
         view = self._reading()
         return None if view is None else view.area(AREA_CLUSTER).get(AUTHORITY_KEY)
 
-    def _became_active(self) -> None:
-        self.seal_manager.housekeeping.wake()
-        if self._authorizing is not None:
-            self._authorizing.cancel()
-        self._authorizing = self.vault.spawn(self._keep_authority())
-
-    async def _keep_authority(self) -> None:
+    async def _keep_authority(self, scope: Scope) -> None:
         """Ensure that the state holds the key of this node's own authority.
 
         After restoring a snapshot of another cluster, it holds that cluster's key. This node then creates a new authority,
@@ -502,9 +503,9 @@ class Lifecycle:
         again. The keyring also gets a new key term, because the number of records that the other cluster has encrypted
         with the old ones is unknown.
         """
-        while self.vault.is_active:
+        while scope.is_open:
             try:
-                if await self._has_own_authority():
+                if await self._has_own_authority(scope):
                     return
             except NotAlone as error:
                 log.error("no node can join, and no certificate can be renewed", extra={"reason": str(error)})  # noqa: TRY400
@@ -513,23 +514,24 @@ class Lifecycle:
                 log.warning("cannot store the cluster's authority yet", extra={"reason": str(error)})
             await asyncio.sleep(AUTHORITY_RETRY_SECONDS)
 
-    async def _has_own_authority(self) -> bool:
+    async def _has_own_authority(self, scope: Scope) -> bool:
         vault = self.vault
-        stored = self._authority_key()
+        stored = self.authority_key()
         if stored is None:
             return False
         own = await vault.membership.own_authority(stored)
         if own == stored:
             return True
-        keys, transaction = vault.serving_keys(), vault.store.writing()
-        view = vault.view(keys, transaction)
-        view.area(AREA_CLUSTER).put(AUTHORITY_KEY, own)
-        if not vault.role.is_secondary:  # Its promotion adds the key term.
-            rotate(view, keys)
-            note_restore(view)
-        result = await result_of(lambda done: vault.store.commit(transaction, done))
+
+        def store(view: StateView) -> None:
+            view.area(AREA_CLUSTER).put(AUTHORITY_KEY, own)
+            if not vault.role.is_secondary:  # Its promotion adds the key term.
+                rotate(view, vault.serving_keys())
+                note_restore(view)
+
+        is_committed = await vault.commit(scope, store)
         vault.background.wake()
-        return result is ProposalResult.COMMITTED
+        return is_committed
 
     # -- ceremonies --
 
@@ -543,11 +545,6 @@ class Lifecycle:
         if public_key is None:
             raise InvalidRequest(NO_PUBLIC_KEY)
         view.transaction.put(ROOT_KEY_KEY, wrap_root_key_for(public_key, root_key))
-
-    def _became_standby(self) -> None:
-        """Discard ceremonies and changes that were only proposed: both belong to the leader."""
-        self._cancel_ceremonies()
-        self.root_key_rotation.take_newest()
 
     def _cancel_ceremonies(self) -> None:
         self.rekey.cancel()
@@ -564,7 +561,10 @@ class Lifecycle:
         self._unsealer.hold()
         self.reset_progress()
         self.root_key_rotation.stop_following()
-        self.vault.publish_despite_failures(Event.SEAL_REQUESTED)
+        try:
+            self.vault.propose_audit_checkpoints()
+        except Exception:  # The node is sealed all the same.
+            log.exception("a step of sealing failed")
         self.vault.seal()
 
     # -- joining: the new node --

@@ -13,9 +13,11 @@ from conclave.cluster.clocks import TOLERANCE_NS, Comparison
 from conclave.cluster.errors import ClusterError
 from conclave.cluster.features import Feature
 from conclave.cluster.health import Check
-from conclave.core.local_node import Event, StopPhase
+from conclave.core.levels import Level
+from conclave.core.local_node import Event
 from conclave.core.node.forwarding import RpcKind
 from conclave.core.node.vault import Vault
+from conclave.core.scope import Scope
 from conclave.core.state.clock import (
     ACCEPTED,
     GAP_NS_MIN,
@@ -62,15 +64,20 @@ class Timekeeper:
         self._clocks = node.replica.clocks
         self._accepted_ns = 0
         self._failing_since_ns: dict[Check, int] = {}
-        self._clocks.progress, self._clocks.on_sample = clock.progress, self.steer
-        node.forwarder.writers[RpcKind.MARK_TIME] = lambda _: _commit_time(node)
-        node.stop_steps[StopPhase.HANDING_OVER]["storing the time"] = lambda: mark_last_time(node)
-        for event in (Event.SEAL_CHANGED, Event.ELECTED, Event.ACTIVE, Event.STANDBY, Event.STATE_REPLACED):
-            node.subscribe(event, self.steer)
+        self._clocks.connect(clock.progress, self.steer)
         self.steer()
 
-    async def run(self) -> None:
-        """Check the clocks until cancelled."""
+    def follow_level(self, scope: Scope) -> None:
+        """Steer when a scope begins and when it ends, before any entry gets a time of the earlier level."""
+        scope.defer(self.steer)
+        self.steer()
+
+    def start(self, scope: Scope) -> None:
+        """Check the clocks each second, and steer for each new state."""
+        self._node.subscribe(scope, Event.STATE_REPLACED, self.steer)
+        scope.spawn(self._run())
+
+    async def _run(self) -> None:
         while True:
             await asyncio.sleep(CHECK_SECONDS)
             try:
@@ -86,7 +93,7 @@ class Timekeeper:
         self._report(Check.CLUSTER_TIME, self._time_fault(found))
         if self._file and self._clock.has_served and not node.is_sealed:
             self._file.store(node.store.now_ns() + SERVED_AHEAD_NS)
-        if node.active_since_ns and node.store.now_ns() - node.store.overlay.now_ns >= MARK_NS:
+        if node.level >= Level.ACTIVE and node.store.now_ns() - node.store.overlay.now_ns >= MARK_NS:
             with contextlib.suppress(ClusterError):  # The next check, or the next leader, repeats it.
                 node.store.mark_time()
 
@@ -100,7 +107,7 @@ class Timekeeper:
         began_ns, found = clocks.steady_ns(), clocks.compare()
         cautious_ns = clocks.cautious_ns(found)
         expected_ns = (found.wall_ns if cautious_ns is None else cautious_ns) + self._accepted_ns
-        self._clock.steer(expected_ns, clocks.guide(), is_agreed=cautious_ns is None, is_active=node.is_active)
+        self._clock.steer(expected_ns, clocks.guide(), is_agreed=cautious_ns is None, is_active=node.leads)
         ahead_ns = self._clock.now_ns() - found.wall_ns
         if abs(ahead_ns) < AHEAD_NS_MIN:
             ahead_ns = 0
@@ -114,13 +121,13 @@ class Timekeeper:
     def _note_gap(self) -> None:
         """Propose the record of a gap at once, so that it precedes every deletion by the new time."""
         node, store = self._node, self._node.store
-        if node.keys is None or not node.active_since_ns or not 0 < store.overlay.now_ns <= store.now_ns() - GAP_NS_MIN:
+        if node.level < Level.ACTIVE or not 0 < store.overlay.now_ns <= store.now_ns() - GAP_NS_MIN:
             return
         with contextlib.suppress(ClusterError, StorageError, Unavailable):  # The next check or leader repeats it.
             if node.membership.cluster_version() >= Feature.TIME_RESET.version:
-                transaction = store.writing()
-                note_gap(node.view(node.keys, transaction), store.overlay.now_ns)
-                store.commit(transaction, lambda _: None)
+                scope = node.scope(Level.ACTIVE)
+                note_gap(view := node.writing(scope), store.overlay.now_ns)
+                node.propose(scope, view, lambda _: None)
 
     def _accept(self, accepted_ns: int) -> None:
         # A reset stores the present offset. Another cluster's snapshot brings one that is larger by its age.
@@ -165,14 +172,15 @@ async def mark_last_time(node: Vault) -> None:
         return
     with contextlib.suppress(ClusterError, TimeoutError):
         async with asyncio.timeout(LAST_MARK_SECONDS_MAX):
-            if node.is_active:
-                await _commit_time(node)
+            if node.leads:
+                await commit_time(node)
             elif leader is not None and (leader.protocol or 0) >= Feature.TIME_RESET.version:
                 await node.forwarder.submit(RpcKind.MARK_TIME, b"")
 
 
-async def _commit_time(node: Vault) -> bool:
-    if node.active_since_ns is None:
+async def commit_time(node: Vault) -> bool:
+    """Commit an entry with only the time, on the active node; return whether that has succeeded."""
+    if node.level < Level.ACTIVE:
         return False
     try:
         node.store.mark_time()

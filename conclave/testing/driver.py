@@ -43,8 +43,8 @@ class Driver:
         """Do the same as a coroutine."""
         vault, replica = self.fake.vault, self.fake.replica
         index = None
-        while vault.is_active and index != replica.index:  # An expired lease becomes a job, which may cause more work.
+        while vault.leads and index != replica.index:  # An expired lease becomes a job, which may cause more work.
             index = replica.index
-            while await vault.background.step():
+            while await self.fake.clean_up():
                 pass
             await vault.jobs.catch_up()

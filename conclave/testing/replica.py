@@ -6,7 +6,7 @@ Each entry is committed at once; with `holds = True`, only when `commit` or `los
 import asyncio
 import itertools
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from typing import Any, Final
+from typing import Any, Final, Self
 
 from conclave.cluster.clocks import Clocks
 from conclave.cluster.entry_queue import EntryQueue
@@ -40,6 +40,7 @@ class FakeReplica:
         self.machine: StateMachine | None = None
         self.node_state = NodeState.DETACHED
         self.term = 0
+        self.on_read_lease: Callable[[float, int], None] | None = None
         self.holds = False
         self.is_leased = True
         self.is_overloaded = False
@@ -72,6 +73,17 @@ class FakeReplica:
         self.loses_responses = False
         self.broken = asyncio.Event()  # set: whoever waits for a response of this node learns that there will be none
         self.asked: list[asyncio.Future[bytes]] = []
+
+    def applying_to(self, machine: StateMachine) -> Self:
+        """Set the state machine."""
+        self.machine = machine
+        return self
+
+    async def start(self) -> None:
+        """Do nothing: there is no log to replay."""
+
+    async def stop(self, *, hand_over: bool = True) -> None:
+        """Do nothing: there are no tasks."""
 
     # -- what tests do --
 

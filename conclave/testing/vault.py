@@ -2,42 +2,47 @@
 
 import asyncio
 import itertools
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import Any, Final
 
 import msgspec
 
+from conclave.cluster.runtime import NodeRuntime
+from conclave.core.levels import Level
 from conclave.core.node.vault import Vault
 from conclave.core.request.outcomes import Outcome
 from conclave.core.routing.mounts import MountTable, new_mount
-from conclave.core.state.state_machine import ProposalResult, ReplicatedState
+from conclave.core.state.state_machine import ProposalResult
 from conclave.core.state.view import AREA_MOUNTS, StateView
+from conclave.core.threads.pool import NewExecutor, new_threads
 from conclave.engines import REGISTRY as ENGINES
 from conclave.methods import REGISTRY as METHODS
 from conclave.sdk.engine import Engine, Operation, Request, Response
 from conclave.sdk.records import Records
 from conclave.storage.state.memory import MemoryState
-from conclave.storage.state.overlay import Overlay
-from conclave.system.lifecycle import Initialized, Lifecycle, NodeInfo, UnsafeOptions
-from conclave.system.routes.whole import System
+from conclave.system.assembly import Fakes, NodeOptions, VaultNode
+from conclave.system.lifecycle import Initialized, NodeInfo, UnsafeOptions
 from conclave.system.seals.choice import Seals
 from conclave.testing.replica import FakeReplica
 
 START_NS: Final = 1_800_000_000 * 10**9
 WHOLE_LIST_NAMES_MAX: Final = 4096
 """`Storage.list` fails in tests on a larger directory. Decrypting this many names holds up a node for about 50 ms."""
+OMITTED_WORK: Final = ("comparison", "gauges")
+"""The members of a `FakeReplica` share one state, and tests count the reads of their node."""
 _ids = itertools.count(1)
 
 Records.whole_list_names_max = WHOLE_LIST_NAMES_MAX
 
 
 class FakeVault:
-    """A node in memory, detached at first.
+    """A running node in memory, detached at first. It needs a running event loop.
 
     Args:
         engines: secrets engines beside those of the registry.
         core: the class of its core.
         is_lazy: whether it has only the engines of the registries, and imports each at its first use, as a real node does.
+        omitted: the names of work that it does not start.
     """
 
     def __init__(
@@ -48,27 +53,30 @@ class FakeVault:
         *,
         core: type[Vault] = Vault,
         is_lazy: bool = False,
+        threads: NewExecutor = new_threads,
+        omitted: Collection[str] = OMITTED_WORK,
     ) -> None:
         self.clock = Clock()
         self.replica = FakeReplica(node_id)
-        self.overlay = Overlay(MemoryState())
-        self.store = ReplicatedState(
-            self.overlay, wall_clock_ns=self.clock.wall_ns, monotonic_seconds=self.clock.monotonic_seconds
-        )
-        self.replica.machine = self.store
-        self.store.connect(self.replica)
-        all_engines = ENGINES if is_lazy else {name: kind() for name, kind in ENGINES.items()} | dict(engines or {})
-        methods = METHODS if is_lazy else {name: kind() for name, kind in METHODS.items()}
-        self.vault = core(self.store, self.replica, self.replica, self.replica, all_engines, methods)
-        self.pipeline = self.vault.pipeline
-        self.lifecycle = Lifecycle(
-            self.vault,
-            NodeInfo(node_id, "http://127.0.0.1:8200", cluster_name="test"),
-            unsafe_options=UnsafeOptions(audit_creation=True),
+        options = NodeOptions(
+            info=NodeInfo(node_id, "http://127.0.0.1:8200", cluster_name="test"),
+            engines=ENGINES if is_lazy else {name: kind() for name, kind in ENGINES.items()} | dict(engines or {}),
+            methods=METHODS if is_lazy else {name: kind() for name, kind in METHODS.items()},
             seals=seals,
+            unsafe_options=UnsafeOptions(audit_creation=True),
         )
-        self.system = System(self.lifecycle)
-        self.pipeline.install_system(self.system)
+        self.node = VaultNode(
+            options,
+            MemoryState(),
+            lambda machine, _check: self.replica.applying_to(machine),
+            runtime=NodeRuntime(monotonic=self.clock.monotonic_seconds),
+            threads=threads,
+            fakes=Fakes(time_ns=self.clock.wall_ns, omitted=omitted, core=core),
+        )
+        self.store, self.vault = self.node.store, self.node.vault
+        self.lifecycle, self.system = self.node.lifecycle, self.node.system
+        self.overlay, self.pipeline = self.store.overlay, self.vault.pipeline
+        self.vault.start()
         self.made: Initialized | None = None
         self.root = ""
 
@@ -84,7 +92,21 @@ class FakeVault:
 
     async def stop(self) -> None:
         await self.vault.stop()
+        await self.node.archives.stop()
         await self.store.stop()
+
+    def end_work(self, name: str) -> None:
+        """End one row of the table of work until its level opens again, so that a test can do its steps itself."""
+        self.vault.levels.running()[name].end()
+
+    def restart_work(self, name: str) -> None:
+        """End one row of the table of work, if it runs, and start it again; also an omitted one."""
+        self.vault.levels.remove(name)
+        self.vault.levels.add(each for each in self.node.work() if each.name == name)
+
+    async def clean_up(self) -> bool:
+        """Do one step of the background work; return False if nothing is due."""
+        return await self.vault.background.step(self.vault.scope(Level.JOBS))
 
     def view(self) -> StateView:
         """Return the records in a transaction that sees everything and may write; see `commit`."""

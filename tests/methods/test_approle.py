@@ -368,7 +368,7 @@ async def test_secret_ids_that_are_over_go_by_themselves() -> None:
         kept = await _secret_id(vault)
         vault.clock.advance(SWEEP_PAUSE_SECONDS + 1)
 
-        while await vault.vault.background.step():
+        while await vault.clean_up():
             pass
 
         assert data_of(await vault.list("auth/approle/role/app/secret-id"))["keys"] == [kept["secret_id_accessor"]]
@@ -384,7 +384,7 @@ async def test_secret_ids_of_a_removed_role_go_by_themselves() -> None:
         assert vault.view().mount_storage(uuid).list()
         vault.clock.advance(SWEEP_PAUSE_SECONDS + 1)
 
-        while await vault.vault.background.step():
+        while await vault.clean_up():
             pass
 
         assert vault.view().mount_storage(uuid).list() == []

@@ -11,7 +11,6 @@ import pytest
 from conclave.sdk.auth import provider_health
 from conclave.sdk.engine import Response
 from conclave.sdk.errors import InvalidRequest, PermissionDenied, Unavailable
-from conclave.server.gauges import Gauges
 from tests.clients import auth_of, client
 from tests.support.certificates import CA, issue
 from tests.support.fakes import FakeVault, data_of, on_loop, started_vault
@@ -96,7 +95,6 @@ async def test_a_failing_provider_admits_nobody_and_is_reported_once(
     path, fields = LOGINS[method]
     sender = {"token": "", "client_certificates": (issue("CN=web", ROOT).der,)}
     async with provider(method, fault) as port, started_vault() as vault:
-        Gauges(vault.vault, vault.pipeline.metrics)
         await enable(vault, method, port)
 
         logins = asyncio.gather(*(vault.write(f"auth/{method}/{path}", fields, **sender) for _ in range(3)))

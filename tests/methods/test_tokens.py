@@ -428,7 +428,7 @@ def test_revoke_orphan_brings_nothing_back_to_life(dead_by: str) -> None:
         top = creator(vault, ttl="1h")
         middle = auth_of(vault.write("auth/token/create", {"ttl": "1m"}, token=top)).client_token
         child = auth_of(vault.write("auth/token/create", {"ttl": "1h"}, token=middle)).client_token
-        vault.fake.vault.background.stop()  # what is dead stays as it is, as in a tree that is still being cleared
+        vault.fake.end_work("cleanup")  # what is dead stays as it is, as in a tree that is still being cleared
         if dead_by == "time":
             vault.fake.clock.advance(61)
         else:
@@ -462,7 +462,7 @@ def test_the_chosen_text_of_an_ended_token_can_be_chosen_again(end: str, child_l
             ).client_token
             for kind in ["batch", *["service"] * 40]
         ]
-        vault.fake.vault.background.stop()  # so that the first is still to be cleared away when the second is made
+        vault.fake.end_work("cleanup")  # so that the first is still to be cleared away when the second is made
         vault.write(f"auth/token/{end}", {"token": "mine"})
         vault.fake.clock.advance(1)
 

@@ -12,6 +12,7 @@ from conclave.core.leases import secret_leases
 from conclave.core.leases.jobs import Job, Jobs
 from conclave.core.leases.store import LeaseRecord
 from conclave.core.node import execution
+from conclave.core.scope import Scope
 from conclave.core.state.view import StateView
 from conclave.sdk.engine import Lease
 from tests.simulator.accounts import play
@@ -59,13 +60,13 @@ def a_lease_lives_before_its_account() -> Iterator[None]:
 
 def only_the_own_requests_are_undone() -> AbstractContextManager[None]:
     """A leader undoes what its own requests left, but not what its predecessor did."""
-    stop = JobRunner.stop
+    reset = JobRunner._reset
 
     def forgetful(self: Any) -> None:
-        stop(self)
+        reset(self)
         self._has_pending = False
 
-    return replaced(JobRunner, "stop", forgetful)
+    return replaced(JobRunner, "_reset", forgetful)
 
 
 def late_orders_are_not_thought_of() -> AbstractContextManager[None]:
@@ -104,11 +105,11 @@ def the_job_goes_before_the_work() -> AbstractContextManager[None]:
     """A revocation is written down as done before it is."""
     attempt = JobRunner._attempt
 
-    async def hasty(self: Any, job: Job) -> None:
-        view = self._writing()
+    async def hasty(self: Any, job: Job, scope: Scope) -> None:
+        view = self._node.writing(scope)
         Jobs(view).remove(job)
-        await self._commit(view)
-        await attempt(self, job)
+        await self._commit(scope, view)
+        await attempt(self, job, scope)
 
     return replaced(JobRunner, "_attempt", hasty)
 

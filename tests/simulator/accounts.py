@@ -185,7 +185,7 @@ class AccountWorld(VaultWorld):
 
     def leases(self) -> list[str] | None:
         """Return the ids of all leases, as the leader knows them; None if nobody leads."""
-        leader = next((server.vault for server in self.servers if server.is_up and server.vault.is_active), None)
+        leader = next((server.vault for server in self.servers if server.is_up and server.vault.leads), None)
         if leader is None or leader.keys is None:
             return None
         leases = leases_of(leader.view(leader.keys, leader.store.reading()))

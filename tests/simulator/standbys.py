@@ -46,13 +46,13 @@ class StandbyServer(VaultServer):
         commit, find = self.vault.validation.commit_encoded, self.vault.execution.outcome
 
         def commit_encoded(batch: bytes, request_id: bytes, done: Settled) -> None:
-            self.world.checked_in[request_id] = self.vault.leading_term
+            self.world.checked_in[request_id] = self.node.term
             commit(batch, request_id, partial(self.world.reply, self, done))
 
         def outcome(request_id: bytes, after_index: int) -> bytes | Reply:
             found, term = find(request_id, after_index), self.world.checked_in.get(request_id)
             if isinstance(found, bytes) and term is not None:
-                self.world.note("same leader" if term == self.vault.leading_term else "next leader", "knows a batch")
+                self.world.note("same leader" if term == self.node.term else "next leader", "knows a batch")
             return found
 
         vars(self.vault.validation)["commit_encoded"] = commit_encoded

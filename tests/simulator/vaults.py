@@ -18,11 +18,10 @@ from collections.abc import Callable, Coroutine
 from random import Random
 from typing import Any, Final
 
-from conclave.cluster.replica import NodeState, StateMachine
+from conclave.cluster.replica import NodeState
 from conclave.core.events.demand import want_events
-from conclave.core.node.vault import Vault
 from conclave.core.request.outcomes import Outcome
-from conclave.core.state.state_machine import ReplicatedState, result_of
+from conclave.core.state.state_machine import result_of
 from conclave.core.state.view import StateView
 from conclave.engines import REGISTRY as ENGINES
 from conclave.methods import REGISTRY as METHODS
@@ -33,9 +32,8 @@ from conclave.storage.barrier.keyring import NONCE_BYTES
 from conclave.storage.barrier.seal import ROOT_KEY_KEY, unwrap_root_key
 from conclave.storage.errors import WrongKey
 from conclave.storage.state.memory import MemoryState
-from conclave.storage.state.overlay import Overlay
-from conclave.system.lifecycle import Lifecycle, NodeInfo
-from conclave.system.routes.whole import System
+from conclave.system.assembly import Fakes, NodeOptions, VaultNode
+from conclave.system.lifecycle import NodeInfo
 from tests.simulator.events import EventChecker
 from tests.simulator.mutations import replaced
 from tests.simulator.nodes import disturbances
@@ -62,47 +60,34 @@ DISTURBANCES: Final = {
 }
 
 
-class InlineStore(ReplicatedState):
-    """A store that flushes on the event loop."""
-
-    async def flush(self) -> None:
-        """See `ReplicatedState.flush`."""
-        job = None if self._is_being_replaced else self.overlay.begin_flush()
-        if job is not None:
-            job.run()
-            self.overlay.finish_flush(job)
-
-
 class VaultServer(Server):
     """One machine with a vault."""
 
     def _build(self) -> None:
-        super()._build()
-        self.store.connect(self.node)
-        methods = {name: kind() for name, kind in METHODS.items()}
-        self.vault = Vault(self.store, self.node, self.node, self.node, self.engines(), methods)
-        self.vault.forwarder._now = self.process.monotonic
-        self.lifecycle = Lifecycle(self.vault, NodeInfo(self.name, f"http://{self.address}"))
-        self.vault.pipeline.install_system(System(self.lifecycle))
+        self.machine = Register(self.name, MemoryState(), self._checkers)  # stands idle
+        options = NodeOptions(
+            info=NodeInfo(self.name, f"http://{self.address}"),
+            engines=self.engines(),
+            methods={name: kind() for name, kind in METHODS.items()},
+        )
+        self.whole = VaultNode(
+            options,
+            self.disk.state,
+            lambda machine, _check: self._new_node(machine),
+            runtime=self.runtime,
+            fakes=Fakes(time_ns=self._new_clock(), omitted=("comparison",)),
+        )
+        self.store, self.vault, self.lifecycle = self.whole.store, self.whole.vault, self.whole.lifecycle
 
     def engines(self) -> dict[str, Engine]:
         """Return the engines of the vault."""
         return {name: kind() for name, kind in ENGINES.items()}
 
-    def _new_machine(self) -> StateMachine:
-        self.machine = Register(self.name, MemoryState(), self._checkers)  # stands idle
-        self.store = InlineStore(
-            Overlay(self.disk.state), wall_clock_ns=self._new_clock(), monotonic_seconds=self.process.monotonic
-        )
-        return self.store
-
     def _new_clock(self) -> Callable[[], int]:
         return lambda: int(self._utc_now().timestamp()) * 10**9
 
     async def _begin(self) -> None:
-        self.store.start()
-        await self.node.start()
-        self.lifecycle.announce()
+        await self.whole.start()
 
     def view(self) -> StateView:
         """Return the committed state of its unsealed vault."""
@@ -198,8 +183,8 @@ class VaultWorld(World):
         assert made is not None, "nothing goes wrong yet"
         self.share, self.token = made.shares_hex[0], made.root_token
         self.keep(self.unseal(), "unseal")
-        await self.wait_until(lambda: first.vault.is_active, 20, "the founder does not serve")
-        self._authority_key = first.lifecycle._authority_key()
+        await self.wait_until(lambda: first.vault.leads, 20, "the founder does not serve")
+        self._authority_key = first.lifecycle.authority_key()
         for _ in range(2):
             await self.join(self.server(self.faults))
         await self.wait_until(self.all_serve, 20, "not all serve")

@@ -32,7 +32,7 @@ class Machine:
             lambda: world.seconds + 1000 * ord(name[-1]),
             lambda: dt.datetime.fromtimestamp(world.now_ns / 1e9 + self.wrong_seconds, dt.UTC),
         )
-        self.clocks.progress = lambda: Progress(0, is_settled=False, is_active=False)
+        self.clocks.connect(lambda: Progress(0, is_settled=False, is_active=False))
 
 
 def exchange(*machines: Machine) -> None:

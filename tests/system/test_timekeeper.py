@@ -19,6 +19,8 @@ from cryptography.hazmat.primitives.twofactor.totp import TOTP
 from cryptography.x509 import ocsp
 
 from conclave.core.leases.jobs import JobKind, Jobs
+from conclave.core.levels import Level
+from conclave.core.local_node import Event
 from conclave.core.policy.acl import Acl
 from conclave.core.state.clock import ClusterClock
 from conclave.core.state.state_machine import result_of
@@ -47,7 +49,10 @@ class Node(Machine):
         exchange(self, *peers)
         clock = ClusterClock(self.clocks.steady_ns, lambda: fake.overlay.now_ns)
         fake.replica.clocks, fake.store._wall_clock_ns = self.clocks, clock.now_ns
-        self.timekeeper = Timekeeper(fake.vault, clock, directory)
+        self.timekeeper = fake.node.timekeeper = Timekeeper(fake.vault, clock, directory)
+        fake.vault.subscribe(fake.vault.scope(Level.CREATED), Event.STATE_REPLACED, self.timekeeper.steer)
+        for name in ("time of an unsealed node", "time of a leader", "gap in time"):
+            fake.restart_work(name)
 
     async def wait(self, seconds: float, *peers: Machine) -> None:
         for _ in range(4):

@@ -10,6 +10,7 @@ import msgspec
 from conclave.api.handler import outcome_of
 from conclave.api.listener_context import render_metrics
 from conclave.core.audit.shared_file import Slots
+from conclave.core.levels import Level
 from conclave.core.local_node import Event
 from conclave.core.request.pipeline import Pipeline
 from conclave.sdk.engine import Operation
@@ -86,8 +87,8 @@ class Worker(Client):
         self.serving = Serving(self.local, self.channel)
         metrics_page = partial(render_metrics, fake.pipeline.metrics)
         Host(fake.vault, self.feed, theirs, metrics_page)
-        fake.store.on_applied.append(self._applied)
-        fake.vault.subscribe(Event.RULES_CHANGED, self._brief)
+        fake.store.follow_entries(self._applied)
+        fake.vault.subscribe(fake.vault.scope(Level.CREATED), Event.RULES_CHANGED, self._brief)
         self._brief()
 
     def _brief(self):

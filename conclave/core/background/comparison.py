@@ -16,7 +16,6 @@ See docs/internals/adr/0036-state-digests.md.
 import asyncio
 import contextlib
 import logging
-import time
 from collections.abc import Collection, Mapping
 from typing import Final
 
@@ -26,7 +25,9 @@ from conclave.cluster.errors import ClusterError, NotLeader
 from conclave.cluster.features import Feature
 from conclave.cluster.health import Check
 from conclave.core.background.digests import DIGEST_BYTES, RangeDigest, Verdict, verdict_on
-from conclave.core.local_node import Event, LocalNode
+from conclave.core.levels import Level
+from conclave.core.local_node import LocalNode
+from conclave.core.scope import ENDED, Scope
 from conclave.storage.errors import Corrupt, StorageError
 from conclave.storage.state.ranges import ALL_KEYS, KeyRange
 
@@ -96,33 +97,23 @@ class Comparison:
     def __init__(self, node: LocalNode) -> None:
         self.completed_seconds = 0.0
         self._node = node
-        self._task: asyncio.Task[None] | None = None
-        self._matching: asyncio.Task[None] | None = None
+        self._scope = ENDED
         self._unmatched: dict[str, KeyRange] = {}  # by node id: what a copy has yet to match; all keys if absent
         self._suspect: KeyRange | None = None  # by another member
         self._wake = asyncio.Event()
         self._has_differed = False
         self._deadline = 0.0  # of all waits for the first round
-        node.subscribe(Event.STATE_DROPPED, self.state_replaced)
 
-    def start(self) -> None:
-        """Compare regularly, until the node stops."""
-        self._task = self._node.spawn(self._run())
-        self._matching = self._node.spawn(self._match_copy())
-        self._node.store.confirm = self.confirm
-
-    def state_replaced(self) -> None:
-        """Forget all digests and verdicts of the old state."""
-        self._node.health.report(Check.STATE_AGREEMENT, "")
-        self._unmatched = {}
-        if self._task is not None and self._matching is not None and not self._node.is_stopping:
-            self._matching.cancel()
-            self._task.cancel()
-            self.start()
+    def start(self, scope: Scope) -> None:
+        """Compare one state regularly. Its digests and verdicts end with the scope."""
+        self._scope, self._unmatched = scope, {}
+        scope.defer(lambda: self._node.health.report(Check.STATE_AGREEMENT, ""))
+        scope.spawn(self._run())
+        scope.spawn(self._match_copy())
 
     async def await_first_round(self) -> None:
         """Wait briefly, and only once, so that a small state is compared before the node serves from it."""
-        if self._task is None or self.completed_seconds:
+        if not self._scope.is_open or self.completed_seconds:
             return
         node, clock = self._node, asyncio.get_running_loop().time
         protocols = [peer.protocol for peer in node.membership.peers()]
@@ -137,6 +128,8 @@ class Comparison:
 
     async def confirm(self, receiver: int | None) -> bool:
         """Implement `StateMachine.confirm_state`: one round without pauses, with one member at a time."""
+        if self._node.level < Level.RUNNING:
+            return True
         node = self._node
         peers = sorted(node.membership.peers(), key=lambda peer: peer.lag)
         members = [peer.node_id for peer in peers if peer.node_id != node.node_id and peer.raft_id != receiver]
@@ -189,7 +182,7 @@ class Comparison:
         while True:
             try:
                 range_count = await self.compare(step_seconds)
-                self.completed_seconds = time.time()
+                self.completed_seconds = self._node.store.wall_ns() / 1e9
                 pause_seconds = step_seconds * len(self._node.membership.peers())
                 await self._pause(max(pause_seconds, REST_SECONDS - (range_count - 1) * pause_seconds))
                 step_seconds = STEP_SECONDS

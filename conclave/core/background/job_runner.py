@@ -33,13 +33,13 @@ from conclave.core.leases.jobs import TABLE_JOBS, Job, JobKind, Jobs
 from conclave.core.leases.secret_leases import AREA_PENDING_LEASES
 from conclave.core.leases.store import LeaseRecord, leases_of
 from conclave.core.local_node import LocalNode
-from conclave.core.request.outcomes import LOST_IN_THE_MIDST
 from conclave.core.request.pacing import Throttle
 from conclave.core.request.pipeline import EXIT_CALLED, NO_RESPONSE
 from conclave.core.request.slow_log import name_job
 from conclave.core.routing.locations import Location
 from conclave.core.routing.mounts import Mount
 from conclave.core.routing.namespaces import namespace_id_in
+from conclave.core.scope import ENDED, Scope
 from conclave.core.state.mount_index import AREA_MOUNT_INDEX, view_of_mount
 from conclave.core.state.namespace_view import NAMESPACE_SEALED
 from conclave.core.state.state_machine import ProposalResult, result_of
@@ -145,17 +145,16 @@ class _Queue:
 class JobRunner:
     """Runs the jobs of one node."""
 
-    def __init__(self, node: LocalNode) -> None:
+    def __init__(self, node: LocalNode, flush_archives: Callable[[], Awaitable[None]]) -> None:
         self.is_paused = False  # the key `pause_jobs`
-        self.flush_archives: Callable[[], Awaitable[None]] = lambda: asyncio.sleep(0)  # `sys/` sets it
+        self.flush_archives = flush_archives
+        self.confirm = node.confirm
         self._node = node
         self._resources = ResourcePool(node.spawn)
         self._calls = BlockingCalls()
-        self._task: asyncio.Task[None] | None = None
-        self._term = 0
+        self._scope = ENDED
         self._throttle = Throttle(node.pacer)
         self._wake = asyncio.Event()
-        self._unsubscribe: list[Callable[[], None]] = []
         self._queues: dict[bytes, _Queue] = {}
         self._running: dict[str, asyncio.Task[str]] = {}  # by the path of the job
         self._counted: dict[str, str] = {}  # the mounts of those that are not slow, likewise
@@ -165,41 +164,36 @@ class JobRunner:
         self._has_pending = True
         self._has_unused_resources = False  # a disabled mount may have open resources
         self._crowded: list[_Queue] = []  # queues with due jobs that could not start yet
-        node.while_active(self.start, self.stop)
 
-    # -- leadership --
+    def start(self, scope: Scope) -> None:
+        """Run the jobs of the state until the scope ends."""
+        self._reset()
+        self._scope = scope
+        scope.defer(self._reset)
+        subscribe, barrier = self._node.store.overlay.subscribe, self._node.serving_keys().barrier
+        scope.defer(subscribe(area_id(barrier, TABLE_JOBS), self._job_changed))
+        for area in (AREA_MOUNTS, AREA_DISABLED_MOUNTS, AREA_MOUNT_INDEX, AREA_UNSEALED):
+            scope.defer(subscribe(area_id(barrier, area), self._mounts_changed))
+        scope.spawn(self._run())
 
-    def start(self) -> None:
-        """Start, after this node has become active."""
-        self.stop()
-        keys = self._node.keys
-        assert keys is not None, "an active node is unsealed"
-        self._term = self._node.leading_term
-        subscribe, barrier = self._node.store.overlay.subscribe, keys.barrier
-        self._unsubscribe = [
-            subscribe(area_id(barrier, TABLE_JOBS), self._job_changed),
-            subscribe(area_id(barrier, AREA_MOUNTS), self._mounts_changed),
-            subscribe(area_id(barrier, AREA_DISABLED_MOUNTS), self._mounts_changed),
-            subscribe(area_id(barrier, AREA_MOUNT_INDEX), self._mounts_changed),
-            subscribe(area_id(barrier, AREA_UNSEALED), self._mounts_changed),
-        ]
-        self._task = self._node.spawn(self._run())
-
-    def stop(self) -> None:
-        """Stop at once: this node is no longer active."""
-        for unsubscribe in self._unsubscribe:
-            unsubscribe()
-        self._unsubscribe = []
+    def _reset(self) -> None:
         # The next leader rolls pending leases back, so their accounts must not be created after that.
-        for task in (self._task, *self._running.values(), *(task for task, _ in self._expected.values())):
+        for task, _ in self._expected.values():
             if task is not None:
                 task.cancel()
-        self._task = None
         self._queues, self._running, self._counted = {}, {}, {}
         self._expected = {}
         self._has_pending = True
         self._crowded = []
+        self.close_resources()
+
+    def close_resources(self) -> None:
+        """Start to close the connections of all mounts."""
         self._resources.close()
+
+    async def await_closed_resources(self) -> None:
+        """Wait until they are closed, when the node stops."""
+        await self._resources.aclose()
 
     def _job_changed(self, _index: int, key: bytes) -> None:
         due_ns = time_of(key)
@@ -232,15 +226,6 @@ class JobRunner:
         """Register a pending lease of this task's request, until it calls `settle`."""
         self._expected[lease_id] = asyncio.current_task(), self._node.store.monotonic_seconds() + seconds_max
 
-    async def confirm(self, term: int) -> None:
-        """Raise `Unavailable` unless this node still leads that term, and runs jobs."""
-        with contextlib.suppress(ClusterError):
-            if self._node.leading_term == term and not self._node.replica.has_read_lease():
-                await self._node.replica.read_barrier()
-            if self._node.leading_term == term and self._node.runs_jobs:
-                return
-        raise Unavailable(LOST_IN_THE_MIDST)
-
     def settle(self, lease_ids: Collection[str], handed_out: str) -> None:
         """Finish the pending leases of a request; all but the one that the client got are rolled back."""
         for lease_id in lease_ids:
@@ -256,9 +241,9 @@ class JobRunner:
         """
         with contextlib.suppress(TimeoutError, ClusterError, RequestError, StorageError):
             async with asyncio.timeout(seconds):
-                view = self._writing()
+                view = self._node.writing(self._scope)
                 planned = secret_leases.roll_back_pending(view, map(secret_leases.last_part, lease_ids), has_ended=True)
-                await self._commit(view)
+                await self._commit(self._scope, view)
                 await asyncio.gather(*map(self.finish, planned))
 
     def resource(self, mount: MountInfo, name: str, settings: S, make: Callable[[S], R]) -> R:
@@ -340,7 +325,7 @@ class JobRunner:
 
     async def _plan_pending(self) -> None:
         """Schedule the rollback of pending leases whose requests are gone."""
-        view = self._writing()
+        view = self._node.writing(self._scope)
         pending = view.area(AREA_PENDING_LEASES)
         cursor = b""
         left: list[str] = []
@@ -354,7 +339,7 @@ class JobRunner:
             self._has_pending = False
             return
         secret_leases.roll_back_pending(view, left)
-        await self._commit(view)
+        await self._commit(self._scope, view)
 
     def _begin_due(self) -> float:
         """Begin the tasks that are due, up to the limit; return the time until the next one."""
@@ -404,7 +389,7 @@ class JobRunner:
             queue.due_ns = now_ns
 
     def _begin(self, job: Job, queue: _Queue) -> asyncio.Task[str]:
-        task = self._node.spawn(self._do(job, queue))
+        task = self._scope.spawn(self._do(job, queue, self._scope))
         self._running[job.path] = task
         self._counted[job.path] = job.mount_uuid
         queue.running += 1
@@ -459,13 +444,13 @@ class JobRunner:
 
     # -- one job --
 
-    async def _do(self, job: Job, queue: _Queue) -> str:
+    async def _do(self, job: Job, queue: _Queue, scope: Scope) -> str:
         """Run a job; return the reason of a failure, or an empty string."""
         try:
-            async with time_limit(REQUEST_SECONDS_MAX, partial(self.confirm, self._term)):
-                await self._attempt(job)
+            async with time_limit(REQUEST_SECONDS_MAX, partial(self.confirm, scope)):
+                await self._attempt(job, scope)
         except SystemExit:
-            return await self._failed(job, EXIT_CALLED)
+            return await self._failed(job, scope, EXIT_CALLED)
         except ClusterError as error:  # it is done again: by the next leader, or when less is in flight
             log.info("a job could not be committed", extra={"reason": str(error)})
             queue.unreachable(self._node.store.now_ns())
@@ -474,31 +459,31 @@ class JobRunner:
             queue.unreachable(self._node.store.now_ns())
             return PAUSED if isinstance(error, Paused) else NAMESPACE_SEALED
         except NotLoaded as error:
-            return LacksPlugin(await self._failed(job, ", ".join(error.messages), queue))
+            return LacksPlugin(await self._failed(job, scope, ", ".join(error.messages), queue))
         except Unavailable as error:
-            return await self._failed(job, ", ".join(error.messages), queue)
+            return await self._failed(job, scope, ", ".join(error.messages), queue)
         except OSError as error:
             reason = NO_RESPONSE if isinstance(error, TimeoutError) else str(error) or type(error).__name__
-            return await self._failed(job, reason, queue)
+            return await self._failed(job, scope, reason, queue)
         except RequestError as error:
             queue.reached()
-            return await self._failed(job, ", ".join(error.messages))
+            return await self._failed(job, scope, ", ".join(error.messages))
         except Exception as error:  # noqa: BLE001  # the edge of an engine: the job is tried again, and others go on
             self._node.failure(error)
             is_known = isinstance(error, TransactionClosed)
             return await self._failed(
-                job, WRITE_OUTSIDE_STEP if is_known else f"internal error ({type(error).__name__})"
+                job, scope, WRITE_OUTSIDE_STEP if is_known else f"internal error ({type(error).__name__})"
             )
         queue.reached()
         return ""
 
-    async def _attempt(self, job: Job) -> None:
+    async def _attempt(self, job: Job, scope: Scope) -> None:
         await self.load_engine(job.mount_uuid, view_of_mount(self._view(), job.mount_uuid))
-        view = self._writing()
+        view = self._node.writing(scope)
         context = self._context(job, view)
         if context is None:  # its mount was disabled, and had nothing in external systems
             self._conclude(job, view)
-            await self._commit(view)
+            await self._commit(scope, view)
             return
         name_job(f"{'task' if job.kind is JobKind.TASK else 'revocation'} in {context.mount.path}")
         if context.engine.calls_outside:
@@ -506,20 +491,20 @@ class JobRunner:
         work = self._work(job, context)
         if work is None:  # an ordinary function: its changes share the job's entry
             self._conclude(job, view)
-            await self._commit(view)
+            await self._commit(scope, view)
             return
         try:
             step = await work
         except BaseException:  # also the cancellation at its time limit
             self.emit_failure(context.failure_event)
             raise
-        view = self._writing()
+        view = self._node.writing(scope)
         self._conclude(job, view)
         if step is not None:
             later = self._context(job, view)
             assert later is not None, "a mount's records are kept while it has jobs"
             step(later)
-        await self._commit(view)
+        await self._commit(scope, view)
 
     @staticmethod
     def _work(job: Job, context: RequestContext) -> JobResult:
@@ -555,18 +540,18 @@ class JobRunner:
         elif Jobs(view).at(job.path) == job:  # else it has planned itself again
             Jobs(view).remove(job)
 
-    async def _failed(self, job: Job, error: str, unreachable: _Queue | None = None) -> str:
+    async def _failed(self, job: Job, scope: Scope, error: str, unreachable: _Queue | None = None) -> str:
         """Record a failure, and return its reason."""
         error = redacted(error)
         retry_seconds = None if unreachable is None else unreachable.unreachable(self._node.store.now_ns())
         fields = {"kind": job.kind.value, "target": job.target, "attempts": job.attempts + 1, "reason": error}
         log.info("a job failed and will be retried", extra=fields)
         try:
-            view = self._writing()
+            view = self._node.writing(scope)
             jobs = Jobs(view)
             if jobs.at(job.path) is not None:  # otherwise its removal was forced
                 jobs.failed(job, error, retry_seconds)
-                await self._commit(view)
+                await self._commit(scope, view)
         except (ClusterError, RequestError, StorageError) as problem:
             log.warning("cannot record the failure of a job", extra={"reason": str(problem)})
         return error
@@ -575,38 +560,29 @@ class JobRunner:
         """Propose the event of `MountContext.emit_on_failure`, if there is one and this node can still write."""
         if event:
             with contextlib.suppress(ClusterError, RequestError, StorageError):
-                view = self._writing()
+                view = self._node.writing(self._scope)
                 if is_recording(view):
                     view.transaction.add_event(event)
-                    self._node.store.commit(view.transaction, lambda _result: None)
+                    self._node.propose(self._scope, view, lambda _result: None)
 
     # -- contexts and steps --
 
     def _view(self) -> StateView:
-        keys = self._node.keys
-        if keys is None or not self._node.runs_jobs or self._node.leading_term != self._term:
-            raise NotLeader
-        return self._node.view(keys, self._node.store.reading())
+        self._scope.require_open()
+        return self._node.view(self._node.serving_keys(), self._node.store.reading())
 
-    def _writing(self) -> StateView:
-        keys = self._node.keys
-        if keys is None or not self._node.runs_jobs or self._node.leading_term != self._term:
-            raise NotLeader
-        return self._node.view(keys, self._node.store.writing())
-
-    async def _commit(self, view: StateView) -> None:
+    async def _commit(self, scope: Scope, view: StateView) -> None:
         view.transaction.close()
         if not view.transaction.has_changes:
             return
-        result = await result_of(lambda done: self._node.store.commit(view.transaction, done))
-        if result is not ProposalResult.COMMITTED:
+        if await result_of(partial(self._node.propose, scope, view)) is not ProposalResult.COMMITTED:
             raise NotLeader
 
-    async def _step(self, mount: Mount, step: Step) -> Response:
+    async def _step(self, scope: Scope, mount: Mount, step: Step) -> Response:
         """Run one atomic step of an engine that does a job."""
-        view = self._writing()
+        view = self._node.writing(scope)
         response = step(self.context(mount, view_of_mount(view, mount.uuid)))
-        await self._commit(view)
+        await self._commit(scope, view)
         return response
 
     def _context(self, job: Job, view: StateView) -> RequestContext | None:
@@ -630,7 +606,7 @@ class JobRunner:
         plan = Plan(engine, None, {}, Location(mount.path, mount, "", view.namespace), info)
         request = Request(str(uuid.uuid4()), Operation.UPDATE, mount.path, namespace=view.namespace.path)
         context = RequestContext(plan, request, view, None, pipeline.runtime)
-        context.run_step = partial(self._step, mount)
+        context.run_step = partial(self._step, self._scope, mount)
         context.earliest_task_ns = view.now_ns + TASK_PAUSE_NS
         return context
 

@@ -8,20 +8,19 @@
 * leases are counted after a change of the lease-count quotas
 * old rows of the event log are deleted (`core/events/trimming.py`)
 * the keyring is rotated before a key has encrypted too many records
-* records staged by an interrupted restore of a snapshot are dropped; during a restore, all background work pauses
 
 Each piece of work is a limited step with an entry of its own, so requests are served in between. A new leader continues where
 the old one stopped, because the state contains the remaining work. `core/leases/revocation.py` and
-`core/seal/rotation.py` define the steps; this module schedules them.
+`core/seal/rotation.py` define the steps; this module schedules them. They pause during the restore of a snapshot.
 
-There is no polling: the task sleeps until the next lease expires, and the feed wakes it for earlier work. It ends together
-with leadership.
+There is no polling: the task sleeps until the next lease expires, and the feed wakes it for earlier work.
 """
 
 import asyncio
 import contextlib
 import logging
 from collections.abc import Callable
+from functools import partial
 from typing import Final, TypeAlias
 
 import conclave
@@ -45,9 +44,10 @@ from conclave.core.leases.revocation import (
     next_clearing_ns,
 )
 from conclave.core.leases.store import COUNTED_MAX, leases_of
-from conclave.core.local_node import Event, LocalNode
+from conclave.core.local_node import LocalNode
 from conclave.core.quotas.lease_counts import RULES
 from conclave.core.request.pacing import Throttle
+from conclave.core.scope import Scope
 from conclave.core.seal.keys import Keys
 from conclave.core.seal.rotation import restore_count, rotation_step
 from conclave.core.state.state_machine import ProposalResult, result_of
@@ -66,7 +66,6 @@ from conclave.formats.durations import NANOSECONDS
 from conclave.storage.errors import Corrupt, LimitExceeded, StorageError, is_corruption
 from conclave.storage.state.event_rows import RECORDING_KEY
 from conclave.storage.state.overlay import PREFIX_BYTES
-from conclave.storage.state.transaction import Transaction
 
 log = logging.getLogger(__name__)
 
@@ -123,17 +122,11 @@ class Background:
 
     def __init__(self, node: LocalNode) -> None:
         self._node = node
-        self.on_expired: Callable[[int], None] = lambda count: None  # noqa: ARG005  (gets the number of expired leases)
-        self._task: asyncio.Task[None] | None = None
         self._wake = asyncio.Event()
         self._sleeps_until_ns = 0
         self._throttle = Throttle(node.pacer)
-        node.while_active(self.start, self.wake)  # Without jobs, it only drops staged records.
-        node.subscribe(Event.ACTIVE, lambda: None if node.runs_jobs else self.start())
-        node.subscribe(Event.STANDBY, self.stop)
         self._is_expiry_last = False
         self._waking_keys: tuple[bytes, ...] = ()
-        self._unsubscribe: list[Callable[[], None]] = []
         self._sweeper = Sweeper(0)
         self._namespace_cleanup = NamespaceCleanup()
         self._indexing = MemberIndexing()
@@ -157,48 +150,37 @@ class Background:
             _CleanupStep(self._schedule_clock_tasks, NOTIFIED_MAX),
         )
 
-    def start(self) -> None:
-        """Start, after this node has become active."""
-        self.stop()
+    def start(self, scope: Scope) -> None:
+        """Start from the beginning."""
         self._sweeper = Sweeper(self._node.store.now_ns(), self._node.pipeline.lockouts)
         self._namespace_cleanup = NamespaceCleanup()
         self._indexing = MemberIndexing()
         self._trimming = Trimming()
         self._clock_tasks = ClockTasks(self._node.store.ahead_ns)
         self._steps = self._new_steps()
-        keys = self._node.keys
-        assert keys is not None, "an active node is unsealed"
-        overlay = self._node.store.overlay
+        keys, overlay = self._node.serving_keys(), self._node.store.overlay
         tokens = area_id(keys.barrier, AREA_TOKENS)
         quotas = area_id(keys.barrier, AREA_LEASE_QUOTAS)
         self._waking_keys = (
             keys.barrier.child_key(tokens, REVOKED_PREFIXES.encode()),
             keys.barrier.child_key(quotas, RULES.encode()),
         )
-        self._unsubscribe = [
-            overlay.subscribe(area_id(keys.barrier, TABLE_EXPIRY), self._lease_changed),
-            overlay.subscribe(area_id(keys.barrier, AREA_PENDING_DELETIONS), self._something_to_clear),
-            overlay.subscribe(area_id(keys.barrier, AREA_BUSY), self._something_to_clear),
-            overlay.subscribe(area_id(keys.barrier, AREA_JOBS), self._something_to_clear),  # of a mount's first or last
-            overlay.subscribe(keys.barrier.descend(tokens, "ending/"), self._something_to_clear),
-            overlay.subscribe(RECORDING_KEY[:PREFIX_BYTES], self._something_to_clear),
-            overlay.subscribe(tokens, self._record_changed),
-            overlay.subscribe(quotas, self._record_changed),
-        ]
+        for prefix, changed in (
+            (area_id(keys.barrier, TABLE_EXPIRY), self._lease_changed),
+            (area_id(keys.barrier, AREA_PENDING_DELETIONS), self._something_to_clear),
+            (area_id(keys.barrier, AREA_BUSY), self._something_to_clear),
+            (area_id(keys.barrier, AREA_JOBS), self._something_to_clear),  # of a mount's first or last
+            (keys.barrier.descend(tokens, "ending/"), self._something_to_clear),
+            (RECORDING_KEY[:PREFIX_BYTES], self._something_to_clear),
+            (tokens, self._record_changed),
+            (quotas, self._record_changed),
+        ):
+            scope.defer(overlay.subscribe(prefix, changed))
         try:
             restore_count(self._node.pipeline.view(self._node.store.reading(), keys.barrier, 0), keys)
         except StorageError as error:  # called while this node becomes active, which must not be delayed
             self._node.failure(error)
-        self._task = self._node.spawn(self._run())
-
-    def stop(self) -> None:
-        """Stop at once: this node is no longer active."""
-        for unsubscribe in self._unsubscribe:
-            unsubscribe()
-        self._unsubscribe = []
-        if self._task is not None:
-            self._task.cancel()
-            self._task = None
+        scope.spawn(self._run(scope))
 
     def wake(self) -> None:
         """Look for work that the feed does not report."""
@@ -224,11 +206,11 @@ class Background:
         if key in self._waking_keys:
             self._wake.set()
 
-    async def _run(self) -> None:
+    async def _run(self, scope: Scope) -> None:
         while True:
             self._wake.clear()
             try:
-                while await self.step():  # noqa: ASYNC110  (not polling: it yields to waiting requests)
+                while await self.step(scope):  # noqa: ASYNC110  (not polling: it yields to waiting requests)
                     await asyncio.sleep(self._throttle.pause_seconds)
                 self._throttle.caught_up()
                 pause_seconds = self._pause_seconds()
@@ -245,24 +227,20 @@ class Background:
                 async with asyncio.timeout(pause_seconds):
                     await self._wake.wait()
 
-    async def step(self) -> bool:
+    async def step(self, scope: Scope) -> bool:
         """Do one step of the due work, and return after its commit; return False if nothing is due.
 
         Raises:
             ClusterError: this node no longer leads, or too much is in flight.
             StorageError: everything is done except failed items.
         """
-        node = self._node
-        keys = node.keys
-        if keys is None or not node.is_active or node.store.is_frozen:
+        if not scope.is_open or self._node.store.is_frozen:
             return False
-        if node.store.has_leftovers:
-            return await self._settled(node.store.abandon)
-        for step in self._next_steps() if node.runs_jobs else ():
+        for step in self._next_steps():
             if step.has_given_up:
                 continue
             try:
-                done = await self._run_step(step, keys)
+                done = await self._run_step(step, scope)
             except StorageError as error:
                 step.failed(error)
                 return True
@@ -280,30 +258,23 @@ class Background:
         trim, expire, *others = self._steps
         return (trim, *others, expire) if self._is_expiry_last else self._steps
 
-    async def _run_step(self, step: _CleanupStep, keys: Keys) -> bool | None:
+    async def _run_step(self, step: _CleanupStep, scope: Scope) -> bool | None:
         """Run a cleanup step once; return whether there may be more work, None if nothing was due."""
         node = self._node
-        transaction = node.store.writing()
-        view = node.pipeline.view(transaction, keys.barrier, node.store.now_ns())
-        began = node.slow_log.now()
-        count = step.work(view, keys, step.size, step.skip)
+        view, began = node.writing(scope), node.slow_log.now()
+        count = step.work(view, node.serving_keys(), step.size, step.skip)
         node.slow_log.job_ended(f"cleanup: {step.work.__name__.lstrip('_')}", began)
         if not count:
             return None
-        return await self._commit(transaction) if transaction.has_changes else True
+        if not view.transaction.has_changes:
+            return True
+        return await result_of(partial(node.propose, scope, view)) is ProposalResult.COMMITTED
 
     def _expire(self, view: StateView, _keys: Keys, size: int, skip: int) -> int:
         count = expire_due(view, self._throttle.share(size, view.now_ns), skip)
         if count:
-            self.on_expired(count)
+            self._node.pipeline.metrics.lease_expiration.add(count)
         return count
-
-    async def _commit(self, transaction: Transaction) -> bool:
-        return await self._settled(lambda done: self._node.store.commit(transaction, done))
-
-    @staticmethod
-    async def _settled(propose: Callable[[Callable[[ProposalResult], None]], None]) -> bool:
-        return await result_of(propose) is ProposalResult.COMMITTED
 
     def _trim(self, view: StateView, _keys: Keys, size: int, skip: int) -> int:
         return 0 if skip else self._trimming.step(view, size)
@@ -328,7 +299,7 @@ class Background:
         """Return the time until something is due."""
         node = self._node
         keys = node.keys
-        if keys is None or not node.runs_jobs:
+        if keys is None:
             return SLEEP_SECONDS_MAX
         if node.store.is_frozen:  # due work has to wait
             return RETRY_SECONDS

@@ -12,12 +12,12 @@ the node does not serve from its state meanwhile (`core/state/gate.py`). See doc
 
 import asyncio
 import contextlib
-import time
 from collections.abc import Generator, Iterable, Iterator
 from itertools import islice
 from typing import Final
 
-from conclave.core.local_node import Event, LocalNode
+from conclave.core.local_node import LocalNode
+from conclave.core.scope import Scope
 from conclave.storage.barrier.seal import CLEAR_KEYS, KEYRING_KEY, authenticate, check_clear_records
 from conclave.storage.errors import Corrupt, WrongKey
 from conclave.storage.state.ranges import check_count, check_order, first_records
@@ -53,27 +53,22 @@ class Scrubber:
         self.rounds = 0
         self.completed_seconds = 0.0
         self._node = node
-        self._task: asyncio.Task[None] | None = None
         self._steps = self._round()
         self._count = 0
-        node.subscribe(Event.STATE_OPENED, lambda: self.start(is_urgent=True))  # A sealed sender cannot check records.
-        node.subscribe(Event.KEYS_DROPPED, self.stop)
 
-    def start(self, *, is_urgent: bool = False) -> None:
-        """Start with the first record. During an urgent round, the node does not serve from its state."""
-        self.stop()
+    def start(self, scope: Scope) -> None:
+        """Start with the first record. During the first round, the node does not serve from its state.
+
+        A repaired state needs that round, too, because a sealed sender cannot check records.
+        """
+        scope.defer(self._drop_round)
         self.rounds = 0
         store = self._node.store
-        is_urgent = is_urgent and not store.overlay.is_swapping
-        is_urgent = is_urgent and all(self._try_step() for _ in range(AT_ONCE_STEPS))
+        is_urgent = not store.overlay.is_swapping and all(self._try_step() for _ in range(AT_ONCE_STEPS))
         store.gate.set_checking(is_checking=is_urgent)
-        self._task = self._node.spawn(self._run(is_urgent=is_urgent))
+        scope.spawn(self._run(is_urgent=is_urgent))
 
-    def stop(self) -> None:
-        """Stop at once: this node is sealed."""
-        if self._task is not None:
-            self._task.cancel()
-            self._task = None
+    def _drop_round(self) -> None:
         self._steps.close()
         self._steps = self._round()
 
@@ -116,7 +111,7 @@ class Scrubber:
         store = self._node.store
         deadline = store.monotonic_seconds() + HOLD_SECONDS_MAX
         while self._try_step():
-            if self._node.is_active and store.monotonic_seconds() > deadline:
+            if self._node.leads and store.monotonic_seconds() > deadline:
                 store.gate.set_checking(is_checking=False)
             await asyncio.sleep(0)
         store.gate.set_checking(is_checking=False)
@@ -124,8 +119,7 @@ class Scrubber:
     def _try_step(self) -> float:
         """Like `step`, but a failure is reported, and ends the round."""
         if self._node.store.is_corrupt:  # One fault is enough: the whole state gets replaced.
-            self._steps.close()
-            self._steps = self._round()
+            self._drop_round()
             return 0.0
         try:
             return self.step()
@@ -143,7 +137,7 @@ class Scrubber:
         while after := self._check_records(after):
             yield STEP_SECONDS
         self.rounds += 1
-        self.completed_seconds = time.time()
+        self.completed_seconds = self._node.store.wall_ns() / 1e9
 
     def _check_clear_records(self) -> None:
         assert self._node.keys is not None, "only an unsealed node can open records"

@@ -4,6 +4,7 @@ from collections.abc import Callable
 
 from msgspec import Struct
 
+from conclave.core.scope import Scope
 from conclave.core.state.view import StateView
 from conclave.sdk.engine import Request
 
@@ -13,7 +14,7 @@ class Attempt(Struct, eq=False):
 
     Attributes:
         request_id: identifies a forwarded request in the log; empty for a request of this node's own clients.
-        term: a leader of another term may have executed the request, or reported that it did not happen.
+        leadership: the scope of `Level.LEADING`. A later leader may have executed the request, or reported its outcome.
         is_concluded: whether its last step was run.
         has_committed: whether a part of it is in the log, so that it must not be restarted.
         lease_ids: the leases that it has begun (`core/leases/secret_leases.py`).
@@ -26,7 +27,7 @@ class Attempt(Struct, eq=False):
     """
 
     request_id: bytes
-    term: int
+    leadership: Scope
     is_concluded: bool = False
     has_committed: bool = False
     lease_ids: list[str] = []

@@ -27,6 +27,7 @@ from conclave.core.policy.acl import Acl
 from conclave.core.policy.passwords import DEFAULT_POLICY, generate_password, stored_policy
 from conclave.core.routing.locations import Location
 from conclave.core.routing.mounts import SYSTEM_PATH, Mount, MountTable, normalize
+from conclave.core.scope import Scope
 from conclave.core.state.clock import cautious_wall_ns, last_restore
 from conclave.core.state.view import AREA_MOUNTS, StateView
 from conclave.core.threads.pool import NODE, Requester
@@ -74,8 +75,8 @@ class LeaderServices(Protocol):
     def expect(self, lease_id: str, seconds_max: float) -> None:
         """Register a pending lease, until its request reports whether the client got it."""
 
-    async def confirm(self, term: int) -> None:
-        """Raise `Unavailable` unless this node still leads that term."""
+    async def confirm(self, scope: Scope) -> None:
+        """Implement `LocalNode.confirm`."""
 
     def flush_archives(self) -> Awaitable[None]:
         """Implement `MountContext.flush_archives`."""

@@ -2,14 +2,13 @@
 
 import asyncio
 from contextlib import suppress
-from functools import partial
 from typing import Final
 
 from conclave.cluster.errors import ClusterError
 from conclave.core.events.demand import log_settings, want_events, wanted_until_ns
+from conclave.core.levels import Level
 from conclave.core.local_node import LocalNode
 from conclave.core.node.forwarding import HOLD_SECONDS_MAX, NO_LEADER, Forwarder, RpcKind
-from conclave.core.state.state_machine import ProposalResult, result_of
 from conclave.core.state.view import StateView
 from conclave.formats.durations import NANOSECONDS
 from conclave.sdk.errors import RequestError
@@ -29,7 +28,6 @@ class EventDemand:
         self._node = node
         self._forwarder = forwarder
         self._renewal: asyncio.Task[bool] | None = None
-        forwarder.writers[RpcKind.DEMAND] = lambda _message: self._record()
 
     def is_due(self) -> bool:
         """Whether a node with subscribers should call `renew`."""
@@ -53,25 +51,23 @@ class EventDemand:
         while node.keys is not None and node.store.monotonic_seconds() < deadline:
             with suppress(ClusterError):
                 if await (
-                    self._record() if node.is_active else self._forwarder.submit(RpcKind.DEMAND, b"", CALL_SECONDS_MAX)
+                    self.record() if node.leads else self._forwarder.submit(RpcKind.DEMAND, b"", CALL_SECONDS_MAX)
                 ):
                     await node.replica.read_barrier()
                     return True
             await asyncio.sleep(RETRY_SECONDS)
         return False
 
-    async def _record(self) -> bool:
+    async def record(self, _message: bytes = b"") -> bool:
         """Commit a demand on the leader; return False if that has failed, or is uncertain. It can be repeated."""
-        node = self._node
-        if not node.is_active:
-            return False
-        view = node.view(node.serving_keys(), node.store.writing())
-        want_events(view, view.now_ns + _ahead_ns(view))
         try:
-            result = await result_of(partial(node.store.commit, view.transaction))
+            return await self._node.commit(self._node.scope(Level.LEADING), _demand)
         except (ClusterError, RequestError):  # also during the restore of a snapshot
             return False
-        return result in (ProposalResult.COMMITTED, ProposalResult.NOTHING)
+
+
+def _demand(view: StateView) -> None:
+    want_events(view, view.now_ns + _ahead_ns(view))
 
 
 def _ahead_ns(view: StateView) -> int:

@@ -27,7 +27,8 @@ from conclave.core.background.job_runner import JobRunner
 from conclave.core.context.attempts import Attempt
 from conclave.core.context.request_context import LeaderServices, RequestContext, Runtime, core_context
 from conclave.core.leases.secret_leases import activate_lease
-from conclave.core.local_node import Event, LocalNode
+from conclave.core.levels import Level
+from conclave.core.local_node import LocalNode
 from conclave.core.node.forwarding import UNKNOWN_OUTCOME, Executor, Reply
 from conclave.core.node.response_cache import ResponseCache
 from conclave.core.node.runner import Runner
@@ -35,6 +36,7 @@ from conclave.core.prepared import receipts
 from conclave.core.request import outcomes, wrapping
 from conclave.core.request.outcomes import LOST_IN_THE_MIDST, Outcome
 from conclave.core.request.request_audit import RequestAudit, SecondaryAudit
+from conclave.core.scope import Scope
 from conclave.core.state.state_machine import ProposalResult
 from conclave.core.threads.pool import NODE, Requester, Threads
 from conclave.sdk.engine import Later, MountContext, Operation, Request, Response, Step
@@ -68,7 +70,10 @@ class Execution(Executor, Runtime):
         self._jobs = jobs
         self._threads = threads
         self._response_cache = ResponseCache(node.store.monotonic_seconds)
-        node.subscribe(Event.KEYS_DROPPED, self._response_cache.clear)
+
+    def forget_responses(self) -> None:
+        """Drop the responses that are kept for other nodes, at a seal."""
+        self._response_cache.clear()
 
     # -- requests --
 
@@ -78,22 +83,22 @@ class Execution(Executor, Runtime):
         if not request_id or queue.admit():
             self._runner.run(partial(self._execute, request_id), request, done, Reply.NOT_HAPPENED)
         else:
-            queue.defer(partial(self._execute_in_term, self._node.leading_term, request, request_id, done))
+            queue.defer(partial(self._execute_in_term, self._node.scope(Level.LEADING), request, request_id, done))
 
-    def _execute_in_term(self, term: int, request: Request, request_id: bytes, done: Settled) -> None:
+    def _execute_in_term(self, leadership: Scope, request: Request, request_id: bytes, done: Settled) -> None:
         """Start a request that has waited, unless another leader may have executed it since."""
-        if term == self._node.leading_term and not self._node.is_stopping:
+        if leadership.is_open and not self._node.is_stopping:
             self._runner.run(partial(self._execute, request_id), request, done, Reply.NOT_HAPPENED)
         else:
             done(Reply.NOT_HAPPENED)
 
     def _execute(self, request_id: bytes, request: Request, done: Settled) -> None:
         node, pipeline = self._node, self._node.pipeline
-        if not node.is_active:
+        if not node.leads:
             done(Reply.NOT_HAPPENED)
             return
         if node.store.has_role:
-            node.store.notice_stall()
+            node.notice_stall()
         if node.store.gate.holds_writes or not node.store.gate.admits(request):
             node.store.gate.hold(partial(self.execute, request, request_id, done))
             return
@@ -105,7 +110,7 @@ class Execution(Executor, Runtime):
         if not plan.is_preparable:
             node.store.close_entry()
         request = routed
-        attempt = Attempt(request_id, node.leading_term, is_confidential=bool(view.namespace.seal_ids))
+        attempt = Attempt(request_id, node.scope(Level.LEADING), is_confidential=bool(view.namespace.seal_ids))
         audit = (SecondaryAudit if pipeline.planner.is_secondary else RequestAudit)(self._runner.broker)
         done = partial(self._record, request, audit, done)
         result: Outcome | Later
@@ -127,8 +132,8 @@ class Execution(Executor, Runtime):
             result = result.for_client(is_forwarded=bool(request.forwarded_by))
         if attempt.released is not None and isinstance(result, Response):
             if transaction.has_changes:  # This is a use of the token; the forwarded id belongs to the released request.
-                self.conclude(transaction, Attempt(b"", attempt.term), result, lambda _: None)
-            self._execute_in_term(attempt.term, attempt.released, request_id, done)
+                self.conclude(transaction, Attempt(b"", attempt.leadership), result, lambda _: None)
+            self._execute_in_term(attempt.leadership, attempt.released, request_id, done)
         elif isinstance(result, (Response, RequestError)):
             done = done if transaction.has_changes else self._kept(request, request_id, done)
             self.conclude(transaction, attempt, result, done, may_share=plan.is_preparable)
@@ -147,11 +152,11 @@ class Execution(Executor, Runtime):
 
     def _wrap(self, response: Response, request_id: bytes, request: Request, done: Settled) -> None:
         node, transaction = self._node, self._node.store.writing()
-        if not node.is_active:
+        if not node.leads:
             done(Reply.NOT_HAPPENED)
             return
         wrapped = Response(wrap_info=wrapping.wrap(node.view(node.serving_keys(), transaction), response, request))
-        self.conclude(transaction, Attempt(request_id, node.leading_term), wrapped, done)
+        self.conclude(transaction, Attempt(request_id, node.scope(Level.LEADING)), wrapped, done)
 
     def conclude(
         self, transaction: Transaction, attempt: Attempt, outcome: Outcome, done: Settled, *, may_share: bool = False
@@ -260,16 +265,7 @@ class Execution(Executor, Runtime):
             await self._node.replica.read_barrier()
         except NoQuorum:
             raise NotLeader from None
-        self._check_leads(attempt)
-
-    def _check_leads(self, attempt: Attempt) -> None:
-        if self._node.leading_term != attempt.term:
-            raise NotLeader
-
-    def _check_active(self, attempt: Attempt) -> None:
-        self._check_leads(attempt)
-        if not self._node.is_active:
-            raise NotLeader
+        attempt.leadership.require_open()
 
     # -- coroutines --
 
@@ -365,7 +361,7 @@ class Execution(Executor, Runtime):
         assert attempt is not None, "a coroutine that changes state is declared with writes=True"
         assert not attempt.is_concluded, "no step may follow the last one"
         try:
-            self._check_active(attempt)
+            attempt.leadership.require_open()
             node, transaction = self._node, self._node.store.writing()
             view = node.view(node.serving_keys(), transaction)
             if is_last and attempt.lease_ids:
@@ -421,7 +417,7 @@ class Execution(Executor, Runtime):
     def outcome(self, request_id: bytes, after_index: int) -> bytes | Reply:
         node = self._node
         overlay = node.store.overlay
-        if not node.is_active or node.keys is None:
+        if not node.leads or node.keys is None:
             return Reply.UNKNOWN
         cached = self._response_cache.get(request_id)
         if cached is not None:

@@ -20,9 +20,10 @@ import msgspec
 
 from conclave.cluster.errors import ClusterError, NotLeader
 from conclave.core.local_node import Event, LocalNode
+from conclave.core.scope import ENDED, Scope
 from conclave.core.seal.keys import Keys
 from conclave.core.seal.shares import Progress
-from conclave.core.state.view import AREA_UNSEALED
+from conclave.core.state.view import AREA_UNSEALED, area_id
 from conclave.formats.backoff import backoff_seconds
 from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.records import Records
@@ -56,19 +57,15 @@ class NamespaceKeys:
         self._on_adopted = on_adopted
         self._held = node.pipeline.namespace_keys
         self._ids: dict[bytes, str] = {}  # of the held keys, by the storage keys of their records
-        self._fetching: asyncio.Task[None] | None = None
-        node.subscribe(Event.STATE_OPENED, self.state_replaced)
-        node.subscribe(Event.ACTIVE, self.fetch)
-        node.subscribe(Event.KEYS_DROPPED, self.forget)
+        self._scope = self._fetching = ENDED
 
     def forget(self) -> None:
         """Drop all keys and shares, when this node is sealed."""
-        self._stop_fetching()
         self._held.clear()
         self._ids.clear()
         self.progress.clear()
 
-    def record_changed(self, _index: int, storage_key: bytes) -> None:
+    def _record_changed(self, _index: int, storage_key: bytes) -> None:
         """Handle the feed's report that a namespace was sealed or unsealed."""
         if self._node.store.reading().get(storage_key) is None:
             self._drop(storage_key)
@@ -76,8 +73,10 @@ class NamespaceKeys:
         else:
             self.fetch()
 
-    def state_replaced(self) -> None:
-        """Hold the keys of the namespaces that are unsealed in a new state, and no others."""
+    def follow(self, scope: Scope) -> None:
+        """Hold the keys of the namespaces that are unsealed in the state, and no others."""
+        self._scope, unsealed = scope, area_id(self._keys().barrier, AREA_UNSEALED)
+        scope.defer(self._node.store.overlay.subscribe(unsealed, self._record_changed))
         state = self._node.store.reading()
         for storage_key in [each for each in self._ids if state.get(each) is None]:
             self._drop(storage_key)
@@ -95,14 +94,9 @@ class NamespaceKeys:
 
     def fetch(self) -> None:
         """Start to fetch missing keys from the other members."""
-        self._stop_fetching()
-        if self._node.keys is not None:
-            self._fetching = self._node.spawn(self._fetch())
-
-    def _stop_fetching(self) -> None:
-        if self._fetching is not None:
-            self._fetching.cancel()
-            self._fetching = None
+        self._fetching.end()
+        self._fetching = self._scope.child()
+        self._fetching.spawn(self._fetch())
 
     async def _fetch(self) -> None:
         attempts = 0

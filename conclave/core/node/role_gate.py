@@ -2,10 +2,10 @@
 
     the cluster is              requests                   jobs    proposals
     a secondary                 only `SECONDARY_PATHS`     none    only local records, from the proposal of a demotion on
-    a primary, newly active     writes wait                wait    only local records, until it has looked for a claim
+    a primary, newly active     writes wait                wait    only local records, until it has checked for a claim
 
-After a stall, new writes wait for another look. After a long one, the node counts as newly active.
-Jobs are all that the active node writes or sends by itself. They follow `Event.JOBS_STARTED` and `Event.JOBS_STOPPED`.
+After a stall, new writes wait for another check. After a long one, the node counts as newly active.
+Jobs are all that the active node writes or sends by itself: the work of `Level.JOBS`.
 """
 
 import asyncio
@@ -14,6 +14,7 @@ from collections.abc import Awaitable, Callable
 from typing import Final
 
 from conclave.core.local_node import Event, LocalNode
+from conclave.core.scope import ENDED, Scope
 from conclave.core.state.gate import LOOKING_FOR_CLAIM
 from conclave.core.state.local_records import REPLICATION_DIRECTORY, LocalKeys
 from conclave.core.state.role import DEMOTED, ROLE_KEY, Role, read_role
@@ -28,31 +29,41 @@ CLAIM_SECONDS_MAX: Final = 5.0
 """How long a primary's new active node waits for its archive. Cut off from it, the cluster must still serve."""
 TICK_SECONDS: Final = 0.25
 STALL_SECONDS: Final = 1.0
-"""A primary whose event loop has stood still for this long looks for a claim before it starts another write."""
+"""A primary whose event loop has stood still for this long checks for a claim before it starts another write."""
 LONG_STALL_SECONDS: Final = 10.0
 """Then jobs wait, too. That cancels running requests and resets lockouts, which an overload must not cause."""
 
 
 class RoleGate:
-    """Keeps a node's `role` and `runs_jobs`.
+    """Keeps a node's `role`, and decides whether it may run jobs.
 
-    Attributes:
-        look_for_claim: returns when a primary has found no claim of another cluster, or has proposed its demotion.
+    Args:
+        check_for_claim: see `Services.check_for_claim`.
+        on_changed: called after a change of the role or of `allows_jobs`.
     """
 
-    def __init__(self, node: LocalNode) -> None:
-        self.look_for_claim: Callable[[], Awaitable[object]] | None = None
+    def __init__(
+        self, node: LocalNode, check_for_claim: Callable[[], Awaitable[object]], on_changed: Callable[[], None]
+    ) -> None:
+        self.allows_jobs = False
         self._node = node
-        self._is_active = self._holds_jobs = False
-        self._looking: asyncio.Task[None] | None = None
+        self._check_for_claim = check_for_claim
+        self._on_changed = on_changed
+        self._active = self._checking = ENDED
+        self._holds_jobs = False
         self._ticker: asyncio.TimerHandle | None = None  # on a primary's active node
         self._awake_seconds = 0.0
-        node.store.check_write, node.store.notice_stall = self._check_write, self._notice_stall
-        node.store.overlay.subscribe(REPLICATION_DIRECTORY, self._record_changed)
-        node.subscribe(Event.STATE_OPENED, self._read_role)
-        node.subscribe(Event.SEAL_CHANGED, self._read_role)
-        node.subscribe(Event.ACTIVE, self._became_active)
-        node.subscribe(Event.STANDBY, self._became_standby)
+
+    # -- on an unsealed node --
+
+    def follow_role(self, scope: Scope) -> None:
+        """Read the role now, and after each change."""
+        scope.defer(self._node.store.overlay.subscribe(REPLICATION_DIRECTORY, self._record_changed))
+        self._read_role()
+
+    def forget_role(self) -> None:
+        """Reset the role, at a seal."""
+        self._use(Role())
 
     def _record_changed(self, _index: int, key: bytes) -> None:
         if key == ROLE_KEY:
@@ -61,63 +72,62 @@ class RoleGate:
     def _read_role(self) -> None:
         node = self._node
         try:
-            role = Role() if node.keys is None else read_role(node.view(node.keys, node.store.reading()))
+            self._use(Role() if node.keys is None else read_role(node.view(node.keys, node.store.reading())))
         except StorageError as error:  # called by the feed, which must not be blocked; a corrupt state is not served
             node.failure(error)
-            return
+
+    def _use(self, role: Role) -> None:
+        node = self._node
         if role != node.role:
             node.role, node.pipeline.planner.is_secondary = role, role.is_secondary
             node.store.has_role = role != Role()
-            node.publish(Event.RULES_OUTDATED)
             self._schedule_tick()
-            self._consider_jobs()
-            node.publish(Event.RULES_CHANGED)
             node.publish(Event.ROLE_CHANGED)
+            self._consider_jobs()
 
-    def _became_active(self) -> None:
-        self._is_active = True
+    # -- on the active node --
+
+    def watch_claims(self, scope: Scope) -> None:
+        """Let jobs start; on a primary, only after a check for another cluster's claim, which each stall repeats."""
+        self._active = scope
+        scope.defer(self._release)
+        scope.defer(self._schedule_tick)
         self._schedule_tick()
-        self._begin_look(holds_jobs=True)
+        self._begin_check(holds_jobs=True)
 
-    def _begin_look(self, *, holds_jobs: bool) -> None:
-        if self._looking is not None:
-            self._looking.cancel()
-        if self._node.role.is_primary and self.look_for_claim is not None:
+    def _begin_check(self, *, holds_jobs: bool) -> None:
+        self._checking.end()
+        if self._node.role.is_primary:
             self._holds_jobs = holds_jobs
             self._node.store.gate.hold_writes(is_held=True)
-            self._looking = self._node.spawn(self._look(self.look_for_claim))
+            self._checking = self._active.child()
+            self._checking.spawn(self._check())
         self._consider_jobs()
-
-    def _became_standby(self) -> None:
-        self._is_active = False
-        self._schedule_tick()
-        if self._looking is not None:
-            self._looking.cancel()
-        self._release()
 
     def _schedule_tick(self) -> None:
         if self._ticker is not None:
             self._ticker.cancel()
         self._ticker, self._awake_seconds = None, self._node.store.monotonic_seconds()
-        if self._is_active and self._node.role.is_primary:
+        if self._active.is_open and self._node.role.is_primary:
             self._ticker = asyncio.get_running_loop().call_later(TICK_SECONDS, self._tick)
 
     def _tick(self) -> None:
-        self._notice_stall()
+        self.notice_stall()
         self._schedule_tick()
 
-    def _notice_stall(self, seconds_min: float = STALL_SECONDS) -> None:
-        """Each write calls this, too, because the event loop may read sockets before it runs timers."""
+    def notice_stall(self, seconds_min: float = STALL_SECONDS) -> None:
+        """Start a check after a stall. Each write calls this, because the event loop may read sockets before timers run."""
         seconds = self._node.store.monotonic_seconds() - self._awake_seconds
         if self._ticker is not None and seconds > seconds_min:
             self._schedule_tick()
-            if seconds > LONG_STALL_SECONDS or not self._node.store.gate.holds_writes:  # A look keeps its time limit.
-                self._begin_look(holds_jobs=seconds > LONG_STALL_SECONDS)
+            is_long = seconds > LONG_STALL_SECONDS
+            if is_long or not self._node.store.gate.holds_writes:  # Short stalls must not prolong a running check.
+                self._begin_check(holds_jobs=is_long)
 
-    async def _look(self, look_for_claim: Callable[[], Awaitable[object]]) -> None:
+    async def _check(self) -> None:
         try:
             async with asyncio.timeout(CLAIM_SECONDS_MAX):
-                await look_for_claim()
+                await self._check_for_claim()
         except Exception as error:  # noqa: BLE001  # the edge of a task: no failure may hold the writes for ever
             log.warning("serving without a look for another cluster's claim", extra={"reason": str(error) or "timeout"})
         self._release()
@@ -128,14 +138,10 @@ class RoleGate:
         self._consider_jobs()
 
     def _consider_jobs(self) -> None:
-        node = self._node
-        runs_jobs = self._is_active and not (node.role.is_secondary or self._holds_jobs or self._is_demoted())
-        if runs_jobs != node.runs_jobs:
-            node.runs_jobs = runs_jobs
-            if runs_jobs:
-                node.publish(Event.JOBS_STARTED)
-            else:
-                node.publish_despite_failures(Event.JOBS_STOPPED)
+        self.allows_jobs = self._active.is_open and not (
+            self._node.role.is_secondary or self._holds_jobs or self._is_demoted()
+        )
+        self._on_changed()
 
     def _is_demoted(self) -> bool:
         """Tell whether the cluster is a secondary after all proposed entries."""
@@ -144,9 +150,9 @@ class RoleGate:
             return node.role.is_secondary
         return read_role(node.view(node.serving_keys(), node.store.writing(may_share=True))).is_secondary
 
-    def _check_write(self, transaction: Transaction, write_set: WriteSet) -> None:
+    def check_write(self, transaction: Transaction, write_set: WriteSet) -> None:
         """Reject a change of replicated records, unless it is part of a promotion."""
-        self._notice_stall(LONG_STALL_SECONDS)  # for work that had begun before it
+        self.notice_stall(LONG_STALL_SECONDS)  # for work that had begun before it
         node, is_demoted = self._node, self._is_demoted()
         if not (is_demoted or self._holds_jobs):
             return

@@ -60,7 +60,7 @@ class Submissions:
     @property
     def clock_shift_ns(self) -> int:
         """The leader's time minus this node's."""
-        return 0 if self._node.leading_term else self._shift_ns
+        return 0 if self._node.leads else self._shift_ns
 
     @property
     def is_possible(self) -> bool:
@@ -83,7 +83,7 @@ class Submissions:
         if batch is not self._batch:
             return
         is_young = self._node.store.monotonic_seconds() - batch.opened_seconds < BATCH_SECONDS_MAX
-        if len(batch.writes) > count_seen and is_young and not self._node.leading_term:
+        if len(batch.writes) > count_seen and is_young and not self._node.leads:
             asyncio.get_running_loop().call_soon(self._watch, batch, len(batch.writes))
         else:
             self.flush()
@@ -95,7 +95,7 @@ class Submissions:
             return
         if not self.is_possible:
             self._settled(batch, Reply.NOT_HAPPENED)
-        elif self._node.is_active:
+        elif self._node.leads:
             self._commit_here(batch)
         else:
             self._node.spawn(self._forward(batch))
@@ -110,7 +110,7 @@ class Submissions:
         node, sent_ns = self._node, self._node.store.now_ns()
         outcome: Outcome | None
         try:
-            outcome = await self._forwarder.forward_batch(_encode(batch.writes), retry_here=lambda: node.is_active)
+            outcome = await self._forwarder.forward_batch(_encode(batch.writes), retry_here=lambda: node.leads)
         except Exception as error:  # noqa: BLE001  # as above
             outcome = error if isinstance(error, RequestError) else node.failure(error)
         except asyncio.CancelledError:
@@ -142,7 +142,7 @@ class Submissions:
 
     def borrow(self, mount_uuid: str, name: str, keep: Callable[[bytes], None]) -> None:
         """Get the leader's copy of a resource; see `prepared.runtime.Borrow`."""
-        if self._node.is_active or not self.is_possible:
+        if self._node.leads or not self.is_possible:
             keep(self._validation.encoded_copy(mount_uuid, name))
         else:
             self._node.spawn(self._borrow(_encode((mount_uuid, name)), keep))

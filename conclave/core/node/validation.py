@@ -15,7 +15,8 @@ from conclave.cluster.features import PROTOCOL
 from conclave.core.audit.broker import AuditBroker
 from conclave.core.background.job_runner import JobRunner
 from conclave.core.context.attempts import Attempt
-from conclave.core.local_node import Event, LocalNode
+from conclave.core.levels import Level
+from conclave.core.local_node import LocalNode
 from conclave.core.node.execution import Execution, Settled
 from conclave.core.node.forwarding import Reply, Validator
 from conclave.core.prepared.messages import PreparedWrite, Verdict, Verdicts, encode_copy, rules_id
@@ -44,7 +45,6 @@ class Validation(Validator):
         self._execution = execution
         self._jobs = jobs
         self._broker = broker
-        node.subscribe(Event.STATE_DROPPED, self.read_sets.forget)
 
     def rules_id(self) -> bytes:
         """Return the id of this node's rules; empty if it cannot serve."""
@@ -62,20 +62,24 @@ class Validation(Validator):
     def commit(self, writes: Sequence[PreparedWrite], request_id: bytes, done: Settled) -> None:
         """Propose the valid writes of a batch. Once they are committed, `done` gets `Verdicts` as a raw response."""
         node = self._node
-        if not node.is_active:
+        if not node.leads:
             done(Reply.NOT_HAPPENED)
             return
-        node.store.notice_stall()
+        node.notice_stall()
         now_ns, batch = node.store.now_ns(), node.store.writing(may_share=True)
         is_able = (
-            node.runs_jobs and node.store.gate.is_open and not (node.store.is_frozen or node.store.gate.holds_writes)
+            node.level is Level.JOBS
+            and node.store.gate.is_open
+            and not (node.store.is_frozen or node.store.gate.holds_writes)
         )
         rules = self.rules_id() if is_able and node.membership.cluster_version() == PROTOCOL else b""
         verdicts = Verdicts(now_ns, [self._verdict_on(each, batch, rules, now_ns) for each in writes])
         response = _response_with(verdicts)
         settled = partial(self._settled, writes, verdicts, done, "standby" if request_id else "worker")
         if Verdict.COMMITTED in verdicts.verdicts:
-            self._execution.conclude(batch, Attempt(request_id, node.leading_term), response, settled, may_share=True)
+            self._execution.conclude(
+                batch, Attempt(request_id, node.scope(Level.LEADING)), response, settled, may_share=True
+            )
         else:
             settled(response)
 

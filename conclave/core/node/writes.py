@@ -51,14 +51,14 @@ class Writes:
     def pace(self, plan: Plan, request: Request, done: Done) -> None:
         """Start a write now, or in a later iteration of the event loop if there is a burst of them."""
         pacer = self._node.pacer
-        is_paced = plan.is_preparable or (plan.is_costly and self._node.leading_term)
+        is_paced = plan.is_preparable or (plan.is_costly and self._node.leads)
         if not is_paced or pacer.admit(is_costly=plan.is_costly):
             self.start(plan, request, done)
         else:
             pacer.defer(partial(self._resume, plan, request, done), is_costly=plan.is_costly)
 
     def _resume(self, plan: Plan, request: Request, done: Done) -> None:
-        if self._node.is_active:
+        if self._node.leads:
             self.start(plan, request, done)  # The execution is a step of the runner itself.
         else:
             self._runner.run(partial(self._start_if_unsealed, plan), request, done)
@@ -72,7 +72,7 @@ class Writes:
         """Execute a request here if this node is active; otherwise prepare or forward it."""
         if self._node.is_stopping:
             done(Unavailable(STOPPING))
-        elif self._node.is_active:
+        elif self._node.leads:
             self._execution.execute(request, b"", partial(self._executed, plan, request, done))
         elif (prepared := self._prepare(plan, request)) is None:
             self._hand_over(plan, request, done)
@@ -126,7 +126,7 @@ class Writes:
             self._hand_over(prepared.plan, request, done)
 
     def _hand_over(self, plan: Plan, request: Request, done: Done) -> None:
-        if self._node.peers.redirect_address or (request.is_forwarding_rejected and not self._node.is_active):
+        if self._node.peers.redirect_address or (request.is_forwarding_rejected and not self._node.leads):
             done(self.redirect(request))
         else:
             self._node.spawn(self._forward(plan, request, done))
@@ -145,7 +145,7 @@ class Writes:
             if len(request.body) > FIELDS_BYTES_MAX and node.store.gate.is_open:
                 node.pipeline.reject_long(request, node.view(node.serving_keys(), node.store.reading()))
             seconds = plan.outside_seconds(request)
-            outcome = await self._forwarder.forward(request, retry_here=lambda: node.is_active, extra_seconds=seconds)
+            outcome = await self._forwarder.forward(request, retry_here=lambda: node.leads, extra_seconds=seconds)
             if plan.declaration is not None and plan.declaration.applies_locally and isinstance(outcome, Response):
                 with suppress(NoQuorum, NotLeader):
                     await node.replica.read_barrier()
@@ -177,14 +177,14 @@ class Writes:
     def _check_leader_has(self, feature: Feature) -> None:
         """Reject a request that an older leader does not support, instead of repeating it."""
         leader = self._node.replica.leader
-        if not self._node.is_active and leader is not None and (leader.protocol or 0) < feature.version:
+        if not self._node.leads and leader is not None and (leader.protocol or 0) < feature.version:
             raise Unavailable(OLDER_LEADER)
 
     async def wrap(self, request: Request, response: Response) -> Response:
         """Let the leader wrap a response of this node about itself, and return the wrapping token."""
         self._check_leader_has(Feature.FORWARDING_EXTENSIONS)
         outcome: Outcome | Reply | None
-        outcome = await self._forwarder.forward(request, retry_here=lambda: self._node.is_active, response=response)
+        outcome = await self._forwarder.forward(request, retry_here=lambda: self._node.leads, response=response)
         if outcome is None:
             settled: asyncio.Future[Outcome | Reply] = asyncio.get_running_loop().create_future()
             self._execution.wrap(request, response, b"", settled.set_result)

@@ -399,7 +399,7 @@ def _time_limit(context: RequestContext) -> AbstractAsyncContextManager[None]:
 
     async def confirm() -> None:
         if attempt is not None and attempt.has_committed:
-            await context.runtime.leader_services.confirm(attempt.term)
+            await context.runtime.leader_services.confirm(attempt.leadership)
 
     return time_limit(seconds, confirm)
 

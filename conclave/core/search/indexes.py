@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 from itertools import chain
 from typing import Final
 
-from conclave.core.local_node import Event, LocalNode
+from conclave.core.local_node import LocalNode
 from conclave.core.routing.mounts import Mount, MountTable, record_name
 from conclave.core.routing.namespaces import Namespace
 from conclave.core.search.index import MountIndex
@@ -54,8 +54,6 @@ class Indexes:
         self._guards: dict[bytes, dict[MountIndex, Callable[[], bool]]] = {}
         """By the storage key of a mount or a seal: the indexes that depend on it, each with a test of whether it may stay."""
         self._unsubscribe: Callable[[], None] | None = None
-        node.subscribe(Event.KEYS_DROPPED, self.clear)
-        node.subscribe(Event.STATE_DROPPED, self.clear)
 
     def clear(self) -> None:
         """Drop all indexes, because the node is sealed or has another state."""

@@ -47,18 +47,20 @@ OPERATOR_PATHS: Final = (
 class StateGate:
     """The gate of one node. Every method runs on the event loop.
 
+    Args:
+        on_changed: called after a change of `is_open` or `fault`.
+
     Attributes:
         is_open: whether the node may serve from its state.
         fault: why the state must not be used, and what to do; empty if nothing is known against it.
-        on_changed: called after a change of either.
         holds_writes: whether writes wait although it is open (`core/node/role_gate.py`).
     """
 
-    def __init__(self, health: Health) -> None:
+    def __init__(self, health: Health, on_changed: Callable[[], None]) -> None:
         self.is_open = True
         self.fault = ""
         self.holds_writes = False
-        self.on_changed: Callable[[], None] = lambda: None
+        self._on_changed = on_changed
         self._health = health
         self._is_checking = False
         self._held: list[Callable[[], None]] = []
@@ -94,7 +96,7 @@ class StateGate:
         before, self.fault = (self.is_open, self.fault), self._reported_fault()
         self.is_open = not (self.fault or self._is_checking)
         if (self.is_open, self.fault) != before:
-            self.on_changed()
+            self._on_changed()
             self._resume_held()
 
     def hold_writes(self, *, is_held: bool) -> None:

@@ -18,8 +18,7 @@ leadership (docs/internals/adr/0009-restoring-through-the-log.md).
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Iterable
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Callable, Iterable
 from enum import Enum
 from functools import partial
 from typing import Final, TypeVar
@@ -34,6 +33,7 @@ from conclave.cluster.waiting import to_the_end
 from conclave.core.state.gate import LOOKING_FOR_CLAIM, StateGate
 from conclave.core.state.local_records import REPLICATION_DIRECTORY
 from conclave.core.state.shared_entry import WRITE_BYTES_MAX, SharedEntry, size_of
+from conclave.core.threads.pool import NewExecutor, new_threads
 from conclave.sdk.errors import Unavailable
 from conclave.storage.barrier.cipher import Barrier
 from conclave.storage.barrier.seal import authenticate
@@ -106,6 +106,37 @@ class Freeze:
         self.swap_index = 0
 
 
+class Owner:
+    """The node to which a state reports (`core/node/vault.py`). This class itself serves a state without a node."""
+
+    def node_state_changed(self, node_state: NodeState, term: int) -> None:
+        """Handle a change in consensus."""
+
+    def gate_changed(self) -> None:
+        """Handle a change of the gate's `is_open` or `fault`."""
+
+    def state_replaced(self) -> None:
+        """Handle a new state, before any response depends on it."""
+
+    def committed(self, milliseconds: float) -> None:
+        """Note how long an entry of this node took."""
+
+    def step_ended(self, job: str, began_seconds: float) -> None:
+        """Note how long the event loop was busy."""
+
+    def check_write(self, transaction: Transaction, write_set: WriteSet) -> None:
+        """Raise `Unavailable` if the cluster's role forbids a change."""
+
+    def store_fault(self) -> str:
+        """Return the fault of an external store; empty without one."""
+        return ""
+
+    async def confirm_state(self, receiver: int | None) -> bool:
+        """Implement `StateMachine.confirm_state`."""
+        del receiver
+        return True
+
+
 class ReplicatedState(StateMachine):
     """The state machine, and the interface for proposing. Every method runs on the event loop.
 
@@ -113,26 +144,27 @@ class ReplicatedState(StateMachine):
         overlay: committed and proposed effects over the state environment.
         wall_clock_ns: nanoseconds since 1970; may jump, `now_ns` never goes back.
         monotonic_seconds: for deadlines.
+        threads: creates the threads that flush, and that read snapshots.
+
+    Attributes:
+        finding: why the state is corrupt; empty if it is not. The node's health reports each change.
     """
 
     def __init__(
-        self, overlay: Overlay, *, wall_clock_ns: Callable[[], int], monotonic_seconds: Callable[[], float]
+        self,
+        overlay: Overlay,
+        *,
+        wall_clock_ns: Callable[[], int],
+        monotonic_seconds: Callable[[], float],
+        threads: NewExecutor = new_threads,
     ) -> None:
         self.overlay = overlay
-        self.on_node_state: Callable[[NodeState, int], None] = lambda _node_state, _term: None
-        self.on_committed: Callable[[float], None] = lambda milliseconds: None  # noqa: ARG005  (told how long it took)
-        self.on_replaced: Callable[[], None] = lambda: None
-        self.on_applied: list[Callable[[int, bytes], None]] = []  # get each index with its write set, if it has one
-        self.on_corruption: Callable[[str], None] = lambda _: None  # gets a finding; an empty one after the repair
-        self.on_step_ended: Callable[[str, float], None] = lambda _job, _began_seconds: None
-        self.on_reloaded: Callable[[], None] = lambda: None  # the state environment is another one
+        self.owner = Owner()
+        self.finding = ""
         self.observe_commit: Callable[..., None] | None = None  # `Observer.commit`
         self.has_role = False  # in replication
-        self.check_write: Callable[[Transaction, WriteSet], None] = lambda *_: None  # raises if the role forbids it
-        self.notice_stall: Callable[[], None] = lambda: None  # holds the writes of a primary that was frozen
         self.advice_on_corruption = WHAT_TO_DO_ABOUT_CORRUPTION
-        self.store_fault: Callable[[], str] = lambda: ""
-        self.confirm: Callable[[int | None], Awaitable[bool]] | None = None  # once the comparison has started
+        self._followers: tuple[tuple[Callable[[int, bytes], None], Callable[[], None]], ...] = ()
         self.barrier: Barrier | None = None  # while this node is unsealed
         self._last_row = b""  # the key of the event log's last row, once this leader has needed it
         self._shared: tuple[SharedEntry, int, _Pending] | None = None  # the open entry, with its index
@@ -144,7 +176,7 @@ class ReplicatedState(StateMachine):
         self._pending: dict[int, list[_Pending]] = {}
         self._settled_term = 0
         self._flusher: asyncio.Task[None] | None = None
-        self._flush_thread = ThreadPoolExecutor(max_workers=1, thread_name_prefix="flush")
+        self._flush_thread = threads(1, "flush")
         self._flush_fault: BaseException | None = None
         self._health = Health()  # the replica's, once it is connected
         self._flush_again_seconds = 0.0  # by the monotonic clock: no flush before this time, after a full disk
@@ -154,12 +186,29 @@ class ReplicatedState(StateMachine):
         self._is_being_replaced = False
         self._freeze: Freeze | None = None
         self._freeze_reason = RESTORING  # of the last freeze
-        self._read_thread = ThreadPoolExecutor(max_workers=1, thread_name_prefix="snapshot")
+        self._read_thread = threads(1, "snapshot")
 
     def connect(self, replica: Replica) -> None:
         """Set the replica that orders this store's entries; once, before the first proposal."""
         self._replica, self._health = replica, replica.health
-        self.gate = StateGate(replica.health)
+        self.gate = StateGate(replica.health, lambda: self.owner.gate_changed())  # noqa: PLW0108  (it is set later)
+
+    def follow_entries(
+        self, applied: Callable[[int, bytes], None], reloaded: Callable[[], None] = lambda: None
+    ) -> Callable[[], None]:
+        """Pass on each applied entry; return a function that cancels this.
+
+        Args:
+            applied: gets the index, and the encoded write set if the entry has one.
+            reloaded: called after a snapshot has replaced the state environment, which skips entries.
+        """
+        follower = applied, reloaded
+        self._followers += (follower,)
+
+        def cancel() -> None:
+            self._followers = tuple(each for each in self._followers if each is not follower)
+
+        return cancel
 
     @property
     def replica(self) -> Replica:
@@ -187,19 +236,19 @@ class ReplicatedState(StateMachine):
 
     @override
     async def confirm_state(self, receiver: int | None = None) -> bool:
-        return self.confirm is None or await self.confirm(receiver)
+        return await self.owner.confirm_state(receiver)
 
     @override
     def note_corruption(self, error: StorageError) -> None:
         if not self.is_corrupt:
             log.critical("the state is corrupt", extra={"reason": str(error), "what_to_do": self.advice_on_corruption})
+            self.finding = str(error)
             self._health.report(Check.STATE, f"the state is corrupt: {error}; {self.advice_on_corruption}")
-            self.on_corruption(str(error))
 
     def _end_corruption(self) -> None:
         if self.is_corrupt:
+            self.finding = ""
             self._health.report(Check.STATE, "")
-            self.on_corruption("")
 
     # -- transactions --
 
@@ -252,7 +301,7 @@ class ReplicatedState(StateMachine):
         if self._freeze is not None or transaction.is_outdated:
             raise Unavailable(self._freeze_reason)
         if self.has_role or self.overlay.proposes_under(REPLICATION_DIRECTORY):
-            self.check_write(transaction, write_set)
+            self.owner.check_write(transaction, write_set)
         propose = self._share if may_share and not request_id else self._propose_with
         if self.observe_commit is None:
             propose(transaction.events, write_set, done)
@@ -475,18 +524,18 @@ class ReplicatedState(StateMachine):
             self._freeze = None
             self._end_corruption()
             self._last_row = b""
-            self.on_replaced()  # before the response is sent
-        for subscriber in self.on_applied:
-            subscriber(index, data)
+            self.owner.state_replaced()  # before the response is sent
+        for applied, _ in self._followers:
+            applied(index, data)
         self._settle(index, term)
-        self.on_step_ended("apply an entry", began_seconds)
+        self.owner.step_ended("apply an entry", began_seconds)
 
     @override
     def apply_membership(self, index: int, term: int, membership: bytes) -> None:
         self._has_work.set()
         self.overlay.apply_membership(index, term, membership)
-        for subscriber in self.on_applied:
-            subscriber(index, b"")
+        for applied, _ in self._followers:
+            applied(index, b"")
         self._settle(index, term)
 
     @override
@@ -495,7 +544,7 @@ class ReplicatedState(StateMachine):
             self.close_entry()
             self.overlay.drop_proposed()
             self._freeze, self._last_row = None, b""
-        self.on_node_state(node_state, term)
+        self.owner.node_state_changed(node_state, term)
 
     @override
     async def prepare_replacement(self) -> None:
@@ -516,14 +565,15 @@ class ReplicatedState(StateMachine):
             for pending in self._pending.pop(index):
                 self._finish(pending.take_all(), ProposalResult.UNKNOWN)
         self._lose_before(self.overlay.applied_term)
-        self.on_replaced()
-        self.on_reloaded()
-        self.on_step_ended("open a new state", began_seconds)
+        self.owner.state_replaced()
+        for _, reloaded in self._followers:
+            reloaded()
+        self.owner.step_ended("open a new state", began_seconds)
 
     def _settle(self, index: int, term: int) -> None:
         for pending in self._pending.pop(index, ()):
             if pending.term == term:
-                self.on_committed((self.monotonic_seconds() - pending.began_seconds) * 1e3)
+                self.owner.committed((self.monotonic_seconds() - pending.began_seconds) * 1e3)
             result = ProposalResult.COMMITTED if pending.term == term else ProposalResult.LOST
             self._finish(pending.take_all(), result)
         if term > self._settled_term:
@@ -646,7 +696,7 @@ class ReplicatedState(StateMachine):
 
     def _expire_pending(self) -> None:
         now = self.monotonic_seconds()
-        if self._pending and self.store_fault():
+        if self._pending and self.owner.store_fault():
             now += SETTLE_SECONDS_MAX - STORE_HOLD_SECONDS_MAX
         for pending in [each for at_index in self._pending.values() for each in at_index]:
             self._finish(pending.take_late(now), ProposalResult.UNKNOWN)

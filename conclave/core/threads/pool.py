@@ -18,6 +18,9 @@ from conclave.sdk.errors import InvalidCredentials, TooManyRequests
 T = TypeVar("T")
 _Job: TypeAlias = tuple[Callable[[], Any], "Future[Any]"]
 
+NewExecutor: TypeAlias = Callable[[int, str], Executor]
+"""Creates at most a number of threads, with a name. Tests on virtual time run the work on the event loop instead."""
+
 THREADS_EACH_MAX: Final = 4
 """Threads that one namespace can occupy with each kind of request."""
 SPARE_THREADS: Final = 2
@@ -41,17 +44,23 @@ NODE: Final = Requester("(node)")
 """The node's own work, such as the hashes of audit records; no namespace delays it."""
 
 
+def new_threads(count: int, name: str) -> Executor:
+    """Return real threads."""
+    return ThreadPoolExecutor(count, thread_name_prefix=name)
+
+
 class Threads:
     """The threads of one process.
 
     Args:
-        executor: runs the jobs instead of threads of its own.
+        seconds: a monotonic clock, for the fair queues.
     """
 
-    def __init__(self, executor: Executor | None = None) -> None:
+    def __init__(self, new_executor: NewExecutor = new_threads, seconds: Callable[[], float] = time.monotonic) -> None:
         threads = THREADS_EACH_MAX + SPARE_THREADS
         hashing = min(THREADS_EACH_MAX, os.cpu_count() or 1)  # More would only slow all other work down.
-        self._executor = executor or ThreadPoolExecutor(2 * threads, thread_name_prefix="arithmetic")
+        self._executor = new_executor(2 * threads, "arithmetic")
+        self._seconds = seconds
         self._usual = JobQueue[_Job](threads, THREADS_EACH_MAX)
         self._anonymous = JobQueue[_Job](hashing + SPARE_THREADS, hashing, WAITING_EACH_MAX)
         self._lock = threading.Lock()  # A thread takes its next job itself, without waiting for the event loop.
@@ -66,8 +75,8 @@ class Threads:
         client_id = requester.mount_uuid, requester.address
         future: Future[T] = Future()
         with self._lock:
-            queue.add(requester.namespace_id, client_id, (work, future), time.monotonic(), requester.path)
-            started = _start(queue)
+            queue.add(requester.namespace_id, client_id, (work, future), self._seconds(), requester.path)
+            started = _start(queue, self._seconds())
         if started is not None:
             self._executor.submit(self._work, queue, started)
         return await asyncio.wrap_future(future)
@@ -84,12 +93,12 @@ class Threads:
             is_failed_login = _perform(*started[2])
             with self._lock:
                 queue.finish(started[0], started[1], is_failed_login=is_failed_login)
-                started = _start(queue)
+                started = _start(queue, self._seconds())
 
 
-def _start(queue: JobQueue[_Job]) -> tuple[str, Hashable, _Job] | None:
+def _start(queue: JobQueue[_Job], now_seconds: float) -> tuple[str, Hashable, _Job] | None:
     """Return the next job that may run, and reject the dropped ones."""
-    started = queue.start(time.monotonic())
+    started = queue.start(now_seconds)
     while queue.dropped:
         _, future = queue.dropped.pop()
         if future.set_running_or_notify_cancel():

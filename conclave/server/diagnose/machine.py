@@ -10,11 +10,11 @@ from conclave.api.load.capacity import CONNECTIONS_MAX, SURPLUS_MAX
 from conclave.api.load.descriptors import connections_within
 from conclave.config.schema import ExternalStorage, ServerConfig
 from conclave.core.audit.file_device import DISCARD, STANDARD_STREAMS
-from conclave.server.declared_audit import check
 from conclave.server.diagnose.results import Result, Status
 from conclave.server.directories import cache_parent
 from conclave.server.process import open_files_limit
 from conclave.server.settings import declared_devices
+from conclave.system.declared_audit import check
 
 FREE_BYTES_MIN: Final = 1 << 30
 FREE_PERCENT_MIN: Final = 5

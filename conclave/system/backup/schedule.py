@@ -30,6 +30,7 @@ from msgspec import Struct
 
 from conclave.cluster.errors import ClusterError
 from conclave.cluster.health import Check
+from conclave.core.scope import Scope
 from conclave.formats.files import sync_directory
 from conclave.sdk.errors import RequestError, Unavailable
 from conclave.storage.errors import Corrupt, StorageError, is_corruption
@@ -99,8 +100,8 @@ class ScheduledSnapshots:
         self._utc_now = utc_now or (lambda: dt.datetime.fromtimestamp(vault.store.wall_ns() / 1e9, dt.UTC))
         self._timer = Timer(schedule.interval_seconds, vault.store.monotonic_seconds)
 
-    def start(self) -> None:
-        """Start; it stops with the core.
+    def create_directory(self) -> None:
+        """Create the directory, before the node starts.
 
         Raises:
             OSError: the directory cannot be created.
@@ -110,8 +111,11 @@ class ScheduledSnapshots:
             directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         except OSError as error:
             raise OSError(f"the directory for snapshots, {directory}, cannot be created: {error.strerror}") from error
+
+    def start(self, scope: Scope) -> None:
+        """Save snapshots whenever this node is unsealed."""
         self._snapshots.report(interval_seconds=self._schedule.interval_seconds)
-        self._vault.spawn(self._run())
+        scope.spawn(self._run())
 
     async def _run(self) -> None:
         while True:

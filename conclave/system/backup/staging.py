@@ -76,8 +76,8 @@ def replacing_state(
         raise Unavailable(broken_off) from error
     finally:
         vault.store.thaw(freeze)
-        if vault.active_since_ns is not None and not vault.is_stopping:
-            vault.background.start()  # it was stopped during the freeze; it also cleans up after a failure
+        vault.staged_records.wake()
+        vault.background.wake()  # It has paused during the freeze.
 
 
 class Staging:

@@ -22,10 +22,12 @@ from conclave.caching import Cache
 from conclave.cluster.errors import ClusterError
 from conclave.core.events.emitting import namespace_of, opened
 from conclave.core.events.log import Cursor, CursorExpired, EventLog
+from conclave.core.levels import Level
 from conclave.core.local_node import VAULT_IS_SEALED, Event
 from conclave.core.node.forwarding import NO_LEADER
 from conclave.core.node.runner import STOPPING
 from conclave.core.node.vault import Vault
+from conclave.core.scope import ENDED
 from conclave.core.state.gate import CORRUPT
 from conclave.core.state.role import DEMOTED
 from conclave.core.state.view import AREA_UNSEALED, StateView
@@ -88,7 +90,7 @@ class Hub(Owner):
         self._newest_ns = 0  # the time of the last row
         self._has_lost_track = False
         self._has_work, self._has_hungry = asyncio.Event(), asyncio.Event()
-        self._stops: list[Callable[[], object]] = []
+        self._scope = ENDED  # open while there are subscribers
 
     # -- subscribers --
 
@@ -130,7 +132,7 @@ class Hub(Owner):
             group.discard(subscriber)
         self._metrics.event_subscribers.set(len(self._subscribers))
         if not self._subscribers:
-            self._stop()
+            self._scope.end()
 
     @override
     def has_taken(self, subscriber: Subscriber) -> None:
@@ -162,19 +164,17 @@ class Hub(Owner):
         node, overlay = self._node, self._node.store.overlay
         self._source = source_of(self._view())
         self._start_at_head()
-        self._stops = [
-            overlay.subscribe(EVENT_TABLE, self._row_changed),
-            node.subscribe(Event.STATE_REPLACED, self._state_replaced),
-            node.subscribe(Event.ROLE_CHANGED, self._role_changed),
-            node.subscribe(Event.STATE_FAILED, lambda: self._end(self._subscribers, Unavailable(CORRUPT))),
-            node.subscribe(Event.SEAL_CHANGED, lambda: self._end(self._subscribers, Sealed(VAULT_IS_SEALED))),
-        ]
+        scope = self._scope = node.scope(Level.UNSEALED).child("subscribers of events")
+        scope.defer(self._stopped)
+        scope.defer(overlay.subscribe(EVENT_TABLE, self._row_changed))
+        node.subscribe(scope, Event.STATE_REPLACED, self._state_replaced)
+        node.subscribe(scope, Event.ROLE_CHANGED, self._role_changed)
+        node.subscribe(scope, Event.STATE_FAILED, lambda: self._end(self._subscribers, Unavailable(CORRUPT)))
         for work in (self._follow, self._catch_up, self._watch, self._keep_time):
-            self._stops.append(node.spawn(self._guarded(work)).cancel)
+            scope.spawn(self._guarded(work))
 
-    def _stop(self) -> None:
-        while self._stops:
-            self._stops.pop()()
+    def _stopped(self) -> None:
+        self._end(self._subscribers, Sealed(VAULT_IS_SEALED))  # Only a seal ends the scope before they have left.
         self._checker, self._kept_view = Checker(self._node), None  # A sealed node keeps neither policies nor keys.
 
     async def _guarded(self, work: Callable[[], Coroutine[Any, Any, None]]) -> None:

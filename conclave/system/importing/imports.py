@@ -27,7 +27,7 @@ import msgspec
 
 from conclave.cluster.errors import ClusterError, NotLeader
 from conclave.core.importing.context import AuditRules, Import
-from conclave.core.local_node import Event
+from conclave.core.levels import Level
 from conclave.core.node.vault import Vault
 from conclave.core.state.clock import SLEWED_NS_MAX, shift_ns
 from conclave.core.state.router_cache import new_router
@@ -108,9 +108,9 @@ class ImportJob:
             InternalError: an importer has a bug; nothing has changed.
             Unavailable: a restore is in progress, or this node is no longer active; the message tells the outcome.
         """
-        unsubscribe = self._vault.subscribe(Event.STANDBY, self._interrupt)
         try:
-            async with self._interruption:
+            async with self._interruption, contextlib.AsyncExitStack() as cleanup:
+                cleanup.callback(self._vault.scope(Level.ACTIVE).defer(self._interrupt))
                 self._require_active()
                 spool = await self._in_thread(partial(self._open, Spool))
                 header = await self._receive(upload, spool)
@@ -124,7 +124,6 @@ class ImportJob:
             log.warning("cannot write the files of an import", extra={"reason": str(error)})
             raise TooLarge(NO_SPACE) from error
         finally:
-            unsubscribe()
             self._thread.submit(self._files.close)
             self._thread.shutdown(wait=False)
 
@@ -134,7 +133,7 @@ class ImportJob:
             self._interruption.reschedule(0)
 
     def _require_active(self) -> None:
-        if not self._vault.is_active or self._interruption.when() is not None:
+        if self._interruption.when() is not None:
             raise NotLeader("this node is not active")
 
     def _require_space(self, needed_bytes: int) -> None:

@@ -20,6 +20,7 @@ from msgspec import structs
 
 from conclave.cluster.health import Check
 from conclave.core.node.vault import Vault
+from conclave.core.scope import Scope
 from conclave.core.seal.rotation import rotate
 from conclave.core.state.clock import note_restore
 from conclave.core.state.local_records import store_fixed
@@ -70,15 +71,16 @@ class UnverifiedClaim(Corrupt):
 
 
 class Follower:
-    """Follows during one term of leadership. Its coroutines raise `StorageError`, `RequestError` and `ClusterError`.
+    """Follows within one scope of the active node. Its coroutines raise `StorageError`, `RequestError` and `ClusterError`.
 
     Attributes:
         fault: why it does not keep up. Clients without a token can read it, so it does not locate the archive.
         promoted_at: the last position, once it has promoted the cluster.
     """
 
-    def __init__(self, vault: Vault, spool_directory: Path, allowed_paths: Sequence[Path]) -> None:
-        self.vault, self.replayer, self.fault = vault, Replayer(vault), ""
+    def __init__(self, vault: Vault, scope: Scope, spool_directory: Path, allowed_paths: Sequence[Path]) -> None:
+        self.vault, self.replayer, self.fault = vault, Replayer(vault, scope), ""
+        self._scope = scope
         self.promoted_at: Progress | None = None
         self._spool_directory, self._allowed_paths = spool_directory, allowed_paths
         self._settings = ArchiveSettings()
@@ -303,8 +305,10 @@ class Follower:
         """Start a due comparison, or act on its result. It runs beside the replay."""
         if self._comparison is None and self._is_comparison_due:
             self._is_comparison_due = False
-            pinned = await compare(self.vault, self._spool_directory, self.archive, await self.last_segment())
-            self._comparison = self.vault.spawn(pinned)
+            pinned = await compare(
+                self.vault, self._scope, self._spool_directory, self.archive, await self.last_segment()
+            )
+            self._comparison = self._scope.spawn(pinned)
         elif self._comparison is not None and self._comparison.done():
             comparison, self._comparison = self._comparison, None
             if not comparison.result():

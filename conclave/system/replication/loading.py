@@ -16,9 +16,8 @@ from typing import Any, Final
 
 from msgspec import msgpack
 
-from conclave.core.local_node import Event
 from conclave.core.node.vault import Vault
-from conclave.core.seal.keys import Keys
+from conclave.core.scope import Scope
 from conclave.core.state.local_records import LocalKeys
 from conclave.core.state.state_machine import ReplicatedState
 from conclave.core.state.view import StateView
@@ -76,36 +75,19 @@ async def reload(
             staging.time_ns = lambda: replay.result().time_ns
             if is_first:
                 staging.before_swap = partial(require_alone, vault, NOT_ALONE)
-            with _changing_name_key(vault, keyring) if is_first else contextlib.nullcontext():
+            with vault.changing_keyring(keyring) if is_first else contextlib.nullcontext():
                 await staging.run(portions_of(unpaced(store, _replicated(replay.records(), local)), own))
         await flush_new_state(store)
         log.info("loaded the primary's state", extra={"segment": last.header.number, "records": replay.result().count})
 
 
-@contextlib.contextmanager
-def _changing_name_key(vault: Vault, keyring: Keyring) -> Iterator[None]:
-    """Seal at the swap, and unseal after the block, because caches and subscriptions depend on the name key."""
-    keys: list[Keys] = []
-
-    def seal() -> None:
-        if vault.keys is not None:  # An operator's seal stays.
-            keys.append(Keys(vault.keys.root_key, Barrier(keyring), vault.keys.public_key))
-            vault.seal()
-
-    unsubscribe = vault.subscribe(Event.STATE_DROPPED, seal)
-    try:
-        yield
-    finally:
-        unsubscribe()
-    if keys and vault.is_sealed:
-        vault.unseal_with(keys[0])
-
-
-async def compare(vault: Vault, directory: Path, archive: Archive, last: Segment) -> Coroutine[Any, Any, bool]:
+async def compare(
+    vault: Vault, scope: Scope, directory: Path, archive: Archive, last: Segment
+) -> Coroutine[Any, Any, bool]:
     """Pin the state, which is at the end of a segment; return a coroutine that tells whether the archive's is equal."""
     store, barrier = vault.store, vault.serving_keys().barrier
     local, reader = LocalKeys(barrier), await open_state(store)
-    own = vault.spawn(_digest(store, iter(partial(next_chunk, reader.pairs()), []), local))
+    own = scope.spawn(_digest(store, iter(partial(next_chunk, reader.pairs()), []), local))
     own.add_done_callback(lambda _: store.in_thread_later(reader.close))  # also if the coroutine never starts
 
     async def is_equal() -> bool:

@@ -1,14 +1,13 @@
 """Writes a primary's changes to a secondary's own log. After each entry, the state is one that the primary has had."""
 
 from collections.abc import Callable, Iterable, Iterator
-from functools import partial
 from typing import Final
 
 from msgspec import structs
 
 from conclave.core.node.vault import Vault
+from conclave.core.scope import Scope
 from conclave.core.state.local_records import LocalKeys, store_fixed
-from conclave.core.state.state_machine import ProposalResult, result_of
 from conclave.core.state.view import StateView
 from conclave.storage.archive.segment import Entry, Segment
 from conclave.storage.barrier.keyring import Keyring, wrap_keyring
@@ -24,16 +23,16 @@ INTERRUPTED: Final = "the active node has changed, or cannot commit; read sys/re
 
 
 class Replayer:
-    """Proposes during one term of leadership. Afterwards, and if an entry is not committed, methods raise `Unavailable`."""
+    """Proposes within one scope. After its end, and if an entry is not committed, methods raise `Unavailable`."""
 
-    def __init__(self, vault: Vault) -> None:
-        self._vault, self._store, self._term = vault, vault.store, vault.leading_term
+    def __init__(self, vault: Vault, scope: Scope) -> None:
+        self._vault, self._store, self._scope = vault, vault.store, scope
 
     def view(self) -> StateView:
         """Return the state after all proposed entries."""
-        if self._vault.leading_term != self._term or self._vault.active_since_ns is None:
+        if not self._scope.is_open:
             raise self._vault.unavailable(INTERRUPTED)
-        return self._vault.view(self._vault.serving_keys(), self._store.writing())
+        return self._vault.writing(self._scope)
 
     @property
     def progress(self) -> Progress:
@@ -41,11 +40,7 @@ class Replayer:
 
     async def commit(self, change: Callable[[StateView], object] = lambda _: None) -> None:
         """Wait for all proposed entries, and for one more change."""
-        change(view := self.view())
-        if await result_of(partial(self._store.commit, view.transaction)) in {
-            ProposalResult.LOST,
-            ProposalResult.UNKNOWN,
-        }:
+        if not (self._scope.is_open and await self._vault.commit(self._scope, change)):
             raise self._vault.unavailable(INTERRUPTED)
 
     async def store(self, progress: Progress) -> None:

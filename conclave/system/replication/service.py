@@ -9,6 +9,7 @@ from conclave.cluster.health import Check
 from conclave.core.local_node import Event
 from conclave.core.node.forwarding import NO_LEADER
 from conclave.core.node.vault import Vault
+from conclave.core.scope import ENDED, Scope
 from conclave.core.state.state_machine import result_of
 from conclave.core.state.view import StateView
 from conclave.formats.timestamps import rfc3339
@@ -35,16 +36,22 @@ class Replication:
         self._follower: Follower | None = None
         self._task: asyncio.Task[None] | None = None
         self._changing = asyncio.Lock()
-        for event in (Event.ACTIVE, Event.STANDBY, Event.ROLE_CHANGED):
-            vault.subscribe(event, self._adapt)
+        self._scope = ENDED
         metrics = vault.pipeline.metrics
         metrics.replication_lag.follow(self._gauge(lambda status: status["lag_seconds"]))
         metrics.replication_failing.follow(self._gauge(lambda status: status["connection_state"] != "ready"))
         metrics.replication_applied.follow(self._gauge(lambda status: status["last_remote_wal"]))
 
+    def start(self, scope: Scope) -> None:
+        """Follow the primary whenever the cluster is a secondary, on the active node."""
+        self._scope = scope
+        scope.defer(self._adapt)
+        self.vault.subscribe(scope, Event.ROLE_CHANGED, self._adapt)
+        self._adapt()
+
     @property
     def _leads_secondary(self) -> bool:
-        return self.vault.role.is_secondary and self.vault.active_since_ns is not None and not self.vault.is_stopping
+        return self.vault.role.is_secondary and self._scope.is_open
 
     @property
     def is_changing(self) -> bool:
@@ -55,7 +62,7 @@ class Replication:
         is_wanted = self._leads_secondary and not self.is_changing
         if is_wanted and self._task is None:
             self._follower = self._new_follower()
-            self._task = self.vault.spawn(self._follower.run())
+            self._task = self._scope.spawn(self._follower.run())
         elif not is_wanted and self._task is not None:
             self._task.cancel()
             self._task = self._follower = None
@@ -63,7 +70,7 @@ class Replication:
     def _new_follower(self) -> "Follower":
         from conclave.system.replication.follower import Follower  # noqa: PLC0415  (on demand)
 
-        return Follower(self.vault, self.snapshots.spool_directory, self.archives.allowed_paths)
+        return Follower(self.vault, self._scope, self.snapshots.spool_directory, self.archives.allowed_paths)
 
     @contextlib.asynccontextmanager
     async def paused(self) -> AsyncIterator[None]:
@@ -83,7 +90,7 @@ class Replication:
         from conclave.system.replication.promotion import promote  # noqa: PLC0415  (on demand)
 
         async with self.paused():
-            if self.vault.active_since_ns is None:
+            if not self._scope.is_open:
                 raise self.vault.unavailable(NO_LEADER)
             if not self.vault.role.is_secondary:
                 raise InvalidRequest(PROMOTED if self.vault.role.is_primary else NOT_A_SECONDARY)

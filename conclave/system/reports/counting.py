@@ -2,7 +2,6 @@
 
 import asyncio
 import logging
-import time
 from collections import Counter
 from typing import Final
 
@@ -21,14 +20,16 @@ PAUSE_FACTOR: Final = 20
 async def keep_counting(vault: Vault, settings: ReportSettings) -> None:
     """Update the metrics until cancelled."""
     while True:
-        began_seconds = time.monotonic()
+        began_seconds = vault.store.monotonic_seconds()
         try:
             vault.pipeline.metrics.findings.follow((await count(vault, settings)).copy)
         except RequestError as error:
             log.warning("cannot count the findings of reports", extra={"reason": str(error)})
         except Exception as error:  # noqa: BLE001  # the edge of the loop: a plugin or a record may be at fault
             vault.failure(error)
-        await asyncio.sleep(max(settings.metrics_interval_seconds, PAUSE_FACTOR * (time.monotonic() - began_seconds)))
+        await asyncio.sleep(
+            max(settings.metrics_interval_seconds, PAUSE_FACTOR * (vault.store.monotonic_seconds() - began_seconds))
+        )
 
 
 async def count(vault: Vault, settings: ReportSettings) -> dict[str, int]:

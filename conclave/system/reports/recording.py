@@ -13,9 +13,10 @@ from typing import Final
 import msgspec
 
 from conclave.cluster.errors import ClusterError
+from conclave.core.levels import Level
 from conclave.core.node.forwarding import RpcKind
 from conclave.core.node.vault import Vault
-from conclave.core.state.state_machine import ProposalResult, result_of
+from conclave.core.state.view import StateView
 from conclave.core.uses.notes import Note, Notes, Subject
 from conclave.core.uses.times import changed_times, store_note
 from conclave.formats.durations import NANOSECONDS
@@ -93,7 +94,7 @@ class Recorder:
         vault, encoded = self._vault, msgspec.msgpack.encode(self._batch)
         for _ in range(ATTEMPTS_MAX):
             with contextlib.suppress(ClusterError):
-                if await (store(vault, encoded) if vault.is_active else vault.forwarder.submit(RpcKind.USES, encoded)):
+                if await (store(vault, encoded) if vault.leads else vault.forwarder.submit(RpcKind.USES, encoded)):
                     return True
             await asyncio.sleep(RETRY_SECONDS)
         return False
@@ -101,17 +102,16 @@ class Recorder:
 
 async def store(vault: Vault, encoded: bytes) -> bool:
     """Store a batch of notes as the leader; return False if it should be sent again."""
-    if vault.keys is None or not vault.is_active:
-        return False
-    view = vault.view(vault.keys, vault.store.writing())
-    try:
+
+    def step(view: StateView) -> None:
         settings = read_settings(view)
         for note in _decode(encoded) if settings.recording_since_ns else ():
             store_note(view, note, settings.resolution_seconds * NANOSECONDS)
-        result = await result_of(lambda done: vault.store.commit(view.transaction, done))
+
+    try:
+        return await vault.commit(vault.scope(Level.LEADING), step)
     except Corrupt as error:
         vault.failure(error)
         return False
     except (ClusterError, StorageError, RequestError):  # no longer the leader, overloaded, or restoring a snapshot
         return False
-    return result in (ProposalResult.COMMITTED, ProposalResult.NOTHING)

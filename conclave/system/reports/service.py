@@ -1,12 +1,12 @@
 """Starts and stops the background work of reports as the settings and the node's role change. By default there is none."""
 
-import asyncio
 from typing import TYPE_CHECKING
 
 from conclave.cluster.features import PROTOCOL
-from conclave.core.local_node import Event, StopPhase
-from conclave.core.node.forwarding import RpcKind
+from conclave.core.local_node import Event
 from conclave.core.node.vault import Vault
+from conclave.core.scope import ENDED, Scope
+from conclave.core.state.view import AREA_SETTINGS, area_id
 from conclave.storage.errors import StorageError
 from conclave.system.reports.settings import ReportSettings, read_settings
 
@@ -15,22 +15,35 @@ if TYPE_CHECKING:
 
 
 class Reporting:
-    """The background work of one node. It must subscribe before the workers do, whose rules depend on it."""
+    """The background work of one node."""
 
     def __init__(self, vault: Vault) -> None:
         self._vault = vault
         self._settings = ReportSettings()
         self._recorder: Recorder | None = None
-        self._recording: asyncio.Task[None] | None = None
-        self._counting: asyncio.Task[None] | None = None
-        self._checking: asyncio.Task[None] | None = None
-        vault.forwarder.writers[RpcKind.USES] = self._store
-        vault.subscribe(Event.RULES_CHANGED, self._follow_settings)
-        vault.subscribe(Event.SEAL_CHANGED, self._restart_checking)
-        vault.subscribe(Event.ACTIVE, self._restart_counting)
-        vault.subscribe(Event.STANDBY, self._restart_counting)
-        vault.stop_steps[StopPhase.SERVING]["storing read times"] = self._flush_if_active
-        vault.stop_steps[StopPhase.DRAINED]["storing read times"] = self.flush
+        self._unsealed = self._active = self._recording = self._counting = ENDED
+
+    def record_reads(self, scope: Scope) -> None:
+        """Follow the settings, and record reads while they say so."""
+        vault, self._unsealed = self._vault, scope
+        area = area_id(vault.serving_keys().barrier, AREA_SETTINGS)
+        scope.defer(self._follow_settings)
+        scope.defer(vault.store.overlay.subscribe(area, lambda _index, _key: self._follow_settings()))
+        vault.subscribe(scope, Event.STATE_REPLACED, self._follow_settings)
+        vault.subscribe(scope, Event.ROLE_CHANGED, self._follow_settings)
+        self._follow_settings()
+
+    def count_findings(self, scope: Scope) -> None:
+        """Count the findings for the metrics, while the settings say so."""
+        self._active = scope
+        self._restart_counting()
+
+    def check_upgrade(self, scope: Scope) -> None:
+        """Log the objects that this version would read differently, while older members remain."""
+        if self._vault.membership.cluster_version() < PROTOCOL:
+            from conclave.system.reports.upgrades import keep_checking  # noqa: PLC0415  (only during an upgrade)
+
+            scope.spawn(keep_checking(self._vault))
 
     async def flush(self) -> None:
         """Store the notes of this node and its workers now, if a leader takes them."""
@@ -40,9 +53,11 @@ class Reporting:
         if self._recorder is not None:
             await self._recorder.flush()
 
-    async def _flush_if_active(self) -> None:
-        if self._vault.is_active:  # If no other node takes over, this is the last chance to write.
-            await self.flush()
+    async def store(self, notes: bytes) -> bool:
+        """Store the notes of another node, on the leader; return False if they should be sent again."""
+        from conclave.system.reports.recording import store  # noqa: PLC0415  (only when it is turned on)
+
+        return await store(self._vault, notes)
 
     def _follow_settings(self) -> None:
         vault = self._vault
@@ -56,44 +71,27 @@ class Reporting:
             self._settings = settings
             self._adjust_recording()
             self._restart_counting()
+            vault.publish(Event.RULES_CHANGED)  # Workers record reads, too.
 
     def _adjust_recording(self) -> None:
-        vault = self._vault
+        runtime = self._vault.pipeline.runtime
         if not self._settings.recording_since_ns:
-            if self._recording is not None:
-                self._recording.cancel()
-            self._recorder = self._recording = vault.pipeline.runtime.uses = None
+            self._recording.end()
+            self._recorder = runtime.uses = None
         elif self._recorder is not None:
             self._recorder.configure(self._settings)
-        elif not vault.is_stopping:
-            from conclave.system.reports.recording import Recorder  # noqa: PLC0415  (only when it is turned on)
+        else:
+            from conclave.system.reports.recording import Recorder  # noqa: PLC0415  (as above)
 
-            self._recorder = Recorder(vault, self._settings)
-            self._recording = vault.spawn(self._recorder.run())
-            vault.pipeline.runtime.uses = self._recorder.notes
+            self._recorder, self._recording = Recorder(self._vault, self._settings), self._unsealed.child()
+            self._recording.spawn(self._recorder.run())
+            runtime.uses = self._recorder.notes
 
     def _restart_counting(self) -> None:
-        vault = self._vault
-        if self._counting is not None:
-            self._counting.cancel()
-            self._counting = None
-            vault.pipeline.metrics.findings.follow(dict)
-        if self._settings.metrics_interval_seconds and vault.is_active and not vault.is_stopping:
+        self._counting.end()
+        if self._settings.metrics_interval_seconds and self._active.is_open:
             from conclave.system.reports.counting import keep_counting  # noqa: PLC0415  (as above)
 
-            self._counting = vault.spawn(keep_counting(vault, self._settings))
-
-    def _restart_checking(self) -> None:
-        vault = self._vault
-        if self._checking is not None:
-            self._checking.cancel()
-            self._checking = None
-        if vault.keys and not vault.is_stopping and vault.membership.cluster_version() < PROTOCOL:
-            from conclave.system.reports.upgrades import keep_checking  # noqa: PLC0415  (only during an upgrade)
-
-            self._checking = vault.spawn(keep_checking(vault))
-
-    async def _store(self, notes: bytes) -> bool:
-        from conclave.system.reports.recording import store  # noqa: PLC0415  (as above)
-
-        return await store(self._vault, notes)
+            self._counting = self._active.child()
+            self._counting.defer(lambda: self._vault.pipeline.metrics.findings.follow(dict))
+            self._counting.spawn(keep_counting(self._vault, self._settings))

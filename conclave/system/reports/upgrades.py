@@ -2,7 +2,6 @@
 
 import asyncio
 import logging
-import time
 from typing import Final
 
 from conclave.cluster.features import PROTOCOL
@@ -28,7 +27,7 @@ async def keep_checking(vault: Vault) -> None:
     logged: set[tuple[str, Finding]] = set()
     last_count = None
     while vault.membership.cluster_version() < PROTOCOL:
-        began_seconds = time.monotonic()
+        began_seconds = vault.store.monotonic_seconds()
         try:
             if (count := await _check(vault, logged)) != last_count:
                 log.info("checked the stored objects for this version", extra={"incompatible": count})
@@ -37,7 +36,7 @@ async def keep_checking(vault: Vault) -> None:
             log.warning("cannot check the stored objects", extra={"reason": str(error)})
         except Exception as error:  # noqa: BLE001  # the edge of the loop: a plugin or a record may be at fault
             vault.failure(error)
-        await asyncio.sleep(max(PAUSE_SECONDS_MIN, PAUSE_FACTOR * (time.monotonic() - began_seconds)))
+        await asyncio.sleep(max(PAUSE_SECONDS_MIN, PAUSE_FACTOR * (vault.store.monotonic_seconds() - began_seconds)))
 
 
 async def _check(vault: Vault, logged: set[tuple[str, Finding]]) -> int:

@@ -93,7 +93,7 @@ class HealthOperations(Engine):
         data: dict[str, Any] = {
             "initialized": lifecycle.is_initialized,
             "sealed": lifecycle.vault.is_sealed,
-            "standby": condition == "unavailable" or not lifecycle.vault.is_active,
+            "standby": condition == "unavailable" or not lifecycle.vault.leads,
             "performance_standby": False,
             "replication_performance_mode": "disabled" if has_cluster else "unknown",
             "replication_dr_mode": role.mode.value if has_cluster or role.archive else "unknown",
@@ -125,7 +125,7 @@ class HealthOperations(Engine):
         """Return the key of `_CODES` for a condition."""
         vault = self.lifecycle.vault
         if condition == "unhealthy" and _is_liveness_probe(query) and not any(map(vault.health.message, _OWN_FAULTS)):
-            condition = "active" if vault.is_active else "standby"
+            condition = "active" if vault.leads else "standby"
         return "secondary" if condition in ("active", "standby") and vault.role.is_secondary else condition
 
     def _contact_with_leader(self) -> dict[str, Any]:
@@ -143,8 +143,8 @@ class HealthOperations(Engine):
         leader = vault.replica.leader
         data = {
             "ha_enabled": self.lifecycle.node.is_ha,
-            "is_self": vault.is_active,
-            "active_time": _NEVER if vault.active_since_ns is None else rfc3339(vault.active_since_ns),
+            "is_self": vault.leads,
+            "active_time": rfc3339(vault.active_time_ns) if vault.active_time_ns else _NEVER,
             "leader_address": leader.api_address if leader else "",
             "leader_cluster_address": f"https://{leader.cluster_address}" if leader else "",
             "performance_standby": False,

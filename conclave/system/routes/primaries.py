@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING, Annotated, Final
 from msgspec import Meta, Struct, structs
 
 from conclave.core.context.request_context import RequestContext, core_context
-from conclave.core.local_node import Event
 from conclave.core.node.forwarding import NO_LEADER
 from conclave.core.seal import rotation
 from conclave.core.state.role import Mode, Role, read_role, store_role
@@ -187,7 +186,7 @@ class PrimaryOperations(Engine):
         role = read_role(ctx.view)
         if not (role.is_demoting or role.last_segment):
             self._running_writer(_primary_role(ctx).archive)
-            self.lifecycle.vault.publish(Event.DEMOTING)
+            self.lifecycle.vault.propose_audit_checkpoints()
             store_role(ctx.view, structs.replace(role, mode=Mode.SECONDARY, is_demoting=True))
 
     def _running_writer(self, name: str) -> "Writer":

@@ -147,7 +147,7 @@ class RaftOperations(Engine):
     async def step_down(self, ctx: Context, body: StepDown) -> Response:
         """Let the active node hand leadership over; any node accepts the request."""
         vault = self.lifecycle.vault
-        if vault.is_active:
+        if vault.leads:
             if body.leader in ("", self.lifecycle.node.node_id):
                 await vault.membership.step_down()
             return Response()
@@ -158,8 +158,8 @@ class RaftOperations(Engine):
         # request.
         named = msgspec.json.encode({"leader": body.leader or leader.node_id})
         request = msgspec.structs.replace(ctx.request, body=named)
-        outcome = await vault.forwarder.forward(request, retry_here=lambda: vault.is_active)
-        if outcome is None and not vault.is_active:
+        outcome = await vault.forwarder.forward(request, retry_here=lambda: vault.leads)
+        if outcome is None and not vault.leads:
             raise vault.writes.redirect(ctx.request)
         if isinstance(outcome, RequestError):
             raise outcome

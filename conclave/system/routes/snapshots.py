@@ -111,7 +111,7 @@ async def upload_to_leader(
     """Pass a request's streamed body to a function if this node leads, and else forward the request."""
     if request.upload is None:
         raise InvalidRequest(NO_UPLOAD)
-    if vault.is_active:
+    if vault.leads:
         return await receive(request.upload)
     if request.forwarded_by:
         raise Unavailable(NO_LEADER)  # the client has to find the leader again

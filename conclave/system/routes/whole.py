@@ -1,7 +1,6 @@
 """The engine of `sys/` with all its operations."""
 
 from collections.abc import Awaitable, Callable, Mapping
-from pathlib import Path
 from typing import Any
 
 from conclave.system.backup.archiving.service import Archives
@@ -110,9 +109,7 @@ class System(
     """The system backend, which configures and operates the server itself. It cannot be moved or disabled.
 
     Args:
-        lifecycle: of this node.
         sanitized_config: this node's configuration without its secrets, for config/state/sanitized.
-        spool_directory: directory for uploaded snapshots while they are checked; None: that of temporary files.
         diagnostics: the enabled diagnostic paths.
     """
 
@@ -167,19 +164,25 @@ class System(
     def __init__(
         self,
         lifecycle: Lifecycle,
-        sanitized_config: Mapping[str, Any] | None = None,
-        spool_directory: Path | None = None,
-        diagnostics: Diagnostics | None = None,
+        *,
+        snapshots: Snapshots,
+        archives: Archives,
+        replication: Replication,
+        recovery: Recovery,
+        webhooks: Webhooks,
+        reporting: Reporting,
+        sanitized_config: Mapping[str, Any],
+        diagnostics: Diagnostics,
     ) -> None:
         self.lifecycle = lifecycle
-        self.sanitized_config = sanitized_config or {}
-        self.diagnostics = diagnostics or Diagnostics()
+        self.snapshots = snapshots
+        self.archives = archives
+        self.replication = replication
+        self.recovery = recovery
+        self.webhooks = webhooks
+        self.reporting = reporting
+        self.sanitized_config = sanitized_config
+        self.diagnostics = diagnostics
         self.watch_log: Watch = no_log
         self.watchers = 0
-        self.recovery = Recovery(lifecycle.vault)
-        self.webhooks = Webhooks(lifecycle.vault)
         self.reload_configuration: Callable[[str], Awaitable[None]] = no_configuration
-        self.reporting = Reporting(lifecycle.vault)
-        self.snapshots = Snapshots(lifecycle.vault, spool_directory)
-        self.archives = Archives(lifecycle.vault, self.snapshots)
-        self.replication = Replication(lifecycle.vault, self.snapshots, self.archives)

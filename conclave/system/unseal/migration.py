@@ -21,6 +21,7 @@ from typing import Final
 from msgspec import structs
 
 from conclave.core.node.vault import Vault
+from conclave.core.scope import ENDED, Scope
 from conclave.core.seal.rekey_results import carry_result
 from conclave.core.seal.unseal_public_key import put_unseal_key
 from conclave.core.state.local_records import JOIN_KEY
@@ -110,11 +111,17 @@ class SealManager:
     ) -> None:
         self.migration_key: bytes | None = None
         self.housekeeping = Retrying(self._keep_up, "cannot check or change the seal; will retry", CHECK_SECONDS)
+        self._scope = ENDED
         self._vault = vault
         self._seals = seals
         self._root_key_rotation = root_key_rotation
         self._on_migrated = on_migrated
         self._is_own_cluster = is_own_cluster
+
+    async def keep_up(self, scope: Scope) -> None:
+        """Run the housekeeping, on the active node."""
+        self._scope = scope
+        await self.housekeeping.run()
 
     def verify(self, key: bytes) -> None:
         """Check the key from a quorum of shares against the newest state: the unseal key, or the recovery key.
@@ -151,7 +158,7 @@ class SealManager:
         return partial(self._replace, before, *await _renewed_seal(before, service, recovery))
 
     async def _keep_up(self) -> None:
-        if not self._vault.is_active or self._vault.store.gate.holds_writes:
+        if self._vault.store.gate.holds_writes:
             return
         before = self._newest()
         if self._seals.is_migration(before):
@@ -182,7 +189,7 @@ class SealManager:
             self._replace(before, config, unseal_key, view, root_key)
             self._on_migrated()
 
-        await self._root_key_rotation.change_in_background(write)
+        await self._root_key_rotation.change_in_background(self._scope, write)
         log.info("seal migration complete", extra={"from": before.type, "to": config.type})
 
     async def _follow_rotation(self, before: SealConfig) -> None:
@@ -193,7 +200,8 @@ class SealManager:
             return
         config, unseal_key = await _renewed_seal(before, self._seals.service_for(before), recovery)
         if config.key_id != before.key_id:
-            await self._root_key_rotation.change_in_background(partial(self._replace, before, config, unseal_key))
+            write = partial(self._replace, before, config, unseal_key)
+            await self._root_key_rotation.change_in_background(self._scope, write)
             log.info("the seal uses a new key", extra={"key_id": config.key_id})
 
     def _replace(

@@ -48,6 +48,12 @@ class Retrying:
 
     async def run(self) -> None:
         """Work until cancelled."""
+        try:
+            await self._repeat()
+        finally:
+            self.fault = ""
+
+    async def _repeat(self) -> None:
         failures = 0
         while True:
             self._woken.clear()

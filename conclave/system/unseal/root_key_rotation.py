@@ -34,13 +34,11 @@ from msgspec import Struct
 
 from conclave.cluster.errors import ClusterError, NotLeader
 from conclave.cluster.replica import NodeState, Peer
-from conclave.core.background.comparison import DIGEST_PREFIX
 from conclave.core.context.request_context import RequestContext, core_context
-from conclave.core.node.namespace_keys import MESSAGE_PREFIX
+from conclave.core.scope import Scope
 from conclave.core.seal import rotation
 from conclave.core.seal.keys import Keys
 from conclave.core.state.local_records import ROOT_KEYS
-from conclave.core.state.state_machine import ProposalResult, result_of
 from conclave.core.state.view import AREA_CLUSTER, StateView
 from conclave.sdk.engine import Response
 from conclave.sdk.errors import InvalidRequest, Unavailable
@@ -186,7 +184,6 @@ class RootKeyRotation:
         self._node_id = node_id
         self._is_changing = False
         self._following: asyncio.Task[None] | None = None
-        vault.peers.serve_members(self._serve)
 
     def _others(self) -> list[Peer]:
         return [peer for peer in self._vault.membership.peers() if peer.node_id != self._node_id]
@@ -221,21 +218,19 @@ class RootKeyRotation:
 
             return await ctx.conclude(lambda inner: replace(core_context(inner)))
 
-    async def change_in_background(self, write: RootKeyWriter) -> None:
+    async def change_in_background(self, scope: Scope, write: RootKeyWriter) -> None:
         """Do the same as `change`, without a request.
 
         Raises:
             RequestError, ClusterError: the change was not committed, or its outcome is unknown.
         """
-        vault = self._vault
         async with self._changing() as root_key:
-            if not vault.is_active:
-                raise NotLeader("leadership was lost before the change of the root key")
-            view = vault.view(vault.serving_keys(), vault.store.writing())
-            self._replace(view, root_key)
-            write(view, root_key)
-            result = await result_of(lambda done: vault.store.commit(view.transaction, done))
-            if result is not ProposalResult.COMMITTED:
+
+            def replace(view: StateView) -> None:
+                self._replace(view, root_key)
+                write(view, root_key)
+
+            if not await self._vault.commit(scope, replace):
                 raise NotLeader("leadership was lost during the change of the root key")
 
     @contextlib.asynccontextmanager
@@ -254,12 +249,16 @@ class RootKeyRotation:
         finally:
             # If nothing was proposed, the new key term must not encrypt anything, because no state contains it. This
             # runs in the same event loop iteration.
-            self.take_newest()
+            self._take_newest()
             if keys.barrier.keyring.active == key_term:
                 keys.barrier.encryption_count = max(keys.barrier.encryption_count, count)
             self._is_changing = False
 
-    def take_newest(self) -> None:
+    def drop_proposed_keyring(self, scope: Scope) -> None:
+        """Return to the committed keyring when this node no longer leads: its proposal may be lost."""
+        scope.defer(self._take_newest)
+
+    def _take_newest(self) -> None:
         """Use the newest proposed or committed keyring, after the leader's own proposals have failed."""
         if self._vault.keys is not None:
             self._vault.keys.refresh(self._vault.store)
@@ -310,11 +309,8 @@ class RootKeyRotation:
 
     # -- receiving messages --
 
-    async def _serve(self, body: bytes, requester: str) -> bytes:
-        if body.startswith(MESSAGE_PREFIX):
-            return await self._vault.namespace_keys.serve(body)
-        if body.startswith(DIGEST_PREFIX):
-            return await self._vault.comparison.serve(body)
+    async def serve(self, body: bytes, requester: str) -> bytes:
+        """Handle another member's offer of a root key, or its request for one."""
         try:
             message = _message.decode(body)
         except msgspec.MsgspecError as error:

@@ -15,7 +15,7 @@ from typing import Any, Final
 from conclave.cluster.errors import ClusterError
 from conclave.core.events.log import CursorExpired
 from conclave.core.local_node import LocalNode
-from conclave.core.state.state_machine import ProposalResult, result_of
+from conclave.core.scope import Scope
 from conclave.core.state.view import StateView
 from conclave.formats.network.address_rules import AddressRules
 from conclave.sdk.cooperative import cooperatively
@@ -38,37 +38,30 @@ class Deliveries:
     """Starts to deliver the events of all webhooks.
 
     Args:
-        node: an active one.
+        scope: ends all deliveries. Unsaved progress is dropped then.
         rules: returns the allowed addresses.
     """
 
-    def __init__(self, node: LocalNode, rules: Callable[[], AddressRules]) -> None:
+    def __init__(self, node: LocalNode, scope: Scope, rules: Callable[[], AddressRules]) -> None:
+        self.scope = scope
         self._node = node
         self._rules = rules
         self._senders: dict[str, tuple[Sender, asyncio.Task[Any]]] = {}  # by the webhook's id
         self._unsaved: dict[str, None] = {}  # ids, in the order of their changes
         self._has_changes, self._has_rows, self._has_unsaved = asyncio.Event(), asyncio.Event(), asyncio.Event()
-        self._unsubscribe = node.store.overlay.subscribe(EVENT_TABLE, lambda _index, _key: self._has_rows.set())
-        self._loops = [
-            node.spawn(self._repeat(self._has_changes, self._follow_registrations)),
-            node.spawn(self._repeat(self._has_rows, self._follow_log)),
-            node.spawn(self._repeat(self._has_unsaved, self._save)),
-        ]
+        scope.defer(self._senders.clear)
+        scope.defer(node.store.overlay.subscribe(EVENT_TABLE, lambda _index, _key: self._has_rows.set()))
+        scope.spawn(self._repeat(self._has_changes, self._follow_registrations))
+        scope.spawn(self._repeat(self._has_rows, self._follow_log))
+        scope.spawn(self._repeat(self._has_unsaved, self._save))
         node.pipeline.metrics.webhook_lag.follow(self._lags)
         node.pipeline.metrics.webhook_failures.follow(self._failures)
 
     def registrations_changed(self) -> None:
         self._has_changes.set()
 
-    def stop(self) -> None:
-        """Cancel all deliveries. Unsaved progress is dropped."""
-        self._unsubscribe()
-        for task in (*self._loops, *(task for _, task in self._senders.values())):
-            task.cancel()
-        self._senders.clear()
-
     async def _repeat(self, is_due: asyncio.Event, work: Callable[[], Awaitable[None]]) -> None:
-        while True:
+        while self.scope.is_open:
             await is_due.wait()
             is_due.clear()
             try:
@@ -95,7 +88,7 @@ class Deliveries:
         elif running is None:
             progress, save_soon = progress_of(root, webhook_id), partial(self._save_soon, webhook_id)
             sender = Sender(self._node, webhook_id, registration, progress, self._rules, save_soon)
-            self._senders[webhook_id] = sender, self._node.spawn(sender.run())
+            self._senders[webhook_id] = sender, self.scope.spawn(sender.run(self.scope))
         elif running[0].registration != registration:
             running[0].registration = registration
             running[0].wake()
@@ -123,19 +116,16 @@ class Deliveries:
         await asyncio.sleep(SAVE_SECONDS)
         ids, self._unsaved = iter(self._unsaved), {}
         while piece := list(islice(ids, SAVED_AT_ONCE)):
-            result = None
+            is_saved = False
             with contextlib.suppress(ClusterError, Unavailable):  # no majority, too much in flight, or a restore
-                result = await self._commit(piece)
-            if result not in (ProposalResult.COMMITTED, ProposalResult.NOTHING):
+                is_saved = await self._node.commit(self.scope, partial(self._store, piece))
+            if not is_saved:
                 for webhook_id in piece:
                     self._save_soon(webhook_id)
 
-    async def _commit(self, ids: list[str]) -> ProposalResult:
-        store = self._node.store
-        view = self._node.view(self._node.serving_keys(), store.writing())
+    def _store(self, ids: list[str], view: StateView) -> None:
         for webhook_id in self._senders.keys() & ids:
             save_progress(view, webhook_id, self._senders[webhook_id][0].progress)
-        return await result_of(partial(store.commit, view.transaction))
 
     def _lags(self) -> dict[str, float]:
         now_ns = self._node.store.now_ns()

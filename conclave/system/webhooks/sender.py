@@ -24,6 +24,7 @@ from conclave.core.events.emitting import Event, opened
 from conclave.core.events.log import Cursor, CursorExpired, EventLog
 from conclave.core.local_node import LocalNode
 from conclave.core.request.namespace_routing import check_open
+from conclave.core.scope import Scope
 from conclave.core.state.view import StateView
 from conclave.formats.backoff import backoff_seconds
 from conclave.formats.durations import NANOSECONDS
@@ -161,10 +162,10 @@ class Sender:
         else:
             self._pass(batch.end, batch.size)
 
-    async def run(self) -> None:
-        """Deliver until this is cancelled."""
+    async def run(self, scope: Scope) -> None:
+        """Deliver until this is cancelled, or the scope ends: a library may swallow the cancellation."""
         try:
-            while True:
+            while scope.is_open:
                 self.is_idle = False
                 self._wake.clear()
                 try:

@@ -1,9 +1,9 @@
-"""The webhooks of one node. Deliveries are imported and run only while it is active, not paused, and a webhook exists."""
+"""The webhooks of one node. Deliveries are imported and run only while it runs jobs, is not paused, and a webhook exists."""
 
-from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from conclave.core.node.vault import Vault
+from conclave.core.scope import Scope
 from conclave.core.state.view import area_id
 from conclave.formats.network.address_rules import AddressRules
 from conclave.system.webhooks.records import AREA_REGISTRATIONS
@@ -20,36 +20,32 @@ class Webhooks:
         tested: the ids of the webhooks with a test delivery in progress.
     """
 
-    def __init__(self, vault: Vault) -> None:
-        self.rules = AddressRules()
+    def __init__(self, vault: Vault, rules: AddressRules) -> None:
+        self.rules = rules
         self.tested: set[str] = set()
         self._vault = vault
         self._deliveries: Deliveries | None = None
-        self._unsubscribe: Callable[[], None] | None = None
-        vault.while_active(self._restart, self._restart)
 
-    def _restart(self) -> None:
-        self._stop_deliveries()
-        if self._unsubscribe is not None:
-            self._unsubscribe()
-            self._unsubscribe = None
-        if self._vault.runs_jobs and self._vault.store.gate.is_open and not self._vault.jobs.is_paused:
+    def start(self, scope: Scope) -> None:
+        """Deliver events whenever a webhook exists."""
+        if not self._vault.jobs.is_paused:
             area = area_id(self._vault.serving_keys().barrier, AREA_REGISTRATIONS)
-            self._unsubscribe = self._vault.store.overlay.subscribe(area, lambda _index, _key: self._follow(area))
-            self._follow(area)
+            scope.defer(self._stop_deliveries)
+            scope.defer(self._vault.store.overlay.subscribe(area, lambda _index, _key: self._follow(scope, area)))
+            self._follow(scope, area)
 
-    def _follow(self, area: bytes) -> None:
+    def _follow(self, scope: Scope, area: bytes) -> None:
         """Start or stop the deliveries. The feed calls this, so it decrypts nothing, which could fail."""
-        if self._vault.is_stopping or not self._vault.store.reading().keys(area, limit=1):
+        if not self._vault.store.reading().keys(area, limit=1):
             self._stop_deliveries()
             return
         if self._deliveries is None:
             from conclave.system.webhooks.deliveries import Deliveries  # noqa: PLC0415
 
-            self._deliveries = Deliveries(self._vault, lambda: self.rules)
+            self._deliveries = Deliveries(self._vault, scope.child(), lambda: self.rules)
         self._deliveries.registrations_changed()
 
     def _stop_deliveries(self) -> None:
         if self._deliveries is not None:
-            self._deliveries.stop()
+            self._deliveries.scope.end()
             self._deliveries = None

@@ -103,7 +103,7 @@ class MeteredServer(ContractServer):
     def restore(self, log: Log) -> None:
         """Return to an earlier state, unless the node has stayed in it."""
         fake = self._running.fake
-        if self._restored[0] is not log or self._restored[1] != fake.replica.index or not fake.vault.is_active:
+        if self._restored[0] is not log or self._restored[1] != fake.replica.index or not fake.vault.leads:
             self.run(self._restart(log))
             self._restored = log, self._running.fake.replica.index
 
@@ -151,7 +151,7 @@ class MeteredServer(ContractServer):
         fake = self._running.fake
         index = fake.replica.index
         outcome = await fake.start(request)
-        if fake.replica.index != index and fake.vault.is_active:
+        if fake.replica.index != index and fake.vault.leads:
             await fake.vault.jobs.catch_up()
         return outcome
 

@@ -10,6 +10,7 @@ import asyncio
 import logging
 import mmap
 import time
+from collections.abc import Iterator
 from typing import Final
 
 import msgspec
@@ -21,8 +22,8 @@ from conclave.api.listener_context import render_metrics
 from conclave.caching import BUDGET
 from conclave.cluster.timing import boot_ns
 from conclave.config.schema import Traces
-from conclave.core.local_node import Event
 from conclave.core.node.vault import Vault
+from conclave.core.state.http_settings import InFlight
 from conclave.formats.backoff import backoff_seconds
 from conclave.storage.state.store import LmdbState
 from conclave.storage.timings import Timings
@@ -84,12 +85,6 @@ class Pool:
             vault.store.overlay,
             lambda: (vault.store.now_ns() - boot_ns(), vault.store.ahead_ns),
         )
-        vault.store.on_applied.append(self.feed.applied)
-        vault.store.on_reloaded = self.feed.reloaded
-        vault.subscribe(Event.RULES_CHANGED, self.sync_config)
-        vault.subscribe(Event.CLOCK_STEERED, self.feed.publish)
-        vault.http_rules.listeners.append(lambda: (each for child in self._children for each in child.in_flight))
-        vault.http_rules.poll_workers = self._gather
         vault.pipeline.metrics.workers.follow(lambda: self._is_sharing + sum(each.is_ready for each in self._children))
         vault.pipeline.metrics.cache_used_bytes.follow(
             lambda: BUDGET.used_bytes + sum(each.cache_bytes for each in self._children)
@@ -180,7 +175,7 @@ class Pool:
 
     async def metrics_page(self, *, is_prometheus: bool) -> bytes:
         """Return the metrics of all processes."""
-        await self._gather()
+        await self.gather()
         return await render_metrics(self._vault.pipeline.metrics, is_prometheus=is_prometheus)
 
     # -- watching --
@@ -234,7 +229,12 @@ class Pool:
         log.error("a worker does not respond", extra={"worker": child.pid})
         return False
 
-    async def _gather(self) -> None:
+    def in_flight(self) -> Iterator[InFlight]:
+        """Yield the workers' requests in progress, as of their last reports."""
+        return (each for child in self._children for each in child.in_flight)
+
+    async def gather(self) -> None:
+        """Wait briefly for a new report of each worker."""
         await _until_set([self._poll(child) for child in self._children if child.is_ready], 2 * POLL_SECONDS)
 
     def _poll(self, child: Child) -> asyncio.Event:

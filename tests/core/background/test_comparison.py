@@ -35,7 +35,7 @@ async def comparing() -> AsyncIterator[Trio]:
     async with vault_with_a_secret() as a, started_standby(a) as b, started_standby(a, "n3") as c:
         for fake in a, b, c:
             fake.overlay._state = copy.copy(a.overlay._state)
-            fake.vault.comparison.start()
+            fake.restart_work("comparison")
         yield a, b, c
 
 
@@ -256,7 +256,7 @@ async def test_a_majority_with_the_same_damage_finds_it_when_it_is_asked() -> No
 def mark_as_copy(fake: FakeVault) -> None:
     assert isinstance(fake.overlay.state, MemoryState)
     fake.overlay.state._is_copy = True
-    fake.vault.comparison.state_replaced()
+    fake.restart_work("comparison")
 
 
 @on_loop

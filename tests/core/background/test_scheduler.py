@@ -3,7 +3,6 @@
 import pytest
 
 import conclave
-from conclave.cluster.replica import NodeState
 from conclave.core.leases.store import leases_of
 from conclave.core.seal import rotation
 from conclave.core.state.versions import history
@@ -31,7 +30,7 @@ def is_idle(fake: FakeVault) -> bool:
 
 async def finish(fake: FakeVault) -> None:
     """Do all background work that can be done."""
-    while await fake.vault.background.step():
+    while await fake.clean_up():
         pass
 
 
@@ -109,7 +108,7 @@ async def test_nothing_goes_on_on_a_standby() -> None:
         fake.replica.follow()
         fake.clock.advance(31)
 
-        assert not await fake.vault.background.step()
+        assert not await fake.clean_up()
         assert leases_of(fake.view()).next_expiry_ns() is not None
         assert token
 
@@ -145,13 +144,12 @@ async def test_a_step_that_cannot_be_committed_is_tried_again(monkeypatch: pytes
 async def test_a_lease_that_does_not_open_holds_up_nothing_else() -> None:
     async with started_vault() as fake:
         await new_token(fake, ttl="30s")
-        fake.replica.follow()
+        fake.end_work("cleanup")
         view = fake.view()
         (key,) = view.transaction.keys(view.expiry.id)
         sealed = view.transaction.get(key)
         assert sealed is not None
         view.transaction.put(key, sealed[:-1])
-        fake.replica.node_state, fake.vault.runs_jobs = NodeState.LEADER, True
         await fake.commit(view)
         fake.clock.advance(31)
         token = await new_token(fake)
@@ -160,10 +158,10 @@ async def test_a_lease_that_does_not_open_holds_up_nothing_else() -> None:
         assert not is_idle(fake)
 
         while not is_idle(fake):
-            assert await fake.vault.background.step()
+            assert await fake.clean_up()
 
         with pytest.raises(Corrupt):
-            await fake.vault.background.step()
+            await fake.clean_up()
 
 
 @on_loop
@@ -187,7 +185,7 @@ async def test_what_is_too_large_for_one_entry_is_cleared_in_smaller_pieces() ->
 @on_loop
 async def test_a_disk_without_room_is_not_tried_record_by_record(monkeypatch: pytest.MonkeyPatch) -> None:
     async with started_vault() as fake:
-        fake.vault.background.stop()
+        fake.end_work("cleanup")
         tokens = [await new_token(fake, ttl="30s") for _ in range(5)]
         fake.clock.advance(31)
         tries: list[object] = []
@@ -210,7 +208,7 @@ async def test_an_ended_token_that_does_not_open_holds_up_no_other() -> None:
         parents = [await new_token(fake) for _ in range(4)]
         for parent in parents:
             await new_token(fake, token=parent)
-        fake.vault.background.stop()
+        fake.end_work("cleanup")
         view = fake.view()
         tokens, first = view.area(AREA_TOKENS), direct_name_of(parents[0])
         tokens.put(tokens.list(f"child/{first}")[0], b"no token")
@@ -230,7 +228,7 @@ async def test_the_keyring_is_rotated_before_a_key_has_sealed_too_much() -> None
         assert fake.vault.keys is not None
         fake.vault.keys.barrier.encryption_count = rotation.OPERATIONS_MAX
 
-        assert await fake.vault.background.step()
+        assert await fake.clean_up()
 
         assert fake.vault.keys.barrier.keyring.active == 2
         assert fake.vault.keys.barrier.encryption_count < 10
@@ -241,11 +239,11 @@ async def test_the_keyring_is_rotated_by_time_if_that_is_wanted() -> None:
     async with started_vault() as fake:
         assert fake.vault.keys is not None
         await fake.ask(Operation.UPDATE, "sys/rotate/config", {"interval": "24h"})
-        assert not await fake.vault.background.step()
+        assert not await fake.clean_up()
 
         fake.clock.advance(24 * 3600 + 1)
 
-        assert await fake.vault.background.step()
+        assert await fake.clean_up()
         assert fake.vault.keys.barrier.keyring.active == 2
 
 
@@ -258,7 +256,7 @@ async def test_a_version_is_written_down_the_first_time_that_it_leads() -> None:
 
         assert data["keys"] == [conclave.SERVED_VERSION]
         assert data["key_info"][conclave.SERVED_VERSION]["previous_version"] is None
-        assert not await fake.vault.background.step()
+        assert not await fake.clean_up()
 
 
 @on_loop
@@ -266,7 +264,7 @@ async def test_the_count_of_sealed_records_survives_a_change_of_leader() -> None
     async with started_vault() as fake:
         assert fake.vault.keys is not None
         fake.vault.keys.barrier.encryption_count = rotation.COUNT_STEP + 5
-        assert await fake.vault.background.step()
+        assert await fake.clean_up()
         fake.replica.follow()
         fake.vault.keys.barrier.encryption_count = 0
 
@@ -278,7 +276,7 @@ async def test_the_count_of_sealed_records_survives_a_change_of_leader() -> None
 @on_loop
 async def test_slowed_expiry_does_not_hold_back_a_revocation() -> None:
     async with started_vault() as fake:
-        fake.vault.background.stop()
+        fake.end_work("cleanup")
         for _ in range(16):
             await new_token(fake, ttl="30s")
         parent = await new_token(fake)
@@ -289,6 +287,6 @@ async def test_slowed_expiry_does_not_hold_back_a_revocation() -> None:
         fake.vault.background._throttle.caught_up()
 
         while not is_idle(fake):
-            assert await fake.vault.background.step()
+            assert await fake.clean_up()
 
         assert leases_of(fake.view()).next_expiry_ns() is not None

@@ -82,7 +82,7 @@ async def test_a_round_finds_damage_to_the_tree(tmp_path: Path, damage: Callable
     async with vault_on_disk(tmp_path / "state") as fake:
         damage(tmp_path / "state")
 
-        fake.vault.scrubber.start(is_urgent=True)
+        fake.restart_work("scrubber")
 
         assert fake.store.is_corrupt
 
@@ -118,6 +118,8 @@ async def test_counting_releases_the_state_for_an_installation(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, event: str
 ) -> None:
     monkeypatch.setattr(scrubber, "COUNTED_KEYS", 50)
+    monkeypatch.setattr(scrubber, "REST_SECONDS_MIN", 0)  # Only the second round pauses while it counts.
+    monkeypatch.setattr(scrubber, "REST_SECONDS_PER_RECORD", 0)
     async with vault_on_disk(tmp_path / "state") as fake:
         state = fake.overlay._state
         events: dict[str, Callable[[], None]] = {
@@ -126,7 +128,7 @@ async def test_counting_releases_the_state_for_an_installation(
             "corruption": lambda: fake.store.note_corruption(Corrupt("a bit has changed")),
             "new state": fake.store.state_replaced,
         }
-        fake.vault.scrubber.start()
+        fake.restart_work("scrubber")
         await until(lambda: state.has_readers)
         await fake.write("secret/data/meanwhile", {"data": {}})
         await fake.store.flush()

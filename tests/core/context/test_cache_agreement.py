@@ -18,6 +18,7 @@ import pytest
 from conclave.api.handler import outcome_of
 from conclave.caching import BUDGET, DEFAULT_BYTES
 from conclave.core.context.attempts import Attempt
+from conclave.core.levels import Level
 from conclave.core.request.pipeline import Pipeline
 from conclave.sdk.engine import Operation, Response
 from conclave.sdk.errors import RequestError
@@ -196,7 +197,7 @@ class Scenario:
 
     def _decide(self, pipeline, barrier, transaction, probe):
         view = pipeline.view(transaction, barrier, self.fake.store.now_ns())
-        attempt = Attempt(b"", self.fake.replica.term) if transaction.is_writable else None
+        attempt = Attempt(b"", self.fake.vault.scope(Level.LEADING)) if transaction.is_writable else None
         try:
             return decision(pipeline.serve(*pipeline.planner.route(copy(probe), view), NO_AUDIT, attempt))
         except RequestError as error:

@@ -68,7 +68,7 @@ def test_the_recording_ends_a_retention_time_after_the_demand(vault):
 def test_the_recording_lasts_until_the_last_row_is_deleted(vault):
     want(vault, 0)
     add(vault, "a", "b", "c")
-    vault.fake.vault.background.stop()
+    vault.fake.end_work("cleanup")
     vault.fake.clock.advance(HOUR + 1)
 
     change(vault, lambda view: trim(view, 2))

@@ -13,6 +13,7 @@ from conclave.cluster.health import Check
 from conclave.cluster.replication.snapshot_transfer import SnapshotSender, TransferFailed
 from conclave.core.audit.broker import UNKNOWN_DEVICES
 from conclave.core.background.scrubber import STEP_RECORDS
+from conclave.core.levels import Level
 from conclave.core.state.gate import CORRUPT
 from conclave.core.state.namespace_view import NamespaceCipher
 from conclave.core.state.state_machine import WHAT_TO_DO_ABOUT_CORRUPTION, result_of
@@ -101,7 +102,7 @@ async def corruption_the_large_secret(fake: FakeVault) -> None:
 async def until_scrubbed(fake: FakeVault) -> None:
     """Make what there is durable, and let the scrubber look at it from the start, until it has found something."""
     await fake.store.flush()
-    fake.vault.scrubber.start()
+    fake.restart_work("scrubber")
     await until(lambda: fake.lifecycle.fault != "")
 
 
@@ -281,7 +282,7 @@ async def test_no_snapshot_is_saved_by_itself_before_the_state_has_been_looked_t
     monkeypatch.setattr(schedule, "LOOK_SECONDS", 0.0)
     async with vault_with_a_secret() as fake:
         await fake.store.flush()
-        fake.vault.scrubber.stop()
+        fake.end_work("scrubber")
         fake.vault.scrubber.rounds = 0
 
         def saved() -> list[Path]:
@@ -289,11 +290,11 @@ async def test_no_snapshot_is_saved_by_itself_before_the_state_has_been_looked_t
 
         scheduled = ScheduledSnapshots(fake.vault, Snapshots(fake.vault), Schedule(tmp_path, 3600.0, retain_count=1))
 
-        scheduled.start()
+        scheduled.start(fake.vault.scope(Level.RUNNING))
         await turns()
         assert saved() == []
 
-        fake.vault.scrubber.start()
+        fake.restart_work("scrubber")
         while not saved():  # noqa: ASYNC110  (a thread writes it)
             await asyncio.sleep(0.001)
 
@@ -305,11 +306,11 @@ async def test_a_lone_corrupt_node_does_no_background_work_until_a_snapshot_is_r
         await corruption_the_large_secret(fake)
         await fake.read("secret/data/large")
         await turns()
-        tasks = fake.vault.background._task, fake.vault.jobs._task
+        running = fake.vault.levels.running().keys()
 
         assert await snapshot_files.restore(fake, content) == Response()
 
-        assert tasks == (None, None)
+        assert not running & {"cleanup", "jobs of engines"}
         assert fake.lifecycle.condition == "active"
         assert data_of(await fake.read("secret/data/large"))["data"] == LARGE["data"]
 
@@ -360,9 +361,8 @@ async def test_the_scrubber_goes_through_a_whole_state_and_begins_anew() -> None
             await fake.write(f"secret/data/{number}", {"data": {}})
         await fake.store.flush()
         scrubber = fake.vault.scrubber
-        scrubber.stop()
-        scrubber.start()
-        scrubber.stop()
+        fake.end_work("scrubber")
+        scrubber.rounds = 0
 
         steps = 1
         while scrubber.step():
@@ -381,17 +381,17 @@ async def test_the_scrubber_waits_until_a_state_with_other_keys_is_durable() -> 
         await fake.write("sys/rotate")
         await fake.write("secret/data/large", LARGE)
         await fake.store.flush()
-        fake.vault.scrubber.stop()
+        fake.end_work("scrubber")
 
         await restore(fake, before)
         is_durable = fake.overlay.durable_index >= fake.overlay.swapped_at
-        fake.vault.scrubber.start()
+        fake.restart_work("scrubber")
         await turns()
 
         assert not is_durable, "else there is nothing to wait for"
         assert fake.lifecycle.fault == ""
         await fake.store.flush()
-        fake.vault.scrubber.stop()
+        fake.end_work("scrubber")
         while fake.vault.scrubber.step():
             pass
         assert fake.lifecycle.fault == ""
@@ -421,7 +421,7 @@ async def test_a_node_leads_although_it_cannot_read_how_much_its_key_has_sealed(
         fake.replica.follow()
         fake.replica.lead()
 
-        assert fake.vault.is_active
+        assert fake.vault.leads
         assert fake.store.is_corrupt
 
 

@@ -7,6 +7,7 @@ import logging
 import pytest
 
 from conclave.core.audit.chain.table import CheckpointTable
+from conclave.core.levels import Level
 from conclave.core.node import role_gate
 from conclave.core.request.namespace_routing import ONLY_IN_ROOT, is_only_in_root
 from conclave.core.state.role import DEMOTED, OPERATION_TOKEN_PATHS, PATH_DISABLED, SECONDARY_PATHS, Mode
@@ -117,7 +118,7 @@ async def test_a_secondary_is_one_again_after_unsealing():
         await fake.unseal()
 
         assert is_disabled(await fake.read(SECRET))
-        assert not fake.vault.runs_jobs
+        assert fake.vault.level < Level.JOBS
 
 
 @on_loop
@@ -254,7 +255,7 @@ async def start_looking(fake):
     """Elect the node of a primary; return the future for which its look waits, and a held write."""
     await promote(fake)
     look = asyncio.get_running_loop().create_future()
-    fake.vault.role_gate.look_for_claim = lambda: look
+    fake.node.archives.check_for_claim = lambda: look
     elect(fake)
     write = start_write(fake)
     await settle()
@@ -271,14 +272,14 @@ def _patience(monkeypatch):
 async def test_writes_and_jobs_wait_for_the_look(end):
     async with started_vault() as fake:
         look, write = await start_looking(fake)
-        assert (write.done(), fake.vault.runs_jobs) == (False, False)
+        assert (write.done(), fake.vault.level) == (False, Level.ACTIVE)
         with pytest.raises(Unavailable, match="checking"):
             fake.store.freeze()
 
         end(look)
 
         assert isinstance(await write, Response)
-        assert fake.vault.runs_jobs
+        assert fake.vault.level is Level.JOBS
 
 
 @on_loop
@@ -290,7 +291,7 @@ async def test_a_claim_rejects_the_waiting_writes():
         look.set_result(None)
 
         assert is_disabled(await write)
-        assert not fake.vault.runs_jobs
+        assert fake.vault.level < Level.JOBS
 
 
 @on_loop
@@ -307,7 +308,7 @@ async def test_each_term_has_its_own_look():
     async with started_vault() as fake:
         first, write = await start_looking(fake)
         second = asyncio.Event()
-        fake.vault.role_gate.look_for_claim = second.wait
+        fake.node.archives.check_for_claim = second.wait
 
         elect(fake)
         await settle()

@@ -4,7 +4,6 @@ Consensus runs on its real clock here, at half its usual durations; everything e
 """
 
 import asyncio
-import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from typing import Any
@@ -14,21 +13,19 @@ import pytest
 
 from conclave.cluster.membership.records import Identity
 from conclave.cluster.node.node import Node, NodeSettings
+from conclave.cluster.replica import StateMachine
 from conclave.cluster.transport.tls import Local
-from conclave.core.node.vault import Vault
 from conclave.core.request.outcomes import LOST_IN_THE_MIDST, Outcome
-from conclave.core.state.state_machine import ReplicatedState
 from conclave.engines import REGISTRY as ENGINES
 from conclave.methods import REGISTRY as METHODS
 from conclave.sdk.engine import Operation, Response
 from conclave.sdk.errors import InvalidRequest
 from conclave.storage.state.memory import MemoryState
-from conclave.storage.state.overlay import Overlay
 from conclave.storage.wal.memory import MemoryLog
+from conclave.system.assembly import NodeOptions, VaultNode
 from conclave.system.join import requests
 from conclave.system.join.requests import JoinFailed, JoinTarget
-from conclave.system.lifecycle import Lifecycle, NodeInfo
-from conclave.system.routes.whole import System
+from conclave.system.lifecycle import NodeInfo
 from conclave.system.unseal import opening
 from tests.clients import rejection
 from tests.core.node.test_steps import Users
@@ -53,33 +50,34 @@ class Member:
         self.number = number
         self.network = network
         self.log, self.state = log, state
-        self.store = ReplicatedState(Overlay(state), wall_clock_ns=time.time_ns, monotonic_seconds=time.monotonic)
+        self.users = Users()
+        options = NodeOptions(
+            info=NodeInfo(f"n{number}", f"http://127.0.0.1:{9200 + number}"),
+            engines={name: kind() for name, kind in ENGINES.items()} | {"users": self.users},
+            methods={name: kind() for name, kind in METHODS.items()},
+        )
+        self.whole = VaultNode(options, state, self._new_replica)
+        self.store, self.vault, self.lifecycle = self.whole.store, self.whole.vault, self.whole.lifecycle
+        self.pipeline = self.vault.pipeline
+
+    def _new_replica(self, machine: StateMachine, _check: object) -> Node:
         self.node = Node(
-            node_id=f"n{number}",
-            cluster_address=f"127.0.0.1:{8200 + number}",
-            log=log,
-            state=state,
-            machine=self.store,
+            node_id=f"n{self.number}",
+            cluster_address=f"127.0.0.1:{8200 + self.number}",
+            log=self.log,
+            state=self.state,
+            machine=machine,
             connect=self._connect,
             settings=NodeSettings(performance_multiplier=0.5),
             use_threads=False,
         )
-        self.store.connect(self.node)
-        self.users = Users()
-        all_engines = {name: kind() for name, kind in ENGINES.items()} | {"users": self.users}
-        methods = {name: kind() for name, kind in METHODS.items()}
-        self.vault = Vault(self.store, self.node, self.node, self.node, all_engines, methods)
-        self.pipeline = self.vault.pipeline
-        self.lifecycle = Lifecycle(self.vault, NodeInfo(f"n{number}", f"http://127.0.0.1:{9200 + number}"))
-        self.pipeline.install_system(System(self.lifecycle))
+        return self.node
 
     def _connect(self, identity: Identity) -> LoopbackTransport:
         return LoopbackTransport(Local(identity.cluster_id, identity.raft_id, identity.incarnation), self.network)
 
     async def start(self) -> None:
-        self.store.start()
-        await self.node.start()
-        self.lifecycle.announce()
+        await self.whole.start()
 
     async def die(self) -> None:
         await self.node.stop(hand_over=False)
@@ -105,12 +103,12 @@ class Trio:
 
     @property
     def leader(self) -> Member:
-        (leader,) = [member for member in self.members if member.vault.is_active]
+        (leader,) = [member for member in self.members if member.vault.leads]
         return leader
 
     @property
     def followers(self) -> list[Member]:
-        return [member for member in self.members if not member.vault.is_active]
+        return [member for member in self.members if not member.vault.leads]
 
     async def read(self, member: Member, path: str) -> Any:
         return data_of(await member.ask(Operation.READ, path, token=self.root))
@@ -124,7 +122,7 @@ class Trio:
 
     async def settle(self) -> None:
         """Wait until all vote and one of them leads."""
-        await come_true(lambda: sum(member.vault.is_active for member in self.members) == 1)
+        await come_true(lambda: sum(member.vault.leads for member in self.members) == 1)
         await come_true(lambda: all(peer.is_voter for peer in self.leader.node.peers()))
 
 

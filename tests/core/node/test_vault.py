@@ -11,6 +11,7 @@ import pytest
 
 from conclave.cluster.features import PROTOCOL
 from conclave.cluster.replica import NodeState
+from conclave.core.levels import Level
 from conclave.core.local_node import Event
 from conclave.core.node.execution import OVERLOADED
 from conclave.core.node.forwarding import NO_LEADER
@@ -498,20 +499,22 @@ async def test_seal_hands_leadership_over_first() -> None:
 
 
 @on_loop
-async def test_steps_that_fail_do_not_interrupt_a_seal() -> None:
+async def test_steps_that_fail_do_not_interrupt_a_seal(monkeypatch: pytest.MonkeyPatch) -> None:
     def fail() -> None:
         raise KeyError
 
-    events = [Event.SEAL_REQUESTED, Event.KEYS_DROPPED, Event.STANDBY, Event.RULES_CHANGED, Event.SEAL_CHANGED]
-    seen: list[Event] = []
+    seen: list[str] = []
     async with started_vault() as fake:
         fake.replica.follow()
-        for event in events:
-            fake.vault.subscribe(event, fail)
-            fake.vault.subscribe(event, partial(seen.append, event))
+        scope = fake.vault.scope(Level.UNSEALED)
+        for defer in (scope.defer, partial(fake.vault.subscribe, fake.vault.scope(Level.RUNNING), Event.RULES_CHANGED)):
+            defer(fail)
+            defer(lambda: seen.append("sealed" if fake.vault.is_sealed else "unsealed"))
+            defer(fail)
+        monkeypatch.setattr(fake.vault, "propose_audit_checkpoints", fail)
 
         assert isinstance(await fake.write("sys/seal"), Response)
-        assert (fake.vault.is_sealed, seen) == (True, events)
+        assert (fake.vault.is_sealed, seen) == (True, ["sealed", "sealed"])
 
 
 @on_loop

@@ -48,7 +48,7 @@ def test_expiry_makes_room(vault: Client) -> None:
     login(vault)
 
     vault.fake.clock.advance(61)
-    vault.run(vault.fake.vault.background.step())
+    vault.run(vault.fake.clean_up())
 
     assert auth_of(login(vault)).client_token
 

@@ -254,7 +254,7 @@ async def test_a_stall_in_a_handler_does_not_count_for_the_task_that_called_it()
 @on_loop
 async def test_a_stall_while_an_entry_is_applied_is_counted() -> None:
     async with started_vault() as leader, started_standby(leader) as standby:
-        standby.store.on_applied.append(lambda *_: standby.clock.advance(2 * STALL_SECONDS))
+        standby.store.follow_entries(lambda *_: standby.clock.advance(2 * STALL_SECONDS))
 
         await leader.write("secret/data/a", {"data": {}})
 
@@ -266,7 +266,7 @@ async def test_a_stall_of_a_cleanup_is_counted_by_its_kind(monkeypatch: pytest.M
     async with started_vault() as fake:
         monkeypatch.setattr("conclave.core.background.scheduler.empty_step", lambda *_: fake.clock.advance(1))
 
-        await fake.vault.background.step()
+        await fake.clean_up()
 
         assert list(stalls(fake)) == [("", "", "", "cleanup: empty")]
 

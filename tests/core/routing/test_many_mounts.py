@@ -42,7 +42,7 @@ async def changes(fake, name):
 @on_loop
 async def test_a_change_of_one_mount_does_not_walk_the_others():
     async with started_vault() as fake:
-        fake.vault.background.stop()  # Its sweep walks all mounts, in steps.
+        fake.end_work("cleanup")  # Its sweep walks all mounts, in steps.
         lines = []
         for numbers in (range(FEW), range(FEW, MANY)):
             await add_mounts(fake, numbers)
@@ -65,7 +65,7 @@ async def test_requests_that_walk_all_mounts_do_so_in_steps():
         "sys/auth": (Operation.READ, None, {}),
     }
     async with started_vault() as fake:
-        fake.vault.background.stop()
+        fake.end_work("cleanup")
         await fake.write("sys/policies/acl/p", {"policy": RULES})
         token = auth_of(await fake.write("auth/token/create", {"policies": ["p"]})).client_token
         longest = {path: [] for path in requests}

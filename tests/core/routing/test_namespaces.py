@@ -373,10 +373,10 @@ async def test_the_next_leader_finishes_a_deletion(steps: int) -> None:
         await pair.standby.write("team/sys/mounts/outside", {"type": "accounts"})
         await pair.standby.write("team/outside/roles/app")
         data_of(await pair.standby.read("team/outside/creds/app"))
-        pair.leader.vault.background.stop()
+        pair.leader.end_work("cleanup")
         await pair.leader.delete("sys/namespaces/team")
         for _ in range(steps):
-            await pair.leader.vault.background.step()
+            await pair.leader.clean_up()
 
         pair.fail_over()
 

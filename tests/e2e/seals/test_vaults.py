@@ -65,7 +65,6 @@ def quick_retries(monkeypatch: pytest.MonkeyPatch) -> None:
 @asynccontextmanager
 async def node(key: Key | None, disabled: Key | None = None) -> AsyncIterator[FakeVault]:
     fake = FakeVault(seals=Seals(key, disabled))
-    fake.lifecycle.start()
     try:
         yield fake
     finally:
@@ -113,7 +112,7 @@ async def enter(fake: FakeVault, shares: list[str], **more: Any) -> Outcome:
 
 
 async def opens(fake: FakeVault) -> bool:
-    await come_true(lambda: fake.vault.is_active and not fake.lifecycle.seal_status()["migration"])
+    await come_true(lambda: fake.vault.leads and not fake.lifecycle.seal_status()["migration"])
     return await value(fake) == "kept"
 
 

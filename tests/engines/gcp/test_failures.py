@@ -69,7 +69,7 @@ def test_the_next_leader_removes_what_an_interrupted_request_has_made(world):
         request = asyncio.ensure_future(world.vault.fake.ask(Operation.UPDATE, "gcp/roleset/a", ROLESET))
         await asyncio.to_thread(arrived.wait, 30)
         assert data_of(await world.vault.fake.read("gcp/config"))["ttl"] == 0  # Other requests do not wait.
-        world.vault.fake.vault.jobs.start()  # as a new leader does: from the state alone
+        world.vault.fake.restart_work("jobs of engines")  # as a new leader does: from the state alone
         released.set()
         return await request
 

@@ -75,7 +75,7 @@ def set_version(vault: Client, version: int) -> None:
 
 
 def settle(vault: Client) -> None:
-    while vault.run(vault.fake.vault.background.step()):
+    while vault.run(vault.fake.clean_up()):
         pass
 
 
@@ -220,7 +220,7 @@ def test_members_from_before_an_upgrade_are_right_at_each_step_of_their_indexing
     set_version(vault, PROTOCOL)
 
     for leaving, joining in zip("ahc", "xyz", strict=True):
-        vault.run(vault.fake.vault.background.step())
+        vault.run(vault.fake.clean_up())
         members = members - set(log_in(vault, leaving, groups=())) | set(log_in(vault, joining))
         check_members(vault, sorted(members))
     settle(vault)
@@ -243,7 +243,7 @@ def test_a_sealed_namespace_is_indexed_after_it_is_unsealed(monkeypatch: pytest.
         vault.write("sys/namespaces/safe/seal")
         set_version(vault, PROTOCOL)
         for _ in range(10):
-            vault.run(vault.fake.vault.background.step())
+            vault.run(vault.fake.clean_up())
 
         teams.unseal("safe")
         settle(vault)

@@ -47,7 +47,7 @@ def vault(request: pytest.FixtureRequest) -> Iterator[Client]:
     with client() as made:
         fill(made)
         if request.param == "unconverted":
-            made.fake.vault.jobs.stop()
+            made.fake.end_work("jobs of engines")
         assert is_done(made.write("sys/mounts/m/tune", VERSIONED))
         if request.param == "converted":
             finish(made)

@@ -95,13 +95,26 @@ class Server:
         return self.process.start(self._begin(), name=f"start {self.name}")
 
     def _build(self) -> None:
+        self._new_node(self._new_machine())
+        self.machine.health = self.node.health
+        self._report_damage()
+        self.node.serve(self._respond)
+        self.node.set_authority_key(lambda: None if self.is_sealed else self._authority_key())
+        self.announce(is_sealed=self.is_sealed)
+
+    @property
+    def runtime(self) -> NodeRuntime:
+        """The clocks and the randomness of its present process."""
+        return NodeRuntime(self.process.boot_seconds, self._utc_now, self._random.randbytes, self.process.monotonic)
+
+    def _new_node(self, machine: StateMachine) -> Node:
         self._transport = self._writer = None
         self.node = Node(
             node_id=self.name,
             cluster_address=self.address,
             log=self.disk.log,
             state=self.disk.state,
-            machine=self._new_machine(),
+            machine=machine,
             connect=self._connect,
             settings=NodeSettings(
                 performance_multiplier=0.5,
@@ -112,14 +125,10 @@ class Server:
                 certificate_seconds=CERTIFICATE_SECONDS,
             ),
             use_threads=False,
-            runtime=NodeRuntime(self.process.boot_seconds, self._utc_now, self._random.randbytes),
+            runtime=self.runtime,
             open_writer=self._open_writer,
         )
-        self.machine.health = self.node.health
-        self._report_damage()
-        self.node.serve(self._respond)
-        self.node.set_authority_key(lambda: None if self.is_sealed else self._authority_key())
-        self.announce(is_sealed=self.is_sealed)
+        return self.node
 
     def _new_machine(self) -> StateMachine:
         self.machine = Register(self.name, self.disk.state, self._checkers)

@@ -20,7 +20,6 @@ from conclave.storage.state.writeset import Stage, WriteSet
 from conclave.system.backup import snapshots
 from conclave.system.backup.opening import verify
 from conclave.system.backup.snapshots import NOT_ALONE
-from conclave.system.routes.whole import System
 from tests.clients import rejection
 from tests.support.fakes import FakeVault, on_loop, started_standby, started_vault, until
 from tests.system.snapshot_files import FORCE, restore, restoring_held_at, saved, saved_before, value, written
@@ -196,7 +195,7 @@ async def test_a_file_that_was_asked_for_before_other_keys_came_is_not_sealed_wi
         content = await saved(old)
         restored = await restoring_held_at(fake, Stage.SWAP, content, FORCE)
 
-        saving = asyncio.ensure_future(System(fake.lifecycle).snapshots.save())
+        saving = asyncio.ensure_future(fake.node.snapshots.save())
         await asyncio.sleep(0)  # it waits for its read barrier
         fake.replica.commit()
         with pytest.raises(Sealed):
@@ -212,7 +211,7 @@ async def test_a_cluster_of_other_keys_gets_an_authority_of_its_own() -> None:
         fake.replica.authority = b"of the node"
 
         await unseal_as(fake, old)
-        await until(lambda: fake.lifecycle._authority_key() == b"another of the node")
+        await until(lambda: fake.lifecycle.authority_key() == b"another of the node")
 
         assert fake.vault.keys is not None
         assert fake.vault.keys.barrier.keyring.active == 2  # what the old cluster has sealed is not counted here
@@ -227,12 +226,12 @@ async def test_an_authority_that_was_kept_by_the_node_alone_is_made_once_more() 
         fake.replica.is_overloaded = True
         await unseal_as(fake, old)
         await until(lambda: fake.replica.authority == b"another of the node")
-        stored = fake.lifecycle._authority_key()
+        stored = fake.lifecycle.authority_key()
         fake.vault.seal()
         fake.replica.is_overloaded = False
 
         await unseal_as(fake, old)
-        await until(lambda: fake.lifecycle._authority_key() == b"another another of the node")
+        await until(lambda: fake.lifecycle.authority_key() == b"another another of the node")
 
         assert stored == b"authority key"
 

@@ -207,7 +207,7 @@ async def test_a_leader_that_dies_while_it_restores_leaves_one_state_on_all_node
         restored = restoring(cluster, dead, content)
         await death.has_come()
         outcome = await restored
-        await come_true(lambda: any(member.vault.is_active for member in others))
+        await come_true(lambda: any(member.vault.leads for member in others))
         seen = [await values(cluster, member) for member in others]
         again = await reborn(cluster, dead)
 
@@ -311,7 +311,7 @@ async def test_a_node_that_dies_with_the_swap_to_other_keys_is_opened_by_the_old
         await first.die()
 
         again = await reborn(cluster, first)
-        await come_true(lambda: again.vault.is_active)
+        await come_true(lambda: again.vault.leads)
 
         assert await values(cluster, again) == {"old"}
 

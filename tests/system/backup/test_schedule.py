@@ -15,6 +15,7 @@ from typing import IO
 import pytest
 
 from conclave.cluster.health import Check
+from conclave.core.levels import Level
 from conclave.sdk.engine import Operation, Response
 from conclave.storage.errors import Corrupt
 from conclave.system.backup import schedule
@@ -33,6 +34,10 @@ class Scheduled(ScheduledSnapshots):
         super().__init__(
             fake.vault, Snapshots(fake.vault), Schedule(directory, 3600.0, retain_count=2), utc_now=lambda: self.now
         )
+
+    def begin(self) -> None:
+        self.create_directory()
+        self.start(self._vault.scope(Level.RUNNING))
 
 
 def names(directory: Path) -> list[str]:
@@ -135,7 +140,7 @@ async def test_nothing_is_saved_while_the_node_is_sealed_and_one_at_once_when_it
     monkeypatch.setattr("conclave.system.backup.schedule.LOOK_SECONDS", 0.0)
     async with started_vault() as fake:
         fake.vault.seal()
-        Scheduled(fake, tmp_path / "new" / "folder").start()
+        Scheduled(fake, tmp_path / "new" / "folder").begin()
         await asyncio.sleep(0)
         assert names(tmp_path / "new" / "folder") == []
 
@@ -181,7 +186,7 @@ async def test_a_directory_that_cannot_be_written_ends_nothing_but_that_try(
 ) -> None:
     async with started_vault() as fake:
         scheduled = Scheduled(fake, tmp_path / "folder")
-        scheduled.start()
+        scheduled.begin()
         (tmp_path / "folder").rmdir()
 
         await until(lambda: "scheduled snapshot failed" in caplog.text, turns_max=1_000_000)
@@ -195,7 +200,7 @@ async def test_a_directory_that_cannot_be_made_is_named(tmp_path: Path) -> None:
         with pytest.raises(
             OSError, match=rf"^the directory for snapshots, {tmp_path}/file, cannot be created: File exists$"
         ):
-            Scheduled(fake, tmp_path / "file").start()
+            Scheduled(fake, tmp_path / "file").begin()
 
 
 @on_loop
@@ -292,7 +297,7 @@ async def test_a_failure_is_a_condition_and_only_a_damaged_state_is_corruption(
         health.subscribe(failed.set)
         fake.vault.scrubber.rounds = 1
 
-        Scheduled(fake, tmp_path).start()
+        Scheduled(fake, tmp_path).begin()
         await failed.wait()
 
         assert health.message(Check.SNAPSHOTS)

@@ -110,7 +110,7 @@ def test_the_children_of_a_token_count_before_their_records_are_deleted(vault):
     parent = vault.new_token()
     child = auth_of(vault.write("auth/token/create", token=parent.client_token))
     content, view = save(vault), vault.fake.view()
-    vault.fake.vault.background.stop()
+    vault.fake.end_work("cleanup")
     revoke_token(view, tokens_of(view).find(view.area(AREA_TOKENS), parent.client_token))
     vault.commit(view)
 

@@ -128,7 +128,7 @@ async def test_the_present_shares_stay_those_that_unseal() -> None:
 
         assert not fake.vault.is_sealed
         assert fake.lifecycle.create_challenge("n2", fake.store.now_ns())
-        assert fake.lifecycle._authority_key() == b"authority key"
+        assert fake.lifecycle.authority_key() == b"authority key"
 
 
 @on_loop
@@ -395,7 +395,7 @@ def test_a_file_is_read_with_half_of_one_core_at_most(monkeypatch: pytest.Monkey
     pauses: list[float] = []
 
     class SlowStore:
-        gate = StateGate(Health())
+        gate = StateGate(Health(), lambda: None)
 
         async def in_thread(self, work: Callable[[], bytes | None]) -> bytes | None:
             nonlocal now

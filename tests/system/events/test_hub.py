@@ -97,7 +97,7 @@ async def test_a_trimmed_cursor_is_too_old():
         await put(fake, "a", "b")
         fake.clock.advance(3700)
         await fake.vault.event_demand.renew()
-        while await fake.vault.background.step():
+        while await fake.clean_up():
             pass
 
         assert isinstance(await request(fake, query={"cursor": listener.frames[0].id}), Gone)

@@ -2,6 +2,7 @@
 
 import pytest
 
+from conclave.core.levels import Level
 from conclave.core.state.state_machine import result_of
 from conclave.sdk.engine import Response
 from conclave.sdk.errors import Unavailable
@@ -22,7 +23,13 @@ async def test_a_comparison_finds_only_differences_of_replicated_records(tmp_pat
         puts = [(key, fake.view().barrier.encrypt_record(key, b"")) for key in extra_keys]
         await result_of(lambda done: fake.store.replay(WriteSet(0, puts), done))
 
-        pinned = await compare(fake.vault, tmp_path, archive, await archive.require(status["last_remote_wal"]))
+        pinned = await compare(
+            fake.vault,
+            fake.vault.scope(Level.ACTIVE),
+            tmp_path,
+            archive,
+            await archive.require(status["last_remote_wal"]),
+        )
         await east.put("later")
         await west.catch_up(east)
 

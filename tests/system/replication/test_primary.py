@@ -6,6 +6,7 @@ import contextlib
 import pytest
 
 from conclave.cluster.health import Check
+from conclave.core.levels import Level
 from conclave.core.seal.keys import Keys
 from conclave.sdk.errors import InvalidRequest, PermissionDenied, RequestError, Unavailable
 from conclave.storage.archive.catalog import Archive
@@ -336,11 +337,11 @@ async def test_only_a_long_freeze_interrupts_the_jobs(tmp_path, seconds, runs_jo
         await site.put("before")
         site.fake.clock.advance(seconds)
 
-        site.fake.vault.store.notice_stall()
+        site.fake.vault.notice_stall()
 
-        assert site.fake.vault.runs_jobs == runs_jobs
+        assert (site.fake.vault.level is Level.JOBS) == runs_jobs
         await site.put("after")
-        assert site.fake.vault.runs_jobs
+        assert site.fake.vault.level is Level.JOBS
 
 
 @pytest.mark.parametrize("namespace", ["", "team/"])

@@ -77,7 +77,7 @@ def test_the_lookup_of_a_hidden_mount_shows_nothing(vault):
 @on_loop
 async def test_a_page_costs_the_same_among_more_mounts():
     async with started_vault() as fake:
-        fake.vault.background.stop()
+        fake.end_work("cleanup")
         await fake.write("sys/policies/acl/p", {"policy": 'path "team0099/*" { capabilities = ["read"] }'})
         token = auth_of(await fake.write("auth/token/create", {"policies": ["p"]})).client_token
         asked = [

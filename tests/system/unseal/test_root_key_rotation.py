@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from conclave.core.local_node import Event
+from conclave.core.levels import Level
 from conclave.core.request.outcomes import Outcome
 from conclave.core.seal import keys as keys_module
 from conclave.core.seal.rekey_results import RESULT_SECONDS
@@ -175,7 +175,7 @@ async def test_a_vault_whose_state_lacks_the_lock_gets_it_from_a_node_that_is_un
 
         rejected = await fake.write("sys/rotate/root")
         fake.vault.keys.public_key = public_key
-        await fake.vault.background.step()
+        await fake.clean_up()
         fake.vault.keys.public_key = None
 
         assert rejection(rejected) == f"InvalidRequest: {NO_PUBLIC_KEY}"
@@ -255,7 +255,7 @@ async def test_the_last_share_given_once_more_is_answered_the_same_for_some_minu
         assert again == first
         for rejected in (with_another_share, with_another_nonce, too_late):
             assert rejection(rejected) == "InvalidRequest: no rekey in progress"
-        await fake.vault.background.step()
+        await fake.clean_up()
         assert fake.view().area(AREA_CLUSTER).get("last-answer") is None
 
 
@@ -424,7 +424,7 @@ async def test_each_restoring_begins_a_key_term_that_was_never_used() -> None:
 async def test_an_unsealed_member_follows_without_being_sealed_for_a_moment() -> None:
     async with started_vault(3, 2) as fake, started_standby(fake) as standby:
         changes: list[bool] = []
-        standby.vault.subscribe(Event.SEAL_CHANGED, lambda: changes.append(standby.vault.is_sealed))
+        standby.vault.scope(Level.UNSEALED).defer(lambda: changes.append(standby.vault.is_sealed))
 
         await new_shares(fake, shares_of(fake))
         await written(fake, "after")

@@ -1,7 +1,5 @@
 """Something happens between a write's preparation and its commit."""
 
-import os
-
 import pytest
 
 from conclave.core.audit.broker import AuditDevice
@@ -12,7 +10,6 @@ from conclave.core.state.state_machine import RESTORING, SETTLE_SECONDS_MAX
 from conclave.sdk.auth import identity_provider
 from conclave.sdk.engine import Operation
 from conclave.sdk.errors import NotFound
-from conclave.server.declared_audit import DeclaredAudit
 from conclave.storage.barrier.cipher import RECORDS_PER_KEY_MAX
 from tests.clients import auth_of, rejection
 from tests.support.fakes import FakeReplica, data_of
@@ -147,7 +144,7 @@ def test_a_login_that_follows_a_revocation_by_prefix_is_valid(worker):
     login = worker.approle()
     for _ in range(40):
         worker.main.write(LOGIN, login)
-    worker.fake.vault.background.stop()
+    worker.fake.end_work("cleanup")
     worker.hold(LOGIN, login)
 
     worker.main.write("sys/leases/revoke-prefix/auth/approle")
@@ -372,7 +369,7 @@ def test_a_request_that_no_device_records_is_rejected(worker, tmp_path, monkeypa
 def declare_device(worker, file):
     device = AuditDevice("declared/", "file", "", {"file_path": str(file)}, b"", is_declared=True)
     worker.fake.replica.holds = True
-    worker.call(DeclaredAudit(worker.fake.vault, [device], os.urandom).reconcile)
+    worker.call(lambda: worker.fake.node.declared_audit.declare([device]))
 
 
 def test_a_declared_device_records_reads_before_its_entry_is_committed(worker, tmp_path):

@@ -15,7 +15,7 @@ from typing import Any, Final, Protocol
 import msgspec
 from typing_extensions import override
 
-from conclave.cluster.errors import ClusterError, NotLeader
+from conclave.cluster.errors import ClusterError
 from conclave.cluster.features import Feature
 from conclave.cluster.replica import Replica
 from conclave.core.audit.broker import AuditBroker, AuditDevice
@@ -23,6 +23,8 @@ from conclave.core.audit.chain.links import Checkpoint, log_id, run_id
 from conclave.core.audit.chain.table import CheckpointTable
 from conclave.core.audit.chain.writer import Keeper, Run, Writer
 from conclave.core.audit.options import destination
+from conclave.core.levels import Level
+from conclave.core.scope import Scope
 from conclave.core.seal.keys import Keys
 from conclave.core.state.role import Role
 from conclave.core.state.state_machine import ProposalResult, ReplicatedState, result_of
@@ -56,8 +58,17 @@ class Node(Protocol):
     role: Role
 
     @property
-    def is_active(self) -> bool:
+    def leads(self) -> bool:
         """Whether it leads and is unsealed."""
+
+    def scope(self, level: Level) -> Scope:
+        """Return the scope of a level."""
+
+    def writing(self, scope: Scope) -> StateView:
+        """Return the state for a write."""
+
+    def propose(self, scope: Scope, view: StateView, done: Callable[[ProposalResult], None]) -> None:
+        """Propose that write."""
 
     def view(self, keys: Keys, transaction: Transaction) -> StateView:
         """Return the state within a transaction."""
@@ -192,7 +203,7 @@ class Checkpointer(Keeper):
 
     async def _deliver(self, due: Sequence[Checkpoint]) -> bool:
         try:
-            is_committed = await (self._commit(due) if self._node.is_active else self._forward(due))
+            is_committed = await (self._commit(due) if self._node.leads else self._forward(due))
         except _FAILURES:
             is_committed = False
         if is_committed:
@@ -221,11 +232,8 @@ class Checkpointer(Keeper):
         return await result_of(partial(self._propose, due)) in _STORED
 
     def _propose(self, due: Sequence[Checkpoint], done: Callable[[ProposalResult], None]) -> None:
-        node = self._node
-        if node.keys is None or not node.is_active:
-            raise NotLeader("this node is not active")
-        transaction = node.store.writing()
-        table = CheckpointTable(node.view(node.keys, transaction))
+        scope = self._node.scope(Level.LEADING)
+        table = CheckpointTable(view := self._node.writing(scope))
         for checkpoint in due:
             table.advance(checkpoint)
-        node.store.commit(transaction, done)
+        self._node.propose(scope, view, done)

@@ -14,10 +14,11 @@ from msgspec import structs
 
 from conclave.cluster.health import Check
 from conclave.cluster.replica import ArchiveStatus
-from conclave.core.local_node import Event
+from conclave.core.levels import Level
 from conclave.core.node.vault import Vault
+from conclave.core.scope import ENDED
 from conclave.core.state.role import Role, read_role
-from conclave.core.state.state_machine import result_of
+from conclave.core.state.view import StateView
 from conclave.formats.durations import NANOSECONDS
 from conclave.storage.archive.catalog import Archive
 from conclave.storage.archive.keyrings import encrypt_keyrings
@@ -59,9 +60,8 @@ class Archiver:
         self._allowed_paths = allowed_paths
         self.writers: dict[str, Writer] = {}
         self.demoter: Demoter | None = None
-        self._reporter: asyncio.Task[None] | None = None  # while entries are buffered
+        self._buffering = ENDED
         self._last_uploads: set[asyncio.Task[str]] = set()
-        vault.subscribe(Event.STATE_DROPPED, self._state_dropped)
         self._follow_metrics()
 
     def follow(self, *, has_archives: bool) -> None:
@@ -75,15 +75,14 @@ class Archiver:
                 task = asyncio.create_task(_send_last(chain))  # It outlasts the core's tasks.
                 self._last_uploads.add(task)
                 task.add_done_callback(self._last_uploads.discard)
-        if has_archives and self._reporter is None:
+        if not has_archives:
+            self._buffering.end()
+        elif not self._buffering.is_open:
             self.buffer.clear()
-            vault.store.on_applied.append(self.buffer.add)
-            self._reporter = vault.spawn(self._keep_reporting())
-        elif not has_archives and self._reporter is not None:
-            self.buffer.clear()
-            vault.store.on_applied.remove(self.buffer.add)
-            self._reporter.cancel()
-            self._reporter = None
+            self._buffering = vault.scope(Level.CREATED).child("buffer of archives")
+            self._buffering.defer(self.buffer.clear)
+            self._buffering.defer(vault.store.follow_entries(self.buffer.add))
+            self._buffering.spawn(self._keep_reporting())
         for name in wanted.keys() - self.writers.keys():
             self._start_writer(name, wanted[name], is_final=name == final_name)
         for name, writer in self.writers.items():
@@ -98,7 +97,7 @@ class Archiver:
         All come from the committed state. The node's own keyring may have the key term of a proposed revocation.
         """
         vault = self._vault
-        if vault.active_since_ns is None or vault.is_stopping:
+        if vault.level < Level.ACTIVE:
             return {}, Role(), {}
         try:
             view = vault.view(vault.serving_keys(), vault.store.reading())
@@ -120,6 +119,7 @@ class Archiver:
             status.pause = PAUSED_JOBS
         self.writers[name] = Writer(
             self._vault,
+            self._vault.scope(Level.ACTIVE),
             self._snapshots,
             self.buffer,
             status,
@@ -147,7 +147,8 @@ class Archiver:
         await self.await_last_uploads()
         return await open_archive(settings, self._allowed_paths)
 
-    def _state_dropped(self) -> None:
+    def state_dropped(self) -> None:
+        """End the segments of a state that is being replaced."""
         for writer in self.writers.values():
             writer.state_dropped()
         self.buffer.clear()
@@ -179,16 +180,8 @@ class Archiver:
             await asyncio.sleep(LOOK_SECONDS)
             self._report()
             if not self._vault.jobs.is_paused and any(it.status.settings.ignores_pause for it in self.writers.values()):
-                await failure_of(self._heed_pauses(), "cannot update the settings of archives")
-
-    async def _heed_pauses(self) -> None:
-        """End `ignores_pause`: this cluster runs its jobs now, so a later node with `pause_jobs` may be its copy."""
-        store = self._vault.store
-        view = self._vault.view(self._vault.serving_keys(), store.writing())
-        store_archives(
-            view, {name: structs.replace(it, ignores_pause=False) for name, it in read_archives(view).items()}
-        )
-        await result_of(partial(store.commit, view.transaction))
+                commit = self._vault.commit(self._vault.scope(Level.ACTIVE), _heed_pauses)
+                await failure_of(commit, "cannot update the settings of archives")
 
     def _report(self) -> None:
         """Announce the archives, report their health, and trim the buffer."""
@@ -197,7 +190,7 @@ class Archiver:
             for name, writer in self.writers.items()
         )
         needed = (writer.needed_index for writer in self.writers.values() if writer.writes_segments)
-        leads = bool(archives) or (self._vault.is_active and self._vault.role.is_secondary)
+        leads = bool(archives) or (self._vault.leads and self._vault.role.is_secondary)
         index = min(needed, default=self.buffer.last_index) if leads else 0
         self._snapshots.report(archives=archives, archived_index=index)
         state = min((each.state for each in archives if each.state != "running"), default="")
@@ -225,6 +218,11 @@ class Archiver:
 
 def committed_keyring(vault: Vault) -> Keyring:
     return vault.serving_keys().open_keyring(vault.store.reading().get(KEYRING_KEY) or b"")[1]
+
+
+def _heed_pauses(view: StateView) -> None:
+    """End `ignores_pause`: this cluster runs its jobs now, so a later node with `pause_jobs` may be its copy."""
+    store_archives(view, {name: structs.replace(it, ignores_pause=False) for name, it in read_archives(view).items()})
 
 
 async def _send_last(chain: Chain) -> str:

@@ -7,7 +7,6 @@ because a forced promotion may use a key term that this cluster lacks.
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable
-from functools import partial
 from itertools import count
 from typing import Final
 
@@ -15,7 +14,7 @@ from msgspec import structs
 
 from conclave.core.node.vault import Vault
 from conclave.core.state.role import Mode, read_role, store_role
-from conclave.core.state.state_machine import result_of
+from conclave.core.state.view import StateView
 from conclave.storage.archive.catalog import Archive
 from conclave.system.backup.archive_settings import store_pairings
 from conclave.system.backup.archiving.chain import is_superseded
@@ -43,7 +42,7 @@ class Demoter:
         self._open_archive = open_archive
         self._has_found_claim = False
         self._archive: Archive | None = None
-        self.task = vault.spawn(self._run())
+        self.task = writer.scope.spawn(self._run())
         self.task.add_done_callback(lambda _: self.has_looked.set())
 
     async def _run(self) -> None:
@@ -82,10 +81,13 @@ class Demoter:
         return found is not None and is_superseded(status.settings, found.header)
 
     async def _demote(self, last_segment: int) -> None:
-        vault = self._vault
-        view = vault.view(vault.serving_keys(), vault.store.writing())
-        if read_role(view) == vault.role:  # Otherwise, an operator's change is in flight.
-            role = structs.replace(vault.role, mode=Mode.SECONDARY, is_demoting=False, last_segment=last_segment)
-            store_role(view, role)
-            store_pairings(view, {})
-        await result_of(partial(vault.store.commit, view.transaction))
+        role = self._vault.role
+
+        def demote(view: StateView) -> None:
+            if read_role(view) == role:  # Otherwise, an operator's change is in flight.
+                store_role(
+                    view, structs.replace(role, mode=Mode.SECONDARY, is_demoting=False, last_segment=last_segment)
+                )
+                store_pairings(view, {})
+
+        await self._vault.commit(self.writer.scope, demote)

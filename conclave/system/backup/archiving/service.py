@@ -6,8 +6,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from conclave.cluster.replica import ArchiveStatus
-from conclave.core.local_node import Event, StopPhase
 from conclave.core.node.vault import Vault
+from conclave.core.scope import Scope
 from conclave.core.state.local_records import ARCHIVES_KEY
 from conclave.core.state.role import ROLE_KEY
 from conclave.core.state.view import StateView
@@ -34,22 +34,27 @@ class Archives:
         archiver: None until the state has had an archive.
     """
 
-    def __init__(self, vault: Vault, snapshots: Snapshots) -> None:
-        self.allowed_paths: Sequence[Path] = ()
+    def __init__(self, vault: Vault, snapshots: Snapshots, allowed_paths: Sequence[Path] = ()) -> None:
+        self.allowed_paths = allowed_paths
         self.archiver: Archiver | None = None
         self._vault = vault
         self._snapshots = snapshots
-        vault.jobs.flush_archives = self.flush
-        vault.role_gate.look_for_claim = self._look_for_claim
-        for phase in (StopPhase.HANDING_OVER, StopPhase.DRAINED):
-            vault.stop_steps[phase]["archiving the last writes"] = self.flush
-        for prefix in {key[:PREFIX_BYTES] for key in _FOLLOWED_KEYS}:
-            vault.store.overlay.subscribe(prefix, lambda _index, key: self.follow() if key in _FOLLOWED_KEYS else None)
-        for event in (Event.ACTIVE, Event.STANDBY, Event.STATE_REPLACED):
-            vault.subscribe(event, self.follow)
 
-    def follow(self) -> None:
-        """Start or stop what the state asks for. The server calls this before it replays the log."""
+    def follow_settings(self, scope: Scope) -> None:
+        """Follow one state. This begins before the log is replayed, because a later leader needs the buffered entries."""
+        overlay = self._vault.store.overlay
+        for prefix in {key[:PREFIX_BYTES] for key in _FOLLOWED_KEYS}:
+            scope.defer(overlay.subscribe(prefix, lambda _, key: self._follow() if key in _FOLLOWED_KEYS else None))
+        scope.defer(lambda: self.archiver.state_dropped() if self.archiver else None)
+        self._follow()
+
+    def write(self, scope: Scope) -> None:
+        """Run a writer for each archive, on the active node."""
+        scope.defer(self._follow)
+        self._follow()
+
+    def _follow(self) -> None:
+        """Start or stop what the state and the node's level ask for."""
         try:
             has_archives = self._vault.store.overlay.get(ARCHIVES_KEY, uncommitted=False) is not None
         except StorageError as error:
@@ -62,7 +67,8 @@ class Archives:
         if self.archiver is not None:
             self.archiver.follow(has_archives=has_archives)
 
-    async def _look_for_claim(self) -> None:
+    async def check_for_claim(self) -> None:
+        """See `Services.check_for_claim`."""
         if self.archiver is not None:
             self.archiver.look_again()
         while self.archiver and (demoter := self.archiver.demoter) and not demoter.has_looked.is_set():

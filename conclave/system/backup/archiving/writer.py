@@ -20,6 +20,7 @@ from typing import Final
 from msgspec import Struct
 
 from conclave.core.node.vault import Vault
+from conclave.core.scope import Scope
 from conclave.formats.durations import NANOSECONDS
 from conclave.storage.archive.catalog import Archive
 from conclave.storage.archive.segment import Base, Entry, Header, Position, Segment, claim_after, next_segment
@@ -73,6 +74,7 @@ class Writer:
     def __init__(
         self,
         vault: Vault,
+        scope: Scope,
         snapshots: Snapshots,
         buffer: Buffer,
         status: Status,
@@ -81,6 +83,7 @@ class Writer:
         *,
         is_final: bool,
     ) -> None:
+        self.scope = scope
         self.status = status
         self.is_final = is_final
         self.claims_first = False
@@ -156,7 +159,7 @@ class Writer:
 
     def _start(self, work: str, step: Callable[[], Awaitable[None]], retry_seconds: float = RETRY_SECONDS) -> None:
         if work not in self._tasks:
-            self._tasks[work] = self._vault.spawn(self._repeat(work, step, retry_seconds))
+            self._tasks[work] = self.scope.spawn(self._repeat(work, step, retry_seconds))
 
     def _end(self) -> None:
         self._cancel(*self._tasks)
@@ -252,7 +255,7 @@ class Writer:
             self.status.head = head.header if head and is_own else None
             if head and is_own and self._buffer.continues(head.header.last):
                 self.needed_index = head.header.last.index
-            if is_own and self._tasks and not self._vault.is_stopping:
+            if is_own and self._tasks:
                 self._start("retention", self._apply_retention)
 
     async def _claim(self) -> None:

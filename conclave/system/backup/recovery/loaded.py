@@ -13,6 +13,7 @@ from typing import Any, Final
 from typing_extensions import override
 
 from conclave.core.node.vault import Vault
+from conclave.core.scope import ENDED, Scope
 from conclave.core.state.view import AREA_UNSEALED, StateView, area_id
 from conclave.formats.durations import NANOSECONDS
 from conclave.formats.timestamps import rfc3339
@@ -65,7 +66,12 @@ class LoadedSnapshots:
     def __init__(self, vault: Vault) -> None:
         self._vault = vault
         self._loaded: dict[str, LoadedSnapshot] = {}
-        vault.while_active(self._unload_all, self._unload_all)
+        self._scope = ENDED
+
+    def keep_within(self, scope: Scope) -> None:
+        """Allow loading, and unload everything when the scope ends."""
+        self._scope = scope
+        scope.defer(self._unload_all)
 
     def all(self) -> dict[str, LoadedSnapshot]:
         """Return them by id, the oldest first."""
@@ -97,9 +103,9 @@ class LoadedSnapshots:
 
     def start(self, snapshot: LoadedSnapshot, load: Callable[[], Awaitable[StateCopy]]) -> None:
         """Load a snapshot in the background, and keep it until it expires."""
-        if snapshot.id not in self._loaded or not self._vault.is_active or self._vault.role.is_secondary:
+        if snapshot.id not in self._loaded or not self._scope.is_open:
             raise InvalidRequest(NOT_LOADED)
-        snapshot.resources.callback(self._vault.spawn(self._keep(snapshot, load)).cancel)
+        snapshot.resources.callback(self._scope.spawn(self._keep(snapshot, load)).cancel)
 
     async def _keep(self, snapshot: LoadedSnapshot, load: Callable[[], Awaitable[StateCopy]]) -> None:
         try:

@@ -23,8 +23,8 @@ from conclave.core.leases.jobs import AREA_JOBS, Job, JobKind, Jobs
 from conclave.core.leases.revocation import delete_later
 from conclave.core.node.vault import Vault
 from conclave.core.routing.mounts import FIXED_PATHS, Mount, MountTable, check_path, is_auth_path, new_mount, normalize
+from conclave.core.scope import ENDED, Scope
 from conclave.core.state.mount_index import index_mount, view_of_mount
-from conclave.core.state.state_machine import ProposalResult, result_of
 from conclave.core.state.view import AREA_MOUNTS, AREA_UNFINISHED_MOUNTS, StateView
 from conclave.sdk.engine import Engine, MountContext, Operation, Response
 from conclave.sdk.engine.reports import USE_TIMES
@@ -73,7 +73,13 @@ class MountRecovery:
         self._vault = vault
         self._copies: dict[_Key, _Copy] = {}
         self._lock = asyncio.Lock()
-        vault.while_active(self._start_cleanup, self._copies.clear)
+        self._scope = ENDED
+
+    def start(self, scope: Scope) -> None:
+        """Delete the unfinished mounts of earlier leaders, and later those of requests that fail."""
+        self._scope = scope
+        scope.defer(self._copies.clear)
+        scope.spawn(self._clean_up(scope))
 
     async def recover(
         self, ctx: RequestContext, source: Source, snapshot: LoadedSnapshot, has_time: Callable[[], bool]
@@ -109,30 +115,23 @@ class MountRecovery:
 
     def _forget(self, key: _Key) -> None:
         if self._copies.pop(key, None) is not None:
-            self._start_cleanup()
+            self._scope.spawn(self._clean_up(self._scope))
 
-    def _start_cleanup(self) -> None:
-        if not self._vault.is_stopping:
-            self._vault.spawn(self._clean_up(self._vault.leading_term))
-
-    async def _clean_up(self, term: int) -> None:
-        while self._vault.runs_jobs and self._vault.leading_term == term:
+    async def _clean_up(self, scope: Scope) -> None:
+        while scope.is_open:
             try:
-                if await self._delete_abandoned():
+                if await self._vault.commit(scope, self._delete_abandoned):
                     return
             except (ClusterError, RequestError, StorageError) as error:
                 log.info("cannot delete unfinished mounts yet", extra={"reason": str(error)})
             await asyncio.sleep(RETRY_SECONDS)
 
-    async def _delete_abandoned(self) -> bool:
-        store = self._vault.store
-        view = self._vault.view(self._vault.serving_keys(), store.writing())
+    def _delete_abandoned(self, view: StateView) -> None:
         unfinished = view.area(AREA_UNFINISHED_MOUNTS)
         abandoned = set(unfinished.list()) - {each.mount.uuid for each in self._copies.values()}
         for mount_uuid in abandoned:
             unfinished.delete(mount_uuid)
             delete_later(view, mount_uuid)
-        return not abandoned or await result_of(partial(store.commit, view.transaction)) is ProposalResult.COMMITTED
 
 
 # -- the source --

@@ -13,6 +13,7 @@ from conclave.core.context.plans import Plan
 from conclave.core.context.request_context import RequestContext
 from conclave.core.node.vault import Vault
 from conclave.core.request.pipeline import call_handler
+from conclave.core.scope import Scope
 from conclave.formats.globs import matches_glob
 from conclave.sdk.engine import Declaration, Engine, Operation, Request, Response
 from conclave.sdk.engine.recovery import NOT_IN_SNAPSHOTS
@@ -43,9 +44,14 @@ class Recovery(Engine):
         self.loaded = LoadedSnapshots(vault)
         self._vault = vault
         self._mounts = MountRecovery(vault)
-        vault.pipeline.planner.plan_for_snapshot = self._plan
 
-    def _plan(self, plan: Plan, request: Request) -> Plan:
+    def start(self, scope: Scope) -> None:
+        """Keep loaded snapshots until the scope ends, and delete the mounts whose recovery was interrupted."""
+        self.loaded.keep_within(scope)
+        self._mounts.start(scope)
+
+    def plan(self, plan: Plan, request: Request) -> Plan:
+        """See `Services.plan_for_snapshot`."""
         assert request.snapshot is not None, "the planner has checked that"
         handler = "recover" if request.operation is Operation.RECOVER else "read"
         is_granted = request.operation is Operation.READ and request.path == _FILTERED_BY_POLICIES

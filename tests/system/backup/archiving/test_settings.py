@@ -42,7 +42,7 @@ async def test_a_deleted_archive_keeps_its_objects_and_no_restore_brings_it_back
         await restore(node.fake, file)
 
         assert isinstance(await node.fake.read(STATUS), NotFound)
-        assert node.fake.store.on_applied == []
+        assert node.fake.store._followers == ()
         assert node.files("snap")
 
 

@@ -18,6 +18,7 @@ from conclave.cluster.errors import ClusterError
 from conclave.core.audit.broker import DEVICES_MAX, KEY_BYTES, AuditDevice, AuditTable
 from conclave.core.audit.options import check_options
 from conclave.core.local_node import Event
+from conclave.core.scope import ENDED, Scope
 from conclave.core.state.state_machine import ProposalResult
 from conclave.core.state.view import AREA_AUDIT
 from conclave.sdk.errors import InvalidRequest, RequestError
@@ -100,6 +101,16 @@ class DeclaredAudit:
         self._vault = vault
         self._declared = declared
         self._random = random
+        self._scope = ENDED
+
+    def start(self, scope: Scope) -> None:
+        """Apply the configuration now, and again after each reload or failure."""
+        self._scope = scope
+        self.reconcile()
+
+    def compare_restored(self, scope: Scope) -> None:
+        """On a standby, compare the configuration with each new state."""
+        self._vault.subscribe(scope, Event.STATE_REPLACED, lambda: None if self._vault.leads else self.reconcile())
 
     def declare(self, declared: Sequence[AuditDevice]) -> None:
         """Replace the declared devices by those of a new configuration.
@@ -112,12 +123,13 @@ class DeclaredAudit:
         self.reconcile()
 
     def reconcile(self) -> None:
-        """Apply the configuration, if this node leads."""
+        """Apply the configuration, if this node runs jobs. A standby only warns of differences."""
         vault = self._vault
         if vault.keys is None or vault.role.is_secondary:
             return
-        if not vault.is_active:
+        if not vault.leads:
             self._compare()
+        if not self._scope.is_open:
             return
         try:
             is_proposed = self._propose()
@@ -130,8 +142,8 @@ class DeclaredAudit:
     def _propose(self) -> bool:
         """Propose the changes, and use the new devices at once; return whether that succeeded."""
         vault = self._vault
-        transaction = vault.store.writing()
-        table = AuditTable(vault.view(vault.serving_keys(), transaction).area(AREA_AUDIT))
+        view = vault.writing(self._scope)
+        table = AuditTable(view.area(AREA_AUDIT))
         wanted = changes(table.all(), self._declared)
         for path in wanted.rejected:
             log.error(
@@ -151,7 +163,7 @@ class DeclaredAudit:
             else:
                 log.info("applied a declared audit device", extra={"device": device.path})
         devices = table.all()
-        vault.store.commit(transaction, self._on_result)
+        vault.propose(self._scope, view, self._on_result)
         vault.audit_broker.use(devices)
         vault.publish(Event.RULES_CHANGED)
         return True
@@ -161,7 +173,7 @@ class DeclaredAudit:
             self._reconcile_later()
 
     def _reconcile_later(self) -> None:
-        self._vault.spawn(self._retry())
+        self._scope.spawn(self._retry())
 
     async def _retry(self) -> None:
         await asyncio.sleep(RETRY_SECONDS)

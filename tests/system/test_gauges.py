@@ -4,29 +4,28 @@ import pytest
 
 from conclave.cluster.replica import Peer
 from conclave.core.leases.jobs import FAILING_ATTEMPTS, Job, JobKind, Jobs
-from conclave.server.gauges import Gauges
-from conclave.telemetry.metrics import Metrics
+from conclave.system.gauges import Gauges
 from tests.support.fakes import data_of, on_loop, started_vault, until
 
 
 @on_loop
 async def test_leases_are_counted_over_several_pieces(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("conclave.server.gauges.BATCH_LEASES", 2)
+    monkeypatch.setattr("conclave.system.gauges.BATCH_LEASES", 2)
     async with started_vault() as fake:
-        before = await Gauges(fake.vault, Metrics()).count_leases()
+        before = await fake.node.gauges.count_leases()
         for _ in range(5):
             await fake.write("auth/token/create", {"ttl": "1h"})
 
-        assert await Gauges(fake.vault, Metrics()).count_leases() == before + 5
+        assert await fake.node.gauges.count_leases() == before + 5
 
 
 @on_loop
 async def test_the_gauge_follows_while_the_node_leads_and_is_zero_after(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("conclave.server.gauges.POLL_SECONDS", 0.0)
-    monkeypatch.setattr("conclave.server.gauges.PAUSE_FACTOR", 0)
+    monkeypatch.setattr("conclave.system.gauges.POLL_SECONDS", 0.0)
+    monkeypatch.setattr("conclave.system.gauges.PAUSE_FACTOR", 0)
     async with started_vault() as fake:
-        metrics = Metrics()
-        Gauges(fake.vault, metrics).start()
+        metrics = fake.pipeline.metrics
+        fake.restart_work("gauges")
         await fake.write("auth/token/create", {"ttl": "1h"})
         await until(lambda: metrics.num_leases.value == 1)
 
@@ -37,15 +36,15 @@ async def test_the_gauge_follows_while_the_node_leads_and_is_zero_after(monkeypa
 
 @on_loop
 async def test_leases_that_fail_to_end_are_counted(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("conclave.server.gauges.POLL_SECONDS", 0.0)
+    monkeypatch.setattr("conclave.system.gauges.POLL_SECONDS", 0.0)
     async with started_vault() as fake:
-        metrics = Metrics()
+        metrics = fake.pipeline.metrics
         view = fake.view()
         job = Job(JobKind.LEASE, "database/creds/app/x", "a mount", 0, attempts=FAILING_ATTEMPTS - 1)
         Jobs(view).failed(job, "connection refused", 3600)
         await fake.commit(view)
 
-        Gauges(fake.vault, metrics).start()
+        fake.restart_work("gauges")
 
         await until(lambda: metrics.num_irrevocable_leases.value == 1)
 
@@ -56,8 +55,8 @@ async def test_a_sealed_standby_is_unhealthy_and_adds_no_failure_tolerance(monke
     peers = [Peer(name, 1, "", "", is_voter=True, is_sealed=name in sealed, keeps_up=True) for name in "abc"]
     async with started_vault() as fake:
         monkeypatch.setattr(fake.vault.membership, "peers", lambda: peers)
-        metrics = Metrics()
-        Gauges(fake.vault, metrics)
+        Gauges(fake.vault)
+        metrics = fake.pipeline.metrics
 
         state = data_of(await fake.read("sys/storage/raft/autopilot/state"))
 

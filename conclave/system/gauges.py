@@ -6,20 +6,18 @@ pause after it, so counting uses only a small part of one core. Without a commit
 """
 
 import asyncio
-import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
-from conclave.caching import BUDGET
 from conclave.cluster.health import Check
-from conclave.cluster.replica import NodeState, Peer, SnapshotStatus
+from conclave.cluster.replica import Peer, SnapshotStatus
 from conclave.core.leases.jobs import Jobs
+from conclave.core.scope import Scope
 from conclave.core.state.view import TABLE_EXPIRY, area_id
 from conclave.sdk.auth.provider_health import ProviderHealth
 from conclave.storage.errors import StorageError
 from conclave.storage.timings import Timings
 from conclave.system.routes.raft import failure_tolerance
-from conclave.telemetry.metrics import Metrics
 
 if TYPE_CHECKING:
     from conclave.core.node.vault import Vault
@@ -41,16 +39,10 @@ class Gauges:
         has_votes: its cluster needs a quorum.
     """
 
-    def __init__(self, vault: "Vault", metrics: Metrics, *, has_votes: bool = True) -> None:
+    def __init__(self, vault: "Vault", *, has_votes: bool = True) -> None:
         self._vault = vault
         self._has_votes = has_votes
-        self._metrics = metrics
-        vault.audit_broker.metrics = metrics
-        vault.background.on_expired = metrics.lease_expiration.add
-        vault.store.on_committed = self._committed
-        vault.store.on_node_state = self._counting(vault.store.on_node_state)
-        BUDGET.on_evicted = metrics.cache_evictions.add
-        metrics.cache_used_bytes.follow(lambda: BUDGET.used_bytes)
+        self._metrics = vault.pipeline.metrics
         self._follow_consensus()
         self._follow_health()
         self._follow_records()
@@ -59,7 +51,7 @@ class Gauges:
     def _follow_consensus(self) -> None:
         metrics, vault = self._metrics, self._vault
         peers = vault.membership.peers
-        metrics.active.follow(lambda: vault.is_active)
+        metrics.active.follow(lambda: vault.leads)
         metrics.unsealed.follow(lambda: not vault.is_sealed)
         metrics.last_scrub.follow(lambda: int(vault.scrubber.completed_seconds))
         metrics.last_comparison.follow(lambda: int(vault.comparison.completed_seconds))
@@ -101,7 +93,7 @@ class Gauges:
 
     def _others(self) -> list[Peer]:
         """Return the other members. Empty unless this node leads, because only the leader hears from all."""
-        if not self._vault.is_active:
+        if not self._vault.leads:
             return []
         return [peer for peer in self._vault.membership.peers() if not peer.is_leader]
 
@@ -124,31 +116,19 @@ class Gauges:
         keys = self._vault.keys
         return keys.barrier.timings if keys is not None else Timings()
 
-    def _committed(self, milliseconds: float) -> None:
-        self._metrics.raft_apply.add()
-        self._metrics.raft_commit_time.observe(milliseconds)
+    def start(self, scope: Scope) -> None:
+        """Update the metrics of the active node."""
+        scope.defer(lambda: self._metrics.num_leases.set(0))
+        scope.defer(lambda: self._metrics.num_irrevocable_leases.set(0))
+        scope.spawn(self._run())
 
-    def _counting(self, changed: Callable[[NodeState, int], None]) -> Callable[[NodeState, int], None]:
-        counters = {NodeState.LEADER: self._metrics.raft_leader, NodeState.FOLLOWER: self._metrics.raft_follower}
-
-        def count(node_state: NodeState, term: int) -> None:
-            if node_state in counters:
-                counters[node_state].add()
-            changed(node_state, term)
-
-        return count
-
-    def start(self) -> None:
-        """Update the leader's metrics for as long as this node stays active."""
-        self._vault.spawn(self._run(self._vault.active_since_ns))
-
-    async def _run(self, since_ns: int | None) -> None:
+    async def _run(self) -> None:
         count_again_seconds, counted_index = 0.0, -1
-        while self._vault.active_since_ns == since_ns:
+        while True:
             for peer in self._others():
                 if peer.last_contact_seconds:
                     self._metrics.raft_last_contact.observe(peer.last_contact_seconds * 1e3)
-            began_seconds, index = time.monotonic(), self._vault.store.overlay.applied_index
+            began_seconds, index = self._vault.store.monotonic_seconds(), self._vault.store.overlay.applied_index
             if index != counted_index:
                 self._count_irrevocable()
             if index != counted_index and began_seconds >= count_again_seconds:
@@ -157,12 +137,9 @@ class Gauges:
                     self._metrics.num_leases.set(await self.count_leases())
                 except StorageError as error:
                     self._vault.failure(error)
-                took_seconds = time.monotonic() - began_seconds
+                took_seconds = self._vault.store.monotonic_seconds() - began_seconds
                 count_again_seconds = began_seconds + PAUSE_FACTOR * took_seconds
             await asyncio.sleep(POLL_SECONDS)
-        if self._vault.active_since_ns is None:
-            self._metrics.num_leases.set(0)
-            self._metrics.num_irrevocable_leases.set(0)
 
     def _count_irrevocable(self) -> None:
         keys = self._vault.keys

@@ -1,0 +1,308 @@
+"""Builds a node from a clock, a store, a transport and threads. The server, `conclave.testing` and the simulator all use it.
+
+    state ─▶ overlay ─▶ replicated state ─▶ replica ─▶ core ─▶ lifecycle, services ─▶ sys/
+
+`VaultNode.work` is the table of everything that a node does by itself, by level (`core/levels.py`).
+Only this module connects the parts: none of them registers itself with another.
+"""
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from pathlib import Path
+from typing import Any, Final
+
+from msgspec import Struct, field
+from typing_extensions import override
+
+from conclave.cluster.errors import ClusterError
+from conclave.cluster.replica import ClusterNode, StateMachine
+from conclave.cluster.runtime import REAL, NodeRuntime
+from conclave.core.audit.broker import AuditDevice
+from conclave.core.background.comparison import DIGEST_PREFIX
+from conclave.core.context.plans import Plan
+from conclave.core.levels import Level, Work
+from conclave.core.login.lockout import Lockouts
+from conclave.core.node.namespace_keys import MESSAGE_PREFIX
+from conclave.core.node.vault import Services, Vault
+from conclave.core.scope import Scope
+from conclave.core.state.clock import ClusterClock
+from conclave.core.state.state_machine import ReplicatedState
+from conclave.core.state.view import Limits
+from conclave.core.threads.pool import NewExecutor, Threads, new_threads
+from conclave.formats.network.address_rules import AddressRules
+from conclave.sdk.engine import Engine, Request
+from conclave.sdk.registry import Registry
+from conclave.storage.errors import StorageError
+from conclave.storage.snapshot.stream import Pairs
+from conclave.storage.state.overlay import Overlay
+from conclave.storage.state.store import StateStore
+from conclave.system.backup.archiving.service import Archives
+from conclave.system.backup.recovery.service import Recovery
+from conclave.system.backup.schedule import Schedule, ScheduledSnapshots
+from conclave.system.backup.snapshots import Snapshots
+from conclave.system.declared_audit import DeclaredAudit
+from conclave.system.gauges import Gauges
+from conclave.system.lifecycle import Lifecycle, NodeInfo, UnsafeOptions
+from conclave.system.replication.service import Replication
+from conclave.system.reports.service import Reporting
+from conclave.system.routes.provided import Diagnostics
+from conclave.system.routes.whole import System
+from conclave.system.seals.choice import Seals
+from conclave.system.timekeeper import Timekeeper, commit_time, mark_last_time
+from conclave.system.webhooks.service import Webhooks
+
+log = logging.getLogger(__name__)
+
+STEP_SECONDS_MAX: Final = 5.0
+"""How long a stopping node tries to hand leadership over, and waits for each of its last writes."""
+STOP_SECONDS_MAX: Final = 10.0
+"""How long any one part may take to stop."""
+
+NewReplica = Callable[[StateMachine, Callable[[int, Pairs], bool]], ClusterNode]
+"""Creates a node's part in its cluster, with its log and transport. The function authenticates records at an index."""
+
+
+class NodeOptions(Struct, frozen=True, kw_only=True):
+    """The configuration of a node.
+
+    Attributes:
+        engines, methods: secrets engines by `Mount.engine_key`, and auth methods by type.
+        directory: has its files, and space for uploaded snapshots; None if it keeps everything in memory.
+        time_directory: for the file of `time_file.py`; None if no directory outlasts the process.
+        is_paused: the key `pause_jobs`.
+    """
+
+    info: NodeInfo
+    engines: Registry[Engine] | Mapping[str, Engine]
+    methods: Registry[Engine] | Mapping[str, Engine]
+    seals: Seals | None = None
+    limits: Limits | None = None
+    lockouts: Lockouts = field(default_factory=Lockouts)
+    unsafe_options: UnsafeOptions | None = None
+    audit_devices: Sequence[AuditDevice] = ()
+    snapshot_schedule: Schedule | None = None
+    archive_paths: Sequence[Path] = ()
+    webhook_rules: AddressRules = field(default_factory=AddressRules)
+    directory: Path | None = None
+    time_directory: Path | None = None
+    is_paused: bool = False
+    sanitized_config: Mapping[str, Any] = {}
+    diagnostics: Diagnostics = Diagnostics()
+
+
+class Fakes(Struct, frozen=True, kw_only=True):
+    """What a test replaces, besides the clock, the store, the transport and the threads.
+
+    Attributes:
+        time_ns: the cluster's time, which the test moves in jumps. The node has no timekeeper then.
+        omitted: the names of work that does not start.
+        core: a subclass of the core.
+    """
+
+    time_ns: Callable[[], int] | None = None
+    omitted: Collection[str] = ()
+    core: type[Vault] = Vault
+
+
+class VaultNode(Services):
+    """One whole node, without its listeners. It is at `Level.CREATED` until `start`."""
+
+    def __init__(
+        self,
+        options: NodeOptions,
+        state: StateStore,
+        new_replica: NewReplica,
+        *,
+        runtime: NodeRuntime = REAL,
+        threads: NewExecutor = new_threads,
+        fakes: Fakes | None = None,
+    ) -> None:
+        fakes, overlay = fakes or Fakes(), Overlay(state)
+        clock = ClusterClock(lambda: int(runtime.clock() * 1e9), lambda: overlay.now_ns)
+        self.store = ReplicatedState(
+            overlay, wall_clock_ns=fakes.time_ns or clock.now_ns, monotonic_seconds=runtime.monotonic, threads=threads
+        )
+        self.replica = new_replica(self.store, self._is_authentic)
+        self.store.connect(self.replica)
+        vault = self.vault = fakes.core(
+            options.info.node_id,
+            self.store,
+            self.replica,
+            self,
+            threads=Threads(threads, runtime.monotonic),
+            engines=options.engines,
+            methods=options.methods,
+            limits=options.limits,
+            forbidden_directories=() if options.directory is None else (options.directory.resolve(),),
+        )
+        vault.jobs.is_paused, vault.pipeline.lockouts = options.is_paused, options.lockouts
+        self.timekeeper = None if fakes.time_ns else Timekeeper(vault, clock, options.time_directory)
+        self.lifecycle = Lifecycle(vault, options.info, options.unsafe_options, options.seals)
+        self.declared_audit = DeclaredAudit(vault, options.audit_devices, runtime.random_bytes)
+        self.gauges = Gauges(vault, has_votes=options.info.takes_joins)
+        self.snapshots = Snapshots(vault, options.directory)
+        schedule = options.snapshot_schedule
+        self.schedule = ScheduledSnapshots(vault, self.snapshots, schedule) if schedule else None
+        self.archives = Archives(vault, self.snapshots, options.archive_paths)
+        self.replication = Replication(vault, self.snapshots, self.archives)
+        self.recovery = Recovery(vault)
+        self.webhooks = Webhooks(vault, options.webhook_rules)
+        self.reporting = Reporting(vault)
+        self.system = System(
+            self.lifecycle,
+            snapshots=self.snapshots,
+            archives=self.archives,
+            replication=self.replication,
+            recovery=self.recovery,
+            webhooks=self.webhooks,
+            reporting=self.reporting,
+            sanitized_config=options.sanitized_config,
+            diagnostics=options.diagnostics,
+        )
+        vault.pipeline.install_system(self.system)
+        self.replica.serve_members(self._serve_member)
+        self.replica.set_authority_key(self.lifecycle.authority_key)
+        vault.levels.add(work for work in self.work() if work.name not in fakes.omitted)
+
+    def work(self) -> list[Work]:
+        """Return the table of work. Within a level, rows start from the top, and end from the bottom."""
+        vault, lifecycle, reporting = self.vault, self.lifecycle, self.reporting
+        keep_time = self.timekeeper.start if self.timekeeper else _nothing
+        steer = self.timekeeper.follow_level if self.timekeeper else _nothing
+        save_snapshots = self.schedule.start if self.schedule else _nothing
+        rotation, seals = lifecycle.root_key_rotation, lifecycle.seal_manager
+        return [
+            Work(Level.CREATED, "seal records", lifecycle.follow_seal_records, survives_restore=True),
+            Work(Level.CREATED, "archive settings", self.archives.follow_settings),
+            Work(Level.RUNNING, "clocks", keep_time, survives_restore=True),
+            Work(Level.RUNNING, "automatic unsealing", lifecycle.unseal_automatically, survives_restore=True),
+            Work(Level.RUNNING, "comparison", vault.comparison.start),
+            Work(Level.RUNNING, "scheduled snapshots", save_snapshots, survives_restore=True),
+            Work(Level.UNSEALED, "keys", vault.hold_keys, survives_restore=True),
+            Work(Level.UNSEALED, "caches of the state", vault.open_state),
+            Work(Level.UNSEALED, "rules", vault.rules.follow),
+            Work(Level.UNSEALED, "role", vault.role_gate.follow_role),
+            Work(Level.UNSEALED, "namespace keys", vault.namespace_keys.follow),
+            Work(Level.UNSEALED, "scrubber", vault.scrubber.start),
+            Work(Level.UNSEALED, "time of an unsealed node", steer),
+            Work(Level.UNSEALED, "autopilot rules", lifecycle.follow_autopilot_rules),
+            Work(Level.UNSEALED, "read times", reporting.record_reads, survives_restore=True),
+            Work(Level.UNSEALED, "upgrade check", reporting.check_upgrade, survives_restore=True),
+            Work(
+                Level.UNSEALED, "audit blocks of a standby", self.declared_audit.compare_restored, survives_restore=True
+            ),
+            Work(Level.UNSEALED, "announcement", lifecycle.announce_unsealed, survives_restore=True),
+            Work(Level.LEADING, "time of a leader", steer, survives_restore=True),
+            Work(Level.LEADING, "proposed keyring", rotation.drop_proposed_keyring, survives_restore=True),
+            Work(Level.LEADING, "ceremonies", lifecycle.hold_ceremonies),
+            Work(Level.ACTIVE, "active time", vault.note_activity, survives_restore=True),
+            Work(Level.ACTIVE, "claims", vault.role_gate.watch_claims, survives_restore=True),
+            Work(Level.ACTIVE, "gap in time", steer, survives_restore=True),
+            Work(Level.ACTIVE, "missing namespace keys", lambda _: vault.namespace_keys.fetch()),
+            Work(Level.ACTIVE, "staged records", vault.staged_records.drop),
+            Work(Level.ACTIVE, "authority", lifecycle.keep_authority, survives_restore=True),
+            Work(Level.ACTIVE, "seal", seals.keep_up, survives_restore=True),
+            Work(Level.ACTIVE, "archives", self.archives.write, survives_restore=True),
+            Work(Level.ACTIVE, "replication", self.replication.start, survives_restore=True),
+            Work(Level.ACTIVE, "findings", reporting.count_findings),
+            Work(Level.ACTIVE, "gauges", self.gauges.start, survives_restore=True),
+            Work(Level.JOBS, "failed logins", vault.forget_failed_logins),
+            Work(Level.JOBS, "audit blocks", self.declared_audit.start),
+            Work(Level.JOBS, "cleanup", vault.background.start),
+            Work(Level.JOBS, "jobs of engines", vault.jobs.start),
+            Work(Level.JOBS, "seal check", lambda _: seals.housekeeping.wake(), survives_restore=True),
+            Work(Level.JOBS, "loaded snapshots", self.recovery.start),
+            Work(Level.JOBS, "webhooks", self.webhooks.start),
+        ]
+
+    # -- starting and stopping --
+
+    async def start(self, check: Callable[[], None] = lambda: None) -> None:
+        """Replay the log, and take part in the cluster. `check` can reject the data before the node may unseal itself.
+
+        Raises:
+            OSError, ValueError, StorageError, ClusterError: an address is in use, or the data is corrupt. Call `stop`.
+        """
+        if self.schedule is not None:
+            self.schedule.create_directory()
+        self.store.start()
+        await self.replica.start()
+        check()
+        self.lifecycle.announce()
+        self.vault.start()
+
+    async def prepare_hand_over(self) -> None:
+        """Begin a stop. If no other node takes over, this is the last chance to write."""
+        if self.vault.leads:
+            await bounded("storing read times", self.reporting.flush())
+        await bounded("storing the time", mark_last_time(self.vault))
+        await bounded("archiving the last writes", self.archives.flush())
+
+    async def hand_over(self) -> None:
+        """Let another node lead, while this one still serves."""
+        if self.vault.leads:
+            await bounded("handing leadership over", self.replica.step_down())
+
+    async def stop(self) -> None:
+        """Stop every part, each within its time limit, after the last request of a client."""
+        await bounded("storing read times", self.reporting.flush())
+        await bounded("archiving the last writes", self.archives.flush())
+        await bounded("the core", self.vault.stop(), STOP_SECONDS_MAX)
+        await bounded("the archives", self.archives.stop(), STOP_SECONDS_MAX)
+        await bounded("the node", self.replica.stop(hand_over=False), STOP_SECONDS_MAX)
+        await bounded("the store", self.store.stop(), STOP_SECONDS_MAX)
+
+    # -- for the replica --
+
+    def _is_authentic(self, index: int, records: Pairs) -> bool:
+        return self.vault.scrubber.is_authentic(index, records)
+
+    async def _serve_member(self, body: bytes, requester: str) -> bytes:
+        if body.startswith(MESSAGE_PREFIX):
+            return await self.vault.namespace_keys.serve(body)
+        if body.startswith(DIGEST_PREFIX):
+            return await self.vault.comparison.serve(body)
+        return await self.lifecycle.root_key_rotation.serve(body, requester)
+
+    # -- for the core (Services) --
+
+    @override
+    async def flush_archives(self) -> None:
+        await self.archives.flush()
+
+    @override
+    async def check_for_claim(self) -> None:
+        await self.archives.check_for_claim()
+
+    @override
+    def plan_for_snapshot(self, plan: Plan, request: Request) -> Plan:
+        return self.recovery.plan(plan, request)
+
+    @override
+    def fetch_root_key(self) -> None:
+        self.lifecycle.root_key_rotation.follow()
+
+    @override
+    async def commit_time(self, message: bytes) -> bool:
+        return await commit_time(self.vault)
+
+    @override
+    async def commit_uses(self, message: bytes) -> bool:
+        return await self.reporting.store(message)
+
+
+def _nothing(_scope: Scope) -> None:
+    """Stand for work that this node is not configured for."""
+
+
+async def bounded(what: str, work: Awaitable[object], seconds_max: float = STEP_SECONDS_MAX) -> None:
+    """Wait for one step of stopping; one that hangs or fails must not block the later steps."""
+    try:
+        await asyncio.wait_for(work, seconds_max)
+    except TimeoutError:
+        log.warning("did not stop in time", extra={"part": what, "seconds_max": seconds_max})
+    except (OSError, StorageError, ClusterError) as error:
+        log.warning("did not stop cleanly", extra={"part": what, "reason": str(error)})
+    except Exception:
+        log.exception("did not stop cleanly", extra={"part": what})

@@ -17,6 +17,7 @@ from typing import Any, Final, NamedTuple
 from conclave import engines, methods
 from conclave.core.routing.mounts import BUILT_IN_TYPES, NAMESPACE_TYPE_PREFIX, OLDER_TYPES
 from conclave.sdk.engine import Engine
+from conclave.sdk.engine.checks import check_complete
 from conclave.sdk.registry import EntryPoint, NotLoaded, Registry, Unfit, cause_of
 from conclave.storage.barrier.seal import SHAMIR
 from conclave.system import seals
@@ -146,3 +147,6 @@ def check(base: str, name: str, found: object) -> None:
         if getattr(found, "type", None) != name:
             raise Unfit(f'its class must have type = "{name}", the name of its entry point')
         found()  # here, where a failure is harmless
+        for each in found.declarations():
+            if each.fields is not None:
+                check_complete(f"{found.__name__}.{each.handler_name}", each.operation, each.fields)

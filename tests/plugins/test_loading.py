@@ -98,6 +98,37 @@ def test_a_broken_plugin_is_not_mounted(site, vault, source, reason):
     assert "a/" not in vault.data("sys/mounts")
 
 
+LATER = """
+class Body(Struct):
+    part: "Part | None" = None
+
+class Tickets(Tickets):
+    @operation("later", update=Body)
+    def later(self, ctx, body):
+        return Response({"size": body.part.size})
+"""
+
+
+def test_the_fields_of_a_plugin_may_name_a_later_class(site, vault):
+    site.restart(vault, LATER + "class Part(Struct): size: int")
+    vault.write("sys/mounts/a", {"type": "tickets"})
+
+    assert vault.write("a/later", {"part": {"size": 3}}).data == {"size": 3}
+
+
+@pytest.mark.parametrize(
+    ("ending", "reason"),
+    [
+        ("", "Tickets.later: an annotation in Body cannot be evaluated: name 'Part' is not defined"),
+        ("class Part: pass", "Tickets.later: the field Body.part cannot be decoded: no JSON value is a Part"),
+    ],
+)
+def test_fields_that_name_a_later_class_are_checked_after_the_import(site, vault, ending, reason):
+    site.restart(vault, LATER + ending)
+
+    assert reason in rejection(vault.write("sys/mounts/a", {"type": "tickets"}))
+
+
 def test_a_database_plugin_needs_all_methods(site):
     site.use("class Folder(Plugin): pass")
 

@@ -8,6 +8,7 @@ from typing import ClassVar
 from msgspec import structs
 
 from conclave.cluster.features import Feature
+from conclave.sdk.engine.checks import check_method
 from conclave.sdk.engine.contexts import Context, HeldLease, JobResult, MountContext
 from conclave.sdk.engine.declarations import (
     Declaration,
@@ -100,6 +101,7 @@ class Engine:
                 for declared in declared_on(member):
                     named = declared if declared.handler_name else structs.replace(declared, handler_name=name)
                     routes.setdefault(declared.pattern, {})[declared.operation] = named
+        _check_methods(cls, routes)
         _add_spellings(cls, routes)
         groups = [group for base in cls.__mro__ for group in vars(base).get("same_routes", ())]
         cls._same_routes = [(pattern.partition("{")[0], pattern, group) for group in groups for pattern in group]
@@ -253,6 +255,16 @@ class Engine:
         """
         del ctx, alias
         return True
+
+
+def _check_methods(engine: type[Engine], routes: dict[str, dict[Operation, Declaration]]) -> None:
+    """Check the methods that `operation` has not seen: overrides, and those that `before_init` names."""
+    for declared in (each for route in routes.values() for each in route.values()):
+        for name in filter(None, (declared.handler_name, declared.before_init)):
+            if declared not in declared_on(getattr(engine, name, None)):
+                where = f"{engine.__name__}.{name}, {declared.operation.value} of {declared.pattern!r}"
+                given = [*shapes_of(declared.pattern), *(() if declared.fields is None else ("body",))]
+                check_method(where, engine, name, given)
 
 
 def _add_spellings(engine: type[Engine], routes: dict[str, dict[Operation, Declaration]]) -> None:

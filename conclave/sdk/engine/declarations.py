@@ -10,6 +10,7 @@ from typing import Any, Final, Literal, TypeAlias, TypeVar
 
 from msgspec import Struct
 
+from conclave.sdk.engine.checks import check_route
 from conclave.sdk.engine.spellings import Spelling
 from conclave.sdk.messages import Operation
 
@@ -182,13 +183,8 @@ def _check(declared: Declaration, handler: Callable[..., Any]) -> None:
         raise TypeError(f"{where}: only an operation without a token can have person_seconds")
     if declared.storage_bound and (declared.authenticated or not declared.writes):
         raise TypeError(f"{where}: only an operation that writes without a token can have storage_bound")
-    given = {name for name, _ in PLACEHOLDER.findall(declared.pattern)}
-    if declared.fields is not None:
-        given.add("body")
-    taken = list(inspect.signature(handler).parameters.values())[2:]  # after `self` and `ctx`
-    needed = {each.name for each in taken if each.default is each.empty}
-    if not needed <= given <= {each.name for each in taken}:
-        raise TypeError(f"{where}: the method takes {sorted(needed)}, and is given {sorted(given)}")
+    placeholders = [name for name, _ in PLACEHOLDER.findall(declared.pattern)]
+    check_route(where, handler, placeholders, declared.operation, declared.fields)
 
 
 class Match(Struct, frozen=True):

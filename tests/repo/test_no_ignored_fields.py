@@ -11,8 +11,8 @@ from msgspec import Struct, structs
 
 from conclave.engines import REGISTRY as ENGINES
 from conclave.methods import REGISTRY as METHODS
-from conclave.sdk.engine import Engine
-from conclave.sdk.fields.marks import IGNORED, check_marks, ignored, marked_fields
+from conclave.sdk.engine import Engine, Feature
+from conclave.sdk.fields.marks import IGNORED, check_marks, ignored, ignored_until, marked_fields
 from conclave.system.routes.whole import System
 from tests.clients import client
 from tests.support.source import source_files
@@ -83,3 +83,15 @@ def test_a_mount_that_is_made_with_such_a_field_warns(fields: dict[str, Any], na
         outcome: Any = vault.write("sys/mounts/m", {"type": "kv"} | fields)
 
         assert any(f"'{name}' has no effect" in warning for warning in outcome.warnings)
+
+
+def test_a_list_that_is_ignored_during_an_upgrade_becomes_empty() -> None:
+    class Fields(Struct):
+        tags: Annotated[list[str], ignored_until(Feature.STRANGER_LIMITS)] = []
+
+    fields = Fields(["a"])
+    context: Any = SimpleNamespace(supports=lambda _: False, warn=lambda _: None)
+
+    check_marks(context, fields)
+
+    assert fields.tags == []

@@ -23,7 +23,7 @@ from collections.abc import Callable, Mapping
 from functools import cache
 from typing import Annotated, Any, Final, TypeVar, get_args, get_origin
 
-from msgspec import Meta, Struct, structs
+from msgspec import NODEFAULT, Meta, Struct, structs
 
 from conclave.formats.durations import parse_seconds
 from conclave.formats.text import clean_value
@@ -137,7 +137,7 @@ def needs(feature: Feature) -> Meta:
 
 
 def ignored_until(feature: Feature) -> Meta:
-    """Mark a field that is dropped with a warning until every member has a feature. It needs an immutable default."""
+    """Mark a field that is dropped with a warning until every member has a feature. It needs a default."""
     return Meta(extra={DROPPED: feature})
 
 
@@ -243,7 +243,8 @@ def check_marks(ctx: Context, fields: Struct) -> None:
     for field, feature in marked_fields(type(fields), DROPPED):
         value = getattr(fields, field.name)
         if value and value != field.default and not ctx.supports(feature):
-            structs.force_setattr(fields, field.name, field.default)
+            default = field.default if field.default_factory is NODEFAULT else field.default_factory()
+            structs.force_setattr(fields, field.name, default)
             ctx.warn(f"'{field.encode_name}' was ignored; set it again once every node of the cluster is upgraded")
     for field, mark in marked_fields(type(fields), NEEDS, IGNORED):
         value = getattr(fields, field.name)

@@ -1,0 +1,35 @@
+"""Why each change of a stored or sent type since the last release is safe while versions are mixed.
+
+A new field needs no entry if the request's field of the same name has `needs` or `ignored_until`.
+A release empties the table.
+"""
+
+from typing import Final
+
+from conclave.cluster.features import Feature
+from tests.repo.stored_types.rules import Change, Gated, Harmless
+
+_LOGIN_GUARD: Final = Harmless(
+    "It is stored only in a login that waits for its second factor. An older leader finishes that login with the checks "
+    "that it applies to a new one, so a gate would protect nothing."
+)
+
+CHANGES: Final[dict[str, Change]] = {
+    "core.policy.control_groups:ControlGroup.remarks": Harmless("They only become warnings for the policy's writer."),
+    "core.policy.control_groups:Factor.group_ids": Gated(Feature.CONTROL_GROUP_DEFAULTS, "system.routes.policies"),
+    "core.quotas.lease_counts:_Rules.generation": Gated(Feature.RAISED_LIMITS, "system.routes.quotas"),
+    "engines.pki.acme.records:Account.is_promoted": Gated(Feature.STRANGER_LIMITS, "engines.pki.acme.strangers"),
+    "engines.pki.acme.records:Order.is_promoted": Gated(Feature.STRANGER_LIMITS, "engines.pki.acme.strangers"),
+    "methods.jwt.browser:Returned.access_token": Gated(Feature.STRANGER_LIMITS, "methods.jwt.form_post"),
+    "sdk.engine.responses:Login.account_names": _LOGIN_GUARD,
+    "sdk.engine.responses:Login.lockout_names": _LOGIN_GUARD,
+    "sdk.engine.responses:Login.possible_groups": _LOGIN_GUARD,
+    "sdk.engine.responses:Login.possible_names": _LOGIN_GUARD,
+    "sdk.engine.responses:Login.possible_policies": _LOGIN_GUARD,
+    "sdk.engine.responses:Login.has_realms": Harmless("It has had its effect before the login is stored."),
+    "sdk.engine.responses:Login.is_role_counted": Harmless("It has had its effect before the login is stored."),
+    "sdk.messages:Request.is_jwt_wrapping_wanted": Harmless("Only the node that received the request reads it."),
+    "sdk.messages:Request.typed_path": Harmless(
+        "An older leader serves the normal path, as if the client had sent it."
+    ),
+}

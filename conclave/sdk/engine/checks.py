@@ -8,9 +8,10 @@ import inspect
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import suppress
 from functools import cache
-from typing import Any, Final, get_type_hints
+from types import NoneType, UnionType
+from typing import Annotated, Any, Final, Union, get_origin, get_type_hints
 
-from msgspec import Struct, structs
+from msgspec import Struct, msgpack, structs
 from msgspec import inspect as kinds
 
 from conclave.sdk.messages import Operation
@@ -107,6 +108,9 @@ def _problem_of(fields: type[Struct], *, is_query: bool) -> str:
         raise _Unresolved(error) from None
     for name in fields.__struct_fields__:
         try:
+            if _is_plain(hints[name]):
+                msgpack.Decoder(hints[name])  # It checks the constraints, many times faster than `type_info`.
+                continue
             kind = kinds.type_info(hints[name])
             problem = next(_unconvertible(kind, [], is_whole_field=True), "")
             # An optional one may be meant for a write that shares the Struct.
@@ -119,6 +123,14 @@ def _problem_of(fields: type[Struct], *, is_query: bool) -> str:
         if problem:
             return f"the field {fields.__name__}.{name} cannot be decoded: {problem}"
     return ""
+
+
+def _is_plain(hint: Any) -> bool:
+    """Tell whether a type has only strings, numbers, booleans and lists, as most have."""
+    if isinstance(hint, type):
+        return hint in _JSON_TYPES or hint is NoneType
+    is_composite = isinstance(hint, UnionType) or get_origin(hint) in (Annotated, Union, list)
+    return is_composite and all(map(_is_plain, getattr(hint, "__args__", ())))  # These lack the marks.
 
 
 def _unconvertible(kind: kinds.Type, seen: list[type], *, is_whole_field: bool = False) -> Iterator[str]:

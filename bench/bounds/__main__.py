@@ -3,6 +3,7 @@
 report   the longest stall of another client during a report: a token whose rules have `+`, against one without
 page     the CPU time of a page of 100 entities: among many, against among a tenth of them
 read     the instructions of a fleet's read: this tree, against an earlier commit; needs valgrind
+write    the same for a fleet's write
 """
 
 import argparse
@@ -12,6 +13,7 @@ from typing import Any, Final, NamedTuple
 
 from bench.bounds import instructions, sizes
 from bench.comparisons.running import positive
+from bench.fleet import workloads
 from bench.harness.clusters import ONE_WORKER
 from bench.reporting import results
 from bench.reporting.tables import Table
@@ -42,7 +44,12 @@ RATIOS: Final = {
     "read": Ratio(
         "instructions of a read: this tree, and {baseline}",
         1.03,
-        lambda given: instructions.of_reads(given.baseline, given.apps, given.reads),
+        lambda given: instructions.of_step(workloads.read, given.baseline, given.apps, given.reads),
+    ),
+    "write": Ratio(
+        "instructions of a write: this tree, and {baseline}",
+        1.03,
+        lambda given: instructions.of_step(workloads.write, given.baseline, given.apps, given.reads),
     ),
 }
 
@@ -57,7 +64,7 @@ def main() -> int:
     add("--entities", type=positive, default=50_000, help="in the larger vault (%(default)s)")
     add("--rounds", type=positive, default=11, help="of reports and pages (%(default)s)")
     add("--apps", type=positive, default=50, help="applications of the fleet (%(default)s)")
-    add("--reads", type=positive, default=160, help="in each round of counting (%(default)s)")
+    add("--reads", type=positive, default=160, help="or writes, in each round of counting (%(default)s)")
     add("--baseline", default=BASELINE, metavar="COMMIT", help="to compare the instructions with (%(default)s)")
     return 0 if results.run("bounds", parser.parse_args(), _measure, ONE_WORKER.workers).figures["passed"] else 1
 

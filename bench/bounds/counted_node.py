@@ -33,7 +33,7 @@ def main() -> None:
 
 
 def _stop_timers(*_: object) -> None:
-    """Let no new timer expire. The only voter of a cluster serves reads without any."""
+    """Let no new timer expire. The only voter of a cluster serves requests without any."""
     call_later = uvloop.Loop.call_later
 
     def never(loop: uvloop.Loop, seconds: float, *arguments: Any, **options: Any) -> object:

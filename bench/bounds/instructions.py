@@ -1,4 +1,4 @@
-"""The instructions of a fleet's read on one node, counted by callgrind; virtual machines rarely have hardware counters.
+"""The instructions of a fleet's read or write on one node, counted by callgrind; virtual machines rarely have hardware counters.
 
 Both versions run on this Python with its packages. A node is filled at full speed, and then started again under callgrind.
 """
@@ -14,6 +14,7 @@ import sys
 import tempfile
 from collections.abc import Sequence
 from contextlib import ExitStack, closing
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -23,7 +24,7 @@ from bench.bounds import counted_node
 from bench.comparisons.running import say
 from bench.fleet.applications import SECRETS, TOKENS, Application, Fleet, Variant, temporary_fleets
 from bench.fleet.client import Client, run_all
-from bench.fleet.workloads import WORKLOADS
+from bench.fleet.workloads import Step
 from bench.harness.clusters import NotReady, Program
 from tests.support.harness import Node
 
@@ -33,17 +34,18 @@ CLIENTS: Final = 16
 START_SECONDS_MAX: Final = 300
 
 
-def of_reads(baseline: str, applications: int, reads: int) -> tuple[float, float]:
-    """Return the instructions of one read: in this work tree, and at a commit."""
+def of_step(step: Step, baseline: str, applications: int, requests: int) -> tuple[float, float]:
+    """Return the instructions of one request: in this work tree, and at a commit."""
     if not (shutil.which("valgrind") and shutil.which("vgdb")):
         raise SystemExit("counting instructions needs valgrind; install it, or use --figures report page")
     with tempfile.TemporaryDirectory(prefix="conclave-bench-") as directory:
         archive = subprocess.run(["git", "archive", baseline], cwd=ROOT, stdout=subprocess.PIPE, check=True)
         subprocess.run(["tar", "-x", "-C", directory], input=archive.stdout, check=True)
-        return _count("this tree", ROOT, applications, reads), _count(baseline, Path(directory), applications, reads)
+        count = partial(_count, step, applications, requests)
+        return count("this tree", ROOT), count(baseline, Path(directory))
 
 
-def _count(name: str, tree: Path, applications: int, reads: int) -> float:
+def _count(step: Step, applications: int, requests: int, name: str, tree: Path) -> float:
     program = Program(name, (sys.executable, counted_node.__file__, str(tree)), "1")
     with temporary_fleets([Variant(name, program, applications)], size=1) as (fleet,):
         (node,) = fleet.cluster.nodes
@@ -52,7 +54,7 @@ def _count(name: str, tree: Path, applications: int, reads: int) -> float:
         fleet.cluster.enter_key(node)
         fleet.cluster.wait("the node is active", node.is_active, START_SECONDS_MAX)
         node.send(counted_node.STOP_TIMERS)
-        figures = uvloop.run(_rounds(fleet, counter, reads))
+        figures = uvloop.run(_rounds(fleet, counter, step, requests))
     say(f"{name}: {', '.join(f'{each:,.0f}' for each in sorted(figures))} instructions")
     return statistics.median(figures)
 
@@ -63,9 +65,9 @@ def _responds(node: Node) -> bool:
     return node.health() != 0
 
 
-async def _rounds(fleet: Fleet, counter: "_Callgrind", reads: int) -> list[float]:
-    """Return the instructions of a read in each round."""
-    (node,), bursts = fleet.cluster.nodes, math.ceil(reads / CLIENTS)
+async def _rounds(fleet: Fleet, counter: "_Callgrind", step: Step, requests: int) -> list[float]:
+    """Return the instructions of a request in each round."""
+    (node,), bursts = fleet.cluster.nodes, math.ceil(requests / CLIENTS)
     with ExitStack() as stack:
         clients = [stack.enter_context(closing(Client(node.api_port))) for _ in range(CLIENTS)]
         await run_all(_fill_caches(client, fleet.applications[each::CLIENTS]) for each, client in enumerate(clients))
@@ -73,7 +75,7 @@ async def _rounds(fleet: Fleet, counter: "_Callgrind", reads: int) -> list[float
         figures = []
         for _ in range(1 + ROUNDS):
             for _ in range(bursts):
-                await _burst(fleet, clients)
+                await _burst(fleet, clients, step)
             figures.append(counter.take() / (bursts * CLIENTS))
     return figures[1:]
 
@@ -86,13 +88,13 @@ async def _fill_caches(client: Client, applications: Sequence[Application]) -> N
             await client.request("GET", f"secret/data/{application.name}/{number % SECRETS}", headers)
 
 
-async def _burst(fleet: Fleet, clients: Sequence[Client]) -> None:
-    """Send a read on each connection while the node is stopped. So its batches do not depend on the scheduler."""
-    (node,), read = fleet.cluster.nodes, WORKLOADS["reads"].step
+async def _burst(fleet: Fleet, clients: Sequence[Client], step: Step) -> None:
+    """Send a request on each connection while the node is stopped. So its batches do not depend on the scheduler."""
+    (node,) = fleet.cluster.nodes
     chosen = zip(clients, random.choices(fleet.applications, k=len(clients)), strict=True)
     node.send(signal.SIGSTOP)
     try:
-        responses = asyncio.gather(*(read(client, each, random.choice(each.tokens)) for client, each in chosen))
+        responses = asyncio.gather(*(step(client, each, random.choice(each.tokens)) for client, each in chosen))
         await asyncio.sleep(0)
     finally:
         node.send(signal.SIGCONT)

@@ -28,7 +28,7 @@ class Workload(NamedTuple):
     step: Step
 
 
-def _read(client: Client, application: Application, token: str) -> Awaitable[bytes]:
+def read(client: Client, application: Application, token: str) -> Awaitable[bytes]:
     name = f"{application.name}/{random.randrange(SECRETS)}"
     return client.request("GET", f"secret/data/{name}", application.headers(token), expected=f'"{name}"')
 
@@ -47,12 +47,12 @@ def _log_in(method: str, client: Client, application: Application, _token: str =
     return client.request("PUT", f"auth/{method}/login", application.headers(), body, expected=f'"{application.name}"')
 
 
-def _write(client: Client, application: Application, token: str) -> Awaitable[bytes]:
+def write(client: Client, application: Application, token: str) -> Awaitable[bytes]:
     path = f"secret/data/{application.name}/written"
     return client.request("PUT", path, application.headers(token), '{"data":{"k":"v"}}', expected='"version"')
 
 
-_PERCENT: Final[dict[Step, int]] = {_read: 78, _look_up: 10, _renew: 7, partial(_log_in, "jwt"): 3, _write: 2}
+_PERCENT: Final[dict[Step, int]] = {read: 78, _look_up: 10, _renew: 7, partial(_log_in, "jwt"): 3, write: 2}
 _MIX: Final = [step for step, percent in _PERCENT.items() for _ in range(percent)]
 
 
@@ -67,12 +67,12 @@ async def _start_pod(method: str, client: Client, application: Application, _tok
         path = f"sys/internal/ui/mounts/secret/{application.name}"
         await client.request("GET", path, application.headers(token), expected='"kv"')
         for _ in range(READS_PER_START):
-            await _read(client, application, token)
+            await read(client, application, token)
 
 
 KUBERNETES: Final = "kubernetes"
 WORKLOADS: Final = {
-    "reads": Workload("reads", _read),
+    "reads": Workload("reads", read),
     "mix": Workload("mixed requests", _mix),
     "starts": Workload("pod starts", partial(_start_pod, "jwt")),
     KUBERNETES: Workload("pod starts, kubernetes", partial(_start_pod, KUBERNETES)),

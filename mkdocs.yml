@@ -241,3 +241,4 @@ nav:
           - "0042: a secondary replays the archive": internals/adr/0042-replication.md
           - "0043: a release uses up its approval": internals/adr/0043-approvals.md
           - "0044: normalise, then authorize": internals/adr/0044-normalise-then-authorize.md
+          - "0045: one level, and a scope for each": internals/adr/0045-levels-and-scopes.md

@@ -1,4 +1,4 @@
-"""The server program: reads the configuration, assembles a node, and runs it as a process.
+"""The server program: reads the configuration, and runs a node as a process.
 
-`startup.py` is the entry point and `main.py` runs a node until it is stopped; `assembly.py` connects the node's parts.
+`startup.py` is the entry point and `main.py` runs a node until it is stopped; `assembly.py` adds its storage, listeners and workers.
 """

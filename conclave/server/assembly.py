@@ -42,8 +42,8 @@ from conclave.server.storages import open_node_storage, open_storage, track_corr
 from conclave.storage.errors import StorageError
 from conclave.storage.state.store import LmdbState
 from conclave.system.assembly import STOP_SECONDS_MAX, NodeOptions, VaultNode, bounded
+from conclave.system.background.declared_audit import check
 from conclave.system.backup.schedule import remove_unfinished
-from conclave.system.declared_audit import check
 from conclave.system.join.requests import JoinTarget
 from conclave.system.lifecycle import Lifecycle
 from conclave.system.seals import load_seals

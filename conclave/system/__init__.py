@@ -1,7 +1,9 @@
 """Operating a node: the `sys/` backend, and initialising, joining, unsealing and backing up.
 
-Start with `lifecycle.py` for the states of a node, or with `routes/` for a `sys/` path. Each row imports only lower ones:
+Start with `assembly.py` for a whole node, or with `routes/` for a `sys/` path. Each row imports only lower ones:
 
+    assembly.py     builds a node, and lists its work
+    background/     work that belongs to no other package
     routes/         the `sys/` backend: one file per topic
     replication/    following another cluster's archive, and promotion
     webhooks/       sending events to HTTP receivers

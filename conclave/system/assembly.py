@@ -37,12 +37,12 @@ from conclave.storage.errors import StorageError
 from conclave.storage.snapshot.stream import Pairs
 from conclave.storage.state.overlay import Overlay
 from conclave.storage.state.store import StateStore
+from conclave.system.background.declared_audit import DeclaredAudit
+from conclave.system.background.gauges import Gauges
 from conclave.system.backup.archiving.service import Archives
 from conclave.system.backup.recovery.service import Recovery
 from conclave.system.backup.schedule import Schedule, ScheduledSnapshots
 from conclave.system.backup.snapshots import Snapshots
-from conclave.system.declared_audit import DeclaredAudit
-from conclave.system.gauges import Gauges
 from conclave.system.lifecycle import Lifecycle, NodeInfo, UnsafeOptions
 from conclave.system.replication.service import Replication
 from conclave.system.reports.service import Reporting

@@ -4,13 +4,13 @@ import pytest
 
 from conclave.cluster.replica import Peer
 from conclave.core.leases.jobs import FAILING_ATTEMPTS, Job, JobKind, Jobs
-from conclave.system.gauges import Gauges
+from conclave.system.background.gauges import Gauges
 from tests.support.fakes import data_of, on_loop, started_vault, until
 
 
 @on_loop
 async def test_leases_are_counted_over_several_pieces(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("conclave.system.gauges.BATCH_LEASES", 2)
+    monkeypatch.setattr("conclave.system.background.gauges.BATCH_LEASES", 2)
     async with started_vault() as fake:
         before = await fake.node.gauges.count_leases()
         for _ in range(5):
@@ -21,8 +21,8 @@ async def test_leases_are_counted_over_several_pieces(monkeypatch: pytest.Monkey
 
 @on_loop
 async def test_the_gauge_follows_while_the_node_leads_and_is_zero_after(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("conclave.system.gauges.POLL_SECONDS", 0.0)
-    monkeypatch.setattr("conclave.system.gauges.PAUSE_FACTOR", 0)
+    monkeypatch.setattr("conclave.system.background.gauges.POLL_SECONDS", 0.0)
+    monkeypatch.setattr("conclave.system.background.gauges.PAUSE_FACTOR", 0)
     async with started_vault() as fake:
         metrics = fake.pipeline.metrics
         fake.restart_work("gauges")
@@ -36,7 +36,7 @@ async def test_the_gauge_follows_while_the_node_leads_and_is_zero_after(monkeypa
 
 @on_loop
 async def test_leases_that_fail_to_end_are_counted(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("conclave.system.gauges.POLL_SECONDS", 0.0)
+    monkeypatch.setattr("conclave.system.background.gauges.POLL_SECONDS", 0.0)
     async with started_vault() as fake:
         metrics = fake.pipeline.metrics
         view = fake.view()

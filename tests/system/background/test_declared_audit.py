@@ -11,7 +11,7 @@ from conclave.core.audit.broker import AuditDevice
 from conclave.core.state.state_machine import result_of
 from conclave.sdk.engine import Operation, Response
 from conclave.sdk.errors import InvalidRequest
-from conclave.system.declared_audit import Changes, DeclaredAudit, changes, check
+from conclave.system.background.declared_audit import Changes, DeclaredAudit, changes, check
 from tests.support.fakes import FakeVault, data_of, on_loop, request_for, started_standby, started_vault, until
 
 
@@ -101,7 +101,7 @@ async def test_a_standby_changes_nothing_and_warns_of_the_difference(
 
 @on_loop
 async def test_what_cannot_be_proposed_now_is_proposed_later(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("conclave.system.declared_audit.RETRY_SECONDS", 0.0)
+    monkeypatch.setattr("conclave.system.background.declared_audit.RETRY_SECONDS", 0.0)
     async with started_vault() as fake:
         freeze = fake.vault.store.freeze()
         audit_of(fake, [declared("file", tmp_path)]).reconcile()

@@ -1,4 +1,4 @@
-"""The instructions of a fleet's read or write on one node, counted by callgrind; virtual machines rarely have hardware counters.
+"""The instructions of a fleet's request on one node, counted by callgrind; virtual machines rarely have hardware counters.
 
 Both versions run on this Python with its packages. A node is filled at full speed, and then started again under callgrind.
 """

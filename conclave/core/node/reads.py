@@ -12,14 +12,12 @@ from typing import Final, NamedTuple, TypeAlias
 
 from conclave.cluster.errors import NoQuorum, NotLeader
 from conclave.core.context.plans import Plan
-from conclave.core.levels import Level
 from conclave.core.local_node import LocalNode
 from conclave.core.node.forwarding import NO_LEADER
 from conclave.core.node.runner import STOPPING, Runner
 from conclave.core.node.writes import Writes
 from conclave.core.request.authorization import NeedsLeader
 from conclave.core.request.outcomes import Done, Outcome
-from conclave.core.scope import Scope
 from conclave.core.state.view import StateView
 from conclave.sdk.engine import Later, Request, Response
 from conclave.sdk.errors import RequestError, Unavailable
@@ -59,7 +57,7 @@ class Reads:
             self._wait(_Read(request, done, (plan, routed, view), node.store.overlay.applied_index))
             return
         node.pacer.read_count += 1
-        if not self._read(plan, routed, view, request, done, leadership=node.scope(Level.LEADING)):
+        if not self._read(plan, routed, view, request, done, lease_term=node.replica.term):
             self._writes.start(plan, request, done)
 
     def _read(
@@ -70,7 +68,7 @@ class Reads:
         request: Request,
         done: Done,
         *,
-        leadership: Scope | None = None,
+        lease_term: int | None = None,
     ) -> bool:
         """Serve a request from `view`, after a barrier or under a term's read lease; return False if the leader must."""
         if not self._node.store.gate.is_open:
@@ -85,16 +83,16 @@ class Reads:
             result = runner.error_of(error, request.id)
             if is_corruption(error) and not self._node.leads:
                 return False  # The leader has the same data.
-        if leadership is not None:
+        if lease_term is not None:
             # A later commit does not outdate a finished read that only waits for its audit records.
             is_confirmed = isinstance(result, (Response, RequestError)) and self._node.replica.has_read_lease()
-            done = partial(self._release, leadership, is_confirmed, request, done)
+            done = partial(self._release, lease_term, is_confirmed, request, done)
         runner.respond_to_read(request, result, audit, done)
         return True
 
-    def _release(self, leadership: Scope, is_confirmed: bool, request: Request, done: Done, outcome: Outcome) -> None:
-        """Pass on an outcome if this node has led without interruption; otherwise read again."""
-        if leadership.is_open and (is_confirmed or self._node.replica.has_read_lease()):
+    def _release(self, term: int, is_confirmed: bool, request: Request, done: Done, outcome: Outcome) -> None:
+        """Pass on an outcome if the read lease has held without interruption, also after a seal; otherwise read again."""
+        if self._node.replica.term == term and (is_confirmed or self._node.replica.has_read_lease()):
             done(outcome)
         else:
             self._wait(_Read(request, done))

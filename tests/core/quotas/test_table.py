@@ -101,7 +101,7 @@ def test_a_node_enforces_each_change_of_a_limit_and_all_limits_after_unsealing(v
     assert statuses() == ["Too", "Not", "Too"]
     keys = node.keys
     node.rate_limiter.use([])
-    node._use_rate_limits(node.view(keys, node.store.reading()))
+    node.rules._use_rate_limits(node.view(keys, node.store.reading()))
     vault.delete("sys/quotas/rate-limit/q0002")
     assert statuses() == ["Too", "Not", "Not"]
 

@@ -17,12 +17,12 @@ from typing_extensions import override
 from conclave.api.handler import Handler
 from conclave.core.request.outcomes import Outcome
 from conclave.core.routing.mounts import SYSTEM_PATH
-from conclave.core.state.role import STATUS_PATHS
 from conclave.sdk.engine import Request
 from conclave.sdk.errors import NotFound, PermissionDenied, RequestError
 from conclave.sdk.messages import REQUEST_SECONDS_MAX
 
 METRICS_PATH: Final = "sys/metrics"
+REPLICATION_STATUS_PATHS: Final = ("sys/replication/status", "sys/replication/dr/status")
 REKEY_PREFIX: Final = "sys/rekey"  # also sys/rekey-recovery-key/
 ROOT_GENERATION_PREFIX: Final = "sys/generate-root"
 
@@ -66,7 +66,7 @@ class Restrictions(Handler):
             return PermissionDenied("metrics endpoint is disabled for this listener")
         if not is_metrics and self._rules.metrics_only:
             return NotFound("this listener only serves the metrics endpoint")
-        if self._rules.hides_replication_status and path.rstrip("/").endswith(STATUS_PATHS):
+        if self._rules.hides_replication_status and path.rstrip("/").endswith(REPLICATION_STATUS_PATHS):
             return NotFound("the replication status is disabled for this listener")
         return None
 

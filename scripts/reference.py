@@ -27,7 +27,7 @@ from conclave.config.values import plain_type
 from conclave.engines import REGISTRY as ENGINES
 from conclave.formats.durations import format_duration
 from conclave.methods import REGISTRY as METHODS
-from conclave.sdk.engine import Declaration, Engine, Operation
+from conclave.sdk.engine import Declaration, Engine, Operation, Works
 from conclave.system.routes.whole import System
 from conclave.telemetry.metrics import Metrics, Summary, prometheus_name
 from conclave.telemetry.prometheus import kind_of
@@ -36,6 +36,17 @@ DOCS: Final = Path(__file__).resolve().parent.parent / "docs" / "reference"
 API: Final = DOCS / "api"
 SAME_METHODS: Final = {"oidc": "jwt"}
 """Auth methods that are another one under a second name, and share its page."""
+PLACES: Final = {
+    Works.IN_NAMESPACES: ("namespace", "exists in every namespace", "400 outside the root namespace"),
+    Works.ON_SECONDARY: ("secondary", "works on a DR secondary", "400"),
+    Works.ON_UNCHECKED_STATE: (
+        "unchecked",
+        "works while the node's state is [being checked, or corrupt](../../guides/operate/integrity.md)",
+        "forwarded or held, or 503",
+    ),
+    Works.UNDER_OVERLOAD: ("overload", "is never rejected for overload", "may get 503"),
+    Works.WITH_FAILED_AUDIT: ("failed audit", "works while all audit devices fail", "rejected"),
+}
 SHARED_FIELDS_MIN: Final = 6
 """Fewer fields are easier to read again than to look up."""
 MOUNTS: Final[tuple[tuple[str, str, type[Engine]], ...]] = (
@@ -209,6 +220,8 @@ def api_page(mount: str, engine: type[Engine]) -> Iterator[str]:
     """Yield the page of one mount: a section for each path."""
     yield from [f"# API: {mount}", "", MARKER, _summary(engine), ""]
     yield from [f"The [common rules]({'' if engine is System else '../'}index.md) apply to every path.", ""]
+    if engine is System:
+        yield from ["The [last section](#where-each-path-works) shows where each path works.", ""]
     for name, same in SAME_METHODS.items():
         if mount == f"auth/{same}":
             yield from [f"`auth/{name}` has the same paths and fields.", ""]
@@ -222,6 +235,33 @@ def api_page(mount: str, engine: type[Engine]) -> Iterator[str]:
             yield f"* **{METHODS_OF_OPERATIONS[declared.operation]}**{_notes(declared)}: {declared.summary}"
             yield from (f"    * {line}" for line in _shared(declared, mount, listed))
         yield ""
+    if engine is System:
+        yield from _places(by_pattern)
+
+
+def _places(by_pattern: Mapping[str, list[Declaration]]) -> Iterator[str]:
+    """Yield the table of where the paths of `sys/` work."""
+    yield from ["## Where each path works", "", "| column | with *yes*, the path | otherwise |", "|---|---|---|"]
+    yield from (f"| {name} | {meaning} | {otherwise} |" for name, meaning, otherwise in PLACES.values())
+    yield from ["", "Paths of other mounts work in every namespace, and have *yes* in no other column.", ""]
+    yield from [
+        f"| path | methods | {' | '.join(name for name, _, _ in PLACES.values())} |",
+        "|---" * (2 + len(PLACES)) + "|",
+    ]
+    for pattern, declarations in sorted(by_pattern.items()):
+        rows: dict[str, list[str]] = {}
+        for declared in declarations:
+            cells = " | ".join("yes" if place in _in_effect(declared) else "" for place in PLACES)
+            rows.setdefault(cells, []).append(METHODS_OF_OPERATIONS[declared.operation])
+        yield from (f"| `sys/{pattern}` | {', '.join(methods)} | {cells} |" for cells, methods in rows.items())
+
+
+def _in_effect(declared: Declaration) -> Works:
+    """Add what follows from other options: a sealed node has no role and no state, and some routes have no audit records."""
+    if declared.while_sealed:
+        return declared.works | Works.ON_SECONDARY | Works.ON_UNCHECKED_STATE | Works.WITH_FAILED_AUDIT
+    is_unaudited = Works.WITHOUT_AUDIT in declared.works or (declared.is_local and not declared.authenticated)
+    return declared.works | Works.WITH_FAILED_AUDIT if is_unaudited else declared.works
 
 
 def _summary(engine: type[Engine]) -> str:

@@ -3,7 +3,7 @@
 * An iteration of the event loop gives each kind of work one slice of time. The rest waits, so heartbeats stay on time.
 * A queue is overloaded if it is both long and slow. A burst is only long, and a slow machine with few clients is only slow.
 * Started requests are a queue for each mount and operation, so a slow database or slow logins do not affect other requests.
-* A rejected request has not started. The requests that operate a node have their own slices, and are never rejected.
+* A rejected request has not started. Routes with `Works.UNDER_OVERLOAD` have their own slices, and are never rejected.
 """
 
 import asyncio
@@ -15,8 +15,9 @@ from typing import Final, TypeAlias
 
 from conclave.api.handler import Handler
 from conclave.core.request.outcomes import Outcome
-from conclave.sdk.engine import Operation, Request
+from conclave.sdk.engine import Operation, Request, Works
 from conclave.sdk.errors import Unavailable
+from conclave.system.routes.whole import PLACES
 from conclave.telemetry.metrics import Counter
 
 SLICE_SECONDS: Final = 0.01
@@ -29,9 +30,7 @@ SHORT_QUEUE_SECONDS_MAX: Final = 5.0
 REJECTION_SECONDS: Final = 0.001
 REJECTION_SECONDS_MAX: Final = 0.5
 """The delay of a rejection for each pending one, and in total. It slows down clients that retry at once."""
-ESSENTIAL_PATHS: Final = frozenset(
-    f"sys/{name}" for name in ("health", "leader", "metrics", "seal", "seal-status", "step-down", "unseal")
-)
+ESSENTIAL_PATHS: Final = PLACES.paths(Works.UNDER_OVERLOAD)
 OVERLOADED: Final = "this node is overloaded, and has not started the request; try again later"
 
 _READ: Final = Operation.READ

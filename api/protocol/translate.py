@@ -43,6 +43,7 @@ from conclave.sdk.errors import (
 )
 from conclave.sdk.fields.bodies import FIELDS_BYTES_MAX
 from conclave.sdk.messages import SnapshotAccess, Stream
+from conclave.system.routes.whole import PLACES
 
 PREFIX: Final = b"/v1/"
 UI_PREFIX: Final = b"/ui/"
@@ -177,7 +178,7 @@ def request_of(
         is_from_proxy=request_headers.is_from_proxy or (request_headers.is_from_go and path == "sys/capabilities-self"),
         is_approval_unwanted=request_headers.is_approval_unwanted,
         stream=stream,
-        namespace=namespace_routing.selected(_text(request_headers.namespace), path)
+        namespace=namespace_routing.selected(_text(request_headers.namespace), path, operation, PLACES)
         if request_headers.namespace
         else "",
     )

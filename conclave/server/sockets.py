@@ -17,13 +17,14 @@ from conclave.api.sockets.tls import TlsSettings
 from conclave.config.addresses import Addresses, addresses, join
 from conclave.config.interfaces import interface_addresses, own_address
 from conclave.config.schema import Listener, RetryJoin, ServerConfig, UnixListener, is_open, listener_name
-from conclave.core.state.role import OPERATION_TOKEN_PATHS
 from conclave.formats.pem import certificates, private_key
 from conclave.formats.text import read_file
+from conclave.sdk.engine import Works
 from conclave.server.options import StartFailed
 from conclave.system.join.requests import JoinTarget
 from conclave.system.lifecycle import UnsafeOptions
 from conclave.system.routes import redaction
+from conclave.system.routes.whole import PLACES
 
 
 def listener_settings(config: ServerConfig, node_id: str = "") -> list[ListenerSettings]:
@@ -119,7 +120,7 @@ def _rules(listener: Listener | UnixListener, config: ServerConfig) -> Rules:
     if allowed.unauthed_root_generation and not is_open("generate-root", listener, enabled):
         closed.append(ROOT_GENERATION_PREFIX)
     if listener.disable_unauthed_generate_root_endpoints:
-        closed += OPERATION_TOKEN_PATHS
+        closed += sorted(PLACES.paths(Works.OPEN_ON_SECONDARY))
     return Rules(
         metrics_only=listener.telemetry.metrics_only,
         disallows_metrics=listener.telemetry.disallow_metrics,

@@ -39,6 +39,7 @@ from conclave.core.state.clock import note_restore
 from conclave.core.state.local_records import AUTHORITY_KEY, CLUSTER_INFO, JOIN_KEY
 from conclave.core.state.state_machine import RESTORING, ProposalResult, result_of
 from conclave.core.state.view import AREA_CLUSTER, AREA_MOUNTS, AREA_POLICIES, StateView, area_id
+from conclave.sdk.engine import Works
 from conclave.sdk.errors import InternalError, InvalidRequest, RequestError, Unavailable
 from conclave.storage.barrier.cipher import Barrier
 from conclave.storage.barrier.keyring import KEY_BYTES, Keyring, wrap_keyring
@@ -90,12 +91,6 @@ NO_PUBLIC_KEY: Final = (
     "seal the active node and unseal it with the current key shares, or create new ones"
 )
 
-REKEY_PATHS: Final = frozenset(
-    f"sys/{target}/{step}" for target in ("rekey", "rekey-recovery-key") for step in ("init", "update", "verify")
-)
-ROOT_GENERATION_PATHS: Final = frozenset({"sys/generate-root", "sys/generate-root/attempt", "sys/generate-root/update"})
-"""The paths that a configuration can open to clients without a token."""
-
 
 class ClusterInfo(Struct, array_like=True, frozen=True):
     """The name and id of a cluster. New fields go last, with defaults."""
@@ -144,11 +139,10 @@ class UnsafeOptions(Struct, frozen=True):
     audit_creation: bool = False  # audit devices, which write to files of the server's host, through the API
 
     @property
-    def open_paths(self) -> frozenset[str]:
-        """The paths that need no token."""
-        return frozenset().union(
-            REKEY_PATHS if self.unauthed_rekey else (), ROOT_GENERATION_PATHS if self.unauthed_root_generation else ()
-        )
+    def opened(self) -> Works:
+        """The routes that need no token."""
+        rekey = Works.OPEN_FOR_REKEY if self.unauthed_rekey else Works.IN_ROOT
+        return rekey | Works.OPEN_FOR_ROOT if self.unauthed_root_generation else rekey
 
 
 def cluster_info_of(view: StateView) -> ClusterInfo | None:
@@ -233,7 +227,7 @@ class Lifecycle:
     @unsafe_options.setter
     def unsafe_options(self, unsafe_options: UnsafeOptions) -> None:
         self._unsafe_options = unsafe_options
-        self.vault.pipeline.planner.open_paths = unsafe_options.open_paths
+        self.vault.pipeline.planner.open(unsafe_options.opened)
 
     # -- the state of this node --
 

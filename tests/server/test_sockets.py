@@ -19,11 +19,12 @@ from conclave.config.schema import (
     ServerConfig,
     UnixListener,
 )
-from conclave.core.state.role import OPERATION_TOKEN_PATHS
+from conclave.sdk.engine import Works
 from conclave.server import sockets
 from conclave.server.options import StartFailed
 from conclave.server.sockets import join_targets, listener_settings, node_addresses, own_host, unsafe_options
 from conclave.system.lifecycle import UnsafeOptions
+from conclave.system.routes.whole import PLACES
 
 OTHER_VALUES: dict[str, Any] = {
     "disable_unauthed_generate_root_endpoints": False,
@@ -103,7 +104,7 @@ def test_unauthenticated_access_opens_every_listener_that_does_not_forbid_it() -
     assert unsafe_options(config) == UnsafeOptions(unauthed_root_generation=True)
     assert [each.rules.closed_prefixes for each in listener_settings(config)] == [
         (),
-        ("sys/generate-root", *OPERATION_TOKEN_PATHS),
+        ("sys/generate-root", *sorted(PLACES.paths(Works.OPEN_ON_SECONDARY))),
     ]
 
 

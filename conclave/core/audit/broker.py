@@ -2,7 +2,7 @@
 
 The devices are replicated records. Each node opens them itself, so a standby that serves a read records it, too. A request
 is recorded before it has an effect, and its response before it is sent. If there are devices, but none accepts a record,
-the request is rejected: an unrecorded response would be worse. Only `ESSENTIAL_OPERATIONS` continue while all fail.
+the request is rejected: an unrecorded response would be worse. Only routes with `Works.WITH_FAILED_AUDIT` go on.
 
 Area `audit`: `<path>`, one record per device. Source: Vault's page "Audit devices".
 """
@@ -35,7 +35,7 @@ from conclave.core.audit.socket_device import PATIENCE_SECONDS, SocketDevice
 from conclave.core.audit.syslog_device import SyslogDevice
 from conclave.core.audit.threaded_file import ThreadedFile
 from conclave.formats.pem import memory_file
-from conclave.sdk.engine import Operation, Request, Response, Storage
+from conclave.sdk.engine import Request, Response, Storage, Works
 from conclave.sdk.errors import InternalError, InvalidRequest, RequestError, Unavailable, forget_frames
 from conclave.telemetry.metrics import Counter, Metrics, Summary
 
@@ -54,9 +54,6 @@ HAND_OVER_SECONDS: Final = 3.0
 PROBE_SECONDS_MAX: Final = 5.0
 """Time limit for the first connection to a new device."""
 TEST_PATH: Final = "sys/audit/test"
-VERIFICATION_PATHS: Final = frozenset({"sys/audit-chain", "sys/audit-chain/verify"})
-ESSENTIAL_OPERATIONS: Final = {"sys/metrics": Operation.READ, "sys/step-down": Operation.UPDATE}
-"""An operator needs these to see a failure and to act on it. They touch no secret."""
 NOT_RECORDED: Final = "no audit device has recorded this request, so it was rejected"
 UNKNOWN_DEVICES: Final = "this node cannot read the list of audit devices, so it rejects requests that it cannot record"
 
@@ -479,7 +476,7 @@ class AuditBroker:
     ) -> None:
         """Write one record to these devices; raises like `request`."""
         is_busy = False
-        is_verification = subject is not None and subject.request.path in VERIFICATION_PATHS
+        is_verification = subject is not None and Works.WITHOUT_CHECKPOINT in subject.works
         for path in paths:
             opened, line = self._open[path], b""
             try:
@@ -513,7 +510,7 @@ def _serves_unrecorded(subject: Subject | None) -> bool:
     if subject is None or subject.namespace.id or subject.request.wrap_ttl_seconds:
         return False
     request = subject.request
-    if ESSENTIAL_OPERATIONS.get(request.path) is not request.operation:
+    if Works.WITH_FAILED_AUDIT not in subject.works:
         return False
     if subject.token is not None:  # Other clients are denied, and must not fill the log.
         fields = {"path": request.path, "request_id": request.id, "display_name": subject.token.display_name}

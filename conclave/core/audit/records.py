@@ -26,7 +26,7 @@ from conclave.core.tokens.store import USES_SPENT, TokenRecord
 from conclave.formats.durations import NANOSECONDS
 from conclave.formats.redaction import redacted
 from conclave.formats.timestamps import rfc3339
-from conclave.sdk.engine import Auth, Operation, Request, Response
+from conclave.sdk.engine import Auth, Operation, Request, Response, Works
 from conclave.sdk.errors import (
     InvalidRequest,
     NotFound,
@@ -155,6 +155,7 @@ class Subject(Struct, frozen=True):
     version: str = RUNNING_VERSION  # of the mount's engine
     shown: dict[tuple[Style, bool], Shown] = {}  # the common parts already computed, by device and by outcome
     ahead_ns: int = 0  # the cluster's time minus the wall clock
+    works: Works = Works.IN_ROOT  # `Declaration.works`
 
 
 def client_id(token: TokenRecord) -> str:

@@ -51,7 +51,7 @@ class Dispatcher:
             self._local.serve_sealed(match, request, done)
             return
         if node.role.archive:
-            take_token_field(request)
+            take_token_field(request, planner.places)
         root = node.pipeline.committed(node.store.overlay, node.serving_keys().barrier, node.store.now_ns())
         if request.arrived_sealed:
             raise Sealed(VAULT_IS_SEALED)
@@ -61,7 +61,7 @@ class Dispatcher:
         if plan.is_loading:
             self._runner.run_when_loaded(plan, self._dispatch, request, done)
             return
-        if plan.is_local and not node.store.gate.admits(routed):
+        if plan.is_local and not node.store.gate.admits(routed, planner.places):
             node.store.gate.hold(partial(self.handle, request, done))
             return
         if self._rate_limiter.has_limits and not request.is_counted:

@@ -99,7 +99,7 @@ class Execution(Executor, Runtime):
             return
         if node.store.has_role:
             node.notice_stall()
-        if node.store.gate.holds_writes or not node.store.gate.admits(request):
+        if node.store.gate.holds_writes or not node.store.gate.admits(request, pipeline.planner.places):
             node.store.gate.hold(partial(self.execute, request, request_id, done))
             return
         keys, transaction = node.serving_keys(), node.store.writing(may_share=True)

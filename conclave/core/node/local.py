@@ -15,15 +15,13 @@ from conclave.core.request.outcomes import Done, Outcome
 from conclave.core.request.request_audit import RequestAudit, SecondaryAudit
 from conclave.core.request.wrapping import is_wrappable
 from conclave.core.state.view import StateView
-from conclave.sdk.engine import Later, Match, Request, Response
+from conclave.sdk.engine import Later, Match, Request, Response, Works
 from conclave.sdk.errors import PermissionDenied, RequestError, Unavailable
 
 CUT_OFF: Final = "this node cannot reach a majority of the cluster, which this operation needs"
 NOT_WITH_A_USE_LIMIT: Final = (
     "an operation on one node needs a token without a use limit, because only the leader counts uses"
 )
-_OF_THE_CLUSTER: Final = ("events/", "import", "step-down", "storage/raft/")
-"""These mean the same on every node, so they may be redirected."""
 
 
 class LocalOperations:
@@ -57,14 +55,14 @@ class LocalOperations:
         try:
             await node.replica.read_barrier()
         except (NoQuorum, NotLeader):
-            is_redirectable = plan.declaration is not None and plan.declaration.pattern.startswith(_OF_THE_CLUSTER)
+            is_redirectable = plan.declaration is not None and Works.BY_REDIRECT in plan.declaration.works
             if is_redirectable and node.peers.redirect_address:
                 raise self._writes.redirect(request) from None
             if plan.declaration is None or plan.declaration.needs_quorum:
                 reason = NO_LEADER if node.peers.redirect_address else CUT_OFF
                 raise Unavailable(node.membership.store_fault or reason) from None
         plan, routed, view = self._route(request)
-        if not node.store.gate.admits(routed):
+        if not node.store.gate.admits(routed, node.pipeline.planner.places):
             node.store.gate.require_intact()
         try:
             result = node.pipeline.serve(plan, routed, view, audit)

@@ -1,7 +1,7 @@
 """Enforces the cluster's role in replication on one node.
 
     the cluster is              requests                   jobs    proposals
-    a secondary                 only `SECONDARY_PATHS`     none    only local records, from the proposal of a demotion on
+    a secondary                 `Works.ON_SECONDARY`       none    only local records, from the proposal of a demotion on
     a primary, newly active     writes wait                wait    only local records, until it has checked for a claim
 
 After a stall, new writes wait for another check. After a long one, the node counts as newly active.

@@ -5,7 +5,6 @@ Only after a denial does it look for a control group, whose approval would permi
 """
 
 import contextlib
-from collections.abc import Callable
 from functools import partial
 from typing import Final
 
@@ -31,16 +30,18 @@ from conclave.core.request import wrapping
 from conclave.core.request.approvals.holding import use_approval
 from conclave.core.request.approvals.records import ROUTES
 from conclave.core.request.namespace_routing import UNWRAPPING_PATHS
+from conclave.core.request.planning import Planner
 from conclave.core.routing.mounts import CUBBYHOLE_PATH
 from conclave.core.routing.namespaces import namespace_id_in
 from conclave.core.state.view import AREA_TOKENS, StateView
 from conclave.core.tokens.operation_tokens import OPERATION_TOKEN, is_operation_token
 from conclave.core.tokens.store import TokenRecord, is_valid
-from conclave.sdk.engine import Operation, Request
+from conclave.sdk.engine import Declaration, Operation, Request
 from conclave.sdk.errors import NEEDS_APPROVAL, InvalidRequest, PermissionDenied, invalid_token, permission_denied
 
 USES_NOT_COUNTED: Final = "a DR secondary cannot count uses, so it needs a token without a use limit"
 _CANNOT_WAIT: Final = "operations on one node, a loaded snapshot or a DR secondary cannot wait for one"
+_NO_ROUTE: Final = Declaration("", Operation.READ)
 
 
 class NeedsLeader(Exception):
@@ -65,11 +66,11 @@ class Authorizer:
 
     Args:
         runtime: for the contexts in which engines tell create from update.
-        is_secondary: tells whether the cluster is a secondary.
+        planner: knows whether the cluster is a secondary, and which routes work there.
     """
 
-    def __init__(self, runtime: Runtime, is_secondary: Callable[[], bool]) -> None:
-        self._is_secondary = is_secondary
+    def __init__(self, runtime: Runtime, planner: Planner) -> None:
+        self._planner = planner
         self._runtime = runtime
 
     def authorize(self, plan: Plan, request: Request, view: StateView) -> TokenRecord | None:
@@ -88,7 +89,7 @@ class Authorizer:
         if record.num_uses > 0:
             if not view.transaction.is_writable:
                 raise NeedsLeader
-            if self._is_secondary():
+            if self._planner.is_secondary:
                 raise PermissionDenied(USES_NOT_COUNTED)
         if not self._is_permitted(plan, request, view, record, grant):
             self._check_guarded(plan, request, view, record, grant)
@@ -138,7 +139,7 @@ class Authorizer:
         it up.
         """
         record = self.known_token(plan, request, view)
-        if record is None or self._is_secondary():
+        if record is None or self._planner.is_secondary:
             return
         with contextlib.suppress(PermissionDenied):
             _usable_grant(request, view, record)
@@ -155,7 +156,7 @@ class Authorizer:
     def _identify(self, request: Request, view: StateView) -> TokenRecord:
         record = self._find_token(request, view) if request.token else None
         if record is None:
-            if self._is_secondary() and is_operation_token(view, request):
+            if self._planner.is_secondary and is_operation_token(view, request, self._planner.places):
                 return OPERATION_TOKEN
             if request.path in UNWRAPPING_PATHS and request.token:
                 raise InvalidRequest(wrapping.NOT_VALID)
@@ -175,7 +176,7 @@ class Authorizer:
         assert group is not None, "nothing else depends on is_approved"
         if request.approval:
             use_approval(view, request.approval, operation, group)
-        elif plan.is_local or request.snapshot is not None or self._is_secondary():
+        elif plan.is_local or request.snapshot is not None or self._planner.is_secondary:
             raise PermissionDenied(f"permission denied: {NEEDS_APPROVAL}, but {_CANNOT_WAIT}")
         elif request.is_approval_unwanted:
             raise PermissionDenied(f"permission denied: {NEEDS_APPROVAL}")
@@ -238,7 +239,7 @@ class Authorizer:
             operation = Operation.CREATE
         policies = () if token is None else grant_of(view, token).policies if token.entity_id else tuple(token.policies)
         mount, namespace = plan.location.mount, plan.location.namespace
-        clear_keys = () if plan.declaration is None else plan.declaration.audited_in_clear
+        declared = plan.declaration or _NO_ROUTE
         version = "" if mount is None else view.version_of(mount)
         return Subject(
             request,
@@ -248,9 +249,10 @@ class Authorizer:
             policies,
             plan.is_authenticated,
             namespace,
-            clear_keys,
+            declared.audited_in_clear,
             version,
             ahead_ns=view.ahead_ns,
+            works=declared.works,
         )
 
 

@@ -12,22 +12,21 @@ from typing import Final
 
 from msgspec import structs
 
-from conclave.core.routing.mounts import is_system_path
+from conclave.core.routing.mounts import SYSTEM_PATH
 from conclave.core.routing.namespaces import NAME_CHARACTERS_MAX, ROOT_NAMESPACE, Namespace, namespace_id_in
+from conclave.core.routing.places import Places
 from conclave.core.state.derived import Derived
 from conclave.core.state.doorkeeper import Doorkeeper
 from conclave.core.state.namespace_view import NAMESPACE_SEALED
 from conclave.core.state.view import StateView
 from conclave.formats.text import clean_value
-from conclave.sdk.engine import Request
+from conclave.sdk.engine import Operation, Request, Works
 from conclave.sdk.errors import InvalidRequest, NotFound, Sealed, Unavailable
 
 NOT_FOUND: Final = "namespace not found"
 UNAVAILABLE: Final = "operation unavailable in namespaces"
 NAMESPACE_LOCKED: Final = "API access to this namespace has been locked by an administrator"
 ONLY_IN_ROOT: Final = "operation only available in root namespace"
-IGNORING_PATHS: Final = frozenset({"sys/leader", "sys/seal-status"})
-"""Paths that ignore the header, because `status` reads them."""
 UNWRAPPING_PATHS: Final = frozenset({"sys/wrapping/rewrap", "sys/wrapping/unwrap"})
 REPEATED_SELECTIONS: Final = 65_536
 """Enough for the mounts of thousands of namespaces. It keeps a scan of unknown paths out of the cache."""
@@ -42,18 +41,8 @@ _OBJECT_FIELDS: Final = {
 _LEASE_PREFIXES: Final = ("sys/leases/renew/", "sys/leases/revoke/", "sys/renew/", "sys/revoke/")
 _OBJECT_BYTES_MAX: Final = 32_768  # twice the longest token
 _SUFFIX: Final = re.compile(rb"\.[A-Za-z0-9]{6}\b")
-_IN_NAMESPACES: Final = re.compile(
-    r"sys/(auth|capabilities(-accessor|-self)?|events/(subscribe|webhooks)|internal/(counters|help|specs|ui)"
-    r"|control-group|leases|locked-users|mfa|mounts"
-    r"|namespaces|plugins/(catalog|reload/backend)|policies|policy|remount|renew|revoke(-force|-prefix)?|search|tools"
-    r"|reports/findings|version-history|wrapping)(/|\Z)"
-)
-"""The parts of `sys/` that every namespace has. A new part exists only in the root namespace until it is added here."""
-_OF_NODES: Final = re.compile(
-    r"sys/(generate-root|health|init|metrics|pprof|raw|rekey|seal|step-down|storage|unseal)(/|\Z)"
-)
-_UNLOCK_PATH: Final = "sys/namespaces/api-lock/unlock"
-_LEASES_PATHS: Final = ("sys/leases", "sys/renew", "sys/revoke")
+_PROFILES: Final = "sys/pprof/"
+"""OpenBao rejects the header here, too. This server has no route that could declare it."""
 
 
 def may_move(path: str) -> bool:
@@ -61,7 +50,7 @@ def may_move(path: str) -> bool:
     return path in _OWN_PATHS or path in _OBJECT_FIELDS or path.startswith(_LEASE_PREFIXES)
 
 
-def locate(request: Request, root: StateView) -> tuple[Request, StateView]:
+def locate(request: Request, root: StateView, places: Places) -> tuple[Request, StateView]:
     """Return the request with its path within its namespace, and the records of that namespace.
 
     Raises:
@@ -78,7 +67,11 @@ def locate(request: Request, root: StateView) -> tuple[Request, StateView]:
         header, path = namespace.path, path[len(segment) :]
     wanted_id = target_id(request, path) if may_move(path) else namespace.id
     target = None if wanted_id == namespace.id else root.namespaces.get(wanted_id)
-    if target is not None and target.is_deleting and not path.startswith(_LEASES_PATHS):
+    if (
+        target is not None
+        and target.is_deleting
+        and Works.IN_DELETED_NAMESPACES not in places.of(path, request.operation)
+    ):
         target = None  # its tokens are revoked, but its leases may remain
     if target is not None and (path in _OWN_PATHS or target.is_within(namespace.id)):
         if not target.is_within(namespace.id):
@@ -117,34 +110,41 @@ def target_id(request: Request, path: str) -> str:
     return namespace_id_in(clean_value(text)) if isinstance(text, str) else ""
 
 
-def check_open(view: StateView, path: str = "") -> None:
-    """Check that a namespace serves requests to a path.
+def check_serves(view: StateView, request: Request, places: Places) -> None:
+    """Check that a namespace serves a request.
 
-    During a deletion, operators from above can still see and force the leases that delay it.
+    Raises:
+        InvalidRequest: only the root namespace has this path.
+        RequestError: as for `check_open`, unless the route works nevertheless.
+    """
+    if not (view.namespace.id and request.path.startswith(SYSTEM_PATH)):
+        check_open(view)
+        return
+    works = places.of(request.path, request.operation)
+    despite_lock = request.path.rstrip("/") in places.paths(Works.IN_LOCKED_NAMESPACES)
+    check_open(view, despite_deletion=Works.IN_DELETED_NAMESPACES in works, despite_lock=despite_lock)
+    if Works.IN_NAMESPACES not in works:
+        raise InvalidRequest(ONLY_IN_ROOT)
+
+
+def check_open(view: StateView, *, despite_deletion: bool = False, despite_lock: bool = False) -> None:
+    """Check that a namespace serves requests.
 
     Raises:
         NotFound: it is being deleted.
         Unavailable: it or an ancestor is locked.
         Sealed: it or an ancestor is sealed.
-        InvalidRequest: only the root namespace has this path.
     """
     namespace = view.namespace
     if not namespace.id:
         return
     for each in view.namespaces.lineage(namespace) if len(namespace.ancestors) > 1 else (namespace,):
-        if each.is_abandoned or (each.is_deleting and not path.startswith(_LEASES_PATHS)):
+        if each.is_abandoned or (each.is_deleting and not despite_deletion):
             raise NotFound(NOT_FOUND)
-        if each.lock and not (each is namespace and path.rstrip("/") == _UNLOCK_PATH):
+        if each.lock and not (each is namespace and despite_lock):
             raise Unavailable(f'{NAMESPACE_LOCKED} - "{each.path}" must be unlocked to gain access.')
     if view.is_sealed:
         raise Sealed(NAMESPACE_SEALED)
-    if is_only_in_root(path):
-        raise InvalidRequest(ONLY_IN_ROOT)
-
-
-def is_only_in_root(path: str) -> bool:
-    """Whether only the root namespace has a path."""
-    return is_system_path(path) and not _IN_NAMESPACES.match(path)
 
 
 def open_namespaces(view: StateView) -> Iterator[StateView]:
@@ -156,17 +156,20 @@ def open_namespaces(view: StateView) -> Iterator[StateView]:
             yield below
 
 
-def selected(header: str, path: str) -> str:
+def selected(header: str, path: str, operation: Operation, places: Places) -> str:
     """Return the namespace that a header selects for a path ("team/app/"); empty for the root namespace.
 
     Raises:
         InvalidRequest: the path concerns the nodes.
     """
     name = clean_value(header).strip("/")
-    if name in ("", ROOT_NAMESPACE.shown_id) or path in IGNORING_PATHS:
+    if name in ("", ROOT_NAMESPACE.shown_id):
         return ""
-    if _OF_NODES.match(path):
-        raise InvalidRequest(UNAVAILABLE)
+    if path.startswith(SYSTEM_PATH):
+        if path in places.paths(Works.IGNORING_HEADER):
+            return ""
+        if Works.REJECTING_HEADER in places.of(path, operation) or f"{path}/".startswith(_PROFILES):
+            raise InvalidRequest(UNAVAILABLE)
     return name + "/"
 
 

@@ -43,7 +43,6 @@ from conclave.core.request.planning import Planner
 from conclave.core.request.request_audit import Audit
 from conclave.core.request.strangers import check_step
 from conclave.core.routing.engines import Engines
-from conclave.core.state.role import STATUS_PATHS
 from conclave.core.state.view import Limits, StateView
 from conclave.core.tokens.store import TokenRecord
 from conclave.sdk.connectors.deadlines import time_limit
@@ -95,13 +94,13 @@ class Pipeline:
         self.rate_limiter = RateLimiter()  # in a main process, the dispatcher's
         self.metrics = Metrics()
         self.planner = Planner(self.caches, self.metrics)
-        self.authorizer = Authorizer(runtime, lambda: self.planner.is_secondary)
+        self.authorizer = Authorizer(runtime, self.planner)
         self.completion = Completion(self.metrics.count_token, runtime)
 
     def install_system(self, system: Engine) -> None:
         """Add the engine of `sys/`, which needs the node and this pipeline."""
         self.engines[SYSTEM_ENGINE] = system
-        self.planner.add_sealed_operations(system)
+        self.planner.add_system(system)
 
     def view(self, transaction: Transaction, barrier: Barrier, now_ns: int) -> StateView:
         """Return the state within a transaction."""
@@ -159,7 +158,7 @@ class Pipeline:
             raise TooLarge(str(error)) from error
 
     def _authorize(self, plan: Plan, request: Request, view: StateView, audit: Audit) -> TokenRecord | None:
-        if not plan.is_authenticated and request.path in STATUS_PATHS and not request.wrap_ttl_seconds:
+        if not plan.is_authenticated and request.path in self.planner.unaudited_paths and not request.wrap_ttl_seconds:
             return None
         describe = partial(self.authorizer.subject, plan, request, view)
         try:

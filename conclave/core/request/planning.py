@@ -18,11 +18,12 @@ from conclave.core.context.targets import match_of, normal_of, router_at
 from conclave.core.request import namespace_routing
 from conclave.core.routing.locations import Location
 from conclave.core.routing.mounts import SYSTEM_PATH
+from conclave.core.routing.places import Places
 from conclave.core.routing.router import no_handler
 from conclave.core.state.doorkeeper import Doorkeeper
-from conclave.core.state.role import DEMOTED, OPERATION_TOKEN_PATHS, PATH_DISABLED, SECONDARY_PATHS
+from conclave.core.state.role import DEMOTED, PATH_DISABLED
 from conclave.core.state.view import StateView
-from conclave.sdk.engine import Declaration, Engine, Match, MountInfo, Operation, Request
+from conclave.sdk.engine import Declaration, Engine, Match, MountInfo, Operation, Request, Works
 from conclave.sdk.errors import (
     InvalidRequest,
     RequestError,
@@ -45,27 +46,37 @@ class Planner:
     """Plans the requests of one process.
 
     Attributes:
+        places: where the routes of `sys/` work.
         open_paths: the node's configuration serves these without a token.
+        unaudited_paths: these have no audit records.
         is_secondary: whether the cluster is a secondary. Its workers plan nothing.
         plan_for_snapshot: adds the handler to the plan of a request about a loaded snapshot. Workers have none.
     """
 
     def __init__(self, caches: Caches, metrics: Metrics) -> None:
+        self.places = Places(Engine)
         self.open_paths: frozenset[str] = frozenset()
+        self.unaudited_paths: frozenset[str] = frozenset()
         self.is_secondary = False
         self.plan_for_snapshot: Callable[[Plan, Request], Plan] = lambda plan, _: plan
+        self._opened = Works.IN_ROOT
         self._caches = caches
         self._doorkeeper = Doorkeeper(REPEATED_PATHS)
         self._metrics = metrics
         self._while_sealed: dict[str, dict[Operation, Declaration]] = {}
         self._before_init: dict[tuple[str, Operation], Declaration] = {}
 
+    def open(self, works: Works) -> None:
+        """Serve the routes with any of these values without a token, and no others."""
+        self._opened, self.open_paths = works, self.places.paths(works)
+
     def route(self, request: Request, root: StateView) -> tuple[Plan, Request, StateView]:
         """Return the plan of a request, the request with its path within its namespace, and that namespace's records."""
         if self.is_secondary:
-            if disabled := _disabled_on_secondary(request):
+            if disabled := _disabled_on_secondary(request, self.places):
                 return disabled, request, root
-            if request.path in OPERATION_TOKEN_PATHS and not (request.needs_token or request.namespace):
+            is_open = request.path in self.places.paths(Works.OPEN_ON_SECONDARY)
+            if is_open and not (request.needs_token or request.namespace):
                 return structs.replace(self.plan(request, root), is_authenticated=False), request, root
         if not request.namespace:
             plan = self.plan(request, root)
@@ -73,8 +84,8 @@ class Planner:
                 return plan, _as_planned(request, plan), root
         view = root
         try:
-            request, view = namespace_routing.locate(request, root)
-            namespace_routing.check_open(view, request.path)
+            request, view = namespace_routing.locate(request, root, self.places)
+            namespace_routing.check_serves(view, request, self.places)
         except RequestError as error:
             location, rejection = (
                 Location(request.path, namespace=view.namespace),
@@ -196,10 +207,13 @@ class Planner:
             return "", "", operation
         return plan.location.mount.path, plan.declaration.pattern if plan.declaration is not None else "", operation
 
-    # -- operations that sealed nodes support --
+    # -- the operations of `sys/` --
 
-    def add_sealed_operations(self, system: Engine) -> None:
-        """Learn the operations of `sys/` that need no keys."""
+    def add_system(self, system: Engine) -> None:
+        """Learn where the operations of `sys/` work, and which of them need no keys."""
+        self.places = Places(type(system))
+        self.unaudited_paths = self.places.paths(Works.WITHOUT_AUDIT)
+        self.open(self._opened)
         declarations = list(system.declarations())
         patterns = {declared.pattern for declared in declarations if declared.while_sealed}
         assert not any("{" in pattern for pattern in patterns), "operations of sealed nodes have no placeholders"
@@ -230,9 +244,9 @@ class Planner:
         return Match(declared, {}) if declared.while_sealed else None
 
 
-def _disabled_on_secondary(request: Request) -> Plan | None:
+def _disabled_on_secondary(request: Request, places: Places) -> Plan | None:
     """Return a secondary's rejection. It checks no token, because a client would discard one that has not arrived yet."""
-    is_served = request.path.startswith(SECONDARY_PATHS) and request.snapshot is None
+    is_served = Works.ON_SECONDARY in places.of(request.path, request.operation) and request.snapshot is None
     if is_served and not request.wrap_ttl_seconds:
         return None
     rejection = partial(InvalidRequest, "a DR secondary cannot wrap responses" if is_served else PATH_DISABLED)

@@ -4,7 +4,7 @@
     is checked after unsealing       forwards       holds requests
     is corrupt, or in dispute        forwards       rejects them
 
-The operations that show and repair a cluster always pass, as far as the records of their token can be read.
+Routes with `Works.ON_UNCHECKED_STATE` always pass, as far as the records of their token can be read.
 """
 
 import asyncio
@@ -12,7 +12,8 @@ from collections.abc import Callable
 from typing import Final
 
 from conclave.cluster.health import Check, Health
-from conclave.sdk.engine import Request
+from conclave.core.routing.places import Places
+from conclave.sdk.engine import Request, Works
 from conclave.sdk.errors import Unavailable
 
 CORRUPT: Final = "the state of this node is corrupt; if there are other nodes, try again: they have the same data"
@@ -23,25 +24,6 @@ CHECKING: Final = "this node is checking its state after unsealing; try again"
 LOOKING_FOR_CLAIM: Final = "this node is checking whether another cluster has been promoted; try again"
 HELD_MAX: Final = 4096
 """Requests that wait for the end of the check; further ones are rejected."""
-OPERATOR_PATHS: Final = (
-    "sys/config/reload/",
-    "sys/config/state/",
-    "sys/ha-status",
-    "sys/host-info",
-    "sys/in-flight-req",
-    "sys/leader",
-    "sys/loggers",
-    "sys/metrics",
-    "sys/monitor",
-    "sys/seal",
-    "sys/step-down",
-    "sys/storage/raft/autopilot/state",
-    "sys/storage/raft/configuration",
-    "sys/storage/raft/members",
-    "sys/storage/raft/remove-peer",
-    "sys/storage/raft/snapshot",
-)
-"""Prefixes of the paths that always pass."""
 
 
 class StateGate:
@@ -66,9 +48,9 @@ class StateGate:
         self._held: list[Callable[[], None]] = []
         health.subscribe(self._health_changed)
 
-    def admits(self, request: Request) -> bool:
+    def admits(self, request: Request, places: Places) -> bool:
         """Tell whether a request may be served from the state now."""
-        return self.is_open or request.path.startswith(OPERATOR_PATHS)
+        return self.is_open or Works.ON_UNCHECKED_STATE in places.of(request.path, request.operation)
 
     def hold(self, resume: Callable[[], None]) -> None:
         """Resume a request that was not admitted, after the check.

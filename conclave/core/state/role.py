@@ -1,4 +1,4 @@
-"""A cluster's role in replication, and the paths that a secondary serves. `core/node/role_gate.py` enforces both.
+"""A cluster's role in replication. `core/node/role_gate.py` enforces it.
 
 Source: Vault's API page "/sys/replication/dr".
 """
@@ -18,38 +18,6 @@ PATH_DISABLED: Final = "path disabled in replication DR secondary mode"
 """Vault's words, by which clients recognize a secondary. The request has had no effect."""
 DEMOTED: Final = "this cluster has become a DR secondary; send the request to the primary"
 """For a request that began before the demotion."""
-SECONDARY_PATHS: Final = (
-    "sys/clock",
-    "sys/config/reload/",
-    "sys/config/state/",
-    "sys/ha-status",
-    "sys/host-info",
-    "sys/in-flight-req",
-    "sys/key-status",
-    "sys/leader",
-    "sys/loggers",
-    "sys/metrics",
-    "sys/monitor",
-    "sys/replication/",
-    "sys/seal",
-    "sys/step-down",
-    "sys/storage/raft/autopilot/",
-    "sys/storage/raft/bootstrap/",
-    "sys/storage/raft/configuration",
-    "sys/storage/raft/demote",
-    "sys/storage/raft/members",
-    "sys/storage/raft/promote",
-    "sys/storage/raft/remove-peer",
-    "sys/storage/raft/snapshot-auto/config",
-    "sys/storage/raft/snapshot-auto/status/",
-)
-"""Prefixes of the paths that a secondary serves, besides those of a sealed node."""
-STATUS_PATHS: Final = ("sys/replication/status", "sys/replication/dr/status")
-"""Monitors poll these. Like sys/health they have no audit records, whose checkpoints would be writes."""
-OPERATION_TOKEN_PATHS: Final = tuple(
-    f"sys/replication/dr/secondary/generate-operation-token/{step}" for step in ("attempt", "update")
-)
-"""These need no token unless a listener closes them, because nobody can log in to a secondary."""
 
 
 class Mode(Enum):

@@ -8,13 +8,15 @@ from typing import Final
 
 import msgspec
 
+from conclave.core.routing.mounts import SYSTEM_PATH
+from conclave.core.routing.places import Places
 from conclave.core.state.local_records import read_fixed, store_fixed
-from conclave.core.state.role import OPERATION_TOKENS_KEY, SECONDARY_PATHS
+from conclave.core.state.role import OPERATION_TOKENS_KEY
 from conclave.core.state.view import StateView
 from conclave.core.tokens.store import TokenRecord
 from conclave.formats.text import clean_value
 from conclave.sdk.body_check import decode_object
-from conclave.sdk.engine import Operation, Request
+from conclave.sdk.engine import Operation, Request, Works
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.bodies import FIELDS_BYTES_MAX
 from conclave.sdk.names import ROOT
@@ -26,10 +28,12 @@ OPERATION_TOKEN: Final = TokenRecord("", "", [ROOT], "", 0, display_name="dr-ope
 """Stands for each of them."""
 
 
-def take_token_field(request: Request) -> None:
+def take_token_field(request: Request, places: Places) -> None:
     """Move `dr_operation_token` out of a request's body; it replaces the header's token."""
     body = request.body
-    if not (request.path.startswith(SECONDARY_PATHS) and len(body) <= FIELDS_BYTES_MAX and FIELD.encode() in body):
+    if not (request.path.startswith(SYSTEM_PATH) and len(body) <= FIELDS_BYTES_MAX and FIELD.encode() in body):
+        return
+    if Works.ON_SECONDARY not in places.of(request.path, request.operation):
         return
     fields = decode_object(body)
     token = fields.pop(FIELD, None) or ""
@@ -40,9 +44,9 @@ def take_token_field(request: Request) -> None:
         request.operation = Operation.READ
 
 
-def is_operation_token(view: StateView, request: Request) -> bool:
-    """Tell whether a request has an operation token that is valid for its path."""
-    return request.path.startswith(SECONDARY_PATHS) and _hash(request.token) in _hashes(view)
+def is_operation_token(view: StateView, request: Request, places: Places) -> bool:
+    """Tell whether a request has an operation token that is valid for its route."""
+    return Works.ON_SECONDARY in places.of(request.path, request.operation) and _hash(request.token) in _hashes(view)
 
 
 def add_operation_token(view: StateView, text: str) -> None:

@@ -69,6 +69,7 @@ from conclave.sdk.engine.responses import (
 )
 from conclave.sdk.engine.spellings import Spelling
 from conclave.sdk.engine.storage import Storage
+from conclave.sdk.engine.works import Works
 from conclave.sdk.messages import AuditedHeader, Auth, Download, Lease, Operation, Request, WrapInfo
 
 __all__ = [
@@ -103,6 +104,7 @@ __all__ = [
     "Storage",
     "TokenParameters",
     "TokenView",
+    "Works",
     "WrapInfo",
     "compile_pattern",
     "generality",

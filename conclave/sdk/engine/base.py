@@ -87,7 +87,7 @@ class Engine:
     same_route_starts: ClassVar[tuple[str, ...]] = ()
     _same_routes: ClassVar[list[tuple[str, str, tuple[str, ...]]]]
     """The literal start of each such pattern, the pattern, and its group."""
-    _routes: ClassVar[list[tuple[str, str, dict[Operation, Declaration]]]]
+    _routes: ClassVar[list[tuple[str, str, dict[Operation, Declaration]]]] = []
     """The literal start of each pattern, the pattern, and its operations. It is compiled when a path first has that start."""
 
     def __init_subclass__(cls) -> None:

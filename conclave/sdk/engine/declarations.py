@@ -12,6 +12,7 @@ from msgspec import Struct
 
 from conclave.sdk.engine.checks import check_route
 from conclave.sdk.engine.spellings import Spelling
+from conclave.sdk.engine.works import Works, fault_of
 from conclave.sdk.messages import Operation
 
 Handler = TypeVar("Handler", bound=Callable[..., Any])
@@ -45,6 +46,7 @@ class Declaration(Struct, frozen=True):
     calls_outside: bool = False
     spellings: tuple[tuple[str, Spelling], ...] = ()  # by placeholder; `Engine` adds those that it lists
     storage_bound: str = ""
+    works: Works = Works.IN_ROOT
 
 
 _DECLARATIONS: Final = "__conclave_operations__"
@@ -78,6 +80,7 @@ def operation(
     counts_uses: bool = False,
     invalidated_by: tuple[str, ...] = (),
     storage_bound: str = "",
+    works: Works = Works.IN_ROOT,
 ) -> Callable[[Handler], Handler]:
     """Declare a method as the handler of one or more operations of a path.
 
@@ -113,6 +116,7 @@ def operation(
         counts_uses: whether this local operation accepts a token with a use limit. It then runs on the leader first.
         invalidated_by: the types of the events that outdate its response. A proxy that may get them all can cache it.
         storage_bound: what an operation without authentication stores although it returns no token, and what limits that.
+        works: where else a route of `sys/` works, such as in namespaces or on a secondary.
 
     Raises:
         TypeError: the method does not match the declaration.
@@ -155,6 +159,7 @@ def operation(
                 counts_uses=counts_uses,
                 invalidated_by=invalidated_by,
                 storage_bound=storage_bound,
+                works=works,
             )
             _check(declared, handler)
             with_declarations(handler, declared)
@@ -183,6 +188,9 @@ def _check(declared: Declaration, handler: Callable[..., Any]) -> None:
         raise TypeError(f"{where}: only an operation without a token can have person_seconds")
     if declared.storage_bound and (declared.authenticated or not declared.writes):
         raise TypeError(f"{where}: only an operation that writes without a token can have storage_bound")
+    works, pattern = declared.works, declared.pattern
+    if works and (fault := fault_of(works, pattern, is_local=declared.is_local, authenticated=declared.authenticated)):
+        raise TypeError(f"{where}: {fault}")
     placeholders = [name for name, _ in PLACEHOLDER.findall(declared.pattern)]
     check_route(where, handler, placeholders, declared.operation, declared.fields)
 

@@ -14,7 +14,7 @@ from conclave.core.events.demand import LogSettings, configure_log, log_settings
 from conclave.core.events.emitting import is_recording
 from conclave.core.events.log import Cursor
 from conclave.formats.duration_fields import Seconds
-from conclave.sdk.engine import Engine, Feature, Response, operation
+from conclave.sdk.engine import Engine, Feature, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest, PermissionDenied
 from conclave.sdk.hints import hints
 from conclave.sdk.messages import Stream
@@ -61,7 +61,13 @@ class EventOperations(Engine):
     lifecycle: Lifecycle
     _event_hub: "Hub | None" = None
 
-    @operation("events/subscribe/{event_type...}", read=SubscribeFields, is_local=True, counts_uses=True)
+    @operation(
+        "events/subscribe/{event_type...}",
+        read=SubscribeFields,
+        is_local=True,
+        counts_uses=True,
+        works=Works.IN_NAMESPACES | Works.BY_REDIRECT,
+    )
     async def subscribe_to_events(self, ctx: RequestContext, event_type: str, body: SubscribeFields) -> Response:
         """Stream the events of a type, over a WebSocket or as server-sent events."""
         stream = self._checked_stream(ctx)

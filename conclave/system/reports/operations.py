@@ -13,7 +13,7 @@ from conclave.formats.duration_fields import Seconds
 from conclave.formats.durations import NANOSECONDS, format_short
 from conclave.formats.text import clean_value
 from conclave.formats.timestamps import rfc3339
-from conclave.sdk.engine import Engine, Feature, Later, Operation, Response, operation
+from conclave.sdk.engine import Engine, Feature, Later, Operation, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.marks import keeps_omitted
 from conclave.sdk.hints import hints
@@ -84,7 +84,7 @@ class ReportOperations(Engine):
     lifecycle: Lifecycle
     reporting: Reporting
 
-    @operation("reports/findings", read=ReportFields, is_granted=True)
+    @operation("reports/findings", read=ReportFields, is_granted=True, works=Works.IN_NAMESPACES)
     def report_findings(self, ctx: RequestContext, body: ReportFields) -> Later:
         """List unused, overdue and expiring secrets, expiring certificates, unused roles and root tokens."""
         from conclave.system.reports.findings import Criteria  # noqa: PLC0415  (only when it is used)

@@ -3,7 +3,7 @@
 Each response is that of a Vault on which the feature is off or empty; none can be turned on. Recorded from a real server.
 """
 
-from conclave.sdk.engine import Context, Engine, Response, operation
+from conclave.sdk.engine import Context, Engine, Response, Works, operation
 from conclave.sdk.errors import NotFound
 
 
@@ -37,14 +37,14 @@ class AbsentOperations(Engine):
         del ctx, label
         raise NotFound
 
-    @operation("internal/ui/feature-flags", read=True, authenticated=False)
+    @operation("internal/ui/feature-flags", read=True, authenticated=False, works=Works.IN_NAMESPACES)
     def list_feature_flags(self, ctx: Context) -> Response:
         """List the feature flags for a user interface: there are none."""
         del ctx
         return Response({"feature_flags": None}, is_bare=True)
 
-    @operation("internal/ui/authenticated-messages", read=True, authenticated=False)
-    @operation("internal/ui/unauthenticated-messages", read=True, authenticated=False)
+    @operation("internal/ui/authenticated-messages", read=True, authenticated=False, works=Works.IN_NAMESPACES)
+    @operation("internal/ui/unauthenticated-messages", read=True, authenticated=False, works=Works.IN_NAMESPACES)
     def list_messages(self, ctx: Context) -> Response:
         """List the messages for a user interface: there are none."""
         del ctx

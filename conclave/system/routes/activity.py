@@ -16,7 +16,7 @@ from conclave.core.request import activity
 from conclave.core.request.activity import AREA_ACTIVITY, MONTHS, Activity, ActivityConfig, month_name, month_of
 from conclave.core.request.namespace_routing import ONLY_IN_ROOT
 from conclave.sdk.cooperative import cooperatively
-from conclave.sdk.engine import Engine, Feature, Response, operation
+from conclave.sdk.engine import Engine, Feature, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.marks import keeps_omitted, needs, one_of
 from conclave.sdk.listing import all_paths
@@ -60,7 +60,7 @@ class ActivityOperations(Engine):
 
     type = "system-activity"
 
-    @operation("internal/counters/config", read=True)
+    @operation("internal/counters/config", read=True, works=Works.IN_NAMESPACES)
     def read_counting(self, ctx: RequestContext) -> Response:
         """Show whether clients are counted."""
         config = activity.read_config(ctx.view)
@@ -75,7 +75,7 @@ class ActivityOperations(Engine):
             }
         )
 
-    @operation("internal/counters/config", update=Counting)
+    @operation("internal/counters/config", update=Counting, works=Works.IN_NAMESPACES)
     def configure_counting(self, ctx: RequestContext, body: Counting) -> Response:
         """Turn the counting of clients on or off, for the whole cluster."""
         if ctx.view.namespace.id:
@@ -93,7 +93,7 @@ class ActivityOperations(Engine):
         activity.write_config(ctx.view, ActivityConfig(enabled, months))
         return Response()
 
-    @operation("internal/counters/activity", read=Period, writes=True)
+    @operation("internal/counters/activity", read=Period, writes=True, works=Works.IN_NAMESPACES)
     async def report_activity(self, ctx: RequestContext, body: Period) -> Response:
         """Count the distinct clients of some months, in this namespace and those below it."""
         now = month_of(ctx.wall_ns)
@@ -116,7 +116,7 @@ class ActivityOperations(Engine):
             }
         )
 
-    @operation("internal/counters/activity/monthly", read=True, writes=True)
+    @operation("internal/counters/activity/monthly", read=True, writes=True, works=Works.IN_NAMESPACES)
     async def report_month(self, ctx: RequestContext) -> Response:
         """Count the distinct clients of the current month, in this namespace and those below it."""
         total, months = await _count(ctx, [month_of(ctx.wall_ns)])

@@ -13,7 +13,7 @@ from conclave.core.state.role import read_role
 from conclave.formats.duration_fields import Seconds
 from conclave.formats.durations import NANOSECONDS, parse_duration_ns
 from conclave.formats.text import clean_value
-from conclave.sdk.engine import Engine, Feature, Response, operation
+from conclave.sdk.engine import Engine, Feature, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest, NotFound, Unavailable
 from conclave.sdk.fields.marks import NOT_SECRET, common, confidential, keeps_omitted, one_of
 from conclave.sdk.hints import hints
@@ -92,13 +92,20 @@ class ArchiveOperations(Engine):
     lifecycle: Lifecycle
     archives: Archives
 
-    @operation("storage/raft/snapshot-auto/config", list=Page, sudo=True)
+    @operation(
+        "storage/raft/snapshot-auto/config", list=Page, sudo=True, works=Works.ON_SECONDARY | Works.REJECTING_HEADER
+    )
     @hints(title="Archives")
     def list_archives(self, ctx: RequestContext, body: Page) -> Response:
         """List the names of all archives."""
         return list_keys(sorted(read_archives(ctx.view)), body)
 
-    @operation("storage/raft/snapshot-auto/config/{name}", read=True, sudo=True)
+    @operation(
+        "storage/raft/snapshot-auto/config/{name}",
+        read=True,
+        sudo=True,
+        works=Works.ON_SECONDARY | Works.REJECTING_HEADER,
+    )
     def read_archive(self, ctx: RequestContext, name: str) -> Response:
         """Show the settings of an archive, without its secrets."""
         settings = _existing(ctx, name)
@@ -115,7 +122,12 @@ class ArchiveOperations(Engine):
             return Response(shown | {"local_max_space": settings.local_max_space})
         return Response({key: value for key, value in settings.aws.items() if key not in _SECRETS} | shown)
 
-    @operation("storage/raft/snapshot-auto/config/{name}", update=ArchiveWrite, sudo=True)
+    @operation(
+        "storage/raft/snapshot-auto/config/{name}",
+        update=ArchiveWrite,
+        sudo=True,
+        works=Works.ON_SECONDARY | Works.REJECTING_HEADER,
+    )
     async def write_archive(self, ctx: RequestContext, name: str, body: ArchiveWrite) -> Response:
         """Create or change an archive. Its directory or bucket is tried first."""
         from conclave.system.backup.archiving.locations import checked  # noqa: PLC0415  (on demand)
@@ -142,7 +154,12 @@ class ArchiveOperations(Engine):
             await self.archives.archiver.status(name)  # So a small state is archived when the client continues.
         return response
 
-    @operation("storage/raft/snapshot-auto/config/{name}", delete=True, sudo=True)
+    @operation(
+        "storage/raft/snapshot-auto/config/{name}",
+        delete=True,
+        sudo=True,
+        works=Works.ON_SECONDARY | Works.REJECTING_HEADER,
+    )
     def delete_archive(self, ctx: RequestContext, name: str) -> Response:
         """Stop writing to an archive. Its objects stay."""
         if name == read_role(ctx.view).archive:
@@ -152,7 +169,13 @@ class ArchiveOperations(Engine):
             store_archives(ctx.view, archives)
         return Response()
 
-    @operation("storage/raft/snapshot-auto/status/{name}", read=True, writes=True, sudo=True)
+    @operation(
+        "storage/raft/snapshot-auto/status/{name}",
+        read=True,
+        writes=True,
+        sudo=True,
+        works=Works.ON_SECONDARY | Works.REJECTING_HEADER,
+    )
     async def read_archive_status(self, ctx: RequestContext, name: str) -> Response:
         """Show whether an archive is `running`, `paused` or `failing`, and which times it can restore."""
         from conclave.system.backup.archiving.status import Status  # noqa: PLC0415  (on demand)

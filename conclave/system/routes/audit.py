@@ -18,7 +18,7 @@ from conclave.core.audit.records import Subject
 from conclave.core.context.request_context import RequestContext, core_context
 from conclave.core.state.view import AREA_AUDIT
 from conclave.formats.timestamps import rfc3339
-from conclave.sdk.engine import Context, Engine, Feature, Operation, Request, Response, Step, operation
+from conclave.sdk.engine import Context, Engine, Feature, Operation, Request, Response, Step, Works, operation
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.marks import common, one_of
 from conclave.sdk.hints import hints
@@ -147,7 +147,7 @@ class AuditOperations(Engine):
             raise InvalidRequest(f'unknown audit backend "{path.strip("/")}/"')
         return Response({"hash": hasher(device.key)(body.input)}, is_doubled=True)
 
-    @operation("audit-chain", read=True)
+    @operation("audit-chain", read=True, works=Works.WITHOUT_CHECKPOINT)
     @hints(title="Checkpoints of chained audit logs")
     def read_checkpoints(self, ctx: RequestContext) -> Response:
         """Return the last confirmed record of each run of the chained audit devices, for `conclave audit verify`."""
@@ -156,7 +156,7 @@ class AuditOperations(Engine):
         shown = [structs.asdict(each) | {"time": rfc3339(each.time_ns)} for each in latest.values()]
         return Response({"checkpoints": shown})
 
-    @operation("audit-chain/verify", update=VerifyClaims, writes=False)
+    @operation("audit-chain/verify", update=VerifyClaims, writes=False, works=Works.WITHOUT_CHECKPOINT)
     @hints(title="Compare keyed hashes of audit records", belongs_to="")
     def verify_claims(self, ctx: RequestContext, body: VerifyClaims) -> Response:
         """Return the positions of the records whose keyed hash is wrong, from 0. It never returns a hash."""

@@ -10,10 +10,10 @@ from typing import Annotated, Any, TypeAlias
 from msgspec import Meta, Struct
 
 from conclave.core.context.request_context import RequestContext, core_context
-from conclave.core.state.role import OPERATION_TOKEN_PATHS, read_role
+from conclave.core.state.role import read_role
 from conclave.core.tokens.operation_tokens import OPERATION_TOKEN, add_operation_token, delete_operation_token
 from conclave.formats.text import clean_value, one_word
-from conclave.sdk.engine import Engine, MountContext, Response, Step, operation
+from conclave.sdk.engine import Engine, MountContext, Response, Step, Works, operation
 from conclave.sdk.errors import InvalidRequest
 from conclave.storage.barrier.seal import SealConfig
 from conclave.system.lifecycle import Lifecycle
@@ -117,30 +117,30 @@ class CeremonyOperations(QuorumOperations):
 
     # -- Vault's paths --
 
-    @operation("generate-root", read=True, writes=True)
-    @operation("generate-root/attempt", read=True, writes=True)
+    @operation("generate-root", read=True, writes=True, works=Works.OPEN_FOR_ROOT | Works.REJECTING_HEADER)
+    @operation("generate-root/attempt", read=True, writes=True, works=Works.OPEN_FOR_ROOT | Works.REJECTING_HEADER)
     def read_root_generation(self, ctx: RequestContext) -> Response:
         """Show the progress of generating a root token."""
         del ctx
         return Response(self._bare_generation_status(), is_bare=True)
 
-    @operation("generate-root", update=StartGeneration)
-    @operation("generate-root/attempt", update=StartGeneration)
+    @operation("generate-root", update=StartGeneration, works=Works.OPEN_FOR_ROOT | Works.REJECTING_HEADER)
+    @operation("generate-root/attempt", update=StartGeneration, works=Works.OPEN_FOR_ROOT | Works.REJECTING_HEADER)
     def start_root_generation(self, ctx: RequestContext, body: StartGeneration) -> Started:
         """Start the generation of a root token."""
         return self._start_generation(
             ctx, body, lambda otp: Response(self._bare_generation_status(otp=otp), is_bare=True)
         )
 
-    @operation("generate-root", delete=True)
-    @operation("generate-root/attempt", delete=True)
+    @operation("generate-root", delete=True, works=Works.OPEN_FOR_ROOT | Works.REJECTING_HEADER)
+    @operation("generate-root/attempt", delete=True, works=Works.OPEN_FOR_ROOT | Works.REJECTING_HEADER)
     def cancel_root_generation(self, ctx: RequestContext) -> Response:
         """Cancel the generation of a root token."""
         del ctx
         self._generation.cancel()
         return Response()
 
-    @operation("generate-root/update", update=GiveShare)
+    @operation("generate-root/update", update=GiveShare, works=Works.OPEN_FOR_ROOT | Works.REJECTING_HEADER)
     def update_root_generation(self, ctx: RequestContext, body: GiveShare) -> Response:
         """Enter one key share."""
         fingerprint = self._generation.fingerprint
@@ -149,31 +149,48 @@ class CeremonyOperations(QuorumOperations):
 
     # -- a secondary's paths: the same ceremony, which a change of role cancels --
 
-    @operation("replication/dr/secondary/generate-operation-token/attempt", read=True, writes=True)
+    @operation(
+        "replication/dr/secondary/generate-operation-token/attempt",
+        read=True,
+        writes=True,
+        works=Works.ON_SECONDARY | Works.OPEN_ON_SECONDARY,
+    )
     def read_operation_token_attempt(self, ctx: RequestContext) -> Response:
         """Show the progress of generating a DR operation token."""
         self._require_operation_tokens(ctx)
         return self.read_root_generation(ctx)
 
-    @operation("replication/dr/secondary/generate-operation-token/attempt", update=StartGeneration)
+    @operation(
+        "replication/dr/secondary/generate-operation-token/attempt",
+        update=StartGeneration,
+        works=Works.ON_SECONDARY | Works.OPEN_ON_SECONDARY,
+    )
     def start_operation_token_attempt(self, ctx: RequestContext, body: StartGeneration) -> Started:
         """Start the generation of a DR operation token, which may use every path of this secondary until its promotion."""
         self._require_operation_tokens(ctx)
         return self.start_root_generation(ctx, body)
 
-    @operation("replication/dr/secondary/generate-operation-token/attempt", delete=True)
+    @operation(
+        "replication/dr/secondary/generate-operation-token/attempt",
+        delete=True,
+        works=Works.ON_SECONDARY | Works.OPEN_ON_SECONDARY,
+    )
     def cancel_operation_token_attempt(self, ctx: RequestContext) -> Response:
         """Cancel the generation of a DR operation token."""
         self._require_operation_tokens(ctx)
         return self.cancel_root_generation(ctx)
 
-    @operation("replication/dr/secondary/generate-operation-token/update", update=GiveShare)
+    @operation(
+        "replication/dr/secondary/generate-operation-token/update",
+        update=GiveShare,
+        works=Works.ON_SECONDARY | Works.OPEN_ON_SECONDARY,
+    )
     def update_operation_token_attempt(self, ctx: RequestContext, body: GiveShare) -> Response:
         """Enter one of the secondary's own key shares."""
         self._require_operation_tokens(ctx)
         return self.update_root_generation(ctx, body)
 
-    @operation("replication/dr/secondary/operation-token/delete", update=True)
+    @operation("replication/dr/secondary/operation-token/delete", update=True, works=Works.ON_SECONDARY)
     def revoke_operation_token(self, ctx: RequestContext) -> Response:
         """Delete the DR operation token in `dr_operation_token`, or else that of the header."""
         self._require_operation_tokens(ctx)
@@ -210,7 +227,7 @@ class CeremonyOperations(QuorumOperations):
         token = NewToken.for_pgp(text, await encrypt_token("pgp_key", key, text))
 
         def start(step: MountContext) -> Response:
-            if ctx.request.path in OPERATION_TOKEN_PATHS:
+            if _is_for_operation_token(ctx):
                 self._require_operation_tokens(core_context(step))
             self._generation.start_for(token, ctx.random)
             return respond("")
@@ -223,7 +240,7 @@ class CeremonyOperations(QuorumOperations):
         token = self._generation.give(body.key, nonce, self._required, self.lifecycle.seal_manager.verify)
         if token is None:
             return ""
-        create = add_operation_token if ctx.request.path in OPERATION_TOKEN_PATHS else create_root_token
+        create = add_operation_token if _is_for_operation_token(ctx) else create_root_token
         create(ctx.view, token.text)
         return token.encoded
 
@@ -255,3 +272,7 @@ class CeremonyOperations(QuorumOperations):
             "otp": otp,
             "otp_length": OTP_CHARACTERS,
         }
+
+
+def _is_for_operation_token(ctx: RequestContext) -> bool:
+    return ctx.plan.declaration is not None and Works.OPEN_ON_SECONDARY in ctx.plan.declaration.works

@@ -4,7 +4,7 @@ from conclave.core.context.request_context import RequestContext
 from conclave.core.state.clock import accept_clocks, shift_ns
 from conclave.formats.durations import NANOSECONDS
 from conclave.formats.timestamps import rfc3339
-from conclave.sdk.engine import Engine, Feature, Response, operation
+from conclave.sdk.engine import Engine, Feature, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.hints import hints
 from conclave.system.lifecycle import Lifecycle
@@ -16,7 +16,7 @@ class ClockOperations(Engine):
     type = "system-clock"
     lifecycle: Lifecycle
 
-    @operation("clock", read=True)
+    @operation("clock", read=True, works=Works.ON_SECONDARY)
     @hints(title="Clocks", is_viewable=True)
     def read_clock(self, ctx: RequestContext) -> Response:
         """Show the time, and how far the cluster's time and each member's clock are ahead on this node."""
@@ -29,7 +29,7 @@ class ClockOperations(Engine):
             }
         )
 
-    @operation("clock/reset", update=True, sudo=True)
+    @operation("clock/reset", update=True, sudo=True, works=Works.ON_SECONDARY)
     @hints(title="Reset the cluster's time")
     def reset_clock(self, ctx: RequestContext) -> Response:
         """Declare the members' clocks right, so that the cluster's time follows them again. No lifetime changes."""

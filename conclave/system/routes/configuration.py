@@ -21,7 +21,7 @@ from conclave.core.state.cluster_settings import (
     check_header_value,
 )
 from conclave.core.state.view import AREA_SETTINGS
-from conclave.sdk.engine import Context, Engine, Response, operation
+from conclave.sdk.engine import Context, Engine, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest, NotFound
 from conclave.sdk.fields.marks import HIDDEN, REQUESTED, read_with
 from conclave.sdk.hints import hints
@@ -62,7 +62,13 @@ class ConfigurationOperations(Engine):
     type = "system-configuration"
     reload_configuration: Callable[[str], Awaitable[None]]
 
-    @operation("config/reload/{subsystem}", update=True, sudo=True, is_local=True)
+    @operation(
+        "config/reload/{subsystem}",
+        update=True,
+        sudo=True,
+        is_local=True,
+        works=Works.ON_SECONDARY | Works.ON_UNCHECKED_STATE,
+    )
     @hints(title="Reload the configuration")
     async def reload(self, ctx: Context, subsystem: str) -> Response:
         """Reload a part of this node's configuration."""

@@ -26,7 +26,7 @@ from conclave.formats.duration_fields import Seconds
 from conclave.formats.text import clean_value
 from conclave.formats.timestamps import rfc3339
 from conclave.sdk.cooperative import cooperatively
-from conclave.sdk.engine import Engine, Feature, Later, Response, operation
+from conclave.sdk.engine import Engine, Feature, Later, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest, PermissionDenied, RequestError, permission_denied
 from conclave.sdk.fields.bodies import canonical_object
 from conclave.sdk.hints import hints
@@ -77,12 +77,12 @@ class ControlGroupOperations(Engine):
         _settings(ctx).control_groups = ControlGroupSettings()
         return Response()
 
-    @operation("control-group/requests", list=Page, is_granted=True)
+    @operation("control-group/requests", list=Page, is_granted=True, works=Works.IN_NAMESPACES)
     def list_held_requests(self, ctx: RequestContext, body: Page) -> Later:
         """List the client's own requests and those that it may approve, the oldest first."""
         return _list(ctx, body)
 
-    @operation("control-group/request", update=WhichRequest, writes=False, is_granted=True)
+    @operation("control-group/request", update=WhichRequest, writes=False, is_granted=True, works=Works.IN_NAMESPACES)
     def read_held_request(self, ctx: RequestContext, body: WhichRequest) -> Response:
         """Show a request and its approvals."""
         review = _Review(ctx, body.accessor)
@@ -91,7 +91,7 @@ class ControlGroupOperations(Engine):
         data = review.summary() | review.content() | {"request_entity": review.entity()}
         return Response(Raw(json_text(data)))  # Numbers keep their digits.
 
-    @operation("control-group/authorize", update=WhichRequest)
+    @operation("control-group/authorize", update=WhichRequest, works=Works.IN_NAMESPACES)
     def approve_request(self, ctx: RequestContext, body: WhichRequest) -> Response:
         """Approve a request, as a member of one of its groups."""
         review = _Review(ctx, body.accessor)
@@ -106,7 +106,7 @@ class ControlGroupOperations(Engine):
         held.emit("control-group/authorize", approver=decision.display_name, approved=str(is_approved).lower())
         return Response({"approved": is_approved})
 
-    @operation("control-group/deny", update=Denial, is_granted=True)
+    @operation("control-group/deny", update=Denial, is_granted=True, works=Works.IN_NAMESPACES)
     def deny_request(self, ctx: RequestContext, body: Denial) -> Response:
         """Deny a request for good, even an approved one that has not run yet."""
         review = _Review(ctx, body.accessor)
@@ -120,7 +120,7 @@ class ControlGroupOperations(Engine):
         _changed(review.held, denial=decision).emit("control-group/deny", approver=decision.display_name)
         return Response()
 
-    @operation("control-group/withdraw", update=WhichRequest, is_granted=True)
+    @operation("control-group/withdraw", update=WhichRequest, is_granted=True, works=Works.IN_NAMESPACES)
     def withdraw_request(self, ctx: RequestContext, body: WhichRequest) -> Response:
         """Remove one of the client's own requests."""
         review = _Review(ctx, body.accessor)

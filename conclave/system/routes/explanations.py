@@ -26,7 +26,7 @@ from conclave.core.state.clock import rules_ahead_ns
 from conclave.core.state.view import AREA_TOKENS
 from conclave.core.tokens.store import TokenRecord
 from conclave.sdk.auth.token_fields import POLICIES_MAX
-from conclave.sdk.engine import Declaration, Engine, Later, Operation, Request, Response, operation
+from conclave.sdk.engine import Declaration, Engine, Later, Operation, Request, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest, RequestError
 from conclave.system.access import Survey
 from conclave.system.lifecycle import Lifecycle
@@ -65,7 +65,7 @@ class ExplainOperations(Engine):
     type = "system-explanations"
     lifecycle: Lifecycle
 
-    @operation("policies/explain", update=Explain, writes=False)
+    @operation("policies/explain", update=Explain, writes=False, works=Works.IN_NAMESPACES)
     def explain_access(self, ctx: RequestContext, body: Explain) -> Response | Later:
         """Tell whether a request is allowed, which rule decides, and which rule would grant access."""
         if len(body.document) > PARSED_AT_ONCE_MAX:
@@ -106,7 +106,7 @@ class ExplainOperations(Engine):
             return _respond_later(ctx, query, path, owner)
         return _respond(query, path, owner, explain(query))
 
-    @operation("policies/access", update=Access, writes=False)
+    @operation("policies/access", update=Access, writes=False, works=Works.IN_NAMESPACES)
     def survey_access(self, ctx: RequestContext, body: Access) -> Later:
         """Show which policies decide a request and who holds them, among those that the client may list and read."""
         path, requested = _path(body.path), _operation(body.operation)

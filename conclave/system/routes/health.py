@@ -16,7 +16,7 @@ from conclave.cluster.health import Check
 from conclave.formats.durations import NANOSECONDS
 from conclave.formats.timestamps import rfc3339
 from conclave.sdk.auth.provider_health import ProviderHealth
-from conclave.sdk.engine import Context, Engine, Response, operation
+from conclave.sdk.engine import Context, Engine, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.hints import hints
 from conclave.storage.errors import Corrupt
@@ -76,7 +76,13 @@ class HealthOperations(Engine):
     lifecycle: Lifecycle
     sanitized_config: Mapping[str, Any]
 
-    @operation("health", read=HealthParameters, authenticated=False, while_sealed=True)
+    @operation(
+        "health",
+        read=HealthParameters,
+        authenticated=False,
+        while_sealed=True,
+        works=Works.UNDER_OVERLOAD | Works.REJECTING_HEADER,
+    )
     def health(self, ctx: Context, body: HealthParameters) -> Response:
         """Show the health of this node."""
         del body
@@ -136,7 +142,13 @@ class HealthOperations(Engine):
             contact["last_request_forwarding_heartbeat_ms"] = round(leader.last_contact_seconds * 1000)
         return contact
 
-    @operation("leader", read=True, authenticated=False, is_local=True)
+    @operation(
+        "leader",
+        read=True,
+        authenticated=False,
+        is_local=True,
+        works=Works.ON_SECONDARY | Works.ON_UNCHECKED_STATE | Works.UNDER_OVERLOAD | Works.IGNORING_HEADER,
+    )
     def leader(self, ctx: Context) -> Response:
         """Show the active node."""
         vault = self.lifecycle.vault
@@ -154,7 +166,7 @@ class HealthOperations(Engine):
         }
         return Response(redacted(data, ctx.request, vault), is_bare=True)
 
-    @operation("host-info", read=True, is_local=True)
+    @operation("host-info", read=True, is_local=True, works=Works.ON_SECONDARY | Works.ON_UNCHECKED_STATE)
     @hints(is_viewable=True)
     def host_info(self, ctx: Context) -> Response:
         """Describe the machine that this node runs on."""
@@ -174,7 +186,7 @@ class HealthOperations(Engine):
             }
         )
 
-    @operation("config/state/sanitized", read=True, is_local=True)
+    @operation("config/state/sanitized", read=True, is_local=True, works=Works.ON_SECONDARY | Works.ON_UNCHECKED_STATE)
     @hints(title="Configuration of this node", is_viewable=True)
     def sanitized(self, ctx: Context) -> Response:
         """Return this node's configuration without secrets."""

@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator
 from typing import TYPE_CHECKING, Final
 
 from conclave.core.context.request_context import core_context
-from conclave.sdk.engine import Context, Engine, Feature, Response, operation
+from conclave.sdk.engine import Context, Engine, Feature, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest, PermissionDenied, Unavailable
 from conclave.system.backup.snapshots import Snapshots
 from conclave.system.importing.marker import read_marker
@@ -39,7 +39,7 @@ class ImportOperations(Engine):
         marker = read_marker(core_context(ctx).view)
         return Response({"phase": phase, "done": done, "total": total, "imported": marker and marker.describe()})
 
-    @operation("import", update=True, is_local=True, sudo=True)
+    @operation("import", update=True, is_local=True, sudo=True, works=Works.BY_REDIRECT)
     async def import_snapshot(self, ctx: Context) -> Response:
         """Import the decrypted records of a snapshot of Vault or OpenBao; with `?dry_run=true`, only report on them."""
         _require_root(ctx)

@@ -30,7 +30,7 @@ from conclave.core.state.view import (
     AREA_TOKENS,
 )
 from conclave.sdk.cooperative import cooperatively
-from conclave.sdk.engine import Engine, Later, Response, operation
+from conclave.sdk.engine import Engine, Later, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest, NotFound, unsupported_path
 from conclave.sdk.hints import hints
 from conclave.sdk.listing import Page, list_keys, list_names
@@ -113,7 +113,7 @@ class InspectionOperations(Engine):
         }
         return Response({"data": request.query, "req": shown})
 
-    @operation("raw/{path...}", read=RawRead, sudo=True)
+    @operation("raw/{path...}", read=RawRead, sudo=True, works=Works.REJECTING_HEADER)
     @hints(is_viewable=False)
     def read_raw(self, ctx: RequestContext, path: str, body: RawRead) -> Response:
         """Show a record as it is stored, decrypted."""
@@ -130,7 +130,7 @@ class InspectionOperations(Engine):
         except UnicodeDecodeError:
             raise InvalidRequest("this record is not UTF-8: read it with encoding=base64") from None
 
-    @operation("raw/{path...}", update=RawWrite, sudo=True)
+    @operation("raw/{path...}", update=RawWrite, sudo=True, works=Works.REJECTING_HEADER)
     def write_raw(self, ctx: RequestContext, path: str, body: RawWrite) -> Response:
         """Replace a record; a wrong one can make the cluster unusable."""
         records, name = self._located(ctx, path)
@@ -144,7 +144,7 @@ class InspectionOperations(Engine):
         _invalidate_caches(ctx, path)
         return Response()
 
-    @operation("raw/{path...}", delete=True, sudo=True)
+    @operation("raw/{path...}", delete=True, sudo=True, works=Works.REJECTING_HEADER)
     def delete_raw(self, ctx: RequestContext, path: str) -> Response:
         """Delete a record; a wrong one can make the cluster unusable."""
         records, name = self._located(ctx, path)
@@ -152,7 +152,7 @@ class InspectionOperations(Engine):
         _invalidate_caches(ctx, path)
         return Response()
 
-    @operation("raw", list=Page, sudo=True)
+    @operation("raw", list=Page, sudo=True, works=Works.REJECTING_HEADER)
     def list_areas(self, ctx: RequestContext, body: Page) -> Response:
         """List the areas of records."""
         del ctx
@@ -160,7 +160,7 @@ class InspectionOperations(Engine):
             raise unsupported_path()
         return list_keys(sorted(f"{area}/" for area in (*AREAS, AREA_LOGICAL)), body)
 
-    @operation("raw/{path...}", list=Page, sudo=True)
+    @operation("raw/{path...}", list=Page, sudo=True, works=Works.REJECTING_HEADER)
     def list_raw(self, ctx: RequestContext, path: str, body: Page) -> Response | Later:
         """List the names of records in a directory."""
         if not self.diagnostics.raw_storage:

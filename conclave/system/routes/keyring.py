@@ -14,7 +14,7 @@ from conclave.core.seal import rotation
 from conclave.core.seal.keys import Keys
 from conclave.formats.duration_fields import Seconds
 from conclave.formats.timestamps import rfc3339
-from conclave.sdk.engine import Engine, Response, operation
+from conclave.sdk.engine import Engine, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.marks import keeps_omitted
 from conclave.sdk.hints import hints
@@ -36,7 +36,7 @@ class KeyringOperations(Engine):
     type = "system-keyring"
     lifecycle: Lifecycle
 
-    @operation("key-status", read=True, writes=True)
+    @operation("key-status", read=True, writes=True, works=Works.ON_SECONDARY)
     @hints(title="Encryption key status", is_viewable=True)
     def key_status(self, ctx: RequestContext) -> Response:
         """Show the term of the encryption key, its time of installation, and the number of encryptions."""

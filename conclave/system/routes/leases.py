@@ -32,7 +32,7 @@ from conclave.formats.duration_fields import Seconds
 from conclave.formats.redaction import redacted
 from conclave.formats.text import clean_value
 from conclave.formats.timestamps import rfc3339
-from conclave.sdk.engine import Engine, Later, Response, Step, operation
+from conclave.sdk.engine import Engine, Later, Response, Step, Works, operation
 from conclave.sdk.errors import InvalidRequest, NotFound, Unavailable, unsupported_path
 from conclave.sdk.fields.marks import in_path, normalized
 from conclave.sdk.hints import hints
@@ -80,7 +80,9 @@ class LeaseOperations(Engine):
     type = "system-leases"
     lifecycle: Lifecycle
 
-    @operation("leases/lookup", update=WhichLease, writes=False)
+    @operation(
+        "leases/lookup", update=WhichLease, writes=False, works=Works.IN_NAMESPACES | Works.IN_DELETED_NAMESPACES
+    )
     def lookup_lease(self, ctx: RequestContext, body: WhichLease) -> Response:
         """Describe a lease."""
         lease = lookup_lease(ctx.view, _required(body.lease_id))
@@ -88,20 +90,34 @@ class LeaseOperations(Engine):
             raise InvalidRequest("invalid lease")
         return Response(_describe(ctx, lease))
 
-    @operation("leases/lookup", list=Page, sudo=True)
-    @operation("leases/lookup/{prefix...}", list=Page, sudo=True)
+    @operation("leases/lookup", list=Page, sudo=True, works=Works.IN_NAMESPACES | Works.IN_DELETED_NAMESPACES)
+    @operation(
+        "leases/lookup/{prefix...}", list=Page, sudo=True, works=Works.IN_NAMESPACES | Works.IN_DELETED_NAMESPACES
+    )
     def list_leases(self, ctx: RequestContext, body: Page, prefix: str = "") -> Response | Later:
         """List the leases and prefixes directly below a prefix."""
         return list_names(ctx.view.area(AREA_LEASES), prefix, body)
 
-    @operation("leases/renew", update=RenewLease, calls_outside=True)
-    @operation("renew", update=RenewLease, calls_outside=True)
+    @operation(
+        "leases/renew", update=RenewLease, calls_outside=True, works=Works.IN_NAMESPACES | Works.IN_DELETED_NAMESPACES
+    )
+    @operation("renew", update=RenewLease, calls_outside=True, works=Works.IN_NAMESPACES | Works.IN_DELETED_NAMESPACES)
     async def renew_lease(self, ctx: RequestContext, body: RenewLease) -> Step:
         """Renew a lease."""
         return await self._renew(ctx, _required(body.lease_id), body.increment)
 
-    @operation("leases/renew/{url_lease_id...}", update=RenewLease, calls_outside=True)
-    @operation("renew/{url_lease_id...}", update=RenewLease, calls_outside=True)
+    @operation(
+        "leases/renew/{url_lease_id...}",
+        update=RenewLease,
+        calls_outside=True,
+        works=Works.IN_NAMESPACES | Works.IN_DELETED_NAMESPACES,
+    )
+    @operation(
+        "renew/{url_lease_id...}",
+        update=RenewLease,
+        calls_outside=True,
+        works=Works.IN_NAMESPACES | Works.IN_DELETED_NAMESPACES,
+    )
     async def renew_named_lease(self, ctx: RequestContext, url_lease_id: str, body: RenewLease) -> Step:
         """Renew the lease in the path."""
         return await self._renew(ctx, _named(url_lease_id, body), body.increment)
@@ -122,14 +138,28 @@ class LeaseOperations(Engine):
 
         return keep  # type: ignore[return-value]  # built-in engines get a larger context
 
-    @operation("leases/revoke", update=RevokeLease, calls_outside=True)
-    @operation("revoke", update=RevokeLease, calls_outside=True)
+    @operation(
+        "leases/revoke", update=RevokeLease, calls_outside=True, works=Works.IN_NAMESPACES | Works.IN_DELETED_NAMESPACES
+    )
+    @operation(
+        "revoke", update=RevokeLease, calls_outside=True, works=Works.IN_NAMESPACES | Works.IN_DELETED_NAMESPACES
+    )
     def revoke_lease(self, ctx: RequestContext, body: RevokeLease) -> Response | Later:
         """Revoke a lease."""
         return self._revoke(ctx, _required(body.lease_id), is_awaited=body.sync)
 
-    @operation("leases/revoke/{url_lease_id...}", update=RevokeLease, calls_outside=True)
-    @operation("revoke/{url_lease_id...}", update=RevokeLease, calls_outside=True)
+    @operation(
+        "leases/revoke/{url_lease_id...}",
+        update=RevokeLease,
+        calls_outside=True,
+        works=Works.IN_NAMESPACES | Works.IN_DELETED_NAMESPACES,
+    )
+    @operation(
+        "revoke/{url_lease_id...}",
+        update=RevokeLease,
+        calls_outside=True,
+        works=Works.IN_NAMESPACES | Works.IN_DELETED_NAMESPACES,
+    )
     def revoke_named_lease(self, ctx: RequestContext, url_lease_id: str, body: RevokeLease) -> Response | Later:
         """Revoke the lease in the path."""
         return self._revoke(ctx, _named(url_lease_id, body), is_awaited=body.sync)
@@ -156,8 +186,20 @@ class LeaseOperations(Engine):
             raise _not_revoked(ctx, error)
         return Response()
 
-    @operation("leases/revoke-prefix/{prefix...}", update=RevokePrefix, sudo=True, calls_outside=True)
-    @operation("revoke-prefix/{prefix...}", update=RevokePrefix, sudo=True, calls_outside=True)
+    @operation(
+        "leases/revoke-prefix/{prefix...}",
+        update=RevokePrefix,
+        sudo=True,
+        calls_outside=True,
+        works=Works.IN_NAMESPACES | Works.IN_DELETED_NAMESPACES,
+    )
+    @operation(
+        "revoke-prefix/{prefix...}",
+        update=RevokePrefix,
+        sudo=True,
+        calls_outside=True,
+        works=Works.IN_NAMESPACES | Works.IN_DELETED_NAMESPACES,
+    )
     @hints(wipes=True)
     def revoke_prefix(self, ctx: RequestContext, prefix: str, body: RevokePrefix) -> Response | Later:
         """Revoke all leases below a prefix."""
@@ -182,8 +224,20 @@ class LeaseOperations(Engine):
                 raise _not_revoked(ctx, error, f'failed to revoke "{lease_id}" ({len(failed)} / {count}): ')
         return Response()
 
-    @operation("leases/revoke-force/{prefix...}", update=RevokePrefix, sudo=True, calls_outside=True)
-    @operation("revoke-force/{prefix...}", update=RevokePrefix, sudo=True, calls_outside=True)
+    @operation(
+        "leases/revoke-force/{prefix...}",
+        update=RevokePrefix,
+        sudo=True,
+        calls_outside=True,
+        works=Works.IN_NAMESPACES | Works.IN_DELETED_NAMESPACES,
+    )
+    @operation(
+        "revoke-force/{prefix...}",
+        update=RevokePrefix,
+        sudo=True,
+        calls_outside=True,
+        works=Works.IN_NAMESPACES | Works.IN_DELETED_NAMESPACES,
+    )
     @hints(wipes=True)
     def force_revocation(self, ctx: RequestContext, prefix: str, body: RevokePrefix) -> Response | Later:
         """Revoke all leases below a prefix, even if their engines cannot revoke the secrets."""
@@ -198,7 +252,7 @@ class LeaseOperations(Engine):
             await self._revoke_all_now(ctx, prefixes, FORCE_SECONDS_MAX)
         return await ctx.atomically(partial(_revoke_below, prefixes, is_forced=True))
 
-    @operation("leases/count", read=Count)
+    @operation("leases/count", read=Count, works=Works.IN_NAMESPACES | Works.IN_DELETED_NAMESPACES)
     def count_leases(self, ctx: RequestContext, body: Count) -> Response:
         """Count the irrevocable leases, by mount."""
         failing = _irrevocable(ctx, body)
@@ -206,14 +260,14 @@ class LeaseOperations(Engine):
         accessors = [mounts[job.mount_uuid].accessor for job in failing if job.mount_uuid in mounts]
         return Response({"counts": dict(Counter(accessors)), "lease_count": len(failing)})
 
-    @operation("leases", read=Count, sudo=True)
+    @operation("leases", read=Count, sudo=True, works=Works.IN_NAMESPACES | Works.IN_DELETED_NAMESPACES)
     def irrevocable_leases(self, ctx: RequestContext, body: Count) -> Response:
         """List the irrevocable leases, with their errors. Their revocation is still retried."""
         failing = _irrevocable(ctx, body)
         leases = [{"lease_id": job.name, "error": redacted(job.error)} for job in failing]
         return Response({"lease_count": len(leases), "leases": sorted(leases, key=lambda each: each["lease_id"])})
 
-    @operation("leases/tidy", update=True, writes=False)
+    @operation("leases/tidy", update=True, writes=False, works=Works.IN_NAMESPACES | Works.IN_DELETED_NAMESPACES)
     def tidy(self, ctx: RequestContext) -> Response:
         """Do nothing: the server tidies by itself."""
         del ctx

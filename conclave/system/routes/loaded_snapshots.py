@@ -13,7 +13,7 @@ from msgspec import Meta, Struct
 
 from conclave.core.context.request_context import RequestContext
 from conclave.formats.timestamps import parse_rfc3339
-from conclave.sdk.engine import Context, Engine, Feature, Response, operation
+from conclave.sdk.engine import Context, Engine, Feature, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest, NotFound, Unavailable
 from conclave.sdk.listing import Page, list_details
 from conclave.storage.errors import ObjectStoreError, StorageError
@@ -47,7 +47,13 @@ class LoadedSnapshotOperations(Engine):
     recovery: Recovery
     snapshots: Snapshots
 
-    @operation("storage/raft/snapshot-load", update=True, sudo=True, is_local=True)
+    @operation(
+        "storage/raft/snapshot-load",
+        update=True,
+        sudo=True,
+        is_local=True,
+        works=Works.BY_REDIRECT | Works.REJECTING_HEADER,
+    )
     async def load_snapshot(self, ctx: Context) -> Response:
         """Load a snapshot file of this cluster beside the live state."""
         ctx.require(Feature.LOADED_SNAPSHOTS)
@@ -62,7 +68,13 @@ class LoadedSnapshotOperations(Engine):
 
         return await upload_to_leader(vault, ctx.request, load)
 
-    @operation("storage/raft/snapshot-auto/snapshot-load/{name}", update=ArchivedState, sudo=True, calls_outside=True)
+    @operation(
+        "storage/raft/snapshot-auto/snapshot-load/{name}",
+        update=ArchivedState,
+        sudo=True,
+        calls_outside=True,
+        works=Works.REJECTING_HEADER,
+    )
     async def load_archived_snapshot(self, ctx: RequestContext, name: str, body: ArchivedState) -> Response:
         """Load a state from an archive beside the live state."""
         ctx.require(Feature.LOADED_SNAPSHOTS)
@@ -71,12 +83,14 @@ class LoadedSnapshotOperations(Engine):
             self.recovery.loaded.start(snapshot, partial(self._download, name, download))
         return Response(snapshot.describe(ctx.to_wall))
 
-    @operation("storage/raft/snapshot-load", list=Page, sudo=True, writes=True)
+    @operation("storage/raft/snapshot-load", list=Page, sudo=True, writes=True, works=Works.REJECTING_HEADER)
     def list_loaded_snapshots(self, ctx: Context, body: Page) -> Response:
         """List the loaded snapshots."""
         return list_details({each.id: each.describe(ctx.to_wall) for each in self.recovery.loaded.all().values()}, body)
 
-    @operation("storage/raft/snapshot-load/{snapshot_id}", read=True, sudo=True, writes=True)
+    @operation(
+        "storage/raft/snapshot-load/{snapshot_id}", read=True, sudo=True, writes=True, works=Works.REJECTING_HEADER
+    )
     def read_loaded_snapshot(self, ctx: Context, snapshot_id: str) -> Response:
         """Show the status of a loaded snapshot: `loading`, `ready` or `error`."""
         snapshot = self.recovery.loaded.all().get(snapshot_id)
@@ -84,7 +98,7 @@ class LoadedSnapshotOperations(Engine):
             raise NotFound(NOT_LOADED)
         return Response(snapshot.describe(ctx.to_wall))
 
-    @operation("storage/raft/snapshot-load/{snapshot_id}", delete=True, sudo=True)
+    @operation("storage/raft/snapshot-load/{snapshot_id}", delete=True, sudo=True, works=Works.REJECTING_HEADER)
     def unload_snapshot(self, ctx: Context, snapshot_id: str) -> Response:
         """Unload a snapshot, or stop loading it."""
         del ctx

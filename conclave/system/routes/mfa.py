@@ -7,7 +7,7 @@ from msgspec import Meta, Struct
 from conclave.core.context.request_context import RequestContext
 from conclave.core.login.mfa import Codes, parse_codes
 from conclave.formats.text import clean_value
-from conclave.sdk.engine import Engine, Response, operation
+from conclave.sdk.engine import Engine, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest
 from conclave.system.lifecycle import Lifecycle
 
@@ -26,7 +26,7 @@ class MfaOperations(Engine):
 
     lifecycle: Lifecycle
 
-    @operation("mfa/validate", update=Validate, authenticated=False)
+    @operation("mfa/validate", update=Validate, authenticated=False, works=Works.IN_NAMESPACES)
     def validate_login(self, ctx: RequestContext, body: Validate) -> Response:
         """Finish a login with its one-time codes, and return the token."""
         if not body.mfa_request_id:

@@ -16,7 +16,7 @@ from msgspec import Meta, Struct
 from conclave.core.context.request_context import RequestContext
 from conclave.formats.durations import NANOSECONDS
 from conclave.formats.timestamps import rfc3339
-from conclave.sdk.engine import Context, Engine, Request, Response, operation
+from conclave.sdk.engine import Context, Engine, Request, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.hints import hints
 from conclave.system.lifecycle import Lifecycle
@@ -109,7 +109,7 @@ class MonitorOperations(Engine):
     watch_log: Watch
     watchers: int
 
-    @operation("in-flight-req", read=True, is_local=True)
+    @operation("in-flight-req", read=True, is_local=True, works=Works.ON_SECONDARY | Works.ON_UNCHECKED_STATE)
     @hints(title="Requests in progress", is_viewable=True)
     async def in_flight_requests(self, ctx: RequestContext) -> Response:
         """List this node's requests in progress; clients are identified by a hash."""
@@ -128,7 +128,7 @@ class MonitorOperations(Engine):
         }
         return Response(shown, is_bare=True)
 
-    @operation("monitor", read=MonitorFields, is_local=True)
+    @operation("monitor", read=MonitorFields, is_local=True, works=Works.ON_SECONDARY | Works.ON_UNCHECKED_STATE)
     def monitor(self, ctx: Context, body: MonitorFields) -> Response:
         """Stream this node's log."""
         del ctx

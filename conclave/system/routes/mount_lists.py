@@ -19,7 +19,7 @@ from conclave.core.policy.acl import Acl
 from conclave.core.routing.mounts import Mount
 from conclave.core.routing.router import Router
 from conclave.sdk.cooperative import cooperatively
-from conclave.sdk.engine import Engine, Later, Response, operation
+from conclave.sdk.engine import Engine, Later, Response, Works, operation
 from conclave.sdk.listing import Page
 from conclave.sdk.names import AUTH_PREFIX
 from conclave.system.routes.preflight import described_for_clients
@@ -48,17 +48,17 @@ class MountListOperations(Engine):
 
     type = "system-mount-lists"
 
-    @operation("mounts", read=Page)
+    @operation("mounts", read=Page, works=Works.IN_NAMESPACES)
     def list_mounts(self, ctx: RequestContext, body: Page) -> Response | Later:
         """List the secrets engines."""
         return _describe_table(ctx, "", body)
 
-    @operation("auth", read=Page)
+    @operation("auth", read=Page, works=Works.IN_NAMESPACES)
     def list_methods(self, ctx: RequestContext, body: Page) -> Response | Later:
         """List the auth methods."""
         return _describe_table(ctx, AUTH_PREFIX, body)
 
-    @operation("internal/ui/mounts", read=VisibleMounts, authenticated=False)
+    @operation("internal/ui/mounts", read=VisibleMounts, authenticated=False, works=Works.IN_NAMESPACES)
     def visible_mounts(self, ctx: RequestContext, body: VisibleMounts) -> Response | Later:
         """List the mounts that the client's token has access to, and those that are visible without a token."""
         acl = ctx.acl or acl_of_caller(ctx)  # The read of a snapshot is authenticated.

@@ -43,7 +43,7 @@ from conclave.core.state.mount_index import index_mount
 from conclave.core.state.view import AREA_MOUNTS, AREA_QUOTAS, Limits, StateView
 from conclave.crypto.primitives import new_uuid
 from conclave.formats.durations import parse_seconds
-from conclave.sdk.engine import Engine, Feature, Later, Response, Step, operation
+from conclave.sdk.engine import Engine, Feature, Later, Response, Step, Works, operation
 from conclave.sdk.errors import InvalidRequest, NotFound, Unavailable, unsupported_path
 from conclave.sdk.fields.bodies import convert_fields
 from conclave.sdk.fields.marks import (
@@ -183,22 +183,22 @@ class MountOperations(Engine):
     snapshot_reads = ("mounts*", "internal/ui/mounts")
     lifecycle: Lifecycle
 
-    @operation("mounts/{path...}/tune", read=True)
+    @operation("mounts/{path...}/tune", read=True, works=Works.IN_NAMESPACES)
     def read_mount_tuning(self, ctx: RequestContext, path: str) -> Response:
         """Show the settings of a secrets engine."""
         return _describe_tuning(ctx, normalize(path, is_auth=False))
 
-    @operation("mounts/{path...}/tune", update=Tune)
+    @operation("mounts/{path...}/tune", update=Tune, works=Works.IN_NAMESPACES)
     def tune_mount(self, ctx: RequestContext, path: str, body: Tune) -> Response | Later:
         """Change settings of a secrets engine."""
         return _tune_when_loaded(ctx, self.lifecycle.vault.jobs, normalize(path, is_auth=False), body)
 
-    @operation("mounts/{path...}", read=True)
+    @operation("mounts/{path...}", read=True, works=Works.IN_NAMESPACES)
     def read_mount(self, ctx: RequestContext, path: str) -> Response:
         """Describe a secrets engine."""
         return _describe(ctx, _named(path, is_auth=False), "No secret engine mount at")
 
-    @operation("mounts/{path...}", update=Enable)
+    @operation("mounts/{path...}", update=Enable, works=Works.IN_NAMESPACES)
     def enable_mount(self, ctx: RequestContext, path: str, body: Enable) -> Response | Later:
         """Enable a secrets engine at a path."""
         full_path = _named(path, is_auth=False)
@@ -206,7 +206,7 @@ class MountOperations(Engine):
             raise InvalidRequest(f'cannot mount "{full_path}"')
         return _enable_when_loaded(ctx, full_path, body, ctx.view.engines)
 
-    @operation("mounts/{path...}", delete=True)
+    @operation("mounts/{path...}", delete=True, works=Works.IN_NAMESPACES)
     def disable_mount(self, ctx: RequestContext, path: str) -> Response:
         """Disable a secrets engine: its leases are revoked, its data is deleted."""
         full_path = _named(path, is_auth=False)
@@ -214,32 +214,32 @@ class MountOperations(Engine):
             raise InvalidRequest(f'cannot unmount "{full_path}"')
         return _disable(ctx, full_path)
 
-    @operation("auth/{path...}/tune", read=True, sudo=True)
+    @operation("auth/{path...}/tune", read=True, sudo=True, works=Works.IN_NAMESPACES)
     def read_method_tuning(self, ctx: RequestContext, path: str) -> Response:
         """Show the settings of an auth method."""
         return _describe_tuning(ctx, normalize(path, is_auth=True))
 
-    @operation("auth/{path...}/tune", update=Tune, sudo=True)
+    @operation("auth/{path...}/tune", update=Tune, sudo=True, works=Works.IN_NAMESPACES)
     def tune_method(self, ctx: RequestContext, path: str, body: Tune) -> Response | Later:
         """Change settings of an auth method."""
         return _tune_when_loaded(ctx, self.lifecycle.vault.jobs, normalize(path, is_auth=True), body)
 
-    @operation("auth/{path...}", read=True, sudo=True)
+    @operation("auth/{path...}", read=True, sudo=True, works=Works.IN_NAMESPACES)
     def read_method(self, ctx: RequestContext, path: str) -> Response:
         """Describe an auth method."""
         return _describe(ctx, _named(path, is_auth=True), "No auth engine at")
 
-    @operation("auth/{path...}", update=Enable, sudo=True)
+    @operation("auth/{path...}", update=Enable, sudo=True, works=Works.IN_NAMESPACES)
     def enable_method(self, ctx: RequestContext, path: str, body: Enable) -> Response | Later:
         """Enable an auth method at a path."""
         return _enable_when_loaded(ctx, _named(path, is_auth=True), body, ctx.view.methods)
 
-    @operation("auth/{path...}", delete=True, sudo=True)
+    @operation("auth/{path...}", delete=True, sudo=True, works=Works.IN_NAMESPACES)
     def disable_method(self, ctx: RequestContext, path: str) -> Response:
         """Disable an auth method: its tokens are revoked, its data is deleted."""
         return _disable(ctx, _named(path, is_auth=True))
 
-    @operation("remount", update=Remount, sudo=True)
+    @operation("remount", update=Remount, sudo=True, works=Works.IN_NAMESPACES)
     @hints(title="Move a mount", destroys="The mount's leases are revoked, and its old path stops working.")
     def remount(self, ctx: RequestContext, body: Remount) -> Response | Later:
         """Move a mount to another path, also into or out of a namespace below; its leases are revoked."""
@@ -250,7 +250,7 @@ class MountOperations(Engine):
         mount = view.router.locate(within).mount
         return _when_loaded(ctx, mount, lambda step: _remount(step, f"{source}/", f"{target}/"))
 
-    @operation("remount/status/{migration_id}", read=True)
+    @operation("remount/status/{migration_id}", read=True, works=Works.IN_NAMESPACES)
     def remount_status(self, ctx: RequestContext, migration_id: str) -> Response:
         """Show the status of a move; it is complete when the leases of the old path have been cleared."""
         moves = (ctx.storage.get(_MIGRATIONS, Migrations) or Migrations()).moves

@@ -18,7 +18,7 @@ from conclave.core.seal.shares import Progress, parse_share
 from conclave.core.state.view import AREA_UNSEALED
 from conclave.crypto.primitives import Random
 from conclave.formats import hcl
-from conclave.sdk.engine import Context, Engine, Later, Response, operation
+from conclave.sdk.engine import Context, Engine, Later, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest
 from conclave.storage.barrier import shamir
 from conclave.storage.barrier.keyring import KEY_BYTES
@@ -55,14 +55,14 @@ class NamespaceSealOperations(Engine):
     type = "system-namespace-seals"
     lifecycle: Lifecycle
 
-    @operation("namespaces/{name}/seal-status", read=True, writes=True)
+    @operation("namespaces/{name}/seal-status", read=True, writes=True, works=Works.IN_NAMESPACES)
     def namespace_seal_status(self, ctx: RequestContext, name: str) -> Response:
         """Show whether a child namespace is sealed, and the progress of its unsealing."""
         namespace, seal = _sealable(ctx, name)
         progress = self.lifecycle.vault.namespace_keys.progress.get(namespace.id) or Progress()
         return _status(seal, progress, is_sealed=ctx.view.within(namespace).is_sealed)
 
-    @operation("namespaces/{name}/seal", update=True)
+    @operation("namespaces/{name}/seal", update=True, works=Works.IN_NAMESPACES)
     def seal_namespace(self, ctx: RequestContext, name: str) -> Response:
         """Seal a child namespace: all nodes discard its key."""
         namespace, _ = _sealable(ctx, name)
@@ -70,7 +70,7 @@ class NamespaceSealOperations(Engine):
             emit_namespace(ctx.view, "namespace/seal", namespace)
         return Response()
 
-    @operation("namespaces/{name}/unseal", update=NamespaceShare)
+    @operation("namespaces/{name}/unseal", update=NamespaceShare, works=Works.IN_NAMESPACES)
     def unseal_namespace(self, ctx: RequestContext, name: str, body: NamespaceShare) -> Response | Later:
         """Enter one share of a child namespace's unseal key; the last one unseals it on all nodes."""
         namespace, seal = _sealable(ctx, name)
@@ -103,7 +103,7 @@ class NamespaceSealOperations(Engine):
         await self.lifecycle.vault.namespace_keys.share(namespace.id, key)
         return _status(seal, Progress(), is_sealed=False)
 
-    @operation("namespaces/{name}/delete-sealed", delete=DeleteSealed, sudo=True)
+    @operation("namespaces/{name}/delete-sealed", delete=DeleteSealed, sudo=True, works=Works.IN_NAMESPACES)
     def delete_sealed_namespace(self, ctx: RequestContext, name: str, body: DeleteSealed) -> Response:
         """Delete a sealed child namespace without its key; its accounts in external systems remain."""
         namespace = child_named(ctx, name)

@@ -20,7 +20,7 @@ from conclave.core.state.namespace_view import NAMESPACE_SEALED
 from conclave.crypto.primitives import new_base62
 from conclave.formats.text import clean_value
 from conclave.sdk.cooperative import cooperatively
-from conclave.sdk.engine import Engine, Feature, Later, Response, Step, operation
+from conclave.sdk.engine import Engine, Feature, Later, Response, Step, Works, operation
 from conclave.sdk.errors import InvalidRequest, NotFound, Sealed, Unavailable
 from conclave.sdk.fields.marks import HIDDEN, in_path, normalized
 from conclave.sdk.listing import Page, list_details
@@ -72,22 +72,22 @@ class NamespaceOperations(Engine):
 
     type = "system-namespaces"
 
-    @operation("namespaces", list=Page)
+    @operation("namespaces", list=Page, works=Works.IN_NAMESPACES)
     def list_namespaces(self, ctx: RequestContext, body: Page) -> Later:
         """List the child namespaces."""
         return _listed(ctx, body)
 
-    @operation("namespaces", scan=Page)
+    @operation("namespaces", scan=Page, works=Works.IN_NAMESPACES)
     def scan_namespaces(self, ctx: RequestContext, body: Page) -> Later:
         """List the namespaces at all levels below, oldest first."""
         return _scanned(ctx, body)
 
-    @operation("internal/ui/namespaces", read=True, is_granted=True)
+    @operation("internal/ui/namespaces", read=True, is_granted=True, works=Works.IN_NAMESPACES)
     def visible_namespaces(self, ctx: RequestContext) -> Later:
         """List the child namespaces in which the client's token has any permission."""
         return _visible(ctx)
 
-    @operation("namespaces/{path...}", read=True)
+    @operation("namespaces/{path...}", read=True, works=Works.IN_NAMESPACES)
     def read_namespace(self, ctx: RequestContext, path: str) -> Response:
         """Describe a child namespace."""
         namespace = child_named(ctx, path)
@@ -95,7 +95,7 @@ class NamespaceOperations(Engine):
             raise NotFound
         return Response(namespace.describe())
 
-    @operation("namespaces/{path...}", update=NamespaceWrite)
+    @operation("namespaces/{path...}", update=NamespaceWrite, works=Works.IN_NAMESPACES)
     def write_namespace(
         self, ctx: RequestContext, path: str, body: NamespaceWrite
     ) -> Response | Coroutine[Any, Any, Step]:
@@ -126,7 +126,7 @@ class NamespaceOperations(Engine):
 
         return create_with_pgp(body.pgp_keys) if body.pgp_keys else create(ctx, shares)
 
-    @operation("namespaces/{path...}", patch=NamespacePatch)
+    @operation("namespaces/{path...}", patch=NamespacePatch, works=Works.IN_NAMESPACES)
     def patch_namespace(self, ctx: RequestContext, path: str, body: NamespacePatch) -> Response:
         """Change entries of a child namespace's metadata."""
         namespace = child_named(ctx, path)
@@ -139,7 +139,7 @@ class NamespaceOperations(Engine):
             ctx, namespace, _checked({name: text for name, text in merged.items() if text is not None})
         )
 
-    @operation("namespaces/{path...}", delete=True)
+    @operation("namespaces/{path...}", delete=True, works=Works.IN_NAMESPACES)
     def delete_namespace(self, ctx: RequestContext, path: str) -> Response:
         """Delete a child namespace: its tokens are revoked at once, its accounts and data are deleted in the background."""
         namespace = child_named(ctx, path)
@@ -160,8 +160,8 @@ class NamespaceLockOperations(Engine):
 
     type = "system-namespace-locks"
 
-    @operation("namespaces/api-lock/lock", update=Lock)
-    @operation("namespaces/api-lock/lock/{path...}", update=Lock)
+    @operation("namespaces/api-lock/lock", update=Lock, works=Works.IN_NAMESPACES)
+    @operation("namespaces/api-lock/lock/{path...}", update=Lock, works=Works.IN_NAMESPACES)
     def lock_namespace(self, ctx: RequestContext, body: Lock, path: str = "") -> Response:
         """Reject all requests to a namespace and those below it, and return the key that unlocks it."""
         namespace = _lockable(ctx, path or body.path)
@@ -172,8 +172,8 @@ class NamespaceLockOperations(Engine):
         emit_namespace(ctx.view, "namespace/lock", namespace)
         return Response({"unlock_key": key})
 
-    @operation("namespaces/api-lock/unlock", update=Unlock)
-    @operation("namespaces/api-lock/unlock/{path...}", update=Unlock)
+    @operation("namespaces/api-lock/unlock", update=Unlock, works=Works.IN_NAMESPACES | Works.IN_LOCKED_NAMESPACES)
+    @operation("namespaces/api-lock/unlock/{path...}", update=Unlock, works=Works.IN_NAMESPACES)
     def unlock_namespace(self, ctx: RequestContext, body: Unlock, path: str = "") -> Response:
         """Unlock a namespace."""
         namespace, key = _lockable(ctx, path or body.path), clean_value(body.unlock_key)

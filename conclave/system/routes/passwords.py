@@ -10,7 +10,7 @@ from msgspec import Meta, Struct
 
 from conclave.core.policy.passwords import DIRECTORY, StoredPasswordPolicy, generate_password, parse_password_policy
 from conclave.core.policy.policies import PARSED_AT_ONCE_MAX, decode_text
-from conclave.sdk.engine import Context, Engine, Later, Response, Step, operation
+from conclave.sdk.engine import Context, Engine, Later, Response, Step, Works, operation
 from conclave.sdk.errors import InvalidRequest, NotFound
 from conclave.sdk.fields.marks import MULTILINE, common
 from conclave.sdk.hints import hints
@@ -31,20 +31,20 @@ class PasswordOperations(Engine):
 
     type = "system-passwords"
 
-    @operation("policies/password", list=Page)
+    @operation("policies/password", list=Page, works=Works.IN_NAMESPACES)
     @hints(title="Password policies")
     def list_password_policies(self, ctx: Context, body: Page) -> Response | Later:
         """List the names of all password policies."""
         return list_names(ctx.storage, DIRECTORY, body)
 
-    @operation("policies/password/{name}", read=True)
+    @operation("policies/password/{name}", read=True, works=Works.IN_NAMESPACES)
     def read_password_policy(self, ctx: Context, name: str) -> Response:
         """Show a password policy."""
         stored = _read(ctx, name)
         source = {"entropy_source": stored.entropy_source} if stored.entropy_source else {}
         return Response({"policy": stored.text, **source})
 
-    @operation("policies/password/{name}", update=PasswordPolicyWrite)
+    @operation("policies/password/{name}", update=PasswordPolicyWrite, works=Works.IN_NAMESPACES)
     async def write_password_policy(self, ctx: Context, name: str, body: PasswordPolicyWrite) -> Step:
         """Create or replace a password policy."""
         text = decode_text(body.policy)
@@ -65,13 +65,13 @@ class PasswordOperations(Engine):
 
         return store
 
-    @operation("policies/password/{name}", delete=True)
+    @operation("policies/password/{name}", delete=True, works=Works.IN_NAMESPACES)
     def delete_password_policy(self, ctx: Context, name: str) -> Response:
         """Remove a password policy."""
         ctx.storage.delete(f"{DIRECTORY}/{name}")
         return Response()
 
-    @operation("policies/password/{name}/generate", read=True)
+    @operation("policies/password/{name}/generate", read=True, works=Works.IN_NAMESPACES)
     @hints(title="Generate a password")
     def generate(self, ctx: Context, name: str) -> Response:
         """Generate a password; it is not stored."""

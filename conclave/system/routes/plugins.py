@@ -22,7 +22,7 @@ from conclave.core.state.view import StateView
 from conclave.crypto.primitives import new_uuid
 from conclave.engines import DATABASES
 from conclave.sdk.cooperative import cooperatively
-from conclave.sdk.engine import Engine, MountContext, Response, Step, operation
+from conclave.sdk.engine import Engine, MountContext, Response, Step, Works, operation
 from conclave.sdk.errors import InvalidRequest, NotFound, unsupported_path
 from conclave.sdk.listing import Page, list_keys
 from conclave.sdk.registry import NotLoaded
@@ -67,19 +67,19 @@ class PluginOperations(Engine):
 
     # the catalog
 
-    @operation("plugins/catalog", read=True)
+    @operation("plugins/catalog", read=True, works=Works.IN_NAMESPACES)
     def read_catalog(self, ctx: RequestContext) -> Response:
         """List all engines, auth methods and database plugins."""
         kinds = {kind: _names(ctx.view, kind) for kind in KINDS}
         detailed = [_describe(ctx.view, kind, name) | {"type": kind} for kind, names in kinds.items() for name in names]
         return Response({**kinds, "detailed": detailed})
 
-    @operation("plugins/catalog/{kind}", list=Page, sudo=True)
+    @operation("plugins/catalog/{kind}", list=Page, sudo=True, works=Works.IN_NAMESPACES)
     def list_catalog(self, ctx: RequestContext, kind: str, body: Page) -> Response:
         """List the plugins of a kind: `secret`, `auth` or `database`."""
         return list_keys(_names(ctx.view, kind), body)
 
-    @operation("plugins/catalog/{kind}/{name}", read=WhichVersion, sudo=True)
+    @operation("plugins/catalog/{kind}/{name}", read=WhichVersion, sudo=True, works=Works.IN_NAMESPACES)
     def read_plugin(self, ctx: RequestContext, kind: str, name: str, body: WhichVersion) -> Response:
         """Describe a plugin."""
         if name not in _names(ctx.view, kind):
@@ -89,14 +89,14 @@ class PluginOperations(Engine):
             raise NotFound
         return Response(described | {"args": None, "command": "", "declarative": False, "oci": False, "sha256": ""})
 
-    @operation("plugins/catalog/{kind}/{name}", update=True, writes=False, sudo=True)
+    @operation("plugins/catalog/{kind}/{name}", update=True, writes=False, sudo=True, works=Works.IN_NAMESPACES)
     @operation("plugins/runtimes/catalog/{kind}/{name}", update=True, writes=False, sudo=True)
     def register(self, ctx: RequestContext, kind: str, name: str) -> Response:
         """Reject: nothing can be registered."""
         del ctx, kind
         raise InvalidRequest(f'cannot register "{name}": {_INSTALLED}')
 
-    @operation("plugins/catalog/{kind}/{name}", delete=True, writes=False, sudo=True)
+    @operation("plugins/catalog/{kind}/{name}", delete=True, writes=False, sudo=True, works=Works.IN_NAMESPACES)
     def deregister(self, ctx: RequestContext, kind: str, name: str) -> Response:
         """Reject: only the configuration removes a plugin."""
         if name in _names(ctx.view, kind):
@@ -145,7 +145,7 @@ class PluginOperations(Engine):
 
     # reloading
 
-    @operation("plugins/reload/backend", update=Reload)
+    @operation("plugins/reload/backend", update=Reload, works=Works.IN_NAMESPACES)
     async def reload_backend(self, ctx: RequestContext, body: Reload) -> Response:
         """Reopen the connections of some mounts, or of all mounts of a plugin, in this namespace."""
         _check_scope(body)

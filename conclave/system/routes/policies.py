@@ -39,7 +39,7 @@ from conclave.formats.duration_fields import Seconds
 from conclave.formats.durations import NANOSECONDS
 from conclave.formats.timestamps import rfc3339
 from conclave.sdk.cooperative import cooperatively
-from conclave.sdk.engine import Engine, Feature, Later, Operation, Response, operation
+from conclave.sdk.engine import Engine, Feature, Later, Operation, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest, NotFound
 from conclave.sdk.fields.marks import MULTILINE, older_name_of
 from conclave.sdk.listing import Page, list_details, list_keys
@@ -129,27 +129,27 @@ class PolicyOperations(Engine):
 
     type = "system-policies"
 
-    @operation("policies/acl", list=Page)
+    @operation("policies/acl", list=Page, works=Works.IN_NAMESPACES)
     def list_policies(self, ctx: RequestContext, body: Page) -> Later:
         """List the names of all policies."""
         return _list(ctx, "", body)
 
-    @operation("policies/acl/{name...}", list=Page)
+    @operation("policies/acl/{name...}", list=Page, works=Works.IN_NAMESPACES)
     def list_policies_below(self, ctx: RequestContext, name: str, body: Page) -> Later:
         """List the names of all policies that start with this name and a slash."""
         return _list(ctx, name, body)
 
-    @operation("policies/detailed/acl", list=Page)
+    @operation("policies/detailed/acl", list=Page, works=Works.IN_NAMESPACES)
     def list_policies_in_detail(self, ctx: RequestContext, body: Page) -> Later:
         """List all policies with their documents."""
         return _list_in_detail(ctx, "", body)
 
-    @operation("policies/detailed/acl/{name...}", list=Page)
+    @operation("policies/detailed/acl/{name...}", list=Page, works=Works.IN_NAMESPACES)
     def list_policies_below_in_detail(self, ctx: RequestContext, name: str, body: Page) -> Later:
         """List the policies that start with this name and a slash, and `root`, with their documents."""
         return _list_in_detail(ctx, name, body)
 
-    @operation("policies/acl/{name...}", read=PolicyRead)
+    @operation("policies/acl/{name...}", read=PolicyRead, works=Works.IN_NAMESPACES)
     def read_policy(self, ctx: RequestContext, name: str, body: PolicyRead) -> Response | Later:
         """Show a policy."""
         if body.check not in ("", "all", "paths"):
@@ -160,55 +160,55 @@ class PolicyOperations(Engine):
             return _with_findings(ctx, stored, described, is_full=body.check == "all")
         return Response(described)
 
-    @operation("policies/acl/{name...}", update=PolicyWrite)
+    @operation("policies/acl/{name...}", update=PolicyWrite, works=Works.IN_NAMESPACES)
     def write_policy(self, ctx: RequestContext, name: str, body: PolicyWrite) -> Written:
         """Create or replace a policy."""
         return _after_parsing(
             ctx, body.policy, lambda step, text: _write(step, name, text, body, _expiry_of(step, body))
         )
 
-    @operation("policies/acl/{name...}", patch=PolicyPatch)
+    @operation("policies/acl/{name...}", patch=PolicyPatch, works=Works.IN_NAMESPACES)
     def patch_policy(self, ctx: RequestContext, name: str, body: PolicyPatch) -> Written:
         """Change some fields of a policy."""
         return _after_parsing(ctx, body.policy or "", partial(_patch, name, body))
 
-    @operation("policies/acl/{name...}", delete=True)
+    @operation("policies/acl/{name...}", delete=True, works=Works.IN_NAMESPACES)
     def delete_policy(self, ctx: RequestContext, name: str) -> Response:
         """Remove a policy."""
         return _delete(ctx, name)
 
     # the older paths
 
-    @operation("policy", read=True, list=Page)
+    @operation("policy", read=True, list=Page, works=Works.IN_NAMESPACES)
     def list_legacy(self, ctx: RequestContext, body: Page | None = None) -> Later:
         """List the names of all policies."""
         return _list_legacy(ctx, "", body or Page())
 
-    @operation("policy/{name...}", list=Page)
+    @operation("policy/{name...}", list=Page, works=Works.IN_NAMESPACES)
     def list_legacy_below(self, ctx: RequestContext, name: str, body: Page) -> Later:
         """List the names of all policies that start with this name and a slash."""
         return _list_legacy(ctx, name, body)
 
-    @operation("policy/{name...}", read=True)
+    @operation("policy/{name...}", read=True, works=Works.IN_NAMESPACES)
     def read_legacy(self, ctx: RequestContext, name: str) -> Response:
         """Show a policy; its document is in the field `rules`."""
         return Response(_describe(ctx, _read(ctx, name), "rules"), is_doubled=True)
 
-    @operation("policy/{name...}", update=LegacyPolicyWrite)
+    @operation("policy/{name...}", update=LegacyPolicyWrite, works=Works.IN_NAMESPACES)
     def write_legacy(self, ctx: RequestContext, name: str, body: LegacyPolicyWrite) -> Written:
         """Create or replace a policy."""
         if not body.policy:
             ctx.warn("'rules' is deprecated, please use 'policy' instead")
         return self.write_policy(ctx, name, structs.replace(body, policy=body.policy or body.rules))
 
-    @operation("policy/{name...}", delete=True)
+    @operation("policy/{name...}", delete=True, works=Works.IN_NAMESPACES)
     def delete_legacy(self, ctx: RequestContext, name: str) -> Response:
         """Remove a policy."""
         return _delete(ctx, name)
 
     # permissions of a token
 
-    @operation("internal/ui/resultant-acl", read=ResultantAclRead)
+    @operation("internal/ui/resultant-acl", read=ResultantAclRead, works=Works.IN_NAMESPACES)
     def resultant_acl(self, ctx: RequestContext, body: ResultantAclRead) -> Response:
         """Show all permissions of the client's token, for user interfaces; rules with `+` only on request."""
         assert ctx.acl is not None, "this operation is authenticated"
@@ -220,7 +220,7 @@ class PolicyOperations(Engine):
             paths["segment_wildcard_paths"] = _capability_map(ctx.acl.described_wildcards())
         return Response({"chroot_namespace": "", **paths, "root": False})
 
-    @operation("internal/ui/token", read=True, authenticated=False)
+    @operation("internal/ui/token", read=True, authenticated=False, works=Works.IN_NAMESPACES)
     def token_limits(self, ctx: RequestContext) -> Response:
         """Show the namespace and the limits of the client's token, without counting a use; it needs no policy."""
         record, owner = token_of_caller(ctx)
@@ -239,7 +239,7 @@ class CapabilityOperations(Engine):
 
     type = "system-capabilities"
 
-    @operation("capabilities-self", update=Paths, writes=False)
+    @operation("capabilities-self", update=Paths, writes=False, works=Works.IN_NAMESPACES)
     def own_capabilities(self, ctx: RequestContext, body: Paths) -> Response | Later:
         """Show the capabilities of the client's own token at some paths."""
         assert ctx.acl is not None, "this operation is authenticated"
@@ -247,7 +247,7 @@ class CapabilityOperations(Engine):
             ctx, ctx.acl, body.paths or body.path, is_for_cache=ctx.request.is_from_proxy and not body.path
         )
 
-    @operation("capabilities", update=TokenPaths, writes=False)
+    @operation("capabilities", update=TokenPaths, writes=False, works=Works.IN_NAMESPACES)
     def token_capabilities(self, ctx: RequestContext, body: TokenPaths) -> Response | Later:
         """Show the capabilities of a token at some paths."""
         if not body.token:
@@ -255,7 +255,7 @@ class CapabilityOperations(Engine):
         record = find_token(ctx.view, body.token)
         return _capabilities(ctx, _acl_of_valid(ctx, record), body.paths or body.path)
 
-    @operation("capabilities-accessor", update=AccessorPaths, writes=False)
+    @operation("capabilities-accessor", update=AccessorPaths, writes=False, works=Works.IN_NAMESPACES)
     def accessor_capabilities(self, ctx: RequestContext, body: AccessorPaths) -> Response | Later:
         """Show the capabilities of a token at some paths, by its accessor."""
         if not body.accessor:

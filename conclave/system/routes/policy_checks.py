@@ -25,7 +25,7 @@ from conclave.core.routing.namespaces import Namespace
 from conclave.core.routing.router import Router
 from conclave.core.state.view import AREA_IDENTITY
 from conclave.sdk.cooperative import cooperatively
-from conclave.sdk.engine import Engine, Later, Operation, Response, operation
+from conclave.sdk.engine import Engine, Later, Operation, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest
 
 RULES_AT_ONCE: Final = 256
@@ -43,7 +43,7 @@ class PolicyCheckOperations(Engine):
 
     type = "system-policy-checks"
 
-    @operation("policies/check", update=PolicyCheck, writes=False, is_granted=True)
+    @operation("policies/check", update=PolicyCheck, writes=False, is_granted=True, works=Works.IN_NAMESPACES)
     def check_policy(self, ctx: RequestContext, body: PolicyCheck) -> Later:
         """Show the first error of a policy, or else its warnings, each with its line; nothing is stored."""
         if not body.policy:

@@ -10,7 +10,7 @@ from conclave.core.context.permissions import find_token
 from conclave.core.context.request_context import RequestContext
 from conclave.core.request import namespace_routing
 from conclave.core.routing.mounts import Mount
-from conclave.sdk.engine import Engine, Response, operation
+from conclave.sdk.engine import Engine, Response, Works, operation
 from conclave.sdk.errors import PermissionDenied
 
 
@@ -19,7 +19,7 @@ class PreflightOperations(Engine):
 
     type = "system-preflight"
 
-    @operation("internal/ui/mounts/{path...}", read=True, authenticated=False)
+    @operation("internal/ui/mounts/{path...}", read=True, authenticated=False, works=Works.IN_NAMESPACES)
     def preflight(self, ctx: RequestContext, path: str) -> Response:
         """Describe the mount that a path belongs to, if the caller's token reaches anything in it."""
         view, within = namespace_routing.descend(ctx.view, path.strip("/"))

@@ -15,7 +15,7 @@ from conclave.core.state.role import Mode, Role, read_role, store_role
 from conclave.core.state.view import AREA_TOKENS
 from conclave.core.tokens.store import revoke_batch_tokens
 from conclave.crypto.primitives import new_uuid
-from conclave.sdk.engine import Engine, Feature, Response, operation
+from conclave.sdk.engine import Engine, Feature, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest, Unavailable
 from conclave.sdk.fields.marks import NOT_SECRET, refers_to
 from conclave.storage.barrier.keyring import KEY_BYTES
@@ -78,7 +78,7 @@ class PrimaryOperations(Engine):
     lifecycle: Lifecycle
     archives: Archives
 
-    @operation("replication/dr/primary/enable", update=PrimaryEnable, sudo=True)
+    @operation("replication/dr/primary/enable", update=PrimaryEnable, sudo=True, works=Works.ON_SECONDARY)
     def enable_primary(self, ctx: RequestContext, body: PrimaryEnable) -> Response:
         """Make this cluster a primary, whose secondaries follow one of its archives."""
         ctx.require(Feature.REPLICATION)
@@ -95,7 +95,7 @@ class PrimaryOperations(Engine):
         store_role(ctx.view, Role(Mode.PRIMARY, body.archive, role.cluster_id or new_uuid(ctx.random)))
         return Response()
 
-    @operation("replication/dr/primary/disable", update=True, sudo=True)
+    @operation("replication/dr/primary/disable", update=True, sudo=True, works=Works.ON_SECONDARY)
     def disable_primary(self, ctx: RequestContext) -> Response:
         """End replication, revoke all secondaries, and add a key term. The archive continues as a backup."""
         _primary_role(ctx)
@@ -103,7 +103,13 @@ class PrimaryOperations(Engine):
         self._revoke_all_but(ctx, {})
         return Response()
 
-    @operation("replication/dr/primary/secondary-token", update=SecondaryToken, sudo=True, calls_outside=True)
+    @operation(
+        "replication/dr/primary/secondary-token",
+        update=SecondaryToken,
+        sudo=True,
+        calls_outside=True,
+        works=Works.ON_SECONDARY,
+    )
     async def create_secondary_token(self, ctx: RequestContext, body: SecondaryToken) -> Response:
         """Pair with a secondary, and return the keyring and the archive's settings, encrypted for its public key."""
         from conclave.system.backup.archiving.archiver import committed_keyring  # noqa: PLC0415  (on demand)
@@ -149,7 +155,7 @@ class PrimaryOperations(Engine):
         store_pairings(ctx.view, others | {name: pairing})
         return pairing
 
-    @operation("replication/dr/primary/revoke-secondary", update=Revocation, sudo=True)
+    @operation("replication/dr/primary/revoke-secondary", update=Revocation, sudo=True, works=Works.ON_SECONDARY)
     def revoke_secondary(self, ctx: RequestContext, body: Revocation) -> Response:
         """End a pairing, and add a key term, so that the secondary cannot read later writes."""
         _primary_role(ctx)
@@ -167,7 +173,7 @@ class PrimaryOperations(Engine):
         retire_earlier_root_keys(ctx.view)
         rotation.rotate(ctx.view, self.lifecycle.vault.serving_keys())
 
-    @operation("replication/dr/primary/demote", update=True, sudo=True, calls_outside=True)
+    @operation("replication/dr/primary/demote", update=True, sudo=True, calls_outside=True, works=Works.ON_SECONDARY)
     async def demote_primary(self, ctx: RequestContext) -> Response:
         """Stop writes and jobs, archive everything, and become an idle secondary. It can be repeated."""
         if ctx.request.wrap_ttl_seconds:

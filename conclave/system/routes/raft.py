@@ -23,7 +23,7 @@ from conclave.formats.durations import NANOSECONDS, format_duration
 from conclave.formats.pem import certificates, private_key
 from conclave.formats.text import TextError, clean_value
 from conclave.formats.timestamps import rfc3339
-from conclave.sdk.engine import Context, Engine, Response, operation
+from conclave.sdk.engine import Context, Engine, Response, Works, operation
 from conclave.sdk.errors import InternalError, InvalidRequest, RequestError
 from conclave.sdk.fields.marks import HIDDEN, MULTILINE, keeps_omitted
 from conclave.sdk.hints import hints
@@ -124,7 +124,7 @@ class RaftOperations(Engine):
     type = "system-raft"
     lifecycle: Lifecycle
 
-    @operation("ha-status", read=True, writes=True)
+    @operation("ha-status", read=True, writes=True, works=Works.ON_SECONDARY | Works.ON_UNCHECKED_STATE)
     def ha_status(self, ctx: Context) -> Response:
         """List the nodes, with the leader's last contact to each."""
         nodes = [self._ha_node(peer, ctx.wall_ns) for peer in self.lifecycle.vault.membership.peers()]
@@ -143,7 +143,18 @@ class RaftOperations(Engine):
             "upgrade_version": peer.version,
         }
 
-    @operation("step-down", update=StepDown, sudo=True, is_local=True)
+    @operation(
+        "step-down",
+        update=StepDown,
+        sudo=True,
+        is_local=True,
+        works=Works.ON_SECONDARY
+        | Works.ON_UNCHECKED_STATE
+        | Works.UNDER_OVERLOAD
+        | Works.WITH_FAILED_AUDIT
+        | Works.BY_REDIRECT
+        | Works.REJECTING_HEADER,
+    )
     async def step_down(self, ctx: Context, body: StepDown) -> Response:
         """Let the active node hand leadership over; any node accepts the request."""
         vault = self.lifecycle.vault
@@ -172,7 +183,7 @@ class RaftOperations(Engine):
             instead = SHARED_STORE if node.is_ha else ALONE
             raise InvalidRequest(f'joins, votes and autopilot do not apply to storage "{node.storage_type}": {instead}')
 
-    @operation("storage/raft/join", update=Join, authenticated=False, while_sealed=True)
+    @operation("storage/raft/join", update=Join, authenticated=False, while_sealed=True, works=Works.REJECTING_HEADER)
     async def join(self, ctx: Context, body: Join) -> Response:
         """Join a cluster; this node becomes a member when it is unsealed.
 
@@ -194,7 +205,9 @@ class RaftOperations(Engine):
         await self.lifecycle.begin_join(target, is_voter=not body.non_voter, keep_trying=body.retry)
         return Response({"joined": True}, is_bare=True)
 
-    @operation("storage/raft/join-status", read=True, authenticated=False, while_sealed=True)
+    @operation(
+        "storage/raft/join-status", read=True, authenticated=False, while_sealed=True, works=Works.REJECTING_HEADER
+    )
     def join_status(self, ctx: Context) -> Response:
         """Show how far this node has come in joining a cluster.
 
@@ -204,7 +217,13 @@ class RaftOperations(Engine):
         del ctx
         return Response({"stage": self.lifecycle.join_stage}, is_bare=True)
 
-    @operation("storage/raft/bootstrap/challenge", update=Challenge, authenticated=False, writes=True)
+    @operation(
+        "storage/raft/bootstrap/challenge",
+        update=Challenge,
+        authenticated=False,
+        writes=True,
+        works=Works.ON_SECONDARY | Works.REJECTING_HEADER,
+    )
     def challenge(self, ctx: Context, body: Challenge) -> Response:
         """Give a joining node a challenge that only a holder of the unseal key can open."""
         self._require_joins()
@@ -230,7 +249,13 @@ class RaftOperations(Engine):
             data["automatic_seal"] = base64.b64encode(config.encode()).decode()
         return Response(data)
 
-    @operation("storage/raft/bootstrap/answer", update=ChallengeResponse, authenticated=False, writes=True)
+    @operation(
+        "storage/raft/bootstrap/answer",
+        update=ChallengeResponse,
+        authenticated=False,
+        writes=True,
+        works=Works.ON_SECONDARY | Works.REJECTING_HEADER,
+    )
     async def respond(self, ctx: Context, body: ChallengeResponse) -> Response:
         """Admit a node that has opened its challenge: sign its certificate, and add it as a learner."""
         self._require_joins()
@@ -251,7 +276,13 @@ class RaftOperations(Engine):
         }
         return Response(data)
 
-    @operation("storage/raft/bootstrap/address", update=MemberAddress, authenticated=False, while_sealed=True)
+    @operation(
+        "storage/raft/bootstrap/address",
+        update=MemberAddress,
+        authenticated=False,
+        while_sealed=True,
+        works=Works.ON_SECONDARY | Works.REJECTING_HEADER,
+    )
     def address(self, ctx: Context, body: MemberAddress) -> Response:
         """Exchange addresses with a member that has moved; only signed requests of members are served."""
         del ctx
@@ -271,7 +302,12 @@ class RaftOperations(Engine):
             raise InvalidRequest(str(error)) from error
         return Response({"statement": base64.b64encode(response).decode()})
 
-    @operation("storage/raft/configuration", read=True, writes=True)
+    @operation(
+        "storage/raft/configuration",
+        read=True,
+        writes=True,
+        works=Works.ON_SECONDARY | Works.ON_UNCHECKED_STATE | Works.REJECTING_HEADER,
+    )
     def configuration(self, ctx: Context) -> Response:
         """List the members, as seen by the leader."""
         del ctx
@@ -287,7 +323,12 @@ class RaftOperations(Engine):
         ]
         return Response({"config": {"servers": servers, "index": 0}})
 
-    @operation("storage/raft/members", read=True, is_local=True)
+    @operation(
+        "storage/raft/members",
+        read=True,
+        is_local=True,
+        works=Works.ON_SECONDARY | Works.ON_UNCHECKED_STATE | Works.BY_REDIRECT | Works.REJECTING_HEADER,
+    )
     def members(self, ctx: RequestContext) -> Response:
         """List the members as this node sees them, with their seal state, conditions, lag, version and backups."""
         members = [self._member(peer) for peer in self.lifecycle.vault.membership.peers()]
@@ -319,7 +360,11 @@ class RaftOperations(Engine):
             },
         }
 
-    @operation("storage/raft/remove-peer", update=ServerId)
+    @operation(
+        "storage/raft/remove-peer",
+        update=ServerId,
+        works=Works.ON_SECONDARY | Works.ON_UNCHECKED_STATE | Works.REJECTING_HEADER,
+    )
     async def remove_peer(self, ctx: Context, body: ServerId) -> Response:
         """Remove a member; it rejects all requests afterwards."""
         del ctx
@@ -328,7 +373,7 @@ class RaftOperations(Engine):
         await _changed(self.lifecycle.vault.membership.remove(body.server_id))
         return Response()
 
-    @operation("storage/raft/promote", update=ServerId)
+    @operation("storage/raft/promote", update=ServerId, works=Works.ON_SECONDARY | Works.REJECTING_HEADER)
     async def promote(self, ctx: Context, body: ServerId) -> Response:
         """Promote a member: it votes as soon as it has caught up."""
         del ctx
@@ -338,7 +383,7 @@ class RaftOperations(Engine):
             raise _no_server(body)
         return Response()
 
-    @operation("storage/raft/demote", update=ServerId)
+    @operation("storage/raft/demote", update=ServerId, works=Works.ON_SECONDARY | Works.REJECTING_HEADER)
     async def demote(self, ctx: Context, body: ServerId) -> Response:
         """Demote a member: it keeps up, and has no vote until it is promoted."""
         del ctx
@@ -348,7 +393,12 @@ class RaftOperations(Engine):
             raise _no_server(body)
         return Response()
 
-    @operation("storage/raft/autopilot/state", read=True, writes=True)
+    @operation(
+        "storage/raft/autopilot/state",
+        read=True,
+        writes=True,
+        works=Works.ON_SECONDARY | Works.ON_UNCHECKED_STATE | Works.REJECTING_HEADER,
+    )
     def autopilot_state(self, ctx: Context) -> Response:
         """Show the health of every member, as seen by the leader."""
         self._require_joins()
@@ -386,7 +436,7 @@ class RaftOperations(Engine):
         contact = peer.last_contact_seconds
         return contact is not None and contact <= self.lifecycle.autopilot.last_contact_threshold_seconds
 
-    @operation("storage/raft/autopilot/configuration", read=True)
+    @operation("storage/raft/autopilot/configuration", read=True, works=Works.ON_SECONDARY | Works.REJECTING_HEADER)
     @hints(title="Autopilot")
     def autopilot_configuration(self, ctx: RequestContext) -> Response:
         """Show the rules of autopilot."""
@@ -404,7 +454,9 @@ class RaftOperations(Engine):
             }
         )
 
-    @operation("storage/raft/autopilot/configuration", update=Autopilot)
+    @operation(
+        "storage/raft/autopilot/configuration", update=Autopilot, works=Works.ON_SECONDARY | Works.REJECTING_HEADER
+    )
     def configure_autopilot(self, ctx: RequestContext, body: Autopilot) -> Response:
         """Change the rules of autopilot."""
         self._require_joins()

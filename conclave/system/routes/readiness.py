@@ -23,7 +23,7 @@ from conclave.core.request.namespace_routing import open_namespaces
 from conclave.core.routing.mounts import BUILT_IN_TYPES
 from conclave.core.state.view import AREA_AUDIT, StateView
 from conclave.sdk.cooperative import cooperatively
-from conclave.sdk.engine import Engine, Response, operation
+from conclave.sdk.engine import Engine, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest, RequestError
 from conclave.system.lifecycle import Lifecycle
 from conclave.system.routes.plugins import AT_ONCE, KINDS
@@ -48,7 +48,7 @@ class ReadinessOperations(Engine):
     lifecycle: Lifecycle
     sanitized_config: Mapping[str, Any]
 
-    @operation("replication/dr/readiness", read=True, writes=True, sudo=True)
+    @operation("replication/dr/readiness", read=True, writes=True, sudo=True, works=Works.ON_SECONDARY)
     async def read_readiness(self, ctx: RequestContext) -> Response:
         """Show the `requirements` of this cluster's data, and the `problems` that it would have as the primary."""
         devices = AuditTable(ctx.view.area(AREA_AUDIT)).all()
@@ -61,7 +61,7 @@ class ReadinessOperations(Engine):
         )
         return Response(await self._readiness(ctx.view, own) | {"requirements": structs.asdict(own)})
 
-    @operation("replication/dr/readiness", update=Requirements, sudo=True)
+    @operation("replication/dr/readiness", update=Requirements, sudo=True, works=Works.ON_SECONDARY)
     async def check_readiness(self, ctx: RequestContext, body: Requirements) -> Response:
         """Show the `problems` that this cluster would have with the `requirements` of another one. Nothing changes."""
         if len(body.plugins) > PLUGINS_MAX or max(len(body.audit_files), len(body.audit_blocks)) > DEVICES_MAX:

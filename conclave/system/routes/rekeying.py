@@ -13,7 +13,7 @@ from conclave.core.context.request_context import RequestContext
 from conclave.core.seal.rekey_results import store_result, stored_result
 from conclave.core.seal.shares import encode_share, parse_share
 from conclave.formats.text import one_word
-from conclave.sdk.engine import Feature, Later, Response, Step, operation
+from conclave.sdk.engine import Feature, Later, Response, Step, Works, operation
 from conclave.sdk.errors import InvalidRequest, NotFound
 from conclave.storage.barrier.seal import SealConfig
 from conclave.system.routes.ceremonies import GiveShare, QuorumOperations, Started
@@ -111,20 +111,20 @@ class RekeyOperations(QuorumOperations):
 
     # -- Vault's paths --
 
-    @operation("rekey/init", read=True, writes=True)
-    @operation("rekey-recovery-key/init", read=True, writes=True)
+    @operation("rekey/init", read=True, writes=True, works=Works.OPEN_FOR_REKEY | Works.REJECTING_HEADER)
+    @operation("rekey-recovery-key/init", read=True, writes=True, works=Works.OPEN_FOR_REKEY)
     def read_rekey(self, ctx: RequestContext) -> Response:
         """Show the progress of a rekeying."""
         return Response(self._rekey_status(ctx), is_bare=True)
 
-    @operation("rekey/init", update=StartRekey)
-    @operation("rekey-recovery-key/init", update=StartRekey)
+    @operation("rekey/init", update=StartRekey, works=Works.OPEN_FOR_REKEY | Works.REJECTING_HEADER)
+    @operation("rekey-recovery-key/init", update=StartRekey, works=Works.OPEN_FOR_REKEY)
     def start_rekey(self, ctx: RequestContext, body: StartRekey) -> Started:
         """Start a change of the shares."""
         return self._start_rekey(ctx, body, lambda: Response(self._rekey_status(ctx), is_bare=True))
 
-    @operation("rekey/init", delete=True)
-    @operation("rekey-recovery-key/init", delete=True)
+    @operation("rekey/init", delete=True, works=Works.OPEN_FOR_REKEY | Works.REJECTING_HEADER)
+    @operation("rekey-recovery-key/init", delete=True, works=Works.OPEN_FOR_REKEY)
     def cancel_rekey(self, ctx: RequestContext) -> Response:
         """Cancel a rekeying; with a `nonce` in the body, only that one."""
         rekey, nonce = self._rekey(ctx), ctx.request.parameters().get("nonce")
@@ -133,26 +133,26 @@ class RekeyOperations(QuorumOperations):
         rekey.cancel()
         return Response()
 
-    @operation("rekey/update", update=GiveShare)
-    @operation("rekey-recovery-key/update", update=GiveShare)
+    @operation("rekey/update", update=GiveShare, works=Works.OPEN_FOR_REKEY | Works.REJECTING_HEADER)
+    @operation("rekey-recovery-key/update", update=GiveShare, works=Works.OPEN_FOR_REKEY)
     def update_rekey(self, ctx: RequestContext, body: GiveShare) -> Response | Later:
         """Enter one of the current shares; the response to the last one has the new shares, also when it is repeated."""
         return self._give_share(ctx, body, self._rekey_status, is_bare=True)
 
-    @operation("rekey/verify", read=True, writes=True)
-    @operation("rekey-recovery-key/verify", read=True, writes=True)
+    @operation("rekey/verify", read=True, writes=True, works=Works.OPEN_FOR_REKEY | Works.REJECTING_HEADER)
+    @operation("rekey-recovery-key/verify", read=True, writes=True, works=Works.OPEN_FOR_REKEY)
     def read_rekey_verification(self, ctx: RequestContext) -> Response:
         """Show the progress of verifying the new shares."""
         return Response(self._verification_status(ctx), is_bare=True)
 
-    @operation("rekey/verify", update=GiveShare)
-    @operation("rekey-recovery-key/verify", update=GiveShare)
+    @operation("rekey/verify", update=GiveShare, works=Works.OPEN_FOR_REKEY | Works.REJECTING_HEADER)
+    @operation("rekey-recovery-key/verify", update=GiveShare, works=Works.OPEN_FOR_REKEY)
     def verify_rekey(self, ctx: RequestContext, body: GiveShare) -> Response | Later:
         """Enter one of the new shares; the last one puts them into effect."""
         return self._verify(ctx, body, is_bare=True)
 
-    @operation("rekey/verify", delete=True)
-    @operation("rekey-recovery-key/verify", delete=True)
+    @operation("rekey/verify", delete=True, works=Works.OPEN_FOR_REKEY | Works.REJECTING_HEADER)
+    @operation("rekey-recovery-key/verify", delete=True, works=Works.OPEN_FOR_REKEY)
     def restart_rekey_verification(self, ctx: RequestContext) -> Response:
         """Restart the verification of the new shares."""
         self._rekey(ctx).restart_verification(ctx.random)
@@ -162,8 +162,8 @@ class RekeyOperations(QuorumOperations):
 
     @operation("rotate/root/backup", read=True, writes=True)
     @operation("rotate/recovery/backup", read=True, writes=True)
-    @operation("rekey/backup", read=True, writes=True)
-    @operation("rekey/recovery-key-backup", read=True, writes=True)
+    @operation("rekey/backup", read=True, writes=True, works=Works.REJECTING_HEADER)
+    @operation("rekey/recovery-key-backup", read=True, writes=True, works=Works.REJECTING_HEADER)
     def read_backup(self, ctx: RequestContext) -> Response:
         """Return the backup of the encrypted shares, by the fingerprints of their PGP keys."""
         # Shares that wait for verification may be cancelled, so they replace the stored ones only when they take effect.
@@ -176,8 +176,8 @@ class RekeyOperations(QuorumOperations):
 
     @operation("rotate/root/backup", delete=True)
     @operation("rotate/recovery/backup", delete=True)
-    @operation("rekey/backup", delete=True)
-    @operation("rekey/recovery-key-backup", delete=True)
+    @operation("rekey/backup", delete=True, works=Works.REJECTING_HEADER)
+    @operation("rekey/recovery-key-backup", delete=True, works=Works.REJECTING_HEADER)
     def delete_backup(self, ctx: RequestContext) -> Response:
         """Delete the backup of the encrypted shares."""
         rekey = self._rekey_of_path(ctx)

@@ -11,7 +11,7 @@ from msgspec import Meta, Struct
 from conclave.core.context.request_context import RequestContext
 from conclave.core.request.authorization import NeedsLeader
 from conclave.core.state.role import Mode
-from conclave.sdk.engine import Engine, Later, Response, operation
+from conclave.sdk.engine import Engine, Later, Response, Works, operation
 from conclave.system.replication.service import Replication, position_of
 
 
@@ -30,12 +30,12 @@ class ReplicationOperations(Engine):
     type = "system-replication"
     replication: Replication
 
-    @operation("replication/status", read=True, authenticated=False)
+    @operation("replication/status", read=True, authenticated=False, works=Works.ON_SECONDARY | Works.WITHOUT_AUDIT)
     def replication_status(self, ctx: RequestContext) -> Response | Later:
         """Show the status of each kind of replication. Performance replication is always disabled."""
         return self._status(ctx, lambda status: {"dr": status, "performance": {"mode": "disabled"}})
 
-    @operation("replication/dr/status", read=True, authenticated=False)
+    @operation("replication/dr/status", read=True, authenticated=False, works=Works.ON_SECONDARY | Works.WITHOUT_AUDIT)
     def read_dr_status(self, ctx: RequestContext) -> Response | Later:
         """Show this cluster's role, its position in the archive, and its lag."""
         return self._status(ctx, dict)
@@ -52,7 +52,7 @@ class ReplicationOperations(Engine):
 
         return later()
 
-    @operation("replication/dr/secondary/promote", update=Promotion, calls_outside=True)
+    @operation("replication/dr/secondary/promote", update=Promotion, calls_outside=True, works=Works.ON_SECONDARY)
     async def promote_secondary(self, ctx: RequestContext, body: Promotion) -> Response:
         """Replay the archive to its end, claim it, and start to serve as the primary."""
         progress, warning = await self.replication.promote(is_forced=body.force, ignores_claim=body.ignore_claim)

@@ -8,7 +8,7 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
-from conclave.sdk.engine import Context, Engine, Response, operation
+from conclave.sdk.engine import Context, Engine, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.marks import ignored
 from conclave.sdk.hints import hints
@@ -44,13 +44,13 @@ class SealOperations(Engine):
     type = "system-seal"
     lifecycle: Lifecycle
 
-    @operation("init", read=True, authenticated=False, while_sealed=True)
+    @operation("init", read=True, authenticated=False, while_sealed=True, works=Works.REJECTING_HEADER)
     async def read_init(self, ctx: Context) -> Response:
         """Show whether the cluster is initialized."""
         del ctx
         return Response({"initialized": await self.lifecycle.find_cluster()}, is_bare=True)
 
-    @operation("init", update=Initialize, authenticated=False, while_sealed=True)
+    @operation("init", update=Initialize, authenticated=False, while_sealed=True, works=Works.REJECTING_HEADER)
     async def initialize(self, ctx: Context, body: Initialize) -> Response:
         """Initialise a cluster, and return the key shares or recovery keys and the root token, once."""
         del ctx
@@ -78,13 +78,25 @@ class SealOperations(Engine):
         )
         return Response({"keys": [], "keys_base64": [], **recovery, "root_token": created.root_token}, is_bare=True)
 
-    @operation("seal-status", read=True, authenticated=False, while_sealed=True)
+    @operation(
+        "seal-status",
+        read=True,
+        authenticated=False,
+        while_sealed=True,
+        works=Works.ON_SECONDARY | Works.ON_UNCHECKED_STATE | Works.UNDER_OVERLOAD | Works.IGNORING_HEADER,
+    )
     async def seal_status(self, ctx: Context) -> Response:
         """Return the seal's configuration and the progress of unsealing."""
         await self.lifecycle.find_cluster()
         return Response(redacted(self.lifecycle.seal_status(), ctx.request, self.lifecycle.vault), is_bare=True)
 
-    @operation("unseal", update=Unseal, authenticated=False, while_sealed=True)
+    @operation(
+        "unseal",
+        update=Unseal,
+        authenticated=False,
+        while_sealed=True,
+        works=Works.UNDER_OVERLOAD | Works.REJECTING_HEADER,
+    )
     async def unseal(self, ctx: Context, body: Unseal) -> Response:
         """Enter one key share or recovery key at this node."""
         if body.reset:
@@ -95,7 +107,14 @@ class SealOperations(Engine):
             await self.lifecycle.unseal(body.key, is_migration=body.migrate)
         return await self.seal_status(ctx)
 
-    @operation("seal", update=True, sudo=True, is_local=True, needs_quorum=False)
+    @operation(
+        "seal",
+        update=True,
+        sudo=True,
+        is_local=True,
+        needs_quorum=False,
+        works=Works.ON_SECONDARY | Works.ON_UNCHECKED_STATE | Works.UNDER_OVERLOAD | Works.REJECTING_HEADER,
+    )
     @hints(destroys="The node serves no requests until it is unsealed.")
     async def seal(self, ctx: Context) -> Response:
         """Seal this node; leadership goes to another node first."""

@@ -10,7 +10,7 @@ from msgspec import Meta, Struct, to_builtins
 from conclave.core.context.request_context import RequestContext
 from conclave.core.search.searching import Query, Search
 from conclave.formats.text import clean_value
-from conclave.sdk.engine import Engine, Later, Response, operation
+from conclave.sdk.engine import Engine, Later, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest
 from conclave.system.lifecycle import Lifecycle
 
@@ -37,7 +37,7 @@ class SearchOperations(Engine):
     type = "system-search"
     lifecycle: Lifecycle
 
-    @operation("search", read=SearchFields, is_granted=True)
+    @operation("search", read=SearchFields, is_granted=True, works=Works.IN_NAMESPACES)
     def search(self, ctx: RequestContext, body: SearchFields) -> Later:
         """Find the kv secrets that the client's token could find by listing and reading; values are not searched."""
         if not 0 <= body.limit <= RESULTS_MAX:

@@ -12,7 +12,7 @@ from msgspec import Meta, Struct, structs
 
 from conclave.core.context.request_context import RequestContext
 from conclave.core.state.role import Mode
-from conclave.sdk.engine import Engine, Feature, Response, operation
+from conclave.sdk.engine import Engine, Feature, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest, RequestError, Unavailable
 from conclave.sdk.fields.marks import confidential
 from conclave.storage.errors import ObjectStoreError, StorageError
@@ -39,7 +39,7 @@ class SecondaryOperations(Engine):
     type = "system-secondaries"
     replication: Replication
 
-    @operation("replication/dr/secondary/generate-public-key", update=True, sudo=True)
+    @operation("replication/dr/secondary/generate-public-key", update=True, sudo=True, works=Works.ON_SECONDARY)
     def generate_secondary_key(self, ctx: RequestContext) -> Response:
         """Create the key for which the primary encrypts this cluster's next token."""
         from conclave.system.replication.activation import generate_key
@@ -49,19 +49,27 @@ class SecondaryOperations(Engine):
             raise Unavailable("an earlier pairing or promotion of this cluster is still in progress")
         return Response({"secondary_public_key": generate_key(self.replication.vault, ctx.view)})
 
-    @operation("replication/dr/secondary/enable", update=Activation, sudo=True, calls_outside=True)
+    @operation(
+        "replication/dr/secondary/enable", update=Activation, sudo=True, calls_outside=True, works=Works.ON_SECONDARY
+    )
     async def enable_secondary(self, ctx: RequestContext, body: Activation) -> Response:
         """Replace all data and tokens of this cluster of one node by the primary's, and follow it. The seal stays."""
         if names := sorted(read_archives(ctx.view)):
             ctx.warn(OWN_ARCHIVES.format(names=", ".join(names)))
         return Response(warnings=(await self._activate(ctx, body.token, Mode.DISABLED)).warnings)
 
-    @operation("replication/dr/secondary/update-primary", update=Activation, sudo=True, calls_outside=True)
+    @operation(
+        "replication/dr/secondary/update-primary",
+        update=Activation,
+        sudo=True,
+        calls_outside=True,
+        works=Works.ON_SECONDARY,
+    )
     async def update_primary(self, ctx: RequestContext, body: Activation) -> Response:
         """Follow another primary. Writes that it lacks are saved as a snapshot, reported and discarded."""
         return await self._activate(ctx, body.token, Mode.SECONDARY)
 
-    @operation("replication/dr/secondary/discarded", read=True, sudo=True)
+    @operation("replication/dr/secondary/discarded", read=True, sudo=True, works=Works.ON_SECONDARY)
     def read_discarded(self, ctx: RequestContext) -> Response:
         """Repeat the last response of `update-primary` that reported discarded writes."""
         from conclave.system.replication.failback import last_discarded

@@ -24,7 +24,7 @@ from msgspec import Meta, Struct
 from conclave.core.node.forwarding import NO_LEADER
 from conclave.core.node.vault import Vault
 from conclave.formats.timestamps import rfc3339
-from conclave.sdk.engine import Context, Engine, Request, Response, operation
+from conclave.sdk.engine import Context, Engine, Request, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest, RequestError, Unavailable
 from conclave.sdk.fields.bodies import convert_fields
 from conclave.system.backup.snapshots import Snapshots
@@ -60,23 +60,46 @@ class SnapshotOperations(Engine):
     lifecycle: Lifecycle
     snapshots: Snapshots
 
-    @operation("storage/raft/snapshot", read=SaveParameters, is_local=True)
+    @operation(
+        "storage/raft/snapshot",
+        read=SaveParameters,
+        is_local=True,
+        works=Works.ON_UNCHECKED_STATE | Works.BY_REDIRECT | Works.REJECTING_HEADER,
+    )
     async def save_snapshot(self, ctx: Context, body: SaveParameters) -> Response:
         """Save the whole state, encrypted, to a file."""
         del ctx
         return Response(download=await self.snapshots.download(is_salvage=body.salvage))
 
-    @operation("storage/raft/snapshot", update=True, is_local=True, before_init="initialize_from_snapshot")
+    @operation(
+        "storage/raft/snapshot",
+        update=True,
+        is_local=True,
+        before_init="initialize_from_snapshot",
+        works=Works.ON_UNCHECKED_STATE | Works.BY_REDIRECT | Works.REJECTING_HEADER,
+    )
     async def restore_snapshot(self, ctx: Context) -> Response:
         """Restore the whole state from a file that was saved by this cluster; `?report=true` returns what that sets back."""
         return await self._restore(ctx, is_forced=False)
 
-    @operation("storage/raft/snapshot-force", update=True, is_local=True, before_init="initialize_from_snapshot")
+    @operation(
+        "storage/raft/snapshot-force",
+        update=True,
+        is_local=True,
+        before_init="initialize_from_snapshot",
+        works=Works.ON_UNCHECKED_STATE | Works.BY_REDIRECT | Works.REJECTING_HEADER,
+    )
     async def force_snapshot(self, ctx: Context) -> Response:
         """Restore the whole state from a file, even of a cluster with other keys."""
         return await self._restore(ctx, is_forced=True)
 
-    @operation("storage/raft/snapshot-dry-run", update=True, is_local=True, sudo=True)
+    @operation(
+        "storage/raft/snapshot-dry-run",
+        update=True,
+        is_local=True,
+        sudo=True,
+        works=Works.ON_UNCHECKED_STATE | Works.BY_REDIRECT | Works.REJECTING_HEADER,
+    )
     async def try_snapshot(self, ctx: Context) -> Response:
         """Say what the restore of a file would set back, and change nothing; `?force=true` accepts other keys."""
         return await self._restore(ctx, is_forced=_query(ctx).force, is_dry=True)

@@ -20,7 +20,7 @@ from conclave.core.routing.mounts import Mount
 from conclave.core.routing.router import no_handler
 from conclave.core.state.view import StateView
 from conclave.sdk.cooperative import cooperatively
-from conclave.sdk.engine import Engine, Later, Response, operation
+from conclave.sdk.engine import Engine, Later, Response, Works, operation
 from conclave.sdk.errors import PermissionDenied, unsupported_path
 from conclave.sdk.fields.marks import ignored
 from conclave.system.routes import openapi
@@ -44,8 +44,10 @@ class SpecOperations(Engine):
 
     type = "system-specs"
 
-    @operation("internal/specs/openapi", read=SpecFields, authenticated=False)
-    @operation("internal/specs/openapi", update=SpecFields, writes=False, authenticated=False)
+    @operation("internal/specs/openapi", read=SpecFields, authenticated=False, works=Works.IN_NAMESPACES)
+    @operation(
+        "internal/specs/openapi", update=SpecFields, writes=False, authenticated=False, works=Works.IN_NAMESPACES
+    )
     def describe_api(self, ctx: RequestContext, body: SpecFields) -> Response | Later:
         """Describe all paths that are visible to the client, as OpenAPI."""
         acl = acl_of_caller(ctx)
@@ -65,7 +67,7 @@ class SpecOperations(Engine):
         is_quick = len(router.mounts) <= PIECE and not any(map(ctx.view.is_loading, engines))
         return _document(described, version) if is_quick else later()
 
-    @operation("internal/help/{path...}", read=True, authenticated=False)
+    @operation("internal/help/{path...}", read=True, authenticated=False, works=Works.IN_NAMESPACES)
     def help_on_path(self, ctx: RequestContext, path: str) -> Response | Later:
         """Describe one path."""
         view, within = namespace_routing.descend(ctx.view, path)

@@ -10,7 +10,7 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
-from conclave.sdk.engine import Context, Engine, Response, operation
+from conclave.sdk.engine import Context, Engine, Response, Works, operation
 
 
 class MetricsParameters(Struct):
@@ -24,7 +24,17 @@ class TelemetryOperations(Engine):
 
     type = "system-telemetry"
 
-    @operation("metrics", read=MetricsParameters, is_local=True, needs_quorum=False)
+    @operation(
+        "metrics",
+        read=MetricsParameters,
+        is_local=True,
+        needs_quorum=False,
+        works=Works.ON_SECONDARY
+        | Works.ON_UNCHECKED_STATE
+        | Works.UNDER_OVERLOAD
+        | Works.WITH_FAILED_AUDIT
+        | Works.REJECTING_HEADER,
+    )
     def metrics(self, ctx: Context, body: MetricsParameters) -> Response:
         """Return this node's metrics."""
         del ctx, body

@@ -20,7 +20,7 @@ from conclave.core.request.approvals.holding import approved_request, release
 from conclave.crypto.drbg import SEED_BYTES, hmac_drbg
 from conclave.formats import base64_text
 from conclave.formats.base64_text import Data
-from conclave.sdk.engine import Context, Engine, Later, Response, operation
+from conclave.sdk.engine import Context, Engine, Later, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.bodies import canonical_object
 from conclave.sdk.fields.marks import in_path, one_of
@@ -111,27 +111,27 @@ class ToolOperations(Engine):
 
     # tools
 
-    @operation("tools/random", update=RandomBytes, writes=False)
+    @operation("tools/random", update=RandomBytes, writes=False, works=Works.IN_NAMESPACES)
     def random_bytes(self, ctx: Context, body: RandomBytes) -> Response:
         """Return random bytes."""
         return _random(ctx, body, "", "")
 
-    @operation("tools/random/{source}", update=RandomBytes, writes=False)
+    @operation("tools/random/{source}", update=RandomBytes, writes=False, works=Works.IN_NAMESPACES)
     def random_bytes_of(self, ctx: Context, source: str, body: RandomBytes) -> Response:
         """Return random bytes from a source, or as many as the path says."""
         return _random(ctx, body, source, "") if source in _SOURCES else _random(ctx, body, "", source)
 
-    @operation("tools/random/{source}/{urlbytes}", update=RandomBytes, writes=False)
+    @operation("tools/random/{source}/{urlbytes}", update=RandomBytes, writes=False, works=Works.IN_NAMESPACES)
     def random_bytes_of_size(self, ctx: Context, source: str, urlbytes: str, body: RandomBytes) -> Response:
         """Return random bytes from a source, as many as the path says."""
         return _random(ctx, body, source, urlbytes)
 
-    @operation("tools/hash", update=Hash, writes=False)
+    @operation("tools/hash", update=Hash, writes=False, works=Works.IN_NAMESPACES)
     def hash(self, ctx: Context, body: Hash) -> Response | Later:
         """Hash data."""
         return _hash(ctx, body, body.algorithm)
 
-    @operation("tools/hash/{urlalgorithm}", update=Hash, writes=False)
+    @operation("tools/hash/{urlalgorithm}", update=Hash, writes=False, works=Works.IN_NAMESPACES)
     def hash_by(self, ctx: Context, urlalgorithm: str, body: Hash) -> Response | Later:
         """Hash data with the algorithm in the path."""
         return _hash(ctx, body, urlalgorithm)
@@ -159,7 +159,7 @@ class ToolOperations(Engine):
 
     # wrapping
 
-    @operation("wrapping/wrap", update=True, writes=True)
+    @operation("wrapping/wrap", update=True, writes=True, works=Works.IN_NAMESPACES)
     def wrap(self, ctx: Context) -> Response:
         """Return the body's fields, which the pipeline then wraps."""
         if not ctx.request.wrap_ttl_seconds:
@@ -168,18 +168,25 @@ class ToolOperations(Engine):
         return Response(Raw(canonical_object(ctx.request.body)))
 
     # An approved request may call an external system, for which a standby has to wait.
-    @operation("wrapping/unwrap", update=WhichToken, calls_outside=True)
+    @operation("wrapping/unwrap", update=WhichToken, calls_outside=True, works=Works.IN_NAMESPACES)
     def unwrap(self, ctx: RequestContext, body: WhichToken) -> Response:
         """Unwrap a response or run an approved request, once."""
         held = approved_request(ctx, body.token)
         return wrapping.unwrap(ctx, body.token) if held is None else release(ctx, held, body.token)
 
-    @operation("wrapping/rewrap", update=WhichToken)
+    @operation("wrapping/rewrap", update=WhichToken, works=Works.IN_NAMESPACES)
     def rewrap(self, ctx: RequestContext, body: WhichToken) -> Response:
         """Move a wrapped response to a new token."""
         return wrapping.rewrap(ctx, body.token)
 
-    @operation("wrapping/lookup", read=WhichToken, update=WhichToken, authenticated=False, writes=False)
+    @operation(
+        "wrapping/lookup",
+        read=WhichToken,
+        update=WhichToken,
+        authenticated=False,
+        writes=False,
+        works=Works.IN_NAMESPACES,
+    )
     def lookup_wrapping(self, ctx: RequestContext, body: WhichToken) -> Response:
         """Look up a wrapping token without unwrapping it."""
         info = wrapping.lookup(ctx, body.token)
@@ -188,27 +195,27 @@ class ToolOperations(Engine):
 
     # loggers of this node
 
-    @operation("loggers", read=True, is_local=True)
+    @operation("loggers", read=True, is_local=True, works=Works.ON_SECONDARY | Works.ON_UNCHECKED_STATE)
     def list_loggers(self, ctx: Context) -> Response:
         """List this node's loggers and their levels."""
         del ctx
         return Response({name: _level_of(name) for name in _logger_names()})
 
-    @operation("loggers", update=Level, is_local=True)
+    @operation("loggers", update=Level, is_local=True, works=Works.ON_SECONDARY | Works.ON_UNCHECKED_STATE)
     def set_levels(self, ctx: Context, body: Level) -> Response:
         """Set the level of all loggers of this node, until it restarts."""
         del ctx
         _set_levels(_logger_names(), _parse_level(body.level))
         return Response()
 
-    @operation("loggers/{name}", read=True, is_local=True)
+    @operation("loggers/{name}", read=True, is_local=True, works=Works.ON_SECONDARY | Works.ON_UNCHECKED_STATE)
     @hints(title="Level of one logger")
     def read_logger(self, ctx: Context, name: str) -> Response:
         """Show the level of a logger."""
         del ctx
         return Response({name: _level_of(name)} if name in _logger_names() else {})
 
-    @operation("loggers/{name}", update=Level, is_local=True)
+    @operation("loggers/{name}", update=Level, is_local=True, works=Works.ON_SECONDARY | Works.ON_UNCHECKED_STATE)
     @hints(title="Set the level")
     def set_level(self, ctx: Context, name: str, body: Level) -> Response:
         """Set the level of a logger, until this node restarts."""
@@ -219,7 +226,7 @@ class ToolOperations(Engine):
         _set_levels([name], level)
         return Response()
 
-    @operation("loggers", delete=True, is_local=True)
+    @operation("loggers", delete=True, is_local=True, works=Works.ON_SECONDARY | Works.ON_UNCHECKED_STATE)
     @hints(title="Reset", destroys="All loggers return to the configured level.")
     def reset_levels(self, ctx: Context) -> Response:
         """Reset the level of all loggers to that of the configuration."""
@@ -227,7 +234,7 @@ class ToolOperations(Engine):
         _set_levels(_logger_names(), logging.NOTSET)
         return Response()
 
-    @operation("loggers/{name}", delete=True, is_local=True)
+    @operation("loggers/{name}", delete=True, is_local=True, works=Works.ON_SECONDARY | Works.ON_UNCHECKED_STATE)
     @hints(title="Reset the level", destroys="")
     def reset_level(self, ctx: Context, name: str) -> Response:
         """Reset the level of a logger to that of the configuration."""

@@ -16,7 +16,7 @@ from conclave.core.state import versions
 from conclave.core.state.view import AREA_IDENTITY, AREA_TOKENS
 from conclave.core.tokens.store import ACCESSOR_DIRECTORIES, listed_accessor
 from conclave.formats.timestamps import rfc3339
-from conclave.sdk.engine import Engine, Response, operation
+from conclave.sdk.engine import Engine, Response, Works, operation
 from conclave.sdk.errors import NotFound
 from conclave.sdk.hints import hints
 from conclave.sdk.listing import Page, list_details
@@ -38,7 +38,7 @@ class UsageOperations(Engine):
     type = "system-usage"
     lifecycle: Lifecycle
 
-    @operation("version-history", list=Page)
+    @operation("version-history", list=Page, works=Works.IN_NAMESPACES)
     @hints(title="Version history")
     def version_history(self, ctx: RequestContext, body: Page) -> Response:
         """List the versions that have led this cluster."""
@@ -53,7 +53,7 @@ class UsageOperations(Engine):
         }
         return list_details(shown, body)
 
-    @operation("locked-users", read=WhichLocked, writes=True)
+    @operation("locked-users", read=WhichLocked, writes=True, works=Works.IN_NAMESPACES)
     @hints(is_viewable=True)
     async def locked_users(self, ctx: RequestContext, body: WhichLocked) -> Response:
         """List the locked users."""
@@ -72,27 +72,27 @@ class UsageOperations(Engine):
         }
         return Response({"by_namespace": [namespace] if total else [], "total": total})
 
-    @operation("locked-users/{mount_accessor}/unlock/{alias_identifier...}", update=True)
+    @operation("locked-users/{mount_accessor}/unlock/{alias_identifier...}", update=True, works=Works.IN_NAMESPACES)
     @hints(title="Unlock a user")
     def unlock(self, ctx: RequestContext, mount_accessor: str, alias_identifier: str) -> Response:
         """Unlock a user."""
         self.lifecycle.vault.pipeline.lockouts.unlock(ctx.view, mount_accessor, alias_identifier)
         return Response()
 
-    @operation("internal/counters/tokens", read=True, writes=True)
+    @operation("internal/counters/tokens", read=True, writes=True, works=Works.IN_NAMESPACES)
     async def count_tokens(self, ctx: RequestContext) -> Response:
         """Count the service tokens."""
         select = partial(listed_accessor, ctx.view.area(AREA_TOKENS))
         total = sum([await _count(ctx, AREA_TOKENS, path, select) for path in ACCESSOR_DIRECTORIES])
         return Response({"counters": {"service_tokens": {"total": total}}})
 
-    @operation("internal/counters/entities", read=True, writes=True)
+    @operation("internal/counters/entities", read=True, writes=True, works=Works.IN_NAMESPACES)
     async def count_entities(self, ctx: RequestContext) -> Response:
         """Count the entities."""
         total = await _count(ctx, AREA_IDENTITY, "entity")
         return Response({"counters": {"entities": {"total": total}}})
 
-    @operation("internal/counters/requests", read=True)
+    @operation("internal/counters/requests", read=True, works=Works.IN_NAMESPACES)
     def count_requests(self, ctx: RequestContext) -> Response:
         """Reject: requests are not counted here; see sys/metrics."""
         del ctx

@@ -1,8 +1,9 @@
 """The engine of `sys/` with all its operations."""
 
 from collections.abc import Awaitable, Callable, Mapping
-from typing import Any
+from typing import Any, Final
 
+from conclave.core.routing.places import Places
 from conclave.system.backup.archiving.service import Archives
 from conclave.system.backup.recovery.service import Recovery
 from conclave.system.backup.snapshots import Snapshots
@@ -186,3 +187,7 @@ class System(
         self.watch_log: Watch = no_log
         self.watchers = 0
         self.reload_configuration: Callable[[str], Awaitable[None]] = no_configuration
+
+
+PLACES: Final = Places(System)
+"""For the HTTP layer, which decides about a request before the core has planned it."""

@@ -21,7 +21,7 @@ from conclave.formats.redaction import HIDDEN
 from conclave.formats.text import clean_value
 from conclave.formats.timestamps import rfc3339
 from conclave.sdk.auth.token_fields import POLICIES_MAX
-from conclave.sdk.engine import Engine, Feature, MountContext, Response, Step, operation
+from conclave.sdk.engine import Engine, Feature, MountContext, Response, Step, Works, operation
 from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied, TooManyRequests, Unavailable
 from conclave.sdk.fields.marks import MULTILINE, POLICY_NAMES, common, ignored_until, keeps_omitted, redacted_in_reads
 from conclave.sdk.hints import hints
@@ -97,13 +97,13 @@ class WebhookOperations(Engine):
     lifecycle: Lifecycle
     webhooks: Webhooks
 
-    @operation("events/webhooks", list=Page)
+    @operation("events/webhooks", list=Page, works=Works.IN_NAMESPACES)
     @hints(title="Webhooks")
     def list_webhooks(self, ctx: RequestContext, body: Page) -> Response:
         """List the names of all webhooks."""
         return list_page(ctx.storage, DIRECTORY, body)
 
-    @operation("events/webhooks/{name}", read=True)
+    @operation("events/webhooks/{name}", read=True, works=Works.IN_NAMESPACES)
     def read_webhook(self, ctx: RequestContext, name: str) -> Response:
         """Show a webhook, without its secret."""
         webhook = _existing(ctx, name)
@@ -125,7 +125,7 @@ class WebhookOperations(Engine):
             }
         )
 
-    @operation("events/webhooks/{name}", update=WebhookWrite, sudo=True)
+    @operation("events/webhooks/{name}", update=WebhookWrite, sudo=True, works=Works.IN_NAMESPACES)
     async def write_webhook(self, ctx: RequestContext, name: str, body: WebhookWrite) -> Step:
         """Create or change a webhook. Only the response to its creation has its secret."""
         from conclave.system.webhooks.receiver import check_authorities  # noqa: PLC0415
@@ -198,13 +198,13 @@ class WebhookOperations(Engine):
             raise InvalidRequest(f"ca_cert has at most {CA_CHARACTERS_MAX} characters")
         return webhook
 
-    @operation("events/webhooks/{name}", delete=True)
+    @operation("events/webhooks/{name}", delete=True, works=Works.IN_NAMESPACES)
     def delete_webhook(self, ctx: RequestContext, name: str) -> Response:
         """Remove a webhook. Its undelivered events are not sent."""
         WebhookStore(ctx.view).delete(name)
         return Response()
 
-    @operation("events/webhooks/{name}/status", read=True)
+    @operation("events/webhooks/{name}/status", read=True, works=Works.IN_NAMESPACES)
     @hints(title="Status", is_viewable=True)
     def read_webhook_status(self, ctx: RequestContext, name: str) -> Response:
         """Show the state of a webhook's deliveries, as the leader has saved it about a second ago."""
@@ -233,7 +233,7 @@ class WebhookOperations(Engine):
             }
         )
 
-    @operation("events/webhooks/{name}/test", update=True)
+    @operation("events/webhooks/{name}/test", update=True, works=Works.IN_NAMESPACES)
     @hints(title="Send a test")
     async def test_webhook(self, ctx: RequestContext, name: str) -> Response:
         """Send one event of the type `webhook/test` now, and show the result. It is not repeated."""
@@ -256,7 +256,7 @@ class WebhookOperations(Engine):
             {"delivered": not result.error, "error": result.error, "id": message.id, "status": result.status}
         )
 
-    @operation("events/webhooks/{name}/rotate", update=SecretRotation, sudo=True)
+    @operation("events/webhooks/{name}/rotate", update=SecretRotation, sudo=True, works=Works.IN_NAMESPACES)
     @hints(title="Rotate the secret", destroys="The current secret stops signing after the overlap.")
     def rotate_webhook_secret(self, ctx: RequestContext, name: str, body: SecretRotation) -> Response:
         """Create a new signing secret, and show it once. During the overlap, messages have a signature for each secret."""
@@ -271,21 +271,21 @@ class WebhookOperations(Engine):
         WebhookStore(ctx.view).update(name, webhook)
         return Response({"previous_secret_expires": _overlap_end(ctx, webhook), "secret": _shown(secrets[0])})
 
-    @operation("events/webhooks/{name}/pause", update=True)
+    @operation("events/webhooks/{name}/pause", update=True, works=Works.IN_NAMESPACES)
     @hints(title="Pause")
     def pause_webhook(self, ctx: RequestContext, name: str) -> Response:
         """Stop the deliveries of a webhook. Its events wait in the log."""
         WebhookStore(ctx.view).update(name, structs.replace(_existing(ctx, name), is_paused=True))
         return Response()
 
-    @operation("events/webhooks/{name}/resume", update=True)
+    @operation("events/webhooks/{name}/resume", update=True, works=Works.IN_NAMESPACES)
     @hints(title="Resume")
     def resume_webhook(self, ctx: RequestContext, name: str) -> Response:
         """Continue the deliveries of a paused or disabled webhook, or retry a failed one now."""
         WebhookStore(ctx.view).update(name, structs.replace(_existing(ctx, name), is_paused=False))
         return Response()
 
-    @operation("events/webhooks/{name}/skip", update=Skip, sudo=True)
+    @operation("events/webhooks/{name}/skip", update=Skip, sudo=True, works=Works.IN_NAMESPACES)
     @hints(title="Skip the failing event", destroys="The receiver gets a gap notice instead of the event.")
     def skip_webhook_message(self, ctx: RequestContext, name: str, body: Skip) -> Response:
         """Stop repeating the message that fails. The receiver gets a gap notice in place of an event."""

@@ -16,15 +16,15 @@ from conclave.core.audit.broker import HAND_OVER_SECONDS, AuditBroker, AuditDevi
 from conclave.core.audit.file_device import FileDevice
 from conclave.core.audit.records import Subject
 from conclave.core.audit.syslog_device import SyslogDevice
-from conclave.sdk.engine import Operation, Request
+from conclave.sdk.engine import Operation, Request, Works
 from conclave.sdk.errors import InternalError
 from tests.clients import client, is_done, rejection
 from tests.support.fakes import Clock, on_loop
 
 
-def subject(key_bytes=1, path="secret/a"):
+def subject(key_bytes=1, path="secret/a", works=Works.IN_ROOT):
     body = json.dumps({"k" * key_bytes: 1}).encode()
-    return Subject(Request("id", Operation.UPDATE, path, body=body), Operation.UPDATE)
+    return Subject(Request("id", Operation.UPDATE, path, body=body), Operation.UPDATE, works=works)
 
 
 class Node(contextlib.AbstractContextManager["Node"]):
@@ -111,7 +111,7 @@ async def test_a_record_that_is_too_large_is_no_condition_and_no_way_around_the_
         collector.bind(("127.0.0.1", 0))
         with Node("socket", {"address": f"127.0.0.1:{collector.getsockname()[1]}", "socket_type": "udp"}) as node:
             with pytest.raises(InternalError):
-                node.broker.request(subject(100_000, "sys/step-down"))
+                node.broker.request(subject(100_000, "sys/step-down", Works.WITH_FAILED_AUDIT))
 
             assert await node.conditions() == []
 

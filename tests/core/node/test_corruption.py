@@ -468,6 +468,22 @@ async def test_a_state_from_another_member_is_checked_before_it_is_served() -> N
         assert not fake.store.gate.is_open
 
 
+@pytest.mark.parametrize("path", ["snapshot-auto/config/a", "snapshot-auto/snapshot-load/a", "snapshot-load"])
+@on_loop
+async def test_a_leader_holds_writes_to_archives_and_loaded_snapshots_during_its_check(path: str) -> None:
+    async with started_vault() as fake:
+        fake.store.gate.set_checking(is_checking=True)
+
+        held = asyncio.ensure_future(fake.write(f"sys/storage/raft/{path}"))
+        for _ in range(3):  # Each takes longer than the rejection of the empty request would.
+            data_of(await fake.read("sys/storage/raft/members"))
+        was_held = not held.done()
+        fake.store.gate.set_checking(is_checking=False)
+
+        assert was_held
+        assert not isinstance(await held, Unavailable)
+
+
 @on_loop
 async def test_a_keyring_that_the_root_key_does_not_open_is_corruption() -> None:
     async with vault_with_a_secret() as fake:

@@ -9,12 +9,13 @@ import pytest
 from conclave.core.audit.chain.table import CheckpointTable
 from conclave.core.levels import Level
 from conclave.core.node import role_gate
-from conclave.core.request.namespace_routing import ONLY_IN_ROOT, is_only_in_root
-from conclave.core.state.role import DEMOTED, OPERATION_TOKEN_PATHS, PATH_DISABLED, SECONDARY_PATHS, Mode
+from conclave.core.request.namespace_routing import ONLY_IN_ROOT
+from conclave.core.state.role import DEMOTED, PATH_DISABLED, Mode
 from conclave.core.state.view import AREA_CLUSTER
-from conclave.sdk.engine import Operation, Response
+from conclave.sdk.engine import Operation, Response, Works
 from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied, Sealed, Unavailable
 from conclave.storage.state.writeset import Stage
+from conclave.system.routes.whole import PLACES
 from conclave.workers.ipc.config_sync import rules_of
 from tests.support.accounts import Accounts, Outside
 from tests.support.fakes import data_of, on_loop, request_for, started_standby, started_vault, until
@@ -63,14 +64,6 @@ async def test_a_secondary_changes_neither_its_keys_nor_its_data():
     paths = ("rotate", "rotate/root", "rekey/init", "generate-root/attempt", "import", "storage/raft/snapshot-force")
     async with started_secondary() as fake:
         assert [path for path in paths if not is_disabled(await fake.write(f"sys/{path}"))] == []
-
-
-@on_loop
-async def test_each_path_of_a_secondary_has_a_route():
-    async with started_vault() as fake:
-        routes = [f"sys/{each.pattern}" for each in fake.system.declarations()]
-
-        assert [path for path in SECONDARY_PATHS if not any(each.startswith(path) for each in routes)] == []
 
 
 @on_loop
@@ -140,13 +133,11 @@ async def test_a_subscription_ends_with_the_demotion_and_resumes_after_a_promoti
 async def test_a_namespace_has_no_path_of_replication_or_of_a_secondary():
     async with started_vault() as fake:
         data_of(await fake.write("sys/namespaces/team"))
-        routes = [f"sys/{each.pattern}" for each in fake.system.declarations()]
-        assert [each for each in routes if each.startswith(SECONDARY_PATHS) and not is_only_in_root(each)] == []
         assert ONLY_IN_ROOT in str(await fake.write("team/sys/replication/dr/primary/enable"))
 
         await demote(fake)
 
-        for path in ("sys/replication/dr/secondary/promote", *OPERATION_TOKEN_PATHS):
+        for path in ("sys/replication/dr/secondary/promote", *PLACES.paths(Works.OPEN_ON_SECONDARY)):
             assert ONLY_IN_ROOT in str(await fake.write(path, namespace="team/"))
             assert is_disabled(await fake.write(f"team/{path}"))
         assert isinstance(await fake.read("sys/metrics", namespace="secret/data/"), NotFound)

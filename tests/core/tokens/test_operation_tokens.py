@@ -3,14 +3,14 @@
 import pytest
 
 from conclave.cli.commands.generate_root import decode_token
-from conclave.core.state.role import OPERATION_TOKEN_PATHS, PATH_DISABLED
+from conclave.core.state.role import PATH_DISABLED
 from conclave.core.tokens.operation_tokens import OPERATION_TOKENS_MAX
 from conclave.sdk.engine import Response
 from conclave.sdk.errors import InvalidRequest, PermissionDenied
 from tests.support.fakes import data_of, on_loop, started_standby, started_vault
 from tests.support.roles import demote, promote, started_secondary
 
-ATTEMPT, UPDATE = OPERATION_TOKEN_PATHS
+ATTEMPT, UPDATE = (f"sys/replication/dr/secondary/generate-operation-token/{step}" for step in ("attempt", "update"))
 PEERS = "sys/storage/raft/configuration"
 DELETE = "sys/replication/dr/secondary/operation-token/delete"
 

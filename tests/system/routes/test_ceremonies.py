@@ -4,9 +4,10 @@ import pytest
 
 from conclave.api.handler import outcome_of
 from conclave.api.restrictions import Rules, restricted
-from conclave.sdk.engine import Operation, Response
+from conclave.sdk.engine import Operation, Response, Works
 from conclave.sdk.errors import InvalidRequest, PermissionDenied
-from conclave.system.lifecycle import REKEY_PATHS, ROOT_GENERATION_PATHS, UnsafeOptions
+from conclave.system.lifecycle import UnsafeOptions
+from conclave.system.routes.whole import PLACES
 from tests.support.fakes import FakeVault, data_of, on_loop, request_for, started_vault
 
 NEW = {"secret_shares": 1, "secret_threshold": 1}
@@ -34,7 +35,7 @@ async def test_all_others_are_rejected() -> None:
     async with started_vault() as fake:
         tokens = ["", "hvs.unknown", await token_for(fake, "secret/*")]
 
-        outcomes = [await fake.write(path, token=each) for path in OPEN.open_paths for each in tokens]
+        outcomes = [await fake.write(path, token=each) for path in PLACES.paths(OPEN.opened) for each in tokens]
 
         assert all(isinstance(outcome, PermissionDenied) for outcome in outcomes)
 
@@ -42,8 +43,8 @@ async def test_all_others_are_rejected() -> None:
 @pytest.mark.parametrize(
     ("unsafe_options", "paths"),
     [
-        (UnsafeOptions(unauthed_rekey=True), REKEY_PATHS),
-        (UnsafeOptions(unauthed_root_generation=True), ROOT_GENERATION_PATHS),
+        (UnsafeOptions(unauthed_rekey=True), PLACES.paths(Works.OPEN_FOR_REKEY)),
+        (UnsafeOptions(unauthed_root_generation=True), PLACES.paths(Works.OPEN_FOR_ROOT)),
     ],
 )
 @on_loop
@@ -52,7 +53,12 @@ async def test_the_configuration_opens_one_ceremony_and_nothing_else(
 ) -> None:
     async with started_vault() as fake:
         fake.lifecycle.unsafe_options = unsafe_options
-        tried = {*OPEN.open_paths, "sys/rekey/backup", "sys/generate-root-token/attempt", "sys/rotate/root/init"}
+        tried = {
+            *PLACES.paths(OPEN.opened),
+            "sys/rekey/backup",
+            "sys/generate-root-token/attempt",
+            "sys/rotate/root/init",
+        }
 
         served = {path for path in tried if not isinstance(await fake.read(path, token=""), PermissionDenied)}
 

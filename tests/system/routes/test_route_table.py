@@ -35,7 +35,7 @@ TABLE = Path(__file__).with_name("route_table.txt")
 WITHOUT_ROUTES = (
     *("", "unknown", "pprof", "pprof/heap", "storage", "storage/raft/unknown", "health/", "metrics/", "leader/"),
     *("mfa", "mfa/method/totp", "policies/egp/a", "internal/ui/unknown", "internal/unknown", "events/unknown"),
-    *("leases/unknown", "loggers/a/b", "config/state", "config/state/unknown", "replication"),
+    *("leases/unknown", "loggers/a/b", "config/state", "config/state/unknown", "replication", "replication/dr"),
     *("replication/performance/status", "storage/raft/autopilot/unknown", "clockwork", "sealwrap/rewrap"),
     "plugins/reload/backend/a",
 )
@@ -94,13 +94,13 @@ class Probes:
 
     def takes_operation_token(self, request):
         request = request_for(request.operation, request.path, {FIELD: "a"})
-        take_token_field(request)
+        take_token_field(request, self.planner.places)
         return request.token == "a"
 
     def passes_gate(self, request):
         gate = self.fake.store.gate
         gate.is_open = False
-        is_admitted, gate.is_open = gate.admits(request), True
+        is_admitted, gate.is_open = gate.admits(request, self.planner.places), True
         return is_admitted
 
     def passes_overload(self, request):

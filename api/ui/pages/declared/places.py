@@ -9,10 +9,10 @@ from starlette.responses import Response
 from conclave.api.ui.client import PAGE_NAMES, Listing, Permissions
 from conclave.api.ui.context import PageContext
 from conclave.api.ui.pages.declared.outline import Call, Collection, Endpoint, outline_of
-from conclave.core.request.namespace_routing import is_only_in_root
 from conclave.core.routing.mounts import SYSTEM_PATH
-from conclave.sdk.engine import Operation
+from conclave.sdk.engine import Operation, Works
 from conclave.sdk.errors import InvalidRequest, NotFound
+from conclave.system.routes.whole import PLACES
 
 METHODS: Final = {Operation.READ: "GET", Operation.UPDATE: "POST", Operation.LIST: "LIST", Operation.DELETE: "DELETE"}
 _VERBS: Final = {Operation.READ: "read", Operation.UPDATE: "write", Operation.LIST: "list", Operation.DELETE: "delete"}
@@ -53,7 +53,7 @@ class Place:
 
     def allows(self, call: Call | None, path: str, *capabilities: str) -> bool:
         """Whether the token may send a call in this namespace; by default, a write may create or update."""
-        if call is None or (self.ctx.namespace and is_only_in_root(self.whole(path))):
+        if call is None or self._is_only_in_root(path, call.declared.operation):
             return False
         kind = call.declared.operation
         wanted = capabilities or (("create", "update") if kind is Operation.UPDATE else (kind.value,))
@@ -115,9 +115,13 @@ class Place:
         try:
             return await self.read(endpoint, path)
         except (InvalidRequest, NotFound):
-            if self.ctx.namespace and is_only_in_root(self.whole(path)):
+            if self._is_only_in_root(path, Operation.READ):
                 raise
             return {}
+
+    def _is_only_in_root(self, path: str, kind: Operation) -> bool:
+        """Whether this namespace lacks an operation that the root namespace has."""
+        return bool(self.ctx.namespace) and Works.IN_NAMESPACES not in PLACES.of(self.whole(path), kind)
 
     # -- parts of pages --
 

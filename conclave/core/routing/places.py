@@ -1,0 +1,78 @@
+"""Looks up where a request works, from the declarations of `sys/`. It needs no plan and no state.
+
+A request without a route is rejected in any case, but the place decides with which error. It counts as working wherever all
+routes of the nearest folder work. So a secondary answers `sys/replication/unknown` with 404, and rejects `sys/unknown`.
+"""
+
+from collections.abc import Iterable
+from typing import Final
+
+from conclave.core.routing.mounts import SYSTEM_PATH
+from conclave.sdk.engine import Declaration, Engine, Operation, Works
+from conclave.sdk.engine.works import BY_PATH
+from conclave.sdk.errors import UnsupportedOperation
+
+_WITHOUT_SLASH: Final = Works.IN_NAMESPACES | Works.IN_DELETED_NAMESPACES | Works.REJECTING_HEADER
+"""What also holds for the name of a folder, such as `sys/tools`."""
+
+
+class Places:
+    """Where the routes of an engine for `sys/` work.
+
+    Raises:
+        TypeError: the operations of one path disagree in a value that is looked up by the path alone.
+    """
+
+    def __init__(self, system: type[Engine]) -> None:
+        self._system = system
+        declarations = list(system.declarations())
+        self._literal = {(each.pattern, each.operation): each.works for each in declarations if "{" not in each.pattern}
+        self._common = _common_by_folder(declarations)
+        self._paths = {flag: _paths_with(flag, declarations) for flag in BY_PATH}
+
+    def of(self, path: str, operation: Operation) -> Works:
+        """Return where a request works, by its path within its namespace."""
+        if not path.startswith(SYSTEM_PATH):
+            return Works.IN_NAMESPACES
+        path = path.removeprefix(SYSTEM_PATH)
+        declared_path = path.rstrip("/") if operation.is_listing else path
+        if (works := self._literal.get((declared_path, operation))) is not None:
+            return works
+        try:
+            match = self._system.match(declared_path, operation)
+        except UnsupportedOperation:
+            match = None
+        return self._without_route(path) if match is None else match.declaration.works
+
+    def paths(self, works: Works) -> frozenset[str]:
+        """Return the whole paths that have any of these values, which must be in `BY_PATH`."""
+        if works not in self._paths:
+            self._paths[works] = frozenset().union(*(self._paths[flag] for flag in works))
+        return self._paths[works]
+
+    def _without_route(self, path: str) -> Works:
+        nearest, end = Works.IN_ROOT, 0
+        while (end := path.find("/", end) + 1) and path[:end] in self._common:
+            nearest = self._common[path[:end]]
+        return nearest | self._common.get(path, nearest)
+
+
+def _common_by_folder(declarations: Iterable[Declaration]) -> dict[str, Works]:
+    """Return where all routes at and below each folder work, by its name with and without a slash."""
+    common: dict[str, Works] = {}
+    patterns = set()
+    for declared in declarations:
+        patterns.add(declared.pattern)
+        folder = ""
+        for segment in declared.pattern.partition("{")[0].rstrip("/").split("/"):
+            folder += f"{segment}/"
+            common[folder] = common.get(folder, declared.works) & declared.works
+    names = {folder.rstrip("/"): works for folder, works in common.items()}
+    return common | {name: works if name in patterns else works & _WITHOUT_SLASH for name, works in names.items()}
+
+
+def _paths_with(flag: Works, declarations: list[Declaration]) -> frozenset[str]:
+    patterns = {each.pattern for each in declarations if flag in each.works}
+    if lacking := [each for each in declarations if each.pattern in patterns and flag not in each.works]:
+        raise TypeError(f"all operations of {lacking[0].pattern!r} must have {flag}, or none")
+    return frozenset(SYSTEM_PATH + pattern for pattern in patterns)

@@ -67,4 +67,5 @@ def hints(
 
 def hints_of(engine: type[Engine], declared: Declaration) -> Hints:
     """Return the hints of an operation."""
-    return getattr(getattr(engine, declared.handler_name), _HINTS, Hints())
+    name = declared.handler_name
+    return getattr(getattr(engine.class_of_handler(name), name), _HINTS, Hints())

@@ -119,7 +119,7 @@ class Server:
             diagnostics=diagnostics(config),
         )
         self.node = VaultNode(options, self._storage.state, self._storage.new_node)
-        self.vault, self.lifecycle, self.system = self.node.vault, self.node.lifecycle, self.node.system
+        self.vault, self.lifecycle = self.node.vault, self.node.lifecycle
         self.node.store.advice_on_corruption = self._storage.advice_on_corruption
         self.metrics = self.vault.pipeline.metrics
         self._storage.report_to(self.metrics)
@@ -129,7 +129,7 @@ class Server:
         BUDGET.on_evicted = self.metrics.cache_evictions.add
         self._collector = CollectorWatch(self.metrics)
         self._pod_labels = _pod_labels(config, self.lifecycle)
-        self.system.watch_log = logs.watch
+        self.node.provided.watch_log = logs.watch
         self.listeners = Listeners(
             self.vault, listener_settings(config, node_id), self.metrics, self.vault.http_rules, self.vault.health
         )
@@ -256,9 +256,9 @@ class Server:
         self._size_caches(config)
         self.vault.publish(Event.RULES_CHANGED)
         self.lifecycle.unsafe_options = unsafe_options(config)
-        self.system.diagnostics = diagnostics(config)
+        self.node.provided.diagnostics = diagnostics(config)
         self.node.webhooks.rules = AddressRules(config.webhooks.allowed_addresses)
-        self.system.sanitized_config = sanitized(in_use(self.config, config), self.where)
+        self.node.provided.sanitized_config = sanitized(in_use(self.config, config), self.where)
 
 
 # -- parts --

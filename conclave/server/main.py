@@ -143,7 +143,7 @@ async def run(loaded: Loaded, options: Options, signals: Signals, fork_server: "
             show("==> Conclave server started! Log data will stream in below:\n")
             settle_memory()
             reloader = Reloader(config, lambda: _configuration(options).config, server.reloads())
-            server.system.reload_configuration = reloader.reload
+            server.node.provided.reload_configuration = reloader.reload
             reload = _reload(server, manager, reloader)
             signals.handle(loop, {signal.SIGHUP: reload, signal.SIGUSR1: lambda: _log_metrics(server.metrics)})
             manager.ready()

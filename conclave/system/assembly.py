@@ -46,7 +46,7 @@ from conclave.system.backup.snapshots import Snapshots
 from conclave.system.lifecycle import Lifecycle, NodeInfo, UnsafeOptions
 from conclave.system.replication.service import Replication
 from conclave.system.reports.service import Reporting
-from conclave.system.routes.provided import Diagnostics
+from conclave.system.routes.provided import Diagnostics, Provided
 from conclave.system.routes.whole import System
 from conclave.system.seals.choice import Seals
 from conclave.system.timekeeper import Timekeeper, commit_time, mark_last_time
@@ -149,17 +149,9 @@ class VaultNode(Services):
         self.recovery = Recovery(vault)
         self.webhooks = Webhooks(vault, options.webhook_rules)
         self.reporting = Reporting(vault)
-        self.system = System(
-            self.lifecycle,
-            snapshots=self.snapshots,
-            archives=self.archives,
-            replication=self.replication,
-            recovery=self.recovery,
-            webhooks=self.webhooks,
-            reporting=self.reporting,
-            sanitized_config=options.sanitized_config,
-            diagnostics=options.diagnostics,
-        )
+        self.provided = Provided(options.sanitized_config, options.diagnostics)
+        services = self.snapshots, self.archives, self.replication, self.recovery, self.webhooks, self.reporting
+        self.system = System(vault, self.lifecycle, self.provided, *services)
         vault.pipeline.install_system(self.system)
         self.replica.serve_members(self._serve_member)
         self.replica.set_authority_key(self.lifecycle.authority_key)

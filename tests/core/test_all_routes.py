@@ -229,14 +229,3 @@ def test_every_request_and_every_response_is_recorded(mount: str, tmp_path: Path
     for kind in ("request", "response"):
         found = {record["request"]["id"] for record in recorded if record["type"] == kind}
         assert [asked[each] for each in asked if each not in found] == [], kind
-
-
-def test_no_part_of_sys_hides_a_handler_of_another() -> None:
-    names = [
-        name
-        for part in System.__bases__
-        if issubclass(part, Engine)
-        for name in {declared.handler_name for declared in part.declarations()}
-    ]
-
-    assert len(names) == len(set(names))

@@ -94,9 +94,8 @@ def faults(name: str, declared: type[Struct], outside: str, fault_of: Callable[[
             if vault is None or mount in FIXED_MOUNTS:
                 stack.close()
                 vault = stack.enter_context(client())
-                system: Any = vault.fake.pipeline.engines["system"]
-                system.diagnostics = Diagnostics(introspection=False, raw_storage=True)
-                system.webhooks.rules = AddressRules(["127.0.0.1"])
+                vault.fake.node.provided.diagnostics = Diagnostics(introspection=False, raw_storage=True)
+                vault.fake.node.webhooks.rules = AddressRules(["127.0.0.1"])
             trial = Trial(vault, mount, record, outside)
             found += [f"{field}: {fault}" for field in values if (fault := fault_of(trial, field, values[field]))]
     return "\n".join(found)

@@ -158,7 +158,7 @@ def test_a_read_waits_for_a_running_rotation(vault, system):
 
 def test_a_password_is_archived_before_it_is_set(vault, system, tmp_path):
     fake, unarchived = vault._running.fake, []
-    archives = fake.system.archives
+    archives = fake.node.archives
     archives.allowed_paths = [tmp_path]
     fields = {"storage_type": "local", "path_prefix": str(tmp_path), "interval": "1h", "sync_interval": "1h"}
     vault.write("sys/storage/raft/snapshot-auto/config/main", fields)

@@ -41,7 +41,7 @@ class Site:
 
     def __init__(self, name: str, fake: FakeVault, allowed: Path) -> None:
         self.name, self.fake, self.path = name, fake, allowed / ARCHIVE
-        fake.system.archives.allowed_paths = [allowed]
+        fake.node.archives.allowed_paths = [allowed]
 
     async def read(self, path: str, **more: Any) -> Any:
         return _data(await self.fake.read(path, **more))
@@ -78,7 +78,7 @@ class Site:
     async def archived(self) -> Any:
         """Wait until the archive has all writes so far; return its status."""
         index = self.fake.overlay.applied_index
-        await self.fake.system.archives.flush()
+        await self.fake.node.archives.flush()
         return await self._wait(ARCHIVE_STATUS, lambda it: it["state"] == "running" and it["archived_index"] >= index)
 
     async def next_base(self) -> None:
@@ -154,7 +154,7 @@ async def sites(allowed: Path, count: int = 2) -> AsyncIterator[list[Site]]:
         started = []
         for name in ("east", "west", "north", "south")[:count]:
             fake = await stack.enter_async_context(started_vault())
-            stopped.push_async_callback(fake.system.archives.stop)
+            stopped.push_async_callback(fake.node.archives.stop)
             started.append(Site(name, fake, allowed))
         yield started
 

@@ -6,7 +6,6 @@ from typing import Any
 from conclave.api.protocol.translate import RequestHeaders, request_of
 from conclave.core.request.outcomes import Outcome
 from conclave.sdk.engine import Request
-from conclave.system.routes.whole import System
 from tests.clients import auth_of
 from tests.support.fakes import FakeVault, data_of
 from tests.system.snapshot_files import come_true, restore, saved
@@ -51,9 +50,7 @@ async def loaded(fake: FakeVault, content: bytes = b"") -> Past:
 
 async def settled(fake: FakeVault, loading: Outcome) -> Past:
     """Wait until a snapshot is ready, or has failed."""
-    system = fake.pipeline.engines["system"]
-    assert isinstance(system, System)
-    snapshot = system.recovery.loaded.all()[data_of(loading)["snapshot_id"]]
+    snapshot = fake.node.recovery.loaded.all()[data_of(loading)["snapshot_id"]]
     await come_true(lambda: bool(snapshot.view or snapshot.error))
     return Past(fake, snapshot.id)
 

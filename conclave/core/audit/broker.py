@@ -476,7 +476,9 @@ class AuditBroker:
     ) -> None:
         """Write one record to these devices; raises like `request`."""
         is_busy = False
-        is_verification = subject is not None and Works.WITHOUT_CHECKPOINT in subject.works
+        is_verification = (  # The first test of `works` spares other mounts a call.
+            subject is not None and subject.works is not Works.IN_ROOT and Works.WITHOUT_CHECKPOINT in subject.works
+        )
         for path in paths:
             opened, line = self._open[path], b""
             try:

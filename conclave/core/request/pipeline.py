@@ -418,7 +418,7 @@ def call_handler(
 ) -> Handled:
     """Call a handler with the path's placeholders and its declared fields; warn of unknown fields."""
     _check_size(declaration, request.body)
-    handler = getattr(engine, declaration.handler_name)
+    handler = engine.handler_named(declaration.handler_name)
     if declaration.fields is None:
         return handler(context, **arguments)  # type: ignore[no-any-return]  # checked by whoever declares an operation
     body, unknown = decode_fields(declaration.fields, request)

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import builtins
 from collections.abc import Awaitable, Collection, Iterable, Iterator, Mapping, Sequence
-from typing import ClassVar
+from typing import Any, ClassVar
 
 from msgspec import structs
 
@@ -96,18 +97,33 @@ class Engine:
         if cls.login_alias is not Engine.login_alias:
             cls.has_lockout = True
         routes: dict[str, dict[Operation, Declaration]] = {}
-        for base in reversed(cls.__mro__):
+        for base in reversed(cls.handler_classes()):
             for name, member in vars(base).items():
                 for declared in declared_on(member):
                     named = declared if declared.handler_name else structs.replace(declared, handler_name=name)
                     routes.setdefault(declared.pattern, {})[declared.operation] = named
         _check_methods(cls, routes)
+        _check_places(cls, routes)
         _add_spellings(cls, routes)
         groups = [group for base in cls.__mro__ for group in vars(base).get("same_routes", ())]
         cls._same_routes = [(pattern.partition("{")[0], pattern, group) for group in groups for pattern in group]
         cls.same_route_starts = tuple(start for start, _, _ in cls._same_routes)
         patterns = sorted(routes, key=generality) if cls.prefers_specific_patterns else routes
         cls._routes = [(pattern.partition("{")[0], pattern, routes[pattern]) for pattern in patterns]
+
+    @classmethod
+    def handler_classes(cls) -> Sequence[builtins.type]:
+        """Return the classes that define its handlers; an earlier one overrides a later one."""
+        return cls.__mro__
+
+    @classmethod
+    def class_of_handler(cls, name: str) -> builtins.type:
+        """Return the class that defines a handler; this one if none does."""
+        return next((each for each in cls.handler_classes() if name in vars(each)), cls)
+
+    def handler_named(self, name: str) -> Any:
+        """Return the bound method for a `Declaration.handler_name`."""
+        return getattr(self, name)
 
     @classmethod
     def declarations(cls) -> Iterator[Declaration]:
@@ -261,10 +277,18 @@ def _check_methods(engine: type[Engine], routes: dict[str, dict[Operation, Decla
     """Check the methods that `operation` has not seen: overrides, and those that `before_init` names."""
     for declared in (each for route in routes.values() for each in route.values()):
         for name in filter(None, (declared.handler_name, declared.before_init)):
-            if declared not in declared_on(getattr(engine, name, None)):
+            owner = engine.class_of_handler(name)
+            if declared not in declared_on(getattr(owner, name, None)):
                 where = f"{engine.__name__}.{name}, {declared.operation.value} of {declared.pattern!r}"
                 given = [*shapes_of(declared.pattern), *(() if declared.fields is None else ("body",))]
-                check_method(where, engine, name, given)
+                check_method(where, owner, name, given)
+
+
+def _check_places(engine: type[Engine], routes: dict[str, dict[Operation, Declaration]]) -> None:
+    """Reject a `works` that would have no effect."""
+    placed = [pattern for pattern, route in routes.items() if any(declared.works for declared in route.values())]
+    if placed and getattr(engine, "type", "") != "system":
+        raise TypeError(f"{engine.__name__}, {placed[0]!r}: only a route of sys/ can have works")
 
 
 def _add_spellings(engine: type[Engine], routes: dict[str, dict[Operation, Declaration]]) -> None:

@@ -5,6 +5,7 @@ Source: Vault's page "Event notifications". Vault has no paths, cursors, server-
 
 import asyncio
 import importlib
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Annotated, Final
 
 from msgspec import UNSET, Meta, Struct, UnsetType
@@ -13,12 +14,12 @@ from conclave.core.context.request_context import RequestContext
 from conclave.core.events.demand import LogSettings, configure_log, log_settings
 from conclave.core.events.emitting import is_recording
 from conclave.core.events.log import Cursor
+from conclave.core.node.vault import Vault
 from conclave.formats.duration_fields import Seconds
-from conclave.sdk.engine import Engine, Feature, Response, Works, operation
+from conclave.sdk.engine import Feature, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest, PermissionDenied
 from conclave.sdk.hints import hints
 from conclave.sdk.messages import Stream
-from conclave.system.lifecycle import Lifecycle
 
 if TYPE_CHECKING:
     from conclave.system.events.hub import Hub
@@ -54,12 +55,13 @@ class ConfigFields(Struct):
     ] = UNSET
 
 
-class EventOperations(Engine):
-    """The part of `sys/` for events; mixed into `System`."""
+@dataclass
+class EventOperations:
+    """The part of `sys/` for events."""
 
-    type = "system-events"
-    lifecycle: Lifecycle
+    vault: Vault
     _event_hub: "Hub | None" = None
+    unlisted = ("events/subscribe",)
 
     @operation(
         "events/subscribe/{event_type...}",
@@ -80,7 +82,7 @@ class EventOperations(Engine):
             await _load("binary")
         from conclave.system.events.hub import Hub  # noqa: PLC0415  (imported in a thread before)
 
-        self._event_hub = self._event_hub or Hub(self.lifecycle.vault)
+        self._event_hub = self._event_hub or Hub(self.vault)
         subscriber = await self._event_hub.subscribe(wish)
         headers = {CURSOR_HEADER: str(subscriber.start)}
         return Response(download=subscriber, content_type="text/event-stream", headers=headers)
@@ -93,9 +95,7 @@ class EventOperations(Engine):
             raise InvalidRequest(f'unknown parameter "{name}"; use "{_MISSPELLED[name]}"')
         if ctx.request.wrap_ttl_seconds:
             raise InvalidRequest("a subscription cannot be wrapped")
-        if (
-            stream.is_cross_origin and self.lifecycle.vault.http_rules.cors is None
-        ):  # otherwise, the listener has checked
+        if stream.is_cross_origin and self.vault.http_rules.cors is None:  # otherwise, the listener has checked
             raise PermissionDenied("origin not allowed")
         if ctx.token_record is not None and ctx.token_record.num_uses < 0:
             raise PermissionDenied(LAST_USE)

@@ -3,6 +3,7 @@
 Every valid token may read the findings, because they are limited to the objects that it could list and read.
 """
 
+from dataclasses import dataclass
 from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct, structs, to_builtins
@@ -13,12 +14,10 @@ from conclave.formats.duration_fields import Seconds
 from conclave.formats.durations import NANOSECONDS, format_short
 from conclave.formats.text import clean_value
 from conclave.formats.timestamps import rfc3339
-from conclave.sdk.engine import Engine, Feature, Later, Operation, Response, Works, operation
+from conclave.sdk.engine import Feature, Later, Operation, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.marks import keeps_omitted
 from conclave.sdk.hints import hints
-from conclave.system.lifecycle import Lifecycle
-from conclave.system.reports.service import Reporting
 from conclave.system.reports.settings import (
     DAY_SECONDS,
     UNUSED_KINDS,
@@ -77,12 +76,12 @@ class ConfigFields(Struct):
     ] = None
 
 
-class ReportOperations(Engine):
-    """The reports' part of `sys/`; mixed into `System`."""
+@dataclass
+class ReportOperations:
+    """The reports' part of `sys/`."""
 
-    type = "system-reports"
-    lifecycle: Lifecycle
-    reporting: Reporting
+    vault: Vault
+    unlisted = ("reports/findings",)
 
     @operation("reports/findings", read=ReportFields, is_granted=True, works=Works.IN_NAMESPACES)
     def report_findings(self, ctx: RequestContext, body: ReportFields) -> Later:
@@ -92,7 +91,7 @@ class ReportOperations(Engine):
 
         if not 0 <= body.limit <= FINDINGS_MAX:
             raise InvalidRequest(f"limit must be between 1 and {FINDINGS_MAX}")
-        vault, acl, kinds = self.lifecycle.vault, ctx.acl, _kinds(body)
+        vault, acl, kinds = self.vault, ctx.acl, _kinds(body)
         assert acl is not None, "a report needs a token"
         settings = _changed(read_settings(ctx.view), unused_for=body.unused_for, expires_within=body.expires_within)
         if kinds & UNUSED_KINDS:

@@ -5,5 +5,5 @@ Most files are named after their paths. The others: `ceremonies.py` has generate
 `keyring.py` key-status and rotate; `tools.py` also wrapping and loggers; `inspection.py` raw; `usage.py` version-history and
 locked-users; `absent.py` Vault's features that this server lacks. `openapi.py` and `redaction.py` only build responses.
 
-For a new topic, add a file with a class of operations, and a line in the bases of `System` (`whole.py`).
+For a new topic, add a file with a class of operations (`topics.py`), and a line in `TOPICS` (`whole.py`).
 """

@@ -3,14 +3,14 @@
 Each response is that of a Vault on which the feature is off or empty; none can be turned on. Recorded from a real server.
 """
 
-from conclave.sdk.engine import Context, Engine, Response, Works, operation
+from conclave.sdk.engine import Context, Response, Works, operation
 from conclave.sdk.errors import NotFound
 
 
-class AbsentOperations(Engine):
-    """The part of `sys/` about absent features; mixed into `System`."""
+class AbsentOperations:
+    """The part of `sys/` about absent features."""
 
-    type = "system-absent"
+    unlisted = ("activation-flags", "experiments", "internal/", "well-known")
 
     @operation("experiments", read=True)
     def list_experiments(self, ctx: Context) -> Response:

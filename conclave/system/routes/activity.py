@@ -16,7 +16,7 @@ from conclave.core.request import activity
 from conclave.core.request.activity import AREA_ACTIVITY, MONTHS, Activity, ActivityConfig, month_name, month_of
 from conclave.core.request.namespace_routing import ONLY_IN_ROOT
 from conclave.sdk.cooperative import cooperatively
-from conclave.sdk.engine import Engine, Feature, Response, Works, operation
+from conclave.sdk.engine import Feature, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.marks import keeps_omitted, needs, one_of
 from conclave.sdk.listing import all_paths
@@ -55,10 +55,10 @@ class _Place(NamedTuple):
     is_entity: bool
 
 
-class ActivityOperations(Engine):
-    """The client counts' part of `sys/`; mixed into `System`."""
+class ActivityOperations:
+    """The client counts' part of `sys/`."""
 
-    type = "system-activity"
+    unlisted = ("internal/",)
 
     @operation("internal/counters/config", read=True, works=Works.IN_NAMESPACES)
     def read_counting(self, ctx: RequestContext) -> Response:

@@ -3,17 +3,19 @@
 Source: Vault's API page "sys/storage/raft/snapshot-auto". `sync_interval` and `take_over` are additions.
 """
 
+from dataclasses import dataclass
 from typing import Annotated, Final
 
 from msgspec import Meta, Struct, msgpack, structs
 
 from conclave.core.context.request_context import RequestContext, core_context
 from conclave.core.node.forwarding import NO_LEADER
+from conclave.core.node.vault import Vault
 from conclave.core.state.role import read_role
 from conclave.formats.duration_fields import Seconds
 from conclave.formats.durations import NANOSECONDS, parse_duration_ns
 from conclave.formats.text import clean_value
-from conclave.sdk.engine import Engine, Feature, Response, Works, operation
+from conclave.sdk.engine import Feature, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest, NotFound, Unavailable
 from conclave.sdk.fields.marks import NOT_SECRET, common, confidential, keeps_omitted, one_of
 from conclave.sdk.hints import hints
@@ -28,7 +30,6 @@ from conclave.system.backup.archive_settings import (
     store_archives,
 )
 from conclave.system.backup.archiving.service import Archives
-from conclave.system.lifecycle import Lifecycle
 
 ARCHIVES_MAX: Final = 8
 SETTINGS_BYTES_MAX: Final = 16 << 10
@@ -85,12 +86,13 @@ class ArchiveWrite(Struct):
     aws_s3_kms_key: Annotated[str | None, Meta(description="The id of the key in KMS."), NOT_SECRET] = None
 
 
-class ArchiveOperations(Engine):
-    """The part of `sys/` about archives; mixed into `System`."""
+@dataclass
+class ArchiveOperations:
+    """The part of `sys/` about archives."""
 
-    type = "system-archives"
-    lifecycle: Lifecycle
+    vault: Vault
     archives: Archives
+    unlisted = ("storage/raft/snapshot",)
 
     @operation(
         "storage/raft/snapshot-auto/config", list=Page, sudo=True, works=Works.ON_SECONDARY | Works.REJECTING_HEADER
@@ -135,7 +137,7 @@ class ArchiveOperations(Engine):
         ctx.require(Feature.ARCHIVES)
         if not NAME.fullmatch(name):
             raise InvalidRequest(f"an archive's name {NAME_RULE}")
-        vault, before = self.lifecycle.vault, read_archives(ctx.view).get(name)
+        vault, before = self.vault, read_archives(ctx.view).get(name)
         if body.take_over and vault.role.is_secondary:
             raise InvalidRequest("a DR secondary takes no archive over; use sys/replication/dr/secondary/promote")
         try:

@@ -5,6 +5,7 @@ Source: Vault's API page "/sys/audit"; JSON recorded from a real server.
 
 import asyncio
 import base64
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Annotated, Any, Final
 
 from msgspec import Meta, Struct, structs
@@ -18,7 +19,7 @@ from conclave.core.audit.records import Subject
 from conclave.core.context.request_context import RequestContext, core_context
 from conclave.core.state.view import AREA_AUDIT
 from conclave.formats.timestamps import rfc3339
-from conclave.sdk.engine import Context, Engine, Feature, Operation, Request, Response, Step, Works, operation
+from conclave.sdk.engine import Context, Feature, Operation, Request, Response, Step, Works, operation
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.marks import common, one_of
 from conclave.sdk.hints import hints
@@ -69,10 +70,10 @@ class VerifyClaims(Struct):
     ] = ""
 
 
-class AuditOperations(Engine):
-    """The audit part of `sys/`; mixed into `System`."""
+@dataclass
+class AuditOperations:
+    """The audit part of `sys/`."""
 
-    type = "system-audit"
     lifecycle: Lifecycle
 
     @operation("audit", read=True, sudo=True)

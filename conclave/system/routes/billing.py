@@ -6,21 +6,22 @@ current month only, and lacks Vault's figures about calls and certificates. JSON
 
 import re
 from collections import Counter
+from dataclasses import dataclass
 from itertools import chain
 from typing import Annotated, Any, Final, NamedTuple
 
 from msgspec import Meta, Struct
 
 from conclave.core.context.request_context import RequestContext
+from conclave.core.node.vault import Vault
 from conclave.core.request.activity import month_name, month_of
 from conclave.core.request.namespace_routing import open_namespaces
 from conclave.formats.timestamps import rfc3339
 from conclave.sdk.cooperative import cooperatively
-from conclave.sdk.engine import Engine, Operation, Response, operation
+from conclave.sdk.engine import Operation, Response, operation
 from conclave.sdk.errors import InvalidRequest, NotFound
 from conclave.sdk.fields.marks import ignored
 from conclave.sdk.listing import MERGED_AT_ONCE
-from conclave.system.lifecycle import Lifecycle
 
 AT_ONCE: Final = 8
 """Mounts or namespaces counted before yielding to the event loop."""
@@ -67,11 +68,12 @@ class Months(Struct):
     refresh_data: Annotated[bool, ignored("each report is counted when it is read")] = False
 
 
-class BillingOperations(Engine):
-    """The billing part of `sys/`; mixed into `System`, which provides the lifecycle."""
+@dataclass
+class BillingOperations:
+    """The billing part of `sys/`."""
 
-    type = "system-billing"
-    lifecycle: Lifecycle
+    vault: Vault
+    unlisted = ("billing/",)
 
     @operation("billing/overview", read=Months, writes=True)
     async def billing_overview(self, ctx: RequestContext, body: Months) -> Response:
@@ -88,7 +90,7 @@ class BillingOperations(Engine):
             async for mount in cooperatively(view.router.mounts, AT_ONCE):
                 for listing in () if mount.is_auth else _LISTINGS.get(mount.engine_key, ()):
                     await view.load_engines([mount])
-                    context = self.lifecycle.vault.jobs.context(mount, view)
+                    context = self.vault.jobs.context(mount, view)
                     counts[listing.metric][listing.type] += await _count(context, listing, listing.path)
         metrics = [_describe(name, by_type) for name, by_type in counts.items()]
         return Response({"months": [{"month": month, "updated_at": rfc3339(ctx.wall_ns), "usage_metrics": metrics}]})
@@ -100,7 +102,7 @@ async def _count(context: RequestContext, listing: _Listing, path: str) -> int:
     assert match is not None, "the engine has this listing"
     fields = {} if match.declaration.fields is None else {"body": match.declaration.fields()}
     try:
-        response = getattr(context.engine, match.declaration.handler_name)(context, **match.arguments, **fields)
+        response = context.engine.handler_named(match.declaration.handler_name)(context, **match.arguments, **fields)
         names = (response if isinstance(response, Response) else await response).data.get("keys", [])
     except NotFound:
         return 0

@@ -5,6 +5,7 @@ ones that the leader's configuration can open to clients without a token (`Unsaf
 """
 
 from collections.abc import Callable, Coroutine
+from dataclasses import dataclass
 from typing import Annotated, Any, TypeAlias
 
 from msgspec import Meta, Struct
@@ -13,7 +14,7 @@ from conclave.core.context.request_context import RequestContext, core_context
 from conclave.core.state.role import read_role
 from conclave.core.tokens.operation_tokens import OPERATION_TOKEN, add_operation_token, delete_operation_token
 from conclave.formats.text import clean_value, one_word
-from conclave.sdk.engine import Engine, MountContext, Response, Step, Works, operation
+from conclave.sdk.engine import MountContext, Response, Step, Works, operation
 from conclave.sdk.errors import InvalidRequest
 from conclave.storage.barrier.seal import SealConfig
 from conclave.system.lifecycle import Lifecycle
@@ -45,10 +46,10 @@ class StartGeneration(Struct):
     ] = ""
 
 
-class QuorumOperations(Engine):
+@dataclass
+class QuorumOperations:
     """The common parts of all ceremonies."""
 
-    type = "system-quorum"
     lifecycle: Lifecycle
 
     @property
@@ -74,9 +75,9 @@ class QuorumOperations(Engine):
 
 
 class CeremonyOperations(QuorumOperations):
-    """The generation of root tokens in `sys/`; mixed into `System`."""
+    """The generation of root tokens in `sys/`."""
 
-    type = "system-ceremonies"
+    unlisted = ("generate-root",)
 
     # -- OpenBao's paths --
 

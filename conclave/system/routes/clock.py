@@ -1,26 +1,28 @@
 """sys/clock: the cluster's time and the wall clock. Vault has no such paths; see docs/guides/operate/clocks.md."""
 
+from dataclasses import dataclass
+
 from conclave.core.context.request_context import RequestContext
+from conclave.core.node.vault import Vault
 from conclave.core.state.clock import accept_clocks, shift_ns
 from conclave.formats.durations import NANOSECONDS
 from conclave.formats.timestamps import rfc3339
-from conclave.sdk.engine import Engine, Feature, Response, Works, operation
+from conclave.sdk.engine import Feature, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.hints import hints
-from conclave.system.lifecycle import Lifecycle
 
 
-class ClockOperations(Engine):
-    """The clocks' part of `sys/`; mixed into `System`, which provides the lifecycle."""
+@dataclass
+class ClockOperations:
+    """The clocks' part of `sys/`."""
 
-    type = "system-clock"
-    lifecycle: Lifecycle
+    vault: Vault
 
     @operation("clock", read=True, works=Works.ON_SECONDARY)
     @hints(title="Clocks", is_viewable=True)
     def read_clock(self, ctx: RequestContext) -> Response:
         """Show the time, and how far the cluster's time and each member's clock are ahead on this node."""
-        peers = self.lifecycle.vault.membership.peers()
+        peers = self.vault.membership.peers()
         return Response(
             {
                 "cluster_offset_seconds": round(shift_ns(ctx.view) / NANOSECONDS),
@@ -34,7 +36,7 @@ class ClockOperations(Engine):
     def reset_clock(self, ctx: RequestContext) -> Response:
         """Declare the members' clocks right, so that the cluster's time follows them again. No lifetime changes."""
         ctx.require(Feature.TIME_RESET)
-        if not self.lifecycle.vault.replica.clocks.compare().has_majority:
+        if not self.vault.replica.clocks.compare().has_majority:
             raise InvalidRequest("the members' clocks differ; correct them first")
         accept_clocks(ctx.view)
         return Response()

@@ -4,7 +4,7 @@
 "sys/config/auditing"; messages recorded from a real server.
 """
 
-from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
 from typing import Annotated, Any
 
 from msgspec import Meta, Struct
@@ -21,11 +21,12 @@ from conclave.core.state.cluster_settings import (
     check_header_value,
 )
 from conclave.core.state.view import AREA_SETTINGS
-from conclave.sdk.engine import Context, Engine, Response, Works, operation
+from conclave.sdk.engine import Context, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest, NotFound
 from conclave.sdk.fields.marks import HIDDEN, REQUESTED, read_with
 from conclave.sdk.hints import hints
 from conclave.sdk.listing import Page, list_keys
+from conclave.system.routes.provided import Provided
 
 
 class CorsFields(Struct):
@@ -56,11 +57,11 @@ class HeaderQuery(Struct):
     multivalue: Annotated[bool, Meta(description="Show all values instead of the first."), REQUESTED] = False
 
 
-class ConfigurationOperations(Engine):
-    """The part of `sys/` with settings of the whole server; mixed into `System`."""
+@dataclass
+class ConfigurationOperations:
+    """The part of `sys/` with settings of the whole server."""
 
-    type = "system-configuration"
-    reload_configuration: Callable[[str], Awaitable[None]]
+    provided: Provided
 
     @operation(
         "config/reload/{subsystem}",
@@ -73,7 +74,7 @@ class ConfigurationOperations(Engine):
     async def reload(self, ctx: Context, subsystem: str) -> Response:
         """Reload a part of this node's configuration."""
         del ctx
-        await self.reload_configuration(subsystem)
+        await self.provided.reload_configuration(subsystem)
         return Response()
 
     # web pages

@@ -26,7 +26,7 @@ from conclave.formats.duration_fields import Seconds
 from conclave.formats.text import clean_value
 from conclave.formats.timestamps import rfc3339
 from conclave.sdk.cooperative import cooperatively
-from conclave.sdk.engine import Engine, Feature, Later, Response, Works, operation
+from conclave.sdk.engine import Feature, Later, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest, PermissionDenied, RequestError, permission_denied
 from conclave.sdk.fields.bodies import canonical_object
 from conclave.sdk.hints import hints
@@ -51,10 +51,10 @@ class ControlGroupConfig(Struct):
     ] = None
 
 
-class ControlGroupOperations(Engine):
-    """The control groups' part of `sys/`; mixed into `System`."""
+class ControlGroupOperations:
+    """The control groups' part of `sys/`."""
 
-    type = "system-control-groups"
+    unlisted = ("control-group/",)
 
     @operation("config/control-group", read=True)
     @hints(title="Approval settings")

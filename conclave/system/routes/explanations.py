@@ -5,6 +5,7 @@
 
 from collections.abc import Callable
 from contextlib import suppress
+from dataclasses import dataclass
 from functools import partial
 from typing import Annotated, Any, Final
 
@@ -17,6 +18,7 @@ from conclave.core.context.permissions import AclInputs, acl_inputs_of, find_tok
 from conclave.core.context.request_context import RequestContext
 from conclave.core.context.targets import check_path_length
 from conclave.core.leases.revocation import tokens_of
+from conclave.core.node.vault import Vault
 from conclave.core.policy.acl import Acl
 from conclave.core.policy.explain import Explanation, Query, explain
 from conclave.core.policy.policies import PARSED_AT_ONCE_MAX, Policy, parse_policy, plain_document
@@ -26,10 +28,9 @@ from conclave.core.state.clock import rules_ahead_ns
 from conclave.core.state.view import AREA_TOKENS
 from conclave.core.tokens.store import TokenRecord
 from conclave.sdk.auth.token_fields import POLICIES_MAX
-from conclave.sdk.engine import Declaration, Engine, Later, Operation, Request, Response, Works, operation
+from conclave.sdk.engine import Declaration, Later, Operation, Request, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest, RequestError
 from conclave.system.access import Survey
-from conclave.system.lifecycle import Lifecycle
 
 OPERATIONS: Final = {"get": "read", "put": "update", "post": "update", "write": "update"}
 """Other names that clients have for operations."""
@@ -59,11 +60,12 @@ class Explain(Access):
     ] = None
 
 
-class ExplainOperations(Engine):
-    """The explanations' part of `sys/`; mixed into `System`."""
+@dataclass
+class ExplainOperations:
+    """The explanations' part of `sys/`."""
 
-    type = "system-explanations"
-    lifecycle: Lifecycle
+    vault: Vault
+    unlisted = ("policies/explain",)
 
     @operation("policies/explain", update=Explain, writes=False, works=Works.IN_NAMESPACES)
     def explain_access(self, ctx: RequestContext, body: Explain) -> Response | Later:
@@ -134,7 +136,7 @@ class ExplainOperations(Engine):
         """Return the operation that policies judge, and its declaration."""
         usual = Operation.UPDATE if requested is Operation.CREATE else requested
         request = Request("", usual, path, namespace=ctx.view.namespace.path)
-        plan, request, view = self.lifecycle.vault.pipeline.planner.route(request, ctx.view.root)
+        plan, request, view = self.vault.pipeline.planner.route(request, ctx.view.root)
         if requested is Operation.CREATE and plan.engine is not None and plan.declaration is not None:
             there = RequestContext(plan, request, view, ctx.token_record, ctx.runtime)
             with suppress(RequestError):  # Only a route that looks for the record can reject its name.

@@ -8,6 +8,7 @@ JSON and codes recorded from a real server; source: Vault's API pages "sys/healt
 import os
 import platform
 from collections.abc import Mapping
+from dataclasses import dataclass
 from typing import Any, Final
 
 from msgspec import Struct
@@ -16,11 +17,12 @@ from conclave.cluster.health import Check
 from conclave.formats.durations import NANOSECONDS
 from conclave.formats.timestamps import rfc3339
 from conclave.sdk.auth.provider_health import ProviderHealth
-from conclave.sdk.engine import Context, Engine, Response, Works, operation
+from conclave.sdk.engine import Context, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.hints import hints
 from conclave.storage.errors import Corrupt
 from conclave.system.lifecycle import Lifecycle
+from conclave.system.routes.provided import Provided
 from conclave.system.routes.redaction import redacted
 
 _NEVER: Final = "0001-01-01T00:00:00Z"
@@ -69,12 +71,12 @@ class HealthParameters(Struct):
     haunhealthycode: str = ""
 
 
-class HealthOperations(Engine):
-    """The part of `sys/` for this node; mixed into `System`, which provides the lifecycle."""
+@dataclass
+class HealthOperations:
+    """The part of `sys/` for this node."""
 
-    type = "system-health"
     lifecycle: Lifecycle
-    sanitized_config: Mapping[str, Any]
+    provided: Provided
 
     @operation(
         "health",
@@ -191,7 +193,7 @@ class HealthOperations(Engine):
     def sanitized(self, ctx: Context) -> Response:
         """Return this node's configuration without secrets."""
         del ctx
-        return Response(dict(self.sanitized_config))
+        return Response(dict(self.provided.sanitized_config))
 
 
 def status_of(condition: str, query: Mapping[str, str]) -> int:

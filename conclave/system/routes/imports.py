@@ -6,10 +6,11 @@ The body is a stream (`formats/import_stream.py`). `system/importing/` does the 
 import asyncio
 import importlib
 from collections.abc import AsyncIterator
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from conclave.core.context.request_context import core_context
-from conclave.sdk.engine import Context, Engine, Feature, Response, Works, operation
+from conclave.sdk.engine import Context, Feature, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest, PermissionDenied, Unavailable
 from conclave.system.backup.snapshots import Snapshots
 from conclave.system.importing.marker import read_marker
@@ -23,13 +24,14 @@ IN_PROGRESS: Final = "another import is in progress"
 NOT_WRAPPED: Final = "the report of an import cannot be wrapped; it contains no secrets"
 
 
-class ImportOperations(Engine):
-    """The import's part of `sys/`; mixed into `System`."""
+@dataclass
+class ImportOperations:
+    """The import's part of `sys/`."""
 
-    type = "system-imports"
     lifecycle: Lifecycle
     snapshots: Snapshots
     _import_job: "ImportJob | None" = None
+    unlisted = ("import",)
 
     @operation("import", read=True, writes=True, sudo=True)  # only the leader knows the progress
     def import_status(self, ctx: Context) -> Response:

@@ -8,6 +8,7 @@ Source: Vault's API pages "sys/internal/inspect/router" and "sys/raw"; shapes re
 
 import base64
 import binascii
+from dataclasses import dataclass
 from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct
@@ -30,12 +31,12 @@ from conclave.core.state.view import (
     AREA_TOKENS,
 )
 from conclave.sdk.cooperative import cooperatively
-from conclave.sdk.engine import Engine, Later, Response, Works, operation
+from conclave.sdk.engine import Later, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest, NotFound, unsupported_path
 from conclave.sdk.hints import hints
 from conclave.sdk.listing import Page, list_keys, list_names
 from conclave.sdk.records import Records
-from conclave.system.routes.provided import Diagnostics
+from conclave.system.routes.provided import Provided
 
 ROUTED_AT_ONCE: Final = 256
 """How many mounts are described before yielding to the event loop."""
@@ -72,16 +73,17 @@ class RawWrite(Struct):
     encoding: Annotated[str, Meta(description="`base64` if the value is encoded like that.")] = ""
 
 
-class InspectionOperations(Engine):
-    """The part of `sys/` for debugging; mixed into `System`."""
+@dataclass
+class InspectionOperations:
+    """The part of `sys/` for debugging."""
 
-    type = "system-inspection"
-    diagnostics: Diagnostics
+    provided: Provided
+    unlisted = ("internal/", "raw")
 
     @operation("internal/inspect/router/{tag}", read=True, sudo=True)
     def inspect_router(self, ctx: RequestContext, tag: str) -> Later:
         """List where requests are routed: all mounts, by `root`, `accessor`, `uuid` or `storage`."""
-        if not self.diagnostics.introspection or tag not in _TAGS:
+        if not self.provided.diagnostics.introspection or tag not in _TAGS:
             raise unsupported_path()
         mounts = ctx.view.router.mounts
 
@@ -93,7 +95,7 @@ class InspectionOperations(Engine):
     @operation("internal/inspect/request", read=True, sudo=True)
     def inspect_request(self, ctx: RequestContext) -> Response:
         """Show how this request was parsed; its token is shown by its accessor."""
-        if not self.diagnostics.introspection:
+        if not self.provided.diagnostics.introspection:
             raise unsupported_path()
         request, record = ctx.request, ctx.token_record
         assert record is not None, "this path takes a token"
@@ -156,14 +158,14 @@ class InspectionOperations(Engine):
     def list_areas(self, ctx: RequestContext, body: Page) -> Response:
         """List the areas of records."""
         del ctx
-        if not self.diagnostics.raw_storage:
+        if not self.provided.diagnostics.raw_storage:
             raise unsupported_path()
         return list_keys(sorted(f"{area}/" for area in (*AREAS, AREA_LOGICAL)), body)
 
     @operation("raw/{path...}", list=Page, sudo=True, works=Works.REJECTING_HEADER)
     def list_raw(self, ctx: RequestContext, path: str, body: Page) -> Response | Later:
         """List the names of records in a directory."""
-        if not self.diagnostics.raw_storage:
+        if not self.provided.diagnostics.raw_storage:
             raise unsupported_path()
         if path.strip("/") == AREA_LOGICAL:
             return list_keys(sorted(f"{uuid}/" for uuid in ctx.view.router.by_uuid), body)
@@ -172,7 +174,7 @@ class InspectionOperations(Engine):
 
     def _located(self, ctx: RequestContext, path: str) -> tuple[Records, str]:
         """Return the directory that a path leads to, and the name in it."""
-        if not self.diagnostics.raw_storage:
+        if not self.provided.diagnostics.raw_storage:
             raise unsupported_path()
         if path in PROTECTED:
             raise InvalidRequest(f"'{path}' is protected: it can neither be read nor changed")

@@ -4,21 +4,22 @@
 "sys/rotate" and "sys/rotate/config".
 """
 
+from dataclasses import dataclass
 from typing import Annotated, Any
 
 import msgspec
 from msgspec import Meta, Struct
 
 from conclave.core.context.request_context import RequestContext
+from conclave.core.node.vault import Vault
 from conclave.core.seal import rotation
 from conclave.core.seal.keys import Keys
 from conclave.formats.duration_fields import Seconds
 from conclave.formats.timestamps import rfc3339
-from conclave.sdk.engine import Engine, Response, Works, operation
+from conclave.sdk.engine import Response, Works, operation
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.marks import keeps_omitted
 from conclave.sdk.hints import hints
-from conclave.system.lifecycle import Lifecycle
 
 
 @keeps_omitted
@@ -30,11 +31,11 @@ class Rotation(Struct):
     max_operations: Annotated[int | None, Meta(description="Maximum number of records encrypted with one key.")] = None
 
 
-class KeyringOperations(Engine):
-    """The keyring's part of `sys/`; mixed into `System`, which provides the lifecycle."""
+@dataclass
+class KeyringOperations:
+    """The keyring's part of `sys/`."""
 
-    type = "system-keyring"
-    lifecycle: Lifecycle
+    vault: Vault
 
     @operation("key-status", read=True, writes=True, works=Works.ON_SECONDARY)
     @hints(title="Encryption key status", is_viewable=True)
@@ -89,7 +90,7 @@ class KeyringOperations(Engine):
         return Response()
 
     def _keys(self) -> Keys:
-        keys = self.lifecycle.vault.keys
+        keys = self.vault.keys
         assert keys is not None, "only unsealed nodes get here"
         return keys
 

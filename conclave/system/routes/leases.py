@@ -13,6 +13,7 @@ Source: Vault's API page "sys/leases"; messages and JSON recorded from a real se
 import asyncio
 import contextlib
 from collections import Counter
+from dataclasses import dataclass
 from functools import partial
 from typing import Annotated, Any, Final
 
@@ -25,6 +26,7 @@ from conclave.core.leases import secret_leases
 from conclave.core.leases.jobs import Job, Jobs
 from conclave.core.leases.revocation import lookup_lease, revoke_lease, revoke_prefix
 from conclave.core.leases.store import LeaseKind, LeaseRecord, leases_of
+from conclave.core.node.vault import Vault
 from conclave.core.policy.targets import as_target
 from conclave.core.request.pipeline import NO_RESPONSE
 from conclave.core.state.view import AREA_LEASES
@@ -32,13 +34,12 @@ from conclave.formats.duration_fields import Seconds
 from conclave.formats.redaction import redacted
 from conclave.formats.text import clean_value
 from conclave.formats.timestamps import rfc3339
-from conclave.sdk.engine import Engine, Later, Response, Step, Works, operation
+from conclave.sdk.engine import Later, Response, Step, Works, operation
 from conclave.sdk.errors import InvalidRequest, NotFound, Unavailable, unsupported_path
 from conclave.sdk.fields.marks import in_path, normalized
 from conclave.sdk.hints import hints
 from conclave.sdk.listing import Page, list_names
 from conclave.sdk.registry import NotLoaded
-from conclave.system.lifecycle import Lifecycle
 
 IRREVOCABLE_MAX: Final = 10_000
 """Limit of the irrevocable leases that are listed and counted."""
@@ -74,11 +75,12 @@ class Count(Struct):
     type: Annotated[str, Meta(description="`irrevocable`: those whose revocation keeps failing.")] = ""
 
 
-class LeaseOperations(Engine):
-    """The leases' part of `sys/`; mixed into `System`, which provides the lifecycle."""
+@dataclass
+class LeaseOperations:
+    """The leases' part of `sys/`."""
 
-    type = "system-leases"
-    lifecycle: Lifecycle
+    vault: Vault
+    unlisted = ("leases", "renew", "revoke")
 
     @operation(
         "leases/lookup", update=WhichLease, writes=False, works=Works.IN_NAMESPACES | Works.IN_DELETED_NAMESPACES
@@ -124,8 +126,8 @@ class LeaseOperations(Engine):
 
     async def _renew(self, ctx: RequestContext, lease_id: str, increment_seconds: int) -> Step:
         lease = _renewable(ctx, lease_id)
-        await self.lifecycle.vault.jobs.load_engine(lease.mount_uuid, ctx.view)
-        context = self.lifecycle.vault.jobs.context_of(lease.mount_uuid, ctx.view)
+        await self.vault.jobs.load_engine(lease.mount_uuid, ctx.view)
+        context = self.vault.jobs.context_of(lease.mount_uuid, ctx.view)
         held = secret_leases.as_held(lease, increment_seconds)
         try:
             renewed = await context.engine.extend_lease(context, held)
@@ -179,7 +181,7 @@ class LeaseOperations(Engine):
             return Response()
 
         await ctx.atomically(revoke)  # type: ignore[arg-type]  # as above
-        error = await self.lifecycle.vault.jobs.finish(secret_leases.job_of(lease))
+        error = await self.vault.jobs.finish(secret_leases.job_of(lease))
         if error == NOT_WRITTEN:
             raise Unavailable(error)
         if error:
@@ -212,7 +214,7 @@ class LeaseOperations(Engine):
 
     async def _revoke_all_now(self, ctx: RequestContext, prefixes: set[str], seconds: float) -> Response:
         await ctx.atomically(partial(_revoke_below, prefixes))
-        jobs = self.lifecycle.vault.jobs
+        jobs = self.vault.jobs
         try:
             async with asyncio.timeout(seconds):
                 results = [await jobs.finish_below(ctx.view.namespace.id, each, ctx.now_ns) for each in prefixes]
@@ -256,7 +258,7 @@ class LeaseOperations(Engine):
     def count_leases(self, ctx: RequestContext, body: Count) -> Response:
         """Count the irrevocable leases, by mount."""
         failing = _irrevocable(ctx, body)
-        mounts = self.lifecycle.vault.jobs.mounts(ctx.view)
+        mounts = self.vault.jobs.mounts(ctx.view)
         accessors = [mounts[job.mount_uuid].accessor for job in failing if job.mount_uuid in mounts]
         return Response({"counts": dict(Counter(accessors)), "lease_count": len(failing)})
 

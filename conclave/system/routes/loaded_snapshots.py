@@ -6,14 +6,16 @@ Source: Vault's API page "sys/storage/raft/snapshot-load".
 
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator
 from contextlib import aclosing, contextmanager
+from dataclasses import dataclass
 from functools import partial
 from typing import IO, TYPE_CHECKING, Annotated, TypeAlias
 
 from msgspec import Meta, Struct
 
 from conclave.core.context.request_context import RequestContext
+from conclave.core.node.vault import Vault
 from conclave.formats.timestamps import parse_rfc3339
-from conclave.sdk.engine import Context, Engine, Feature, Response, Works, operation
+from conclave.sdk.engine import Context, Feature, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest, NotFound, Unavailable
 from conclave.sdk.listing import Page, list_details
 from conclave.storage.errors import ObjectStoreError, StorageError
@@ -22,7 +24,6 @@ from conclave.system.backup.opening import StateCopy, open_copy, receive
 from conclave.system.backup.recovery.loaded import NOT_LOADED
 from conclave.system.backup.recovery.service import Recovery
 from conclave.system.backup.snapshots import Snapshots
-from conclave.system.lifecycle import Lifecycle
 from conclave.system.routes.snapshots import upload_to_leader
 
 if TYPE_CHECKING:
@@ -38,14 +39,15 @@ class ArchivedState(Struct):
     url: Annotated[str | None, Meta(description="A base of this archive, such as `last_snapshot_url`.")] = None
 
 
-class LoadedSnapshotOperations(Engine):
-    """The part of `sys/` about loaded snapshots; mixed into `System`."""
+@dataclass
+class LoadedSnapshotOperations:
+    """The part of `sys/` about loaded snapshots."""
 
-    type = "system-loaded-snapshots"
     archives: Archives
-    lifecycle: Lifecycle
+    vault: Vault
     recovery: Recovery
     snapshots: Snapshots
+    unlisted = ("storage/raft/snapshot",)
 
     @operation(
         "storage/raft/snapshot-load",
@@ -57,7 +59,7 @@ class LoadedSnapshotOperations(Engine):
     async def load_snapshot(self, ctx: Context) -> Response:
         """Load a snapshot file of this cluster beside the live state."""
         ctx.require(Feature.LOADED_SNAPSHOTS)
-        vault, loaded = self.lifecycle.vault, self.recovery.loaded
+        vault, loaded = self.vault, self.recovery.loaded
 
         async def load(upload: AsyncIterator[bytes]) -> Response:
             with loaded.adding() as snapshot:
@@ -125,14 +127,14 @@ class LoadedSnapshotOperations(Engine):
     async def _download(self, name: str, download: _Download) -> StateCopy:
         with self.archives.reading(name), _archive_errors():
             async with aclosing(download()) as pieces:
-                file = await receive(self.lifecycle.vault, pieces, self.snapshots.spool_directory)
+                file = await receive(self.vault, pieces, self.snapshots.spool_directory)
         return await self._copy_of(file)
 
     async def _copy_of(self, file: IO[bytes]) -> StateCopy:
         try:
-            return await open_copy(self.lifecycle.vault, file, self.snapshots.spool_directory)
+            return await open_copy(self.vault, file, self.snapshots.spool_directory)
         finally:
-            self.lifecycle.vault.store.in_thread_later(file.close)
+            self.vault.store.in_thread_later(file.close)
 
 
 @contextmanager

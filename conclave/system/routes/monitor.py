@@ -9,18 +9,19 @@ Source: Vault's API pages "sys/monitor" and "sys/in-flight-req"; messages record
 import asyncio
 from collections import deque
 from collections.abc import AsyncIterator, Callable
+from dataclasses import dataclass
 from typing import Annotated, Final
 
 from msgspec import Meta, Struct
 
 from conclave.core.context.request_context import RequestContext
+from conclave.core.node.vault import Vault
 from conclave.formats.durations import NANOSECONDS
 from conclave.formats.timestamps import rfc3339
-from conclave.sdk.engine import Context, Engine, Request, Response, Works, operation
+from conclave.sdk.engine import Context, Request, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.hints import hints
-from conclave.system.lifecycle import Lifecycle
-from conclave.system.routes.provided import Watch
+from conclave.system.routes.provided import Provided, Watch
 
 LINES_MAX: Final = 4096
 """Lines that may wait for one client; further ones are dropped."""
@@ -101,19 +102,20 @@ def _address(request: Request) -> str:
     return f"{host}:{request.remote_port}"
 
 
-class MonitorOperations(Engine):
-    """The part of `sys/` that shows the log; mixed into `System`."""
+@dataclass
+class MonitorOperations:
+    """The part of `sys/` that shows the log."""
 
-    type = "system-monitor"
-    lifecycle: Lifecycle
-    watch_log: Watch
-    watchers: int
+    vault: Vault
+    provided: Provided
+    watchers: int = 0
+    unlisted = ("monitor",)
 
     @operation("in-flight-req", read=True, is_local=True, works=Works.ON_SECONDARY | Works.ON_UNCHECKED_STATE)
     @hints(title="Requests in progress", is_viewable=True)
     async def in_flight_requests(self, ctx: RequestContext) -> Response:
         """List this node's requests in progress; clients are identified by a hash."""
-        rules = self.lifecycle.vault.http_rules
+        rules = self.vault.http_rules
         if rules.poll_workers is not None:
             await rules.poll_workers()
         shown = {
@@ -139,7 +141,7 @@ class MonitorOperations(Engine):
             raise InvalidRequest("unknown log format")
         if self.watchers >= WATCHERS_MAX:
             raise InvalidRequest(f"{WATCHERS_MAX} clients are already monitoring this node's log")
-        stream = LogStream(self.watch_log, level, body.log_format, self._left)
+        stream = LogStream(self.provided.watch_log, level, body.log_format, self._left)
         self.watchers += 1
         return Response(download=stream, content_type="text/plain; charset=utf-8")
 

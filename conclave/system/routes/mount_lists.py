@@ -19,7 +19,7 @@ from conclave.core.policy.acl import Acl
 from conclave.core.routing.mounts import Mount
 from conclave.core.routing.router import Router
 from conclave.sdk.cooperative import cooperatively
-from conclave.sdk.engine import Engine, Later, Response, Works, operation
+from conclave.sdk.engine import Later, Response, Works, operation
 from conclave.sdk.listing import Page
 from conclave.sdk.names import AUTH_PREFIX
 from conclave.system.routes.preflight import described_for_clients
@@ -43,10 +43,10 @@ class VisibleMounts(Page):
     path: Annotated[str, Meta(description="Only the mount that this path belongs to.")] = ""
 
 
-class MountListOperations(Engine):
-    """Mixed into `System`."""
+class MountListOperations:
+    """The lists of mounts."""
 
-    type = "system-mount-lists"
+    unlisted = ("auth", "internal/", "mounts")
 
     @operation("mounts", read=Page, works=Works.IN_NAMESPACES)
     def list_mounts(self, ctx: RequestContext, body: Page) -> Response | Later:

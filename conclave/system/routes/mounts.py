@@ -8,6 +8,7 @@ Source: Vault's API pages "sys/mounts", "sys/auth", "sys/remount"; recorded from
 """
 
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass
 from typing import Annotated, Any, Final
 
 import msgspec
@@ -20,6 +21,7 @@ from conclave.core.identity.alias_names import CASE_OPTION, check_case_option
 from conclave.core.leases.revocation import delete_aliases_later, is_clearing, revoke_mount, revoke_moved
 from conclave.core.leases.store import leases_of
 from conclave.core.login.lockout import LockoutFields, tuned
+from conclave.core.node.vault import Vault
 from conclave.core.quotas.rate_limits import RateLimitTable
 from conclave.core.request import namespace_routing
 from conclave.core.routing.engines import Engines
@@ -43,7 +45,7 @@ from conclave.core.state.mount_index import index_mount
 from conclave.core.state.view import AREA_MOUNTS, AREA_QUOTAS, Limits, StateView
 from conclave.crypto.primitives import new_uuid
 from conclave.formats.durations import parse_seconds
-from conclave.sdk.engine import Engine, Feature, Later, Response, Step, Works, operation
+from conclave.sdk.engine import Feature, Later, Response, Step, Works, operation
 from conclave.sdk.errors import InvalidRequest, NotFound, Unavailable, unsupported_path
 from conclave.sdk.fields.bodies import convert_fields
 from conclave.sdk.fields.marks import (
@@ -58,7 +60,6 @@ from conclave.sdk.fields.marks import (
 )
 from conclave.sdk.hints import hints
 from conclave.sdk.names import table_path_of
-from conclave.system.lifecycle import Lifecycle
 
 MIGRATIONS_MAX: Final = 32
 """How many moves of mounts are remembered for `sys/remount/status`."""
@@ -176,12 +177,13 @@ class Migrations(Struct, array_like=True, frozen=True):
 # -- operations --
 
 
-class MountOperations(Engine):
-    """The mount tables' part of `sys/`; mixed into `System`, which provides the lifecycle."""
+@dataclass
+class MountOperations:
+    """The mount tables' part of `sys/`."""
 
-    type = "system-mounts"
     snapshot_reads = ("mounts*", "internal/ui/mounts")
-    lifecycle: Lifecycle
+    vault: Vault
+    unlisted = ("auth", "mounts", "remount/")
 
     @operation("mounts/{path...}/tune", read=True, works=Works.IN_NAMESPACES)
     def read_mount_tuning(self, ctx: RequestContext, path: str) -> Response:
@@ -191,7 +193,7 @@ class MountOperations(Engine):
     @operation("mounts/{path...}/tune", update=Tune, works=Works.IN_NAMESPACES)
     def tune_mount(self, ctx: RequestContext, path: str, body: Tune) -> Response | Later:
         """Change settings of a secrets engine."""
-        return _tune_when_loaded(ctx, self.lifecycle.vault.jobs, normalize(path, is_auth=False), body)
+        return _tune_when_loaded(ctx, self.vault.jobs, normalize(path, is_auth=False), body)
 
     @operation("mounts/{path...}", read=True, works=Works.IN_NAMESPACES)
     def read_mount(self, ctx: RequestContext, path: str) -> Response:
@@ -222,7 +224,7 @@ class MountOperations(Engine):
     @operation("auth/{path...}/tune", update=Tune, sudo=True, works=Works.IN_NAMESPACES)
     def tune_method(self, ctx: RequestContext, path: str, body: Tune) -> Response | Later:
         """Change settings of an auth method."""
-        return _tune_when_loaded(ctx, self.lifecycle.vault.jobs, normalize(path, is_auth=True), body)
+        return _tune_when_loaded(ctx, self.vault.jobs, normalize(path, is_auth=True), body)
 
     @operation("auth/{path...}", read=True, sudo=True, works=Works.IN_NAMESPACES)
     def read_method(self, ctx: RequestContext, path: str) -> Response:

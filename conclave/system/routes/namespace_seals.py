@@ -4,6 +4,7 @@ The leader collects the shares; `core/node/namespace_keys.py` shares the key wit
 Source: OpenBao's API page "sys/namespaces"; messages and JSON recorded from a real server.
 """
 
+from dataclasses import dataclass
 from typing import Annotated, Final
 
 from msgspec import Meta, Struct
@@ -12,19 +13,19 @@ from conclave.core.background import namespace_lifecycle
 from conclave.core.context.request_context import RequestContext, core_context
 from conclave.core.events.emitting import emit_namespace
 from conclave.core.node.namespace_keys import fingerprint
+from conclave.core.node.vault import Vault
 from conclave.core.routing.namespaces import Namespace, NamespaceSeal
 from conclave.core.seal.namespace_seals import unwrapped_key, wrapped_seal
 from conclave.core.seal.shares import Progress, parse_share
 from conclave.core.state.view import AREA_UNSEALED
 from conclave.crypto.primitives import Random
 from conclave.formats import hcl
-from conclave.sdk.engine import Context, Engine, Later, Response, Works, operation
+from conclave.sdk.engine import Context, Later, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest
 from conclave.storage.barrier import shamir
 from conclave.storage.barrier.keyring import KEY_BYTES
 from conclave.storage.barrier.seal import SealConfig
 from conclave.storage.errors import InvalidSealConfig, WrongKey
-from conclave.system.lifecycle import Lifecycle
 
 ABSENT: Final = "requested namespace does not exist"
 IN_PROGRESS: Final = "in-progress"
@@ -49,17 +50,18 @@ class DeleteSealed(Struct):
     force: Annotated[bool, Meta(description="Also delete the namespaces below it.")] = False
 
 
-class NamespaceSealOperations(Engine):
-    """The seals of namespaces; mixed into `System`, which provides the lifecycle."""
+@dataclass
+class NamespaceSealOperations:
+    """The seals of namespaces."""
 
-    type = "system-namespace-seals"
-    lifecycle: Lifecycle
+    vault: Vault
+    unlisted = ("namespaces",)
 
     @operation("namespaces/{name}/seal-status", read=True, writes=True, works=Works.IN_NAMESPACES)
     def namespace_seal_status(self, ctx: RequestContext, name: str) -> Response:
         """Show whether a child namespace is sealed, and the progress of its unsealing."""
         namespace, seal = _sealable(ctx, name)
-        progress = self.lifecycle.vault.namespace_keys.progress.get(namespace.id) or Progress()
+        progress = self.vault.namespace_keys.progress.get(namespace.id) or Progress()
         return _status(seal, progress, is_sealed=ctx.view.within(namespace).is_sealed)
 
     @operation("namespaces/{name}/seal", update=True, works=Works.IN_NAMESPACES)
@@ -74,7 +76,7 @@ class NamespaceSealOperations(Engine):
     def unseal_namespace(self, ctx: RequestContext, name: str, body: NamespaceShare) -> Response | Later:
         """Enter one share of a child namespace's unseal key; the last one unseals it on all nodes."""
         namespace, seal = _sealable(ctx, name)
-        entered = self.lifecycle.vault.namespace_keys.progress
+        entered = self.vault.namespace_keys.progress
         if body.reset:
             entered.pop(namespace.id, None)
         elif not 0 < len(body.key) <= TEXT_CHARACTERS_MAX:
@@ -100,7 +102,7 @@ class NamespaceSealOperations(Engine):
             return Response()
 
         await ctx.atomically(mark)
-        await self.lifecycle.vault.namespace_keys.share(namespace.id, key)
+        await self.vault.namespace_keys.share(namespace.id, key)
         return _status(seal, Progress(), is_sealed=False)
 
     @operation("namespaces/{name}/delete-sealed", delete=DeleteSealed, sudo=True, works=Works.IN_NAMESPACES)
@@ -115,7 +117,7 @@ class NamespaceSealOperations(Engine):
         if view.namespaces.has_children(namespace) and not (body.force or namespace.is_abandoned):
             raise InvalidRequest("unable to delete namespace containing child namespaces without force")
         namespace_lifecycle.abandon(view)
-        self.lifecycle.vault.namespace_keys.progress.pop(namespace.id, None)
+        self.vault.namespace_keys.progress.pop(namespace.id, None)
         return Response({"status": IN_PROGRESS})
 
 

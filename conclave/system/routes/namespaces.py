@@ -20,7 +20,7 @@ from conclave.core.state.namespace_view import NAMESPACE_SEALED
 from conclave.crypto.primitives import new_base62
 from conclave.formats.text import clean_value
 from conclave.sdk.cooperative import cooperatively
-from conclave.sdk.engine import Engine, Feature, Later, Response, Step, Works, operation
+from conclave.sdk.engine import Feature, Later, Response, Step, Works, operation
 from conclave.sdk.errors import InvalidRequest, NotFound, Sealed, Unavailable
 from conclave.sdk.fields.marks import HIDDEN, in_path, normalized
 from conclave.sdk.listing import Page, list_details
@@ -67,10 +67,10 @@ class Unlock(Lock):
     unlock_key: Annotated[str, Meta(description="From the lock; a token from above with sudo needs none.")] = ""
 
 
-class NamespaceOperations(Engine):
-    """The namespaces' part of `sys/`; mixed into `System`."""
+class NamespaceOperations:
+    """The namespaces' part of `sys/`."""
 
-    type = "system-namespaces"
+    unlisted = ("internal/", "namespaces")
 
     @operation("namespaces", list=Page, works=Works.IN_NAMESPACES)
     def list_namespaces(self, ctx: RequestContext, body: Page) -> Later:
@@ -155,10 +155,10 @@ class NamespaceOperations(Engine):
         return Response({"status": IN_PROGRESS})
 
 
-class NamespaceLockOperations(Engine):
-    """The locks of namespaces; mixed into `System`."""
+class NamespaceLockOperations:
+    """The locks of namespaces."""
 
-    type = "system-namespace-locks"
+    unlisted = ("namespaces",)
 
     @operation("namespaces/api-lock/lock", update=Lock, works=Works.IN_NAMESPACES)
     @operation("namespaces/api-lock/lock/{path...}", update=Lock, works=Works.IN_NAMESPACES)

@@ -10,7 +10,7 @@ from msgspec import Meta, Struct
 
 from conclave.core.policy.passwords import DIRECTORY, StoredPasswordPolicy, generate_password, parse_password_policy
 from conclave.core.policy.policies import PARSED_AT_ONCE_MAX, decode_text
-from conclave.sdk.engine import Context, Engine, Later, Response, Step, Works, operation
+from conclave.sdk.engine import Context, Later, Response, Step, Works, operation
 from conclave.sdk.errors import InvalidRequest, NotFound
 from conclave.sdk.fields.marks import MULTILINE, common
 from conclave.sdk.hints import hints
@@ -26,10 +26,8 @@ class PasswordPolicyWrite(Struct):
     entropy_source: Annotated[str, Meta(description="Only `platform`: the operating system's source.")] = ""
 
 
-class PasswordOperations(Engine):
-    """The password policies' part of `sys/`; mixed into `System`."""
-
-    type = "system-passwords"
+class PasswordOperations:
+    """The password policies' part of `sys/`."""
 
     @operation("policies/password", list=Page, works=Works.IN_NAMESPACES)
     @hints(title="Password policies")

@@ -9,6 +9,7 @@ holds for a mount.
 Source: Vault's API pages "sys/plugins/catalog", "…/reload", "…/pins" and "…/runtimes/catalog"; recorded from a real server.
 """
 
+from dataclasses import dataclass
 from functools import partial
 from inspect import iscoroutinefunction
 from typing import Annotated, Any, Final
@@ -16,17 +17,17 @@ from typing import Annotated, Any, Final
 from msgspec import Meta, Struct
 
 from conclave.core.context.request_context import RequestContext, core_context
+from conclave.core.node.vault import Vault
 from conclave.core.request.namespace_routing import open_namespaces
 from conclave.core.routing.mounts import BUILT_IN_TYPES, GENERIC, OLDER_TYPES, RUNNING_VERSION, Mount, mount_path_in
 from conclave.core.state.view import StateView
 from conclave.crypto.primitives import new_uuid
 from conclave.engines import DATABASES
 from conclave.sdk.cooperative import cooperatively
-from conclave.sdk.engine import Engine, MountContext, Response, Step, Works, operation
+from conclave.sdk.engine import MountContext, Response, Step, Works, operation
 from conclave.sdk.errors import InvalidRequest, NotFound, unsupported_path
 from conclave.sdk.listing import Page, list_keys
 from conclave.sdk.registry import NotLoaded
-from conclave.system.lifecycle import Lifecycle
 
 KINDS: Final = ("auth", "database", "secret")
 ANY_KIND: Final = "unknown"
@@ -59,11 +60,12 @@ class Reload(Scope):
     mounts: Annotated[list[str], Meta(description="Their paths; those of auth methods start with `auth/`.")] = []
 
 
-class PluginOperations(Engine):
-    """The plugins' part of `sys/`; mixed into `System`, which provides the lifecycle."""
+@dataclass
+class PluginOperations:
+    """The plugins' part of `sys/`."""
 
-    type = "system-plugins"
-    lifecycle: Lifecycle
+    vault: Vault
+    unlisted = ("plugins/",)
 
     # the catalog
 
@@ -194,11 +196,11 @@ class PluginOperations(Engine):
             view.engines_of(mount).require(mount.engine_key)
         except NotLoaded as error:
             raise error.for_client(is_forwarded=bool(ctx.request.forwarded_by)) from None
-        self.lifecycle.vault.jobs.reopen(mount.uuid)
+        self.vault.jobs.reopen(mount.uuid)
 
     async def _reconnect(self, ctx: RequestContext, view: StateView, mount: Mount, plugin: str) -> int:
         """Reload a plugin in one mount, in steps of this request."""
-        jobs = self.lifecycle.vault.jobs
+        jobs = self.vault.jobs
 
         def in_mount(step: Step, outer: MountContext) -> Response:
             latest = core_context(outer).view.of(view.namespace.id)

@@ -39,7 +39,7 @@ from conclave.formats.duration_fields import Seconds
 from conclave.formats.durations import NANOSECONDS
 from conclave.formats.timestamps import rfc3339
 from conclave.sdk.cooperative import cooperatively
-from conclave.sdk.engine import Engine, Feature, Later, Operation, Response, Works, operation
+from conclave.sdk.engine import Feature, Later, Operation, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest, NotFound
 from conclave.sdk.fields.marks import MULTILINE, older_name_of
 from conclave.sdk.listing import Page, list_details, list_keys
@@ -124,10 +124,10 @@ class AccessorPaths(Struct):
     path: Annotated[list[str], Meta(description="The old name of `paths`.")] = []
 
 
-class PolicyOperations(Engine):
-    """The policies' part of `sys/`; mixed into `System`."""
+class PolicyOperations:
+    """The policies' part of `sys/`."""
 
-    type = "system-policies"
+    unlisted = ("internal/", "policies/acl", "policies/detailed/", "policy")
 
     @operation("policies/acl", list=Page, works=Works.IN_NAMESPACES)
     def list_policies(self, ctx: RequestContext, body: Page) -> Later:
@@ -234,10 +234,10 @@ class PolicyOperations(Engine):
         )
 
 
-class CapabilityOperations(Engine):
-    """The part of `sys/` that workers serve, too; mixed into `System`."""
+class CapabilityOperations:
+    """The part of `sys/` that workers serve, too."""
 
-    type = "system-capabilities"
+    unlisted = ("capabilities",)
 
     @operation("capabilities-self", update=Paths, writes=False, works=Works.IN_NAMESPACES)
     def own_capabilities(self, ctx: RequestContext, body: Paths) -> Response | Later:

@@ -25,7 +25,7 @@ from conclave.core.routing.namespaces import Namespace
 from conclave.core.routing.router import Router
 from conclave.core.state.view import AREA_IDENTITY
 from conclave.sdk.cooperative import cooperatively
-from conclave.sdk.engine import Engine, Later, Operation, Response, Works, operation
+from conclave.sdk.engine import Later, Operation, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest
 
 RULES_AT_ONCE: Final = 256
@@ -38,10 +38,8 @@ class PolicyCheck(Struct):
     policy: Annotated[str, Meta(description="The document: HCL or JSON, possibly in base64.")] = ""
 
 
-class PolicyCheckOperations(Engine):
-    """The policy check's part of `sys/`; mixed into `System`."""
-
-    type = "system-policy-checks"
+class PolicyCheckOperations:
+    """The policy check's part of `sys/`."""
 
     @operation("policies/check", update=PolicyCheck, writes=False, is_granted=True, works=Works.IN_NAMESPACES)
     def check_policy(self, ctx: RequestContext, body: PolicyCheck) -> Later:

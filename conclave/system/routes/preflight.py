@@ -10,14 +10,14 @@ from conclave.core.context.permissions import find_token
 from conclave.core.context.request_context import RequestContext
 from conclave.core.request import namespace_routing
 from conclave.core.routing.mounts import Mount
-from conclave.sdk.engine import Engine, Response, Works, operation
+from conclave.sdk.engine import Response, Works, operation
 from conclave.sdk.errors import PermissionDenied
 
 
-class PreflightOperations(Engine):
-    """Mixed into `System`; workers serve it, too."""
+class PreflightOperations:
+    """The mount of a path; workers serve it, too."""
 
-    type = "system-preflight"
+    unlisted = ("internal/",)
 
     @operation("internal/ui/mounts/{path...}", read=True, authenticated=False, works=Works.IN_NAMESPACES)
     def preflight(self, ctx: RequestContext, path: str) -> Response:

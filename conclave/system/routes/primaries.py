@@ -4,18 +4,20 @@ Source: Vault's API page "/sys/replication/dr". `archive` and the response's `to
 """
 
 import asyncio
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Annotated, Final
 
 from msgspec import Meta, Struct, structs
 
 from conclave.core.context.request_context import RequestContext, core_context
 from conclave.core.node.forwarding import NO_LEADER
+from conclave.core.node.vault import Vault
 from conclave.core.seal import rotation
 from conclave.core.state.role import Mode, Role, read_role, store_role
 from conclave.core.state.view import AREA_TOKENS
 from conclave.core.tokens.store import revoke_batch_tokens
 from conclave.crypto.primitives import new_uuid
-from conclave.sdk.engine import Engine, Feature, Response, Works, operation
+from conclave.sdk.engine import Feature, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest, Unavailable
 from conclave.sdk.fields.marks import NOT_SECRET, refers_to
 from conclave.storage.barrier.keyring import KEY_BYTES
@@ -29,7 +31,6 @@ from conclave.system.backup.archive_settings import (
     store_pairings,
 )
 from conclave.system.backup.archiving.service import UNKNOWN_NAME, Archives
-from conclave.system.lifecycle import Lifecycle
 from conclave.system.unseal.root_key_rotation import retire_earlier_root_keys
 
 if TYPE_CHECKING:
@@ -71,11 +72,11 @@ class SecondaryToken(Struct):
     secondary_public_key: Annotated[str, Meta(description="From `secondary/generate-public-key`."), NOT_SECRET]
 
 
-class PrimaryOperations(Engine):
-    """The part of `sys/` about a primary; mixed into `System`."""
+@dataclass
+class PrimaryOperations:
+    """The part of `sys/` about a primary."""
 
-    type = "system-primary"
-    lifecycle: Lifecycle
+    vault: Vault
     archives: Archives
 
     @operation("replication/dr/primary/enable", update=PrimaryEnable, sudo=True, works=Works.ON_SECONDARY)
@@ -115,7 +116,7 @@ class PrimaryOperations(Engine):
         from conclave.system.backup.archiving.archiver import committed_keyring  # noqa: PLC0415  (on demand)
         from conclave.system.replication.pairing import PairingToken, parse_public_key  # noqa: PLC0415  (likewise)
 
-        vault, role, public_key = self.lifecycle.vault, _primary_role(ctx), parse_public_key(body.secondary_public_key)
+        vault, role, public_key = self.vault, _primary_role(ctx), parse_public_key(body.secondary_public_key)
         if not NAME.fullmatch(body.id):
             raise InvalidRequest(f"id is required, and {NAME_RULE}")
         writer, before = self._running_writer(role.archive), read_pairings(ctx.view).get(body.id)
@@ -164,14 +165,14 @@ class PrimaryOperations(Engine):
             raise InvalidRequest(UNKNOWN_ID)
         self._revoke_all_but(ctx, others)
         if body.revoke_batch_tokens:
-            _, keyring = self.lifecycle.vault.serving_keys().open_keyring(ctx.view.transaction.get(KEYRING_KEY) or b"")
+            _, keyring = self.vault.serving_keys().open_keyring(ctx.view.transaction.get(KEYRING_KEY) or b"")
             revoke_batch_tokens(ctx.view.area(AREA_TOKENS), keyring.active)
         return Response()
 
     def _revoke_all_but(self, ctx: RequestContext, kept: dict[str, Pairing]) -> None:
         store_pairings(ctx.view, kept)
         retire_earlier_root_keys(ctx.view)
-        rotation.rotate(ctx.view, self.lifecycle.vault.serving_keys())
+        rotation.rotate(ctx.view, self.vault.serving_keys())
 
     @operation("replication/dr/primary/demote", update=True, sudo=True, calls_outside=True, works=Works.ON_SECONDARY)
     async def demote_primary(self, ctx: RequestContext) -> Response:
@@ -179,7 +180,7 @@ class PrimaryOperations(Engine):
         if ctx.request.wrap_ttl_seconds:
             raise InvalidRequest("the response of a demotion cannot be wrapped, because a secondary stores no tokens")
         await ctx.atomically(lambda step: self._begin_demotion(core_context(step)))
-        vault, demoter = self.lifecycle.vault, self.archives.archiver.demoter if self.archives.archiver else None
+        vault, demoter = self.vault, self.archives.archiver.demoter if self.archives.archiver else None
         if demoter is not None:
             await asyncio.wait([demoter.task], timeout=ARCHIVE_SECONDS_MAX)
         if vault.role.is_demoting or vault.is_sealed:
@@ -192,7 +193,7 @@ class PrimaryOperations(Engine):
         role = read_role(ctx.view)
         if not (role.is_demoting or role.last_segment):
             self._running_writer(_primary_role(ctx).archive)
-            self.lifecycle.vault.propose_audit_checkpoints()
+            self.vault.propose_audit_checkpoints()
             store_role(ctx.view, structs.replace(role, mode=Mode.SECONDARY, is_demoting=True))
 
     def _running_writer(self, name: str) -> "Writer":

@@ -1,6 +1,7 @@
 """What a server provides to `sys/`, and the defaults for a core without a server."""
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable, Mapping
+from typing import Any
 
 from msgspec import Struct
 
@@ -25,3 +26,16 @@ def no_log(_level: str, _form: str, _take: Callable[[str], object]) -> Callable[
 async def no_configuration(_subsystem: str) -> None:
     """Reject a reload: a core without a server has no configuration."""
     raise InvalidRequest("this server has no configuration to reload")
+
+
+class Provided(Struct):
+    """The server's part in `sys/`. A reload of its configuration changes the fields.
+
+    Attributes:
+        sanitized_config: this node's configuration without its secrets, for config/state/sanitized.
+    """
+
+    sanitized_config: Mapping[str, Any] = {}
+    diagnostics: Diagnostics = Diagnostics()
+    watch_log: Watch = no_log
+    reload_configuration: Callable[[str], Awaitable[None]] = no_configuration

@@ -22,7 +22,7 @@ from conclave.core.state.encoded_names import read_encoded_page
 from conclave.core.state.view import AREA_QUOTAS, AREA_SETTINGS
 from conclave.formats.durations import parse_seconds
 from conclave.formats.text import clean_value
-from conclave.sdk.engine import Engine, Feature, Later, Response, operation
+from conclave.sdk.engine import Feature, Later, Response, operation
 from conclave.sdk.errors import InvalidRequest, NotFound, Unavailable
 from conclave.sdk.fields.marks import DURATION_TEXT, HIDDEN, common, ignored_until, normalized, refers_to
 from conclave.sdk.hints import hints
@@ -94,10 +94,8 @@ class LeaseQuotaWrite(Struct):
     inheritable: Annotated[bool | None, _INHERITABLE] = None
 
 
-class QuotaOperations(Engine):
-    """The quotas' part of `sys/`; mixed into `System`."""
-
-    type = "system-quotas"
+class QuotaOperations:
+    """The quotas' part of `sys/`."""
 
     @operation("quotas/config", read=True)
     @hints(title="Quota settings")

@@ -7,6 +7,7 @@ outdated state), the operation says so.
 import base64
 import binascii
 from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Annotated, Any, Final
 
@@ -23,7 +24,7 @@ from conclave.formats.durations import NANOSECONDS, format_duration
 from conclave.formats.pem import certificates, private_key
 from conclave.formats.text import TextError, clean_value
 from conclave.formats.timestamps import rfc3339
-from conclave.sdk.engine import Context, Engine, Response, Works, operation
+from conclave.sdk.engine import Context, Response, Works, operation
 from conclave.sdk.errors import InternalError, InvalidRequest, RequestError
 from conclave.sdk.fields.marks import HIDDEN, MULTILINE, keeps_omitted
 from conclave.sdk.hints import hints
@@ -118,11 +119,20 @@ class Autopilot(Struct):
     ] = None
 
 
-class RaftOperations(Engine):
-    """The consensus part of `sys/`; mixed into `System`, which provides the lifecycle."""
+@dataclass
+class RaftOperations:
+    """The consensus part of `sys/`."""
 
-    type = "system-raft"
     lifecycle: Lifecycle
+    unlisted = (
+        "ha-status",
+        "step-down",
+        "storage/raft/autopilot/state",
+        "storage/raft/configuration",
+        "storage/raft/demote",
+        "storage/raft/promote",
+        "storage/raft/remove-peer",
+    )
 
     @operation("ha-status", read=True, writes=True, works=Works.ON_SECONDARY | Works.ON_UNCHECKED_STATE)
     def ha_status(self, ctx: Context) -> Response:

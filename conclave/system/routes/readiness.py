@@ -9,6 +9,7 @@ import os
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, suppress
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Annotated, Any, Final
 
@@ -19,14 +20,15 @@ from conclave.core.audit.devices import DeviceBusy, DeviceFailed
 from conclave.core.audit.file_device import DISCARD, STANDARD_STREAMS, check_file
 from conclave.core.audit.options import destination
 from conclave.core.context.request_context import RequestContext
+from conclave.core.node.vault import Vault
 from conclave.core.request.namespace_routing import open_namespaces
 from conclave.core.routing.mounts import BUILT_IN_TYPES
 from conclave.core.state.view import AREA_AUDIT, StateView
 from conclave.sdk.cooperative import cooperatively
-from conclave.sdk.engine import Engine, Response, Works, operation
+from conclave.sdk.engine import Response, Works, operation
 from conclave.sdk.errors import InvalidRequest, RequestError
-from conclave.system.lifecycle import Lifecycle
 from conclave.system.routes.plugins import AT_ONCE, KINDS
+from conclave.system.routes.provided import Provided
 
 PLUGINS_MAX: Final = 1024
 POLL_SECONDS: Final = 0.05
@@ -41,12 +43,12 @@ class Requirements(Struct):
     audit_blocks: Annotated[list[str], Meta(description="The paths of the devices from the configuration.")] = []
 
 
-class ReadinessOperations(Engine):
-    """The part of `sys/` that checks a cluster before it changes its role; mixed into `System`."""
+@dataclass
+class ReadinessOperations:
+    """The part of `sys/` that checks a cluster before it changes its role."""
 
-    type = "system-readiness"
-    lifecycle: Lifecycle
-    sanitized_config: Mapping[str, Any]
+    vault: Vault
+    provided: Provided
 
     @operation("replication/dr/readiness", read=True, writes=True, sudo=True, works=Works.ON_SECONDARY)
     async def read_readiness(self, ctx: RequestContext) -> Response:
@@ -54,7 +56,7 @@ class ReadinessOperations(Engine):
         devices = AuditTable(ctx.view.area(AREA_AUDIT)).all()
         from_api = [device for device in devices if not device.is_declared]
         own = Requirements(
-            cluster_version=self.lifecycle.vault.membership.cluster_version(),
+            cluster_version=self.vault.membership.cluster_version(),
             plugins=await _plugins_in_use(ctx.view),
             audit_files=[destination("file", device.options) for device in from_api if device.type == "file"],
             audit_blocks=[device.path for device in devices if device.is_declared],
@@ -71,7 +73,7 @@ class ReadinessOperations(Engine):
         return Response(await self._readiness(ctx.view, body))
 
     async def _readiness(self, view: StateView, needed: Requirements) -> dict[str, Any]:
-        membership = self.lifecycle.vault.membership
+        membership = self.vault.membership
         problems = list(self._node_problems(needed))
         problems += [problem for plugin in needed.plugins if (problem := await _plugin_problem(view, plugin))]
         problems += await self._audit_problems(view, needed)
@@ -85,7 +87,7 @@ class ReadinessOperations(Engine):
         }
 
     def _node_problems(self, needed: Requirements) -> Iterator[str]:
-        vault = self.lifecycle.vault
+        vault = self.vault
         if (version := vault.membership.cluster_version()) < needed.cluster_version:
             yield f"the cluster version is {version}, but the data needs {needed.cluster_version}; upgrade all nodes"
         if vault.jobs.is_paused:
@@ -95,11 +97,11 @@ class ReadinessOperations(Engine):
         """A secondary opens no device. Its promotion opens those from the API, and those of its own configuration."""
         blocks = {
             block["path"].strip("/") + "/": (block["type"], block["options"])
-            for block in self.sanitized_config.get("audit", ())
+            for block in self.provided.sanitized_config.get("audit", ())
         }
         stored = AuditTable(view.area(AREA_AUDIT)).all()
         devices = blocks | {each.path: (each.type, each.options) for each in stored if not each.is_declared}
-        forbidden = self.lifecycle.vault.audit_broker.forbidden
+        forbidden = self.vault.audit_broker.forbidden
         problems = [
             f"the active node has no audit block for {path!r}, so a promotion would remove that device"
             for path in needed.audit_blocks

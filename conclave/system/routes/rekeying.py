@@ -40,9 +40,9 @@ class StartRekey(Struct):
 
 
 class RekeyOperations(QuorumOperations):
-    """The changes of keys and shares in `sys/`; mixed into `System`."""
+    """The changes of keys and shares in `sys/`."""
 
-    type = "system-rekeying"
+    unlisted = ("rekey", "rotate/recovery", "rotate/root")
 
     @operation("rotate/root", update=True, sudo=True)
     async def rotate_root_key(self, ctx: RequestContext) -> Response:

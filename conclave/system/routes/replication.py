@@ -4,6 +4,7 @@ Source: Vault's API pages "/sys/replication" and "/sys/replication/dr".
 """
 
 from collections.abc import Callable
+from dataclasses import dataclass
 from typing import Annotated, Any
 
 from msgspec import Meta, Struct
@@ -11,7 +12,7 @@ from msgspec import Meta, Struct
 from conclave.core.context.request_context import RequestContext
 from conclave.core.request.authorization import NeedsLeader
 from conclave.core.state.role import Mode
-from conclave.sdk.engine import Engine, Later, Response, Works, operation
+from conclave.sdk.engine import Later, Response, Works, operation
 from conclave.system.replication.service import Replication, position_of
 
 
@@ -24,10 +25,10 @@ class Promotion(Struct):
     ] = False
 
 
-class ReplicationOperations(Engine):
-    """The part of `sys/` about the state of replication; mixed into `System`."""
+@dataclass
+class ReplicationOperations:
+    """The part of `sys/` about the state of replication."""
 
-    type = "system-replication"
     replication: Replication
 
     @operation("replication/status", read=True, authenticated=False, works=Works.ON_SECONDARY | Works.WITHOUT_AUDIT)

@@ -4,11 +4,12 @@ All but `seal` work in any state of the node, on the addressed node itself, and 
 documentation, "System backend"). `system/lifecycle.py` has the logic.
 """
 
+from dataclasses import dataclass
 from typing import Annotated
 
 from msgspec import Meta, Struct
 
-from conclave.sdk.engine import Context, Engine, Response, Works, operation
+from conclave.sdk.engine import Context, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.marks import ignored
 from conclave.sdk.hints import hints
@@ -38,11 +39,12 @@ class Unseal(Struct):
     migrate: Annotated[bool, Meta(description="The share authorises a migration to the configured seal.")] = False
 
 
-class SealOperations(Engine):
-    """The seal part of `sys/`; mixed into `System`, which provides the lifecycle."""
+@dataclass
+class SealOperations:
+    """The seal part of `sys/`."""
 
-    type = "system-seal"
     lifecycle: Lifecycle
+    unlisted = ("seal",)
 
     @operation("init", read=True, authenticated=False, while_sealed=True, works=Works.REJECTING_HEADER)
     async def read_init(self, ctx: Context) -> Response:

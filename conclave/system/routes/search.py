@@ -3,16 +3,17 @@
 Every valid token may search, because it only learns what it could list and read. `core/search` does the work.
 """
 
+from dataclasses import dataclass
 from typing import Annotated, Final
 
 from msgspec import Meta, Struct, to_builtins
 
 from conclave.core.context.request_context import RequestContext
+from conclave.core.node.vault import Vault
 from conclave.core.search.searching import Query, Search
 from conclave.formats.text import clean_value
-from conclave.sdk.engine import Engine, Later, Response, Works, operation
+from conclave.sdk.engine import Later, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest
-from conclave.system.lifecycle import Lifecycle
 
 QUERY_CHARACTERS_MAX: Final = 1024
 WORDS_MAX: Final = 16
@@ -31,11 +32,12 @@ class SearchFields(Struct):
     after: Annotated[str, Meta(description="The `next` of the previous page.")] = ""
 
 
-class SearchOperations(Engine):
-    """The search's part of `sys/`; mixed into `System`."""
+@dataclass
+class SearchOperations:
+    """The search's part of `sys/`."""
 
-    type = "system-search"
-    lifecycle: Lifecycle
+    vault: Vault
+    unlisted = ("search",)
 
     @operation("search", read=SearchFields, is_granted=True, works=Works.IN_NAMESPACES)
     def search(self, ctx: RequestContext, body: SearchFields) -> Later:
@@ -44,7 +46,7 @@ class SearchOperations(Engine):
             raise InvalidRequest(f"limit must be between 1 and {RESULTS_MAX}")
         query = Query(body.query, clean_value(body.path).lstrip("/"), body.after, body.limit or RESULTS_DEFAULT)
         _check_words(query)
-        indexes = self.lifecycle.vault.search_indexes
+        indexes = self.vault.search_indexes
         search = Search(indexes, ctx, query)
 
         async def respond() -> Response:

@@ -6,13 +6,14 @@ Source: Vault's API page "/sys/replication/dr". The report of discarded writes i
 
 import asyncio
 import logging
+from dataclasses import dataclass
 from typing import Annotated, Final
 
 from msgspec import Meta, Struct, structs
 
 from conclave.core.context.request_context import RequestContext
 from conclave.core.state.role import Mode
-from conclave.sdk.engine import Engine, Feature, Response, Works, operation
+from conclave.sdk.engine import Feature, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest, RequestError, Unavailable
 from conclave.sdk.fields.marks import confidential
 from conclave.storage.errors import ObjectStoreError, StorageError
@@ -33,10 +34,10 @@ class Activation(Struct):
     token: Annotated[str, Meta(description="From `sys/replication/dr/primary/secondary-token`."), confidential()]
 
 
-class SecondaryOperations(Engine):
-    """The part of `sys/` that pairs a secondary; mixed into `System`."""
+@dataclass
+class SecondaryOperations:
+    """The part of `sys/` that pairs a secondary."""
 
-    type = "system-secondaries"
     replication: Replication
 
     @operation("replication/dr/secondary/generate-public-key", update=True, sudo=True, works=Works.ON_SECONDARY)

@@ -17,6 +17,7 @@ Source: Vault's API page "sys/storage/raft"; recorded from a real server, which 
 """
 
 from collections.abc import AsyncIterator, Awaitable, Callable
+from dataclasses import dataclass
 from typing import Annotated, Final
 
 from msgspec import Meta, Struct
@@ -24,7 +25,7 @@ from msgspec import Meta, Struct
 from conclave.core.node.forwarding import NO_LEADER
 from conclave.core.node.vault import Vault
 from conclave.formats.timestamps import rfc3339
-from conclave.sdk.engine import Context, Engine, Request, Response, Works, operation
+from conclave.sdk.engine import Context, Request, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest, RequestError, Unavailable
 from conclave.sdk.fields.bodies import convert_fields
 from conclave.system.backup.snapshots import Snapshots
@@ -53,12 +54,13 @@ class RestoreQuery(Struct):
     force: bool = False  # only for a dry run
 
 
-class SnapshotOperations(Engine):
-    """The part of `sys/` about snapshot files; mixed into `System`."""
+@dataclass
+class SnapshotOperations:
+    """The part of `sys/` about snapshot files."""
 
-    type = "system-snapshots"
     lifecycle: Lifecycle
     snapshots: Snapshots
+    unlisted = ("storage/raft/snapshot",)
 
     @operation(
         "storage/raft/snapshot",

@@ -20,7 +20,7 @@ from conclave.core.routing.mounts import Mount
 from conclave.core.routing.router import no_handler
 from conclave.core.state.view import StateView
 from conclave.sdk.cooperative import cooperatively
-from conclave.sdk.engine import Engine, Later, Response, Works, operation
+from conclave.sdk.engine import Later, Response, Works, operation
 from conclave.sdk.errors import PermissionDenied, unsupported_path
 from conclave.sdk.fields.marks import ignored
 from conclave.system.routes import openapi
@@ -39,10 +39,10 @@ class SpecFields(Struct):
     context: Annotated[str, ignored("there is one document")] = ""
 
 
-class SpecOperations(Engine):
-    """The describing part of `sys/`; mixed into `System`."""
+class SpecOperations:
+    """The describing part of `sys/`."""
 
-    type = "system-specs"
+    unlisted = ("internal/",)
 
     @operation("internal/specs/openapi", read=SpecFields, authenticated=False, works=Works.IN_NAMESPACES)
     @operation(

@@ -10,7 +10,7 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
-from conclave.sdk.engine import Context, Engine, Response, Works, operation
+from conclave.sdk.engine import Context, Response, Works, operation
 
 
 class MetricsParameters(Struct):
@@ -19,10 +19,10 @@ class MetricsParameters(Struct):
     format: Annotated[str, Meta(description='"prometheus" for its text format, else JSON.')] = ""
 
 
-class TelemetryOperations(Engine):
-    """The metrics part of `sys/`; mixed into `System`."""
+class TelemetryOperations:
+    """The metrics part of `sys/`."""
 
-    type = "system-telemetry"
+    unlisted = ("metrics",)
 
     @operation(
         "metrics",

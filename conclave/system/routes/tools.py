@@ -20,7 +20,7 @@ from conclave.core.request.approvals.holding import approved_request, release
 from conclave.crypto.drbg import SEED_BYTES, hmac_drbg
 from conclave.formats import base64_text
 from conclave.formats.base64_text import Data
-from conclave.sdk.engine import Context, Engine, Later, Response, Works, operation
+from conclave.sdk.engine import Context, Later, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.bodies import canonical_object
 from conclave.sdk.fields.marks import in_path, one_of
@@ -104,10 +104,10 @@ class Level(Struct):
     ] = ""
 
 
-class ToolOperations(Engine):
-    """The utilities' part of `sys/`; mixed into `System`."""
+class ToolOperations:
+    """The utilities' part of `sys/`."""
 
-    type = "system-tools"
+    unlisted = ("tools/", "wrapping/")
 
     # tools
 

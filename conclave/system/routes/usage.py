@@ -6,21 +6,22 @@ JSON recorded from a real server; source: Vault's API pages "sys/version-history
 
 import asyncio
 from collections.abc import Callable
+from dataclasses import dataclass
 from functools import partial
 from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct
 
 from conclave.core.context.request_context import RequestContext
+from conclave.core.node.vault import Vault
 from conclave.core.state import versions
 from conclave.core.state.view import AREA_IDENTITY, AREA_TOKENS
 from conclave.core.tokens.store import ACCESSOR_DIRECTORIES, listed_accessor
 from conclave.formats.timestamps import rfc3339
-from conclave.sdk.engine import Engine, Response, Works, operation
+from conclave.sdk.engine import Response, Works, operation
 from conclave.sdk.errors import NotFound
 from conclave.sdk.hints import hints
 from conclave.sdk.listing import Page, list_details
-from conclave.system.lifecycle import Lifecycle
 
 COUNTED_MAX: Final = 1000
 """Names counted before yielding to the event loop."""
@@ -32,11 +33,12 @@ class WhichLocked(Struct):
     mount_accessor: Annotated[str, Meta(description="Only users of this auth mount.")] = ""
 
 
-class UsageOperations(Engine):
-    """The usage part of `sys/`; mixed into `System`, which provides the lifecycle."""
+@dataclass
+class UsageOperations:
+    """The usage part of `sys/`."""
 
-    type = "system-usage"
-    lifecycle: Lifecycle
+    vault: Vault
+    unlisted = ("internal/",)
 
     @operation("version-history", list=Page, works=Works.IN_NAMESPACES)
     @hints(title="Version history")
@@ -57,7 +59,7 @@ class UsageOperations(Engine):
     @hints(is_viewable=True)
     async def locked_users(self, ctx: RequestContext, body: WhichLocked) -> Response:
         """List the locked users."""
-        locked = await self.lifecycle.vault.pipeline.lockouts.locked_names(ctx.view, body.mount_accessor)
+        locked = await self.vault.pipeline.lockouts.locked_names(ctx.view, body.mount_accessor)
         accessors: list[dict[str, Any]] = [
             {"mount_accessor": accessor, "counts": len(names), "alias_identifiers": names}
             for accessor, names in locked.items()
@@ -76,7 +78,7 @@ class UsageOperations(Engine):
     @hints(title="Unlock a user")
     def unlock(self, ctx: RequestContext, mount_accessor: str, alias_identifier: str) -> Response:
         """Unlock a user."""
-        self.lifecycle.vault.pipeline.lockouts.unlock(ctx.view, mount_accessor, alias_identifier)
+        self.vault.pipeline.lockouts.unlock(ctx.view, mount_accessor, alias_identifier)
         return Response()
 
     @operation("internal/counters/tokens", read=True, writes=True, works=Works.IN_NAMESPACES)

@@ -6,6 +6,7 @@ rules for its events.
 
 import base64
 import re
+from dataclasses import dataclass
 from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct, structs
@@ -21,12 +22,11 @@ from conclave.formats.redaction import HIDDEN
 from conclave.formats.text import clean_value
 from conclave.formats.timestamps import rfc3339
 from conclave.sdk.auth.token_fields import POLICIES_MAX
-from conclave.sdk.engine import Engine, Feature, MountContext, Response, Step, Works, operation
+from conclave.sdk.engine import Feature, MountContext, Response, Step, Works, operation
 from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied, TooManyRequests, Unavailable
 from conclave.sdk.fields.marks import MULTILINE, POLICY_NAMES, common, ignored_until, keeps_omitted, redacted_in_reads
 from conclave.sdk.hints import hints
 from conclave.sdk.listing import Page, list_page
-from conclave.system.lifecycle import Lifecycle
 from conclave.system.webhooks.permissions import acls_of, may_see_nothing, with_writer
 from conclave.system.webhooks.records import DIRECTORY, TIMEOUT_SECONDS, Gap, Secret, Webhook, WebhookStore, progress_of
 from conclave.system.webhooks.service import Webhooks
@@ -90,11 +90,10 @@ class Skip(Struct):
     id: Annotated[str, Meta(description="Skip only if this is still the `failing_id` of the status.")] = ""
 
 
-class WebhookOperations(Engine):
-    """The webhooks' part of `sys/`; mixed into `System`."""
+@dataclass
+class WebhookOperations:
+    """The webhooks' part of `sys/`."""
 
-    type = "system-webhooks"
-    lifecycle: Lifecycle
     webhooks: Webhooks
 
     @operation("events/webhooks", list=Page, works=Works.IN_NAMESPACES)

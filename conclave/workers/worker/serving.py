@@ -38,6 +38,7 @@ from conclave.sdk.errors import RequestError, forget_frames
 from conclave.storage.errors import LimitExceeded, StorageError
 from conclave.system.routes.policies import CapabilityOperations
 from conclave.system.routes.preflight import PreflightOperations
+from conclave.system.routes.topics import Topics
 from conclave.workers.ipc.channel import Channel
 from conclave.workers.ipc.messages import DONE, Barrier, Borrow, Commit, Count, Relay, Reply, Verdict
 from conclave.workers.ipc.streams import Offers, Pulled
@@ -60,8 +61,10 @@ class _Unconfirmed(Struct):
     position: tuple[int, int, int]
 
 
-class WorkerSystem(CapabilityOperations, PreflightOperations):
+class WorkerSystem(Topics):
     """The part of `sys/` that workers serve."""
+
+    topics = (CapabilityOperations, PreflightOperations)
 
 
 class Serving:

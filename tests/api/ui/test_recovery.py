@@ -29,7 +29,7 @@ def vault(monkeypatch):
         data_of(vault.write("shop/sys/mounts/kv", {"type": "kv"}))
         data_of(vault.write("shop/kv/a", {"key": "value"}))
         yield vault
-        vault.run(vault.fake.system.archives.stop())
+        vault.run(vault.fake.node.archives.stop())
 
 
 @pytest.fixture

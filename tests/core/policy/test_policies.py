@@ -22,7 +22,6 @@ from conclave.formats import hcl
 from conclave.formats.timestamps import rfc3339
 from conclave.sdk.engine import Response
 from conclave.sdk.errors import InvalidRequest
-from conclave.system.routes.policies import PolicyOperations
 from tests.clients import auth_of, client, is_done, rejection
 from tests.support.fakes import data_of
 
@@ -231,10 +230,6 @@ def test_the_resultant_acl_has_rules_with_a_plus_only_on_request() -> None:
 
         assert told["segment_wildcard_paths"]["a/+/b/*"] == {"capabilities": ["read"]}
         assert "segment_wildcard_paths" not in vault.data("sys/internal/ui/resultant-acl", token=token)
-
-
-def test_every_operation_has_a_summary() -> None:
-    assert all(declared.summary for declared in PolicyOperations.declarations())
 
 
 def test_a_patch_changes_what_it_names_and_leaves_the_rest() -> None:

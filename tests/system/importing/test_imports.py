@@ -19,7 +19,7 @@ from conclave.storage.state.scratch import RECORD_BYTES_MAX, Scratch
 from conclave.storage.state.writeset import Stage, WriteSet
 from conclave.system.backup import opening
 from conclave.system.importing import imports, marker
-from conclave.system.routes.imports import IN_PROGRESS, NOT_WRAPPED
+from conclave.system.routes.imports import IN_PROGRESS, NOT_WRAPPED, ImportOperations
 from tests.support.fakes import data_of, on_loop, request_for, started_standby, started_vault
 from tests.system.snapshot_files import come_true, hold_at, lead_again, pieces_of, restore, saved, written
 
@@ -79,8 +79,8 @@ async def reach(fake, phase, translation):
     elif phase == "translating":
         await come_true(lambda: translation.is_waiting)
     else:
-        system = fake.pipeline.engines["system"]
-        await come_true(lambda: system._import_job is not None and system._import_job.progress().done > 0)
+        topic = fake.system.objects[ImportOperations]
+        await come_true(lambda: topic._import_job is not None and topic._import_job.progress().done > 0)
     return running
 
 

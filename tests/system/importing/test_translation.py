@@ -341,7 +341,7 @@ async def test_overdue_keys_rotate_only_after_the_commit():
 @asynccontextmanager
 async def allowing_audit():
     async with started_vault() as fake:
-        fake.pipeline.engines["system"].lifecycle.unsafe_options = UnsafeOptions(audit_creation=True)
+        fake.node.lifecycle.unsafe_options = UnsafeOptions(audit_creation=True)
         yield fake
 
 
@@ -352,7 +352,7 @@ def device(path, kind="file", **options):
 @on_loop
 async def test_a_device_needs_the_permission_of_the_configuration():
     async with started_vault() as fake:
-        fake.pipeline.engines["system"].lifecycle.unsafe_options = UnsafeOptions()
+        fake.node.lifecycle.unsafe_options = UnsafeOptions()
 
         findings = await findings_of(fake, device("a/", file_path="discard"))
 

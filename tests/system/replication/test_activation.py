@@ -66,7 +66,7 @@ async def revocation(east, west):
 
 
 async def forbidden_directory(_east, west):
-    west.fake.system.archives.allowed_paths = []
+    west.fake.node.archives.allowed_paths = []
 
 
 async def older_version(_east, west):
@@ -187,7 +187,7 @@ async def test_an_activation_outlasts_its_request(tmp_path):
     async with sites(tmp_path) as (east, west):
         fields = {"token": await first_token(east, west)}
 
-        async with west.fake.system.replication.paused():
+        async with west.fake.node.replication.paused():
             assert isinstance(await west.fake.write(DR + "secondary/enable", fields, seconds_max=0.01), Unavailable)
 
         await come_true(lambda: west.fake.vault.role.is_secondary)

@@ -21,7 +21,7 @@ NOTHING = {"discarded_writes": 0, "snapshot": "", "time": None}
 async def split_brain(primary, secondary):
     """Cut the primary off from the archive during the block, and promote the secondary."""
     await secondary.catch_up(primary)
-    allowed = primary.fake.system.archives.allowed_paths
+    allowed = primary.fake.node.archives.allowed_paths
     path = allowed.pop()
     yield
     await secondary.dr("secondary/promote")
@@ -159,12 +159,12 @@ async def test_nothing_is_discarded_unless_the_snapshot_is_stored(tmp_path, monk
 @on_loop
 async def test_archived_writes_that_a_forced_promotion_has_skipped_are_saved(tmp_path):
     async with paired(tmp_path) as (east, west):
-        west.fake.system.archives.allowed_paths.clear()
+        west.fake.node.archives.allowed_paths.clear()
         with west.down():
             await east.put("skipped")
             await east.dr("primary/demote")
         await west.dr("secondary/promote", force=True)
-        west.fake.system.archives.allowed_paths.append(tmp_path)
+        west.fake.node.archives.allowed_paths.append(tmp_path)
         await west.archived()
 
         await east.follow(west)

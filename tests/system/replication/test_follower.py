@@ -237,7 +237,7 @@ async def test_an_outage_is_reported_without_the_archives_location(tmp_path):
     async with paired(tmp_path) as (primary, secondary):
         vault = secondary.fake.vault
         with primary.down():
-            await primary.fake.system.archives.stop()
+            await primary.fake.node.archives.stop()
             moved = primary.path.rename(tmp_path / "moved")
 
             await secondary.status(connection_state="transient_failure", reason=follower.UNREACHABLE)

@@ -19,7 +19,7 @@ async def test_a_comparison_finds_only_differences_of_replicated_records(tmp_pat
     async with paired(tmp_path) as (east, west):
         await east.put("a")
         status, fake = await west.catch_up(east), west.fake
-        archive = await fake.system.archives.open(fake.view(), ARCHIVE)
+        archive = await fake.node.archives.open(fake.view(), ARCHIVE)
         puts = [(key, fake.view().barrier.encrypt_record(key, b"")) for key in extra_keys]
         await result_of(lambda done: fake.store.replay(WriteSet(0, puts), done))
 
@@ -69,4 +69,4 @@ async def test_a_demotion_during_the_upload_stops_a_restore(tmp_path):
             await east.dr("primary/demote")
 
         with pytest.raises(Unavailable, match="DR secondary"):
-            await east.fake.system.snapshots.restore(upload())
+            await east.fake.node.snapshots.restore(upload())

@@ -148,7 +148,7 @@ async def test_the_key_term_of_a_proposed_revocation_is_not_sent(tmp_path):
         requests = asyncio.gather(site.write("sys/rotate"), site.dr("primary/revoke-secondary", id="west"))
         await come_true(lambda: overlay.last_proposed_index == overlay.applied_index + 2)
         replica.commit(1)
-        await site.fake.system.archives.flush()
+        await site.fake.node.archives.flush()
 
         assert [it.active for it in await sent_keyrings(site, token)] == [keyring_of(site).active - 1]
         replica.commit()
@@ -216,7 +216,7 @@ async def test_the_next_leader_finishes_a_demotion(tmp_path, monkeypatch, lands)
         with pytest.raises(Unavailable, match="not archived yet"):
             await site.dr("primary/demote")
         with site.down():
-            await site.fake.system.archives.stop()
+            await site.fake.node.archives.stop()
             repair()
 
         status = await site.status(lambda it: it["last_dr_wal"], mode="secondary")
@@ -272,7 +272,7 @@ async def test_writes_wait_while_a_found_claim_cannot_be_committed(tmp_path, cap
 async def test_a_primary_serves_while_it_is_cut_off_from_its_archive(tmp_path):
     async with paired(tmp_path, 0) as (site,):
         site.fake.replica.lose_leadership()
-        await site.fake.system.archives.stop()
+        await site.fake.node.archives.stop()
         await claim(site)
         with outage(site):
             site.fake.replica.lead()
@@ -302,7 +302,7 @@ async def test_a_forced_promotion_stops_the_others_before_its_base_is_uploaded(t
 async def test_a_primary_that_was_frozen_looks_for_a_claim_before_its_next_write(tmp_path, monkeypatch, is_claimed):
     async with paired(tmp_path, 0) as (site,):
         store, clock = site.fake.vault.store, site.fake.vault.store.monotonic_seconds
-        site.fake.system.archives.archiver.demoter.task.cancel()  # Its regular look comes too late.
+        site.fake.node.archives.archiver.demoter.task.cancel()  # Its regular look comes too late.
         if is_claimed:
             await claim(site)
 

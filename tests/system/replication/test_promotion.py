@@ -170,7 +170,7 @@ async def test_only_force_proceeds_without_the_archive_and_claims_it_later(tmp_p
     monkeypatch.setattr(promotion, "RETRY_SECONDS_MAX", 0)
     async with paired(tmp_path, 2) as (primary, secondary, other):
         with primary.down():
-            await primary.fake.system.archives.stop()
+            await primary.fake.node.archives.stop()
             moved = primary.path.rename(tmp_path / "moved")
             with pytest.raises(Unavailable, match="force=true"):
                 await secondary.dr(PROMOTE)

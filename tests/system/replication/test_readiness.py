@@ -42,7 +42,7 @@ async def test_a_declared_audit_device_needs_its_block(tmp_path):
         await site.fake.commit(view)
 
         without = await site.read(DR + "readiness")
-        site.fake.system.sanitized_config = {"audit": [{"path": "main", "type": "file", "options": options}]}
+        site.fake.node.provided.sanitized_config = {"audit": [{"path": "main", "type": "file", "options": options}]}
 
         assert without["requirements"]["audit_blocks"] == ["main/"]
         assert "a promotion would remove that device" in without["problems"][0]
@@ -95,7 +95,9 @@ async def test_an_audit_socket_is_tried_without_a_record(tmp_path):
         with socket.socket() as collector:
             collector.bind(("127.0.0.1", 0))
             options = {"address": f"127.0.0.1:{collector.getsockname()[1]}"}
-            site.fake.system.sanitized_config = {"audit": [{"path": "main", "type": "socket", "options": options}]}
+            site.fake.node.provided.sanitized_config = {
+                "audit": [{"path": "main", "type": "socket", "options": options}]
+            }
 
             assert "'main/' fails" in (await site.read(DR + "readiness"))["problems"][0]
             collector.listen()

@@ -12,7 +12,7 @@ def record(vault, **settings):
 
 def flush(vault):
     """Store the notes now, as the interval would."""
-    vault.run(vault.fake.pipeline.engines["system"].reporting.flush())
+    vault.run(vault.fake.node.reporting.flush())
 
 
 def wait(vault, seconds):

@@ -15,7 +15,7 @@ from tests.system.reports.reporting import HOUR, page
 def vault():
     with client() as vault:
         yield vault
-        vault.run(vault.fake.system.archives.stop())
+        vault.run(vault.fake.node.archives.stop())
 
 
 def verdict(response):

@@ -15,7 +15,7 @@ UNSUPPORTED = "NotFound: 1 error occurred:\n\t* unsupported path\n\n"
 @pytest.fixture
 def vault() -> Iterator[Client]:
     with client() as made:
-        made.fake.pipeline.engines["system"].diagnostics = Diagnostics(introspection=True, raw_storage=True)  # type: ignore[attr-defined]
+        made.fake.node.provided.diagnostics = Diagnostics(introspection=True, raw_storage=True)
         yield made
 
 

@@ -8,7 +8,7 @@ import pytest
 
 from conclave.core.state.http_settings import InFlight
 from conclave.sdk.engine import Operation
-from conclave.system.routes.monitor import LINES_MAX, WATCHERS_MAX, LogStream
+from conclave.system.routes.monitor import LINES_MAX, WATCHERS_MAX, LogStream, MonitorOperations
 from tests.clients import client, rejection
 from tests.support.fakes import on_loop, request_for
 
@@ -78,14 +78,13 @@ def test_what_cannot_be_shown_is_rejected(query: dict[str, Any], cause: str) -> 
 def test_only_some_clients_can_watch_at_once() -> None:
     log = Log()
     with client() as vault:
-        system: Any = vault.fake.pipeline.engines["system"]
-        system.watch_log = log.watch
+        vault.fake.node.provided.watch_log = log.watch
         streams = [vault.read("sys/monitor") for _ in range(WATCHERS_MAX)]
 
         assert rejection(vault.read("sys/monitor")).endswith("are already monitoring this node's log")
         for each in streams:
             each.download.close()  # type: ignore[union-attr]
-        assert system.watchers == 0
+        assert vault.fake.system.objects[MonitorOperations].watchers == 0
 
 
 @pytest.mark.parametrize(("host", "address"), [("10.0.0.9", "10.0.0.9:7"), ("2001:db8::1", "[2001:db8::1]:7")])

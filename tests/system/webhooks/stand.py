@@ -7,9 +7,7 @@ from typing import Any
 
 from standardwebhooks import Webhook
 
-from conclave.core.request.pipeline import SYSTEM_ENGINE
 from conclave.formats.network.address_rules import AddressRules
-from conclave.system.routes.whole import System
 from tests.clients import Client, is_done
 from tests.support.fakes import data_of
 from tests.support.receivers import Received, Receiver
@@ -26,9 +24,7 @@ class Stand:
         self.allow("127.0.0.1")
 
     def allow(self, *rules: str) -> None:
-        system = self.vault.fake.pipeline.engines[SYSTEM_ENGINE]
-        assert isinstance(system, System)
-        system.webhooks.rules = AddressRules(rules)
+        self.vault.fake.node.webhooks.rules = AddressRules(rules)
 
     def create(self, fields: dict[str, Any] | None = None, path: str = HOOK, **more: Any) -> Any:
         """Create a webhook for the changes of secrets, and return its secret."""

@@ -385,7 +385,7 @@ def test_a_node_with_pause_jobs_sends_nothing_and_the_next_one_catches_up(stand)
     stand.put("a")
 
     assert "pause_jobs" in str(stand.vault.write(f"{HOOK}/test"))
-    assert stand.vault.fake.pipeline.engines["system"].webhooks._deliveries is None
+    assert stand.vault.fake.node.webhooks._deliveries is None
 
     stand.vault.fake.vault.jobs.is_paused = False
     stand.fail_over()
@@ -397,7 +397,7 @@ def test_a_secondary_delivers_nothing_until_its_promotion(stand):
     stand.create()
 
     stand.vault.run(demote(fake))
-    assert fake.system.webhooks._deliveries is None
+    assert fake.node.webhooks._deliveries is None
 
     stand.vault.run(promote(fake))
     stand.put("a")

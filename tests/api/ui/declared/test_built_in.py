@@ -47,7 +47,7 @@ class Filled(Trial):
 
     def __init__(self, vault, name, address):
         self.mount, record = name.partition(":")[0], RECORDS[name]
-        vault.fake.pipeline.engines["system"].webhooks.rules = AddressRules(["127.0.0.1"])
+        vault.fake.node.webhooks.rules = AddressRules(["127.0.0.1"])
         super().__init__(vault, self.mount, record, address)
         samples = SAMPLES | record.samples | dict.fromkeys(PLANTED, SECRET)
         assert isinstance(self._write({}), Response)

@@ -19,7 +19,7 @@ HOUR = 3600
 
 class Archived:
     def __init__(self, fake, allowed):
-        self.fake, self.path, self.archives = fake, allowed / "main", fake.system.archives
+        self.fake, self.path, self.archives = fake, allowed / "main", fake.node.archives
         self.archives.allowed_paths = [allowed]
         self.archive = Archive(DirectoryStore(self.path), "vault-snapshot")
         self.fields = {"storage_type": "local", "path_prefix": str(self.path), "interval": "1h", "retain": 9}

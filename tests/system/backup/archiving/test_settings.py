@@ -71,7 +71,7 @@ async def test_invalid_settings_are_named_and_create_nothing(tmp_path, fields):
         assert isinstance(outcome, InvalidRequest)
         assert name in str(outcome)
         assert [each.name for each in tmp_path.iterdir()] == ["in"]
-        assert fake.system.archives.archiver is None
+        assert fake.node.archives.archiver is None
 
 
 @on_loop

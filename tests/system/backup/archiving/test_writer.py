@@ -160,7 +160,7 @@ async def test_a_standby_learns_the_status_and_drops_archived_entries(tmp_path):
     async with archived(tmp_path) as node, started_standby(node.fake) as standby:
         await node.write("a")
 
-        await come_true(lambda: standby.system.archives.archiver.buffer.first_index == standby.overlay.applied_index)
+        await come_true(lambda: standby.node.archives.archiver.buffer.first_index == standby.overlay.applied_index)
         [summary] = summaries(standby.vault, standby.view())
         assert (summary.name, summary.state, summary.newest_seconds > 0) == ("main", "running", True)
         await Archived(standby, tmp_path).status(state="running")

@@ -177,7 +177,7 @@ class VaultNode(Services):
             Work(Level.UNSEALED, "role", vault.role_gate.follow_role),
             Work(Level.UNSEALED, "namespace keys", vault.namespace_keys.follow),
             Work(Level.UNSEALED, "scrubber", vault.scrubber.start),
-            Work(Level.UNSEALED, "time of an unsealed node", steer),
+            Work(Level.UNSEALED, "time of an unsealed node", steer, survives_restore=True),
             Work(Level.UNSEALED, "autopilot rules", lifecycle.follow_autopilot_rules),
             Work(Level.UNSEALED, "read times", reporting.record_reads, survives_restore=True),
             Work(Level.UNSEALED, "upgrade check", reporting.check_upgrade, survives_restore=True),

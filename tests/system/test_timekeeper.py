@@ -27,13 +27,14 @@ from conclave.core.state.state_machine import result_of
 from conclave.engines.pki.tidy import AUTOMATIC_TASK
 from conclave.sdk.engine import Response
 from conclave.sdk.errors import InvalidRequest
+from conclave.storage.state.writeset import Stage
 from conclave.system.time_file import NAME, TimeFile
 from conclave.system.timekeeper import Timekeeper, mark_last_time
 from tests.engines.identity.company import code_at, request_id
 from tests.support import certificates
 from tests.support.clocks import DECADE, HOUR, Machine, World, exchange
 from tests.support.fakes import FakeVault, data_of, on_loop, started_standby, started_vault
-from tests.system.snapshot_files import come_true, restore, saved
+from tests.system.snapshot_files import FORCE, come_true, restore, restoring_held_at, saved
 
 WRONG = pytest.mark.parametrize("wrong", [2 * HOUR, DECADE, -2 * HOUR, -DECADE])
 
@@ -435,6 +436,18 @@ async def test_a_reset_outlasts_the_restore_of_an_earlier_snapshot(wrong: int) -
         await again.wait(4)
 
         assert (await again.ttl(token), again.conditions) == (3000, [])
+
+
+@on_loop
+async def test_a_gap_during_a_restore_is_not_recorded_with_the_keys_of_the_old_state() -> None:
+    async with single() as source, single() as target:
+        restored = await restoring_held_at(target.fake, Stage.SWAP, await saved(source.fake), FORCE)
+
+        target.world.seconds += HOUR
+        target.fake.replica.commit()
+
+        assert not target.fake.replica.waiting
+        assert isinstance(await restored, Response)
 
 
 @on_loop

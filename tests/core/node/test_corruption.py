@@ -494,3 +494,15 @@ async def test_a_keyring_that_the_root_key_does_not_open_is_corruption() -> None
             await fake.unseal()
 
         assert "the keyring was changed" in fake.lifecycle.fault
+
+
+@on_loop
+async def test_a_leader_that_finds_its_state_corrupt_discards_its_ceremonies() -> None:
+    async with started_vault(3, 2) as fake:
+        data_of(await fake.write("sys/generate-root/attempt"))
+        assert fake.lifecycle.root_generation.nonce
+
+        fake.store.note_corruption(Corrupt("a page is damaged"))
+        await asyncio.sleep(0)
+
+        assert not fake.lifecycle.root_generation.nonce

@@ -105,9 +105,9 @@ class Comparison:
         self._deadline = 0.0  # of all waits for the first round
 
     def start(self, scope: Scope) -> None:
-        """Compare one state regularly. Its digests and verdicts end with the scope."""
+        """Compare one state regularly. The digests and verdicts of the last one are dropped only now, not at a stop."""
         self._scope, self._unmatched = scope, {}
-        scope.defer(lambda: self._node.health.report(Check.STATE_AGREEMENT, ""))
+        self._node.health.report(Check.STATE_AGREEMENT, "")
         scope.spawn(self._run())
         scope.spawn(self._match_copy())
 
@@ -128,7 +128,7 @@ class Comparison:
 
     async def confirm(self, receiver: int | None) -> bool:
         """Implement `StateMachine.confirm_state`: one round without pauses, with one member at a time."""
-        if self._node.level < Level.RUNNING:
+        if self._node.level < Level.RUNNING and not self._node.is_stopping:  # It has not started yet.
             return True
         node = self._node
         peers = sorted(node.membership.peers(), key=lambda peer: peer.lag)

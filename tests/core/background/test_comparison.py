@@ -150,6 +150,16 @@ async def test_a_tie_stops_both_members_until_the_third_returns() -> None:
 
 
 @on_loop
+async def test_a_state_in_dispute_is_not_copied_while_its_node_stops() -> None:
+    async with comparing() as trio:
+        await tie(trio)
+
+        await trio[1].vault.stop()
+
+        assert (conditions(trio)[1], await trio[1].store.confirm_state()) == (TIED, False)
+
+
+@on_loop
 async def test_a_tie_ends_when_one_member_finds_its_own_damage() -> None:
     async with comparing() as trio:
         await tie(trio)

@@ -4,7 +4,7 @@ import asyncio
 
 from conclave.core.local_node import LocalNode
 from conclave.core.scope import Scope
-from conclave.core.state.state_machine import result_of
+from conclave.core.state.state_machine import ProposalResult, result_of
 
 
 class StagedRecords:
@@ -19,6 +19,8 @@ class StagedRecords:
         store = self._node.store
         while scope.is_open:
             self._wake.clear()
+            if await result_of(store.settled) is ProposalResult.UNKNOWN:  # Staged records may still be in flight.
+                continue
             if store.has_leftovers:
                 await result_of(store.abandon)
             else:

@@ -18,9 +18,9 @@ from conclave.storage.state.writeset import Stage
 from conclave.system.backup import opening, snapshots
 from conclave.system.backup.opening import FOREIGN
 from conclave.system.backup.snapshots import DOWNLOADS_MAX
-from conclave.system.backup.staging import BROKEN_OFF
+from conclave.system.backup.staging import BROKEN_OFF, replacing_state
 from tests.clients import auth_of, rejection
-from tests.support.fakes import data_of, on_loop, started_vault
+from tests.support.fakes import data_of, on_loop, started_vault, until
 from tests.system.snapshot_files import (
     FORCE,
     PATH,
@@ -298,6 +298,21 @@ async def test_what_a_restorer_has_left_is_dropped_and_the_next_one_succeeds() -
         assert while_left > 0
         assert outcome == Response()
         assert await value(fake) == "before"
+
+
+@on_loop
+async def test_records_that_are_committed_after_their_restore_has_failed_are_dropped() -> None:
+    async with started_vault() as fake:
+        fake.replica.holds = True
+        with replacing_state(fake.vault) as staging:
+            staging._stage(Stage.BEGIN, [])
+        await asyncio.sleep(0)
+
+        fake.replica.holds = False
+        fake.replica.commit()
+
+        assert fake.overlay.staging_since
+        await until(lambda: not fake.overlay.staging_since)
 
 
 @on_loop

@@ -165,7 +165,7 @@ def track_corruption(machine: ReplicatedState, state: StateStore, metrics: Metri
 
     if marked := marked_damage(state.directory):
         machine.note_corruption(Corrupt(marked))
-    marked = machine.finding
+        marked = machine.finding
 
     def changed() -> None:
         nonlocal marked
@@ -179,6 +179,7 @@ def track_corruption(machine: ReplicatedState, state: StateStore, metrics: Metri
         except OSError as error:
             log.warning("cannot record whether the state is corrupt", extra={"reason": str(error)})
 
+    changed()  # The assembly has read the state already.
     machine.replica.health.subscribe(changed)
 
 

@@ -76,11 +76,11 @@ class Clocks:
         self._samples: dict[str, Sample] = {}
         self._hints: dict[str, Sample] = {}
         self._rejected_ns: dict[int, int] = {}
+        self._outvoted_by: int | None = None  # the majority's wall clock minus the steady clock, while it is an outlier
 
     def connect(self, progress: Callable[[], Progress], on_sample: Callable[[], None] = lambda: None) -> None:
         """Take part with the cluster's time on this node. `on_sample` is called after each new reading of a peer."""
         self._progress, self._on_sample = progress, on_sample
-        self._outvoted_by: int | None = None  # the majority's wall clock minus the steady clock, while it is an outlier
 
     def steady_ns(self) -> int:
         """Return this node's steady clock."""

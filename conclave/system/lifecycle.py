@@ -218,6 +218,10 @@ class Lifecycle:
     def keep_authority(self, scope: Scope) -> None:
         """Store the key of this node's own authority, if the state has another one."""
         self._authorizing = scope.spawn(self._keep_authority(scope))
+        scope.defer(self._forget_authorizing)
+
+    def _forget_authorizing(self) -> None:
+        self._authorizing = None  # A cancelled task refers to its frames, and so to keys.
 
     @property
     def unsafe_options(self) -> UnsafeOptions:

@@ -42,8 +42,13 @@ class EventDemand:
         """
         if self._renewal is None or self._renewal.done():
             self._renewal = self._node.spawn(self._try_for_a_while())
+            self._renewal.add_done_callback(self._forget)
         if not await asyncio.shield(self._renewal):
             raise self._node.unavailable(NO_LEADER)
+
+    def _forget(self, renewal: "asyncio.Task[bool]") -> None:
+        if self._renewal is renewal:  # A cancelled task refers to its frames, and so to keys.
+            self._renewal = None
 
     async def _try_for_a_while(self) -> bool:
         node = self._node

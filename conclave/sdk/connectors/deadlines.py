@@ -93,7 +93,7 @@ def _entered(seconds: float, confirm: Callable[[], Awaitable[None]] | None) -> I
     try:
         yield
     finally:
-        deadline.is_open = False
+        deadline.is_open, deadline.confirm = False, None  # It refers to the request, and so to keys.
         _current.set(outer)
 
 

@@ -198,6 +198,8 @@ class Forwarder:
         """
         if len(request.body) > FORWARDED_BYTES_MAX:
             raise TooLarge(f"http: request body too large: a standby forwards at most {FORWARDED_BYTES_MAX} bytes")
+        if request.upload is not None:  # The leader only authorizes or rejects it here; `uploads.py` sends bodies.
+            request = msgspec.structs.replace(request, upload=None)
         kind = RpcKind.EXECUTE if response is None else RpcKind.WRAP
         piece = b"" if response is None else outcomes.encode(response)
         exchange = self._exchange(kind, request, piece, retry_here, extra_seconds)

@@ -10,14 +10,17 @@ from conclave.storage.archive.catalog import Archive
 from conclave.storage.archive.directory import DirectoryStore
 from conclave.storage.archive.segment import encode_segment
 from conclave.storage.barrier.keyring import Keyring
+from conclave.storage.errors import Corrupt
 from conclave.storage.state.writeset import ENTRY_BYTES_MAX, WriteSet
 from conclave.system.importing import imports
 from conclave.system.replication import follower, replaying
 from conclave.system.replication.records import REVOKED, read_progress
+from tests.clients import rejection
 from tests.support.fakes import data_of, on_loop
 from tests.support.replication import Site, paired, sites, switch_over
 from tests.system.ceremony import new_shares, state_of
 from tests.system.importing.test_imports import Translation, start
+from tests.system.loaded_snapshots import LOAD
 from tests.system.snapshot_files import come_true, restore, saved_before
 
 KEY = b"k" * 32
@@ -270,3 +273,13 @@ async def test_a_revoked_secondary_stops_and_the_other_continues(tmp_path):
 
         await revoked.status(state="idle", reason=REVOKED)
         await assert_equal(primary, other)
+
+
+@on_loop
+async def test_a_corrupt_standby_lets_the_active_node_reject_an_upload(tmp_path):
+    async with paired(tmp_path) as (_, secondary), secondary.standby() as standby:
+        standby.fake.store.note_corruption(Corrupt("a page is damaged"))
+
+        outcomes = [await restore(site.fake, b"snapshot", LOAD) for site in (secondary, standby)]
+
+        assert rejection(outcomes[1]) == rejection(outcomes[0])

@@ -63,6 +63,7 @@ from conclave.core.state.view import (
 )
 from conclave.core.tokens.store import REVOKED_PREFIXES
 from conclave.formats.durations import NANOSECONDS
+from conclave.sdk.errors import Unavailable
 from conclave.storage.errors import Corrupt, LimitExceeded, StorageError, is_corruption
 from conclave.storage.state.event_rows import RECORDING_KEY
 from conclave.storage.state.overlay import PREFIX_BYTES
@@ -214,7 +215,7 @@ class Background:
                     await asyncio.sleep(self._throttle.pause_seconds)
                 self._throttle.caught_up()
                 pause_seconds = self._pause_seconds()
-            except (ClusterError, StorageError) as error:
+            except (ClusterError, StorageError, Unavailable) as error:  # the last: a demotion is in flight
                 log.warning("background work is delayed", extra={"reason": str(error)})
                 if is_corruption(error):
                     self._node.store.note_corruption(error)
@@ -304,7 +305,8 @@ class Background:
         if node.store.is_frozen:  # due work has to wait
             return RETRY_SECONDS
         now_ns = node.store.now_ns()
-        view = node.pipeline.view(node.store.reading(), keys.barrier, now_ns)
+        # The steps see all proposals. Work that one of those has done must not count as due.
+        view = node.pipeline.view(node.store.writing(may_share=True), keys.barrier, now_ns)
         latest_ns = now_ns + int(SLEEP_SECONDS_MAX * NANOSECONDS)
         due_ns = (
             leases_of(view).next_expiry_ns(),

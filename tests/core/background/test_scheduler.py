@@ -11,7 +11,8 @@ from conclave.core.tokens.store import direct_name_of
 from conclave.sdk.engine import Operation, Response
 from conclave.sdk.errors import NotFound, PermissionDenied
 from conclave.storage.errors import Corrupt, Full, UnsupportedFormat
-from tests.support.fakes import FakeVault, data_of, on_loop, started_vault, until
+from tests.clients import auth_of
+from tests.support.fakes import FakeVault, data_of, on_loop, request_for, started_vault, until
 
 
 async def new_token(fake: FakeVault, *, token: str = "", **fields: object) -> str:
@@ -290,3 +291,18 @@ async def test_slowed_expiry_does_not_hold_back_a_revocation() -> None:
             assert await fake.clean_up()
 
         assert leases_of(fake.view()).next_expiry_ns() is not None
+
+
+@on_loop
+async def test_an_expired_lease_whose_revocation_is_in_flight_causes_no_busy_loop() -> None:
+    async with started_vault() as fake:
+        token = auth_of(await fake.write("auth/token/create", {"ttl": 5, "policies": ["default"]})).client_token
+        fake.replica.holds = True
+        revoked = fake.start(request_for(Operation.UPDATE, "auth/token/revoke", {"token": token}, token=fake.root))
+
+        fake.clock.advance(6)
+        pause_seconds = fake.vault.background._pause_seconds()
+        fake.replica.holds = False
+        fake.replica.commit()
+
+        assert (await revoked, pause_seconds > 0) == (Response(), True)

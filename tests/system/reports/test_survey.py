@@ -1,16 +1,19 @@
 """Deadlines, certificates, root tokens, pages and metrics; and that a report names only what its token could find."""
 
+import asyncio
 from random import Random
 
 import pytest
 
 from conclave.formats.timestamps import rfc3339
 from conclave.sdk import PIECE_NAMES
+from conclave.storage.errors import Corrupt
 from conclave.system.reports import survey, walking
 from tests.clients import rejection
 from tests.core.search.searches import put, token_with
 from tests.core.search.test_searching import AREAS, CAPABILITIES, NAMES, Explorer
 from tests.support.fakes import data_of, until
+from tests.support.subscriptions import settle
 from tests.system.reports.reporting import DAY, findings, page, paths, record, wait
 
 
@@ -126,6 +129,20 @@ def test_the_leader_counts_all_namespaces_only_while_that_is_turned_on(vault):
     assert gauge.values == none | {"expired-secret": 2, "root-token": 1}
     vault.write("sys/reports/config", {"metrics_interval": 0})
     assert gauge.values == {}
+
+
+def test_a_leader_that_finds_its_state_corrupt_stops_counting(vault):
+    gauge = vault.fake.pipeline.metrics.findings
+    vault.write("sys/reports/config", {"metrics_interval": "1h"})
+    vault.run(until(lambda: gauge.values))
+
+    async def tasks_after_corruption():
+        vault.fake.store.note_corruption(Corrupt("a page is damaged"))
+        await settle()
+        return [task.get_coro().__name__ for task in asyncio.all_tasks()]
+
+    assert "keep_counting" not in vault.run(tasks_after_corruption())
+    assert (vault.fake.vault.leads, gauge.values) == (True, {})
 
 
 @pytest.mark.parametrize("fields", [{"kind": "stale"}, {"limit": 1001}, {"after": "x"}, {"unused_for": "soon"}])

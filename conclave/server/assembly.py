@@ -114,13 +114,13 @@ class Server:
             webhook_rules=AddressRules(config.webhooks.allowed_addresses),
             directory=self._storage.directory,
             time_directory=config.storage.data_directory,
+            advice_on_corruption=self._storage.advice_on_corruption,
             is_paused=config.pause_jobs,
             sanitized_config=sanitized(config, where),
             diagnostics=diagnostics(config),
         )
         self.node = VaultNode(options, self._storage.state, self._storage.new_node)
         self.vault, self.lifecycle = self.node.vault, self.node.lifecycle
-        self.node.store.advice_on_corruption = self._storage.advice_on_corruption
         self.metrics = self.vault.pipeline.metrics
         self._storage.report_to(self.metrics)
         track_corruption(self.node.store, self._storage.state, self.metrics)

@@ -27,7 +27,7 @@ from conclave.core.node.namespace_keys import MESSAGE_PREFIX
 from conclave.core.node.vault import Services, Vault
 from conclave.core.scope import Scope
 from conclave.core.state.clock import ClusterClock
-from conclave.core.state.state_machine import ReplicatedState
+from conclave.core.state.state_machine import WHAT_TO_DO_ABOUT_CORRUPTION, ReplicatedState
 from conclave.core.state.view import Limits
 from conclave.core.threads.pool import NewExecutor, Threads, new_threads
 from conclave.formats.network.address_rules import AddressRules
@@ -86,6 +86,7 @@ class NodeOptions(Struct, frozen=True, kw_only=True):
     webhook_rules: AddressRules = field(default_factory=AddressRules)
     directory: Path | None = None
     time_directory: Path | None = None
+    advice_on_corruption: str = WHAT_TO_DO_ABOUT_CORRUPTION
     is_paused: bool = False
     sanitized_config: Mapping[str, Any] = {}
     diagnostics: Diagnostics = Diagnostics()
@@ -123,6 +124,7 @@ class VaultNode(Services):
         self.store = ReplicatedState(
             overlay, wall_clock_ns=fakes.time_ns or clock.now_ns, monotonic_seconds=runtime.monotonic, threads=threads
         )
+        self.store.advice_on_corruption = options.advice_on_corruption
         self.replica = new_replica(self.store, self._is_authentic)
         self.store.connect(self.replica)
         vault = self.vault = fakes.core(

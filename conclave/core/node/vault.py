@@ -454,7 +454,7 @@ class Vault(LocalNode, Owner):
         with suppress(ClusterError):
             if scope.is_open and not self.replica.has_read_lease():
                 await self.replica.read_barrier()
-            if scope.is_open and self.level is Level.JOBS:
+            if scope.is_open and self._wanted_level() is Level.JOBS:  # After a fault, the level falls a moment later.
                 return
         raise Unavailable(LOST_IN_THE_MIDST)
 

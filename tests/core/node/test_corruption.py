@@ -506,3 +506,15 @@ async def test_a_leader_that_finds_its_state_corrupt_discards_its_ceremonies() -
         await asyncio.sleep(0)
 
         assert not fake.lifecycle.root_generation.nonce
+
+
+@on_loop
+async def test_no_external_call_starts_once_damage_is_found() -> None:
+    async with vault_with_a_secret() as fake:
+        scope = fake.vault.scope(Level.JOBS)
+        await fake.vault.confirm(scope)
+
+        fake.store.note_corruption(Corrupt("a bit has changed"))
+
+        with pytest.raises(Unavailable):
+            await fake.vault.confirm(scope)

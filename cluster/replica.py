@@ -159,6 +159,13 @@ class Replica(Protocol):
         """
 
 
+def failure_tolerance(peers: Sequence[Peer], *, has_votes: bool = True) -> int:
+    """Return how many voters that could lead there are beyond a quorum. Without votes, one node is enough."""
+    voters = [peer for peer in peers if peer.is_voter]
+    quorum = len(voters) // 2 + 1 if has_votes else 1
+    return max(0, sum(peer.is_healthy for peer in voters) - quorum)
+
+
 class StateMachine(Protocol):
     """Applies a replica's entries. Implemented by the core; every call comes on the event loop, in log order."""
 

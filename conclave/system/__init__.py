@@ -3,8 +3,8 @@
 Start with `assembly.py` for a whole node, or with `routes/` for a `sys/` path. Each row imports only lower ones:
 
     assembly.py     builds a node, and lists its work
-    background/     work that belongs to no other package
     routes/         the `sys/` backend: one file per topic
+    background/     work that belongs to no other package
     replication/    following another cluster's archive, and promotion
     webhooks/       sending events to HTTP receivers
     events/         subscriptions to events

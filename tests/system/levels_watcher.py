@@ -155,7 +155,7 @@ class Watcher:
             if not task.cancelling() or self._cancelled_at.setdefault(task, now) < now - END_SECONDS:
                 self._check("task", name, needs, period)
             if needs is None and not own(name) and (self.is_stopped or not _is_unbound(name)):
-                self.faults.append(f"task of {name} has no known level")
+                self.faults.append(f"task of {name} has no known level; add it to OWNERS in {__name__}")
         scheduled = {id(each) for each in self._loop._scheduled if not each.cancelled()}
         self._timers = [(handle, began) for handle, began in self._timers if id(handle()) in scheduled]
         for _, began in self._timers:
@@ -179,7 +179,12 @@ class Watcher:
 def _name_of(coroutine):
     """Return the name of a coroutine's function; for a supervised one, that of the work."""
     name = getattr(coroutine, "__qualname__", type(coroutine).__name__)
-    return coroutine.cr_frame.f_locals["running"].__qualname__ if name == "Levels._supervise" else name
+    if name != "Levels._supervise":
+        return name
+    work, name = coroutine.cr_frame.f_locals["work"], coroutine.cr_frame.f_locals["running"].__qualname__
+    if not OWNERS.keys() & _prefixes(name):  # A new job is held to its row in the table of work.
+        OWNERS[name] = work.level, not work.survives_restore
+    return name
 
 
 def _prefixes(name):

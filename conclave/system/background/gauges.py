@@ -10,14 +10,13 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
 from conclave.cluster.health import Check
-from conclave.cluster.replica import Peer, SnapshotStatus
+from conclave.cluster.replica import Peer, SnapshotStatus, failure_tolerance
 from conclave.core.leases.jobs import Jobs
 from conclave.core.scope import Scope
 from conclave.core.state.view import TABLE_EXPIRY, area_id
 from conclave.sdk.auth.provider_health import ProviderHealth
 from conclave.storage.errors import StorageError
 from conclave.storage.timings import Timings
-from conclave.system.routes.raft import failure_tolerance
 
 if TYPE_CHECKING:
     from conclave.core.node.vault import Vault

@@ -6,7 +6,7 @@ outdated state), the operation says so.
 
 import base64
 import binascii
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Annotated, Any, Final
@@ -15,7 +15,7 @@ import msgspec
 from msgspec import Meta, Struct
 
 from conclave.cluster.errors import RemovalRejected, SignedAddressRejected
-from conclave.cluster.replica import NewMember, Peer
+from conclave.cluster.replica import NewMember, Peer, failure_tolerance
 from conclave.core.context.request_context import RequestContext
 from conclave.core.node.forwarding import NO_LEADER
 from conclave.core.state.autopilot_rules import change_rules, read_rules
@@ -510,10 +510,3 @@ def _check_is_named(body: ServerId) -> None:
 
 def _no_server(body: ServerId) -> InternalError:
     return InternalError(f"1 error occurred:\n\t* server {body.server_id} not found in raft configuration\n\n")
-
-
-def failure_tolerance(peers: Sequence[Peer], *, has_votes: bool = True) -> int:
-    """Return how many voters that could lead there are beyond a quorum. Without votes, one node is enough."""
-    voters = [peer for peer in peers if peer.is_voter]
-    quorum = len(voters) // 2 + 1 if has_votes else 1
-    return max(0, sum(peer.is_healthy for peer in voters) - quorum)

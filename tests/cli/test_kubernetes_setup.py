@@ -27,8 +27,8 @@ OLD_PUBLIC = OLD.key.public_key().public_bytes(Encoding.PEM, PublicFormat.Subjec
 @pytest.fixture(scope="module")
 def single(tmp_path_factory):
     directory = tmp_path_factory.mktemp("single")
-    cluster = Cluster(directory)
-    cluster.nodes = [Node(directory, "a")]
+    cluster = Cluster(directory, is_forked=True)
+    cluster.nodes = [Node(directory, "a", is_forked=True)]
     try:
         cluster.nodes[0].start()
         cluster.initialize()

@@ -21,8 +21,8 @@ ROOT = "root/issuer/main"
 
 @pytest.fixture(scope="module")
 def single(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    cluster = Cluster(tmp_path_factory.mktemp("pki"))
-    cluster.nodes = [Node(cluster.directory, "a")]
+    cluster = Cluster(tmp_path_factory.mktemp("pki"), is_forked=True)
+    cluster.nodes = [Node(cluster.directory, "a", is_forked=True)]
     try:
         cluster.nodes[0].start()
         cluster.initialize()

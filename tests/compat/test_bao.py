@@ -29,7 +29,7 @@ class Bao:
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    with started(tmp_path_factory.mktemp("bao")) as running:
+    with started(tmp_path_factory.mktemp("bao"), is_forked=True) as running:
         yield running
 
 

@@ -16,7 +16,7 @@ pytestmark = pytest.mark.servers
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    with started(tmp_path_factory.mktemp("hvac")) as running:
+    with started(tmp_path_factory.mktemp("hvac"), is_forked=True) as running:
         yield running
 
 

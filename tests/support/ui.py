@@ -68,7 +68,7 @@ def running_site(directory, node_count=1, more_config=""):
 
 def ui_cluster(directory, node_count=1, more_config=""):
     """Return a cluster with `ui = true` that has not been started."""
-    return Cluster(directory, "abc"[:node_count], more_config=f"ui = true\n{more_config}")
+    return Cluster(directory, "abc"[:node_count], more_config=f"ui = true\n{more_config}", is_forked=True)
 
 
 class Person(httpx.Client):

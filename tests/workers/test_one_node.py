@@ -23,11 +23,18 @@ from tests.support.harness import Authority, Node, started, wait_until
 from tests.workers.processes import children, is_running, lines_to, open_files
 
 pytestmark = pytest.mark.servers
+NEW_INTERPRETER = pytest.mark.parametrize("is_forked", [False])
 
 
 @pytest.fixture
-def cluster(tmp_path):
-    with started(tmp_path, "a", workers=3) as running:
+def is_forked():
+    """A forked node starts sooner. Tests of what a process inherits use `NEW_INTERPRETER`."""
+    return True
+
+
+@pytest.fixture
+def cluster(tmp_path, is_forked):
+    with started(tmp_path, "a", workers=3, is_forked=is_forked) as running:
         yield running
         assert "Traceback" not in running.nodes[0].log.read_text()
 
@@ -159,6 +166,7 @@ def test_a_worker_lists_its_request_as_in_flight(lines):
 
 
 @pytest.mark.parametrize("loses_template", [False, True])
+@NEW_INTERPRETER
 def test_a_killed_worker_breaks_only_its_connections_and_is_replaced(cluster, node, lines, loses_template):
     for pid in [*children(node.process.pid, "conclave-fork")[:loses_template], lines[2].pid]:
         os.kill(pid, signal.SIGKILL)
@@ -186,6 +194,7 @@ def test_a_stopped_worker_gets_no_connections_and_no_old_data_afterwards(cluster
 
 
 @pytest.mark.parametrize("ending", [signal.SIGKILL, signal.SIGTERM])
+@NEW_INTERPRETER
 def test_no_process_outlives_the_main_one(node, lines, ending):
     others = [lines[1].pid, lines[2].pid, *children(node.process.pid, "conclave-fork")]
 
@@ -216,6 +225,7 @@ def test_workers_leave_sigterm_to_the_main_process(node, lines):
     assert "is replaced" not in node.log.read_text()
 
 
+@NEW_INTERPRETER
 def test_the_template_outlasts_a_lack_of_descriptors(cluster, node, lines):
     main = node.process.pid
     fork_server, limits = children(main, "conclave-fork"), resource.prlimit(main, resource.RLIMIT_NOFILE)
@@ -247,6 +257,7 @@ def test_workers_follow_the_rules_for_proxies(tmp_path):
         node.end()
 
 
+@NEW_INTERPRETER
 def test_no_secret_is_in_files_arguments_environments_or_shared_memory(cluster, node, lines):
     value = os.urandom(16).hex()
     for line in lines:
@@ -277,7 +288,7 @@ def keys_in(directory, unseal_key):
 
 def test_a_reloaded_certificate_is_shown_by_all_workers(tmp_path):
     authority = Authority(tmp_path)
-    node = Node(tmp_path, "a", tls=authority)
+    node = Node(tmp_path, "a", tls=authority, is_forked=True)
     node.more_environment = {"VAULT_WORKERS": "4"}
     try:
         node.start()

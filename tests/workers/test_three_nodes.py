@@ -14,7 +14,7 @@ pytestmark = pytest.mark.servers
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    with started(tmp_path_factory.mktemp("workers"), workers=2) as running:
+    with started(tmp_path_factory.mktemp("workers"), workers=2, is_forked=True) as running:
         yield running
 
 

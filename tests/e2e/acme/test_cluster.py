@@ -34,7 +34,7 @@ def write(cluster: Cluster, path: str, fields: Any = None) -> Any:
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    with started(tmp_path_factory.mktemp("acme")) as running:
+    with started(tmp_path_factory.mktemp("acme"), is_forked=True) as running:
         write(
             running, "sys/audit/file", {"type": "file", "options": {"file_path": str(running.directory / "audit.log")}}
         )

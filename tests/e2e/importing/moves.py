@@ -22,7 +22,7 @@ class Server:
     def __init__(self, directory, program="", more_config=""):
         found = program and shutil.which(program, path=f"{Path(sys.executable).parent}:{os.environ['PATH']}")
         assert found or not program, f"{program} is not on PATH"
-        self.node = Node(directory, program or "target", program=[found] if found else conclave())
+        self.node = Node(directory, program or "target", program=[found] if found else conclave(), is_forked=not found)
         self.node.configure(more_raft="performance_multiplier = 1", more_config=more_config)
         self.address, self.shares, self.token = self.node.address, [], ""
         self.http = httpx.Client(base_url=f"{self.address}/v1/", trust_env=False, timeout=60)

@@ -16,7 +16,7 @@ def test_a_standby_forwards_the_chain_for_logins_and_renewals(tmp_path: Path) ->
     own = (issue("CN=web", team).save(tmp_path / "web.pem", team),) * 2
     strange = (issue("CN=web", None).save(tmp_path / "strange.pem"),) * 2
     large = {"text": "x" * 900_000}
-    with started(tmp_path, "ab", tls=Authority(tmp_path)) as cluster:
+    with started(tmp_path, "ab", tls=Authority(tmp_path), is_forked=True) as cluster:
         (standby,) = cluster.standbys()
         cluster.insist(standby, "PUT", "sys/auth/cert", {"type": "cert"})
         cluster.insist(standby, "PUT", "auth/cert/certs/staff", {"certificate": root.pem})
@@ -37,7 +37,7 @@ def test_a_client_that_connected_before_the_method_was_enabled_can_log_in(tmp_pa
             response.read()
             return response.status, response.will_close
 
-    own, node = issue("CN=web", None), Node(tmp_path, "a", tls=Authority(tmp_path))
+    own, node = issue("CN=web", None), Node(tmp_path, "a", tls=Authority(tmp_path), is_forked=True)
     context = node.context()
     context.load_cert_chain(own.save(tmp_path / "web.pem"))
     try:

@@ -72,7 +72,7 @@ class Client:
 @pytest.fixture
 def node(tmp_path: Path) -> Iterator[Node]:
     """A node that is not started yet."""
-    made = Node(tmp_path, "a")
+    made = Node(tmp_path, "a", is_forked=True)
     yield made
     made.end()
 
@@ -128,7 +128,7 @@ def test_only_authorized_balancers_may_connect(node: Node) -> None:
 
 
 def test_plain_http_at_a_tls_port_is_answered_with_a_sentence(tmp_path: Path) -> None:
-    node = Node(tmp_path, "a", tls=Authority(tmp_path))
+    node = Node(tmp_path, "a", tls=Authority(tmp_path), is_forked=True)
     try:
         node.start()
 
@@ -142,7 +142,7 @@ def test_plain_http_at_a_tls_port_is_answered_with_a_sentence(tmp_path: Path) ->
 
 def test_a_balancer_names_the_client_ahead_of_tls(tmp_path: Path) -> None:
     authority = Authority(tmp_path)
-    node = Node(tmp_path, "a", tls=authority, more_listener='proxy_protocol_behavior = "use_always"')
+    node = Node(tmp_path, "a", tls=authority, more_listener='proxy_protocol_behavior = "use_always"', is_forked=True)
     try:
         node.start()
         with socket.create_connection(("127.0.0.1", node.api_port), 20) as connection:
@@ -157,7 +157,7 @@ def test_a_balancer_names_the_client_ahead_of_tls(tmp_path: Path) -> None:
 
 def test_a_renewal_that_is_half_done_leaves_the_certificate_before_in_use(tmp_path: Path) -> None:
     authority = Authority(tmp_path)
-    node = Node(tmp_path, "a", tls=authority)
+    node = Node(tmp_path, "a", tls=authority, is_forked=True)
     try:
         node.start()
         before = node.serial_number()
@@ -277,7 +277,7 @@ def test_a_request_that_does_not_arrive_ends_when_it_was_configured_to(node: Nod
 def test_a_server_that_cannot_use_its_certificate_names_the_file(
     tmp_path: Path, change: tuple[str, str], problem: str
 ) -> None:
-    node = Node(tmp_path, "a", tls=Authority(tmp_path))
+    node = Node(tmp_path, "a", tls=Authority(tmp_path), is_forked=True)
     node.config.write_text(node.config.read_text().replace(*change))
 
     with pytest.raises(AssertionError):
@@ -288,7 +288,7 @@ def test_a_server_that_cannot_use_its_certificate_names_the_file(
 
 
 def test_old_tls_is_rejected_where_the_configuration_wants_the_newest(tmp_path: Path) -> None:
-    node = Node(tmp_path, "a", tls=Authority(tmp_path), more_listener='tls_min_version = "tls13"')
+    node = Node(tmp_path, "a", tls=Authority(tmp_path), more_listener='tls_min_version = "tls13"', is_forked=True)
     context = node.context()
     context.maximum_version = ssl.TLSVersion.TLSv1_2
     try:

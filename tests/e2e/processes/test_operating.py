@@ -140,7 +140,7 @@ def test_all_nodes_that_come_back_under_other_addresses_find_each_other_by_joini
 
 
 def test_a_removed_node_rejects_at_once_and_says_why(tmp_path: Path) -> None:
-    with started(tmp_path) as cluster:
+    with started(tmp_path, is_forked=True) as cluster:
         leader, gone = cluster.leader(), cluster.standbys()[0]
         cluster.write(leader, "kept", value="secret")
 
@@ -150,7 +150,7 @@ def test_a_removed_node_rejects_at_once_and_says_why(tmp_path: Path) -> None:
         status, response = gone.request("GET", "secret/data/kept", token=cluster.token)
         assert status == 503
         assert "removed from the cluster" in response["errors"][0]
-        gone.end()
+        gone.end(signal.SIGTERM)  # The removal may not be on its disk yet.
         gone.start()
         assert gone.health() == 530
         assert gone.request("PUT", "sys/unseal", {"key": cluster.key})[0] == 503
@@ -163,7 +163,7 @@ def test_a_removed_node_rejects_at_once_and_says_why(tmp_path: Path) -> None:
 
 
 def test_a_member_loses_its_vote_and_gets_it_back(tmp_path: Path) -> None:
-    with started(tmp_path) as cluster:
+    with started(tmp_path, is_forked=True) as cluster:
         leader = cluster.leader()
 
         change(cluster, cluster.standbys()[0], "demote", leader.name)  # hands over first
@@ -256,7 +256,7 @@ def test_a_node_on_an_older_copy_of_its_data_directory_is_rejected(tmp_path: Pat
 
 
 def test_a_peers_file_that_names_the_survivor_alone_is_used_once(tmp_path: Path) -> None:
-    with started(tmp_path) as cluster:
+    with started(tmp_path, is_forked=True) as cluster:
         assert cluster.write(cluster.leader(), "kept", value="before")[0] == 200
         survivor = lose_quorum(cluster)
         file = survivor.data / "peers.json"
@@ -288,7 +288,7 @@ def test_a_directory_that_holds_no_node_is_no_survivor(tmp_path: Path) -> None:
 
 
 def test_a_node_saves_snapshots_by_itself_if_its_configuration_says_so(tmp_path: Path) -> None:
-    node = Node(tmp_path, "a")
+    node = Node(tmp_path, "a", is_forked=True)
     directory = tmp_path / "backup"
     with node.config.open("a") as config:
         config.write(f'snapshots {{\n  path = "{directory}"\n  interval = "1s"\n  retain = 2\n}}\n')

@@ -15,7 +15,7 @@ from tests.support.harness import Cluster, Node, conclave, environment, wait_unt
 
 @pytest.fixture
 def single(tmp_path: Path) -> Iterator[Cluster]:
-    cluster = Cluster(tmp_path, "a")
+    cluster = Cluster(tmp_path, "a", is_forked=True)
     cluster.nodes[0].start()
     cluster.initialize()
     yield cluster
@@ -80,7 +80,7 @@ def test_settings_of_headers_hold_after_a_restart(single: Cluster, tmp_path: Pat
 
 @pytest.mark.parametrize("workers", [1, 2])
 def test_a_request_from_before_the_unseal_is_not_served_without_its_audited_headers(tmp_path, workers):
-    with Cluster(tmp_path, "a", workers=workers) as cluster, contextlib.ExitStack() as stack:
+    with Cluster(tmp_path, "a", workers=workers, is_forked=True) as cluster, contextlib.ExitStack() as stack:
         cluster.start()
         (node,) = cluster.nodes
         node.end()

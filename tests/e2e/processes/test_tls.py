@@ -15,7 +15,7 @@ def knows_whom_to_join(node: Node) -> bool:
 
 
 def test_nodes_join_by_themselves_and_are_unsealed_with_the_same_key(tmp_path: Path) -> None:
-    with Cluster(tmp_path, tls=Authority(tmp_path)) as cluster:
+    with Cluster(tmp_path, tls=Authority(tmp_path), is_forked=True) as cluster:
         cluster.configure(retry_join=cluster.nodes)
         cluster.start_nodes()
         cluster.initialize()
@@ -29,7 +29,7 @@ def test_nodes_join_by_themselves_and_are_unsealed_with_the_same_key(tmp_path: P
 
 def test_sighup_reads_the_certificate_anew(tmp_path: Path) -> None:
     authority = Authority(tmp_path)
-    node = Node(tmp_path, "a", tls=authority)
+    node = Node(tmp_path, "a", tls=authority, is_forked=True)
     try:
         node.start()
         before = node.serial_number()
@@ -45,7 +45,7 @@ def test_sighup_reads_the_certificate_anew(tmp_path: Path) -> None:
 def test_a_client_without_the_wanted_certificate_is_rejected(tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     listener = f'tls_client_ca_file = "{authority.file}"\ntls_require_and_verify_client_cert = "true"'
-    node = Node(tmp_path, "a", tls=authority, more_listener=listener)
+    node = Node(tmp_path, "a", tls=authority, more_listener=listener, is_forked=True)
     client = authority.issue("client")
     try:
         node.launch()
@@ -59,7 +59,7 @@ def test_a_client_without_the_wanted_certificate_is_rejected(tmp_path: Path) -> 
 
 def test_a_node_joins_by_a_name_that_the_certificate_does_not_have(tmp_path: Path) -> None:
     authority = Authority(tmp_path)
-    cluster = Cluster(tmp_path, "ab", tls=authority)
+    cluster = Cluster(tmp_path, "ab", tls=authority, is_forked=True)
     first, second = cluster.nodes
     by_name = {"leader_api_addr": f"https://localhost:{first.api_port}", "leader_ca_cert": authority.file.read_text()}
     with cluster:
@@ -75,7 +75,7 @@ def test_a_node_joins_by_a_name_that_the_certificate_does_not_have(tmp_path: Pat
 
 
 def test_diagnose_shows_the_conditions_of_a_running_node(tmp_path: Path) -> None:
-    node = Node(tmp_path, "a", tls=Authority(tmp_path))
+    node = Node(tmp_path, "a", tls=Authority(tmp_path), is_forked=True)
     node.state.mkdir(parents=True)
     (node.state / "DAMAGED").write_text("a bit has changed")
     config = load([node.config], {}).config

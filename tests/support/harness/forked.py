@@ -21,8 +21,15 @@ _LOCK = threading.Lock()
 class ForkedProcess:
     """Runs a `conclave` command, with the methods of `subprocess.Popen` that tests use."""
 
-    def __init__(self, arguments: list[str], log: Path, variables: Mapping[str, str], umask: int) -> None:
-        self._child = _FORKS.Process(target=_run, args=(arguments, log, variables, umask), daemon=True)
+    def __init__(
+        self, arguments: list[str], log: Path, variables: Mapping[str, str], umask: int, *, has_own_session: bool
+    ) -> None:
+        self._child = _FORKS.Process(
+            target=_run,
+            args=(arguments, log, variables, umask),
+            kwargs={"has_own_session": has_own_session},
+            daemon=True,
+        )
         with _LOCK:
             self._child.start()
         assert self._child.pid
@@ -44,10 +51,12 @@ class ForkedProcess:
         return code
 
 
-def _run(arguments: list[str], log: Path, variables: Mapping[str, str], umask: int) -> None:
+def _run(arguments: list[str], log: Path, variables: Mapping[str, str], umask: int, *, has_own_session: bool) -> None:
     os.environ.clear()  # A developer's cloud credentials and proxies must not reach the libraries.
     os.environ.update(variables)
     os.umask(umask)
+    if has_own_session:
+        os.setsid()
     warnings.simplefilter("error")
     with log.open("ab") as file:
         os.dup2(file.fileno(), 1)

@@ -137,7 +137,9 @@ class Node:
             self.data.mkdir(mode=0o700, exist_ok=True)  # They do not create it.
         if self.is_forked:
             assert ([*prefix, *self.program], self.working_directory) == (conclave(), None), "needs a new process"
-            self.process = ForkedProcess(arguments, self.log, self._variables(), self.umask)
+            self.process = ForkedProcess(
+                arguments, self.log, self._variables(), self.umask, has_own_session=self.has_own_session
+            )
             return
         with self.log.open("ab") as log:
             self.process = subprocess.Popen(

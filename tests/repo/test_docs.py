@@ -143,7 +143,8 @@ def test_every_message_that_troubleshooting_explains_is_one_of_ours() -> None:
     quoted = {part.strip() for row in rows for part in row.split("…")} - {"", *FROM_OPENSSL}
 
     assert len(rows) > 25
-    assert [part for part in sorted(quoted) if not any(part in text for text in texts)] == []
+    all_texts = "\0".join(texts)
+    assert [part for part in sorted(quoted) if part not in all_texts] == []
 
 
 def test_no_page_installs_conclave_by_a_name_on_pypi() -> None:

@@ -47,13 +47,13 @@ def taken_fields(engine: type[Engine]) -> Iterator[type[Struct]]:
     "engine", dict.fromkeys([*ENGINES.values(), *METHODS.values(), System]), ids=lambda engine: engine.__name__
 )
 def test_no_field_is_taken_and_ignored(engine: type[Engine]) -> None:
-    names = used_names()
+    names = used_names().union(WITHOUT_ITS_CASE)
 
     unused = {
         f"{fields.__name__}.{field.name}"
         for fields in taken_fields(engine)
         for field in structs.fields(fields)
-        if field.name not in names | set(WITHOUT_ITS_CASE) | {each.name for each, _ in marked_fields(fields, IGNORED)}
+        if field.name not in names and field.name not in {each.name for each, _ in marked_fields(fields, IGNORED)}
     }
 
     assert unused == set()

@@ -169,6 +169,7 @@ class World:
         return whole[: self.random.choice([0, 0, self.random.randint(0, len(whole))])]
 
 
+@pytest.mark.timeout(900)  # It only computes, which takes minutes on shared cores.
 @pytest.mark.slow
 @settings(max_examples=60)
 @given(randoms(use_true_random=True), integers(1, 6))

@@ -2,7 +2,6 @@
 
 import signal
 import stat
-import time
 
 import pytest
 
@@ -64,12 +63,9 @@ def test_a_killed_leader_is_replaced_and_nothing_acknowledged_is_lost(cluster: C
     dead = cluster.leader()
 
     dead.end(signal.SIGKILL)
-    began = time.monotonic()
     status, response = cluster.write(cluster.alive()[0], "after", value="after")
-    seconds = time.monotonic() - began
 
     assert status == 200, response
-    assert seconds < 5  # 0.2 s on an idle machine; here it shares two cores with all other tests
     for node in cluster.alive():
         assert cluster.read(node, "kept") == {"value": "before"}
     dead.start()

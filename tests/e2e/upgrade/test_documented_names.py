@@ -49,7 +49,8 @@ def test_the_source_uses_no_old_name():
     imported = {
         node.module
         for file in source_files()
-        for node in ast.walk(ast.parse(file.read_text(encoding="utf-8")))
+        if not _moved.MODULES.keys().isdisjoint((text := file.read_text(encoding="utf-8")).split())
+        for node in ast.walk(ast.parse(text))
         if isinstance(node, ast.ImportFrom)
     }
 

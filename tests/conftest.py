@@ -14,7 +14,7 @@ from hypothesis import settings
 from conclave.crypto import primitives
 from conclave.sdk.connectors import deadlines
 
-pytest_plugins = ["tests.support.selection"]
+pytest_plugins = ["tests.support.selection", "tests.support.own_process"]
 
 # The same examples in every run, however busy the machine is, and no files left behind.
 settings.register_profile("conclave", deadline=None, derandomize=True, database=None)
@@ -39,7 +39,7 @@ def pytest_collection():
         gc.enable()
 
 
-@pytest.fixture(scope="module", autouse=True)
+@pytest.fixture(scope="session", autouse=True)
 def cheap_password_hashes() -> Iterator[None]:
     """Hash 32 times as fast in this process. Real nodes keep the real cost."""
     with pytest.MonkeyPatch.context() as patch:
@@ -62,7 +62,6 @@ def call_seconds(monkeypatch):
 
 @pytest.fixture(scope="module")
 def s3():
-    """Its threads must not outlast the module: other tests take away all descriptors."""
     from tests.support.buckets import s3_server  # noqa: PLC0415  # Most runs do not need botocore.
 
     with s3_server() as server:

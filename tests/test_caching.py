@@ -118,16 +118,9 @@ def test_a_memo_does_not_keep_a_failure():
     assert not memo
 
 
-@pytest.fixture
-def frequent_switches():
-    before = sys.getswitchinterval()
-    sys.setswitchinterval(1e-6)
-    yield
-    sys.setswitchinterval(before)
-
-
-@pytest.mark.usefixtures("frequent_switches")
+@pytest.mark.own_process
 def test_threads_keep_the_count_of_bytes_exact():
+    sys.setswitchinterval(1e-6)
     budget = Budget(20_000)
     caches = [Cache(budget), Cache(budget)]
 

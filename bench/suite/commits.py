@@ -27,7 +27,8 @@ from conclave.cluster.node.node import NodeSettings, tls_transport_factory
 from conclave.cluster.replica import JoinRequest, JoinTicket
 from conclave.storage.wal.file_log import FileLog
 from conclave.telemetry.runtime import share_interpreter
-from tests.cluster.cluster_of_nodes import Cluster, Member, admit, is_settled, until
+from tests.cluster.cluster_of_nodes import Cluster, Member, admit, is_settled
+from tests.support.loops import until
 
 SIZE: Final = 3
 CONCURRENT: Final = (1, 64)

@@ -9,7 +9,7 @@ from conclave.sdk.engine import Engine, MountContext, Response, operation
 from conclave.sdk.messages import AuditedHeader
 from conclave.system.lifecycle import UnsafeOptions
 from tests.clients import client, rejection
-from tests.support.fakes import data_of, on_loop, started_standby, started_vault
+from tests.support.fakes import data_of, on_real_loop, started_standby, started_vault
 
 CANARY = "only-the-client-knows"
 
@@ -117,7 +117,7 @@ def test_a_ceremony_without_a_token_has_both_records(vault, log, path):
     assert started.get("otp", started["nonce"]) not in log.read_text()
 
 
-@on_loop
+@on_real_loop
 async def test_a_standby_logs_no_header_in_clear(tmp_path, caplog):
     caplog.set_level("DEBUG")
     async with started_vault() as leader, started_standby(leader) as standby:

@@ -92,13 +92,6 @@ class Served:
         self.listeners = listeners
         self.vault = vault
 
-    @staticmethod
-    async def until(condition: Callable[[], object]) -> None:
-        """Wait until a condition holds, a turn of the loop at a time."""
-        async with asyncio.timeout(READ_SECONDS_MAX):
-            while not condition():  # noqa: ASYNC110  (what is waited for belongs to the code under test)
-                await asyncio.sleep(0)
-
     @contextlib.asynccontextmanager
     async def connect(self) -> AsyncIterator[Client]:
         reader, writer = await asyncio.open_connection("127.0.0.1", self.listeners.ports[0])

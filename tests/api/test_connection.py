@@ -11,6 +11,7 @@ from conclave.api.connection import LINGER_QUIET_SECONDS_MAX, Connection
 from conclave.api.protocol.body import Body
 from conclave.sdk.engine import AuditedHeader, Response
 from conclave.sdk.errors import InvalidRequest, TooManyRequests
+from tests.support.fakes import until
 
 READ = b"GET /v1/kv/a HTTP/1.1\r\nHost: a\r\n\r\n"
 LARGE = b"POST /v1/kv/a HTTP/1.1\r\nHost: a\r\nContent-Length: 1000000\r\n\r\n"
@@ -19,7 +20,7 @@ LARGE = b"POST /v1/kv/a HTTP/1.1\r\nHost: a\r\nContent-Length: 1000000\r\n\r\n"
 async def connection_of(served: Any) -> Connection:
     """Return the server's side of the only connection."""
     context = served.listeners._listeners[0]._context
-    await served.until(lambda: context.connections)
+    await until(lambda: context.connections)
     (connection,) = context.connections
     assert isinstance(connection, Connection)
     return connection
@@ -34,14 +35,14 @@ def test_a_client_that_drips_a_byte_now_and_then_is_cut_off(serve: Callable[...,
         async with served.connect() as client:
             client.send(LARGE)
             connection = await connection_of(served)
-            await served.until(lambda: connection._body)
+            await until(lambda: connection._body)
             body = connection._body
             assert body is not None
             for second in range(31):
                 if second % 9 == 0:
                     before = body.taken_bytes
                     client.send(b"x")
-                    await served.until(partial(_has_grown, body, before))
+                    await until(partial(_has_grown, body, before))
                 connection.sweep()
             return bytes(await client.rest())
 
@@ -56,7 +57,7 @@ def test_a_client_that_keeps_the_pace_is_waited_for(serve: Callable[..., Any]) -
         async with served.connect() as client:
             client.send(LARGE + b" " * 999_999)
             connection = await connection_of(served)
-            await served.until(lambda: connection._body is not None and connection._body.taken_bytes == 999_999)
+            await until(lambda: connection._body is not None and connection._body.taken_bytes == 999_999)
             for _ in range(900):
                 connection.sweep()
             client.send(b" ")
@@ -71,7 +72,7 @@ def test_unfinished_bodies_have_a_bound_together(serve: Callable[..., Any]) -> N
         unfinished.bytes_max = 100_000
         async with served.connect() as one, served.connect() as other, served.connect() as small:
             one.send(LARGE + b"x" * 60_000)
-            await served.until(lambda: unfinished.bytes == 60_000)
+            await until(lambda: unfinished.bytes == 60_000)
             other.send(LARGE + b"x" * 60_000)
             rejection = await other.rest()
             small.send(READ)
@@ -90,9 +91,9 @@ def test_a_client_that_goes_leaves_nothing_unfinished(serve: Callable[..., Any])
         unfinished = served.listeners._listeners[0]._context.unfinished
         async with served.connect() as client:
             client.send(LARGE + b"x" * 60_000)
-            await served.until(lambda: unfinished.bytes == 60_000)
+            await until(lambda: unfinished.bytes == 60_000)
             client.reset()
-        await served.until(lambda: unfinished.bytes == 0)
+        await until(lambda: unfinished.bytes == 0)
 
     serve(scenario)
 
@@ -116,10 +117,10 @@ def test_a_rejected_client_that_does_not_close_is_cut_off(serve: Callable[..., A
         async with served.connect() as client:
             client.send(b"GET /v1/kv/a HTTP/2.0\r\n\r\n")
             connection = await connection_of(served)
-            await served.until(connection.is_closing)
+            await until(connection.is_closing)
             for _ in range(LINGER_QUIET_SECONDS_MAX + 1):
                 connection.sweep()
-            await served.until(lambda: not served.listeners._listeners[0]._context.connections)
+            await until(lambda: not served.listeners._listeners[0]._context.connections)
 
     serve(scenario)
 
@@ -176,7 +177,7 @@ def test_the_requests_under_way_can_be_listed(serve: Callable[..., Any], monkeyp
         served.vault.holds = True
         async with served.connect() as client:
             client.send(READ)
-            await served.until(lambda: served.vault.waiting)
+            await until(lambda: served.vault.waiting)
             rules = served.listeners._listeners[0]._context.rules
             return [(each.method, each.request.path) for each in rules.in_flight()]
 
@@ -295,7 +296,7 @@ def test_other_work_runs_between_the_pieces_of_a_large_body(serve: Callable[...,
         async with served.connect() as client:
             client.send(b"POST /v1/kv/a HTTP/1.1\r\nHost: a\r\nX-Vault-Token: t\r\nContent-Length: 3000000\r\n\r\n")
             connection = await connection_of(served)
-            await served.until(lambda: connection._body is not None)
+            await until(lambda: connection._body is not None)
             connection.data_received(b" " * 2_000_000)
             is_reading = connection.transport.is_reading()
             await asyncio.sleep(0)

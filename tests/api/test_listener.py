@@ -11,6 +11,7 @@ from conclave.api.listener import Listeners, ListenerSettings
 from conclave.api.restrictions import Rules
 from conclave.api.sockets.tls import TlsSettings
 from tests.api.conftest import READ_SECONDS_MAX, Served, serve
+from tests.support.fakes import until
 from tests.support.harness import Authority
 
 
@@ -109,7 +110,7 @@ def test_a_request_that_outlasts_the_stop_gets_503(body: bytes, monkeypatch: pyt
             client.send(b"PUT /v1/a HTTP/1.1\r\nHost: a\r\nExpect: 100-continue\r\nContent-Length: 2\r\n\r\n")
             await client.receive()
             client.send(body)
-            await served.until(lambda: served.vault.waiting or served.listeners._listeners[0]._context.unfinished.bytes)
+            await until(lambda: served.vault.waiting or served.listeners._listeners[0]._context.unfinished.bytes)
             await served.listeners.stop()
             return await client.rest()
 

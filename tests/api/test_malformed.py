@@ -6,6 +6,8 @@ from typing import Any
 
 import pytest
 
+from tests.support.fakes import until
+
 HOST = b"Host: a\r\n"
 
 BROKEN = {
@@ -86,7 +88,7 @@ def test_a_request_that_never_ends_is_ended(serve: Callable[..., Any]) -> None:
         async with served.connect() as client:
             client.send(b"POST /v1/x HTTP/1.1\r\nHost: a\r\nContent-Length: 100\r\n\r\n{")
             (connection,) = await _connections(served)
-            await served.until(lambda: connection._body)
+            await until(lambda: connection._body)
             for _ in range(31):
                 connection.sweep()
             return bytes(await client.rest())
@@ -100,7 +102,7 @@ def test_a_response_that_takes_too_long_is_not_waited_for(serve: Callable[..., A
         async with served.connect() as client:
             client.send(b"GET /v1/x HTTP/1.1\r\nHost: a\r\n\r\n")
             (connection,) = await _connections(served)
-            await served.until(lambda: served.vault.waiting)
+            await until(lambda: served.vault.waiting)
             for _ in range(4):
                 connection.sweep()
             return bytes(await client.receive())
@@ -113,5 +115,5 @@ def test_a_response_that_takes_too_long_is_not_waited_for(serve: Callable[..., A
 
 async def _connections(served: Any) -> Any:
     context = served.listeners._listeners[0]._context
-    await served.until(lambda: context.connections)
+    await until(lambda: context.connections)
     return list(context.connections)

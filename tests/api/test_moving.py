@@ -16,6 +16,7 @@ from conclave.api.listener_context import Passage
 from conclave.api.protocol.proxy_headers import Networks
 from conclave.sdk.engine import Response
 from tests.api.conftest import FakeVault, Served
+from tests.support.fakes import until
 
 MOVE = moving.TO_MAIN.score_to_move
 PROXY = ProxyRules("use_always", Networks([]))
@@ -192,7 +193,7 @@ async def test_a_response_that_is_not_sent_yet_is_not_overtaken():
         await servers_of(client, ["write"] * (MOVE - 1))
         node.worker.pad_bytes = 16 << 20
         client.send(request("write/large"))
-        await Served.until(lambda: len(node.worker.requests) == MOVE)
+        await until(lambda: len(node.worker.requests) == MOVE)
         client.send(request("write/next"))
 
         large, following = await client.receive(), await client.receive()

@@ -6,6 +6,7 @@ from typing import Any
 
 from conclave.api.outgoing import BYTES_MAX, Outgoing
 from conclave.sdk.engine import Response
+from tests.support.fakes import until
 
 READ = b"GET /v1/secret/data/%b HTTP/1.1\r\nHost: a\r\n\r\n"
 SLOW = b"GET /v1/secret/data/%b HTTP/1.1\r\nHost: a\r\nConnection: keep-alive, x\r\n\r\n"
@@ -169,7 +170,7 @@ def test_what_was_served_is_sent_before_a_half_closed_connection_closes(serve: C
             served.vault.holds = True
             client.send(READ % b"0" + READ % b"1")
             client.writer.write_eof()
-            await served.until(lambda: served.vault.waiting)
+            await until(lambda: served.vault.waiting)
             served.vault.holds = False
             served.vault.waiting.pop()(served.vault.respond(served.vault.requests[0]))
             assert (await client.rest()).count(b"HTTP/1.1 200") == 2
@@ -184,13 +185,13 @@ def test_a_client_that_closes_its_half_and_reads_late_gets_every_response(serve:
         async with served.connect() as client:
             served.vault.holds = True
             client.send(b"".join(READ % b"%d" % n for n in range(40)))
-            await served.until(lambda: served.vault.waiting)
+            await until(lambda: served.vault.waiting)
             client.writer.write_eof()
             connection = next(iter(served.listeners._listeners[0]._context.connections))
-            await served.until(lambda: connection._is_half_closed)
+            await until(lambda: connection._is_half_closed)
             served.vault.holds = False
             served.vault.waiting.pop()(large)
-            await served.until(lambda: not connection._can_write)  # It has more to send than the client takes.
+            await until(lambda: not connection._can_write)  # It has more to send than the client takes.
             assert (await client.rest()).count(b"HTTP/1.1 200") == 40
 
     serve(scenario)
@@ -216,7 +217,7 @@ def test_what_was_served_is_sent_when_the_server_stops_in_the_same_iteration(ser
         async with served.connect() as one, served.connect() as other:
             one.send(READ % b"0")
             other.send(READ % b"1")
-            await served.until(lambda: len(served.vault.waiting) == 2)
+            await until(lambda: len(served.vault.waiting) == 2)
             for done, request in zip(served.vault.waiting, served.vault.requests, strict=True):
                 done(served.vault.respond(request))
             await served.listeners.stop()

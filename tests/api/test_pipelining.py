@@ -4,13 +4,14 @@ import pytest
 
 from conclave.api import connection
 from conclave.sdk.engine import Response
+from tests.support.fakes import until
 
 READ = b"GET /v1/a HTTP/1.1\r\nHost: a\r\n\r\n"
 
 
 async def connection_of(served):
     connections = served.listeners._listeners[0]._context.connections
-    await served.until(lambda: connections)
+    await until(lambda: connections)
     return next(iter(connections))
 
 
@@ -22,7 +23,7 @@ def test_reading_pauses_until_a_client_takes_its_responses(serve, monkeypatch):
             accepted = await connection_of(served)
             accepted.pause_writing()
             client.send(READ * 2)
-            await served.until(lambda: not accepted.transport.is_reading())
+            await until(lambda: not accepted.transport.is_reading())
             client.send(READ)
             accepted.resume_writing()
             return [(await client.receive())[:12] for _ in range(3)]
@@ -40,9 +41,9 @@ def test_reading_resumes_for_a_large_body_behind_a_waiting_request(serve, monkey
         async with served.connect() as client:
             accepted = await connection_of(served)
             client.send(READ)
-            await served.until(lambda: served.vault.waiting)
+            await until(lambda: served.vault.waiting)
             client.send(b"PUT /v1/%b HTTP/1.1\r\nHost: a\r\nContent-Length: 2\r\n\r\n{" % path)
-            await served.until(lambda: not accepted.transport.is_reading())
+            await until(lambda: not accepted.transport.is_reading())
             served.vault.holds = False
             served.vault.waiting.pop()(Response())
             return accepted.transport.is_reading()
@@ -57,7 +58,7 @@ def test_a_client_that_closes_its_half_while_its_buffers_are_full_gets_every_res
             accepted.pause_writing()
             client.send(READ * 3)
             client.writer.write_eof()
-            await served.until(lambda: accepted._is_half_closed or accepted.is_closing())
+            await until(lambda: accepted._is_half_closed or accepted.is_closing())
             accepted.resume_writing()
             return await client.rest()
 

@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from conclave.api import listener
+from tests.support.fakes import until
 
 TOKEN = b"X-Vault-Token: hvs.root\r\n"
 
@@ -204,7 +205,7 @@ def test_a_half_closed_client_gets_its_late_response(serve: Callable[..., Any]) 
         async with served.connect() as client:
             client.send(CORPUS["read"])
             client.writer.write_eof()
-            await served.until(lambda: served.vault.waiting)
+            await until(lambda: served.vault.waiting)
             served.vault.waiting[0](served.vault.respond(served.vault.requests[0]))
             return bytes(await client.rest())
 
@@ -216,9 +217,9 @@ def test_a_response_after_the_client_has_gone_is_dropped(serve: Callable[..., An
         served.vault.holds = True
         async with served.connect() as client:
             client.send(CORPUS["read"])
-            await served.until(lambda: served.vault.waiting)
+            await until(lambda: served.vault.waiting)
             client.reset()
-        await served.until(lambda: not served.listeners.metrics.in_flight.value)
+        await until(lambda: not served.listeners.metrics.in_flight.value)
         served.vault.waiting[0](served.vault.respond(served.vault.requests[0]))
         return float(served.listeners.metrics.in_flight.value)
 

@@ -24,9 +24,8 @@ from conclave.client.settings import Settings
 from conclave.formats.protobuf import message
 from conclave.system.events import hub
 from tests.e2e.soak.clients import EVENTS, WEBSOCKET
-from tests.support.fakes import on_loop, started_vault
+from tests.support.fakes import on_real_loop, started_vault, until
 from tests.support.subscriptions import ROUTE, new_token, put, rule
-from tests.system.snapshot_files import come_true
 
 
 @asynccontextmanager
@@ -64,13 +63,13 @@ async def raw(fake, headers, version="1.1"):
     return reader, writer
 
 
-@on_loop
+@on_real_loop
 async def test_a_websocket_gets_json_and_resumes_from_the_cursor_of_its_handshake():
     async with served() as fake:
         async with websocket(fake) as first:
             await (await first.ping())
             cursor = first.response.headers["X-Conclave-Cursor"]
-        await come_true(lambda: subscribers(fake) == 0)
+        await until(lambda: subscribers(fake) == 0)
         await put(fake, "a", "b,c", "d")
 
         async with websocket(fake, f"json=true&cursor={cursor}&path=secret/data/b,c&path=secret/data/d") as second:
@@ -80,7 +79,7 @@ async def test_a_websocket_gets_json_and_resumes_from_the_cursor_of_its_handshak
     assert lines[0].endswith("}\n")
 
 
-@on_loop
+@on_real_loop
 async def test_a_websocket_gets_protobuf_by_default():
     data = message("EventData", id=(1, str), metadata=(2, bytes))
     received = message("EventReceived", event=(1, data), event_type=(3, str))
@@ -94,7 +93,7 @@ async def test_a_websocket_gets_protobuf_by_default():
 
 
 @pytest.mark.parametrize(("cause", "code"), [("revoked", 1008), ("sealed", 1001), ("stopped", 1001), ("long", 1009)])
-@on_loop
+@on_real_loop
 async def test_a_websocket_is_closed_with_a_reason(cause, code):
     async with served() as fake:
         token = await new_token(fake, ROUTE)
@@ -110,10 +109,10 @@ async def test_a_websocket_is_closed_with_a_reason(cause, code):
                 await stream.recv()
 
         assert closed.value.rcvd.code == code
-        await come_true(lambda: subscribers(fake) == 0)
+        await until(lambda: subscribers(fake) == 0)
 
 
-@on_loop
+@on_real_loop
 async def test_a_page_of_another_site_needs_cors_for_a_websocket():
     async with served() as fake:
         async with websocket(fake, origin=f"http://127.0.0.1:{fake.port}"):
@@ -129,7 +128,7 @@ async def test_a_page_of_another_site_needs_cors_for_a_websocket():
             await websocket(fake, origin="https://other.example")
 
 
-@on_loop
+@on_real_loop
 async def test_an_incomplete_handshake_is_rejected():
     async with served() as fake:
         reader, writer = await raw(fake, "Upgrade: websocket\r\nConnection: Upgrade")
@@ -142,7 +141,7 @@ async def test_an_incomplete_handshake_is_rejected():
         assert subscribers(fake) == 0
 
 
-@on_loop
+@on_real_loop
 async def test_an_old_client_gets_events_without_chunks():
     async with served() as fake:
         reader, writer = await raw(fake, "Accept: text/event-stream", "1.0")
@@ -155,7 +154,7 @@ async def test_an_old_client_gets_events_without_chunks():
     assert first.endswith(b"\nevent: checkpoint\n\n")
 
 
-@on_loop
+@on_real_loop
 async def test_a_client_that_reads_nothing_is_disconnected(monkeypatch):
     monkeypatch.setattr(listener, "SWEEP_SECONDS", 0.001)
     monkeypatch.setattr(streaming, "SEND_BUFFER_BYTES", 1024)
@@ -165,14 +164,14 @@ async def test_a_client_that_reads_nothing_is_disconnected(monkeypatch):
             deaf.connect(("127.0.0.1", fake.port))
             head = f"GET /v1/sys/events/subscribe/* HTTP/1.1\r\nHost: a\r\nX-Vault-Token: {fake.root}\r\n"
             deaf.send(f"{head}Accept: text/event-stream\r\n\r\n".encode())
-            await come_true(lambda: subscribers(fake) == 1)
+            await until(lambda: subscribers(fake) == 1)
 
             await put(fake, *["a" * 200] * 120)
 
-            await come_true(lambda: subscribers(fake) == 0)
+            await until(lambda: subscribers(fake) == 0)
 
 
-@on_loop
+@on_real_loop
 async def test_the_client_reconnects_with_its_cursor_until_its_token_is_revoked(monkeypatch):
     async with served() as fake:
         token = await new_token(fake, ROUTE + rule("secret/*"))
@@ -191,14 +190,14 @@ async def test_the_client_reconnects_with_its_cursor_until_its_token_is_revoked(
             await asyncio.to_thread(next, items)
 
 
-@on_loop
+@on_real_loop
 async def test_the_client_reports_a_cursor_that_is_too_old():
     async with served() as fake:
         with pytest.raises(Rejected, match="Code: 410"):
             await asyncio.to_thread(list, Subscription(client_of(fake), "*", print, cursor="0" * 16 + "-1"))
 
 
-@on_loop
+@on_real_loop
 async def test_the_command_prints_a_line_for_each_event():
     async with served() as fake:
         async with websocket(fake) as first:
@@ -238,7 +237,7 @@ def test_frames_may_be_split_anywhere():
 
 @pytest.mark.parametrize("headers", [EVENTS, WEBSOCKET], ids=["events", "websocket"])
 @pytest.mark.parametrize("is_ended_by_node", [False, True])
-@on_loop
+@on_real_loop
 async def test_a_departed_subscriber_is_freed_without_the_garbage_collector(headers, is_ended_by_node, request):
     def remaining():
         return sum(type(each).__name__ in {"Streaming", "Subscriber", "ServerProtocol"} for each in gc.get_objects())
@@ -255,4 +254,4 @@ async def test_a_departed_subscriber_is_freed_without_the_garbage_collector(head
             await reader.read(1)
         writer.close()
 
-        await come_true(lambda: not fake.listeners.capacity.occupants and remaining() <= before)
+        await until(lambda: not fake.listeners.capacity.occupants and remaining() <= before)

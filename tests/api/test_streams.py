@@ -11,6 +11,7 @@ from conclave.sdk.engine import Response
 from conclave.sdk.errors import InternalError, InvalidRequest, PermissionDenied, RequestError
 from conclave.sdk.registry import Registry
 from tests.api.conftest import Served
+from tests.support.fakes import until
 
 GET = b"GET /v1/sys/storage/raft/snapshot HTTP/1.1\r\nHost: a\r\n\r\n"
 POST = b"POST /v1/sys/storage/raft/snapshot HTTP/1.1\r\nHost: a\r\n"
@@ -99,9 +100,9 @@ def test_a_download_ends_when_its_client_is_gone(serve: Callable[..., Any], piec
         served.vault.respond = lambda _: Response(download=download)
         async with served.connect() as client:
             client.send(GET)
-            await served.until(lambda: download.sent > 3)
+            await until(lambda: download.sent > 3)
             client.reset()
-            await served.until(lambda: download.is_closed)
+            await until(lambda: download.is_closed)
 
     serve(scenario)
 
@@ -116,7 +117,7 @@ def test_a_client_that_does_not_read_is_left(serve: Callable[..., Any], monkeypa
         served.vault.respond = lambda _: Response(download=download)
         async with served.connect() as client:
             client.send(GET)
-            await served.until(lambda: download.is_closed)
+            await until(lambda: download.is_closed)
 
     serve(scenario)
 
@@ -125,7 +126,7 @@ def test_a_client_that_does_not_read_is_left(serve: Callable[..., Any], monkeypa
 
 async def upload_begun(served: Served) -> AsyncIterator[bytes]:
     """Return the body that the vault is handed with the one request under way."""
-    await served.until(lambda: served.vault.waiting)
+    await until(lambda: served.vault.waiting)
     upload = served.vault.requests[0].upload
     assert upload is not None
     return upload
@@ -169,7 +170,7 @@ def test_an_upload_waits_for_the_import_of_the_bridge_while_other_requests_are_s
             meanwhile = await other.receive()
             served.vault.holds = True
             imported.set()
-            await served.until(lambda: served.vault.waiting)
+            await until(lambda: served.vault.waiting)
             length = sum([len(piece) async for piece in served.vault.requests[-1].upload])
             served.vault.waiting[0](Response())
             return meanwhile, length, await client.receive()
@@ -234,10 +235,10 @@ def test_only_an_endless_download_ends_with_the_clients_input(
             client.send(b"GET /v1/%b HTTP/1.1\r\nHost: a\r\n\r\n" % path)
             await client.receive()
         accepted: Any = next(iter(served.listeners._listeners[0]._context.connections))
-        await served.until(lambda: accepted._is_half_closed)
+        await until(lambda: accepted._is_half_closed)
         accepted.sweep()
         assert accepted.is_closing() is is_closed
         accepted.abort("")
-        await served.until(lambda: download.is_closed)
+        await until(lambda: download.is_closed)
 
     serve(scenario)

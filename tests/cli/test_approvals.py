@@ -184,6 +184,7 @@ def test_a_wait_ends_with_a_denial_or_a_withdrawal(shell, office, meanwhile):
     assert "was withdrawn" in shell("read", WAIT, office.secret).err
 
 
+@pytest.mark.own_process
 def test_an_interrupted_or_failed_wait_leaves_no_request(shell, office, meanwhile):
     def interrupt(_):
         raise KeyboardInterrupt

@@ -107,6 +107,7 @@ def test_a_termination_ends_the_editor_and_removes_the_file(kv, script, drafts):
     assert list(drafts.iterdir()) == []
 
 
+@pytest.mark.own_process
 def test_a_termination_during_the_start_of_the_editor_ends_it_too(kv, script, monkeypatch):
     start, editors = subprocess.Popen, []
 

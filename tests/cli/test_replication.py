@@ -12,7 +12,7 @@ from conclave.client.connection import Reply, Transport
 from conclave.client.errors import NoResponse
 from conclave.sdk.engine import Operation
 from conclave.testing.vault import request_for
-from tests.support.fakes import on_loop
+from tests.support.fakes import on_real_loop
 from tests.support.replication import DR, paired, sites
 from tests.system.backup.archiving.test_writer import stall
 from tests.system.replication.test_failback import split_brain
@@ -76,7 +76,7 @@ async def token_with(clusters, path, *capabilities):
 
 
 @pytest.mark.parametrize("route", PAIRING)
-@on_loop
+@on_real_loop
 async def test_an_interrupted_pairing_continues_and_leaves_one_pairing(run, tmp_path, route):
     async with sites(tmp_path) as both:
         await both[0].configure_archive()
@@ -91,7 +91,7 @@ async def test_an_interrupted_pairing_continues_and_leaves_one_pairing(run, tmp_
         assert (await both[0].status())["known_secondaries"] == [name]
 
 
-@on_loop
+@on_real_loop
 async def test_a_pairing_says_what_is_wrong_before_it_changes_anything(run, tmp_path):
     async with sites(tmp_path) as both:
         own = f"-secondary-token={both[1].fake.root} {WEST}"
@@ -112,7 +112,7 @@ async def test_a_pairing_says_what_is_wrong_before_it_changes_anything(run, tmp_
         assert run.changes == []
 
 
-@on_loop
+@on_real_loop
 async def test_a_repeated_pairing_waits_for_the_load_of_the_first(run, tmp_path, monkeypatch):
     async with sites(tmp_path) as both:
         await both[0].become_primary()
@@ -129,7 +129,7 @@ async def test_a_repeated_pairing_waits_for_the_load_of_the_first(run, tmp_path,
         assert "primary/secondary-token" not in run.changes
 
 
-@on_loop
+@on_real_loop
 async def test_a_new_name_revokes_the_old_pairing(run, tmp_path):
     async with paired(tmp_path) as both:
         assert (await run(both, f"pair -id=other {WEST}")).code == 0
@@ -138,7 +138,7 @@ async def test_a_new_name_revokes_the_old_pairing(run, tmp_path):
         await both[1].catch_up(both[0])
 
 
-@on_loop
+@on_real_loop
 async def test_wrong_addresses_and_dry_runs_change_no_role(run, tmp_path):
     async with paired(tmp_path, secondaries=2) as three:
         assert "must name the primary" in (await run(three, f"pair -address={WEST} {EAST}")).err
@@ -154,7 +154,7 @@ async def test_wrong_addresses_and_dry_runs_change_no_role(run, tmp_path):
 
 
 @pytest.mark.parametrize("route", SWITCHOVER)
-@on_loop
+@on_real_loop
 async def test_an_interrupted_switchover_continues(run, tmp_path, route):
     async with paired(tmp_path) as both:
         await both[0].put("last")
@@ -167,7 +167,7 @@ async def test_an_interrupted_switchover_continues(run, tmp_path, route):
         await both[0].catch_up(both[1])
 
 
-@on_loop
+@on_real_loop
 async def test_a_switchover_survives_the_loss_of_each_response(run, tmp_path):
     async with paired(tmp_path) as both:
         run.failures = {route: NoResponse("POST", route, "EOF") for route in SWITCHOVER}
@@ -187,7 +187,7 @@ async def test_a_switchover_survives_the_loss_of_each_response(run, tmp_path):
         (("east", "readiness"), {"requirements": {"plugins": ["auth/other"]}}, 'the plugin "other"'),
     ],
 )
-@on_loop
+@on_real_loop
 async def test_a_failed_check_prevents_the_demotion(run, tmp_path, where, fields, message):
     async with paired(tmp_path) as both:
         run.edits[where] = fields
@@ -198,7 +198,7 @@ async def test_a_failed_check_prevents_the_demotion(run, tmp_path, where, fields
         assert message in done.err
 
 
-@on_loop
+@on_real_loop
 async def test_a_token_that_could_not_finish_a_switchover_does_not_start_it(run, tmp_path):
     async with paired(tmp_path) as both:
         done = await run(both, f"switchover {WEST}", await token_with(both, "readiness", "read", "update", "sudo"))
@@ -207,7 +207,7 @@ async def test_a_token_that_could_not_finish_a_switchover_does_not_start_it(run,
         assert run.changes == []
 
 
-@on_loop
+@on_real_loop
 async def test_a_secondary_without_the_last_segment_is_not_promoted_and_the_old_primary_can_return(run, tmp_path):
     async with paired(tmp_path) as both:
         run.edits["east", "primary/demote"] = {"last_dr_wal": 999}
@@ -222,7 +222,7 @@ async def test_a_secondary_without_the_last_segment_is_not_promoted_and_the_old_
         await both[1].catch_up(both[0])
 
 
-@on_loop
+@on_real_loop
 async def test_a_promotion_needs_only_its_own_path_and_the_other_clusters_are_paired_again(run, tmp_path):
     async with paired(tmp_path, secondaries=2) as three:
         line = f"promote -address={WEST} -dr-token={await token_with(three, 'secondary/promote', 'update')}"
@@ -238,7 +238,7 @@ async def test_a_promotion_needs_only_its_own_path_and_the_other_clusters_are_pa
             await site.catch_up(three[1])
 
 
-@on_loop
+@on_real_loop
 async def test_a_failback_names_its_snapshot_although_the_response_is_lost(run, tmp_path):
     async with paired(tmp_path) as both:
         async with split_brain(*both):
@@ -251,7 +251,7 @@ async def test_a_failback_names_its_snapshot_although_the_response_is_lost(run, 
         assert next(both[0].path.glob("*discarded*")).name in done.out
 
 
-@on_loop
+@on_real_loop
 async def test_the_status_shows_the_reachable_clusters_and_fails_for_the_others(run, tmp_path):
     async with paired(tmp_path) as both:
         own, listed = await run(both, "status -format=json"), await run(both, f"status {EAST} {WEST} {NORTH}")
@@ -268,7 +268,7 @@ def test_the_raft_commands_send_the_operation_token(shell, line):
     assert shell.server.seen[0].headers["X-Vault-Token"] == "hvs.operation"
 
 
-@on_loop
+@on_real_loop
 async def test_the_old_primary_can_return_if_its_successor_is_lost_before_the_pairing(run, tmp_path):
     async with paired(tmp_path) as both:
         old, new = both

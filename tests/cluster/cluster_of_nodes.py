@@ -1,7 +1,6 @@
 """Real nodes in one event loop: logs and states in memory, a loopback network, a state machine that only remembers."""
 
 import asyncio
-from collections.abc import Callable
 
 from conclave.cluster.errors import NotLeader
 from conclave.cluster.membership.records import Identity
@@ -13,6 +12,7 @@ from conclave.storage.state.store import Applied, StateStore
 from conclave.storage.wal.memory import MemoryLog
 from conclave.storage.wal.store import LogStore
 from tests.support.loopback import LoopbackNetwork, LoopbackTransport
+from tests.support.loops import loop_runtime, until
 
 WAIT_SECONDS_MAX = 20.0
 SETTINGS = NodeSettings(
@@ -118,6 +118,7 @@ class Member:
             connect=self.connect,
             settings=self.settings,
             use_threads=self._use_threads,
+            runtime=loop_runtime(),
         )
 
     async def start(self, *, is_sealed: bool = False) -> None:
@@ -210,13 +211,6 @@ async def admit(request: JoinRequest, leader: Node, authority_key: bytes, *, is_
 def is_settled(member: Member, voters: int) -> bool:
     """Whether a member knows of so many voters."""
     return sum(peer.is_voter for peer in member.node.peers()) == voters
-
-
-async def until(condition: Callable[[], bool], *, seconds: float = WAIT_SECONDS_MAX) -> None:
-    """Wait until a condition holds."""
-    async with asyncio.timeout(seconds):
-        while not condition():  # noqa: ASYNC110  # conditions of any kind; nodes have no event for each
-            await asyncio.sleep(0.002)
 
 
 async def commit(member: Member, data: bytes) -> LogPosition:

@@ -18,9 +18,10 @@ from conclave.cluster.timing import ELECTION_TICKS, HEARTBEAT_TICKS
 from conclave.storage.errors import Corrupt
 from conclave.storage.state.store import StateReader
 from tests.cluster import cluster_of_nodes as nodes
-from tests.cluster.cluster_of_nodes import Cluster, commit, commit_somewhere, until
+from tests.cluster.cluster_of_nodes import Cluster, commit, commit_somewhere
 from tests.cluster.node.test_node_snapshots import write_and_cut
 from tests.cluster.raft import harness
+from tests.support.fakes import on_loop, until
 
 TURNS = 20
 
@@ -30,56 +31,52 @@ def part_of(member: nodes.Member) -> Components:
     return member.node._part
 
 
-def test_bug_b18_whoever_waits_for_a_transfer_is_woken_by_a_step_down_for_another_reason() -> None:
-    async def play() -> None:
-        cluster = await Cluster().found("a", "b", "c")
-        old, target = cluster.leader, cluster.followers[0]
-        cluster.network.isolate(old.raft_id)
-        driver = part_of(old).driver
-        waiting = asyncio.ensure_future(part_of(old).members._hands_over_to(target.raft_id))
+@on_loop
+async def test_bug_b18_whoever_waits_for_a_transfer_is_woken_by_a_step_down_for_another_reason() -> None:
+    cluster = await Cluster().found("a", "b", "c")
+    old, target = cluster.leader, cluster.followers[0]
+    cluster.network.isolate(old.raft_id)
+    driver = part_of(old).driver
+    waiting = asyncio.ensure_future(part_of(old).members._hands_over_to(target.raft_id))
+    await asyncio.sleep(0)
+    is_under_way = driver.is_handing_over
+
+    driver.resign()
+    for _ in range(TURNS):
         await asyncio.sleep(0)
-        is_under_way = driver.is_handing_over
 
-        driver.resign()
-        for _ in range(TURNS):
-            await asyncio.sleep(0)
-
-        assert is_under_way
-        assert waiting.done()
-        await cluster.stop()
-
-    asyncio.run(play())
+    assert is_under_way
+    assert waiting.done()
+    await cluster.stop()
 
 
-def test_bug_b42_a_snapshot_that_is_read_for_long_holds_up_neither_heartbeats_nor_writes() -> None:
-    async def play() -> None:
-        cluster = await Cluster().found("a", "b", "c")
-        away = cluster.followers[0]
-        await away.node.stop()
-        await write_and_cut(cluster, 300)
-        leader, part, disk = cluster.leader, part_of(cluster.leader), asyncio.Event()
-        asked = list[object]()
+@on_loop
+async def test_bug_b42_a_snapshot_that_is_read_for_long_holds_up_neither_heartbeats_nor_writes() -> None:
+    cluster = await Cluster().found("a", "b", "c")
+    away = cluster.followers[0]
+    await away.node.stop()
+    await write_and_cut(cluster, 300)
+    leader, part, disk = cluster.leader, part_of(cluster.leader), asyncio.Event()
+    asked = list[object]()
 
-        async def in_thread(function: Callable[[], Any]) -> Any:
-            asked.append(function)
-            await disk.wait()
-            return function()
+    async def in_thread(function: Callable[[], Any]) -> Any:
+        asked.append(function)
+        await disk.wait()
+        return function()
 
-        part.sender._run_in_thread = in_thread
-        await away.restart()
-        await until(lambda: bool(asked))
-        raft = part.driver._raft
-        term, rounds = raft.term, raft.heartbeat_sequence
+    part.sender._run_in_thread = in_thread
+    await away.restart()
+    await until(lambda: bool(asked))
+    raft = part.driver._raft
+    term, rounds = raft.term, raft.heartbeat_sequence
 
-        await until(lambda: raft.heartbeat_sequence > rounds + 3 * ELECTION_TICKS // HEARTBEAT_TICKS)
-        await commit(leader, b"meanwhile")
+    await until(lambda: raft.heartbeat_sequence > rounds + 3 * ELECTION_TICKS // HEARTBEAT_TICKS)
+    await commit(leader, b"meanwhile")
 
-        assert (cluster.leader, raft.term) == (leader, term)
-        disk.set()
-        await until(lambda: away.machine.applied[0] >= leader.machine.applied[0])
-        await cluster.stop()
-
-    asyncio.run(play())
+    assert (cluster.leader, raft.term) == (leader, term)
+    disk.set()
+    await until(lambda: away.machine.applied[0] >= leader.machine.applied[0])
+    await cluster.stop()
 
 
 def test_bug_b55_a_learner_whose_address_was_changed_is_promoted_under_the_new_one() -> None:
@@ -118,29 +115,27 @@ def test_bug_b59_all_voters_are_replaced_one_by_one_and_a_majority_of_them_is_al
     assert sorted(seen) == [6, 7, 8, 9, 10]
 
 
-def test_bug_b65_a_leader_that_cannot_open_its_state_for_a_follower_makes_room_for_one_that_can() -> None:
-    async def play() -> None:
-        cluster = await Cluster().found("a", "b", "c", "d")
-        away = cluster.followers[0]
-        await away.node.stop()
-        await write_and_cut(cluster, 300)
-        sick, index = cluster.leader, cluster.leader.machine.applied[0]
-        for member in cluster.members:
-            if member is not away:
-                await until(lambda m=member: m.machine.applied[0] >= index)  # type: ignore[misc]
-                member.machine.flush()
+@on_loop
+async def test_bug_b65_a_leader_that_cannot_open_its_state_for_a_follower_makes_room_for_one_that_can() -> None:
+    cluster = await Cluster().found("a", "b", "c", "d")
+    away = cluster.followers[0]
+    await away.node.stop()
+    await write_and_cut(cluster, 300)
+    sick, index = cluster.leader, cluster.leader.machine.applied[0]
+    for member in cluster.members:
+        if member is not away:
+            await until(lambda m=member: m.machine.applied[0] >= index)  # type: ignore[misc]
+            member.machine.flush()
 
-        def reject() -> StateReader:
-            raise Corrupt("a page is corrupt")
+    def reject() -> StateReader:
+        raise Corrupt("a page is corrupt")
 
-        sick.state.open_reader = reject  # type: ignore[method-assign]
-        await away.restart()
+    sick.state.open_reader = reject  # type: ignore[method-assign]
+    await away.restart()
 
-        await until(lambda: bool(sick.node.health.fault))
-        await commit_somewhere(cluster, b"after")
-        await until(lambda: bool(cluster.leaders()) and away.machine.applied[0] >= cluster.leader.machine.applied[0])
-        assert sick.node.node_state is not NodeState.LEADER
-        assert "a page is corrupt" in sick.node.health.fault
-        await cluster.stop()
-
-    asyncio.run(play())
+    await until(lambda: bool(sick.node.health.fault))
+    await commit_somewhere(cluster, b"after")
+    await until(lambda: bool(cluster.leaders()) and away.machine.applied[0] >= cluster.leader.machine.applied[0])
+    assert sick.node.node_state is not NodeState.LEADER
+    assert "a page is corrupt" in sick.node.health.fault
+    await cluster.stop()

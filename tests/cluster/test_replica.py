@@ -12,8 +12,10 @@ from conclave.cluster.errors import NoQuorum, NotLeader, Overloaded
 from conclave.cluster.external.timing import StoreTiming
 from conclave.cluster.health import Check
 from conclave.cluster.replica import NodeState
-from tests.cluster.cluster_of_nodes import Cluster, until
+from tests.cluster.cluster_of_nodes import Cluster
 from tests.cluster.external.nodes import StoreCluster, read
+from tests.support.fakes import until
+from tests.support.loops import run_on_loop
 
 TIMING = StoreTiming(
     lease_seconds=0.15,
@@ -80,7 +82,7 @@ def with_trio(request):
             setup.heal()
             await setup.cluster.stop()
 
-    return lambda story: asyncio.run(run(story))
+    return lambda story: (run_on_loop if request.param in ("raft", "memory") else asyncio.run)(run(story))
 
 
 async def leader_of(members):

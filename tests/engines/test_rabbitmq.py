@@ -14,6 +14,7 @@ from conclave.sdk.connectors import retries
 from conclave.sdk.engine import Response
 from tests.clients import Client, client, is_done, rejection
 from tests.support.fakes import data_of
+from tests.support.loops import run_until
 from tests.support.outside import Asked, HttpResponse, OutsideServer, outside_server
 
 VHOSTS = '{"/": {"configure": "", "write": "^app-", "read": ".*"}}'
@@ -71,11 +72,7 @@ class World:
         return data_of(response)["username"], data_of(response)["password"], response.lease.lease_id
 
     def wait(self, condition: Callable[[], bool]) -> None:
-        async def waiting() -> None:
-            while not condition():  # noqa: ASYNC110  # the broker is in another thread
-                await asyncio.sleep(0.002)
-
-        self.vault._loop.run_until_complete(asyncio.wait_for(waiting(), 30))
+        run_until(self.vault.run, condition)
 
 
 @pytest.fixture

@@ -13,7 +13,7 @@ from conclave.sdk.engine import Response
 from conclave.sdk.errors import InvalidRequest, PermissionDenied, Unavailable
 from tests.clients import auth_of, client
 from tests.support.certificates import CA, issue
-from tests.support.fakes import FakeVault, data_of, on_loop, started_vault
+from tests.support.fakes import FakeVault, data_of, on_real_loop, started_vault
 from tests.support.identity_provider import IdentityProvider
 from tests.support.kubernetes_cluster import Cluster
 from tests.support.provider_reports import unhealthy
@@ -87,7 +87,7 @@ async def provider(method: str, fault: str) -> AsyncIterator[int]:
 
 @pytest.mark.parametrize("method", LOGINS)
 @pytest.mark.parametrize("fault", ["hangs", "down", "nonsense"])
-@on_loop
+@on_real_loop
 async def test_a_failing_provider_admits_nobody_and_is_reported_once(
     method: str, fault: str, call_seconds: Any, caplog: pytest.LogCaptureFixture
 ) -> None:

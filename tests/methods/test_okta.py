@@ -10,7 +10,7 @@ from conclave.sdk.connectors import retries
 from conclave.sdk.errors import NotFound
 from tests.clients import auth_of, client, is_done, rejection
 from tests.support.entities import DENIED, deny_production, disable, needs_code, new_entity, new_group, require_code
-from tests.support.fakes import data_of, on_loop, started_standby, started_vault
+from tests.support.fakes import data_of, on_real_loop, started_standby, started_vault
 from tests.support.providers.okta import API_TOKEN, GOOGLE, PASSWORD, PUSH, SMS, TOTP, USER, okta_server
 
 pytestmark = pytest.mark.usefixtures("loopback_only")
@@ -107,7 +107,7 @@ def test_a_push_must_be_confirmed_before_the_request_ends(vault, okta, call_seco
 
 
 @pytest.mark.parametrize("field", ["factor", "factors"])
-@on_loop
+@on_real_loop
 async def test_a_push_outlasts_the_limits_of_a_call_through_a_standby_and_shows_its_number(okta, monkeypatch, field):
     okta.factors, okta.push_result, okta.number, okta.push_field = [PUSH], "WAITING", 92, field
     body = {"password": PASSWORD, "nonce": "n"}

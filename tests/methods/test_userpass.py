@@ -9,17 +9,12 @@ import pytest
 from conclave.core.login.lockout import DEFAULTS
 from conclave.core.request.outcomes import Outcome
 from conclave.crypto import primitives
-from conclave.crypto.primitives import PASSWORD_COST_MAX, hash_password
-from conclave.methods.userpass.method import USERS, User
+from conclave.crypto.primitives import PASSWORD_COST, PASSWORD_COST_MAX, hash_password
+from conclave.methods.userpass.method import _NOBODYS_HASH, USERS, User
 from conclave.sdk.engine import Operation, Response
 from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied, RequestError
 from tests.clients import auth_of, client, rejection
 from tests.support.fakes import FakeVault, data_of, on_loop, request_for, started_vault
-
-
-@pytest.fixture(scope="module")
-def cheap_password_hashes() -> None:
-    """Keep the real cost: some of these tests act while a password is compared."""
 
 
 async def _with_bob(vault: FakeVault, **fields: object) -> None:
@@ -144,10 +139,7 @@ async def test_who_gets_a_name_that_was_tried_in_vain_can_log_in() -> None:
 
 
 @on_loop
-async def test_guesses_that_were_begun_before_the_lock_are_rejected_right_or_wrong(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    monkeypatch.setattr("conclave.core.threads.fair_queue.WAIT_SECONDS_MAX", float("inf"))  # on a slow machine
+async def test_guesses_that_were_begun_before_the_lock_are_rejected_right_or_wrong() -> None:
     async with started_vault() as vault:
         await _with_bob(vault)
         guesses = ["no"] * (DEFAULTS.threshold + 4) + ["pw"]
@@ -252,6 +244,8 @@ def _stored_hash(vault):
 def rounds(monkeypatch):
     """Count the rounds of bcrypt instead of running them. Only the password "pw" fits."""
     counted = []
+    monkeypatch.setattr(primitives, "PASSWORD_COST", PASSWORD_COST)  # the real costs, from the time of the import
+    monkeypatch.setattr("conclave.methods.userpass.method._NOBODYS_HASH", _NOBODYS_HASH)
 
     def run(password, salt):
         counted.append(2 ** int(salt[4:6]))

@@ -19,7 +19,7 @@ from conclave.server.self_init.marker import require_complete
 from conclave.server.self_init.procedure import initialize
 from conclave.system.join.requests import JoinTarget
 from conclave.system.seals import load_seals
-from tests.support.fakes import FakeVault, data_of, on_loop
+from tests.support.fakes import FakeVault, data_of, on_loop, on_real_loop
 from tests.support.outside import Asked, HttpResponse, outside_server
 
 SEAL = f'seal "static" {{ current_key = "{"ab" * 32}", current_key_id = "a" }}\n'
@@ -136,7 +136,7 @@ async def test_a_node_with_key_shares_waits_for_its_operator(tmp_path: Path) -> 
 
 
 @pytest.mark.parametrize("has_cluster", [True, False])
-@on_loop
+@on_real_loop
 async def test_a_node_founds_no_cluster_beside_one_that_is_sealed_or_has_no_leader(
     tmp_path: Path, has_cluster: bool
 ) -> None:

@@ -6,8 +6,7 @@ from tests.support.fakes import on_loop, started_vault
 
 
 @on_loop
-async def test_only_the_series_of_deleted_namespaces_and_mounts_go(monkeypatch):
-    monkeypatch.setattr("conclave.server.series.WAIT_SECONDS_MAX", 60)
+async def test_only_the_series_of_deleted_namespaces_and_mounts_go():
     async with started_vault() as fake:
         metrics = fake.pipeline.metrics
         await fake.write("sys/namespaces/kept", {})

@@ -14,7 +14,7 @@ from conclave.server.sockets import node_addresses
 from conclave.server.storages import lone_node_problem, open_node_storage, open_storage, track_corruption
 from conclave.storage.errors import Corrupt
 from conclave.storage.state.store import Applied, marked_damage
-from tests.support.fakes import FakeVault, on_loop
+from tests.support.fakes import FakeVault, on_real_loop
 
 RAFT_VARIABLES = {"VAULT_RAFT_PATH": "/raft", "VAULT_RAFT_NODE_ID": "n", "VAULT_RAFT_RETRY_JOIN_AS_NON_VOTER": "maybe"}
 
@@ -137,7 +137,7 @@ def test_a_node_that_can_have_no_peers_leaves_its_damaged_file_alone(tmp_path):
     assert (tmp_path / "state" / "data.mdb").read_bytes() == b"damaged"
 
 
-@on_loop
+@on_real_loop
 async def test_damage_that_is_found_while_the_node_is_assembled_is_marked(tmp_path):
     log, state = open_storage(member_with_state_at(10, tmp_path))
     fake = FakeVault()

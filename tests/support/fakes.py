@@ -4,10 +4,8 @@
 engine's test hands to a handler.
 """
 
-import asyncio
-import functools
 import itertools
-from collections.abc import AsyncIterator, Callable, Coroutine, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
 from typing import Any, TypeVar
 
@@ -27,6 +25,7 @@ from conclave.storage.state.overlay import Overlay
 from conclave.storage.state.transaction import Transaction
 from conclave.testing.replica import FakeReplica
 from conclave.testing.vault import START_NS, Clock, FakeVault, data_of, request_for
+from tests.support.loops import on_loop, on_real_loop, until
 
 __all__ = [
     "START_NS",
@@ -36,6 +35,7 @@ __all__ = [
     "FakeVault",
     "data_of",
     "on_loop",
+    "on_real_loop",
     "request_for",
     "started_standby",
     "started_vault",
@@ -80,25 +80,6 @@ async def started_standby(
         yield standby
     finally:
         await standby.stop()
-
-
-def on_loop(test: Callable[..., Coroutine[Any, Any, None]]) -> Callable[..., None]:
-    """Let a coroutine be a test: it runs on an event loop of its own."""
-
-    @functools.wraps(test)
-    def run(*args: Any, **kwargs: Any) -> None:
-        asyncio.run(test(*args, **kwargs))
-
-    return run
-
-
-async def until(condition: Callable[[], bool], turns_max: int = 10_000) -> None:
-    """Let the loop turn until something has come about."""
-    for _ in range(turns_max):
-        if condition():
-            return
-        await asyncio.sleep(0)
-    raise AssertionError("what was waited for has not come about")
 
 
 class FakeContext(FeatureGates, Times):

@@ -8,7 +8,6 @@ async with paired(tmp_path) as (primary, secondary):
 
 import asyncio
 import contextlib
-import time
 from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 from typing import Any
@@ -64,9 +63,10 @@ class Site:
         return await self._wait(DR + "status", lambda it: expected.items() <= it.items() and condition(it))
 
     async def _wait(self, path: str, condition: Callable[[Any], object]) -> Any:
-        end = time.monotonic() + WAIT_SECONDS_MAX
+        loop = asyncio.get_running_loop()
+        end = loop.time() + WAIT_SECONDS_MAX
         while not condition(data := await self.read(path)):
-            assert time.monotonic() < end, (self.name, data)
+            assert loop.time() < end, (self.name, data)
             await asyncio.sleep(0.005)
         return data
 

@@ -7,8 +7,8 @@ from conclave.api.protocol.translate import RequestHeaders, request_of
 from conclave.core.request.outcomes import Outcome
 from conclave.sdk.engine import Request
 from tests.clients import auth_of
-from tests.support.fakes import FakeVault, data_of
-from tests.system.snapshot_files import come_true, restore, saved
+from tests.support.fakes import FakeVault, data_of, until
+from tests.system.snapshot_files import restore, saved
 
 LOAD = "sys/storage/raft/snapshot-load"
 
@@ -51,7 +51,7 @@ async def loaded(fake: FakeVault, content: bytes = b"") -> Past:
 async def settled(fake: FakeVault, loading: Outcome) -> Past:
     """Wait until a snapshot is ready, or has failed."""
     snapshot = fake.node.recovery.loaded.all()[data_of(loading)["snapshot_id"]]
-    await come_true(lambda: bool(snapshot.view or snapshot.error))
+    await until(lambda: bool(snapshot.view or snapshot.error))
     return Past(fake, snapshot.id)
 
 

@@ -1,12 +1,12 @@
 """Short ways for tests to save the state to a file and restore it, and to hold a restoring at any stage."""
 
 import asyncio
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 
 from conclave.core.request.outcomes import Outcome
 from conclave.sdk.engine import Operation, Request, Response
 from conclave.storage.state.writeset import Stage, WriteSet
-from tests.support.fakes import FakeVault, data_of, request_for
+from tests.support.fakes import FakeVault, data_of, request_for, until
 
 PATH = "sys/storage/raft/snapshot"
 FORCE = PATH + "-force"
@@ -55,13 +55,6 @@ async def value(fake: FakeVault) -> str:
     return found
 
 
-async def come_true(condition: Callable[[], bool]) -> None:
-    """Wait for what another task or thread is about to do."""
-    async with asyncio.timeout(10):
-        while not condition():  # noqa: ASYNC110  (there is no event: a thread is on the way)
-            await asyncio.sleep(0.001)
-
-
 def held_stages(fake: FakeVault) -> list[Stage]:
     return [WriteSet.decode(data).stage for _, _, data in fake.replica.waiting if data]
 
@@ -69,7 +62,7 @@ def held_stages(fake: FakeVault) -> list[Stage]:
 async def hold_at(fake: FakeVault, stage: Stage) -> None:
     """Commit what a restoring proposes until it has proposed this, which is held."""
     while True:
-        await come_true(lambda: bool(fake.replica.waiting))
+        await until(lambda: bool(fake.replica.waiting))
         if held_stages(fake)[0] is stage:
             return
         fake.replica.commit(1)

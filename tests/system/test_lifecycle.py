@@ -398,8 +398,7 @@ async def test_a_cluster_that_does_not_answer_cannot_be_joined(leader: FakeLeade
 
 
 @on_loop
-async def test_retry_goes_on_in_the_background(leader: FakeLeader, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("conclave.system.join.joiner.RETRY_SECONDS", 0.0)
+async def test_retry_goes_on_in_the_background(leader: FakeLeader) -> None:
     fake = FakeVault("n2")
     leader.is_reachable = False
     await fake.lifecycle.begin_join(TARGET, keep_trying=True)

@@ -33,8 +33,8 @@ from conclave.system.timekeeper import Timekeeper, mark_last_time
 from tests.engines.identity.company import code_at, request_id
 from tests.support import certificates
 from tests.support.clocks import DECADE, HOUR, Machine, World, exchange
-from tests.support.fakes import FakeVault, data_of, on_loop, started_standby, started_vault
-from tests.system.snapshot_files import FORCE, come_true, restore, restoring_held_at, saved
+from tests.support.fakes import FakeVault, data_of, on_loop, on_real_loop, started_standby, started_vault, until
+from tests.system.snapshot_files import FORCE, restore, restoring_held_at, saved
 
 WRONG = pytest.mark.parametrize("wrong", [2 * HOUR, DECADE, -2 * HOUR, -DECADE])
 
@@ -253,7 +253,7 @@ async def test_a_clock_that_is_a_little_behind_revives_nothing_after_a_crash(wro
         expired, valid = await node.token(8, "batch"), await node.token()
         node.world.seconds += 7.5
         node.timekeeper.check()
-        await come_true(lambda: TimeFile(tmp_path).read_ns() > 0)
+        await until(lambda: TimeFile(tmp_path).read_ns() > 0)
         node.world.seconds += 1.5
 
         again = Node(node.world, fake, wrong, directory=tmp_path)
@@ -393,7 +393,7 @@ async def test_codes_of_logins_with_a_clock_that_was_ahead_allow_no_replay_of_la
 
 
 @WRONG
-@on_loop
+@on_real_loop
 async def test_audit_records_have_the_wall_clock(wrong: int, tmp_path: Path) -> None:
     async with single(wrong) as node:
         await node.fake.write("sys/audit/a", {"type": "file", "options": {"file_path": str(tmp_path / "a")}})
@@ -612,5 +612,5 @@ async def test_a_start_with_a_clock_that_is_far_ahead_postpones_an_automatic_tid
             job = Jobs(node.fake.view()).find(JobKind.TASK, AUTOMATIC_TASK, uuid)
             return job is not None and job.due_ns > node.fake.store.now_ns() + HOUR * 10**9
 
-        await come_true(is_planned)
+        await until(is_planned)
         assert data_of(await node.fake.read("pki/tidy-status"))["state"] == "Inactive"

@@ -17,6 +17,7 @@ class Cycle:
         self.itself = self
 
 
+@pytest.mark.own_process
 @on_loop
 async def test_a_cycle_is_collected_within_a_round_and_a_long_pause_is_not_repeated(monkeypatch):
     monkeypatch.setattr(memory, "CHECK_SECONDS", 0)

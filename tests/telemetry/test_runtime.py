@@ -4,6 +4,8 @@ import gc
 import subprocess
 import sys
 
+import pytest
+
 from conclave.telemetry.metrics import Metrics
 from conclave.telemetry.runtime import SWITCH_SECONDS, CollectorWatch, share_interpreter
 
@@ -31,14 +33,11 @@ def test_the_memory_in_use_is_read_when_somebody_looks() -> None:
     assert metrics.alloc_bytes.value > 1 << 20
 
 
+@pytest.mark.own_process
 def test_a_thread_waits_no_longer_for_the_interpreter_than_it_should() -> None:
-    before = sys.getswitchinterval()
-    try:
-        share_interpreter()
+    share_interpreter()
 
-        assert abs(sys.getswitchinterval() - SWITCH_SECONDS) < 1e-6
-    finally:
-        sys.setswitchinterval(before)
+    assert abs(sys.getswitchinterval() - SWITCH_SECONDS) < 1e-6
 
 
 def test_memory_of_large_requests_goes_back_to_the_system() -> None:

@@ -5,7 +5,7 @@ import sys
 import threading
 
 from conclave.telemetry.stack_dumps import stacks
-from tests.support.fakes import on_loop
+from tests.support.fakes import on_loop, on_real_loop
 
 SECRET = "hvs.this-must-not-be-shown"
 
@@ -34,7 +34,7 @@ async def test_equal_tasks_are_shown_once_down_to_where_they_wait_and_without_va
     assert SECRET not in text
 
 
-@on_loop
+@on_real_loop
 async def test_every_thread_is_shown_by_its_name() -> None:
     end = threading.Event()
     thread = threading.Thread(target=end.wait, name="waits")

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from conclave.telemetry.systemd import Notifier
-from tests.support.fakes import on_loop
+from tests.support.fakes import on_real_loop
 
 
 @pytest.fixture
@@ -49,7 +49,7 @@ def test_an_abstract_socket_is_found(tmp_path: Path) -> None:
         assert heard(manager)[0] == "READY=1"
 
 
-@on_loop
+@on_real_loop
 async def test_it_hears_of_a_change_of_the_status_and_of_signs_of_life(manager: socket.socket) -> None:
     statuses = iter(["sealed", "active"])
     environment = {"NOTIFY_SOCKET": manager.getsockname(), "WATCHDOG_USEC": "2000"}

@@ -1,10 +1,8 @@
 """Two connected channels without sockets, on a loop that fails instead of waiting forever."""
 
 import asyncio
-import functools
 
 from conclave.workers.ipc.channel import Channel
-from tests.simulator.nodes.loop import VirtualLoop
 
 
 class Wire:
@@ -29,15 +27,6 @@ def channel_to(handlers, piece_bytes=4096):
     near.connection_made(Wire(far, piece_bytes))
     far.connection_made(Wire(near, piece_bytes))
     return near
-
-
-def in_loop(test):
-    @functools.wraps(test)
-    def run(*arguments, **named):
-        with asyncio.Runner(loop_factory=VirtualLoop) as runner:
-            runner.run(test(*arguments, **named))
-
-    return run
 
 
 async def settle():

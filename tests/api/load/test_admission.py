@@ -9,8 +9,8 @@ from conclave.api.load import admission
 from conclave.sdk.engine import Operation, Request, Response
 from conclave.sdk.errors import Unavailable
 from conclave.telemetry.metrics import Counter
-from tests.api.conftest import FakeVault, Served
-from tests.support.fakes import on_loop
+from tests.api.conftest import FakeVault
+from tests.support.fakes import on_loop, until
 
 LOGIN = "auth/ldap/login/a"
 
@@ -88,7 +88,7 @@ async def test_a_request_that_cannot_start_in_time_is_rejected_without_effect(pr
     process.cost_seconds = 0.002
 
     process.send(path, 3000)
-    await Served.until(lambda: len(process.outcomes) == 3000)
+    await until(lambda: len(process.outcomes) == 3000)
 
     assert (bool(process.shed.value), len(process.requests)) == (is_shed, 3000 - process.shed.value)
 
@@ -106,6 +106,6 @@ async def test_only_a_storm_of_handshakes_serves_the_newest_first(process, count
         handshakes.begin(number, lambda number=number: step(number))
     handshakes.cancel(1)
     process.now += 2
-    await Served.until(lambda: len(begun) == count - 1)
+    await until(lambda: len(begun) == count - 1)
 
     assert begun[:2] == [0, expected]

@@ -9,8 +9,8 @@ import pytest
 
 from conclave.api.load import capacity
 from conclave.cluster.health import Check, Health
-from tests.api.conftest import Served, serve
-from tests.support.fakes import on_loop
+from tests.api.conftest import serve
+from tests.support.fakes import on_real_loop, until
 
 REGULAR = 12
 
@@ -47,7 +47,7 @@ def test_beside_busy_connections_only_essential_requests_pass(path, expected, mo
         served.vault.holds = True
         async with contextlib.AsyncExitStack() as stack:
             busy = [await asking(stack, served, b"a") for _ in range(REGULAR)]
-            await served.until(lambda: len(served.vault.waiting) == REGULAR)
+            await until(lambda: len(served.vault.waiting) == REGULAR)
             served.vault.holds = False
             response = await (await asking(stack, served, path)).rest()
             for client in busy:
@@ -69,7 +69,7 @@ def test_the_warning_lasts_until_there_is_clearly_room():
     assert seen == [capacity.FULL] * (9 + capacity.FULL_SWEEPS) + [""]
 
 
-@on_loop
+@on_real_loop
 async def test_a_failed_accept_is_not_repeated_at_once(monkeypatch):
     monkeypatch.setattr(capacity, "RETRY_SECONDS", 60)
     attempts = []
@@ -82,7 +82,7 @@ async def test_a_failed_accept_is_not_repeated_at_once(monkeypatch):
     with one, other:
         other.send(b"a")
         intake = capacity.Intake(capacity.Capacity(), one, take)
-        await Served.until(lambda: attempts)
+        await until(lambda: attempts)
         for _ in range(10):
             await asyncio.sleep(0)
         intake.stop()

@@ -6,9 +6,8 @@ from contextlib import suppress
 from unittest.mock import Mock
 
 from conclave.api.sockets import tls_transport
-from tests.api.conftest import Served
 from tests.api.sockets.test_client_certificates import caller, listener
-from tests.support.fakes import on_loop
+from tests.support.fakes import on_loop, until
 
 
 def connected(directory, protocol):
@@ -43,6 +42,6 @@ async def test_closing_waits_as_long_as_the_client_reads(tmp_path, monkeypatch):
     plain.get_write_buffer_size = unsent.pop
 
     server.close()
-    await Served.until(lambda: plain.abort.called)
+    await until(lambda: plain.abort.called)
 
     assert not unsent

@@ -1,10 +1,9 @@
 """Nodes on one store, in one event loop: states in memory, a loopback network, a state machine that only remembers."""
 
 import asyncio
-import functools
 import itertools
 from collections.abc import Callable, Coroutine
-from typing import Any, ParamSpec
+from typing import Any
 
 from typing_extensions import override
 
@@ -17,27 +16,15 @@ from conclave.cluster.external.timing import StoreTiming
 from conclave.cluster.membership.records import Identity
 from conclave.cluster.node.node import TransportFactory
 from conclave.cluster.replica import NodeState
-from conclave.cluster.runtime import NodeRuntime
 from conclave.cluster.transport.tls import Local, Transport
 from conclave.storage.state.memory import MemoryState
-from tests.cluster.cluster_of_nodes import FakeMachine, until
-from tests.simulator.nodes.loop import VirtualLoop
+from tests.cluster.cluster_of_nodes import FakeMachine
+from tests.support.fakes import until
 from tests.support.loopback import LoopbackNetwork, LoopbackTransport
+from tests.support.loops import loop_runtime
 from tests.support.memory_store import MemoryStore
 
-P = ParamSpec("P")
 TIMING = StoreTiming()
-
-
-def on_virtual_time(test: Callable[P, Coroutine[Any, Any, None]]) -> Callable[P, None]:
-    """Run a test on a loop whose waits take no time."""
-
-    @functools.wraps(test)
-    def run(*arguments: P.args, **options: P.kwargs) -> None:
-        with asyncio.Runner(loop_factory=VirtualLoop) as runner:
-            runner.run(test(*arguments, **options))
-
-    return run
 
 
 class Connection(Store):
@@ -93,7 +80,7 @@ class StoreMember:
             machine=self.machine,
             connect=connect,
             settings=settings,
-            runtime=NodeRuntime(asyncio.get_running_loop().time),
+            runtime=loop_runtime(),
         )
         self.raft_id = self.node._raft_id
         self.node.set_record_check(lambda _index, _pairs: True)

@@ -9,8 +9,8 @@ from conclave.cluster.external import cache
 from conclave.cluster.external.records import HEAD_KEY, batch_key, chunk_key
 from conclave.cluster.health import Check
 from conclave.storage.state.writeset import WriteSet
-from tests.cluster.cluster_of_nodes import until
-from tests.cluster.external.nodes import StoreCluster, on_virtual_time, read
+from tests.cluster.external.nodes import StoreCluster, read
+from tests.support.fakes import on_loop, until
 
 KEYS = [HEAD_KEY, chunk_key(0), chunk_key(1), chunk_key(2), batch_key(7), batch_key(8)]
 
@@ -29,7 +29,7 @@ async def stopped_with_checkpoint():
     return cluster
 
 
-@on_virtual_time
+@on_loop
 async def test_a_new_node_loads_the_checkpoint_and_replays_the_rest():
     cluster = await stopped_with_checkpoint()
 
@@ -42,7 +42,7 @@ async def test_a_new_node_loads_the_checkpoint_and_replays_the_rest():
 @pytest.mark.parametrize(
     ("key", "value"), [*((key, b"damaged") for key in KEYS), *((key, None) for key in KEYS if key != HEAD_KEY)]
 )
-@on_virtual_time
+@on_loop
 async def test_a_damaged_or_missing_record_stops_a_node_until_it_is_back(key, value):
     cluster = await stopped_with_checkpoint()
     intact = dict(cluster.memory.values)
@@ -61,7 +61,7 @@ async def test_a_damaged_or_missing_record_stops_a_node_until_it_is_back(key, va
     assert new.machine.datas == [b"7", b"8"]
 
 
-@on_virtual_time
+@on_loop
 async def test_a_long_replay_waits_for_the_flush_but_not_for_ever(monkeypatch):
     monkeypatch.setattr(cache, "REPLAYED_BYTES", 100)
     cluster = StoreCluster()
@@ -92,7 +92,7 @@ async def corrupt_leader():
     return cluster, leader
 
 
-@on_virtual_time
+@on_loop
 async def test_the_only_node_repairs_its_state_up_to_its_last_entry_and_leads_again():
     _, leader = await corrupt_leader()
 
@@ -102,7 +102,7 @@ async def test_the_only_node_repairs_its_state_up_to_its_last_entry_and_leads_ag
 
 
 @pytest.mark.parametrize("key", [chunk_key(1), batch_key(7)])
-@on_virtual_time
+@on_loop
 async def test_a_repair_from_a_damaged_store_replaces_nothing(key):
     cluster, leader = await corrupt_leader()
     del cluster.memory.values[key]

@@ -9,8 +9,8 @@ from conclave.cluster.external.records import chunk_key
 from conclave.cluster.external.stores.store import StoreError
 from conclave.storage.state.memory import _MemoryReader
 from conclave.storage.state.store import LmdbState
-from tests.cluster.cluster_of_nodes import until
-from tests.cluster.external.nodes import TIMING, StoreCluster, on_virtual_time
+from tests.cluster.external.nodes import TIMING, StoreCluster
+from tests.support.fakes import on_loop, until
 
 
 async def due(monkeypatch):
@@ -24,7 +24,7 @@ async def due(monkeypatch):
 
 
 @pytest.mark.parametrize("check", [lambda: False, lambda: 1 / 0])
-@on_virtual_time
+@on_loop
 async def test_a_failed_checkpoint_is_logged_and_repeated_ever_less_often(monkeypatch, caplog, check):
     cluster, leader = await due(monkeypatch)
     leader.node.set_record_check(lambda _index, _pairs: check() if leader.machine.datas == [b"secret"] else True)
@@ -42,7 +42,7 @@ async def test_a_failed_checkpoint_is_logged_and_repeated_ever_less_often(monkey
     assert cluster.head.checkpoint.index > 0
 
 
-@on_virtual_time
+@on_loop
 async def test_a_state_with_a_wrong_count_gives_no_checkpoint_and_is_reported(monkeypatch):
     cluster, leader = await due(monkeypatch)
     findings = []
@@ -55,7 +55,7 @@ async def test_a_state_with_a_wrong_count_gives_no_checkpoint_and_is_reported(mo
     assert cluster.head.checkpoint.index == 0
 
 
-@on_virtual_time
+@on_loop
 async def test_a_state_that_the_members_do_not_confirm_replaces_no_log(monkeypatch):
     cluster, leader = await due(monkeypatch)
     monkeypatch.setattr(leader.machine, "confirm_state", lambda: asyncio.sleep(0, result=False))
@@ -65,7 +65,7 @@ async def test_a_state_that_the_members_do_not_confirm_replaces_no_log(monkeypat
     assert (cluster.head.checkpoint.index, cluster.head.trimmed_index) == (0, 0)
 
 
-@on_virtual_time
+@on_loop
 async def test_an_interrupted_checkpoint_closes_its_reader_and_is_not_used(monkeypatch, tmp_path):
     cluster, leader = await due(monkeypatch)
     state = LmdbState(tmp_path / "state")
@@ -85,7 +85,7 @@ async def test_an_interrupted_checkpoint_closes_its_reader_and_is_not_used(monke
 
 
 @pytest.mark.parametrize(("size_bytes", "is_trimmed"), [(10, False), (2000, True)])
-@on_virtual_time
+@on_loop
 async def test_heavy_writes_shorten_the_rounds(monkeypatch, size_bytes, is_trimmed):
     monkeypatch.setattr(compaction, "ROUND_BYTES_MAX", 2000)
     cluster, leader = await due(monkeypatch)

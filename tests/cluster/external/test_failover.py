@@ -6,8 +6,9 @@ import pytest
 
 from conclave.cluster.external.stores.store import StoreError
 from conclave.cluster.health import Check
-from tests.cluster.external.nodes import TIMING, on_virtual_time
+from tests.cluster.external.nodes import TIMING
 from tests.cluster.external.test_renewals import idle_cluster
+from tests.support.fakes import on_loop
 
 
 def slow_down(member, write_seconds):
@@ -15,7 +16,7 @@ def slow_down(member, write_seconds):
 
 
 @pytest.mark.parametrize("write_seconds", [0.8, 1.2])
-@on_virtual_time
+@on_loop
 async def test_a_leader_with_slow_renewals_keeps_its_term(write_seconds):
     async with idle_cluster() as cluster:
         term = cluster.head.term
@@ -27,7 +28,7 @@ async def test_a_leader_with_slow_renewals_keeps_its_term(write_seconds):
 
 
 @pytest.mark.parametrize("sealed_seconds", [5.0, 5.25])
-@on_virtual_time
+@on_loop
 async def test_unsealing_a_node_does_not_depose_a_slow_leader(sealed_seconds):
     async with idle_cluster() as cluster:
         term, new = cluster.head.term, await cluster.start()
@@ -40,7 +41,7 @@ async def test_unsealing_a_node_does_not_depose_a_slow_leader(sealed_seconds):
         assert cluster.head.term == term
 
 
-@on_virtual_time
+@on_loop
 async def test_a_leader_resumes_at_once_after_one_failed_write():
     async with idle_cluster() as cluster:
         leader, term = cluster.members[0], cluster.head.term.number
@@ -57,7 +58,7 @@ async def test_a_leader_resumes_at_once_after_one_failed_write():
         assert (leader.leads, leader.node.term) == (True, term + 1)
 
 
-@on_virtual_time
+@on_loop
 async def test_unhealthy_followers_do_not_leave_the_next_term_to_a_dead_leader():
     async with idle_cluster() as cluster:
         leader, *others = cluster.members

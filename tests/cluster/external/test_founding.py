@@ -8,11 +8,11 @@ from conclave.cluster.errors import ClusterError, JoinRejected, NoQuorum
 from conclave.cluster.external.records import HEAD_KEY
 from conclave.cluster.external.stores.store import StoreError
 from conclave.cluster.replica import NodeState
-from tests.cluster.cluster_of_nodes import until
-from tests.cluster.external.nodes import StoreCluster, on_virtual_time, read
+from tests.cluster.external.nodes import StoreCluster, read
+from tests.support.fakes import on_loop, until
 
 
-@on_virtual_time
+@on_loop
 async def test_others_see_a_cluster_only_once_it_is_founded():
     cluster = StoreCluster()
     founder, other = await cluster.start(), await cluster.start()
@@ -29,7 +29,7 @@ async def test_others_see_a_cluster_only_once_it_is_founded():
 
 
 @pytest.mark.parametrize("founders", [(0, 1, 2), (0, 0)])
-@on_virtual_time
+@on_loop
 async def test_one_of_several_concurrent_foundings_succeeds(founders):
     cluster = StoreCluster()
     members = [await cluster.start() for _ in range(3)]
@@ -43,7 +43,7 @@ async def test_one_of_several_concurrent_foundings_succeeds(founders):
 
 
 @pytest.mark.parametrize("is_same_node", [True, False])
-@on_virtual_time
+@on_loop
 async def test_a_founder_that_is_alive_is_not_replaced(is_same_node):
     cluster = StoreCluster()
     founder = await cluster.start()
@@ -57,7 +57,7 @@ async def test_a_founder_that_is_alive_is_not_replaced(is_same_node):
 
 
 @pytest.mark.parametrize("is_same_node", [True, False])
-@on_virtual_time
+@on_loop
 async def test_an_interrupted_founding_leaves_nothing_behind(is_same_node):
     cluster = StoreCluster()
     founder = await cluster.start()
@@ -74,7 +74,7 @@ async def test_an_interrupted_founding_leaves_nothing_behind(is_same_node):
     assert not any(b"nobody" in value for value in cluster.memory.values.values())
 
 
-@on_virtual_time
+@on_loop
 async def test_a_founder_that_was_overtaken_does_not_take_the_other_cluster_for_its_own():
     cluster = StoreCluster()
     slow, fast = await cluster.start(), await cluster.start()
@@ -98,7 +98,7 @@ async def test_a_founder_that_was_overtaken_does_not_take_the_other_cluster_for_
     assert cluster.head.cluster_id == "cluster"
 
 
-@on_virtual_time
+@on_loop
 async def test_a_failed_founding_leaves_no_fault_and_can_be_repeated():
     cluster = StoreCluster()
     member = await cluster.start()
@@ -116,7 +116,7 @@ async def test_a_failed_founding_leaves_no_fault_and_can_be_repeated():
     assert cluster.head.is_founded
 
 
-@on_virtual_time
+@on_loop
 async def test_a_founder_that_has_given_up_can_begin_again_at_once():
     cluster = StoreCluster()
     member = await cluster.start()
@@ -128,7 +128,7 @@ async def test_a_founder_that_has_given_up_can_begin_again_at_once():
     assert (cluster.head.cluster_id, cluster.head.is_founded) == ("cluster", True)
 
 
-@on_virtual_time
+@on_loop
 async def test_data_without_a_head_is_not_overwritten():
     cluster = StoreCluster()
     await cluster.found()

@@ -11,8 +11,8 @@ from conclave.cluster.external import history, records
 from conclave.cluster.external.records import HEAD_KEY
 from conclave.cluster.external.stores.store import StoreError
 from conclave.cluster.features import PROTOCOL
-from tests.cluster.cluster_of_nodes import until
-from tests.cluster.external.nodes import StoreCluster, on_virtual_time, read
+from tests.cluster.external.nodes import StoreCluster, read
+from tests.support.fakes import on_loop, until
 from tests.support.memory_store import MemoryStore
 
 
@@ -33,7 +33,7 @@ async def rewound():
     return cluster
 
 
-@on_virtual_time
+@on_loop
 async def test_nodes_mark_a_store_that_has_lost_a_write_and_stop():
     cluster = await rewound()
 
@@ -47,7 +47,7 @@ async def test_nodes_mark_a_store_that_has_lost_a_write_and_stop():
 
 
 @pytest.mark.parametrize("accepted_index", [0, 2, 4])
-@on_virtual_time
+@on_loop
 async def test_a_mark_stops_new_nodes_unless_they_accept_exactly_this_loss(accepted_index):
     cluster = await rewound()
     await cluster.stop()
@@ -62,7 +62,7 @@ async def test_a_mark_stops_new_nodes_unless_they_accept_exactly_this_loss(accep
         await new.node.bootstrap("another")
 
 
-@on_virtual_time
+@on_loop
 async def test_an_accepted_loss_starts_a_history_that_old_nodes_neither_follow_nor_mark(caplog):
     cluster = await rewound()
     old = list(cluster.members)
@@ -79,7 +79,7 @@ async def test_an_accepted_loss_starts_a_history_that_old_nodes_neither_follow_n
     assert {record.reason for record in caplog.records if record.levelno == logging.CRITICAL} == {history.REPLACED}
 
 
-@on_virtual_time
+@on_loop
 async def test_nodes_resume_when_the_newer_data_is_back():
     cluster, backup = await with_backup()
     newer, cluster.memory.values = cluster.memory.values, backup
@@ -92,7 +92,7 @@ async def test_nodes_resume_when_the_newer_data_is_back():
         assert member.machine.datas == [b"kept", b"lost"]
 
 
-@on_virtual_time
+@on_loop
 async def test_a_loss_is_noticed_even_if_another_leader_has_written_past_it():
     cluster, backup = await with_backup()
     old = list(cluster.members)
@@ -107,7 +107,7 @@ async def test_a_loss_is_noticed_even_if_another_leader_has_written_past_it():
     await until(lambda: "gone back in time" in new.node.health.fault)
 
 
-@on_virtual_time
+@on_loop
 async def test_a_former_primary_stops_a_node_only_while_it_reads_there(caplog):
     cluster, backup = await with_backup()
     follower, stale = cluster.members[1], MemoryStore()
@@ -128,7 +128,7 @@ async def test_a_former_primary_stops_a_node_only_while_it_reads_there(caplog):
     assert all(record.levelno < logging.CRITICAL for record in caplog.records)
 
 
-@on_virtual_time
+@on_loop
 async def test_a_new_node_leaves_a_former_primary_that_shows_an_uncommitted_mark():
     cluster, _ = await with_backup()
     primary, stale = cluster.memory, MemoryStore()
@@ -147,7 +147,7 @@ async def test_a_new_node_leaves_a_former_primary_that_shows_an_uncommitted_mark
     assert await read(new) == 3
 
 
-@on_virtual_time
+@on_loop
 async def test_a_mark_that_keeps_failing_is_no_tight_loop():
     cluster, backup = await with_backup()
     follower, stale = cluster.members[1], MemoryStore()
@@ -161,7 +161,7 @@ async def test_a_mark_that_keeps_failing_is_no_tight_loop():
     assert cluster.head.lost_index == 0
 
 
-@on_virtual_time
+@on_loop
 async def test_an_emptied_store_stops_its_nodes():
     cluster = StoreCluster()
     (member,) = await cluster.found()
@@ -173,7 +173,7 @@ async def test_an_emptied_store_stops_its_nodes():
         await member.node.bootstrap("another")
 
 
-@on_virtual_time
+@on_loop
 async def test_a_node_neither_follows_nor_changes_the_head_of_a_newer_version():
     cluster, backup = await with_backup()
     cluster.memory.values = backup

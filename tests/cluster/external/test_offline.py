@@ -6,10 +6,11 @@ import pytest
 
 from conclave.cluster.external.offline import OfflineStore, Unusable
 from conclave.core.state.clock import UNMARKED_NS_MAX
-from tests.cluster.external.nodes import TIMING, StoreCluster, on_virtual_time
+from tests.cluster.external.nodes import TIMING, StoreCluster
+from tests.support.fakes import on_loop
 
 
-@on_virtual_time
+@on_loop
 async def test_an_idle_leader_with_longer_timers_is_noticed_by_the_entry_with_its_time():
     cluster = StoreCluster(timing=TIMING.scaled(5))
     cluster.memory.has_history = True

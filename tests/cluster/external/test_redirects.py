@@ -9,8 +9,8 @@ from conclave.cluster.external import records
 from conclave.cluster.external.records import Registration
 from conclave.cluster.external.redirects import REDIRECTS, Redirects
 from conclave.cluster.health import Check
-from tests.cluster.cluster_of_nodes import until
-from tests.cluster.external.nodes import TIMING, StoreCluster, on_virtual_time, read
+from tests.cluster.external.nodes import TIMING, StoreCluster, read
+from tests.support.fakes import on_loop, until
 
 
 async def addresses_of(member):
@@ -27,7 +27,7 @@ async def unconnected(cluster, port=0):
 
 
 @pytest.mark.parametrize("has_history", [False, True])
-@on_virtual_time
+@on_loop
 async def test_a_standby_redirects_until_it_is_connected(has_history, caplog):
     cluster = StoreCluster()
     cluster.memory.has_history = has_history
@@ -44,7 +44,7 @@ async def test_a_standby_redirects_until_it_is_connected(has_history, caplog):
 
 
 @pytest.mark.parametrize("has_history", [False, True])
-@on_virtual_time
+@on_loop
 async def test_a_failover_redirects_nobody(has_history):
     cluster = StoreCluster()
     cluster.memory.has_history = has_history
@@ -57,7 +57,7 @@ async def test_a_failover_redirects_nobody(has_history):
 
 
 @pytest.mark.parametrize(("own", "expected"), [("http://other", "http://n21001"), ("http://n21001", "")])
-@on_virtual_time
+@on_loop
 async def test_nodes_with_one_cluster_address_redirect_unless_that_would_loop(own, expected):
     cluster = StoreCluster()
     await cluster.found()
@@ -70,7 +70,7 @@ async def test_nodes_with_one_cluster_address_redirect_unless_that_would_loop(ow
 
 
 @pytest.mark.parametrize("changes", [{}, {"proof": b""}])
-@on_virtual_time
+@on_loop
 async def test_an_address_that_was_changed_in_the_store_is_not_used(changes):
     cluster = StoreCluster()
     (leader,) = await cluster.found()

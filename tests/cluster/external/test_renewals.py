@@ -8,7 +8,8 @@ import pytest
 from conclave.cluster.external import node, records, replica
 from conclave.cluster.external.offline import OfflineStore, Unusable
 from conclave.cluster.external.records import HEAD_KEY
-from tests.cluster.external.nodes import TIMING, StoreCluster, on_virtual_time, read
+from tests.cluster.external.nodes import TIMING, StoreCluster, read
+from tests.support.fakes import on_loop
 
 
 @contextlib.asynccontextmanager
@@ -31,7 +32,7 @@ async def keys_changed_by_reads(cluster):
     return {key for key, value in cluster.memory.values.items() if before.get(key) != value}
 
 
-@on_virtual_time
+@on_loop
 async def test_only_the_registration_of_the_leader_changes_without_writes():
     async with idle_cluster() as cluster:
         assert await keys_changed_by_reads(cluster) == {records.node_key("127.0.0.1:21001")}
@@ -40,7 +41,7 @@ async def test_only_the_registration_of_the_leader_changes_without_writes():
 
 
 @pytest.mark.parametrize(("has_history", "protocol"), [(False, 6), (True, 5)])
-@on_virtual_time
+@on_loop
 async def test_heartbeats_change_the_head_on_postgresql_and_beside_older_nodes(monkeypatch, has_history, protocol):
     for module in (node, replica):
         monkeypatch.setattr(module, "PROTOCOL", protocol)
@@ -50,7 +51,7 @@ async def test_heartbeats_change_the_head_on_postgresql_and_beside_older_nodes(m
         assert not cluster.head.is_renewable
 
 
-@on_virtual_time
+@on_loop
 async def test_a_leader_that_reaches_only_the_store_keeps_its_term():
     async with idle_cluster() as cluster:
         before = cluster.head
@@ -62,7 +63,7 @@ async def test_a_leader_that_reaches_only_the_store_keeps_its_term():
         assert cluster.head.term == before.term
 
 
-@on_virtual_time
+@on_loop
 async def test_a_write_succeeds_after_a_challenge():
     async with idle_cluster() as cluster:
         before = cluster.head
@@ -80,7 +81,7 @@ async def test_a_write_succeeds_after_a_challenge():
         (lambda _, member: member.connection.is_open.clear(), TIMING.silence_seconds),
     ],
 )
-@on_virtual_time
+@on_loop
 async def test_a_challenge_neither_delays_a_failover_nor_shortens_the_read_lease(fail, seconds):
     async with idle_cluster() as cluster:
         leader, *others = cluster.members
@@ -93,7 +94,7 @@ async def test_a_challenge_neither_delays_a_failover_nor_shortens_the_read_lease
         assert any(member.leads for member in others)
 
 
-@on_virtual_time
+@on_loop
 async def test_an_idle_cluster_is_not_taken_for_a_stopped_one():
     async with idle_cluster() as cluster:
         with pytest.raises(Unusable, match="still running"):

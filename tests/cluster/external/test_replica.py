@@ -7,8 +7,8 @@ import pytest
 from conclave.cluster.errors import NoQuorum
 from conclave.cluster.external.records import HEAD_KEY
 from conclave.cluster.replica import NodeState
-from tests.cluster.cluster_of_nodes import until
-from tests.cluster.external.nodes import StoreCluster, on_virtual_time, read
+from tests.cluster.external.nodes import StoreCluster, read
+from tests.support.fakes import on_loop, until
 
 
 def hold_next_response(member):
@@ -28,7 +28,7 @@ def has_led(member):
     return any(node_state is NodeState.LEADER for node_state, _ in member.machine.standings)
 
 
-@on_virtual_time
+@on_loop
 async def test_a_killed_leader_is_replaced_within_a_second():
     cluster = StoreCluster()
     leader, *others = await cluster.found(3)
@@ -39,7 +39,7 @@ async def test_a_killed_leader_is_replaced_within_a_second():
     await until(lambda: any(member.leads for member in others), seconds=1.0)
 
 
-@on_virtual_time
+@on_loop
 async def test_sealed_nodes_commit_the_last_batch_of_a_dead_leader_and_do_not_lead():
     cluster = StoreCluster()
     (leader,) = await cluster.found()
@@ -55,7 +55,7 @@ async def test_sealed_nodes_commit_the_last_batch_of_a_dead_leader_and_do_not_le
     assert not any(map(has_led, sealed))
 
 
-@on_virtual_time
+@on_loop
 async def test_a_node_that_stops_during_its_claim_resigns_without_leading():
     cluster = StoreCluster()
     leader, follower = await cluster.found(2)
@@ -69,7 +69,7 @@ async def test_a_node_that_stops_during_its_claim_resigns_without_leading():
     assert (cluster.head.leader, cluster.head.term.number, has_led(follower)) == (0, 2, False)
 
 
-@on_virtual_time
+@on_loop
 async def test_a_stopping_leader_does_not_claim_again():
     cluster = StoreCluster()
     (leader,) = await cluster.found()
@@ -81,7 +81,7 @@ async def test_a_stopping_leader_does_not_claim_again():
     assert not any(key.startswith("node/") for key in cluster.memory.values)
 
 
-@on_virtual_time
+@on_loop
 async def test_a_claim_that_was_overtaken_does_not_lead():
     cluster = StoreCluster()
     leader, slow, fast = await cluster.found(3)
@@ -100,7 +100,7 @@ async def test_a_claim_that_was_overtaken_does_not_lead():
     assert (has_led(slow), slow.machine.datas) == (False, [b"later"])
 
 
-@on_virtual_time
+@on_loop
 async def test_a_node_that_cannot_apply_an_entry_leaves_the_lead_to_others_and_marks_no_loss(monkeypatch):
     cluster = StoreCluster()
     leader, broken = await cluster.found(2)
@@ -120,7 +120,7 @@ async def test_a_node_that_cannot_apply_an_entry_leaves_the_lead_to_others_and_m
     assert await read(broken) == cluster.head.index
 
 
-@on_virtual_time
+@on_loop
 async def test_nodes_report_an_unreachable_store_and_resume():
     cluster = StoreCluster()
     members = await cluster.found(2)
@@ -136,7 +136,7 @@ async def test_nodes_report_an_unreachable_store_and_resume():
     await until(lambda: any(member.leads for member in members) and not any(each.node.health.fault for each in members))
 
 
-@on_virtual_time
+@on_loop
 async def test_an_idle_cluster_hardly_calls_its_store():
     cluster = StoreCluster()
     members = await cluster.found(3)

@@ -11,16 +11,16 @@ from conclave.cluster.external.timing import StoreTiming
 from conclave.cluster.transport.certificates import new_private_key
 from conclave.cluster.transport.frames import Announce
 from conclave.cluster.transport.tls import listen
-from tests.cluster.cluster_of_nodes import until
-from tests.cluster.external.nodes import StoreCluster, on_virtual_time, read
+from tests.cluster.external.nodes import StoreCluster, read
 from tests.cluster.node.test_node_tls import over
+from tests.support.fakes import on_loop, on_real_loop, until
 
 
 def names(member):
     return [peer.node_id for peer in member.node.peers()]
 
 
-@on_virtual_time
+@on_loop
 async def test_a_dead_node_leaves_the_roster_and_a_sealed_one_stays():
     cluster = StoreCluster()
     leader, dead = await cluster.found(2)
@@ -44,7 +44,7 @@ async def test_a_dead_node_leaves_the_roster_and_a_sealed_one_stays():
     ],
     ids=range(6),
 )
-@on_virtual_time
+@on_loop
 async def test_a_useless_registration_disturbs_nobody_and_is_removed(stored):
     cluster = StoreCluster()
     (leader,) = await cluster.found()
@@ -56,7 +56,7 @@ async def test_a_useless_registration_disturbs_nobody_and_is_removed(stored):
     assert (leader.leads, leader.node.term) == (True, 1)
 
 
-@on_virtual_time
+@on_loop
 async def test_housekeeping_goes_on_after_an_unexpected_error(caplog):
     cluster = StoreCluster()
     await cluster.found()
@@ -69,7 +69,8 @@ async def test_housekeeping_goes_on_after_an_unexpected_error(caplog):
     assert await read(member) == 1
 
 
-def test_a_registered_node_without_the_authoritys_key_gets_no_connection():
+@on_real_loop
+async def test_a_registered_node_without_the_authoritys_key_gets_no_connection():
     async def start(cluster):
         listener = listen(("127.0.0.1", 0))
         return await cluster.start(port=listener.getsockname()[1], connect=over(listener))
@@ -77,27 +78,24 @@ def test_a_registered_node_without_the_authoritys_key_gets_no_connection():
     async def echo(body, _asker):
         return body
 
-    async def story():
-        cluster = StoreCluster(timing=StoreTiming(round_seconds=0.05, read_seconds=0.5, silence_seconds=60.0))
-        leader, stranger, member = [await start(cluster) for _ in range(3)]
-        try:
-            leader.node.serve(echo)
-            stranger.node.serve_members(echo)
-            await cluster.initialize(leader)
-            stranger.unseal(new_private_key())
-            await until(lambda: stranger.name in names(leader) and stranger.node.leader is not None)
-            member.unseal(cluster.authority_key)
-            await read(member)
+    cluster = StoreCluster(timing=StoreTiming(round_seconds=0.05, read_seconds=0.5, silence_seconds=60.0))
+    leader, stranger, member = [await start(cluster) for _ in range(3)]
+    try:
+        leader.node.serve(echo)
+        stranger.node.serve_members(echo)
+        await cluster.initialize(leader)
+        stranger.unseal(new_private_key())
+        await until(lambda: stranger.name in names(leader) and stranger.node.leader is not None)
+        member.unseal(cluster.authority_key)
+        await read(member)
 
-            with pytest.raises(NoQuorum):
-                await stranger.node.read_barrier()
-            with pytest.raises(NotLeader):
-                await stranger.node.call_leader(b"request", timeout_seconds=5)
-            with pytest.raises(NotLeader):
-                await leader.node.call_member(stranger.name, b"secret", timeout_seconds=5)
-            assert await member.node.call_leader(b"request", timeout_seconds=20) == b"request"
-            assert [peer.is_sealed for peer in leader.node.peers() if peer.node_id == stranger.name] != [False]
-        finally:
-            await cluster.stop()
-
-    asyncio.run(story())
+        with pytest.raises(NoQuorum):
+            await stranger.node.read_barrier()
+        with pytest.raises(NotLeader):
+            await stranger.node.call_leader(b"request", timeout_seconds=5)
+        with pytest.raises(NotLeader):
+            await leader.node.call_member(stranger.name, b"secret", timeout_seconds=5)
+        assert await member.node.call_leader(b"request", timeout_seconds=20) == b"request"
+        assert [peer.is_sealed for peer in leader.node.peers() if peer.node_id == stranger.name] != [False]
+    finally:
+        await cluster.stop()

@@ -1,7 +1,5 @@
 """A lost quorum: one survivor is made a cluster of its own, and goes on with all that it knew."""
 
-import asyncio
-
 import pytest
 from msgspec import structs
 
@@ -11,7 +9,8 @@ from conclave.cluster.membership.recovery import TERM_STEP, Survivor, changes, e
 from conclave.cluster.replica import NodeState
 from conclave.storage.state.memory import MemoryState
 from conclave.storage.wal.memory import MemoryLog
-from tests.cluster.cluster_of_nodes import Cluster, FakeMachine, Member, commit, is_settled, until
+from tests.cluster.cluster_of_nodes import Cluster, FakeMachine, Member, commit, is_settled
+from tests.support.fakes import on_loop, until
 
 
 class OfflineMachine(FakeMachine):
@@ -44,132 +43,118 @@ async def lost(cluster: Cluster, survivor: Member) -> None:
         await member.node.stop(hand_over=False)
 
 
-def test_a_survivor_goes_on_alone_with_all_that_its_log_holds() -> None:
-    async def play() -> None:
-        cluster = await Cluster().found("a", "b", "c")
-        survivor = cluster.leader
-        await commit(survivor, b"one")
-        cluster.network.isolate(survivor.raft_id)
-        ticket = survivor.node.propose(b"never committed")
-        await until(lambda: survivor.log.last_index >= ticket.index)
-        await lost(cluster, survivor)
-        term = examined(survivor).term
+@on_loop
+async def test_a_survivor_goes_on_alone_with_all_that_its_log_holds() -> None:
+    cluster = await Cluster().found("a", "b", "c")
+    survivor = cluster.leader
+    await commit(survivor, b"one")
+    cluster.network.isolate(survivor.raft_id)
+    ticket = survivor.node.propose(b"never committed")
+    await until(lambda: survivor.log.last_index >= ticket.index)
+    await lost(cluster, survivor)
+    term = examined(survivor).term
 
-        machine = recovered(survivor)
-        cluster.network.heal()
-        await survivor.restart()
+    machine = recovered(survivor)
+    cluster.network.heal()
+    await survivor.restart()
 
-        assert machine.datas == [b"one", b"never committed"]
-        await until(lambda: survivor.node.node_state is NodeState.LEADER)
-        assert survivor.node.term > term + TERM_STEP
-        assert [peer.node_id for peer in survivor.node.peers()] == [survivor.name]
-        cluster.members = [survivor]
-        await commit(survivor, b"two")
-        await cluster.stop()
-
-    asyncio.run(play())
+    assert machine.datas == [b"one", b"never committed"]
+    await until(lambda: survivor.node.node_state is NodeState.LEADER)
+    assert survivor.node.term > term + TERM_STEP
+    assert [peer.node_id for peer in survivor.node.peers()] == [survivor.name]
+    cluster.members = [survivor]
+    await commit(survivor, b"two")
+    await cluster.stop()
 
 
-def test_a_former_member_that_comes_back_is_told_that_it_was_removed() -> None:
-    async def play() -> None:
-        cluster = await Cluster().found("a", "b", "c")
-        survivor, former = cluster.members[0], cluster.members[1]
-        await lost(cluster, survivor)
-        recovered(survivor)
-        await survivor.restart()
-        await until(lambda: survivor.node.node_state is NodeState.LEADER)
+@on_loop
+async def test_a_former_member_that_comes_back_is_told_that_it_was_removed() -> None:
+    cluster = await Cluster().found("a", "b", "c")
+    survivor, former = cluster.members[0], cluster.members[1]
+    await lost(cluster, survivor)
+    recovered(survivor)
+    await survivor.restart()
+    await until(lambda: survivor.node.node_state is NodeState.LEADER)
 
-        await former.restart()
+    await former.restart()
 
-        await until(lambda: former.node.node_state is NodeState.REMOVED)
-        assert survivor.node.node_state is NodeState.LEADER
-        await cluster.stop()
-
-    asyncio.run(play())
+    await until(lambda: former.node.node_state is NodeState.REMOVED)
+    assert survivor.node.node_state is NodeState.LEADER
+    await cluster.stop()
 
 
-def test_who_joins_later_learns_the_same_membership() -> None:
-    async def play() -> None:
-        cluster = await Cluster().found("a", "b", "c")
-        survivor = cluster.members[0]
-        await lost(cluster, survivor)
-        recovered(survivor)
-        await survivor.restart()
-        await until(lambda: survivor.node.node_state is NodeState.LEADER)
-        cluster.members = [survivor]
+@on_loop
+async def test_who_joins_later_learns_the_same_membership() -> None:
+    cluster = await Cluster().found("a", "b", "c")
+    survivor = cluster.members[0]
+    await lost(cluster, survivor)
+    recovered(survivor)
+    await survivor.restart()
+    await until(lambda: survivor.node.node_state is NodeState.LEADER)
+    cluster.members = [survivor]
 
-        new = cluster.member("d")
-        await cluster.add(new)
+    new = cluster.member("d")
+    await cluster.add(new)
 
-        await until(lambda: all(is_settled(member, 2) for member in cluster.members))
-        # Its addresses are recorded when it has told them, which is one more change, on one node before the other.
-        await until(lambda: new.machine.membership == survivor.machine.membership)
-        await cluster.stop()
-
-    asyncio.run(play())
+    await until(lambda: all(is_settled(member, 2) for member in cluster.members))
+    # Its addresses are recorded when it has told them, which is one more change, on one node before the other.
+    await until(lambda: new.machine.membership == survivor.machine.membership)
+    await cluster.stop()
 
 
-def test_a_survivor_without_a_vote_gets_one() -> None:
-    async def play() -> None:
-        cluster = await Cluster().found("a", "b")
-        survivor = cluster.member("c")
-        await cluster.add(survivor, is_voter=False)
-        await commit(cluster.leader, b"one")
-        await until(lambda: survivor.machine.datas == [b"one"])
-        await lost(cluster, survivor)
+@on_loop
+async def test_a_survivor_without_a_vote_gets_one() -> None:
+    cluster = await Cluster().found("a", "b")
+    survivor = cluster.member("c")
+    await cluster.add(survivor, is_voter=False)
+    await commit(cluster.leader, b"one")
+    await until(lambda: survivor.machine.datas == [b"one"])
+    await lost(cluster, survivor)
 
-        recovered(survivor)
-        await survivor.restart()
+    recovered(survivor)
+    await survivor.restart()
 
-        await until(lambda: survivor.node.node_state is NodeState.LEADER)
-        await survivor.node.stop()
-
-    asyncio.run(play())
+    await until(lambda: survivor.node.node_state is NodeState.LEADER)
+    await survivor.node.stop()
 
 
-def test_a_recovery_that_was_broken_off_before_its_end_is_done_again() -> None:
-    async def play() -> None:
-        cluster = await Cluster().found("a", "b", "c")
-        survivor = cluster.members[0]
-        await lost(cluster, survivor)
-        machine = OfflineMachine(survivor.state)
-        recover(survivor.log, machine, examine(survivor.log, machine))  # and nothing is flushed
-        assert not examined(survivor).others
+@on_loop
+async def test_a_recovery_that_was_broken_off_before_its_end_is_done_again() -> None:
+    cluster = await Cluster().found("a", "b", "c")
+    survivor = cluster.members[0]
+    await lost(cluster, survivor)
+    machine = OfflineMachine(survivor.state)
+    recover(survivor.log, machine, examine(survivor.log, machine))  # and nothing is flushed
+    assert not examined(survivor).others
 
-        recovered(survivor)
-        await survivor.restart()
+    recovered(survivor)
+    await survivor.restart()
 
-        await until(lambda: survivor.node.node_state is NodeState.LEADER)
-        await survivor.node.stop()
-
-    asyncio.run(play())
+    await until(lambda: survivor.node.node_state is NodeState.LEADER)
+    await survivor.node.stop()
 
 
-def test_looking_changes_nothing() -> None:
-    async def play() -> None:
-        cluster = await Cluster().found("a", "b", "c")
-        survivor = cluster.members[0]
-        await lost(cluster, survivor)
+@on_loop
+async def test_looking_changes_nothing() -> None:
+    cluster = await Cluster().found("a", "b", "c")
+    survivor = cluster.members[0]
+    await lost(cluster, survivor)
 
-        first, second = examined(survivor), examined(survivor)
+    first, second = examined(survivor), examined(survivor)
 
-        assert first == second
-        assert sorted(other.node_id for other in first.others) == ["b", "c"]
-        assert first.last_index == survivor.log.last_index
-
-    asyncio.run(play())
+    assert first == second
+    assert sorted(other.node_id for other in first.others) == ["b", "c"]
+    assert first.last_index == survivor.log.last_index
 
 
-def test_the_survivor_is_found_under_the_address_that_is_given() -> None:
-    async def play() -> None:
-        cluster = await Cluster().found("a")
-        await lost(cluster, cluster.members[0])
-        survivor = examined(cluster.members[0])
+@on_loop
+async def test_the_survivor_is_found_under_the_address_that_is_given() -> None:
+    cluster = await Cluster().found("a")
+    await lost(cluster, cluster.members[0])
+    survivor = examined(cluster.members[0])
 
-        assert changes(survivor) == []
-        assert len(changes(survivor, "127.0.0.1:21099")) == 1
-
-    asyncio.run(play())
+    assert changes(survivor) == []
+    assert len(changes(survivor, "127.0.0.1:21099")) == 1
 
 
 @pytest.mark.parametrize(
@@ -191,17 +176,15 @@ def test_who_holds_nothing_of_a_cluster_is_no_survivor(identity: Identity | None
         examine(log, OfflineMachine(MemoryState()))
 
 
-def test_a_removed_node_is_not_brought_back_by_its_own_data() -> None:
-    async def play() -> None:
-        cluster = await Cluster().found("a", "b", "c")
-        gone = cluster.followers[0]
-        await cluster.leader.node.remove(gone.name)
-        await until(lambda: gone.node.node_state is NodeState.REMOVED)
-        await cluster.stop()
-        removed = decode_identity(gone.log.get_identity())
-        assert removed == structs.replace(removed, is_removed=True)
+@on_loop
+async def test_a_removed_node_is_not_brought_back_by_its_own_data() -> None:
+    cluster = await Cluster().found("a", "b", "c")
+    gone = cluster.followers[0]
+    await cluster.leader.node.remove(gone.name)
+    await until(lambda: gone.node.node_state is NodeState.REMOVED)
+    await cluster.stop()
+    removed = decode_identity(gone.log.get_identity())
+    assert removed == structs.replace(removed, is_removed=True)
 
-        with pytest.raises(RecoveryRejected, match="wipe"):
-            examined(gone)
-
-    asyncio.run(play())
+    with pytest.raises(RecoveryRejected, match="wipe"):
+        examined(gone)

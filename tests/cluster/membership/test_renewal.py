@@ -14,8 +14,9 @@ from conclave.cluster.membership.renewal import Issued, Renewal
 from conclave.cluster.node.node import NodeSettings
 from conclave.cluster.raft import ConfState
 from conclave.cluster.transport.certificates import days_left, new_authority, new_private_key, new_request, sign_request
-from tests.cluster.cluster_of_nodes import SETTINGS, Cluster, Member, commit, until
+from tests.cluster.cluster_of_nodes import SETTINGS, Cluster, Member, commit
 from tests.cluster.node.test_node_tls import found, member_over_tls
+from tests.support.fakes import on_real_loop, until
 
 NOW = dt.datetime(2026, 1, 1, tzinfo=dt.UTC)
 VALIDITY = dt.timedelta(days=30)
@@ -152,43 +153,39 @@ async def come_back(cluster: Cluster, gone: Member) -> Member:
     return again
 
 
-def test_certificates_are_renewed_while_the_cluster_runs_also_of_nodes_that_are_sealed() -> None:
-    async def play() -> None:
-        cluster = await found(3, SHORT_LIVED)
-        first_ends = max(end_of(member) for member in cluster.members)
-        cluster.leader.node.set_authority_key(lambda: cluster.authority_key)  # to nobody else: the others are sealed
+@on_real_loop
+async def test_certificates_are_renewed_while_the_cluster_runs_also_of_nodes_that_are_sealed() -> None:
+    cluster = await found(3, SHORT_LIVED)
+    first_ends = max(end_of(member) for member in cluster.members)
+    cluster.leader.node.set_authority_key(lambda: cluster.authority_key)  # to nobody else: the others are sealed
 
-        await until(lambda: is_over(first_ends) and all(end_of(member) > first_ends for member in cluster.members))
-        gone = cluster.followers[0]
-        await gone.node.stop()
-        again = await come_back(cluster, gone)
+    await until(lambda: is_over(first_ends) and all(end_of(member) > first_ends for member in cluster.members))
+    gone = cluster.followers[0]
+    await gone.node.stop()
+    again = await come_back(cluster, gone)
 
-        # Every certificate that it is greeted with is a later one than that with which its peer began.
-        await commit(cluster.leader, b"renewed")
-        await until(lambda: again.machine.datas == [b"renewed"])
-        await cluster.stop()
-
-    asyncio.run(play())
+    # Every certificate that it is greeted with is a later one than that with which its peer began.
+    await commit(cluster.leader, b"renewed")
+    await until(lambda: again.machine.datas == [b"renewed"])
+    await cluster.stop()
 
 
-def test_a_node_that_was_away_until_its_certificate_ended_takes_part_again_once_it_is_unsealed(
+@on_real_loop
+async def test_a_node_that_was_away_until_its_certificate_ended_takes_part_again_once_it_is_unsealed(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
-    async def play() -> None:
-        cluster = await found(3, SHORT_LIVED)
-        for member in cluster.members:
-            member.node.set_authority_key(lambda: cluster.authority_key)
-        gone = cluster.followers[0]
-        await gone.node.stop()
-        await until(lambda: is_over(end_of(gone)))
-        await commit(cluster.leader, b"meanwhile")
+    cluster = await found(3, SHORT_LIVED)
+    for member in cluster.members:
+        member.node.set_authority_key(lambda: cluster.authority_key)
+    gone = cluster.followers[0]
+    await gone.node.stop()
+    await until(lambda: is_over(end_of(gone)))
+    await commit(cluster.leader, b"meanwhile")
 
-        again = await come_back(cluster, gone)
-        assert "certificate expired while it was away" in caplog.text
-        assert not again.machine.datas
-        again.node.set_authority_key(lambda: cluster.authority_key)
+    again = await come_back(cluster, gone)
+    assert "certificate expired while it was away" in caplog.text
+    assert not again.machine.datas
+    again.node.set_authority_key(lambda: cluster.authority_key)
 
-        await until(lambda: again.machine.datas == [b"meanwhile"])
-        await cluster.stop()
-
-    asyncio.run(play())
+    await until(lambda: again.machine.datas == [b"meanwhile"])
+    await cluster.stop()

@@ -1,9 +1,8 @@
 """Nodes that have all moved find each other: over real connections on loopback sockets, on new ports each time."""
 
-import asyncio
 import datetime as dt
 import os
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable
 from typing import Any
 
 import pytest
@@ -16,15 +15,12 @@ from conclave.cluster.node.dispatch import REMOVED_TEXT
 from conclave.cluster.replica import NodeState
 from conclave.cluster.runtime import NodeRuntime
 from conclave.cluster.transport.certificates import new_authority, new_private_key, new_request, sign_request
-from tests.cluster.cluster_of_nodes import Cluster, Member, commit, commit_somewhere, until
+from tests.cluster.cluster_of_nodes import Cluster, Member, commit, commit_somewhere
 from tests.cluster.node.test_node_tls import found, member_over_tls
+from tests.support.fakes import on_real_loop, until
 
 NOW = dt.datetime(2026, 1, 1, tzinfo=dt.UTC)
 AUTHORITY, AUTHORITY_KEY = new_authority("c", NOW)
-
-
-def play(work: Coroutine[Any, Any, None]) -> None:
-    asyncio.run(work)
 
 
 async def move_all(cluster: Cluster) -> None:
@@ -51,61 +47,55 @@ def meet(requester: Member, responder: Member) -> None:
     discovery_of(requester).accept_response(discovery_of(responder).respond(signed), nonce)
 
 
-def test_nodes_that_have_all_moved_find_each_other_if_each_meets_one() -> None:
+@on_real_loop
+async def test_nodes_that_have_all_moved_find_each_other_if_each_meets_one() -> None:
     """The second to meet is told of the first, by the node that both have met; nobody tells the first."""
 
-    async def work() -> None:
-        cluster = await found(3)
-        await move_all(cluster)
-        a, b, c = cluster.members
-        await until(lambda: all(discovery_of(m).is_needed for m in cluster.members))
+    cluster = await found(3)
+    await move_all(cluster)
+    a, b, c = cluster.members
+    await until(lambda: all(discovery_of(m).is_needed for m in cluster.members))
 
-        meet(a, b)
-        meet(c, b)
+    meet(a, b)
+    meet(c, b)
 
-        await commit_somewhere(cluster, b"after")
-        await until(lambda: all(m.machine.datas[-1:] == [b"after"] for m in cluster.members))
-        await until(lambda: not any(discovery_of(m).is_needed for m in cluster.members))
-        wanted = {m.address for m in cluster.members}
-        await until(lambda: all({p.cluster_address for p in m.node.peers()} == wanted for m in cluster.members))
-        await cluster.stop()
-
-    play(work())
+    await commit_somewhere(cluster, b"after")
+    await until(lambda: all(m.machine.datas[-1:] == [b"after"] for m in cluster.members))
+    await until(lambda: not any(discovery_of(m).is_needed for m in cluster.members))
+    wanted = {m.address for m in cluster.members}
+    await until(lambda: all({p.cluster_address for p in m.node.peers()} == wanted for m in cluster.members))
+    await cluster.stop()
 
 
-def test_two_of_three_that_have_moved_go_on_after_one_meeting() -> None:
-    async def work() -> None:
-        cluster = await found(3)
-        await move_all(cluster)
-        gone = cluster.members.pop()
-        await gone.node.stop(hand_over=False)
+@on_real_loop
+async def test_two_of_three_that_have_moved_go_on_after_one_meeting() -> None:
+    cluster = await found(3)
+    await move_all(cluster)
+    gone = cluster.members.pop()
+    await gone.node.stop(hand_over=False)
 
-        meet(*cluster.members)
+    meet(*cluster.members)
 
-        await commit_somewhere(cluster, b"after")
-        assert all(discovery_of(m).is_needed for m in cluster.members)  # the third is still to be found
-        await cluster.stop()
-
-    play(work())
+    await commit_somewhere(cluster, b"after")
+    assert all(discovery_of(m).is_needed for m in cluster.members)  # the third is still to be found
+    await cluster.stop()
 
 
-def test_a_node_that_was_removed_meets_nobody_and_is_told_why() -> None:
-    async def work() -> None:
-        cluster = await found(3)
-        gone = cluster.followers[0]
-        asked, _ = discovery_of(gone).sign_challenge(discovery_of(cluster.leader).challenge())
-        await cluster.leader.node.remove(gone.name)
+@on_real_loop
+async def test_a_node_that_was_removed_meets_nobody_and_is_told_why() -> None:
+    cluster = await found(3)
+    gone = cluster.followers[0]
+    asked, _ = discovery_of(gone).sign_challenge(discovery_of(cluster.leader).challenge())
+    await cluster.leader.node.remove(gone.name)
 
-        with pytest.raises(SignedAddressRejected, match=REMOVED_TEXT):
-            discovery_of(cluster.leader).respond(asked)
-        await until(lambda: gone.node.node_state is NodeState.REMOVED)
-        assert not discovery_of(gone).is_needed
-        for rejects in (discovery_of(gone).challenge, lambda: discovery_of(gone).sign_challenge(b"")):
-            with pytest.raises(SignedAddressRejected, match="no longer part"):
-                rejects()
-        await cluster.stop()
-
-    play(work())
+    with pytest.raises(SignedAddressRejected, match=REMOVED_TEXT):
+        discovery_of(cluster.leader).respond(asked)
+    await until(lambda: gone.node.node_state is NodeState.REMOVED)
+    assert not discovery_of(gone).is_needed
+    for rejects in (discovery_of(gone).challenge, lambda: discovery_of(gone).sign_challenge(b"")):
+        with pytest.raises(SignedAddressRejected, match="no longer part"):
+            rejects()
+    await cluster.stop()
 
 
 # -- one node's part, without a cluster around it --

@@ -7,7 +7,8 @@ from pathlib import Path
 from msgspec import structs
 
 from conclave.storage.wal.file_log import FileLog
-from tests.cluster.cluster_of_nodes import SETTINGS, Cluster, Member, until
+from tests.cluster.cluster_of_nodes import SETTINGS, Cluster, Member
+from tests.support.fakes import on_real_loop, until
 
 PATIENT = structs.replace(SETTINGS, performance_multiplier=3.0)
 """A disk that is held up by a test for a moment is not yet a sick one."""
@@ -47,41 +48,37 @@ async def is_applied_anywhere(cluster: Cluster, data: bytes) -> bool:
     return any(data in member.machine.datas for member in cluster.members)
 
 
-def test_a_write_is_answered_when_a_majority_has_synced_it_and_not_before(tmp_path: Path) -> None:
-    async def play() -> None:
-        cluster, logs = await found(tmp_path)
-        leader, follower = cluster.leader, cluster.followers[0]
+@on_real_loop
+async def test_a_write_is_answered_when_a_majority_has_synced_it_and_not_before(tmp_path: Path) -> None:
+    cluster, logs = await found(tmp_path)
+    leader, follower = cluster.leader, cluster.followers[0]
 
-        for log in logs.values():
-            log.may_sync.clear()
-        ticket = leader.node.propose(b"one")
-        await until(lambda: all(log.is_waiting for log in logs.values()))
-        assert not await is_applied_anywhere(cluster, b"one")
+    for log in logs.values():
+        log.may_sync.clear()
+    ticket = leader.node.propose(b"one")
+    await until(lambda: all(log.is_waiting for log in logs.values()))
+    assert not await is_applied_anywhere(cluster, b"one")
 
-        logs[leader.name].may_sync.set()
-        await until(lambda: logs[leader.name].last_index >= ticket.index)
-        assert not await is_applied_anywhere(cluster, b"one")
+    logs[leader.name].may_sync.set()
+    await until(lambda: logs[leader.name].last_index >= ticket.index)
+    assert not await is_applied_anywhere(cluster, b"one")
 
-        logs[follower.name].may_sync.set()
-        await until(lambda: b"one" in leader.machine.datas)
-        for log in logs.values():
-            log.may_sync.set()
-        await cluster.stop()
-
-    asyncio.run(play())
+    logs[follower.name].may_sync.set()
+    await until(lambda: b"one" in leader.machine.datas)
+    for log in logs.values():
+        log.may_sync.set()
+    await cluster.stop()
 
 
-def test_the_followers_syncs_are_enough_while_the_leaders_own_is_under_way(tmp_path: Path) -> None:
-    async def play() -> None:
-        cluster, logs = await found(tmp_path)
-        leader: Member = cluster.leader
+@on_real_loop
+async def test_the_followers_syncs_are_enough_while_the_leaders_own_is_under_way(tmp_path: Path) -> None:
+    cluster, logs = await found(tmp_path)
+    leader: Member = cluster.leader
 
-        logs[leader.name].may_sync.clear()
-        leader.node.propose(b"one")
+    logs[leader.name].may_sync.clear()
+    leader.node.propose(b"one")
 
-        await until(lambda: all(b"one" in member.machine.datas for member in cluster.followers))
-        logs[leader.name].may_sync.set()
-        await until(lambda: b"one" in leader.machine.datas)
-        await cluster.stop()
-
-    asyncio.run(play())
+    await until(lambda: all(b"one" in member.machine.datas for member in cluster.followers))
+    logs[leader.name].may_sync.set()
+    await until(lambda: b"one" in leader.machine.datas)
+    await cluster.stop()

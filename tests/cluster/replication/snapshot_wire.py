@@ -10,6 +10,7 @@ from conclave.cluster.transport.frames import ChunkReply, ChunkRequest
 from conclave.storage.state.memory import MemoryState
 from conclave.storage.state.store import Applied, StateStore
 from tests.cluster.cluster_of_nodes import FakeMachine
+from tests.support.loops import run_on_loop
 
 MAP_BYTES = 1 << 28
 CONF_STATE = ConfState(voters=(1, 2))
@@ -84,4 +85,4 @@ class Wire:
 
 
 def run(test: Coroutine[None, None, T]) -> T:
-    return asyncio.run(test)
+    return run_on_loop(test)

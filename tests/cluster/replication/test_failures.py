@@ -6,13 +6,12 @@ import pytest
 
 from conclave.cluster.errors import NoQuorum, NotLeader
 from conclave.cluster.raft import SnapshotTemporarilyUnavailable
-from conclave.cluster.replication import driver
 from conclave.cluster.replication.snapshot_transfer import SILENCE_SECONDS_MAX, SnapshotSender, TransferFailed
 from conclave.storage.errors import Corrupt
 from conclave.storage.state.memory import MemoryState
-from tests.cluster.cluster_of_nodes import Cluster, until
+from tests.cluster.cluster_of_nodes import Cluster
 from tests.cluster.replication.snapshot_wire import MACHINE, SENDER, Clock, Wire, content, filled, inline, write
-from tests.support.fakes import on_loop
+from tests.support.fakes import on_loop, until
 
 
 @on_loop
@@ -37,7 +36,6 @@ async def test_a_leader_that_cannot_apply_an_entry_halts_and_applies_it_after_a_
 
 @on_loop
 async def test_a_read_fails_while_a_committed_entry_is_not_applied(monkeypatch):
-    monkeypatch.setattr(driver, "READ_SECONDS_MAX", 0.01)
     cluster = await Cluster().found("a")
     await until(cluster.leaders)
     member = cluster.leader

@@ -5,9 +5,9 @@ import asyncio
 import pytest
 
 from conclave.cluster.errors import NoQuorum
-from tests.cluster.cluster_of_nodes import Cluster, until
+from tests.cluster.cluster_of_nodes import Cluster
 from tests.cluster.replication.test_driver import driver_of
-from tests.workers.channels import in_loop
+from tests.support.fakes import on_loop, until
 
 
 async def leader_with_an_unapplied_commit(monkeypatch):
@@ -24,7 +24,7 @@ async def leader_with_an_unapplied_commit(monkeypatch):
     return cluster, driver, lambda: driver._apply(jobs.pop())
 
 
-@in_loop
+@on_loop
 async def test_with_the_lease_a_barrier_waits_for_the_commit_but_for_no_peer(monkeypatch):
     cluster, driver, apply = await leader_with_an_unapplied_commit(monkeypatch)
     cluster.network.isolate(cluster.leader.raft_id)
@@ -39,7 +39,7 @@ async def test_with_the_lease_a_barrier_waits_for_the_commit_but_for_no_peer(mon
     await cluster.stop()
 
 
-@in_loop
+@on_loop
 async def test_a_barrier_fails_if_the_commit_is_not_applied_in_time(monkeypatch):
     cluster, driver, _ = await leader_with_an_unapplied_commit(monkeypatch)
     driver._outbox._send_notices()
@@ -49,7 +49,7 @@ async def test_a_barrier_fails_if_the_commit_is_not_applied_in_time(monkeypatch)
     await cluster.stop()
 
 
-@in_loop
+@on_loop
 async def test_without_the_lease_a_barrier_needs_a_quorum():
     cluster = await Cluster().found("a", "b", "c")
     driver = driver_of(cluster.leader)
@@ -61,7 +61,7 @@ async def test_without_the_lease_a_barrier_needs_a_quorum():
     await cluster.stop()
 
 
-@in_loop
+@on_loop
 async def test_reads_do_not_wait_for_a_commit_that_no_other_node_knows(monkeypatch):
     cluster, driver, _ = await leader_with_an_unapplied_commit(monkeypatch)
 

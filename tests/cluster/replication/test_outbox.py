@@ -8,9 +8,9 @@ import pytest
 from conclave.cluster.raft import Entry, Message, MessageKind, ProgressState, Raft
 from conclave.cluster.replication.outbox import COMMIT_NOTICE_SECONDS, EARLY_SECONDS, MESSAGES_IN_FRAME_MAX, Outbox
 from conclave.cluster.transport.frames import Channel, Frame, Messages
-from tests.cluster.cluster_of_nodes import until
 from tests.cluster.fake_loop import FakeLoop
 from tests.cluster.raft.harness import Cluster
+from tests.support.fakes import until
 
 RESPONSE = Message(MessageKind.READ_INDEX_RESPONSE, 2, 1, sequence=1)
 HEARTBEAT = Message(MessageKind.HEARTBEAT, 2, 1)

@@ -1,6 +1,5 @@
 """Reads that share rounds: one outstanding, one forming, and a lost request."""
 
-import asyncio
 from collections.abc import Callable, Coroutine
 from typing import Any
 
@@ -8,6 +7,7 @@ import pytest
 
 from conclave.cluster.errors import NoQuorum
 from conclave.cluster.replication.reads import RETRY_SECONDS, ReadRounds
+from tests.support.loops import run_on_loop
 
 
 class Core:
@@ -23,7 +23,7 @@ def play(scenario: Callable[[Core], Coroutine[Any, Any, None]]) -> None:
     async def run() -> None:
         await scenario(Core())
 
-    asyncio.run(run())
+    run_on_loop(run())
 
 
 def test_reads_that_come_together_share_a_question() -> None:

@@ -3,6 +3,7 @@
 import asyncio
 from unittest.mock import AsyncMock, Mock
 
+import pytest
 from msgspec import structs
 
 from conclave.cluster.membership.records import Identity, encode_identity
@@ -36,6 +37,7 @@ def test_a_term_that_was_heard_of_but_not_written_is_taken_from_the_snapshot_wit
     assert job == Reset(100, 5, (5, 0, 100), encode_identity(IDENTITY))
 
 
+@pytest.mark.own_process
 @on_loop
 async def test_the_swap_waits_for_free_descriptors() -> None:
     state, machine = Mock(has_readers=False), Mock(prepare_replacement=AsyncMock())

@@ -8,6 +8,7 @@ import pytest
 from conclave.cluster.errors import NotLeader, Unreachable
 from conclave.cluster.transport.frames import Forward, ForwardReply, Frame, Outcome, Service
 from conclave.cluster.transport.rpc import Rpcs
+from tests.support.loops import run_on_loop
 
 LEADER, OTHER = 1, 2
 
@@ -40,7 +41,7 @@ def ask(event: Callable[[Rpcs, int], object], *, timeout_seconds: float = 10.0) 
         wire = Wire()
         return await wire.ask(lambda number: event(wire.rpcs, number), timeout_seconds=timeout_seconds)
 
-    return asyncio.run(scenario())
+    return run_on_loop(scenario())
 
 
 def test_a_response_reaches_whoever_asked() -> None:
@@ -86,7 +87,7 @@ def test_what_could_not_be_sent_was_not_asked() -> None:
         await wire.rpcs.call(LEADER, 3, Service.APPLICATION, b"q", timeout_seconds=1.0)
 
     with pytest.raises(NotLeader):
-        asyncio.run(scenario())
+        run_on_loop(scenario())
 
 
 def served(response: Callable[[bytes], Awaitable[bytes]] | None) -> list[Frame]:
@@ -102,7 +103,7 @@ def served(response: Callable[[bytes], Awaitable[bytes]] | None) -> list[Frame]:
         await asyncio.gather(*rpcs._serving)
         return replies
 
-    return asyncio.run(scenario())
+    return run_on_loop(scenario())
 
 
 async def echo(body: bytes) -> bytes:

@@ -19,7 +19,7 @@ from conclave.core.audit.syslog_device import SyslogDevice
 from conclave.sdk.engine import Operation, Request, Works
 from conclave.sdk.errors import InternalError
 from tests.clients import client, is_done, rejection
-from tests.support.fakes import Clock, on_loop
+from tests.support.fakes import Clock, on_loop, on_real_loop
 
 
 def subject(key_bytes=1, path="secret/a", works=Works.IN_ROOT):
@@ -70,7 +70,7 @@ def blocked(tmp_path):
     return {"file_path": f"{tmp_path}/later/audit.log"}
 
 
-@on_loop
+@on_real_loop
 async def test_a_file_that_cannot_be_opened_resumes_without_a_record(tmp_path, blocked):
     with Node("file", blocked) as node:
         assert await node.conditions() == ["audit"]
@@ -82,7 +82,7 @@ async def test_a_file_that_cannot_be_opened_resumes_without_a_record(tmp_path, b
         assert (tmp_path / "later/audit.log").read_bytes() == b""
 
 
-@on_loop
+@on_real_loop
 async def test_one_failing_device_of_two_is_a_warning_until_sealing(tmp_path, blocked, caplog):
     with Node("file", blocked, {"file_path": f"{tmp_path}/audit.log"}) as node:
         for _ in range(10):
@@ -93,7 +93,7 @@ async def test_one_failing_device_of_two_is_a_warning_until_sealing(tmp_path, bl
     assert caplog.text.count("an audit device failed") == 1
 
 
-@on_loop
+@on_real_loop
 async def test_a_request_is_worth_repeating_only_while_a_hand_over_is_expected(blocked):
     with Node("file", blocked) as node:
         with pytest.raises(NotRecordedYet):
@@ -105,7 +105,7 @@ async def test_a_request_is_worth_repeating_only_while_a_hand_over_is_expected(b
         assert rejected.type is InternalError
 
 
-@on_loop
+@on_real_loop
 async def test_a_record_that_is_too_large_is_no_condition_and_no_way_around_the_log():
     with socket.socket(type=socket.SOCK_DGRAM) as collector:
         collector.bind(("127.0.0.1", 0))
@@ -117,7 +117,7 @@ async def test_a_record_that_is_too_large_is_no_condition_and_no_way_around_the_
 
 
 @pytest.mark.parametrize("cause", ["", "option", "remote", "slow"])
-@on_loop
+@on_real_loop
 async def test_only_a_fast_local_file_without_a_write_timeout_is_written_directly(tmp_path, monkeypatch, cause):
     options = {"write_timeout": "9s" if cause == "option" else ""}
     found = (await asyncio.to_thread(subprocess.check_output, ["findmnt", "-no", "FSTYPE", "-T", tmp_path])).split()
@@ -134,7 +134,7 @@ async def test_only_a_fast_local_file_without_a_write_timeout_is_written_directl
 
 
 @pytest.mark.parametrize("key_bytes", [1, 10_000])
-@on_loop
+@on_real_loop
 async def test_a_paused_reader_of_a_fifo_gets_whole_lines_later(tmp_path, monkeypatch, key_bytes):
     monkeypatch.setattr(threaded_file, "BURST_SECONDS", 0)
     os.mkfifo(tmp_path / "fifo")
@@ -150,7 +150,7 @@ async def test_a_paused_reader_of_a_fifo_gets_whole_lines_later(tmp_path, monkey
     assert len([json.loads(line) for line in read.splitlines()]) == accepted + 1
 
 
-@on_loop
+@on_real_loop
 async def test_a_collector_that_pauses_or_ends_is_noticed_without_requests(tmp_path):
     address = f"{tmp_path}/socket"
     with Node("socket", {"address": address, "socket_type": "unix", "write_timeout": "300ms"}) as node:
@@ -183,7 +183,7 @@ async def test_a_syslog_daemon_fails_if_it_pauses_or_ends_but_not_for_a_burst(tm
 
 
 @pytest.mark.parametrize("text", ["0", "soon"])
-@on_loop
+@on_real_loop
 async def test_a_stored_file_device_with_an_invalid_time_limit_still_records(tmp_path, text):
     with Node("file", {"file_path": f"{tmp_path}/log", "write_timeout": text}) as node:
         node.broker.request(subject())

@@ -11,7 +11,7 @@ from conclave.core.audit import broker
 from conclave.core.audit.hashing import Hide, hasher
 from conclave.core.audit.large_records import LARGE_BODY_BYTES, LARGE_MEMBERS, is_large_response
 from conclave.sdk.engine import Response
-from tests.support.fakes import FakeVault, on_loop, started_vault
+from tests.support.fakes import FakeVault, on_real_loop, started_vault
 
 SMALL = "dGV4dA=="
 
@@ -45,7 +45,7 @@ async def recorded(fake: FakeVault, log: Path, path: str, fields: dict[str, Any]
     return records(log)[before:]
 
 
-@on_loop
+@on_real_loop
 async def test_large_requests_and_answers_are_hashed_in_a_thread(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

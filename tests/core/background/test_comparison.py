@@ -3,7 +3,7 @@
 import asyncio
 import contextlib
 import copy
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 
 import pytest
 
@@ -15,7 +15,7 @@ from conclave.storage.state.memory import MemoryState
 from conclave.system.unseal import unsealer
 from tests.clients import rejection
 from tests.core.node.test_corruption import LARGE, change_file, flipped, records, turns, vault_with_a_secret
-from tests.support.fakes import FakeVault, data_of, on_loop, started_standby
+from tests.support.fakes import FakeVault, data_of, on_loop, started_standby, until
 from tests.system.snapshot_files import restore, saved
 
 Trio = tuple[FakeVault, FakeVault, FakeVault]
@@ -57,23 +57,17 @@ def conditions(trio: Trio) -> list[str]:
     return [",".join(each.name for each in fake.vault.health.conditions) for fake in trio]
 
 
-async def eventually(condition: Callable[[], object]) -> None:
-    async with asyncio.timeout(30):
-        while not condition():  # noqa: ASYNC110
-            await asyncio.sleep(0)
-
-
 async def whole_rounds(*fakes: FakeVault) -> None:
     for _ in range(2):
         for fake in fakes:
             fake.vault.comparison.completed_seconds = 0
-        await eventually(lambda: all(fake.vault.comparison.completed_seconds for fake in fakes))
+        await until(lambda: all(fake.vault.comparison.completed_seconds for fake in fakes))
 
 
 async def tie(trio: Trio) -> None:
     trio[2].replica.is_reachable = False
     plant(trio[1], "missing")
-    await eventually(lambda: conditions(trio) == [TIED, TIED, ""])
+    await until(lambda: conditions(trio) == [TIED, TIED, ""])
 
 
 @pytest.mark.parametrize("kind", ["missing", "extra", "many", "stale"])
@@ -84,7 +78,7 @@ async def test_only_the_member_that_differs_reports_corruption(kind: str, damage
         index = trio[0].replica.index
         plant(trio[damaged], kind)
 
-        await eventually(lambda: trio[damaged].store.is_corrupt)
+        await until(lambda: trio[damaged].store.is_corrupt)
         await whole_rounds(trio[1 - damaged], trio[2])
 
         assert sorted(conditions(trio)) == ["", "", "state"]
@@ -109,7 +103,7 @@ async def test_a_state_may_be_copied_unless_all_responding_members_differ(
 ) -> None:
     monkeypatch.setattr(comparison, "REST_SECONDS", 3600)
     async with comparing() as trio:
-        await eventually(lambda: all(fake.vault.comparison.completed_seconds for fake in trio))
+        await until(lambda: all(fake.vault.comparison.completed_seconds for fake in trio))
         for number in damaged:
             plant(trio[number], "stale")
         for number in silent:
@@ -120,7 +114,6 @@ async def test_a_state_may_be_copied_unless_all_responding_members_differ(
 
 @on_loop
 async def test_a_member_is_compared_before_it_is_unsealed(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(comparison, "UNSEAL_SECONDS_MAX", 30)
     monkeypatch.setattr(unsealer, "REPAIR_SECONDS_MAX", 0)
     async with comparing() as (_, standby, _):
         plant(standby, "missing")
@@ -145,7 +138,7 @@ async def test_a_tie_stops_both_members_until_the_third_returns() -> None:
         assert conditions(trio) == [TIED, TIED, ""], "silence settles nothing"
         trio[1].replica.is_reachable = trio[2].replica.is_reachable = True
 
-        await eventually(lambda: conditions(trio) == ["", "state", ""] and trio[0].lifecycle.condition == "active")
+        await until(lambda: conditions(trio) == ["", "state", ""] and trio[0].lifecycle.condition == "active")
         assert data_of(await trio[1].read("secret/data/large"))["data"] == LARGE["data"]
 
 
@@ -166,7 +159,7 @@ async def test_a_tie_ends_when_one_member_finds_its_own_damage() -> None:
 
         trio[1].store.note_corruption(Corrupt("a bit has changed"))
 
-        await eventually(lambda: conditions(trio) == ["", "state", ""])
+        await until(lambda: conditions(trio) == ["", "state", ""])
 
 
 @on_loop
@@ -176,7 +169,7 @@ async def test_a_tie_ends_when_the_operator_removes_a_member() -> None:
 
         assert isinstance(await trio[0].write("sys/storage/raft/remove-peer", {"server_id": "n2"}), Response)
 
-        await eventually(lambda: trio[0].lifecycle.condition == "active")
+        await until(lambda: trio[0].lifecycle.condition == "active")
 
 
 @on_loop
@@ -185,7 +178,7 @@ async def test_members_that_all_differ_stop_until_a_snapshot_is_restored() -> No
         content = await saved(trio[0])
         plant(trio[1], "stale")
         plant(trio[2], "stale")
-        await eventually(lambda: conditions(trio) == [TIED] * 3)
+        await until(lambda: conditions(trio) == [TIED] * 3)
 
         assert await restore(trio[1], content) == Response()
 
@@ -242,13 +235,13 @@ async def test_a_damaged_sealed_member_and_its_copy_do_not_outvote_the_intact_on
         for fake in trio[1:]:
             fake.vault.seal()
             change_file(fake, {key: flipped(encrypted)})
-        await eventually(lambda: any(conditions(trio)))
+        await until(lambda: any(conditions(trio)))
         assert conditions(trio) == [TIED, "", ""]
 
         for fake in trio[1:]:
             await fake.unseal()
 
-        await eventually(lambda: conditions(trio) == ["", "state", "state"])
+        await until(lambda: conditions(trio) == ["", "state", "state"])
 
 
 @on_loop
@@ -258,7 +251,7 @@ async def test_a_majority_with_the_same_damage_finds_it_when_it_is_asked() -> No
         for fake in trio[1:]:
             change_file(fake, {key: flipped(encrypted)})
 
-        await eventually(lambda: trio[0].store.is_corrupt or all(fake.store.is_corrupt for fake in trio[1:]))
+        await until(lambda: trio[0].store.is_corrupt or all(fake.store.is_corrupt for fake in trio[1:]))
 
         assert not trio[0].store.is_corrupt
 
@@ -276,7 +269,7 @@ async def test_a_copy_does_not_outvote_a_member_that_it_has_never_matched() -> N
             plant(fake, "missing")
         mark_as_copy(trio[1])
 
-        await eventually(lambda: any(conditions(trio)))
+        await until(lambda: any(conditions(trio)))
 
         assert conditions(trio) == ["", "", TIED]
         assert trio[1].overlay.state.is_copy
@@ -295,7 +288,7 @@ async def test_a_copy_votes_on_the_members_that_it_has_matched_while_one_of_five
 
         plant(trio[damaged], "missing")
 
-        await eventually(lambda: trio[damaged].store.is_corrupt)
+        await until(lambda: trio[damaged].store.is_corrupt)
 
 
 @on_loop
@@ -304,4 +297,4 @@ async def test_copies_lose_their_mark_once_they_have_matched_all_members() -> No
         for fake in trio[1:]:
             mark_as_copy(fake)
 
-        await eventually(lambda: not any(fake.overlay.state.is_copy for fake in trio))
+        await until(lambda: not any(fake.overlay.state.is_copy for fake in trio))

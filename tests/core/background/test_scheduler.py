@@ -127,8 +127,7 @@ async def test_a_new_leader_goes_on_where_the_old_one_stopped() -> None:
 
 
 @on_loop
-async def test_a_step_that_cannot_be_committed_is_tried_again(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("conclave.core.background.scheduler.RETRY_SECONDS", 0.0)
+async def test_a_step_that_cannot_be_committed_is_tried_again() -> None:
     async with started_vault() as fake:
         await new_token(fake, ttl="30s")
         fake.replica.is_overloaded = True

@@ -18,7 +18,6 @@ from conclave.storage.snapshot.archive import verify_file
 from conclave.storage.state.overlay import PREFIX_BYTES
 from conclave.storage.state.store import LmdbState
 from conclave.system.backup.snapshots import Snapshots
-from tests.core.background.test_comparison import eventually
 from tests.core.node.test_corruption import LARGE, change, flipped, records, until_scrubbed, vault_with_a_secret
 from tests.support.fakes import FakeVault, data_of, on_loop, request_for, started_standby, until
 from tests.support.state_damage import Page, PageKind, flip_bit, pages_of
@@ -135,7 +134,7 @@ async def test_counting_releases_the_state_for_an_installation(
 
         events[event]()
 
-        await eventually(lambda: not state.has_readers)
+        await until(lambda: not state.has_readers)
         assert fake.store.is_corrupt == (event == "corruption")
 
 

@@ -30,7 +30,7 @@ from conclave.system.backup.snapshots import Snapshots
 from conclave.workers.ipc.config_sync import rules_of
 from tests.clients import auth_of, rejection
 from tests.cluster.replication.snapshot_wire import MEMBERSHIP, SENDER, Wire, inline
-from tests.support.fakes import FakeVault, data_of, on_loop, started_standby, started_vault, until
+from tests.support.fakes import FakeVault, data_of, on_loop, on_real_loop, started_standby, started_vault, until
 from tests.system import snapshot_files
 
 LARGE = {"data": {"value": "x" * 2000}}
@@ -437,7 +437,7 @@ async def test_a_state_that_came_as_a_snapshot_is_not_corrupt_any_more() -> None
         assert fake.lifecycle.fault == ""
 
 
-@on_loop
+@on_real_loop
 async def test_nothing_is_answered_unrecorded_when_the_audit_devices_cannot_be_read(tmp_path: Path) -> None:
     async with vault_with_a_secret() as fake:
         await fake.store.flush()

@@ -381,7 +381,6 @@ async def test_a_write_that_waits_for_the_leader_is_redirected() -> None:
 
 @on_loop
 async def test_a_write_with_an_unknown_outcome_is_never_redirected(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("conclave.core.node.forwarding.RETRY_SECONDS", 0)
     async with pair() as nodes:
         nodes.leader.replica.loses_responses = True
         response = nodes.start()

@@ -9,8 +9,8 @@ from conclave.storage.barrier.seal import CLEAR_KEYS
 from conclave.storage.state.writeset import WriteSet
 from tests.clients import rejection
 from tests.core.leases.test_secret_leases_failover import nodes
-from tests.core.node.test_three_vaults import come_true, trio
-from tests.support.fakes import data_of, on_loop
+from tests.core.node.test_three_vaults import trio
+from tests.support.fakes import data_of, on_loop, until
 from tests.support.teams import SEAL, Teams, started_teams, token_for
 from tests.system.snapshot_files import restore, saved
 
@@ -174,10 +174,10 @@ async def test_it_stays_unsealed_when_the_leader_dies_and_returns(monkeypatch: p
         for share in cluster.shares:
             await back.lifecycle.unseal(share)
 
-        await come_true(lambda: bool(back.pipeline.namespace_keys))
+        await until(lambda: bool(back.pipeline.namespace_keys))
         assert await cluster.read(back, "safe/cubbyhole/a") == {"k": "v"}
         await write("sys/namespaces/safe/seal")
-        await come_true(lambda: not any(member.pipeline.namespace_keys for member in cluster.members))
+        await until(lambda: not any(member.pipeline.namespace_keys for member in cluster.members))
 
 
 def test_a_snapshot_restores_a_replaced_namespace_but_not_its_key(teams: Teams) -> None:

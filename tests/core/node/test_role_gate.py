@@ -18,7 +18,7 @@ from conclave.storage.state.writeset import Stage
 from conclave.system.routes.whole import PLACES
 from conclave.workers.ipc.config_sync import rules_of
 from tests.support.accounts import Accounts, Outside
-from tests.support.fakes import data_of, on_loop, request_for, started_standby, started_vault, until
+from tests.support.fakes import data_of, on_loop, on_real_loop, request_for, started_standby, started_vault, until
 from tests.support.replication import paired, sites, switch_over
 from tests.support.roles import demote, promote, started_secondary, view_with
 from tests.support.subscriptions import put, settle, subscribe
@@ -224,7 +224,7 @@ async def test_an_account_that_a_demotion_interrupts_is_left_to_the_next_primary
         await until(lambda: not outside.accounts)
 
 
-@on_loop
+@on_real_loop
 async def test_audit_devices_are_closed_until_the_promotion(tmp_path):
     file = tmp_path / "audit.log"
     async with started_vault() as fake:
@@ -352,7 +352,7 @@ def chained_device(file):
     return {"type": "file", "options": {"file_path": str(file), "chain": "true"}}
 
 
-@on_loop
+@on_real_loop
 async def test_a_promotion_commits_no_checkpoint_from_before_the_pairing(tmp_path):
     async with sites(tmp_path) as (primary, secondary):
         await secondary.write("sys/audit/file", chained_device(tmp_path / "audit.log"))
@@ -365,7 +365,7 @@ async def test_a_promotion_commits_no_checkpoint_from_before_the_pairing(tmp_pat
         assert CheckpointTable(secondary.fake.view()).all() == []
 
 
-@on_loop
+@on_real_loop
 async def test_the_audit_records_of_a_demoted_leader_have_their_checkpoint(tmp_path):
     file = tmp_path / "audit.log"
     async with paired(tmp_path) as (primary, secondary):
@@ -379,7 +379,7 @@ async def test_the_audit_records_of_a_demoted_leader_have_their_checkpoint(tmp_p
         assert sum(each.records for each in checkpoints) == len(file.read_text().splitlines())
 
 
-@on_loop
+@on_real_loop
 async def test_a_promotion_is_audited_and_logged(tmp_path, caplog):
     file, path = tmp_path / "audit.log", "sys/replication/dr/secondary/promote"
     caplog.set_level(logging.INFO, "conclave.core.request.request_audit")
@@ -395,7 +395,7 @@ async def test_a_promotion_is_audited_and_logged(tmp_path, caplog):
         assert [each.path for each in caplog.records if each.msg == "write to a DR secondary"] == [path]
 
 
-@on_loop
+@on_real_loop
 async def test_a_failing_audit_device_does_not_fail_a_promotion(tmp_path):
     file = tmp_path / "audit.log"
     async with paired(tmp_path) as (primary, secondary):

@@ -7,7 +7,7 @@ import pytest
 from conclave.core.audit.large_records import LARGE_MEMBERS
 from conclave.sdk.engine import Context, Engine, Later, Operation, Response, operation
 from conclave.sdk.errors import InternalError
-from tests.support.fakes import on_loop, request_for, started_vault, until
+from tests.support.fakes import on_real_loop, request_for, started_vault, until
 
 
 class Unencodable(Engine):
@@ -29,7 +29,7 @@ class Unencodable(Engine):
 
 @pytest.mark.parametrize("path", ["now", "later"])
 @pytest.mark.parametrize("kind", [Operation.READ, Operation.UPDATE])
-@on_loop
+@on_real_loop
 async def test_a_response_that_cannot_be_recorded_is_an_internal_error(kind, path, tmp_path):
     async with started_vault(engines={"unencodable": Unencodable()}) as fake:
         await fake.mount("u/", "unencodable")
@@ -54,7 +54,7 @@ class Large(Engine):
 
 
 @pytest.mark.parametrize("iterations", range(4))
-@on_loop
+@on_real_loop
 async def test_a_large_response_is_not_lost_when_the_node_stops(iterations, tmp_path):
     async with started_vault(engines={"large": Large()}) as fake:
         await fake.mount("l/", "large")

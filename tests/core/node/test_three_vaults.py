@@ -1,6 +1,6 @@
 """Three vaults over three real nodes in one process: what clients see while leadership moves.
 
-Consensus runs on its real clock here, at half its usual durations; everything else is in memory.
+Everything is in memory, and on the event loop's clock.
 """
 
 import asyncio
@@ -26,21 +26,12 @@ from conclave.system.assembly import NodeOptions, VaultNode
 from conclave.system.join import requests
 from conclave.system.join.requests import JoinFailed, JoinTarget
 from conclave.system.lifecycle import NodeInfo
-from conclave.system.unseal import opening
 from tests.clients import rejection
 from tests.core.node.test_steps import Users
-from tests.support.fakes import data_of, on_loop, request_for
+from tests.support.fakes import data_of, on_loop, request_for, until
 from tests.support.loopback import LoopbackNetwork, LoopbackTransport
+from tests.support.loops import loop_runtime
 from tests.system.ceremony import new_shares
-
-
-async def come_true(condition: Callable[[], bool]) -> None:
-    """Wait until something has come about that takes real time."""
-    for _ in range(4000):
-        if condition():
-            return
-        await asyncio.sleep(0.005)
-    raise AssertionError("what was waited for has not come about")
 
 
 class Member:
@@ -56,7 +47,7 @@ class Member:
             engines={name: kind() for name, kind in ENGINES.items()} | {"users": self.users},
             methods={name: kind() for name, kind in METHODS.items()},
         )
-        self.whole = VaultNode(options, state, self._new_replica)
+        self.whole = VaultNode(options, state, self._new_replica, runtime=loop_runtime())
         self.store, self.vault, self.lifecycle = self.whole.store, self.whole.vault, self.whole.lifecycle
         self.pipeline = self.vault.pipeline
 
@@ -70,6 +61,7 @@ class Member:
             connect=self._connect,
             settings=NodeSettings(performance_multiplier=0.5),
             use_threads=False,
+            runtime=loop_runtime(),
         )
         return self.node
 
@@ -122,8 +114,8 @@ class Trio:
 
     async def settle(self) -> None:
         """Wait until all vote and one of them leads."""
-        await come_true(lambda: sum(member.vault.leads for member in self.members) == 1)
-        await come_true(lambda: all(peer.is_voter for peer in self.leader.node.peers()))
+        await until(lambda: sum(member.vault.leads for member in self.members) == 1)
+        await until(lambda: all(peer.is_voter for peer in self.leader.node.peers()))
 
 
 class Through:
@@ -195,7 +187,7 @@ class Writers:
     async def reach(self, count: int) -> None:
         """Wait until each has had so many more writes acknowledged."""
         target = [before + count for before in self.acknowledged]
-        await come_true(lambda: all(have >= want for have, want in zip(self.acknowledged, target, strict=True)))
+        await until(lambda: all(have >= want for have, want in zip(self.acknowledged, target, strict=True)))
 
     async def stop(self) -> None:
         self._is_stopped = True
@@ -258,7 +250,7 @@ async def test_no_step_is_taken_for_the_whole_request_when_its_leader_dies_after
         asking = asyncio.ensure_future(
             standby.ask(Operation.READ, "users/creds", token=cluster.root, wrap_ttl_seconds=wrap_ttl_seconds)
         )
-        await come_true(lambda: dead.users.is_waiting)
+        await until(lambda: dead.users.is_waiting)
 
         await dead.die()
         outcome = await asking
@@ -324,7 +316,6 @@ async def test_a_node_that_comes_back_is_unsealed_by_the_newest_shares_at_once(m
 
 @on_loop
 async def test_shares_that_fit_nothing_are_told_from_a_node_that_is_behind(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(opening, "CAUGHT_UP_SECONDS_MAX", 0.1)
     async with trio(monkeypatch) as cluster:
         away = cluster.followers[0]
         await away.die()

@@ -188,8 +188,7 @@ async def test_there_is_a_bound_on_uploads_that_arrive_at_once() -> None:
 
 
 @on_loop
-async def test_an_upload_whose_sender_falls_silent_is_ended(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(uploads, "SILENCE_SECONDS_MAX", 0.01)
+async def test_an_upload_whose_sender_falls_silent_is_ended() -> None:
     leader = Leader()
     request = request_for(Operation.UPDATE, "sys/storage/raft/snapshot")
 

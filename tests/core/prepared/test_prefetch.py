@@ -11,7 +11,7 @@ from conclave.sdk.engine import Operation
 from conclave.sdk.errors import Sealed
 from tests.clients import auth_of, rejection
 from tests.core.prepared.test_standbys import FORWARDED, PREPARED, REDONE, pair
-from tests.support.fakes import on_loop, request_for, until
+from tests.support.fakes import on_real_loop, request_for, until
 from tests.support.identity_provider import OTHER_RSA
 from tests.support.kubernetes_cluster import AUTHORITY, Cluster
 from tests.support.outside import outside_server
@@ -60,7 +60,7 @@ async def during_review(nodes, server):
     release.set()
 
 
-@on_loop
+@on_real_loop
 async def test_a_standby_reviews_and_prepares_a_login_which_is_audited_once(server, tmp_path):
     async with configured(server) as nodes:
         await nodes.audit(tmp_path / "log")
@@ -82,7 +82,7 @@ def test_a_worker_reviews_and_prepares_a_login(server):
         assert (worker.sent, len(server.asked)) == (harness.PREPARED, 6)
 
 
-@on_loop
+@on_real_loop
 async def test_a_renewal_is_prepared_until_the_account_is_deleted(server):
     async with configured(server) as nodes:
         auth_of(await nodes.start("auth/token/renew-self", {}, token=nodes.token))
@@ -94,7 +94,7 @@ async def test_a_renewal_is_prepared_until_the_account_is_deleted(server):
         assert len(server.asked) == 2
 
 
-@on_loop
+@on_real_loop
 async def test_neither_a_rejection_nor_a_conflict_repeats_the_review(server):
     async with configured(server) as nodes:
         forged = POD | {"jwt": server.cluster.token(key=OTHER_RSA)}
@@ -107,7 +107,7 @@ async def test_neither_a_rejection_nor_a_conflict_repeats_the_review(server):
 
 
 @pytest.mark.parametrize("path", [ROLE, CONFIG, "sys/remount"])
-@on_loop
+@on_real_loop
 async def test_a_change_during_the_review_applies(server, path):
     changes = {
         ROLE: {
@@ -124,7 +124,7 @@ async def test_a_change_during_the_review_applies(server, path):
         assert rejection(await login).startswith(("PermissionDenied", "NotFound"))
 
 
-@on_loop
+@on_real_loop
 async def test_a_standby_that_is_sealed_during_the_review_gives_no_token(server):
     async with configured(server) as nodes:
         async with during_review(nodes, server) as login:
@@ -134,7 +134,7 @@ async def test_a_standby_that_is_sealed_during_the_review_gives_no_token(server)
 
 
 @pytest.mark.parametrize(("other_id", "seconds"), [("other", 0), ("", 6)])
-@on_loop
+@on_real_loop
 async def test_a_result_is_only_for_its_request_and_a_few_seconds(server, other_id, seconds):
     async with configured(server) as nodes:
         request = request_for(Operation.UPDATE, LOGIN, POD)
@@ -147,7 +147,7 @@ async def test_a_result_is_only_for_its_request_and_a_few_seconds(server, other_
         assert "permission denied" in rejection(await nodes.leader.start(request))
 
 
-@on_loop
+@on_real_loop
 async def test_after_a_failed_call_the_leader_makes_the_calls(server):
     async with configured(server) as nodes:
         server.respond = lambda asked: (201, b"<html>") if len(server.asked) == 1 else server.cluster.respond(asked)
@@ -158,7 +158,7 @@ async def test_after_a_failed_call_the_leader_makes_the_calls(server):
         assert (nodes.sent, len(server.asked)) == (FORWARDED, 6)
 
 
-@on_loop
+@on_real_loop
 async def test_the_first_call_after_an_idle_period_is_the_leaders(server, monkeypatch):
     monkeypatch.setattr(prefetch, "PERIOD_SECONDS", 0)
     async with configured(server) as nodes:

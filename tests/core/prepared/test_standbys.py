@@ -21,7 +21,7 @@ from conclave.sdk.engine import Operation, Response
 from conclave.sdk.errors import InvalidRequest, NotFound, Redirected, Sealed, Unavailable
 from conclave.testing.events import Recorder
 from tests.clients import auth_of, rejection
-from tests.support.fakes import data_of, on_loop, request_for, started_standby, started_vault, until
+from tests.support.fakes import data_of, on_loop, on_real_loop, request_for, started_standby, started_vault, until
 from tests.support.identity_provider import CURVE, IdentityProvider
 from tests.support.outside import outside_server
 from tests.workers.harness import recorded
@@ -313,7 +313,7 @@ async def test_a_batch_of_another_version_is_refused():
         assert msgspec.msgpack.decode(outcomes.decode(outcome).raw, type=Verdicts).verdicts == []
 
 
-@on_loop
+@on_real_loop
 async def test_the_leader_writes_the_audit_records_once(tmp_path):
     async with pair() as nodes:
         await nodes.audit(tmp_path / "log")
@@ -324,7 +324,7 @@ async def test_the_leader_writes_the_audit_records_once(tmp_path):
 
 
 @pytest.mark.parametrize(("failing", "is_written"), [(b'"type":"request"', False), (b'"type":"response"', True)])
-@on_loop
+@on_real_loop
 async def test_a_write_that_is_not_recorded_gets_no_response(tmp_path, monkeypatch, failing, is_written):
     def take(_device, lines, **_):
         if failing in b"".join(lines):
@@ -346,7 +346,7 @@ async def enable_jwt(nodes, server):
     await nodes.leader.write("auth/jwt/role/r", {"role_type": "jwt", "user_claim": "sub", "bound_audiences": "app"})
 
 
-@on_loop
+@on_real_loop
 async def test_a_jwt_login_uses_the_leaders_keys_until_one_is_withdrawn(monkeypatch):
     monkeypatch.setattr(identity_provider, "PAUSE_SECONDS", 0.0)
     idp = IdentityProvider()
@@ -362,7 +362,7 @@ async def test_a_jwt_login_uses_the_leaders_keys_until_one_is_withdrawn(monkeypa
             assert rejection(await nodes.start("auth/jwt/login", {"jwt": old})).startswith("Invalid")
 
 
-@on_loop
+@on_real_loop
 async def test_the_leader_serves_the_logins_of_a_resource_without_a_substitute(monkeypatch):
     monkeypatch.setattr(identity_provider.Provider, "copy", lambda it: (b"1", SimpleNamespace(keys=it._published.keys)))
     idp = IdentityProvider()

@@ -13,7 +13,7 @@ from conclave.workers.ipc.ring import MEMORY_BYTES
 from tests.core.audit.test_large_records import SMALL, Hashing
 from tests.core.request.test_pacing import start
 from tests.core.request.test_slow_log import Dawdler, dawdling, lines
-from tests.support.fakes import on_loop, request_for, started_vault, until
+from tests.support.fakes import on_loop, on_real_loop, request_for, started_vault, until
 from tests.workers.worker.test_mirror import Pair, key
 
 
@@ -63,14 +63,14 @@ async def test_a_slow_write_is_logged_after_it_has_waited(caplog):
         assert [line[1:] for line in lines(caplog)] == [("d/", "long/{name}", "update", "50.0")]
 
 
-@on_loop
+@on_real_loop
 async def test_a_large_waiting_write_is_hashed_in_a_thread_for_a_new_device(tmp_path, monkeypatch):
     hashing, log = Hashing(monkeypatch), tmp_path / "audit.log"
     async with started_vault() as fake:
         fake.replica.holds = True
         device = {"type": "file", "options": {"file_path": str(log)}}
         fake.start(request_for(Operation.UPDATE, "sys/audit/file", device, token=fake.root))
-        await until(lambda: fake.replica.waiting, turns_max=10**7)  # the device is opened in a thread
+        await until(lambda: fake.replica.waiting)  # the device is opened in a thread
         fake.replica.holds = False
         start_writes(fake, 3 * SLICE_WRITES)
 

@@ -23,7 +23,6 @@ from conclave.core.request.pacing import (
 from conclave.sdk.engine import Operation
 from conclave.sdk.errors import Sealed
 from tests.support.fakes import on_loop, request_for, started_vault
-from tests.workers.channels import in_loop
 
 
 def start(pacer, write, *, is_costly):
@@ -101,7 +100,7 @@ async def rest_after_a_burst(count, *, is_costly, reads_per_turn):
         (50, False, 10, 0),
     ],
 )
-@in_loop
+@on_loop
 async def test_only_costly_writes_beside_many_reads_rest_after_a_burst(count, is_costly, reads, seconds):
     assert await rest_after_a_burst(count, is_costly=is_costly, reads_per_turn=reads) == pytest.approx(seconds)
 

@@ -15,7 +15,7 @@ from conclave.sdk.errors import InternalError, InvalidRequest, PermissionDenied,
 from conclave.system.lifecycle import UnsafeOptions
 from tests.clients import INVALID_TOKEN
 from tests.core.node.test_vault import Slow
-from tests.support.fakes import FakeVault, on_loop, started_vault
+from tests.support.fakes import FakeVault, on_loop, on_real_loop, started_vault
 
 
 class Log:
@@ -37,7 +37,7 @@ class Log:
         return news
 
 
-@on_loop
+@on_real_loop
 async def test_a_request_is_recorded_and_so_is_its_response(tmp_path: Path) -> None:
     async with started_vault() as fake:
         log = Log(tmp_path)
@@ -53,7 +53,7 @@ async def test_a_request_is_recorded_and_so_is_its_response(tmp_path: Path) -> N
         assert fake.root not in log.path.read_text()
 
 
-@on_loop
+@on_real_loop
 async def test_a_read_is_recorded_too(tmp_path: Path) -> None:
     async with started_vault() as fake:
         log = Log(tmp_path)
@@ -66,7 +66,7 @@ async def test_a_read_is_recorded_too(tmp_path: Path) -> None:
         assert response["type"] == "response"
 
 
-@on_loop
+@on_real_loop
 async def test_a_read_that_calculates_in_a_thread_is_recorded_when_it_is_answered(tmp_path: Path) -> None:
     async with started_vault(engines={"slow": Slow()}) as fake:
         await fake.mount("slow/", "slow")
@@ -80,7 +80,7 @@ async def test_a_read_that_calculates_in_a_thread_is_recorded_when_it_is_answere
         assert response["error"].startswith("InvalidRequest: ")
 
 
-@on_loop
+@on_real_loop
 async def test_both_records_of_what_was_not_admitted_have_the_reason(tmp_path: Path) -> None:
     async with started_vault() as fake:
         log = Log(tmp_path)
@@ -102,7 +102,7 @@ def disk_full(*_: object) -> None:
     raise DeviceFailed("the disk is full")
 
 
-@on_loop
+@on_real_loop
 async def test_metrics_are_authorized_and_served_while_no_device_works(tmp_path, monkeypatch, caplog):
     async with started_vault() as fake:
         await Log(tmp_path).enable(fake)
@@ -115,7 +115,7 @@ async def test_metrics_are_authorized_and_served_while_no_device_works(tmp_path,
         assert isinstance(await fake.write("sys/seal", {}), InternalError)
 
 
-@on_loop
+@on_real_loop
 async def test_what_no_device_records_does_not_happen(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async with started_vault() as fake:
         await Log(tmp_path).enable(fake)
@@ -142,7 +142,7 @@ async def test_requests_make_no_device_unless_the_configuration_says_so(tmp_path
         assert not (tmp_path / "log").exists()
 
 
-@on_loop
+@on_real_loop
 async def test_devices_follow_the_log_and_end_with_sealing(tmp_path: Path) -> None:
     async with started_vault() as fake:
         audit_broker = fake.vault.audit_broker

@@ -107,6 +107,7 @@ def test_many_changes_are_taken_in_without_a_search(vault, monkeypatch):
     vault.run(until(lambda: paths_in(index_of(vault, "secret/")) == ["a", "b", "c", "shop/db"]))
 
 
+@pytest.mark.timeout(900)
 @pytest.mark.slow
 @settings(max_examples=150)
 @given(randoms(use_true_random=True))

@@ -10,7 +10,7 @@ from conclave.core.state.state_machine import FULL_RETRY_SECONDS, SETTLE_SECONDS
 from conclave.storage.errors import Fenced, Full
 from conclave.storage.state.memory import MemoryState
 from conclave.storage.state.overlay import Overlay
-from tests.support.fakes import Clock, FakeReplica, on_loop
+from tests.support.fakes import Clock, FakeReplica, on_loop, on_real_loop
 
 KEY = bytes(32)
 
@@ -260,7 +260,7 @@ async def test_committed_effects_reach_the_state_in_the_background() -> None:
     assert harness.replica.health.fault == ""
 
 
-@on_loop
+@on_real_loop
 async def test_a_replacement_waits_for_the_flush_under_way_and_lets_no_other_begin() -> None:
     harness = Harness()
     harness.put_and_commit(b"x")
@@ -282,7 +282,7 @@ async def test_a_replacement_waits_for_the_flush_under_way_and_lets_no_other_beg
     await harness.store.stop()
 
 
-@on_loop
+@on_real_loop
 async def test_a_flush_that_nobody_waits_for_any_more_is_finished_all_the_same() -> None:
     harness = Harness()
     harness.disk.gate.clear()

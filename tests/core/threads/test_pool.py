@@ -9,10 +9,10 @@ import pytest
 from conclave.sdk.engine import Response
 from conclave.sdk.errors import InvalidCredentials, TooManyRequests
 from tests.engines.identity.company import ALICE
-from tests.support.fakes import on_loop, started_vault
+from tests.support.fakes import on_real_loop, started_vault
 
 
-@on_loop
+@on_real_loop
 async def test_a_burst_of_guesses_is_limited_and_blocks_nobody_else(monkeypatch: pytest.MonkeyPatch) -> None:
     release = threading.Event()
 

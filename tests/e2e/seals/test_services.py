@@ -25,7 +25,7 @@ from conclave.server.sockets import node_addresses
 from conclave.system import seals
 from conclave.system.seals import hsm, load_seals, transit
 from tests.e2e.seals.services import SECRET, Service, SoftHsm, Transit, key_service, pem_of
-from tests.system.snapshot_files import come_true
+from tests.support.fakes import until
 
 KEY = bytes(range(224, 256))
 STATIC = f'seal "static" {{\ncurrent_key_id = "a"\ncurrent_key = "{KEY.hex()}"\n}}\n'
@@ -228,7 +228,7 @@ def test_transit_keeps_renewing_its_token(start: Start, monkeypatch: pytest.Monk
 
     async def renew_twice() -> None:
         renewing = asyncio.create_task(client_of(service).maintain())
-        await come_true(lambda: len(service.server.asked) >= 2)
+        await until(lambda: len(service.server.asked) >= 2)
         renewing.cancel()
 
     asyncio.run(renew_twice())

@@ -26,9 +26,9 @@ from conclave.system.unseal.recovery_keys import NO_RECOVERY_KEYS, WRONG_RECOVER
 from conclave.system.unseal.root_key_rotation import CHANGING
 from conclave.system.unseal.unsealer import MIGRATION_PENDING, NO_MIGRATION
 from tests.clients import is_done, rejection
-from tests.support.fakes import FakeVault, data_of, on_loop, request_for, started_standby
+from tests.support.fakes import FakeVault, data_of, on_real_loop, request_for, started_standby, until
 from tests.system.ceremony import NEW, give, new_shares, state_of, thief
-from tests.system.snapshot_files import FORCE, come_true, lead_again, restore, saved, value, written
+from tests.system.snapshot_files import FORCE, lead_again, restore, saved, value, written
 
 RECOVERY = "sys/rotate/recovery"
 
@@ -112,12 +112,12 @@ async def enter(fake: FakeVault, shares: list[str], **more: Any) -> Outcome:
 
 
 async def opens(fake: FakeVault) -> bool:
-    await come_true(lambda: fake.vault.leads and not fake.lifecycle.seal_status()["migration"])
+    await until(lambda: fake.vault.leads and not fake.lifecycle.seal_status()["migration"])
     return await value(fake) == "kept"
 
 
 async def warning_of(fake: FakeVault) -> str:
-    await come_true(lambda: "warnings" in fake.lifecycle.seal_status())
+    await until(lambda: "warnings" in fake.lifecycle.seal_status())
     return str(fake.lifecycle.seal_status()["warnings"][0])
 
 
@@ -140,7 +140,7 @@ def test_the_stored_form_stays_the_same() -> None:
         ({}, "hangs", "no response within"),
     ],
 )
-@on_loop
+@on_real_loop
 async def test_a_failed_initialisation_changes_nothing(
     fields: dict[str, int], fault: str, message: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -151,7 +151,7 @@ async def test_a_failed_initialisation_changes_nothing(
         assert not fake.lifecycle.is_initialized
 
 
-@on_loop
+@on_real_loop
 async def test_a_node_that_an_operator_has_sealed_needs_recovery_keys_and_the_service() -> None:
     key = Key("a")
     async with founded(key) as fake, founded(key) as other:
@@ -165,7 +165,7 @@ async def test_a_node_that_an_operator_has_sealed_needs_recovery_keys_and_the_se
         assert not data_of(await enter(fake, shares_of(fake)))["sealed"]
 
 
-@on_loop
+@on_real_loop
 async def test_recovery_keys_generate_a_root_token_without_the_service() -> None:
     key, path = Key("a"), "sys/generate-root-token/update"
     async with founded(key) as fake, founded(key) as other:
@@ -177,7 +177,7 @@ async def test_recovery_keys_generate_a_root_token_without_the_service() -> None
 
 
 @pytest.mark.parametrize("base", [RECOVERY, "sys/rekey-recovery-key"])
-@on_loop
+@on_real_loop
 async def test_new_recovery_keys_replace_the_old_ones(base: str) -> None:
     async with founded(Key("a")) as fake:
         fake.lifecycle.unsafe_options = UnsafeOptions(unauthed_rekey=True)
@@ -190,7 +190,7 @@ async def test_new_recovery_keys_replace_the_old_ones(base: str) -> None:
         assert not data_of(await enter(fake, made["keys"][1:]))["sealed"]
 
 
-@on_loop
+@on_real_loop
 async def test_a_replaced_recovery_key_does_not_complete_an_earlier_ceremony() -> None:
     key = Key("a")
     async with founded(key) as fake:
@@ -204,20 +204,20 @@ async def test_a_replaced_recovery_key_does_not_complete_an_earlier_ceremony() -
         assert "no rekey in progress" in rejection(await give(fake, earlier, shares_of(fake)[-1:]))
 
 
-@on_loop
+@on_real_loop
 async def test_a_lost_response_with_new_recovery_keys_survives_rotations() -> None:
     async with founded(Key("a")) as old:
         nonce = data_of(await old.write(f"{RECOVERY}/init", NEW))["nonce"]
         lost = data_of(await give(old, nonce, shares_of(old), f"{RECOVERY}/update"))
         async with restarted(old, Key("b", previous="a")) as new:
-            await come_true(lambda: config_of(new).key_id == "b")
+            await until(lambda: config_of(new).key_id == "b")
             assert is_done(await new.write("sys/rotate/root"))
 
             assert data_of(await give(new, nonce, shares_of(old)[-1:], f"{RECOVERY}/update")) == lost
             assert "no rekey" in rejection(await give(new, nonce, shares_of(old)[:1], f"{RECOVERY}/update"))
 
 
-@on_loop
+@on_real_loop
 async def test_a_listener_that_rejects_rekeying_rejects_it_for_recovery_keys() -> None:
     async with founded(Key("a")) as fake:
         fake.lifecycle.unsafe_options = UnsafeOptions(unauthed_rekey=True)
@@ -229,7 +229,7 @@ async def test_a_listener_that_rejects_rekeying_rejects_it_for_recovery_keys() -
         assert "permission denied" in rejection(await response)
 
 
-@on_loop
+@on_real_loop
 async def test_only_the_first_recovery_keys_need_no_quorum() -> None:
     async with founded(Key("a"), shares=0) as fake:
         assert NO_RECOVERY_KEYS in rejection(await fake.write("sys/generate-root-token/attempt"))
@@ -237,7 +237,7 @@ async def test_only_the_first_recovery_keys_need_no_quorum() -> None:
         assert data_of(await fake.write(f"{RECOVERY}/init", NEW))["required"] == 2
 
 
-@on_loop
+@on_real_loop
 async def test_changed_numbers_in_the_clear_record_do_not_replace_a_quorum() -> None:
     async with founded(Key("a")) as fake:
         view, changed = fake.view(), structs.replace(config_of(fake), secret_shares=0, secret_threshold=0)
@@ -247,7 +247,7 @@ async def test_changed_numbers_in_the_clear_record_do_not_replace_a_quorum() -> 
         assert WRONG_RECOVERY_KEY in rejection(await fake.write(f"{RECOVERY}/init", NEW))
 
 
-@on_loop
+@on_real_loop
 async def test_key_shares_have_no_recovery_keys() -> None:
     async with founded(None) as fake:
         assert "recovery keys not supported" in rejection(await fake.write(f"{RECOVERY}/init", NEW))
@@ -256,7 +256,7 @@ async def test_key_shares_have_no_recovery_keys() -> None:
 # -- rotation and migration --
 
 
-@on_loop
+@on_real_loop
 async def test_a_new_root_key_keeps_the_recovery_keys() -> None:
     async with founded(Key("a")) as fake:
         before = config_of(fake).stored_key
@@ -268,7 +268,7 @@ async def test_a_new_root_key_keeps_the_recovery_keys() -> None:
         assert not data_of(await enter(fake, shares_of(fake)))["sealed"]
 
 
-@on_loop
+@on_real_loop
 async def test_a_slow_rotation_does_not_bring_back_replaced_recovery_keys(monkeypatch: pytest.MonkeyPatch) -> None:
     async with founded(Key("a")) as fake:
         outdated = await fake.lifecycle.seal_manager.prepare()
@@ -286,30 +286,30 @@ async def test_a_slow_rotation_does_not_bring_back_replaced_recovery_keys(monkey
         assert await opens(fake)
 
 
-@on_loop
+@on_real_loop
 async def test_the_leader_moves_to_a_new_key_of_the_service() -> None:
     async with founded(Key("a")) as old, restarted(old, Key("b", previous="a")) as rotating:
-        await come_true(lambda: config_of(rotating).key_id == "b")
+        await until(lambda: config_of(rotating).key_id == "b")
 
         async with restarted(rotating, Key("b")) as new:
             assert await opens(new)
 
 
-@on_loop
+@on_real_loop
 async def test_a_leader_with_an_outdated_configuration_does_not_return_to_the_old_key() -> None:
     async with founded(Key("a")) as old, restarted(old, Key("b", previous="a")) as new:
-        await come_true(lambda: config_of(new).key_id == "b")
+        await until(lambda: config_of(new).key_id == "b")
         assert is_done(await new.write("sys/rotate/root"))
 
         # Like a module or a cloud, this seal also decrypts with keys other than its own.
         async with restarted(new, Key("a", previous="b")) as outdated:
-            await come_true(lambda: config_of(outdated).key_id == "a" or "warnings" in outdated.lifecycle.seal_status())
+            await until(lambda: config_of(outdated).key_id == "a" or "warnings" in outdated.lifecycle.seal_status())
 
             assert config_of(outdated).key_id == "b"
             assert "names the previous key" in rejection(await outdated.write("sys/rotate/root"))
 
 
-@on_loop
+@on_real_loop
 async def test_only_another_migration_undoes_a_migration() -> None:
     async with founded(Key("a")) as old, restarted(old, Key("b"), disabled=Key("a")) as new:
         await enter(new, shares_of(old), migrate=True)
@@ -325,7 +325,7 @@ async def test_only_another_migration_undoes_a_migration() -> None:
 
 
 @pytest.mark.parametrize(("source", "target"), [(None, Key("a")), (Key("a"), None), (Key("a"), Key("b"))])
-@on_loop
+@on_real_loop
 async def test_a_migration_keeps_data_shares_and_earlier_snapshots(source: Key | None, target: Key | None) -> None:
     async with founded(source) as old:
         snapshot = await saved(old)
@@ -342,7 +342,7 @@ async def test_a_migration_keeps_data_shares_and_earlier_snapshots(source: Key |
                 assert await opens(new)
 
 
-@on_loop
+@on_real_loop
 async def test_key_shares_open_nothing_that_is_written_after_their_migration() -> None:
     async with founded(None) as old:
         holder = thief(shares_of(old), await state_of(old))
@@ -354,7 +354,7 @@ async def test_key_shares_open_nothing_that_is_written_after_their_migration() -
             assert holder.opens(await state_of(new)) == []
 
 
-@on_loop
+@on_real_loop
 async def test_a_migration_waits_for_the_new_service_and_for_older_members() -> None:
     key = Key("a")
     key.is_down = True
@@ -364,19 +364,19 @@ async def test_a_migration_waits_for_the_new_service_and_for_older_members() -> 
         assert MIGRATING in rejection(await new.write("sys/rotate/root"))
         async with started_standby(new) as standby:
             standby.replica.protocol, key.is_down = 0, False
-            await come_true(lambda: new.lifecycle.seal_manager.housekeeping.fault == NOT_UPGRADED)
+            await until(lambda: new.lifecycle.seal_manager.housekeeping.fault == NOT_UPGRADED)
             standby.replica.protocol = PROTOCOL
 
             assert await opens(new)
             assert await value(standby) == "kept"  # with its old configuration
 
 
-@on_loop
+@on_real_loop
 async def test_a_migration_whose_entry_is_lost_is_repeated() -> None:
     async with founded(None) as old, restarted(old, Key("a")) as new:
         new.replica.holds = True
         await enter(new, shares_of(old), migrate=True)
-        await come_true(lambda: any(SEAL_CONFIG_KEY in data for _, _, data in new.replica.waiting))
+        await until(lambda: any(SEAL_CONFIG_KEY in data for _, _, data in new.replica.waiting))
         new.replica.lose_leadership()
         assert config_of(new).type == "shamir"
 
@@ -386,7 +386,7 @@ async def test_a_migration_whose_entry_is_lost_is_repeated() -> None:
         assert config_of(new).type == "static"
 
 
-@on_loop
+@on_real_loop
 async def test_a_node_without_the_seal_of_its_data_says_so() -> None:
     async with founded(Key("a")) as old, restarted(old, None) as new:
         assert 'protected by seal "static"' in await warning_of(new)
@@ -396,7 +396,7 @@ async def test_a_node_without_the_seal_of_its_data_says_so() -> None:
 # -- snapshots of other clusters --
 
 
-@on_loop
+@on_real_loop
 async def test_a_new_cluster_with_the_same_key_opens_a_forced_snapshot_by_itself() -> None:
     async with founded(Key("a")) as lost, founded(Key("a")) as new:
         assert is_done(await restore(new, await saved(lost), FORCE))
@@ -405,7 +405,7 @@ async def test_a_new_cluster_with_the_same_key_opens_a_forced_snapshot_by_itself
         assert await opens(new)
 
 
-@on_loop
+@on_real_loop
 async def test_a_forced_snapshot_with_another_key_names_that_key() -> None:
     async with founded(Key("a")) as lost, founded(Key("b")) as new:
         assert is_done(await restore(new, await saved(lost), FORCE))
@@ -424,7 +424,7 @@ class RemoteKey(Key):
         return await super().decrypt(stored)
 
 
-@on_loop
+@on_real_loop
 async def test_a_sealed_node_shows_the_kind_of_a_failure_and_logs_its_words(caplog: pytest.LogCaptureFixture) -> None:
     key = RemoteKey("a")
     async with founded(key) as fake:

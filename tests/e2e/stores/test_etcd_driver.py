@@ -8,7 +8,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 
 from conclave.cluster.external.stores.store import Change, StoreError, StoreMisconfigured
 from tests.support.certificates import CA, LOOPBACK, issue
-from tests.support.fakes import on_loop
+from tests.support.fakes import on_real_loop
 from tests.support.stores.etcd import EtcdCluster, etcd_cluster
 from tests.support.stores.etcd_driver import driver, eventually, everything, put
 
@@ -23,7 +23,7 @@ def trio():
 
 
 @pytest.mark.parametrize("fault", ["stop", "freeze"])
-@on_loop
+@on_real_loop
 async def test_calls_go_on_without_the_member_in_use(trio, fault):
     trio.add_user("vault", "hunter2", "/vault/")
     trio.enable_auth()
@@ -38,7 +38,7 @@ async def test_calls_go_on_without_the_member_in_use(trio, fault):
         assert await everything(newcomer) == {"a": b"2", "b": b"2", "head": b"1"}
 
 
-@on_loop
+@on_real_loop
 async def test_sync_finds_the_members_that_are_not_configured(trio):
     first = trio.members[0]
     async with driver(first.url) as synced, driver(first.url, sync=False) as fixed:
@@ -52,7 +52,7 @@ async def test_sync_finds_the_members_that_are_not_configured(trio):
             await everything(fixed)
 
 
-@on_loop
+@on_real_loop
 async def test_an_advertised_address_of_another_cluster_is_not_used():
     with etcd_cluster() as other, etcd_cluster(1, f"--advertise-client-urls={other.address}") as ours:
         async with driver(ours.address) as store:
@@ -65,7 +65,7 @@ async def test_an_advertised_address_of_another_cluster_is_not_used():
                     await everything(store)
 
 
-@on_loop
+@on_real_loop
 async def test_a_member_without_a_leader_is_passed_over(trio):
     alone, *others = trio.members
     async with driver(alone.url, sync=False) as store:
@@ -86,7 +86,7 @@ async def test_a_member_without_a_leader_is_passed_over(trio):
             await put(store, b"2")
 
 
-@on_loop
+@on_real_loop
 async def test_expired_and_outdated_tokens_are_replaced():
     cluster, signer = EtcdCluster(), issue("CN=tokens", None)
     member = cluster.members[0]
@@ -111,7 +111,7 @@ async def test_expired_and_outdated_tokens_are_replaced():
         cluster.remove()
 
 
-@on_loop
+@on_real_loop
 async def test_a_client_certificate_names_the_user_and_is_read_again(tmp_path):
     authority = issue("CN=authority", None, CA)
     files = {"tls_ca_file": str(authority.save(tmp_path / "ca")), "tls_cert_file": str(tmp_path / "client")}
@@ -128,7 +128,7 @@ async def test_a_client_certificate_names_the_user_and_is_read_again(tmp_path):
             await put(store, b"1")
 
 
-@on_loop
+@on_real_loop
 async def test_writes_of_several_times_the_quota_do_not_fill_etcd():
     with etcd_cluster(1, f"--quota-backend-bytes={96 << 20}") as etcd:
         async with driver(etcd.address) as store:
@@ -137,7 +137,7 @@ async def test_writes_of_several_times_the_quota_do_not_fill_etcd():
                 assert await store.swap(Change(f"head/{number}", None, b"", [("value", value)]))
 
 
-@on_loop
+@on_real_loop
 async def test_a_full_etcd_can_be_read_by_a_starting_node():
     with etcd_cluster(1, f"--quota-backend-bytes={1 << 20}") as etcd:
         async with driver(etcd.address) as store:

@@ -15,7 +15,7 @@ from conclave.engines.database.mongodb import MongoDb
 from conclave.engines.database.postgresql import PostgreSql
 from conclave.sdk.databases import NotReached, Settings
 from conclave.sdk.databases.scram import ITERATIONS_MAX
-from tests.support.fakes import on_loop
+from tests.support.fakes import on_real_loop
 from tests.support.providers.mongodb_mock import mongodb_mock
 
 pytestmark = pytest.mark.usefixtures("loopback_only")
@@ -60,7 +60,7 @@ async def postgresql_mock(iterations):
 
 
 @COUNTS
-@on_loop
+@on_real_loop
 async def test_mongodb_cannot_ask_for_many_iterations(computed, count, cause, expected):
     with mongodb_mock() as server:
         server.iterations = count
@@ -72,7 +72,7 @@ async def test_mongodb_cannot_ask_for_many_iterations(computed, count, cause, ex
 
 
 @COUNTS
-@on_loop
+@on_real_loop
 async def test_postgresql_cannot_ask_for_many_iterations(computed, count, cause, expected):
     async with postgresql_mock(count) as place:
         with pytest.raises(NotReached) as caught:
@@ -82,7 +82,7 @@ async def test_postgresql_cannot_ask_for_many_iterations(computed, count, cause,
     assert cause in str(caught.value)
 
 
-@on_loop
+@on_real_loop
 async def test_the_limit_does_not_apply_to_the_nodes_own_store(computed):
     async with postgresql_mock(HUGE) as place:
         with pytest.raises(NotReached):
@@ -93,7 +93,7 @@ async def test_the_limit_does_not_apply_to_the_nodes_own_store(computed):
     assert computed == {HUGE}
 
 
-@on_loop
+@on_real_loop
 async def test_srv_records_and_tls_files_are_read_in_a_thread(monkeypatch):
     threads, read_tls = [], client_options._parse_ssl_options
 

@@ -1,6 +1,5 @@
 """A server whose database engine manages a real server, with the connection `db` and the role `app`."""
 
-import asyncio
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any
@@ -13,6 +12,7 @@ from conclave.sdk.engine import Response
 from tests.clients import Client, client, is_done
 from tests.support.certificates import CA, LOOPBACK, issue
 from tests.support.fakes import data_of
+from tests.support.loops import run_until
 
 WILD = 'length = 30\nrule "charset" {\n  charset = "ab%@:/?#&;$\'{}\\\\"\n}\n'
 AUTHORITY, OTHER_AUTHORITY = issue("CN=private", None, CA), issue("CN=other", None, CA)
@@ -53,11 +53,7 @@ class World:
         self.vault.turn(200)
 
     def wait(self, condition: Callable[[], bool]) -> None:
-        for _ in range(3000):
-            if condition():
-                return
-            self.vault.run(asyncio.sleep(0.01))  # the database is another process
-        raise AssertionError("what was waited for has not come about")
+        run_until(self.vault.run, condition)
 
 
 @contextmanager

@@ -6,7 +6,7 @@ import jwt
 
 from conclave.sdk.key_pairs import url_base64
 from tests.clients import rejection
-from tests.support.harness import wait_until
+from tests.support.loops import run_until
 
 ISSUER = "https://kubernetes.default.svc"
 MOUNT = "kubernetes-signer"
@@ -47,8 +47,7 @@ class Signer:
         return {key["key_id"]: key["state"] for key in self.published()}
 
     def wait_for(self, condition):
-        """Let the leader's task go on, which generates keys in a thread."""
-        wait_until(lambda: self.vault.turn(50) or condition(), "the signer's task")
+        run_until(self.vault.run, condition)
 
     def claims(self, namespace="shop", account="web", ttl=3600, **more):
         bound = {

@@ -13,18 +13,9 @@ from conclave.sdk.connectors import retries
 from conclave.sdk.engine import Operation, Response
 from tests.clients import is_done, rejection
 from tests.core.node.test_forwarding import Pair
-from tests.engines.ldap.world import (
-    CONFIG,
-    KEEPER,
-    PEOPLE,
-    WAIT_SECONDS_MAX,
-    World,
-    come_about,
-    ldap_world,
-    memory_directory,
-)
+from tests.engines.ldap.world import CONFIG, KEEPER, PEOPLE, WAIT_SECONDS_MAX, World, ldap_world, memory_directory
 from tests.support.events import recorded
-from tests.support.fakes import data_of, request_for, started_standby, started_vault
+from tests.support.fakes import data_of, request_for, started_standby, started_vault, until
 
 
 @pytest.fixture
@@ -122,7 +113,7 @@ def test_a_task_that_has_waited_for_a_slow_request_changes_nothing(
 
     async def slow_change(*arguments: Any) -> None:
         world.pass_time(4)
-        await come_about(lambda: bool(world.vault.fake.vault.jobs._running))
+        await until(lambda: bool(world.vault.fake.vault.jobs._running))
         await change(*arguments)
 
     monkeypatch.setattr(Session, "change", slow_change)
@@ -302,9 +293,9 @@ def test_wherever_the_leader_dies_the_shown_password_is_valid(commits: int, monk
             leader.replica.holds = True
             rotating = leader.start(request_for(Operation.UPDATE, "ldap/rotate-role/web", token=leader.root))
             for _ in range(commits):
-                await come_about(lambda: bool(leader.replica.waiting))
+                await until(lambda: bool(leader.replica.waiting))
                 leader.replica.commit(1)
-            await come_about(lambda: bool(leader.replica.waiting) or rotating.done())
+            await until(lambda: bool(leader.replica.waiting) or rotating.done())
 
             Pair(leader, standby).fail_over()
             standby.clock.advance(10)

@@ -1,7 +1,5 @@
 """A server whose ldap engine manages a directory in memory."""
 
-import asyncio
-import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any
@@ -13,6 +11,7 @@ from conclave.sdk.engine import Response
 from tests.clients import Client, client, is_done
 from tests.support.directories import MemoryDirectory
 from tests.support.fakes import data_of
+from tests.support.loops import run_until
 
 BASE = "dc=corp,dc=example"
 PEOPLE = f"ou=people,{BASE}"
@@ -52,18 +51,7 @@ class World:
         self.vault.fake.vault.background._wake.set()
 
     def wait(self, condition: Callable[[], bool]) -> None:
-        """Wait for something that calls in threads bring about."""
-        end = time.monotonic() + WAIT_SECONDS_MAX
-        while not condition():
-            assert time.monotonic() < end
-            self.vault.run(asyncio.sleep(0.001))
-
-
-async def come_about(condition: Callable[[], bool]) -> None:
-    """Wait likewise, on an event loop."""
-    async with asyncio.timeout(WAIT_SECONDS_MAX):
-        while not condition():  # noqa: ASYNC110  # threads tell nobody
-            await asyncio.sleep(0.001)
+        run_until(self.vault.run, condition)
 
 
 def memory_directory(monkeypatch: pytest.MonkeyPatch) -> MemoryDirectory:

@@ -8,7 +8,7 @@ from conclave.core.request.outcomes import Outcome
 from conclave.sdk.engine import Operation, Response
 from tests.clients import auth_of, rejection
 from tests.core.node.test_three_vaults import Member, trio
-from tests.support.fakes import data_of, on_loop
+from tests.support.fakes import data_of, on_real_loop
 from tests.support.identity_provider import IdentityProvider
 from tests.support.outside import outside_server
 
@@ -18,7 +18,7 @@ async def back(member: Member, query: dict[str, str]) -> Outcome:
     return await member.ask(Operation.READ, "auth/oidc/oidc/callback", token="", query=query)
 
 
-@on_loop
+@on_real_loop
 async def test_one_node_ends_what_another_began_although_the_leader_has_changed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

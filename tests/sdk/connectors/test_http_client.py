@@ -20,7 +20,7 @@ from conclave.sdk.connectors.http_client import (
 )
 from conclave.sdk.errors import InvalidRequest, Unavailable
 from tests.support.certificates import CA, issue
-from tests.support.fakes import on_loop
+from tests.support.fakes import on_loop, on_real_loop
 from tests.support.outside import Asked, HttpResponse, outside_server
 
 
@@ -32,7 +32,7 @@ async def call(address: str, path: str = "/x") -> Reply:
         await client.aclose()
 
 
-@on_loop
+@on_real_loop
 async def test_a_call_sends_json_and_returns_any_status() -> None:
     with outside_server(lambda asked: (418, {"got": asked.body, "by": asked.basic_login})) as server:
         reply = await call(server.address)
@@ -41,7 +41,7 @@ async def test_a_call_sends_json_and_returns_any_status() -> None:
     assert reply.json() == {"got": {"a": 1}, "by": ["user", "canary"]}
 
 
-@on_loop
+@on_real_loop
 async def test_cookies_are_not_kept() -> None:
     with outside_server(lambda _: (200, None, {"Set-Cookie": "sid=of-another-user"})) as server:
         client = HttpClient(HttpSettings(server.address))
@@ -52,14 +52,14 @@ async def test_cookies_are_not_kept() -> None:
     assert "cookie" not in server.asked[1].headers
 
 
-@on_loop
+@on_real_loop
 async def test_a_redirect_is_not_followed() -> None:
     with outside_server(lambda _: (302, None, {"Location": "/y"})) as server:
         assert (await call(server.address)).status == 302
         assert len(server.asked) == 1
 
 
-@on_loop
+@on_real_loop
 async def test_proxies_of_the_environment_are_not_used_for_this_machine(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("HTTP_PROXY", "http://127.0.0.1:1")
     with outside_server(lambda _: (200, None)) as server:
@@ -67,7 +67,7 @@ async def test_proxies_of_the_environment_are_not_used_for_this_machine(monkeypa
 
 
 @pytest.mark.usefixtures("loopback_only")
-@on_loop
+@on_real_loop
 async def test_a_proxy_gets_the_calls_that_no_proxy_does_not_cover(monkeypatch):
     with outside_server(lambda _: (200, None)) as proxy:
         monkeypatch.setenv("HTTP_PROXY", proxy.address)
@@ -87,7 +87,7 @@ async def test_an_invalid_proxy_is_named_without_its_password(monkeypatch):
 
 @pytest.mark.parametrize("sent", [b"", b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nhalf"])
 @pytest.mark.parametrize("scheme", ["http", "https"])
-@on_loop
+@on_real_loop
 async def test_a_broken_connection_differs_from_a_refused_one(scheme, sent):
     async def cut(reader, writer):
         await reader.read(9999)
@@ -102,7 +102,7 @@ async def test_a_broken_connection_differs_from_a_refused_one(scheme, sent):
         await call(address)
 
 
-@on_loop
+@on_real_loop
 async def test_a_server_that_does_not_answer_is_given_up(call_seconds):
     call_seconds(0.05)
     gate = threading.Event()
@@ -117,7 +117,7 @@ async def test_a_server_that_does_not_answer_is_given_up(call_seconds):
         gate.set()
 
 
-@on_loop
+@on_real_loop
 async def test_an_endless_answer_is_cut_off(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(http_client, "REPLY_BYTES_MAX", 1000)
     with (
@@ -127,7 +127,7 @@ async def test_an_endless_answer_is_cut_off(monkeypatch: pytest.MonkeyPatch) -> 
         await call(server.address)
 
 
-@on_loop
+@on_real_loop
 async def test_a_failure_names_the_cause_without_credentials() -> None:
     with pytest.raises(Unavailable, match="connection refused") as error:
         await call("http://127.0.0.1:1")
@@ -169,7 +169,7 @@ def test_authorities_that_cannot_be_read_are_rejected() -> None:
     [("gzip", gzip.compress(b"[1]", mtime=0)), ("deflate", zlib.compress(b"[1]"))],
     ids=["gzip", "deflate"],
 )
-@on_loop
+@on_real_loop
 async def test_a_compressed_answer_is_read_although_none_was_requested(coding: str, body: bytes) -> None:
     with outside_server(lambda _: (200, body, {"Content-Encoding": coding})) as server:
         assert (await call(server.address)).json() == [1]
@@ -178,7 +178,7 @@ async def test_a_compressed_answer_is_read_although_none_was_requested(coding: s
 
 
 @pytest.mark.parametrize(("layers", "cause"), [(1, "responds with more than"), (2, "more than one Content-Encoding")])
-@on_loop
+@on_real_loop
 async def test_a_compressed_answer_is_limited_while_it_is_decompressed(layers: int, cause: str) -> None:
     body = b" " * 30_000_000
     for _ in range(layers):
@@ -215,7 +215,7 @@ def test_json_that_is_costly_or_broken_is_a_failure_of_the_external_system(body:
         "ftp://reader:canary@127.0.0.1:1",
     ],
 )
-@on_loop
+@on_real_loop
 async def test_a_failure_has_no_credential_of_the_address(address: str) -> None:
     clients = HttpClients()
 
@@ -229,7 +229,7 @@ async def test_a_failure_has_no_credential_of_the_address(address: str) -> None:
 
 
 @pytest.mark.parametrize("value", ["canary\ncanary", "canary ", "canary\u2026"])
-@on_loop
+@on_real_loop
 async def test_an_invalid_header_is_named_without_its_value(value: str) -> None:
     clients = HttpClients()
 

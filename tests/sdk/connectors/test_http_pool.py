@@ -8,7 +8,7 @@ import pytest
 from conclave.sdk.connectors import http_pool
 from conclave.sdk.connectors.http_client import HttpClient, HttpSettings
 from conclave.sdk.errors import Unavailable
-from tests.support.fakes import on_loop
+from tests.support.fakes import on_real_loop
 from tests.support.outside import outside_server
 
 BURST = 3 * http_pool.KEPT_MAX
@@ -34,7 +34,7 @@ async def connected():
         await asyncio.wait(tasks)
 
 
-@on_loop
+@on_real_loop
 async def test_simultaneous_calls_keep_their_connections():
     async with connected() as (burst, tasks):
         await burst()
@@ -43,7 +43,7 @@ async def test_simultaneous_calls_keep_their_connections():
         assert len(tasks) == BURST
 
 
-@on_loop
+@on_real_loop
 async def test_the_connections_of_a_burst_are_closed_later(monkeypatch):
     monkeypatch.setattr(http_pool, "SPARE_SECONDS", 0.01)
     async with connected() as (burst, tasks):
@@ -53,7 +53,7 @@ async def test_the_connections_of_a_burst_are_closed_later(monkeypatch):
             await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
 
 
-@on_loop
+@on_real_loop
 async def test_a_client_sends_the_login_of_its_address_until_it_is_closed():
     with outside_server(lambda _: (204, None)) as server:
         async with aclosing(HttpClient(HttpSettings(server.address.replace("//", "//bob:p%40ss@")))) as client:

@@ -8,7 +8,7 @@ from msgspec import Struct
 
 from conclave.sdk.connectors import resources
 from conclave.sdk.connectors.resources import BlockingCalls, ResourcePool
-from tests.support.fakes import on_loop
+from tests.support.fakes import on_loop, on_real_loop
 
 
 class Settings(Struct, frozen=True):
@@ -68,7 +68,7 @@ async def test_what_does_not_close_well_keeps_nothing_else_open() -> None:
     assert [thing.is_open for thing in opened] == [False, False]
 
 
-@on_loop
+@on_real_loop
 async def test_a_blocking_call_returns_or_raises_what_it_does() -> None:
     calls = BlockingCalls()
 
@@ -77,7 +77,7 @@ async def test_a_blocking_call_returns_or_raises_what_it_does() -> None:
         await calls.run("mount", lambda: 1 // 0)
 
 
-@on_loop
+@on_real_loop
 async def test_calls_that_hang_hold_up_their_own_mount_alone(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(resources, "CALLS_MAX", 1)
     calls, release = BlockingCalls(), threading.Event()
@@ -134,8 +134,7 @@ async def test_a_replaced_resource_is_closed_once_whenever_its_node_stops(steps)
 
 
 @on_loop
-async def test_a_resource_that_hangs_does_not_keep_the_others_open(monkeypatch):
-    monkeypatch.setattr(resources, "CLOSE_SECONDS_MAX", 0.01)
+async def test_a_resource_that_hangs_does_not_keep_the_others_open():
     things = ResourcePool(asyncio.ensure_future)
     other, hanging = (things.get("mount", name, Settings("a"), Thing) for name in "ab")
     hanging.aclose = asyncio.Event().wait
@@ -162,12 +161,11 @@ async def test_cancellations_do_not_extend_the_wait_for_a_hanging_resource(monke
 
 
 @on_loop
-async def test_only_a_resource_that_hangs_is_logged(monkeypatch, caplog):
+async def test_only_a_resource_that_hangs_is_logged(caplog):
     class Hanging(Thing):
         async def aclose(self):
             await asyncio.Event().wait()
 
-    monkeypatch.setattr(resources, "CLOSE_SECONDS_MAX", 0.01)
     caplog.set_level("INFO")
 
     await resources.close_all([Thing(Settings("a")), Hanging(Settings("a"))])

@@ -9,7 +9,7 @@ from conclave.sdk.connectors.deadlines import time_limit
 from conclave.sdk.connectors.http_client import ConnectionLost, HttpClient, HttpSettings, NotSent, Reply
 from conclave.sdk.connectors.retries import is_throttled, reset_after, retry_after, with_retries
 from conclave.sdk.errors import Unavailable
-from tests.support.fakes import on_loop
+from tests.support.fakes import on_loop, on_real_loop
 from tests.support.outside import outside_server
 
 DATE = "Sun, 09 Sep 2001 01:46:40 GMT"  # 1,000,000,000
@@ -84,7 +84,7 @@ async def test_jitter_takes_up_to_half_of_a_pause(monkeypatch):
     assert [each.args[0] for each in sleep.await_args_list] == [0.5, 1, 2]
 
 
-@on_loop
+@on_real_loop
 async def test_a_provider_that_asks_for_a_long_pause_is_not_called_again():
     with outside_server(lambda _: (429, None, {"Retry-After": "60"})) as server:
         client = HttpClient(HttpSettings(server.address))

@@ -92,7 +92,6 @@ async def test_the_wait_for_a_connection_ends_at_the_deadline(call_seconds):
 @on_loop
 async def test_idle_connections_that_a_firewall_has_dropped_are_replaced(monkeypatch):
     monkeypatch.setattr("conclave.sdk.databases.pool.IDLE_SECONDS_MAX", 0)
-    monkeypatch.setattr("conclave.sdk.databases.pool.WAIT_SECONDS_MAX", 0.01)
     driver = Driver()
     pool = Pool(driver.connect, driver.close, Limits(), ping=lambda _: asyncio.Event().wait())
     async with pool.connection(), pool.connection():

@@ -43,6 +43,7 @@ def test_a_block_is_not_used_after_it_expires(clock):
     assert in_a_snapshot.isdisjoint(next_nonce() for _ in range(2 * BLOCK_NONCES))
 
 
+@pytest.mark.own_process
 def test_a_forked_process_has_other_nonces_than_its_parent():
     program = """
         import os

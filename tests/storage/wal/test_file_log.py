@@ -16,6 +16,7 @@ from conclave.storage.wal import file_log
 from conclave.storage.wal.file_log import FileLog
 from conclave.storage.wal.files import SystemFiles
 from conclave.storage.wal.store import EntryTuple
+from tests.support.own_process import IS_OWN_PROCESS
 
 LIMITLESS = 1 << 30
 GOLDEN = (
@@ -461,8 +462,9 @@ def test_zeros_that_could_not_be_written_ahead_are_written_with_the_batch(
 
 @contextlib.contextmanager
 def no_free_descriptor() -> Iterator[None]:
+    assert IS_OWN_PROCESS, "this test needs the marker `own_process`"
     limits = resource.getrlimit(resource.RLIMIT_NOFILE)
-    # The standard streams use all three. With a limit of 0, poll(2) fails in the threads of test servers.
+    # The standard streams use all three.
     resource.setrlimit(resource.RLIMIT_NOFILE, (3, limits[1]))
     try:
         yield
@@ -470,6 +472,7 @@ def no_free_descriptor() -> Iterator[None]:
         resource.setrlimit(resource.RLIMIT_NOFILE, limits)
 
 
+@pytest.mark.own_process
 def test_a_new_segment_waits_for_a_free_descriptor(reopen: Open) -> None:
     store = reopen()
     store.append(None, entries(1, 300))
@@ -484,6 +487,7 @@ def test_a_new_segment_waits_for_a_free_descriptor(reopen: Open) -> None:
     assert reopen().read(1, 302, LIMITLESS) == entries(1, 301)
 
 
+@pytest.mark.own_process
 def test_old_segments_are_read_and_deleted_without_a_free_descriptor(reopen: Open, directory: Path) -> None:
     store = reopen()
     store.append(None, entries(1, 5000))  # more than stay in memory

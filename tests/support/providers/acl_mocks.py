@@ -1,10 +1,10 @@
 """The token APIs of Consul and Nomad in memory, and a server whose engine uses one of them."""
 
-import asyncio
 import uuid
 from contextlib import contextmanager
 
 from tests.clients import client, is_done
+from tests.support.loops import run_until
 from tests.support.outside import outside_server
 
 TOKEN = "management-token"
@@ -101,11 +101,7 @@ class World:
         return self.vault.write("sys/leases/revoke", {"lease_id": response.lease.lease_id, "sync": True})
 
     def wait(self, condition):
-        async def waiting():
-            while not condition():  # noqa: ASYNC110  # the mock is in another thread
-                await asyncio.sleep(0.002)
-
-        self.vault.run(asyncio.wait_for(waiting(), 30))
+        run_until(self.vault.run, condition)
 
 
 @contextmanager

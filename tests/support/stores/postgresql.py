@@ -3,9 +3,8 @@
 import itertools
 import shutil
 import signal
-import time
-from collections.abc import Callable
 
+from tests.support.harness import wait_until
 from tests.support.programs import program
 from tests.support.servers import START_SECONDS_MAX, PostgresServer, Server
 
@@ -24,13 +23,6 @@ def connection_url(*ports: int, login: tuple[str, str] = LOGIN, parameters: str 
 def storage_block(url: str, more: str = "") -> str:
     """Return a node's `storage` block; `more` has further lines."""
     return f'storage "postgresql" {{\n  connection_url = "{url}"\n  ha_enabled = "true"\n  {more}\n}}\n'
-
-
-def _wait_until(condition: Callable[[], bool], what: str) -> None:
-    end = time.monotonic() + START_SECONDS_MAX
-    while not condition():
-        assert time.monotonic() < end, what
-        time.sleep(0.02)
 
 
 class PostgresStore(PostgresServer):
@@ -60,7 +52,7 @@ class PostgresStore(PostgresServer):
         """Change a setting of the running server."""
         self.execute(f"ALTER SYSTEM SET {name} = '{value}'")
         self.execute("SELECT pg_reload_conf()")
-        _wait_until(lambda: self.ask(f"SHOW {name}") == value, f"{name} does not change")
+        wait_until(lambda: self.ask(f"SHOW {name}") == value, f"{name} does not change")
 
     def crash(self) -> None:
         """Stop at once, also if frozen; `resume` starts crash recovery."""
@@ -82,7 +74,7 @@ class PostgresStore(PostgresServer):
         self.run(program("pg_basebackup"), "-D", "data", "-d", source, "-R", "--no-sync", "-c", "fast")
         self.resume()
         streaming = "SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming'"
-        _wait_until(lambda: primary.ask(streaming) == "1", "the standby does not stream")
+        wait_until(lambda: primary.ask(streaming) == "1", "the standby does not stream")
 
     def promote(self) -> None:
         """Make this standby a primary."""

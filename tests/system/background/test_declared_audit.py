@@ -12,7 +12,16 @@ from conclave.core.state.state_machine import result_of
 from conclave.sdk.engine import Operation, Response
 from conclave.sdk.errors import InvalidRequest
 from conclave.system.background.declared_audit import Changes, DeclaredAudit, changes, check
-from tests.support.fakes import FakeVault, data_of, on_loop, request_for, started_standby, started_vault, until
+from tests.support.fakes import (
+    FakeVault,
+    data_of,
+    on_loop,
+    on_real_loop,
+    request_for,
+    started_standby,
+    started_vault,
+    until,
+)
 
 
 def declared(name: str, directory: Path | str = "/log", **options: str) -> AuditDevice:
@@ -48,7 +57,7 @@ def test_new_changed_and_gone_blocks_are_told_apart_and_other_devices_left_alone
     assert found == Changes(removed=("gone/",), put=(changed, declared("new")), rejected=("taken/",))
 
 
-@on_loop
+@on_real_loop
 async def test_the_first_request_after_the_change_is_recorded(tmp_path: Path) -> None:
     async with started_vault() as fake:
         audit_of(fake, [declared("file", tmp_path)]).reconcile()
@@ -61,7 +70,7 @@ async def test_the_first_request_after_the_change_is_recorded(tmp_path: Path) ->
         assert listed["file/"]["options"] == {"file_path": f"{tmp_path}/file.log"}
 
 
-@on_loop
+@on_real_loop
 async def test_a_device_goes_with_its_block(tmp_path: Path) -> None:
     async with started_vault() as fake:
         audit = audit_of(fake, [declared("one", tmp_path), declared("two", tmp_path)])
@@ -74,7 +83,7 @@ async def test_a_device_goes_with_its_block(tmp_path: Path) -> None:
         assert recorded(tmp_path, "one") == []
 
 
-@on_loop
+@on_real_loop
 async def test_a_declared_device_cannot_be_removed_by_a_request(tmp_path: Path) -> None:
     async with started_vault() as fake:
         audit_of(fake, [declared("file", tmp_path)]).reconcile()
@@ -99,7 +108,7 @@ async def test_a_standby_changes_nothing_and_warns_of_the_difference(
         assert listed.data == {}
 
 
-@on_loop
+@on_real_loop
 async def test_what_cannot_be_proposed_now_is_proposed_later(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("conclave.system.background.declared_audit.RETRY_SECONDS", 0.0)
     async with started_vault() as fake:

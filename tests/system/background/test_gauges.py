@@ -21,7 +21,6 @@ async def test_leases_are_counted_over_several_pieces(monkeypatch: pytest.Monkey
 
 @on_loop
 async def test_the_gauge_follows_while_the_node_leads_and_is_zero_after(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("conclave.system.background.gauges.POLL_SECONDS", 0.0)
     monkeypatch.setattr("conclave.system.background.gauges.PAUSE_FACTOR", 0)
     async with started_vault() as fake:
         metrics = fake.pipeline.metrics
@@ -35,8 +34,7 @@ async def test_the_gauge_follows_while_the_node_leads_and_is_zero_after(monkeypa
 
 
 @on_loop
-async def test_leases_that_fail_to_end_are_counted(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("conclave.system.background.gauges.POLL_SECONDS", 0.0)
+async def test_leases_that_fail_to_end_are_counted() -> None:
     async with started_vault() as fake:
         metrics = fake.pipeline.metrics
         view = fake.view()

@@ -13,8 +13,8 @@ from conclave.system.backup import founding, opening
 from conclave.system.join.joiner import ContactedCluster
 from conclave.system.lifecycle import ALREADY_INITIALIZED, NOT_FOUNDED
 from tests.clients import rejection
-from tests.support.fakes import FakeVault, on_loop, request_for, started_vault
-from tests.system.snapshot_files import FORCE, PATH, come_true, hold_at, lead_again, pieces_of, saved, value, written
+from tests.support.fakes import FakeVault, on_loop, request_for, started_vault, until
+from tests.system.snapshot_files import FORCE, PATH, hold_at, lead_again, pieces_of, saved, value, written
 
 
 @asynccontextmanager
@@ -166,7 +166,7 @@ async def test_an_interrupted_restore_says_what_to_do():
         new.replica.index = new.overlay.applied_index
         new.replica.follow()
         lead_again(new)
-        await come_true(restored.done)
+        await until(restored.done)
         lead_again(new)
 
         assert "the restore was interrupted" in rejection(await restored)

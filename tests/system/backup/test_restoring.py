@@ -19,8 +19,8 @@ from conclave.storage.wal.memory import MemoryLog
 from conclave.system.backup import snapshots, staging
 from conclave.system.join import requests
 from conclave.system.join.requests import JoinTarget
-from tests.core.node.test_three_vaults import Member, Trio, asking, come_true, trio
-from tests.support.fakes import on_loop, request_for
+from tests.core.node.test_three_vaults import Member, Trio, asking, trio
+from tests.support.fakes import on_loop, request_for, until
 from tests.support.loopback import LoopbackNetwork
 from tests.system.snapshot_files import FORCE, PATH, pieces_of
 
@@ -56,10 +56,10 @@ async def reborn(cluster: Trio, dead: Member) -> Member:
     """Start a member's process anew, and unseal it."""
     cluster.members[cluster.members.index(dead)] = again = dead.reborn()
     await again.start()
-    await come_true(lambda: again.lifecycle.seal_config() is not None)  # what it had not flushed comes from the log
+    await until(lambda: again.lifecycle.seal_config() is not None)  # what it had not flushed comes from the log
     for share in cluster.shares:
         await again.lifecycle.unseal(share)
-    await come_true(lambda: not again.vault.is_sealed)
+    await until(lambda: not again.vault.is_sealed)
     return again
 
 
@@ -86,7 +86,7 @@ class Death:
         return ticket
 
     async def has_come(self) -> None:
-        await come_true(lambda: self.task is not None and self.task.done())
+        await until(lambda: self.task is not None and self.task.done())
 
 
 @on_loop
@@ -182,7 +182,7 @@ async def test_a_follower_that_restarts_in_the_middle_ends_with_the_same_state(m
         monkeypatch.setattr(away.store, "apply", dies_while_staging)
 
         restored = restoring(cluster, cluster.leader, content)
-        await come_true(lambda: bool(dying) and dying[0].done())
+        await until(lambda: bool(dying) and dying[0].done())
         again = await reborn(cluster, away)
 
         assert await restored == Response()
@@ -207,14 +207,14 @@ async def test_a_leader_that_dies_while_it_restores_leaves_one_state_on_all_node
         restored = restoring(cluster, dead, content)
         await death.has_come()
         outcome = await restored
-        await come_true(lambda: any(member.vault.leads for member in others))
+        await until(lambda: any(member.vault.leads for member in others))
         seen = [await values(cluster, member) for member in others]
         again = await reborn(cluster, dead)
 
         assert isinstance(outcome, RequestError)
         assert seen[0] == seen[1] == await values(cluster, again)
         assert seen[0] == {"after"} or (stage is Stage.SWAP and seen[0] == {"before"})
-        await come_true(lambda: all(member.store.overlay.staging_since == 0 for member in cluster.members))
+        await until(lambda: all(member.store.overlay.staging_since == 0 for member in cluster.members))
         assert await restoring(cluster, cluster.leader, content) == Response()
         assert await values(cluster, cluster.followers[0]) == {"before"}
 
@@ -246,11 +246,11 @@ async def test_the_log_is_cut_up_to_where_staging_began_and_no_further_before_th
         await is_staged.wait()
         await leader.store.flush()
         began = leader.store.overlay.staging_since
-        await come_true(lambda: leader.log.first_index >= began)
+        await until(lambda: leader.log.first_index >= began)
         first_while_staging = leader.log.first_index
         may_swap.set()
         outcome = await restored
-        await come_true(lambda: leader.log.first_index > began)
+        await until(lambda: leader.log.first_index > began)
         again = await reborn(cluster, away)
 
         assert first_while_staging == began
@@ -281,7 +281,7 @@ async def replaced(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Trio]:
 async def unsealed(cluster: Trio, member: Member) -> None:
     for share in cluster.shares:
         await member.lifecycle.unseal(share)
-    await come_true(lambda: not member.vault.is_sealed)
+    await until(lambda: not member.vault.is_sealed)
 
 
 @on_loop
@@ -311,7 +311,7 @@ async def test_a_node_that_dies_with_the_swap_to_other_keys_is_opened_by_the_old
         await first.die()
 
         again = await reborn(cluster, first)
-        await come_true(lambda: again.vault.leads)
+        await until(lambda: again.vault.leads)
 
         assert await values(cluster, again) == {"old"}
 

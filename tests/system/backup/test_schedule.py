@@ -21,7 +21,7 @@ from conclave.storage.errors import Corrupt
 from conclave.system.backup import schedule
 from conclave.system.backup.schedule import NoSpace, Schedule, ScheduledSnapshots, remove_unfinished
 from conclave.system.backup.snapshots import SavedFile, Snapshots
-from tests.support.fakes import FakeVault, data_of, on_loop, request_for, started_vault, until
+from tests.support.fakes import FakeVault, data_of, on_loop, on_real_loop, request_for, started_vault, until
 
 START = dt.datetime(2026, 1, 1, tzinfo=dt.UTC)
 
@@ -151,7 +151,7 @@ async def test_nothing_is_saved_while_the_node_is_sealed_and_one_at_once_when_it
                 await asyncio.sleep(0.001)
 
 
-@on_loop
+@on_real_loop
 async def test_a_file_opened_after_its_save_was_cancelled_is_closed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -170,7 +170,7 @@ async def test_a_file_opened_after_its_save_was_cancelled_is_closed(
     monkeypatch.setattr(schedule, "_created", created)
     async with started_vault() as fake:
         saving = asyncio.create_task(Scheduled(fake, tmp_path).save())
-        await until(is_asked_for.is_set, turns_max=1_000_000)
+        await until(is_asked_for.is_set)
 
         saving.cancel()
         await asyncio.wait([saving])
@@ -189,7 +189,7 @@ async def test_a_directory_that_cannot_be_written_ends_nothing_but_that_try(
         scheduled.begin()
         (tmp_path / "folder").rmdir()
 
-        await until(lambda: "scheduled snapshot failed" in caplog.text, turns_max=1_000_000)
+        await until(lambda: "scheduled snapshot failed" in caplog.text)
 
 
 @on_loop
@@ -291,7 +291,6 @@ async def test_a_failure_is_a_condition_and_only_a_damaged_state_is_corruption(
         raise Corrupt("damaged")
 
     monkeypatch.setattr(Snapshots, step, fail)
-    monkeypatch.setattr(schedule, "LOOK_SECONDS", 0.001)
     async with started_vault() as fake:
         failed, health = asyncio.Event(), fake.vault.health
         health.subscribe(failed.set)

@@ -24,7 +24,6 @@ from tests.support.fakes import data_of, on_loop, started_vault, until
 from tests.system.snapshot_files import (
     FORCE,
     PATH,
-    come_true,
     lead_again,
     restore,
     restoring,
@@ -279,7 +278,7 @@ async def test_leadership_lost_at_any_stage_changes_nothing(stage: Stage) -> Non
 
         assert rejection(outcome) == f"Unavailable: {BROKEN_OFF}"
         assert await value(fake) == "after"
-        await come_true(lambda: fake.overlay.staging_since == 0)
+        await until(lambda: fake.overlay.staging_since == 0)
         await written(fake, "more")
 
 

@@ -6,11 +6,9 @@ import pytest
 
 from conclave.formats.globs import matches_glob
 from conclave.sdk.errors import PermissionDenied
-from conclave.system.events import hub
-from tests.support.fakes import data_of, on_loop, started_standby, started_vault
+from tests.support.fakes import data_of, on_loop, started_standby, started_vault, until
 from tests.support.subscriptions import ROUTE, new_token, put, request, rule, settle, subscribe
 from tests.support.teams import SEAL
-from tests.system.snapshot_files import come_true
 
 ALL = ROUTE + rule("secret/*")
 
@@ -124,8 +122,7 @@ async def test_an_idle_stream_ends_with_its_login(cause):
 @pytest.mark.parametrize("token_type", ["service", "batch"])
 @pytest.mark.parametrize("is_revoked", [True, False])
 @on_loop
-async def test_a_stream_ends_with_the_parent_of_its_token(monkeypatch, token_type, is_revoked):
-    monkeypatch.setattr(hub, "TICK_SECONDS", 0.001)
+async def test_a_stream_ends_with_the_parent_of_its_token(token_type, is_revoked):
     async with started_vault() as leader, started_standby(leader) as standby:
         parent = await new_token(leader, ALL + 'path "auth/token/create" { capabilities = ["update"] }', ttl="1h")
         child = await leader.write("auth/token/create", {"type": token_type, "ttl": "2h"}, token=parent)
@@ -251,11 +248,11 @@ async def test_the_events_of_a_sealed_namespace_wait_for_its_key():
 
         await fake.write("sys/namespaces/safe/seal")
         above = await subscribe(fake, query={"namespaces": "*"}, last_event_id=start)
-        await come_true(lambda: above.events)
+        await until(lambda: above.events)
         for share in shares:
             await fake.write("sys/namespaces/safe/unseal", {"key": share})
         again = await subscribe(fake, prefix="safe/", last_event_id=start)
-        await come_true(lambda: again.events)
+        await until(lambda: again.events)
 
         assert (await inside.end(), above.names, again.names) == (503, ["b"], ["a"])
 

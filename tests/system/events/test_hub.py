@@ -8,9 +8,9 @@ import pytest
 from conclave.sdk.errors import Gone, InvalidRequest, TooManyRequests, Unavailable
 from conclave.system.events import hub
 from conclave.system.events.subscriber import Subscriber
-from tests.support.fakes import FakeReplica, data_of, on_loop, started_standby, started_vault
+from tests.support.fakes import FakeReplica, data_of, on_loop, on_real_loop, started_standby, started_vault, until
 from tests.support.subscriptions import ROUTE, Listener, new_token, put, request, rule, settle, subscribe
-from tests.system.snapshot_files import come_true, restore, saved
+from tests.system.snapshot_files import restore, saved
 
 
 @pytest.fixture
@@ -58,9 +58,9 @@ async def test_subscribers_catch_up_from_any_cursor_while_writes_go_on(monkeypat
 
         late = {at: await subscribe(standby, last_event_id=first.frames[at].id) for at in (0, 7, 8, 19, 20)}
         await put(leader, *names[20:30])
-        await come_true(lambda: all(each.names[-1:] == ["29"] for each in late.values()))
+        await until(lambda: all(each.names[-1:] == ["29"] for each in late.values()))
         await put(leader, *names[30:])
-        await come_true(lambda: all(each.names[-1:] == ["39"] for each in late.values()))
+        await until(lambda: all(each.names[-1:] == ["39"] for each in late.values()))
 
     assert {at: each.names for at, each in late.items()} == {at: names[at:] for at in late}
 
@@ -73,7 +73,7 @@ async def test_a_reader_that_lags_too_far_loses_nothing(monkeypatch):
 
         await asyncio.gather(*(fake.write(f"secret/data/{name}", {"data": {}}) for name in "abcdefg"))
         await put(fake, "h")
-        await come_true(lambda: "h" in listener.names)
+        await until(lambda: "h" in listener.names)
 
     assert listener.names == list("abcdefgh")
 
@@ -86,7 +86,7 @@ async def test_checkpoints_move_a_quiet_subscribers_cursor():
 
         await put(fake, "a")
 
-        await come_true(lambda: quiet.cursor == busy.events[0]["id"])
+        await until(lambda: quiet.cursor == busy.events[0]["id"])
         assert quiet.events == []
 
 
@@ -132,7 +132,7 @@ async def test_a_slow_subscriber_is_ended_and_delays_nobody(monkeypatch):
         slow = Listener(unread)
         assert (await slow.end(), quick.names) == (429, list("abcde"))
         resumed = await subscribe(fake, last_event_id=slow.cursor)
-        await come_true(lambda: resumed.names == list("abcde"))
+        await until(lambda: resumed.names == list("abcde"))
         assert fake.pipeline.metrics.event_streams_ended.values == {("too_slow",): 1}
 
 
@@ -240,7 +240,7 @@ async def test_omitted_settings_stay():
 
 
 @pytest.mark.parametrize("uses", [0, 3])
-@on_loop
+@on_real_loop
 async def test_a_subscription_is_audited_once(tmp_path, uses):
     log = tmp_path / "audit.log"
     async with started_vault() as fake:

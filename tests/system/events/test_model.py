@@ -10,9 +10,8 @@ import pytest
 from conclave.core.events.emitting import opened
 from conclave.core.events.log import Cursor, EventLog
 from conclave.system.events import hub
-from tests.support.fakes import data_of, on_loop, started_standby, started_vault
+from tests.support.fakes import data_of, on_loop, started_standby, started_vault, until
 from tests.support.subscriptions import ROUTE, new_token, rule, subscribe
-from tests.system.snapshot_files import come_true
 
 NAMESPACES = ["", "team/"]
 DIRECTORIES = ["", "a/", "b/", "a/b/", "d/" * 13, "d/" * 17, "d/" * 16 + "e/"]
@@ -79,7 +78,7 @@ class World:
                 if reader.gets(home.namespace.path, event, self.now):
                     reader.expected.append(str(cursor))
                     self.compared += 1
-            await come_true(lambda r=reader: r.listener.frames and Cursor.parse(r.listener.cursor) >= r.cursor)
+            await until(lambda r=reader: r.listener.frames and Cursor.parse(r.listener.cursor) >= r.cursor)
             assert [each["id"] for each in reader.listener.events] == reader.expected
 
     async def burst(self):

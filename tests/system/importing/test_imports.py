@@ -20,8 +20,8 @@ from conclave.storage.state.writeset import Stage, WriteSet
 from conclave.system.backup import opening
 from conclave.system.importing import imports, marker
 from conclave.system.routes.imports import IN_PROGRESS, NOT_WRAPPED, ImportOperations
-from tests.support.fakes import data_of, on_loop, request_for, started_standby, started_vault
-from tests.system.snapshot_files import come_true, hold_at, lead_again, pieces_of, restore, saved, written
+from tests.support.fakes import data_of, on_loop, on_real_loop, request_for, started_standby, started_vault, until
+from tests.system.snapshot_files import hold_at, lead_again, pieces_of, restore, saved, written
 
 PATH = "sys/import"
 HEADER = import_stream.Header(import_stream.VERSION, "openbao", "source", 7, 3)
@@ -77,10 +77,10 @@ async def reach(fake, phase, translation):
     if phase == "committing":
         await hold_at(fake, Stage.PUTS)
     elif phase == "translating":
-        await come_true(lambda: translation.is_waiting)
+        await until(lambda: translation.is_waiting)
     else:
         topic = fake.system.objects[ImportOperations]
-        await come_true(lambda: topic._import_job is not None and topic._import_job.progress().done > 0)
+        await until(lambda: topic._import_job is not None and topic._import_job.progress().done > 0)
     return running
 
 
@@ -98,13 +98,13 @@ def unnamed_files():
 
 
 async def thread_has_ended():
-    await come_true(lambda: not any(each.name.startswith("import_") for each in threading.enumerate()))
+    await until(lambda: not any(each.name.startswith("import_") for each in threading.enumerate()))
 
 
 async def assert_nothing_is_left(fake, translation):
     """Check that nothing has changed, that writes work, and that the next import succeeds."""
     await thread_has_ended()
-    await come_true(lambda: not fake.overlay.staging_since)
+    await until(lambda: not fake.overlay.staging_since)
     assert moved(fake) == []
     assert await status(fake) == IDLE
     await written(fake, "later")
@@ -126,7 +126,7 @@ async def test_every_node_tells_of_a_completed_import():
         assert moved(standby) == ["a", "b", "c"]
 
 
-@on_loop
+@on_real_loop
 @pytest.mark.parametrize("phase", ["receiving", "translating"])
 async def test_a_standby_tells_the_progress_of_the_leader(phase, translation):
     async with started_vault() as fake, started_standby(fake) as standby:
@@ -149,12 +149,12 @@ async def test_the_status_is_served_between_staged_entries(translation):
         assert found["done"] == found["total"] > 3
 
 
-@on_loop
+@on_real_loop
 async def test_a_dry_run_changes_nothing_and_lets_writes_through(translation):
     async with started_vault() as fake:
         translation.waits = True
         running = start(fake, query={"dry_run": "true"})
-        await come_true(lambda: translation.is_waiting)
+        await until(lambda: translation.is_waiting)
         await written(fake, "meanwhile")
         translation.waits = False
 
@@ -207,7 +207,7 @@ async def test_a_write_in_flight_at_the_freeze_is_kept():
         fake.replica.holds = True
         writing = asyncio.ensure_future(written(fake, "early"))
         running = start(fake)
-        await come_true(lambda: fake.store.is_frozen)
+        await until(lambda: fake.store.is_frozen)
         fake.replica.holds = False
         fake.replica.commit()
         await asyncio.gather(writing, running)
@@ -216,7 +216,7 @@ async def test_a_write_in_flight_at_the_freeze_is_kept():
         assert moved(fake) == ["a", "b", "c"]
 
 
-@on_loop
+@on_real_loop
 async def test_writes_rotations_restores_and_imports_are_rejected_during_the_freeze(translation):
     async with started_vault() as fake:
         before = await saved(fake)
@@ -245,7 +245,7 @@ async def test_a_rotation_during_the_upload_is_kept():
         assert moved(fake) == ["a", "b", "c"]
 
 
-@on_loop
+@on_real_loop
 @pytest.mark.parametrize("phase", ["receiving", "translating", "committing"])
 @pytest.mark.parametrize("is_sealed", [False, True])
 async def test_an_import_ends_at_once_when_the_node_is_no_longer_active(phase, is_sealed, translation):
@@ -279,7 +279,7 @@ async def test_a_proposed_swap_is_reported_as_the_log_decides():
         assert data_of(await running)["counts"] == {"records": 3}
 
 
-@on_loop
+@on_real_loop
 @pytest.mark.parametrize("phase", ["receiving", "translating", "committing"])
 async def test_a_stopping_node_ends_the_thread(phase, translation):
     async with started_vault() as fake:
@@ -445,7 +445,7 @@ async def test_only_a_plain_request_with_a_root_token_imports(translation):
         await assert_nothing_is_left(fake, translation)
 
 
-@on_loop
+@on_real_loop
 async def test_the_audit_log_has_the_request_and_the_response_but_not_the_stream(tmp_path):
     file = tmp_path / "audit.log"
     async with started_vault() as fake:

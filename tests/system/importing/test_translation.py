@@ -18,7 +18,7 @@ from conclave.sdk.errors import InvalidRequest, NotFound, Unavailable
 from conclave.sdk.fields.bodies import VALUE_BYTES_MAX
 from conclave.system.importing.policies import enforceable
 from conclave.system.lifecycle import UnsafeOptions
-from tests.support.fakes import data_of, on_loop, request_for, started_vault
+from tests.support.fakes import data_of, on_loop, on_real_loop, request_for, started_vault
 from tests.support.vault_snapshots import field
 from tests.system.snapshot_files import pieces_of
 
@@ -107,7 +107,7 @@ async def test_a_control_group_is_imported_once_every_node_enforces_it(monkeypat
         assert (await read(fake, "sys/policies/acl/p"))["policy"] == text
 
 
-@on_loop
+@on_real_loop
 async def test_a_policy_beyond_the_limit_of_a_write_applies():
     async with started_vault() as fake:
         text = "".join(f'path "kv/{number}" {{ capabilities = ["read"] }}\n' for number in range(22_001))

@@ -9,9 +9,9 @@ from conclave.core.state.view import AREA_CLUSTER
 from conclave.sdk.engine import Operation
 from conclave.sdk.errors import InvalidRequest, PermissionDenied, Unavailable
 from conclave.storage.state.writeset import Stage
-from tests.support.fakes import on_loop, request_for
+from tests.support.fakes import on_loop, request_for, until
 from tests.support.replication import DR, paired, sites
-from tests.system.snapshot_files import come_true, hold_at
+from tests.system.snapshot_files import hold_at
 
 
 def local_records(site):
@@ -190,4 +190,4 @@ async def test_an_activation_outlasts_its_request(tmp_path):
         async with west.fake.node.replication.paused():
             assert isinstance(await west.fake.write(DR + "secondary/enable", fields, seconds_max=0.01), Unavailable)
 
-        await come_true(lambda: west.fake.vault.role.is_secondary)
+        await until(lambda: west.fake.vault.role.is_secondary)

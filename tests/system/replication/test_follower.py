@@ -16,12 +16,12 @@ from conclave.system.importing import imports
 from conclave.system.replication import follower, replaying
 from conclave.system.replication.records import REVOKED, read_progress
 from tests.clients import rejection
-from tests.support.fakes import data_of, on_loop
+from tests.support.fakes import data_of, on_loop, on_real_loop, until
 from tests.support.replication import Site, paired, sites, switch_over
 from tests.system.ceremony import new_shares, state_of
 from tests.system.importing.test_imports import Translation, start
 from tests.system.loaded_snapshots import LOAD
-from tests.system.snapshot_files import come_true, restore, saved_before
+from tests.system.snapshot_files import restore, saved_before
 
 KEY = b"k" * 32
 
@@ -58,7 +58,7 @@ async def test_without_replication_a_standby_serves_the_status_itself(tmp_path):
         assert not site.fake.vault.pipeline.metrics.replication_lag.values
 
 
-@on_loop
+@on_real_loop
 async def test_polling_the_status_writes_nothing(tmp_path):
     async with paired(tmp_path, 0) as (primary,), primary.standby() as standby:
         file = tmp_path / "audit.log"
@@ -174,7 +174,7 @@ async def test_each_new_leader_continues_within_a_segment(tmp_path, monkeypatch,
             await primary.archived()
         for count in (1, 2, 3):
             replica.holds = True
-            await come_true(lambda: len(replica.waiting) > 3)
+            await until(lambda: len(replica.waiting) > 3)
             replica.commit(count)
             secondary.change_leader()
 
@@ -188,7 +188,7 @@ async def test_segments_that_retention_has_deleted_are_replaced_by_a_base(tmp_pa
             _, file = await next_file(primary, secondary)
             await primary.write("sys/rotate")
             await primary.next_base()
-            await come_true(lambda: not file.exists())
+            await until(lambda: not file.exists())
 
         await assert_equal(primary, secondary)
 
@@ -248,7 +248,7 @@ async def test_an_outage_is_reported_without_the_archives_location(tmp_path):
             assert vault.health.message(Check.REPLICATION) == follower.UNREACHABLE
             assert vault.pipeline.metrics.replication_failing.values == {"main": 1}
             moved.rename(primary.path)
-            await come_true(lambda: not vault.health.message(Check.REPLICATION))
+            await until(lambda: not vault.health.message(Check.REPLICATION))
 
 
 @on_loop
@@ -260,7 +260,7 @@ async def test_a_difference_is_found_at_the_next_base_and_repaired(tmp_path):
 
         await primary.next_base()
 
-        await come_true(lambda: fake.overlay.get(KEY, uncommitted=False) is None)
+        await until(lambda: fake.overlay.get(KEY, uncommitted=False) is None)
         assert fake.vault.pipeline.metrics.replication_mismatches.value == 1
         await assert_equal(primary, secondary)
 

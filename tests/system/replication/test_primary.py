@@ -15,10 +15,10 @@ from conclave.storage.archive.keyrings import keyring_in
 from conclave.storage.archive.segment import claim_after
 from conclave.system.replication.pairing import PairingToken, public_key_text
 from conclave.system.routes import primaries
-from tests.support.fakes import on_loop
+from tests.support.fakes import on_loop, until
 from tests.support.replication import ARCHIVE, ARCHIVE_STATUS, CONFIG, paired, sites, switch_over
 from tests.system.backup.archiving.test_writer import fail_appends, stall
-from tests.system.snapshot_files import come_true, restore, saved
+from tests.system.snapshot_files import restore, saved
 
 KEY, OTHER_KEY = b"a" * 32, b"b" * 32
 
@@ -146,7 +146,7 @@ async def test_the_key_term_of_a_proposed_revocation_is_not_sent(tmp_path):
         token, replica, overlay = await pair(site), site.fake.replica, site.fake.overlay
         replica.holds = True
         requests = asyncio.gather(site.write("sys/rotate"), site.dr("primary/revoke-secondary", id="west"))
-        await come_true(lambda: overlay.last_proposed_index == overlay.applied_index + 2)
+        await until(lambda: overlay.last_proposed_index == overlay.applied_index + 2)
         replica.commit(1)
         await site.fake.node.archives.flush()
 
@@ -261,7 +261,7 @@ async def test_writes_wait_while_a_found_claim_cannot_be_committed(tmp_path, cap
         with site.down():
             await claim(site)
         site.fake.replica.is_overloaded = True
-        await come_true(lambda: "still the primary" in caplog.text)
+        await until(lambda: "still the primary" in caplog.text)
         site.fake.replica.is_overloaded = False
 
         with pytest.raises(RequestError, match="DR secondary"):
@@ -325,7 +325,7 @@ async def test_after_a_revocation_an_earlier_root_key_does_not_fetch_the_current
 
         vault.keys = earlier
         standby.fake.lifecycle.root_key_rotation.follow()
-        await come_true(lambda: "denied the root key" in caplog.text or not vault.is_sealed)
+        await until(lambda: "denied the root key" in caplog.text or not vault.is_sealed)
 
         assert vault.is_sealed == is_revoked
 

@@ -7,7 +7,6 @@ import pytest
 from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied, Unavailable
 from conclave.storage.archive.catalog import Archive
 from conclave.storage.errors import ObjectStoreError
-from conclave.system.replication import promotion
 from conclave.system.replication.records import SUPERSEDED
 from conclave.system.replication.service import PROMOTED
 from tests.support.fakes import on_loop
@@ -123,7 +122,6 @@ async def test_a_claim_whose_response_is_lost_counts(tmp_path, monkeypatch):
         await upload
         raise ObjectStoreError("no response")
 
-    monkeypatch.setattr(promotion, "RETRY_SECONDS_MAX", 60)
     async with paired(tmp_path) as (primary, secondary):
         demoted = await primary.dr("primary/demote")
         around_claim(monkeypatch, unanswered)
@@ -167,7 +165,7 @@ async def test_a_demoted_primary_can_be_promoted_again(tmp_path):
 
 @on_loop
 async def test_only_force_proceeds_without_the_archive_and_claims_it_later(tmp_path, monkeypatch):
-    monkeypatch.setattr(promotion, "RETRY_SECONDS_MAX", 0)
+    monkeypatch.setattr("conclave.system.replication.promotion.RETRY_SECONDS_MAX", 0)
     async with paired(tmp_path, 2) as (primary, secondary, other):
         with primary.down():
             await primary.fake.node.archives.stop()

@@ -9,7 +9,7 @@ from conclave.core.audit.broker import AuditDevice, AuditTable
 from conclave.core.state.view import AREA_AUDIT
 from conclave.engines import DATABASES
 from conclave.sdk.errors import InvalidRequest
-from tests.support.fakes import on_loop
+from tests.support.fakes import on_loop, on_real_loop
 from tests.support.replication import DR, sites
 
 POSTGRESQL = "postgresql-database-plugin"
@@ -34,7 +34,7 @@ async def test_the_requirements_name_the_plugins_of_all_namespaces_and_connectio
         assert (found["requirements"]["plugins"], found["problems"]) == (expected, [])
 
 
-@on_loop
+@on_real_loop
 async def test_a_declared_audit_device_needs_its_block(tmp_path):
     async with sites(tmp_path, 1) as (site,):
         view, options = site.fake.view(), {"file_path": str(tmp_path / "log")}

@@ -8,8 +8,8 @@ from conclave.cluster.replica import AutopilotRules
 from conclave.sdk.engine import Response
 from conclave.sdk.errors import InternalError, InvalidRequest
 from tests.clients import client, is_done
-from tests.core.node.test_three_vaults import come_true, trio
-from tests.support.fakes import data_of, on_loop, started_vault
+from tests.core.node.test_three_vaults import trio
+from tests.support.fakes import data_of, on_loop, started_vault, until
 
 CONFIGURATION = "sys/storage/raft/autopilot/configuration"
 STATE = "sys/storage/raft/autopilot/state"
@@ -126,13 +126,13 @@ async def test_every_node_follows_the_rules_also_one_that_is_unsealed_later(monk
 
         assert isinstance(await cluster.write(cluster.followers[1], CONFIGURATION, {"max_trailing_logs": 77}), Response)
 
-        await come_true(
+        await until(
             lambda: all(m.lifecycle.autopilot.max_trailing_logs == 77 for m in cluster.members if m is not late)
         )
         assert late.lifecycle.autopilot == AutopilotRules()
         for share in cluster.shares:
             await late.lifecycle.unseal(share)
-        await come_true(lambda: late.lifecycle.autopilot.max_trailing_logs == 77)
+        await until(lambda: late.lifecycle.autopilot.max_trailing_logs == 77)
 
 
 def test_the_rule_about_upgrades_is_read_back() -> None:

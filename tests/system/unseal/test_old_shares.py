@@ -6,9 +6,9 @@ from contextlib import asynccontextmanager
 import pytest
 
 from conclave.sdk.engine import Response
-from tests.support.fakes import FakeVault, on_loop, started_standby, started_vault
+from tests.support.fakes import FakeVault, on_loop, started_standby, started_vault, until
 from tests.system.ceremony import new_shares
-from tests.system.snapshot_files import come_true, value, written
+from tests.system.snapshot_files import value, written
 from tests.system.unseal.test_root_key_rotation import shares_of
 
 
@@ -48,9 +48,7 @@ async def test_old_shares_that_unseal_a_member_behind_the_change_get_nothing_of_
         was_unsealed = await unsealed(away, shares_of(fake))
 
         await catch_up(fake, away)
-        await come_true(
-            lambda: "unseal this node with the current key shares" in caplog.text or not away.vault.is_sealed
-        )
+        await until(lambda: "unseal this node with the current key shares" in caplog.text or not away.vault.is_sealed)
 
         assert was_unsealed
         assert away.vault.is_sealed
@@ -65,9 +63,7 @@ async def test_a_later_change_makes_no_heir_of_who_was_unsealed_by_old_shares(ca
 
         assert await fake.write("sys/rotate/root") == Response()
         await catch_up(fake, away)
-        await come_true(
-            lambda: "unseal this node with the current key shares" in caplog.text or not away.vault.is_sealed
-        )
+        await until(lambda: "unseal this node with the current key shares" in caplog.text or not away.vault.is_sealed)
 
         assert was_unsealed
         assert away.vault.is_sealed
@@ -82,6 +78,6 @@ async def test_a_member_that_stays_unsealed_is_told_all_later_root_keys() -> Non
         await written(fake, "after")
 
         await catch_up(fake, away)
-        await come_true(lambda: not away.vault.is_sealed)
+        await until(lambda: not away.vault.is_sealed)
 
         assert await value(away) == "after"

@@ -8,7 +8,7 @@ from conclave.storage.wal.memory import MemoryLog
 from conclave.system.join import requests
 from conclave.system.join.requests import JoinTarget
 from conclave.system.unseal import opening
-from tests.core.node.test_three_vaults import Member, Trio, asking, come_true, trio
+from tests.core.node.test_three_vaults import Member, Trio, asking, trio
 from tests.support.fakes import on_loop, started_standby, started_vault, until
 from tests.system.ceremony import new_shares
 from tests.system.snapshot_files import value, written
@@ -30,7 +30,7 @@ async def test_a_node_that_is_unsealed_before_it_has_caught_up_stays_so_behind_a
         await again.start()
         for share in cluster.shares:
             await again.lifecycle.unseal(share)
-        await come_true(lambda: again.store.applied[0] >= cluster.leader.store.applied[0] and not again.vault.is_sealed)
+        await until(lambda: again.store.applied[0] >= cluster.leader.store.applied[0] and not again.vault.is_sealed)
 
         assert (await cluster.read(again, "secret/data/a"))["data"] == {"v": 1}
 
@@ -48,7 +48,7 @@ async def test_a_node_that_was_unsealed_a_moment_before_a_new_root_key_came_stay
         await written(fake, "after")
         standby.replica.has_quorum = True
 
-        await come_true(lambda: not standby.vault.is_sealed)
+        await until(lambda: not standby.vault.is_sealed)
         assert await value(standby) == "after"
 
 
@@ -127,5 +127,5 @@ async def test_a_node_joins_with_more_or_fewer_shares_than_counted_when_it_met_t
         for share in made:
             await new.lifecycle.unseal(share)
 
-        await come_true(lambda: not new.vault.is_sealed)
+        await until(lambda: not new.vault.is_sealed)
         assert new.lifecycle.seal_status()["t"] == threshold

@@ -20,7 +20,7 @@ from conclave.system.unseal.root_key_rotation import CHANGING, NOT_ACCEPTED, ear
 from tests.clients import rejection
 from tests.support.fakes import FakeVault, data_of, on_loop, request_for, started_standby, started_vault, until
 from tests.system.ceremony import INIT, UPDATE, VERIFY, begun, give, new_shares, state_of, thief
-from tests.system.snapshot_files import FORCE, come_true, restore, saved, saved_before, value, written
+from tests.system.snapshot_files import FORCE, restore, saved, saved_before, value, written
 
 
 def shares_of(fake: FakeVault) -> list[str]:
@@ -442,7 +442,7 @@ async def test_a_member_that_was_not_reached_asks_the_others_when_the_new_key_co
         await new_shares(fake, shares_of(fake))
         was_sealed = third.vault.is_sealed
         third.replica.is_reachable = True
-        await come_true(lambda: not third.vault.is_sealed)
+        await until(lambda: not third.vault.is_sealed)
         await written(fake, "after")
 
         assert was_sealed
@@ -465,7 +465,7 @@ async def test_a_member_that_missed_several_root_keys_is_told_all_of_them() -> N
         await fake.store.flush()
         away.overlay._state = fake.overlay._state
         away.store.state_replaced()  # what a snapshot of the leader does
-        await come_true(lambda: not away.vault.is_sealed)
+        await until(lambda: not away.vault.is_sealed)
 
         assert await value(away) == "after"
 

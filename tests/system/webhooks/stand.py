@@ -1,6 +1,5 @@
 """A vault in memory with a receiver on loopback."""
 
-import asyncio
 from collections.abc import Callable
 from datetime import UTC, datetime
 from typing import Any
@@ -10,6 +9,7 @@ from standardwebhooks import Webhook
 from conclave.formats.network.address_rules import AddressRules
 from tests.clients import Client, is_done
 from tests.support.fakes import data_of
+from tests.support.loops import run_until
 from tests.support.receivers import Received, Receiver
 
 HOOK = "sys/events/webhooks/app"
@@ -45,12 +45,7 @@ class Stand:
         return self.vault.data(f"{HOOK}/status", **more)
 
     def until(self, condition: Callable[[], object]) -> None:
-        """Run the node until a condition holds."""
-        for _ in range(10_000):
-            if condition():
-                return
-            self.vault.run(asyncio.sleep(0.002))
-        raise AssertionError(f"the condition does not hold; received: {self.receiver.names}")
+        run_until(self.vault.run, condition)
 
     def names_up_to(self, name: str) -> list[str]:
         """Wait for the event of a secret, and return the names of all events."""

@@ -9,7 +9,8 @@ from conclave.core.request import outcomes
 from conclave.sdk.errors import InternalError
 from conclave.workers.ipc.channel import GONE
 from conclave.workers.ipc.messages import DONE, REDO, Drop, Poll, Pull, Reply, Verdict
-from tests.workers.channels import channel_to, in_loop, settle
+from tests.support.fakes import on_loop
+from tests.workers.channels import channel_to, settle
 
 
 def zeros(message, reply):
@@ -21,7 +22,7 @@ def fail(*_arguments):
 
 
 @given(sizes=lists(integers(0, 300), min_size=1, max_size=6), piece_bytes=integers(1, 50))
-@in_loop
+@on_loop
 async def test_the_questions_of_a_turn_share_a_frame_that_may_arrive_in_pieces(sizes, piece_bytes):
     channel = channel_to({Pull: zeros}, piece_bytes)
 
@@ -31,7 +32,7 @@ async def test_the_questions_of_a_turn_share_a_frame_that_may_arrive_in_pieces(s
     assert channel._transport.writes == 1
 
 
-@in_loop
+@on_loop
 async def test_frames_that_arrive_together_are_handled_in_order():
     told, frames = [], []
     channel = channel_to({Drop: lambda message, _: told.append(message.stream)})
@@ -45,7 +46,7 @@ async def test_frames_that_arrive_together_are_handled_in_order():
     assert told == [0, 1, 2]
 
 
-@in_loop
+@on_loop
 async def test_replies_may_come_in_any_order():
     waiting = []
     channel = channel_to({Poll: lambda _, reply: waiting.append(reply)})
@@ -58,7 +59,7 @@ async def test_replies_may_come_in_any_order():
     assert (await first, await second) == (DONE, REDO)
 
 
-@in_loop
+@on_loop
 async def test_a_handler_that_fails_after_its_reply_causes_no_second_one():
     replies = []
 
@@ -68,7 +69,7 @@ async def test_a_handler_that_fails_after_its_reply_causes_no_second_one():
     assert replies == [DONE]
 
 
-@in_loop
+@on_loop
 async def test_a_failing_handler_rejects_only_its_own_question():
     channel = channel_to({Poll: fail, Pull: zeros})
 
@@ -79,7 +80,7 @@ async def test_a_failing_handler_rejects_only_its_own_question():
     assert other == DONE
 
 
-@in_loop
+@on_loop
 async def test_the_reply_to_a_cancelled_call_is_ignored(caplog):
     channel = channel_to({Pull: zeros})
 
@@ -89,7 +90,7 @@ async def test_the_reply_to_a_cancelled_call_is_ignored(caplog):
     assert not caplog.records
 
 
-@in_loop
+@on_loop
 async def test_a_lost_connection_ends_open_and_later_questions_even_if_a_callback_fails():
     channel = channel_to({Poll: lambda *_: None})
     channel.request(Poll(), fail)

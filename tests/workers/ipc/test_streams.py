@@ -9,7 +9,8 @@ from hypothesis.strategies import binary, lists
 from conclave.sdk.errors import InternalError, InvalidRequest, Unavailable
 from conclave.workers.ipc.messages import Drop, Pull
 from conclave.workers.ipc.streams import Offers, Pulled
-from tests.workers.channels import channel_to, in_loop, settle
+from tests.support.fakes import on_loop
+from tests.workers.channels import channel_to, settle
 
 
 def connected():
@@ -39,7 +40,7 @@ async def collect(stream):
 
 @given(streams=lists(lists(binary(max_size=20), max_size=4), max_size=3))
 @example(streams=[[b"", b"after an empty piece"]])
-@in_loop
+@on_loop
 async def test_concurrent_streams_arrive_unchanged(streams):
     offers, channel = connected()
 
@@ -48,7 +49,7 @@ async def test_concurrent_streams_arrive_unchanged(streams):
     assert received == streams
 
 
-@in_loop
+@on_loop
 async def test_the_source_is_not_read_ahead():
     (offers, channel), pieces = connected(), iter([b"a", b"b"])
 
@@ -62,7 +63,7 @@ async def test_the_source_is_not_read_ahead():
     ("error", "kind", "text"),
     [(InvalidRequest("too large"), InvalidRequest, "too large"), (OSError("a path"), InternalError, "internal error")],
 )
-@in_loop
+@on_loop
 async def test_an_error_of_the_source_reaches_the_receiver(error, kind, text):
     offers, channel = connected()
 
@@ -70,7 +71,7 @@ async def test_an_error_of_the_source_reaches_the_receiver(error, kind, text):
         await collect(Pulled(channel, offers.add(source([b"a"], error))))
 
 
-@in_loop
+@on_loop
 async def test_a_dropped_stream_is_closed_once_and_cannot_be_pulled():
     (offers, channel), closed = connected(), []
     stream = Pulled(channel, offers.add(source([b"a"]), lambda: closed.append("closed")))
@@ -84,7 +85,7 @@ async def test_a_dropped_stream_is_closed_once_and_cannot_be_pulled():
 
 
 @pytest.mark.parametrize("end", [lambda offers, _: offers.close(), lambda _, channel: channel.connection_lost(None)])
-@in_loop
+@on_loop
 async def test_an_interrupted_stream_does_not_look_complete(end):
     offers, channel = connected()
     receiving = asyncio.create_task(collect(Pulled(channel, offers.add(silent()))))

@@ -18,7 +18,7 @@ from conclave.cluster.external.stores.store import CHANGE_BYTES_MAX, Change, Sto
 from tests.e2e.acme.hosts import Hosts
 from tests.support.certificates import CA, LOOPBACK, issue
 from tests.support.database_servers import running
-from tests.support.fakes import on_loop
+from tests.support.fakes import on_real_loop
 from tests.support.stores.etcd import EtcdCluster, etcd_cluster
 from tests.support.stores.etcd_driver import driver, everything, put
 
@@ -87,7 +87,7 @@ def warnings(caplog):
 # -- changes --
 
 
-@on_loop
+@on_real_loop
 async def test_a_change_takes_effect_as_a_whole_or_not_at_all(etcd, path):
     async with driver(etcd.address, path=path) as store:
         assert not await store.swap(Change("head", b"", b"0"))
@@ -101,7 +101,7 @@ async def test_a_change_takes_effect_as_a_whole_or_not_at_all(etcd, path):
         assert await everything(store) == {"c": b"c", "d": b"d"}
 
 
-@on_loop
+@on_real_loop
 async def test_the_largest_changes_fit_into_requests_and_into_one_response(etcd, path):
     values = {key: key.encode() * CHANGE_BYTES_MAX for key in "abcd"}
     async with driver(etcd.address, path=path) as store:
@@ -112,7 +112,7 @@ async def test_the_largest_changes_fit_into_requests_and_into_one_response(etcd,
 
 
 @pytest.mark.parametrize("flag", ["--max-request-bytes=1000000", "--max-txn-ops=3"])
-@on_loop
+@on_real_loop
 async def test_a_lower_limit_is_found_by_the_first_call(flag):
     with etcd_cluster(1, flag) as cluster:
         assert flag.partition("=")[0] in await rejection(cluster.address)
@@ -126,7 +126,7 @@ def test_the_path_is_read_as_vault_reads_it(given):
     assert EtcdSettings(path=given).prefix == b"/vault//conclave/"
 
 
-@on_loop
+@on_real_loop
 async def test_a_vaults_keys_stay_and_cause_one_warning(etcd, path, caplog):
     for key in ("core/keyring", "conclave/head", "head"):
         etcd.ask("put", f"{path}/{key}", "of Vault")
@@ -145,13 +145,13 @@ async def test_a_vaults_keys_stay_and_cause_one_warning(etcd, path, caplog):
 # -- logins --
 
 
-@on_loop
+@on_real_loop
 async def test_a_role_for_vaults_path_is_enough(guarded):
     async with driver(guarded.address, **LOGIN) as store:
         await put(store, b"1")
 
 
-@on_loop
+@on_real_loop
 async def test_a_role_for_our_prefix_alone_is_enough(guarded, path, caplog):
     guarded.add_user("narrow", "hunter2", f"{path}//conclave/")
 
@@ -170,19 +170,19 @@ async def test_a_role_for_our_prefix_alone_is_enough(guarded, path, caplog):
         (LOGIN | {"path": "/other"}, "readwrite"),
     ],
 )
-@on_loop
+@on_real_loop
 async def test_a_wrong_login_is_named_also_behind_a_dead_member(guarded, dead_url, settings, problem):
     assert problem in await rejection(dead_url, guarded.address, **settings)
 
 
-@on_loop
+@on_real_loop
 async def test_a_role_that_only_reads_is_found_by_the_first_call(guarded, path):
     guarded.ask("role", "grant-permission", "vault", "--prefix", "read", path)
 
     assert "readwrite" in await rejection(guarded.address, path=path, **LOGIN)
 
 
-@on_loop
+@on_real_loop
 async def test_a_token_that_is_no_longer_valid_is_replaced(guarded):
     async with driver(guarded.address, path="/vault/renewed", **LOGIN) as store:
         await put(store, b"1")
@@ -192,7 +192,7 @@ async def test_a_token_that_is_no_longer_valid_is_replaced(guarded):
         assert all(await asyncio.gather(*(store.swap(Change(key, None, b"")) for key in "abc")))
 
 
-@on_loop
+@on_real_loop
 async def test_a_password_does_no_harm_while_etcd_needs_none(etcd, path):
     async with driver(etcd.address, path=path, **LOGIN) as store:
         await put(store, b"1")
@@ -201,7 +201,7 @@ async def test_a_password_does_no_harm_while_etcd_needs_none(etcd, path):
 # -- TLS --
 
 
-@on_loop
+@on_real_loop
 async def test_tls_works_with_files_that_were_saved_on_windows(secure, files, tmp_path):
     for key in files:
         (tmp_path / key).write_text((tmp_path / key).read_text(), encoding="utf-16", newline="\r\n")
@@ -220,7 +220,7 @@ async def test_tls_works_with_files_that_were_saved_on_windows(secure, files, tm
     ],
     ids=["authority", "text", "key", "client"],
 )
-@on_loop
+@on_real_loop
 async def test_a_wrong_tls_file_is_named(secure, files, tmp_path, texts, problem):
     for key, text in texts.items():
         (tmp_path / key).write_text(text)
@@ -228,7 +228,7 @@ async def test_a_wrong_tls_file_is_named(secure, files, tmp_path, texts, problem
     assert problem in await rejection(secure.address, **files)
 
 
-@on_loop
+@on_real_loop
 async def test_wrong_tls_settings_are_named(etcd, secure, files):
     assert "client certificate" in await rejection(secure.address, tls_ca_file=files["tls_ca_file"])
     assert "No such file" in await rejection(secure.address, tls_ca_file=files["tls_ca_file"] + ".missing")
@@ -240,7 +240,7 @@ async def test_wrong_tls_settings_are_named(etcd, secure, files):
 # -- addresses --
 
 
-@on_loop
+@on_real_loop
 async def test_an_unreachable_etcd_is_no_misconfiguration(dead_url):
     async with driver(dead_url) as store:
         with pytest.raises(StoreError, match="unreachable") as caught:
@@ -249,7 +249,7 @@ async def test_an_unreachable_etcd_is_no_misconfiguration(dead_url):
     assert not isinstance(caught.value, StoreMisconfigured)
 
 
-@on_loop
+@on_real_loop
 async def test_a_member_is_reached_at_its_unix_socket():
     cluster = EtcdCluster()
     member = cluster.members[0]
@@ -261,7 +261,7 @@ async def test_a_member_is_reached_at_its_unix_socket():
             await put(store, b"1")
 
 
-@on_loop
+@on_real_loop
 async def test_only_a_proxy_for_grpc_is_used(etcd, path, dead_url, monkeypatch):
     for name in ("no_proxy", "no_grpc_proxy", "grpc_proxy"):
         monkeypatch.delenv(name, raising=False)
@@ -286,7 +286,7 @@ def records(monkeypatch):
         yield hosts.records
 
 
-@on_loop
+@on_real_loop
 async def test_members_are_found_in_srv_records(etcd, secure, files, path, records):
     records["_etcd-client-vault._tcp.example.test", "SRV"] = [f"0 0 {etcd.members[0].port} 127.0.0.1."]
     records["_etcd-client-ssl._tcp.example.test", "SRV"] = [f"0 0 {secure.members[0].port} 127.0.0.1."]
@@ -300,7 +300,7 @@ async def test_members_are_found_in_srv_records(etcd, secure, files, path, recor
     assert secure.ask("get", "--print-value-only", "--prefix", path) == "secure"
 
 
-@on_loop
+@on_real_loop
 async def test_dns_cannot_turn_tls_off(etcd, files, records):
     records["_etcd-client._tcp.example.test", "SRV"] = [f"0 0 {etcd.members[0].port} 127.0.0.1."]
 
@@ -331,7 +331,7 @@ async def compactions_done():
         ({"compaction_bytes": 10_000, "compaction_seconds": 0}, False),
     ],
 )
-@on_loop
+@on_real_loop
 async def test_history_is_compacted_by_age_and_by_size(etcd, path, settings, is_compacted):
     first = revision(etcd)
 
@@ -344,7 +344,7 @@ async def test_history_is_compacted_by_age_and_by_size(etcd, path, settings, is_
     assert is_kept(etcd, revision(etcd) - 1)
 
 
-@on_loop
+@on_real_loop
 async def test_a_compaction_by_another_client_is_no_fault(etcd, path, caplog):
     caplog.set_level(logging.INFO)
     async with driver(etcd.address, path=path, compaction_bytes=1, compaction_seconds=300) as store:
@@ -367,7 +367,7 @@ async def end_intervals(store):
         await compactions_done()
 
 
-@on_loop
+@on_real_loop
 async def test_a_renewal_adds_no_revision(etcd, path):
     async with driver(etcd.address, path=path) as store:
         await put(store, b"1")
@@ -381,7 +381,7 @@ async def test_a_renewal_adds_no_revision(etcd, path):
 @pytest.mark.parametrize(
     ("key", "is_foreign"), [("/other/a", True), ("/vault/core/a", True), ("/other//conclave/head", False)]
 )
-@on_loop
+@on_real_loop
 async def test_the_history_of_another_program_is_left_alone(key, is_foreign):
     with etcd_cluster() as etcd:
         etcd.ask("put", key, "value")
@@ -394,7 +394,7 @@ async def test_the_history_of_another_program_is_left_alone(key, is_foreign):
 
 
 @pytest.mark.parametrize("limit", ["STALLED_SECONDS", "STALLED_BYTES"])
-@on_loop
+@on_real_loop
 async def test_a_user_who_cannot_see_all_keys_only_reports_a_stalled_history(guarded, monkeypatch, path, limit):
     monkeypatch.setattr(compactor, limit, 1e-9)
     guarded.ask("put", "other", "value")
@@ -410,7 +410,7 @@ async def test_a_user_who_cannot_see_all_keys_only_reports_a_stalled_history(gua
     assert "--auto-compaction-retention" in reports[-1]
 
 
-@on_loop
+@on_real_loop
 async def test_a_denied_compaction_is_reported_until_etcd_is_compacted(monkeypatch, caplog):
     call, reports = Connection.call, []
 

@@ -16,7 +16,7 @@ from conclave.core.audit.file_device import FileDevice
 from conclave.core.audit.syslog_device import SyslogDevice
 from conclave.sdk.errors import InternalError, InvalidRequest
 from tests.core.audit.chain.logs import Proof, enable, invalid, proof_of, restart, work
-from tests.support.fakes import data_of, on_loop, started_standby, started_vault, until
+from tests.support.fakes import data_of, on_loop, on_real_loop, started_standby, started_vault, until
 
 
 @pytest.fixture
@@ -33,7 +33,7 @@ def count(file):
     return len(file.read_bytes().splitlines())
 
 
-@on_loop
+@on_real_loop
 async def test_a_record_is_json_with_one_more_field(file):
     async with started_vault() as fake:
         await fake.write("sys/audit/file", {"type": "file", "chain": True, "options": {"file_path": str(file)}})
@@ -49,7 +49,7 @@ async def test_a_record_is_json_with_one_more_field(file):
         ]
 
 
-@on_loop
+@on_real_loop
 async def test_checkpoints_follow_the_records_and_then_stop(file):
     async with started_vault() as fake:
         await enable(fake, file)
@@ -61,7 +61,7 @@ async def test_checkpoints_follow_the_records_and_then_stop(file):
         assert confirmed(fake) == count(file) == written
 
 
-@on_loop
+@on_real_loop
 async def test_a_verification_does_not_make_a_copy_incomplete(file):
     async with started_vault() as fake:
         await enable(fake, file)
@@ -76,7 +76,7 @@ async def test_a_verification_does_not_make_a_copy_incomplete(file):
 
 
 @pytest.mark.parametrize("end", [restart, lambda fake: fake.delete("sys/audit/file")])
-@on_loop
+@on_real_loop
 async def test_the_end_of_a_run_confirms_all_its_records(file, end):
     async with started_vault() as fake:
         await enable(fake, file)
@@ -88,7 +88,7 @@ async def test_the_end_of_a_run_confirms_all_its_records(file, end):
         assert (await proof_of(fake)).first(file.read_bytes()) is None
 
 
-@on_loop
+@on_real_loop
 async def test_checkpoints_wait_for_a_leader_and_failures_are_counted(file):
     async with started_vault() as fake:
         await enable(fake, file)
@@ -102,7 +102,7 @@ async def test_checkpoints_wait_for_a_leader_and_failures_are_counted(file):
         await until(lambda: confirmed(fake) == count(file))
 
 
-@on_loop
+@on_real_loop
 async def test_a_device_with_another_file_has_another_log(file):
     async with started_vault() as fake:
         for each in (file, file.with_name("other.log"), file):
@@ -116,7 +116,7 @@ async def test_a_device_with_another_file_has_another_log(file):
         assert proof.first(file.with_name("other.log").read_bytes()) is None
 
 
-@on_loop
+@on_real_loop
 async def test_a_standby_confirms_its_records_and_their_removal_is_found(file):
     async with started_vault() as leader:
         await enable(leader, file)
@@ -134,7 +134,7 @@ async def test_a_standby_confirms_its_records_and_their_removal_is_found(file):
 
 
 @pytest.mark.parametrize("can_truncate", [True, False])
-@on_loop
+@on_real_loop
 async def test_a_write_that_fails_half_way_leaves_an_intact_log(file, monkeypatch, can_truncate):
     def full(*_arguments):
         raise OSError(28, "No space left on device")
@@ -153,7 +153,7 @@ async def test_a_write_that_fails_half_way_leaves_an_intact_log(file, monkeypatc
         assert (await proof_of(fake)).first(file.read_bytes()) is None
 
 
-@on_loop
+@on_real_loop
 async def test_the_chain_continues_in_a_rotated_file(file):
     async with started_vault() as fake:
         await enable(fake, file)
@@ -166,7 +166,7 @@ async def test_the_chain_continues_in_a_rotated_file(file):
         assert proof.first(file.read_bytes()) == ("removed", "0", 1)
 
 
-@on_loop
+@on_real_loop
 async def test_the_records_of_a_socket_are_chained():
     with socket.socket(type=socket.SOCK_DGRAM) as collector:
         collector.bind(("127.0.0.1", 0))
@@ -219,7 +219,7 @@ async def test_options_that_cannot_be_chained_are_rejected(file, options):
         assert "chain" in outcome.messages[0]
 
 
-@on_loop
+@on_real_loop
 async def test_the_server_only_says_which_claims_are_wrong(file):
     async with started_vault() as fake:
         await enable(fake, file)
@@ -233,7 +233,7 @@ async def test_the_server_only_says_which_claims_are_wrong(file):
 
 
 @pytest.mark.parametrize("earlier_requests", [0, 1])
-@on_loop
+@on_real_loop
 async def test_a_record_that_a_hanging_disk_writes_late_keeps_the_chain_intact(file, monkeypatch, earlier_requests):
     thawed, write = threading.Event(), FileDevice.write
     async with started_vault() as fake:

@@ -4,7 +4,7 @@ import pytest
 
 from conclave.sdk.engine import Response
 from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied, Unavailable
-from tests.support.fakes import data_of, on_loop, started_standby, started_vault
+from tests.support.fakes import data_of, on_loop, on_real_loop, started_standby, started_vault
 from tests.system.backup.archiving.archived import CONFIG, STATUS, Archived, archived
 from tests.system.snapshot_files import restore, saved
 
@@ -121,7 +121,7 @@ async def test_an_archive_waits_until_all_members_are_upgraded(tmp_path):
 
 
 @pytest.mark.servers
-@on_loop
+@on_real_loop
 async def test_the_secret_of_a_bucket_is_kept_and_never_shown(tmp_path, bucket):
     async with archived(tmp_path, **bucket.config()) as node:
         shown = data_of(await node.fake.read(CONFIG))
@@ -133,7 +133,7 @@ async def test_the_secret_of_a_bucket_is_kept_and_never_shown(tmp_path, bucket):
 
 
 @pytest.mark.servers
-@on_loop
+@on_real_loop
 async def test_a_bucket_that_ignores_conditions_gets_only_bases(tmp_path, bucket):
     bucket.ignores_conditions = True
     async with archived(tmp_path, **bucket.config(sync_interval=0)) as node:

@@ -13,9 +13,9 @@ from conclave.storage.errors import NotArchived, ObjectStoreError
 from conclave.system.backup.archive_settings import read_archives
 from conclave.system.backup.archiving import buffer, writer
 from conclave.system.backup.archiving.service import summaries
-from tests.support.fakes import on_loop, started_standby, started_vault
+from tests.support.fakes import on_loop, started_standby, started_vault, until
 from tests.system.backup.archiving.archived import CONFIG, HOUR, Archived, archived
-from tests.system.snapshot_files import PATH, come_true, restore, saved
+from tests.system.snapshot_files import PATH, restore, saved
 
 
 def fail_appends(monkeypatch, *, lands=False):
@@ -76,7 +76,7 @@ async def test_segments_continue_while_a_base_is_uploaded_and_verified(tmp_path,
 
         assert await node.restores(during)
         released.set()
-        await come_true(lambda: not first.exists())
+        await until(lambda: not first.exists())
         after = await node.write("b")
         await node.caught_up()
         assert await node.restores(after)
@@ -160,7 +160,7 @@ async def test_a_standby_learns_the_status_and_drops_archived_entries(tmp_path):
     async with archived(tmp_path) as node, started_standby(node.fake) as standby:
         await node.write("a")
 
-        await come_true(lambda: standby.node.archives.archiver.buffer.first_index == standby.overlay.applied_index)
+        await until(lambda: standby.node.archives.archiver.buffer.first_index == standby.overlay.applied_index)
         [summary] = summaries(standby.vault, standby.view())
         assert (summary.name, summary.state, summary.newest_seconds > 0) == ("main", "running", True)
         await Archived(standby, tmp_path).status(state="running")
@@ -276,7 +276,7 @@ async def test_retention_keeps_the_claim_and_waits_for_readers(tmp_path):
             await node.next_base()
             assert await node.restores(oldest)
 
-        await come_true(lambda: not second.exists())
+        await until(lambda: not second.exists())
 
         assert (len(node.files("snap")), claim.exists()) == (2, True)
         assert await node.restores(kept)
@@ -350,7 +350,7 @@ async def test_the_bases_of_restores_do_not_count_for_retention(tmp_path):
 
         await node.next_base()
 
-        await come_true(lambda: not first.exists())
+        await until(lambda: not first.exists())
         assert await node.restores(moment)
 
 
@@ -387,7 +387,7 @@ async def test_an_archive_from_a_paused_node_heeds_pause_jobs_once_the_cluster_h
 
         fake.vault.jobs.is_paused = False
 
-        await come_true(lambda: not read_archives(fake.view())["main"].ignores_pause)
+        await until(lambda: not read_archives(fake.view())["main"].ignores_pause)
         await node.caught_up()
 
 
@@ -399,7 +399,7 @@ async def test_an_archive_without_segments_keeps_its_newest_bases(tmp_path):
         await node.next_base()
         status = await node.next_base()
 
-        await come_true(lambda: not first.exists())
+        await until(lambda: not first.exists())
         assert (len(node.files("snap")), status["gaps"]) == (2, [])
         assert await node.restores((None, records))
 

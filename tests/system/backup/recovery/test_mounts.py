@@ -12,9 +12,9 @@ from conclave.sdk.engine import Response
 from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied
 from conclave.system.backup.recovery import mounts, service
 from tests.clients import auth_of, rejection
-from tests.support.fakes import FakeVault, data_of, on_loop, started_vault
+from tests.support.fakes import FakeVault, data_of, on_loop, started_vault, until
 from tests.system.loaded_snapshots import LOAD, SEAL, Past, loaded, put, team, value_in
-from tests.system.snapshot_files import come_true, restore, saved
+from tests.system.snapshot_files import restore, saved
 
 
 async def disabled(fake: FakeVault, path: str) -> Past:
@@ -170,7 +170,7 @@ async def test_an_interrupted_recovery_leaves_no_records(interrupt: Callable[[Pa
 
         await interrupt(past)
 
-        await come_true(lambda: not fake.view().mount_storage(uuid).list())
+        await until(lambda: not fake.view().mount_storage(uuid).list())
         assert "secret/" not in data_of(await fake.read("sys/mounts"))
 
 

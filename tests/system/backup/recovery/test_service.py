@@ -9,7 +9,7 @@ import pytest
 from conclave.sdk.engine.recovery import NOT_IN_SNAPSHOTS
 from conclave.sdk.errors import InvalidRequest, PermissionDenied
 from tests.clients import auth_of, rejection
-from tests.support.fakes import data_of, on_loop, started_standby, started_vault
+from tests.support.fakes import data_of, on_loop, on_real_loop, started_standby, started_vault
 from tests.system.loaded_snapshots import Past, loaded, put, value_in
 from tests.system.snapshot_files import saved
 
@@ -153,7 +153,7 @@ async def test_a_redirect_keeps_the_snapshot() -> None:
         assert redirect.location.endswith("b?recover_snapshot_id=a&recover_source_path=c")
 
 
-@on_loop
+@on_real_loop
 async def test_each_access_is_audited_with_the_snapshot(tmp_path: Path) -> None:
     async with started_vault() as fake:
         await put(fake, "old", "secret/data/a/x", "secret/data/a/y")

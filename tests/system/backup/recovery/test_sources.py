@@ -5,9 +5,8 @@ import pytest
 from conclave.sdk.errors import NotFound, PermissionDenied, Sealed
 from conclave.system.backup.recovery.sources import NEEDS_SUDO
 from tests.clients import auth_of, rejection
-from tests.support.fakes import data_of, on_loop, started_vault
+from tests.support.fakes import data_of, on_loop, started_vault, until
 from tests.system.loaded_snapshots import SEAL, Past, loaded, put, team, value_in
-from tests.system.snapshot_files import come_true
 
 
 @on_loop
@@ -61,7 +60,7 @@ async def test_a_namespace_does_not_inherit_the_past_of_its_name() -> None:
         await put(fake, "old", "team/secret/data/a")
         past = await loaded(fake)
         await fake.delete("sys/namespaces/team")
-        await come_true(lambda: fake.view().namespaces.child(fake.view().namespace, "team") is None)
+        await until(lambda: fake.view().namespaces.child(fake.view().namespace, "team") is None)
         await team(fake)
 
         assert isinstance(await (await past.granted({"*": "read sudo"}, "team/")).read("secret/data/a"), NotFound)

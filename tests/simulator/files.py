@@ -110,8 +110,8 @@ class SimulatedFiles:
 
     @property
     def are_rotten(self) -> bool:
-        """Whether a bit was flipped in a file that is still there."""
-        return any(file.is_rotten for file in self._names.values())
+        """Whether a bit was flipped in a file that is still there, or that a power failure can bring back."""
+        return any(file.is_rotten for file in self._files())
 
     @property
     def used_bytes(self) -> int:

@@ -112,7 +112,7 @@ def test_a_process_dies_after_so_many_steps_and_leaves_whole_sectors() -> None:
     assert content.count(b"b") % 512 == 0
 
 
-def test_a_flipped_bit_is_one_bit_and_is_remembered_as_long_as_its_file_is_there() -> None:
+def test_a_flipped_bit_is_one_bit_and_is_remembered_until_its_file_is_gone_for_good() -> None:
     files, _ = with_a_file(1)
 
     assert files.flip_bit()
@@ -121,4 +121,6 @@ def test_a_flipped_bit_is_one_bit_and_is_remembered_as_long_as_its_file_is_there
     assert sum((a ^ b).bit_count() for a, b in zip(content, OLD, strict=True)) == 1
     assert files.are_rotten
     files.unlink(DIRECTORY / "x")
+    assert files.are_rotten
+    files.sync_directory(0)
     assert not files.are_rotten

@@ -35,7 +35,8 @@ async def damage_states(world: World) -> None:
         if any(each.is_damaged or each.is_wiped for each in world.servers):
             continue  # The remaining states may be older than every log.
         if world.random.random() < 0.5:
-            server.process.post(server.damage_state)
+            if not server.process.is_frozen:  # The damage would wait for the thaw, and not count until then.
+                server.process.post(server.damage_state)
         else:
             server.crash(loses_power=False)
             server.disk.has_failed = False

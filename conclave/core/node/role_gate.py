@@ -32,6 +32,8 @@ STALL_SECONDS: Final = 1.0
 """A primary whose event loop has stood still for this long checks for a claim before it starts another write."""
 LONG_STALL_SECONDS: Final = 10.0
 """Then jobs wait, too. That cancels running requests and resets lockouts, which an overload must not cause."""
+RESTARTS_MAX: Final = 3
+"""How often short stalls restart a running check. An overload must not hold the writes for ever."""
 
 
 class RoleGate:
@@ -51,6 +53,7 @@ class RoleGate:
         self._on_changed = on_changed
         self._active = self._checking = ENDED
         self._holds_jobs = False
+        self._restarts = 0  # of the running check
         self._ticker: asyncio.TimerHandle | None = None  # on a primary's active node
         self._awake_seconds = 0.0
 
@@ -121,8 +124,10 @@ class RoleGate:
         if self._ticker is not None and seconds > seconds_min:
             self._schedule_tick()
             is_long = seconds > LONG_STALL_SECONDS
-            if is_long or not self._node.store.gate.holds_writes:  # Short stalls must not prolong a running check.
-                self._begin_check(holds_jobs=is_long)
+            # A running check may have read the archive before the stall, or have used up its time in it.
+            self._restarts += self._node.store.gate.holds_writes
+            if is_long or self._restarts <= RESTARTS_MAX:
+                self._begin_check(holds_jobs=is_long or self._holds_jobs)
 
     async def _check(self) -> None:
         try:
@@ -133,7 +138,7 @@ class RoleGate:
         self._release()
 
     def _release(self) -> None:
-        self._holds_jobs = False
+        self._holds_jobs, self._restarts = False, 0
         self._node.store.gate.hold_writes(is_held=False)
         self._consider_jobs()
 

@@ -4,10 +4,13 @@ import asyncio
 import contextlib
 
 import pytest
+from msgspec import structs
 
 from conclave.cluster.health import Check
 from conclave.core.levels import Level
+from conclave.core.node.role_gate import RESTARTS_MAX
 from conclave.core.seal.keys import Keys
+from conclave.core.state.role import Mode, store_role
 from conclave.sdk.errors import InvalidRequest, PermissionDenied, RequestError, Unavailable
 from conclave.storage.archive.catalog import Archive
 from conclave.storage.archive.directory import DirectoryStore
@@ -310,6 +313,58 @@ async def test_a_primary_that_was_frozen_looks_for_a_claim_before_its_next_write
 
         with pytest.raises(RequestError, match="DR secondary") if is_claimed else contextlib.nullcontext():
             await site.put("a")
+
+
+@on_loop
+async def test_a_freeze_during_a_look_for_a_claim_needs_another_look(tmp_path, monkeypatch):
+    async with paired(tmp_path, 0) as (site,):
+        thawed = asyncio.Event()
+
+        def freeze():
+            site.fake.clock.advance(2)
+            site.fake.vault.notice_stall()
+
+        async def outdated_look():
+            await claim(site)
+            freeze()
+            thawed.set()
+            return False
+
+        freeze()
+        await asyncio.sleep(0)
+        monkeypatch.setattr(site.fake.node.archives.archiver.demoter, "_is_superseded", outdated_look)
+        await thawed.wait()
+
+        with pytest.raises(RequestError, match="DR secondary"):
+            await site.put("a")
+
+
+@on_loop
+async def test_repeated_short_stalls_restart_a_look_only_a_few_times(tmp_path):
+    async with paired(tmp_path, 0) as (site,):
+        checks = set()
+        for _ in range(RESTARTS_MAX + 5):
+            site.fake.clock.advance(2)
+            site.fake.vault.notice_stall()
+            checks.add(site.fake.vault.role_gate._checking)
+
+        assert len(checks) == 1 + RESTARTS_MAX
+
+
+@on_loop
+async def test_background_work_waits_without_an_error_while_a_demotion_is_proposed(tmp_path, caplog):
+    async with paired(tmp_path, 0) as (site,):
+        await site.write("auth/token/create", {"ttl": "3s"})
+        site.fake.replica.holds = True
+        view = site.fake.view()
+        store_role(view, structs.replace(site.fake.vault.role, mode=Mode.SECONDARY, is_demoting=True))
+        site.fake.vault.store.commit(view.transaction, lambda _: None)
+
+        site.fake.clock.advance(5)
+        site.fake.vault.background.wake()
+        await until(lambda: "background work" in caplog.text)
+
+        assert [each for each in caplog.records if each.exc_info] == []
 
 
 @pytest.mark.parametrize("is_revoked", [False, True])

@@ -5,6 +5,7 @@ import argparse
 import os
 import sys
 import time
+import warnings
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ProcessPoolExecutor
 from itertools import count, islice
@@ -12,6 +13,8 @@ from typing import Protocol
 
 from tests.simulator.account_mutations import judge_all as judge_accounts
 from tests.simulator.accounts import play as play_accounts
+from tests.simulator.clusters.mutations import judge_all as judge_clusters
+from tests.simulator.clusters.play import play as play_clusters
 from tests.simulator.gate import judge_all
 from tests.simulator.nodes.mutations import judge_all as judge_nodes
 from tests.simulator.nodes.play import play as play_nodes
@@ -56,6 +59,9 @@ def main(arguments: list[str] | None = None) -> int:
     parser.add_argument("--accounts", action="store_true", help="play whole vaults that manage accounts elsewhere")
     parser.add_argument("--standbys", action="store_true", help="play whole vaults whose standbys prepare writes")
     parser.add_argument(
+        "--clusters", action="store_true", help="play a primary and a secondary cluster of whole vaults"
+    )
+    parser.add_argument(
         "--jobs",
         type=int,
         default=os.cpu_count() or 1,
@@ -64,9 +70,11 @@ def main(arguments: list[str] | None = None) -> int:
     )
     parser.add_argument("--mutations", action="store_true", help="break one rule after the other; each must be noticed")
     chosen = parser.parse_args(arguments)
+    warnings.filterwarnings("ignore", "coroutine .* was never awaited")  # A process can die before a task's first step.
     if chosen.mutations:
         judges: dict[str, Callable[[], int]] = {
             "accounts": judge_accounts,
+            "clusters": judge_clusters,
             "standbys": judge_standbys,
             "workers": judge_workers,
             "nodes": judge_nodes,
@@ -75,6 +83,7 @@ def main(arguments: list[str] | None = None) -> int:
         return next((judge for name, judge in judges.items() if getattr(chosen, name)), judge_all)()
     kinds = {
         "accounts": play_accounts,
+        "clusters": play_clusters,
         "standbys": play_standbys,
         "vaults": play_vaults,
         "workers": play_workers,

@@ -4,9 +4,10 @@ As in `tests/simulator/nodes/mutations.py`: each is a context manager, and its d
 """
 
 from collections.abc import Iterator
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager, contextmanager, suppress
 from typing import Any, Final
 
+from conclave.cluster.errors import ClusterError
 from conclave.core.background.job_runner import JobRunner
 from conclave.core.leases import secret_leases
 from conclave.core.leases.jobs import Job, Jobs
@@ -36,11 +37,10 @@ def the_account_comes_before_its_lease() -> Iterator[None]:
     """Nothing is written down until there is an account, and a response for the client."""
     begun: dict[str, LeaseRecord] = {}
 
-    def remember(view: StateView, record: LeaseRecord) -> None:
-        del view
+    def remember(_view: StateView, record: LeaseRecord, _request_seconds: float) -> None:
         begun[record.id] = record
 
-    def write_down(view: StateView, lease: Lease) -> None:
+    def write_down(view: StateView, lease: Lease, *_: object) -> None:
         secret_leases.register(view, begun[lease.lease_id])
 
     with replaced(secret_leases, "begin", remember), replaced(execution, "activate_lease", write_down):
@@ -51,10 +51,13 @@ def the_account_comes_before_its_lease() -> Iterator[None]:
 def a_lease_lives_before_its_account() -> Iterator[None]:
     """A lease counts from its beginning, whatever becomes of the request."""
 
-    def let_live(view: StateView, lease: Lease) -> None:
-        del view, lease
+    def let_live(*_: object) -> None:
+        """Do nothing: the lease is active already."""
 
-    with replaced(secret_leases, "begin", secret_leases.register), replaced(execution, "activate_lease", let_live):
+    def register(view: StateView, record: LeaseRecord, _request_seconds: float) -> None:
+        secret_leases.register(view, record)
+
+    with replaced(secret_leases, "begin", register), replaced(execution, "activate_lease", let_live):
         yield
 
 
@@ -82,11 +85,11 @@ def late_orders_are_not_thought_of() -> AbstractContextManager[None]:
 def a_failure_is_taken_for_the_end() -> AbstractContextManager[None]:
     """A revocation that fails is not tried again."""
 
-    async def resigned(self: Any, job: Job, error: str, unreachable: Any = None) -> str:
+    async def resigned(self: Any, job: Job, scope: Scope, error: str, unreachable: Any = None) -> str:
         del unreachable
-        view = self._writing()
-        self._conclude(job, view)
-        await self._commit(view)
+        with suppress(ClusterError):
+            self._conclude(job, view := self._node.writing(scope))
+            await self._commit(scope, view)
         return error
 
     return replaced(JobRunner, "_failed", resigned)

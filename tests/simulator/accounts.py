@@ -10,7 +10,7 @@ request accounts through any node, renew and revoke them. What must hold, whatev
 
 import asyncio
 from collections.abc import Callable
-from typing import Final
+from typing import Final, Protocol
 
 from msgspec import Struct
 
@@ -23,7 +23,8 @@ from tests.simulator.nodes.loop import Stuck, current_process
 from tests.simulator.nodes.server import Server
 from tests.simulator.nodes.world import Broken
 from tests.simulator.play import Outcome as Played
-from tests.simulator.vaults import VaultServer, VaultWorld
+from tests.simulator.production import VaultServer
+from tests.simulator.vaults import VaultWorld
 from tests.support.fakes import data_of
 
 PLAY_SECONDS: Final = 12.0
@@ -31,6 +32,13 @@ CLIENTS: Final = 4
 TTLS: Final = (3, 8, 15)
 SETTLE_SECONDS: Final = REQUEST_SECONDS_MAX + 30.0
 """By then a lease without an account, or an account without a lease, counts as forgotten. A lost call takes long."""
+
+
+class ExternalSystem(Protocol):
+    """Has the accounts of `Accounts`."""
+
+    async def order(self, kind: str, name: str) -> None:
+        """Have an account created or deleted; for a node."""
 
 
 class Directory:
@@ -92,7 +100,7 @@ class Accounts(Engine):
     type = "accounts"
     calls_outside = True
 
-    def __init__(self, directory: Directory) -> None:
+    def __init__(self, directory: ExternalSystem) -> None:
         self._directory = directory
 
     @operation("creds", update=Want)

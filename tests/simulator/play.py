@@ -125,4 +125,7 @@ _TOLD = (
     "barrier read",
     "overtaken",
     "new epoch",
+    "wrong clock",
+    "outage",
+    "claim",
 )

@@ -4,6 +4,7 @@ Each client plays one contest again and again (`contests.py`), and judges its re
 
 * entries reach a standby late, while its own batches reach the leader at once;
 * the clocks of nodes differ by milliseconds or by a minute, and are set while they run;
+* a standby's steady clock jumps, so that it is ahead of the cluster's time until the timekeeper has slowed it down;
 * the leader commits a batch, and then loses the connection or dies before it replies.
 """
 
@@ -19,7 +20,6 @@ from conclave.core.node.execution import Settled
 from conclave.core.node.forwarding import Reply
 from conclave.core.prepared.messages import Verdict, Verdicts
 from conclave.core.request.outcomes import Outcome
-from conclave.core.state.clock import ClusterClock
 from conclave.sdk.engine import Operation, Response
 from conclave.sdk.errors import InvalidRequest, PermissionDenied, TooManyRequests
 from tests.simulator.contests import CONTESTS, SETUP, Client, Contest, Unsettled
@@ -28,7 +28,8 @@ from tests.simulator.nodes.loop import Stuck
 from tests.simulator.nodes.server import Server
 from tests.simulator.nodes.world import Broken
 from tests.simulator.play import Outcome as Played
-from tests.simulator.vaults import VaultServer, VaultWorld
+from tests.simulator.production import VaultServer
+from tests.simulator.vaults import VaultWorld
 
 PLAY_SECONDS: Final = 2.5
 SKEWS_SECONDS: Final = (0.02, 0.5, 60.0)
@@ -37,7 +38,7 @@ LOST_REPLY_SHARE: Final = 0.2
 
 
 class StandbyServer(VaultServer):
-    """One machine with a server's real clock. Its world hears what becomes of batches."""
+    """One machine whose world hears what becomes of batches."""
 
     world: "StandbyWorld"
 
@@ -57,12 +58,6 @@ class StandbyServer(VaultServer):
 
         vars(self.vault.validation)["commit_encoded"] = commit_encoded
         vars(self.vault.execution)["outcome"] = outcome
-
-    def _new_clock(self) -> Callable[[], int]:
-        """Let each node keep its own time: that is the worst case for prepared writes."""
-        clock = ClusterClock(lambda: int(self.process.boot_seconds() * 1e9), lambda: 0)
-        clock.steer(int(self._utc_now().timestamp() * 1e9), None, is_agreed=True, is_active=True)
-        return clock.now_ns
 
 
 class StandbyWorld(VaultWorld):
@@ -99,6 +94,8 @@ class StandbyWorld(VaultWorld):
             self.network.slow[way] = self.random.uniform(0.02, 0.15)
             if self.random.random() < 0.4:
                 self._set_clock(self.any_server())
+            if standby is not leader and self.random.random() < 0.3:
+                standby.process.jump(self.random.uniform(0.3, 0.9))
             await asyncio.sleep(self.random.uniform(0.2, 1.0))
             self.network.slow.pop(way, None)
 

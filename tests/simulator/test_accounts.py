@@ -37,6 +37,7 @@ def test_a_seed_with_accounts_can_be_replayed() -> None:
     ],
 )
 def test_a_few_seeds_notice_a_broken_rule(name: str) -> None:
-    count, _ = seeds_until_noticed(MUTATIONS[name], seeds_max=SEEDS_MAX, playing=play)
+    count, symptom = seeds_until_noticed(MUTATIONS[name], seeds_max=SEEDS_MAX, playing=play)
 
     assert count is not None
+    assert "TypeError" not in symptom, "the planted fault no longer fits the code"

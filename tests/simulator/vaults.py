@@ -1,7 +1,7 @@
 """Whole vaults under virtual time, whose key shares and root key are changed again and again while leaders die.
 
-The nodes, disks and network are those of `nodes/`; on them run real vaults. One operator changes the keys and unseals what
-was restarted, writers write a counter each through any node. What must hold, whatever goes wrong:
+The nodes are those of `production.py`. One operator changes the keys and unseals what was restarted, writers write a counter
+each through any node. What must hold, whatever goes wrong:
 
 * the operator can always unseal every node, in the end also after all have been off at once;
 * a thief who gives earlier key shares to a node, cut off or not, is never served by a state that these shares do not open;
@@ -13,41 +13,24 @@ One node dies at a time, and the next one when all are unsealed again: a leader 
 """
 
 import asyncio
-import os
-from collections.abc import Callable, Coroutine
-from random import Random
-from typing import Any, Final
+from collections.abc import Callable
+from typing import Final
 
 from conclave.cluster.replica import NodeState
-from conclave.core.events.demand import want_events
-from conclave.core.request.outcomes import Outcome
-from conclave.core.state.state_machine import result_of
-from conclave.core.state.view import StateView
-from conclave.engines import REGISTRY as ENGINES
-from conclave.methods import REGISTRY as METHODS
-from conclave.sdk.engine import Engine, Operation, Response
-from conclave.sdk.errors import InvalidRequest, RequestError, Sealed, Unavailable
-from conclave.storage.barrier import cipher
-from conclave.storage.barrier.keyring import NONCE_BYTES
+from conclave.sdk.engine import Operation, Response
+from conclave.sdk.errors import InvalidRequest
 from conclave.storage.barrier.seal import ROOT_KEY_KEY, unwrap_root_key
 from conclave.storage.errors import WrongKey
-from conclave.storage.state.memory import MemoryState
-from conclave.system.assembly import Fakes, NodeOptions, VaultNode
-from conclave.system.lifecycle import NodeInfo
 from tests.simulator.events import EventChecker
-from tests.simulator.mutations import replaced
 from tests.simulator.nodes import disturbances
 from tests.simulator.nodes.faults import Faults
 from tests.simulator.nodes.loop import Stuck
-from tests.simulator.nodes.machine import Register
-from tests.simulator.nodes.server import Server
-from tests.simulator.nodes.world import Broken, World
+from tests.simulator.nodes.world import Broken
 from tests.simulator.play import Outcome as Played
-from tests.support.fakes import data_of, request_for
+from tests.simulator.production import ProductionWorld, VaultServer
+from tests.support.fakes import data_of
 
 PLAY_SECONDS: Final = 12.0
-PATIENCE_SECONDS: Final = 15.0
-"""How long a client waits: longer than a node holds a request."""
 WRITERS: Final = 3
 UPDATE: Final = "sys/rotate/root/update"
 DISTURBANCES: Final = {
@@ -60,52 +43,7 @@ DISTURBANCES: Final = {
 }
 
 
-class VaultServer(Server):
-    """One machine with a vault."""
-
-    def _build(self) -> None:
-        self.machine = Register(self.name, MemoryState(), self._checkers)  # stands idle
-        options = NodeOptions(
-            info=NodeInfo(self.name, f"http://{self.address}"),
-            engines=self.engines(),
-            methods={name: kind() for name, kind in METHODS.items()},
-        )
-        self.whole = VaultNode(
-            options,
-            self.disk.state,
-            lambda machine, _check: self._new_node(machine),
-            runtime=self.runtime,
-            fakes=Fakes(time_ns=self._new_clock(), omitted=("comparison",)),
-        )
-        self.store, self.vault, self.lifecycle = self.whole.store, self.whole.vault, self.whole.lifecycle
-
-    def engines(self) -> dict[str, Engine]:
-        """Return the engines of the vault."""
-        return {name: kind() for name, kind in ENGINES.items()}
-
-    def _new_clock(self) -> Callable[[], int]:
-        return lambda: int(self._utc_now().timestamp()) * 10**9
-
-    async def _begin(self) -> None:
-        await self.whole.start()
-
-    def view(self) -> StateView:
-        """Return the committed state of its unsealed vault."""
-        return self.vault.view(self.vault.serving_keys(), self.store.reading())
-
-    async def record_events(self) -> None:
-        """Start the recording, as the leader."""
-        transaction = self.store.writing()
-        want_events(self.vault.view(self.vault.serving_keys(), transaction), 1 << 62)
-        await result_of(lambda done: self.store.commit(transaction, done))
-
-    @property
-    def serves(self) -> bool:
-        """Whether it is up and unsealed."""
-        return self.is_up and not self.vault.is_sealed
-
-
-class VaultWorld(World):
+class VaultWorld(ProductionWorld):
     """Three vaults, an operator and writers.
 
     Attributes:
@@ -115,15 +53,10 @@ class VaultWorld(World):
         unanswered: nonce and share of a change whose response is still to be had.
     """
 
-    machines = VaultServer
-    rejections: tuple[type[RequestError], ...] = (InvalidRequest,)  # that a client may get
-    loggers = ("conclave.cluster", "conclave.core")
-    servers: list[VaultServer]  # type: ignore[assignment]  # made by `machines`
-
     def __init__(self, seed: int, trace: Callable[[str], None] | None = None) -> None:
         super().__init__(seed, trace)
         self.faults = Faults(latency_seconds_max=self.random.choice([0.002, 0.02]), disturb_seconds=0.5)
-        self.share = self.token = ""
+        self.share = ""
         self.unanswered = ""
         self.earlier: list[str] = []
         self.stolen: VaultServer | None = None
@@ -131,46 +64,6 @@ class VaultWorld(World):
         self.acknowledged = [0] * WRITERS
         self.events = EventChecker(self.checkers.fail)
         self.versions: dict[str, int] = {}
-        self.network.hashes_content = False  # Entries contain keys from OpenSSL, which no seed decides.
-        self._secrets = Random(f"secrets {seed}")
-
-    def run(self, story: Coroutine[Any, Any, None]) -> None:
-        """Run a story in which the seed also decides tokens, ids and the order of storage keys."""
-        with (
-            replaced(os, "urandom", self._secrets.randbytes),
-            # Blocks of nonces expire by the real clock, which would then decide all later random bytes.
-            replaced(cipher, "next_nonce", lambda: os.urandom(NONCE_BYTES)),
-        ):
-            super().run(story)
-
-    async def ask(
-        self, server: VaultServer, operation: Operation, path: str, fields: Any = None, token: str = ""
-    ) -> Outcome | None:
-        """Return a node's response, by default for the root token; None if there is none."""
-        if not server.is_up:
-            return None
-        response: asyncio.Future[Outcome] = self.loop.create_future()
-
-        def arrived(outcome: Outcome) -> None:
-            if not response.done():
-                response.set_result(outcome)
-
-        request = request_for(operation, path, fields, token=token or self.token)
-        server.process.post(
-            server.vault.handle, request, lambda outcome: self.loop.in_world(0.001, lambda: arrived(outcome))
-        )
-        try:
-            async with asyncio.timeout(PATIENCE_SECONDS):
-                outcome = await response
-        except TimeoutError:
-            return None
-        if not isinstance(outcome, (Response, Unavailable, Sealed, *self.rejections)):
-            self.checkers.fail(f"{server.name} answers {path}: {outcome!r}")
-        return outcome
-
-    def any_server(self) -> VaultServer:
-        """Return some machine."""
-        return self.random.choice(self.servers)
 
     # -- the operator --
 

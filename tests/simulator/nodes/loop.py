@@ -15,10 +15,10 @@ import selectors
 from collections.abc import Callable, Coroutine
 from typing import Any, TypeVar, TypeVarTuple
 
+from tests.simulator.nodes.threads import THREAD_SECONDS, VirtualThreads
+
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
-
-THREAD_SECONDS = 0.005
 
 
 class Stuck(Exception):
@@ -143,6 +143,10 @@ class VirtualLoop(asyncio.SelectorEventLoop):
         process = _process.get()
         return self._virtual.now if process is None else process.monotonic()
 
+    def spend(self, seconds: float) -> None:
+        """Let the running callback take this long. All other processes wait, too, so keep it short."""
+        self._virtual.now += seconds
+
     def in_world(self, seconds: float, callback: Callable[[], object]) -> None:
         """Have something happen so much later that belongs to no process, whoever asks for it."""
         contextvars.Context().run(self.call_at, self._virtual.now + seconds, callback)
@@ -178,7 +182,8 @@ class VirtualLoop(asyncio.SelectorEventLoop):
         self, executor: object, func: Callable[..., T], *args: Any
     ) -> asyncio.Future[T]:
         """See `asyncio.loop`."""
-        del executor
+        if isinstance(executor, VirtualThreads):
+            return asyncio.wrap_future(executor.submit(func, *args), loop=self)
 
         async def work() -> T:
             await asyncio.sleep(THREAD_SECONDS)

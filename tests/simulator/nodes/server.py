@@ -116,19 +116,22 @@ class Server:
             state=self.disk.state,
             machine=machine,
             connect=self._connect,
-            settings=NodeSettings(
-                performance_multiplier=0.5,
-                autopilot=AutopilotRules(
-                    server_stabilization_time_seconds=0.3, last_contact_threshold_seconds=2.0, max_trailing_logs=100
-                ),
-                trailing_entries=self.faults.trailing_entries,
-                certificate_seconds=CERTIFICATE_SECONDS,
-            ),
+            settings=self._settings(),
             use_threads=False,
             runtime=self.runtime,
             open_writer=self._open_writer,
         )
         return self.node
+
+    def _settings(self) -> NodeSettings:
+        return NodeSettings(
+            performance_multiplier=0.5,
+            autopilot=AutopilotRules(
+                server_stabilization_time_seconds=0.3, last_contact_threshold_seconds=2.0, max_trailing_logs=100
+            ),
+            trailing_entries=self.faults.trailing_entries,
+            certificate_seconds=CERTIFICATE_SECONDS,
+        )
 
     def _new_machine(self) -> StateMachine:
         self.machine = Register(self.name, self.disk.state, self._checkers)

@@ -72,7 +72,7 @@ class World:
         self.is_operated = False
         self._trace = trace
         self._authority_key: bytes | None = None
-        self._watch = LogWatch(self.checkers, self.note)
+        self.watch: logging.Handler = LogWatch(self.checkers, self.note)
         self._tasks: list[asyncio.Task[Any]] = []
 
     def note(self, kind: str, text: str) -> None:
@@ -94,12 +94,12 @@ class World:
         for logger in loggers:
             logger.setLevel(logging.INFO)
             logger.propagate = False
-            logger.addHandler(self._watch)
+            logger.addHandler(self.watch)
         try:
             self.loop.run_until_complete(story)
         finally:
             for logger in loggers:
-                logger.removeHandler(self._watch)
+                logger.removeHandler(self.watch)
                 logger.setLevel(logging.CRITICAL + 1)  # what is left ends without a word
             self._end()
             for logger, level, propagate in before:
@@ -211,8 +211,10 @@ class World:
         """Have a detached node admitted and join; what the vault's join does between two nodes."""
         if not server.is_up:
             await asyncio.wait([server.boot()], timeout=OPERATION_SECONDS_MAX)
-        leader = self.leader
-        key = self._authority_key
+        return await self.admit(server, self.leader, self._authority_key, is_voter=is_voter)
+
+    async def admit(self, server: Server, leader: Server | None, key: bytes | None, *, is_voter: bool = True) -> bool:
+        """Have a running node join the cluster of a leader, whose authority has this key."""
         if leader is None or key is None or server.node_state is not NodeState.DETACHED:
             return False
         try:

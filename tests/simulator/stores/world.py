@@ -35,7 +35,7 @@ class StoreWorld(World):
         self.database = Database(self.network, has_history=seed % 2 == 0)
         self.checkers = checkers = StoreCheckers(self.loop.world_time, self.note)
         checkers.database, checkers.servers = self.database, cast("list[StoreServer]", self.servers)
-        self._watch = LogWatch(checkers, self.note)
+        self.watch = LogWatch(checkers, self.note)
 
     @override
     async def found(self, count: int, faults: Faults) -> None:

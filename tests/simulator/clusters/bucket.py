@@ -1,0 +1,100 @@
+"""A bucket in memory. It stands in for `S3Store`, and belongs to the world: no node's crash or freeze stops it."""
+
+import asyncio
+from collections.abc import AsyncGenerator, AsyncIterable, Callable, Sequence
+from functools import partial
+from random import Random
+from typing import Final, TypeVar
+
+from typing_extensions import override
+
+from conclave.storage.archive.catalog import Archive
+from conclave.storage.archive.objects import ObjectStore
+from conclave.storage.archive.segment import Header, Segment
+from conclave.storage.errors import ObjectStoreError
+from tests.simulator.nodes.loop import VirtualLoop
+
+T = TypeVar("T")
+
+FILE_PREFIX: Final = "archive"
+LATENCY_SECONDS_MAX: Final = 0.02
+REFUSED: Final = "connection refused"
+
+
+class Bucket(ObjectStore):
+    """The objects of one archive.
+
+    Args:
+        is_reachable: tells whether the calling process can connect.
+        on_segment: is told of each segment, at the moment at which it is stored.
+    """
+
+    def __init__(
+        self, loop: VirtualLoop, random: Random, is_reachable: Callable[[], bool], on_segment: Callable[[Header], None]
+    ) -> None:
+        self.objects: dict[str, bytes] = {}
+        self._loop = loop
+        self._random = random
+        self._is_reachable = is_reachable
+        self._on_segment = on_segment
+        self._archive = Archive(self, FILE_PREFIX)
+        self._last_number = 0
+
+    async def _call(self, action: Callable[[], T]) -> T:
+        """Perform a request. Once it is sent, it takes effect, whatever becomes of its sender."""
+        if not self._is_reachable():
+            await asyncio.sleep(self._latency())
+            raise ObjectStoreError(f"{self.url()}: {REFUSED}")
+        response: asyncio.Future[T] = self._loop.create_future()
+
+        def respond(result: T) -> None:
+            if not response.done():
+                response.set_result(result)
+
+        self._loop.in_world(self._latency(), lambda: self._loop.in_world(self._latency(), partial(respond, action())))
+        return await response
+
+    def _latency(self) -> float:
+        return self._random.uniform(0.001, LATENCY_SECONDS_MAX)
+
+    def _create(self, name: str, data: bytes) -> bool:
+        if name in self.objects:
+            return False
+        self.objects[name] = data
+        if name == self._archive.segment_name(self._last_number + 1):
+            self._last_number += 1
+            self._on_segment(Segment(data, self._last_number).header)
+        return True
+
+    @override
+    def url(self, name: str = "") -> str:
+        return f"s3://bucket/{name}".rstrip("/")
+
+    @override
+    async def create(self, name: str, data: bytes) -> bool:
+        return await self._call(partial(self._create, name, data))
+
+    @override
+    async def upload(self, name: str, pieces: AsyncIterable[bytes]) -> None:
+        await self._call(partial(self.objects.update, {name: b"".join([piece async for piece in pieces])}))
+
+    @override
+    async def read(self, name: str) -> bytes | None:
+        return await self._call(lambda: self.objects.get(name))
+
+    @override
+    async def stream(self, name: str) -> AsyncGenerator[bytes, None]:
+        if (content := await self.read(name)) is None:
+            raise ObjectStoreError(f"{self.url(name)} does not exist")
+        yield content
+
+    @override
+    async def list(self, directory: str = "", *, after: str = "", before: str = "") -> dict[str, int]:
+        def is_wanted(name: str) -> bool:
+            return name.rpartition("/")[0] == directory.rstrip("/") and after < name and (not before or name < before)
+
+        return await self._call(lambda: {it: len(self.objects[it]) for it in sorted(self.objects) if is_wanted(it)})
+
+    @override
+    async def delete(self, names: Sequence[str]) -> None:
+        await self._call(lambda: [self.objects.pop(name, None) for name in names])

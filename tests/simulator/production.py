@@ -1,0 +1,153 @@
+"""The production node in a simulated process, with all of its work. Every world of whole vaults is built on this.
+
+Its clocks, threads, disk and network are those of `nodes/`. Nothing else of it is replaced.
+"""
+
+import asyncio
+import os
+import random
+from collections.abc import Callable, Coroutine
+from random import Random
+from typing import Any, Final
+
+from conclave.core.events.demand import want_events
+from conclave.core.levels import Level
+from conclave.core.local_node import Event
+from conclave.core.request.outcomes import Outcome
+from conclave.core.state.state_machine import result_of
+from conclave.core.state.view import StateView
+from conclave.engines import REGISTRY as ENGINES
+from conclave.methods import REGISTRY as METHODS
+from conclave.sdk.engine import Engine, Operation, Response
+from conclave.sdk.errors import InvalidRequest, RequestError, Sealed, Unavailable
+from conclave.storage.barrier import cipher
+from conclave.storage.barrier.keyring import NONCE_BYTES
+from conclave.storage.state.memory import MemoryState
+from conclave.system.assembly import NodeOptions, VaultNode
+from conclave.system.lifecycle import NodeInfo
+from tests.simulator.mutations import replaced
+from tests.simulator.nodes.machine import Register
+from tests.simulator.nodes.server import Server
+from tests.simulator.nodes.threads import VirtualThreads
+from tests.simulator.nodes.world import World
+from tests.support.fakes import request_for
+
+PATIENCE_SECONDS: Final = 15.0
+"""How long a client waits: longer than a node holds a request."""
+
+
+class VaultServer(Server):
+    """One machine with a vault.
+
+    Attributes:
+        offsets_ns: each difference between the cluster's time and its dates, in its present process.
+    """
+
+    def _build(self) -> None:
+        self.process.context.copy().run(self._assemble)  # A new node already starts tasks.
+
+    def _assemble(self) -> None:
+        self.machine = Register(self.name, MemoryState(), self._checkers)  # stands idle
+        options = NodeOptions(
+            info=NodeInfo(self.name, f"http://{self.address}"),
+            engines=self.engines(),
+            methods={name: kind() for name, kind in METHODS.items()},
+        )
+        self.whole = VaultNode(
+            options,
+            self.disk.state,
+            lambda machine, _check: self._new_node(machine),
+            runtime=self.runtime,
+            threads=VirtualThreads,
+        )
+        self.store, self.vault, self.lifecycle = self.whole.store, self.whole.vault, self.whole.lifecycle
+        self.offsets_ns = [self.store.ahead_ns]
+        self.vault.subscribe(self.vault.scope(Level.CREATED), Event.CLOCK_STEERED, self._note_offset)
+
+    def _note_offset(self) -> None:
+        if self.store.ahead_ns != self.offsets_ns[-1]:
+            self.offsets_ns.append(self.store.ahead_ns)
+
+    def engines(self) -> dict[str, Engine]:
+        """Return the engines of the vault."""
+        return {name: kind() for name, kind in ENGINES.items()}
+
+    async def _begin(self) -> None:
+        await self.whole.start()
+
+    def view(self) -> StateView:
+        """Return the committed state of its unsealed vault."""
+        return self.vault.view(self.vault.serving_keys(), self.store.reading())
+
+    async def record_events(self) -> None:
+        """Start the recording, as the leader."""
+        transaction = self.store.writing()
+        want_events(self.vault.view(self.vault.serving_keys(), transaction), 1 << 62)
+        await result_of(lambda done: self.store.commit(transaction, done))
+
+    @property
+    def serves(self) -> bool:
+        """Whether it is up and unsealed."""
+        return self.is_up and not self.vault.is_sealed
+
+
+class ProductionWorld(World):
+    """Machines with vaults, and the requests of clients.
+
+    Attributes:
+        token: the root token.
+    """
+
+    machines = VaultServer
+    rejections: tuple[type[RequestError], ...] = (InvalidRequest,)  # that a client may get
+    loggers = ("conclave",)
+    servers: list[VaultServer]  # type: ignore[assignment]  # made by `machines`
+
+    def __init__(self, seed: int, trace: Callable[[str], None] | None = None) -> None:
+        super().__init__(seed, trace)
+        self.token = ""
+        self.network.hashes_content = False  # Entries contain keys from OpenSSL, which no seed decides.
+        self._secrets = Random(f"secrets {seed}")
+
+    def run(self, story: Coroutine[Any, Any, None]) -> None:
+        """Run a story in which the seed also decides tokens, ids, jitter and the order of storage keys."""
+        before = random.getstate()
+        random.seed(self._secrets.random())
+        try:
+            with (
+                replaced(os, "urandom", self._secrets.randbytes),
+                # Blocks of nonces expire by the real clock, which would then decide all later random bytes.
+                replaced(cipher, "next_nonce", lambda: os.urandom(NONCE_BYTES)),
+            ):
+                super().run(story)
+        finally:
+            random.setstate(before)
+
+    async def ask(
+        self, server: VaultServer, operation: Operation, path: str, fields: Any = None, token: str = ""
+    ) -> Outcome | None:
+        """Return a node's response, by default for the root token; None if there is none."""
+        if not server.is_up:
+            return None
+        response: asyncio.Future[Outcome] = self.loop.create_future()
+
+        def arrived(outcome: Outcome) -> None:
+            if not response.done():
+                response.set_result(outcome)
+
+        request = request_for(operation, path, fields, token=token or self.token)
+        server.process.post(
+            server.vault.handle, request, lambda outcome: self.loop.in_world(0.001, lambda: arrived(outcome))
+        )
+        try:
+            async with asyncio.timeout(PATIENCE_SECONDS):
+                outcome = await response
+        except TimeoutError:
+            return None
+        if not isinstance(outcome, (Response, Unavailable, Sealed, *self.rejections)):
+            self.checkers.fail(f"{server.name} answers {path}: {outcome!r}")
+        return outcome
+
+    def any_server(self) -> VaultServer:
+        """Return some machine."""
+        return self.random.choice(self.servers)

@@ -132,6 +132,7 @@ class VaultNode(Services):
             self.store,
             self.replica,
             self,
+            steady_seconds=runtime.clock,
             threads=Threads(threads, runtime.monotonic),
             engines=options.engines,
             methods=options.methods,

@@ -69,7 +69,7 @@ class FakeVault:
             options,
             MemoryState(),
             lambda machine, _check: self.replica.applying_to(machine),
-            runtime=NodeRuntime(monotonic=self.clock.monotonic_seconds),
+            runtime=NodeRuntime(clock=self.clock.monotonic_seconds, monotonic=self.clock.monotonic_seconds),
             threads=threads,
             fakes=Fakes(time_ns=self.clock.wall_ns, omitted=omitted, core=core),
         )

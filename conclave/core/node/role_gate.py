@@ -42,15 +42,21 @@ class RoleGate:
     Args:
         check_for_claim: see `Services.check_for_claim`.
         on_changed: called after a change of the role or of `allows_jobs`.
+        steady_seconds: a clock that also counts while the machine is suspended.
     """
 
     def __init__(
-        self, node: LocalNode, check_for_claim: Callable[[], Awaitable[object]], on_changed: Callable[[], None]
+        self,
+        node: LocalNode,
+        check_for_claim: Callable[[], Awaitable[object]],
+        on_changed: Callable[[], None],
+        steady_seconds: Callable[[], float],
     ) -> None:
         self.allows_jobs = False
         self._node = node
         self._check_for_claim = check_for_claim
         self._on_changed = on_changed
+        self._steady_seconds = steady_seconds
         self._active = self._checking = ENDED
         self._holds_jobs = False
         self._restarts = 0  # of the running check
@@ -110,7 +116,7 @@ class RoleGate:
     def _schedule_tick(self) -> None:
         if self._ticker is not None:
             self._ticker.cancel()
-        self._ticker, self._awake_seconds = None, self._node.store.monotonic_seconds()
+        self._ticker, self._awake_seconds = None, self._steady_seconds()
         if self._active.is_open and self._node.role.is_primary:
             self._ticker = asyncio.get_running_loop().call_later(TICK_SECONDS, self._tick)
 
@@ -120,7 +126,7 @@ class RoleGate:
 
     def notice_stall(self, seconds_min: float = STALL_SECONDS) -> None:
         """Start a check after a stall. Each write calls this, because the event loop may read sockets before timers run."""
-        seconds = self._node.store.monotonic_seconds() - self._awake_seconds
+        seconds = self._steady_seconds() - self._awake_seconds
         if self._ticker is not None and seconds > seconds_min:
             self._schedule_tick()
             is_long = seconds > LONG_STALL_SECONDS

@@ -100,6 +100,7 @@ class Vault(LocalNode, Owner):
     Args:
         store: the replicated state, connected to `replica`.
         replica: this node's part in the cluster.
+        steady_seconds: `NodeRuntime.clock`.
         engines, methods: secrets engines by `Mount.engine_key`, and auth methods by type.
         limits: the system's TTLs.
         forbidden_directories: directories where audit logs are not allowed.
@@ -117,6 +118,7 @@ class Vault(LocalNode, Owner):
         replica: ClusterNode,
         services: Services,
         *,
+        steady_seconds: Callable[[], float],
         threads: Threads,
         engines: Registry[Engine] | Mapping[str, Engine],
         methods: Registry[Engine] | Mapping[str, Engine],
@@ -150,7 +152,7 @@ class Vault(LocalNode, Owner):
         self.audit_broker.new_chain = lambda device: self.audit_chains.writer(device)  # noqa: PLW0108  (imports late)
         self.rate_limiter = RateLimiter()
         self.rules = Rules(self, self.audit_broker, self.rate_limiter, self.http_rules)
-        self.role_gate = RoleGate(self, services.check_for_claim, self._update_level)
+        self.role_gate = RoleGate(self, services.check_for_claim, self._update_level, steady_seconds)
         self.background = Background(self)
         self.staged_records = StagedRecords(self)
         self.jobs = JobRunner(self, services.flush_archives)

@@ -304,12 +304,12 @@ async def test_a_forced_promotion_stops_the_others_before_its_base_is_uploaded(t
 @on_loop
 async def test_a_primary_that_was_frozen_looks_for_a_claim_before_its_next_write(tmp_path, monkeypatch, is_claimed):
     async with paired(tmp_path, 0) as (site,):
-        store, clock = site.fake.vault.store, site.fake.vault.store.monotonic_seconds
+        gate, clock = site.fake.vault.role_gate, site.fake.clock.monotonic_seconds
         site.fake.node.archives.archiver.demoter.task.cancel()  # Its regular look comes too late.
         if is_claimed:
             await claim(site)
 
-        monkeypatch.setattr(store, "monotonic_seconds", lambda: clock() + 2)
+        monkeypatch.setattr(gate, "_steady_seconds", lambda: clock() + 2)  # In a suspension, no other clock counts.
 
         with pytest.raises(RequestError, match="DR secondary") if is_claimed else contextlib.nullcontext():
             await site.put("a")

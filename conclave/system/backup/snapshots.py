@@ -101,6 +101,7 @@ CORRUPT_HERE: Final = (
     "the state of this node is corrupt: save a snapshot on another node; if no node is healthy, "
     "`conclave operator raft snapshot save -salvage` saves the intact records"
 )
+DIFFERS_HERE: Final = "the state of this node differs from that of another member, and may be corrupt; try again"
 MAYBE_OF_VAULT: Final = "a snapshot of Vault or OpenBao needs `conclave operator import` instead"
 INTERRUPTED: Final = (
     "the restore was interrupted; run `conclave status`: if the node is not initialized, restore again; if it shows a "
@@ -150,7 +151,7 @@ class Snapshots:
             is_salvage: leave out damaged records, instead of failing.
 
         Raises:
-            Unavailable: too many are being read, the state cannot be written, or it is corrupt.
+            Unavailable: too many are being read, the state cannot be written, is corrupt, or differs from a member's.
             ClusterError: no quorum confirms that this node has every acknowledged write.
         """
         if len(self._open_files) >= DOWNLOADS_MAX:
@@ -190,6 +191,16 @@ class Snapshots:
         )
         file.is_salvage, file.key_term = is_salvage, barrier.keyring.active
         self._open_files.add(file)
+        return file if is_salvage else await self._confirm(file)
+
+    async def _confirm(self, file: "SavedFile") -> "SavedFile":
+        """Return a file unless the members' states differ. No check of the file itself can find a missing record."""
+        try:
+            if not await self._vault.store.confirm_state():
+                raise Unavailable(CORRUPT_HERE if self._vault.store.gate.fault else DIFFERS_HERE)  # noqa: TRY301
+        except BaseException:
+            file.close()
+            raise
         return file
 
     # -- restoring --

@@ -10,6 +10,7 @@ import pytest
 from conclave.cluster.features import Feature
 from conclave.core.background import comparison
 from conclave.sdk.engine import Response
+from conclave.sdk.errors import Unavailable
 from conclave.storage.errors import Corrupt
 from conclave.storage.state.memory import MemoryState
 from conclave.system.unseal import unsealer
@@ -298,3 +299,19 @@ async def test_copies_lose_their_mark_once_they_have_matched_all_members() -> No
             mark_as_copy(fake)
 
         await until(lambda: not any(fake.overlay.state.is_copy for fake in trio))
+
+
+@pytest.mark.parametrize("kind", ["missing", "stale"])
+@on_loop
+async def test_no_snapshot_is_saved_of_a_state_that_differs_from_the_members(kind):
+    async with comparing() as (a, b, c):
+        for fake in a, b, c:
+            fake.end_work("comparison")
+        (await a.node.snapshots.save()).close()
+        plant(a, kind)
+
+        with pytest.raises(Unavailable, match="differs from that of another member"):
+            await a.node.snapshots.save()
+
+        assert not a.node.snapshots._open_files
+        (await b.node.snapshots.save()).close()

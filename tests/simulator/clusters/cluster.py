@@ -75,7 +75,7 @@ class Machine(VaultServer):
     def is_damaged(self) -> bool:
         """Whether its state still has the damage, and another member's does not.
 
-        No comparison precedes a base of the archive. So a record that a leader lacks can vanish from both clusters.
+        If no member responds, a base is saved without a comparison. So a missing record can vanish from both clusters.
         """
         if self.damage is None:
             return False

@@ -4,11 +4,14 @@ import asyncio
 
 import pytest
 
+from conclave.core.levels import Level
+from conclave.core.local_node import Event
 from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied, Unavailable
 from conclave.storage.archive.catalog import Archive
 from conclave.storage.errors import ObjectStoreError
 from conclave.system.replication.records import SUPERSEDED
 from conclave.system.replication.service import PROMOTED
+from conclave.workers.ipc.config_sync import rules_of
 from tests.support.fakes import on_loop
 from tests.support.replication import ARCHIVE_STATUS, DR, paired
 
@@ -211,3 +214,18 @@ async def test_a_drill_with_pause_jobs_never_claims_the_archive(tmp_path):
 
         await primary.put("a")
         await primary.archived()
+
+
+@on_loop
+async def test_workers_get_the_keys_of_a_promoted_cluster_only_with_its_audit_devices(tmp_path):
+    async with paired(tmp_path) as (primary, secondary):
+        await primary.write("sys/audit/file", {"type": "file", "options": {"file_path": "discard"}})
+        await primary.write("sys/reports/config", {"record_reads": True})
+        await secondary.catch_up(primary)
+        vault, sent = secondary.fake.vault, []
+        secondary.fake.restart_work("rules")  # as after a reload or a repair
+        vault.subscribe(vault.scope(Level.CREATED), Event.RULES_CHANGED, lambda: sent.append(rules_of(vault, None)))
+
+        await secondary.dr(PROMOTE)
+
+        assert {(len(rules.audit_devices), rules.records_uses) for rules in sent if rules.keyring} == {(1, True)}

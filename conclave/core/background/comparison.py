@@ -126,7 +126,7 @@ class Comparison:
             self._wake.set()  # Right after a start, the members may not be connected yet.
             await asyncio.sleep(FIRST_STEP_SECONDS)
 
-    async def confirm(self, receiver: int | None) -> bool:
+    async def confirm(self, receiver: int | None, seconds_max: float = CONFIRM_SECONDS_MAX) -> bool:
         """Implement `StateMachine.confirm_state`: one round without pauses, with one member at a time."""
         if self._node.level < Level.RUNNING and not self._node.is_stopping:  # It has not started yet.
             return True
@@ -134,7 +134,7 @@ class Comparison:
         peers = sorted(node.membership.peers(), key=lambda peer: peer.lag)
         members = [peer.node_id for peer in peers if peer.node_id != node.node_id and peer.raft_id != receiver]
         left, is_disputed = ALL_KEYS, False
-        deadline = node.store.monotonic_seconds() + CONFIRM_SECONDS_MAX
+        deadline = node.store.monotonic_seconds() + seconds_max
         while members and not left.is_empty and node.store.monotonic_seconds() < deadline:
             try:
                 keys, differences, _ = await self._ask(left, members[:1])

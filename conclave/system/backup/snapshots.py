@@ -43,6 +43,7 @@ from msgspec import structs
 
 from conclave.cluster.errors import ClusterError, JoinRejected
 from conclave.cluster.replica import SnapshotStatus
+from conclave.core.background.comparison import CONFIRM_SECONDS_MAX
 from conclave.core.seal.keys import Keys
 from conclave.core.state.clock import note_restore
 from conclave.core.state.local_records import REPLICATION_DIRECTORY
@@ -97,6 +98,8 @@ NOT_ALONE: Final = (
     "remove them first (operator raft remove-peer), restore, and let them join again with wiped data directories; "
     "on an external store, stop them instead"
 )
+DOWNLOAD_COMPARE_SECONDS: Final = 20.0
+"""Clients wait 60 seconds for the first byte, and a pass through the whole state follows the comparison."""
 CORRUPT_HERE: Final = (
     "the state of this node is corrupt: save a snapshot on another node; if no node is healthy, "
     "`conclave operator raft snapshot save -salvage` saves the intact records"
@@ -134,7 +137,7 @@ class Snapshots:
     async def download(self, *, is_salvage: bool = False) -> "SavedFile":
         """Like `save`, for a client; the file is reported once it has been read to its end."""
         began_seconds = self._vault.store.wall_ns() // NANOSECONDS
-        file = await self.save(is_salvage=is_salvage)
+        file = await self.save(is_salvage=is_salvage, compare_seconds=DOWNLOAD_COMPARE_SECONDS)
         try:
             await file.check_state()
         except BaseException:
@@ -144,11 +147,12 @@ class Snapshots:
             file.on_complete = lambda: self.report(downloaded_seconds=began_seconds)
         return file
 
-    async def save(self, *, is_salvage: bool = False) -> "SavedFile":
+    async def save(self, *, is_salvage: bool = False, compare_seconds: float = CONFIRM_SECONDS_MAX) -> "SavedFile":
         """Return the current state as a file, to be read piece by piece and closed.
 
         Args:
             is_salvage: leave out damaged records, instead of failing.
+            compare_seconds: the time limit of the comparison with the members.
 
         Raises:
             Unavailable: too many are being read, the state cannot be written, is corrupt, or differs from a member's.
@@ -191,13 +195,16 @@ class Snapshots:
         )
         file.is_salvage, file.key_term = is_salvage, barrier.keyring.active
         self._open_files.add(file)
-        return file if is_salvage else await self._confirm(file)
+        return file if is_salvage else await self._confirm(file, compare_seconds)
 
-    async def _confirm(self, file: "SavedFile") -> "SavedFile":
+    async def _confirm(self, file: "SavedFile", seconds_max: float) -> "SavedFile":
         """Return a file unless the members' states differ. No check of the file itself can find a missing record."""
+        vault = self._vault
         try:
-            if not await self._vault.store.confirm_state():
-                raise Unavailable(CORRUPT_HERE if self._vault.store.gate.fault else DIFFERS_HERE)  # noqa: TRY301
+            # With a fault of an external store, nothing is compared. A backup matters most then.
+            is_confirmed = await vault.comparison.confirm(None, seconds_max) or vault.membership.store_fault
+            if vault.store.gate.fault or not is_confirmed:
+                raise Unavailable(CORRUPT_HERE if vault.store.gate.fault else DIFFERS_HERE)  # noqa: TRY301
         except BaseException:
             file.close()
             raise

@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator
 
 import pytest
 
+from conclave.client.settings import TIMEOUT_SECONDS
 from conclave.cluster.features import Feature
 from conclave.core.background import comparison
 from conclave.sdk.engine import Response
@@ -315,3 +316,31 @@ async def test_no_snapshot_is_saved_of_a_state_that_differs_from_the_members(kin
 
         assert not a.node.snapshots._open_files
         (await b.node.snapshots.save()).close()
+
+
+@on_loop
+async def test_a_slow_member_does_not_delay_a_download_until_the_client_gives_up(monkeypatch):
+    async with comparing() as (a, b, c):
+        for fake in a, b, c:
+            fake.end_work("comparison")
+        call = a.vault.comparison._call
+
+        async def slowly(*arguments):
+            a.clock.advance(2.5)
+            return await call(*arguments)
+
+        monkeypatch.setattr(comparison, "STEP_RECORDS", 1)
+        monkeypatch.setattr(a.vault.comparison, "_call", slowly)
+        began_seconds = a.clock.monotonic_seconds()
+
+        (await a.node.snapshots.download()).close()
+
+        assert 0 < a.clock.monotonic_seconds() - began_seconds < TIMEOUT_SECONDS / 2
+
+
+@on_loop
+async def test_a_fault_of_the_store_is_no_difference_between_the_states():
+    async with comparing() as (a, _, _):
+        a.replica.store_fault = "the store is full"
+
+        (await a.node.snapshots.save()).close()

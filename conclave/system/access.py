@@ -232,11 +232,11 @@ class Survey:
         self._is_truncated |= engine is None  # its roles may hold the policies, too
         try:
             match = engine.match(path, requested) if engine else None
-            if match is None or match.declaration.writes or match.declaration.sudo:
+            if engine is None or match is None or match.declaration.writes or match.declaration.sudo:
                 return {}
             fields = match.declaration.fields
             body = {"body": Page(limit=EXAMINED_MAX + 1) if fields is Page else fields()} if fields else {}
-            outcome = getattr(engine, match.declaration.handler_name)(
+            outcome = engine.handler_named(match.declaration.handler_name)(
                 self._ctx.for_mount(mount), **match.arguments, **body
             )
             data = (await outcome if inspect.isawaitable(outcome) else outcome).data

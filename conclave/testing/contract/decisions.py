@@ -144,7 +144,8 @@ class _Walk:
 
     def _calls_outside(self, route: Declaration) -> bool:
         assert self._engine is not None, "routes come from it"
-        is_waiting = inspect.iscoroutinefunction(getattr(self._engine, route.handler_name))
+        name = route.handler_name
+        is_waiting = inspect.iscoroutinefunction(getattr(self._engine.class_of_handler(name), name))
         return is_waiting and (self._engine.calls_outside or route.calls_outside or not route.authenticated)
 
     def _guessed(self, route: Declaration) -> _Call:

@@ -192,6 +192,7 @@ class Scenario:
         with patch.object(BUDGET, "limit_bytes", 0):
             pipeline, barrier = Pipeline({}, {}, real.runtime), Barrier(self.fake.vault.keys.barrier.keyring)
             pipeline.engines, pipeline.methods = real.engines, real.methods
+            pipeline.planner.add_system(self.fake.system)
             pipeline.namespace_keys = real.namespace_keys
             return [self._decide(pipeline, barrier, begin(), probe) for probe in probes]
 

@@ -110,6 +110,8 @@ def test_a_request_selects_the_same_namespace_as_the_table_after_each_change(wor
         root = fake.vault.view(fake.vault.keys, fake.store.reading())
 
         for header, path in itertools.product(["", "team/"], paths):
-            routed, view = locate(request_for(Operation.READ, path, namespace=header), root)
+            routed, view = locate(
+                request_for(Operation.READ, path, namespace=header), root, fake.pipeline.planner.places
+            )
 
             assert (view.namespace, routed.path) == root.namespaces.descend(root.namespace, header + path)

@@ -130,7 +130,7 @@ class Comparison:
         """Implement `StateMachine.confirm_state`: one round without pauses, with one member at a time."""
         if self._node.level < Level.RUNNING and not self._node.is_stopping:  # It has not started yet.
             return True
-        node = self._node
+        node, scope = self._node, self._scope
         peers = sorted(node.membership.peers(), key=lambda peer: peer.lag)
         members = [peer.node_id for peer in peers if peer.node_id != node.node_id and peer.raft_id != receiver]
         left, is_disputed = ALL_KEYS, False
@@ -146,6 +146,8 @@ class Comparison:
             elif differences.get(members.pop(0)):
                 is_disputed, self._suspect = True, keys
                 self._wake.set()
+        if scope is not self._scope:  # A repair has replaced the state that was copied.
+            return False
         return (left.is_empty or not is_disputed) and not (node.store.gate.fault or node.membership.store_fault)
 
     # -- after a copy --

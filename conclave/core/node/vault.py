@@ -138,7 +138,7 @@ class Vault(LocalNode, Owner):
         self.levels = Levels(self._wanted_level, self._work_failed)
         self._services = services
         self._lifetime = self.levels.scope(Level.CREATED)
-        self._is_running = self._has_resigned = False
+        self._is_running = self._has_resigned = self._is_publishing = self._are_rules_due = False
         self._term = 0  # that consensus lets it lead
         self._subscribers: dict[Event, list[Callable[[], object]]] = {each: [] for each in Event}
         self._next_keyring: Keyring | None = None  # see `changing_keyring`, also for the next
@@ -453,6 +453,7 @@ class Vault(LocalNode, Owner):
 
     @override
     async def confirm(self, scope: Scope) -> None:
+        self.notice_stall()
         with suppress(ClusterError):
             if scope.is_open and not self.replica.has_read_lease():
                 await self.replica.read_barrier()
@@ -488,12 +489,18 @@ class Vault(LocalNode, Owner):
 
     @override
     def publish(self, event: Event) -> None:
-        if event is Event.RULES_CHANGED and self.levels.is_changing:
-            return  # Workers must not get half of the rules. Each change of the level ends with this event.
-        subscribers = self._subscribers[event]
+        if event is Event.RULES_CHANGED:
+            # Workers must not get half of the rules. So this waits for the end of a change of the level, or of an event.
+            self._are_rules_due = self._is_publishing or self.levels.is_changing
+            if self._are_rules_due:
+                return
+        subscribers, was_publishing, self._is_publishing = self._subscribers[event], self._is_publishing, True
         for subscriber in tuple(subscribers):
             try:
                 if subscriber in subscribers:  # An earlier one may have ended its scope.
                     subscriber()
             except Exception:  # A seal must reach the workers, whatever fails before them.
                 log.exception("a subscriber failed", extra={"event": event.name})
+        self._is_publishing = was_publishing
+        if self._are_rules_due:
+            self.publish(Event.RULES_CHANGED)

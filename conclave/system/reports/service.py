@@ -30,7 +30,7 @@ class Reporting:
         scope.defer(self._follow_settings)
         scope.defer(vault.store.overlay.subscribe(area, lambda _index, _key: self._follow_settings()))
         vault.subscribe(scope, Event.STATE_REPLACED, self._follow_settings)
-        vault.subscribe(scope, Event.ROLE_CHANGED, self._use_settings)
+        vault.subscribe(scope, Event.ROLE_CHANGED, self._follow_settings)
         self._follow_settings()
 
     def count_findings(self, scope: Scope) -> None:
@@ -60,13 +60,6 @@ class Reporting:
         return await store(self._vault, notes)
 
     def _follow_settings(self) -> None:
-        before = self._settings
-        self._use_settings()
-        if self._settings != before:
-            self._vault.publish(Event.RULES_CHANGED)  # Workers record reads, too.
-
-    def _use_settings(self) -> None:
-        """Tell no workers: for a new role, the audit devices may not be open yet. The role's gate tells them afterwards."""
         vault = self._vault
         keys = None if vault.role.is_secondary else vault.keys
         try:
@@ -78,6 +71,7 @@ class Reporting:
             self._settings = settings
             self._adjust_recording()
             self._restart_counting()
+            vault.publish(Event.RULES_CHANGED)  # Workers record reads, too.
 
     def _adjust_recording(self) -> None:
         runtime = self._vault.pipeline.runtime

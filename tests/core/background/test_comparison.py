@@ -344,3 +344,14 @@ async def test_a_fault_of_the_store_is_no_difference_between_the_states():
         a.replica.store_fault = "the store is full"
 
         (await a.node.snapshots.save()).close()
+
+
+@on_loop
+async def test_a_new_state_does_not_confirm_a_copy_of_the_old_one():
+    async with comparing() as (a, _, _):
+        confirming = asyncio.ensure_future(a.store.confirm_state())
+        await asyncio.sleep(0)
+
+        a.restart_work("comparison")
+
+        assert not await confirming

@@ -435,3 +435,14 @@ async def test_a_step_that_a_long_freeze_has_interrupted_is_not_committed(tmp_pa
 
         with pytest.raises(Unavailable, match="whether another cluster has been promoted"):
             site.fake.vault.store.commit(view.transaction, lambda _: None)
+
+
+@on_loop
+async def test_no_job_calls_an_external_system_right_after_a_long_freeze(tmp_path):
+    async with paired(tmp_path, 0) as (site,):
+        scope = site.fake.vault.scope(Level.JOBS)
+
+        site.fake.clock.advance(11)
+
+        with pytest.raises(RequestError):
+            await site.fake.vault.confirm(scope)

@@ -32,6 +32,7 @@ from conclave.cluster.replica import LogPosition, NodeState, Replica, StateMachi
 from conclave.cluster.waiting import to_the_end
 from conclave.core.state.gate import LOOKING_FOR_CLAIM, StateGate
 from conclave.core.state.local_records import REPLICATION_DIRECTORY
+from conclave.core.state.owner import Owner
 from conclave.core.state.shared_entry import WRITE_BYTES_MAX, SharedEntry, size_of
 from conclave.core.threads.pool import NewExecutor, new_threads
 from conclave.sdk.errors import Unavailable
@@ -104,37 +105,6 @@ class Freeze:
     def __init__(self, *, changes_keys: bool) -> None:
         self.changes_keys = changes_keys
         self.swap_index = 0
-
-
-class Owner:
-    """The node to which a state reports (`core/node/vault.py`). This class itself serves a state without a node."""
-
-    def node_state_changed(self, node_state: NodeState, term: int) -> None:
-        """Handle a change in consensus."""
-
-    def gate_changed(self) -> None:
-        """Handle a change of the gate's `is_open` or `fault`."""
-
-    def state_replaced(self) -> None:
-        """Handle a new state, before any response depends on it."""
-
-    def committed(self, milliseconds: float) -> None:
-        """Note how long an entry of this node took."""
-
-    def step_ended(self, job: str, began_seconds: float) -> None:
-        """Note how long the event loop was busy."""
-
-    def check_write(self, transaction: Transaction, write_set: WriteSet) -> None:
-        """Raise `Unavailable` if the cluster's role forbids a change."""
-
-    def store_fault(self) -> str:
-        """Return the fault of an external store; empty without one."""
-        return ""
-
-    async def confirm_state(self, receiver: int | None) -> bool:
-        """Implement `StateMachine.confirm_state`."""
-        del receiver
-        return True
 
 
 class ReplicatedState(StateMachine):

@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 from msgspec import Struct
 
-from conclave.cluster.timing import boot_seconds
+from conclave.cluster.timing import boot_ns, boot_seconds
 
 
 def utc_now() -> dt.datetime:
@@ -29,6 +29,11 @@ class NodeRuntime(Struct, frozen=True):
     utc_now: Callable[[], dt.datetime] = utc_now
     random_bytes: Callable[[int], bytes] = os.urandom
     monotonic: Callable[[], float] = time.monotonic
+
+    @property
+    def clock_ns(self) -> Callable[[], int]:
+        """`clock` in nanoseconds."""
+        return boot_ns if self.clock is boot_seconds else lambda: int(self.clock() * 1e9)
 
 
 REAL = NodeRuntime()

@@ -12,6 +12,7 @@ Rules enforced here:
 import asyncio
 import time
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 from msgspec import Struct
@@ -70,12 +71,9 @@ def boot_seconds() -> float:
     return time.clock_gettime(_CLOCK)
 
 
-def boot_ns() -> int:
-    """Return nanoseconds of that clock."""
-    return time.clock_gettime_ns(_CLOCK)
-
-
 _CLOCK: Final = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
+boot_ns: Final[Callable[[], int]] = partial(time.clock_gettime_ns, _CLOCK)
+"""Returns nanoseconds of that clock. Each request reads it several times, so it is no function of Python."""
 
 
 class Ticker:

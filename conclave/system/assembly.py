@@ -120,7 +120,7 @@ class VaultNode(Services):
         fakes: Fakes | None = None,
     ) -> None:
         fakes, overlay = fakes or Fakes(), Overlay(state)
-        clock = ClusterClock(lambda: int(runtime.clock() * 1e9), lambda: overlay.now_ns)
+        clock = ClusterClock(runtime.clock_ns, lambda: overlay.now_ns)
         self.store = ReplicatedState(
             overlay, wall_clock_ns=fakes.time_ns or clock.now_ns, monotonic_seconds=runtime.monotonic, threads=threads
         )

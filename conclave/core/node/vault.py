@@ -47,10 +47,10 @@ from conclave.core.seal.keys import Keys
 from conclave.core.search.indexes import Indexes
 from conclave.core.state.gate import CORRUPT
 from conclave.core.state.http_settings import TRACE_HEADER, HttpRules
-from conclave.core.state.owner import Owner
 from conclave.core.state.role import Role
 from conclave.core.state.state_machine import ProposalResult, ReplicatedState, result_of
 from conclave.core.state.view import Limits, StateView
+from conclave.core.state_owner import Owner
 from conclave.core.threads.pool import Threads
 from conclave.sdk.engine import Engine, Request
 from conclave.sdk.errors import InternalError, RequestError, Sealed, Unavailable

@@ -32,8 +32,8 @@ from conclave.cluster.replica import LogPosition, NodeState, Replica, StateMachi
 from conclave.cluster.waiting import to_the_end
 from conclave.core.state.gate import LOOKING_FOR_CLAIM, StateGate
 from conclave.core.state.local_records import REPLICATION_DIRECTORY
-from conclave.core.state.owner import Owner
 from conclave.core.state.shared_entry import WRITE_BYTES_MAX, SharedEntry, size_of
+from conclave.core.state_owner import Owner
 from conclave.core.threads.pool import NewExecutor, new_threads
 from conclave.sdk.errors import Unavailable
 from conclave.storage.barrier.cipher import Barrier

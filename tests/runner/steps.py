@@ -42,7 +42,7 @@ _RESTORES = "pytest -qs --timeout=600 --suite=restores tests/e2e/backup/test_cha
 SUITES = {
     "checks": Step("format, lint, types, imports and the manual", "scripts/check --manual"),
     "unit": Step("the unit tests", _pytest(f"{QUICK} and not servers and not integration", "--ignore tests/e2e")),
-    "quick": Step("the quick tests, also with servers", _pytest(QUICK, processes=CORES + 2), "default"),
+    "quick": Step("the quick tests, also with servers", _pytest(QUICK), "default"),
     "slow": Step("the tests that take several seconds", _pytest("slow and not long and not ui"), "default"),
     "long": Step("the tests that take half a minute or more", _pytest("long", processes=CORES), "default"),
     "workers": Step(

@@ -47,6 +47,8 @@ PREFIX_SECONDS_MAX: Final = 45.0
 """How long a revocation by prefix delays its response. Vault's clients give up after a minute."""
 FORCE_SECONDS_MAX: Final = 5
 """How long a forced revocation tries to revoke the secrets before it forgets their leases."""
+_WORKS: Final = Works.IN_NAMESPACES | Works.IN_DELETED_NAMESPACES
+"""For all routes here: operators from above must see and force the leases that delay the deletion of a namespace."""
 
 
 class WhichLease(Struct):
@@ -82,9 +84,7 @@ class LeaseOperations:
     vault: Vault
     unlisted = ("leases", "renew", "revoke")
 
-    @operation(
-        "leases/lookup", update=WhichLease, writes=False, works=Works.IN_NAMESPACES | Works.IN_DELETED_NAMESPACES
-    )
+    @operation("leases/lookup", update=WhichLease, writes=False, works=_WORKS)
     def lookup_lease(self, ctx: RequestContext, body: WhichLease) -> Response:
         """Describe a lease."""
         lease = lookup_lease(ctx.view, _required(body.lease_id))
@@ -92,34 +92,20 @@ class LeaseOperations:
             raise InvalidRequest("invalid lease")
         return Response(_describe(ctx, lease))
 
-    @operation("leases/lookup", list=Page, sudo=True, works=Works.IN_NAMESPACES | Works.IN_DELETED_NAMESPACES)
-    @operation(
-        "leases/lookup/{prefix...}", list=Page, sudo=True, works=Works.IN_NAMESPACES | Works.IN_DELETED_NAMESPACES
-    )
+    @operation("leases/lookup", list=Page, sudo=True, works=_WORKS)
+    @operation("leases/lookup/{prefix...}", list=Page, sudo=True, works=_WORKS)
     def list_leases(self, ctx: RequestContext, body: Page, prefix: str = "") -> Response | Later:
         """List the leases and prefixes directly below a prefix."""
         return list_names(ctx.view.area(AREA_LEASES), prefix, body)
 
-    @operation(
-        "leases/renew", update=RenewLease, calls_outside=True, works=Works.IN_NAMESPACES | Works.IN_DELETED_NAMESPACES
-    )
-    @operation("renew", update=RenewLease, calls_outside=True, works=Works.IN_NAMESPACES | Works.IN_DELETED_NAMESPACES)
+    @operation("leases/renew", update=RenewLease, calls_outside=True, works=_WORKS)
+    @operation("renew", update=RenewLease, calls_outside=True, works=_WORKS)
     async def renew_lease(self, ctx: RequestContext, body: RenewLease) -> Step:
         """Renew a lease."""
         return await self._renew(ctx, _required(body.lease_id), body.increment)
 
-    @operation(
-        "leases/renew/{url_lease_id...}",
-        update=RenewLease,
-        calls_outside=True,
-        works=Works.IN_NAMESPACES | Works.IN_DELETED_NAMESPACES,
-    )
-    @operation(
-        "renew/{url_lease_id...}",
-        update=RenewLease,
-        calls_outside=True,
-        works=Works.IN_NAMESPACES | Works.IN_DELETED_NAMESPACES,
-    )
+    @operation("leases/renew/{url_lease_id...}", update=RenewLease, calls_outside=True, works=_WORKS)
+    @operation("renew/{url_lease_id...}", update=RenewLease, calls_outside=True, works=_WORKS)
     async def renew_named_lease(self, ctx: RequestContext, url_lease_id: str, body: RenewLease) -> Step:
         """Renew the lease in the path."""
         return await self._renew(ctx, _named(url_lease_id, body), body.increment)
@@ -140,28 +126,14 @@ class LeaseOperations:
 
         return keep  # type: ignore[return-value]  # built-in engines get a larger context
 
-    @operation(
-        "leases/revoke", update=RevokeLease, calls_outside=True, works=Works.IN_NAMESPACES | Works.IN_DELETED_NAMESPACES
-    )
-    @operation(
-        "revoke", update=RevokeLease, calls_outside=True, works=Works.IN_NAMESPACES | Works.IN_DELETED_NAMESPACES
-    )
+    @operation("leases/revoke", update=RevokeLease, calls_outside=True, works=_WORKS)
+    @operation("revoke", update=RevokeLease, calls_outside=True, works=_WORKS)
     def revoke_lease(self, ctx: RequestContext, body: RevokeLease) -> Response | Later:
         """Revoke a lease."""
         return self._revoke(ctx, _required(body.lease_id), is_awaited=body.sync)
 
-    @operation(
-        "leases/revoke/{url_lease_id...}",
-        update=RevokeLease,
-        calls_outside=True,
-        works=Works.IN_NAMESPACES | Works.IN_DELETED_NAMESPACES,
-    )
-    @operation(
-        "revoke/{url_lease_id...}",
-        update=RevokeLease,
-        calls_outside=True,
-        works=Works.IN_NAMESPACES | Works.IN_DELETED_NAMESPACES,
-    )
+    @operation("leases/revoke/{url_lease_id...}", update=RevokeLease, calls_outside=True, works=_WORKS)
+    @operation("revoke/{url_lease_id...}", update=RevokeLease, calls_outside=True, works=_WORKS)
     def revoke_named_lease(self, ctx: RequestContext, url_lease_id: str, body: RevokeLease) -> Response | Later:
         """Revoke the lease in the path."""
         return self._revoke(ctx, _named(url_lease_id, body), is_awaited=body.sync)
@@ -188,20 +160,8 @@ class LeaseOperations:
             raise _not_revoked(ctx, error)
         return Response()
 
-    @operation(
-        "leases/revoke-prefix/{prefix...}",
-        update=RevokePrefix,
-        sudo=True,
-        calls_outside=True,
-        works=Works.IN_NAMESPACES | Works.IN_DELETED_NAMESPACES,
-    )
-    @operation(
-        "revoke-prefix/{prefix...}",
-        update=RevokePrefix,
-        sudo=True,
-        calls_outside=True,
-        works=Works.IN_NAMESPACES | Works.IN_DELETED_NAMESPACES,
-    )
+    @operation("leases/revoke-prefix/{prefix...}", update=RevokePrefix, sudo=True, calls_outside=True, works=_WORKS)
+    @operation("revoke-prefix/{prefix...}", update=RevokePrefix, sudo=True, calls_outside=True, works=_WORKS)
     @hints(wipes=True)
     def revoke_prefix(self, ctx: RequestContext, prefix: str, body: RevokePrefix) -> Response | Later:
         """Revoke all leases below a prefix."""
@@ -226,20 +186,8 @@ class LeaseOperations:
                 raise _not_revoked(ctx, error, f'failed to revoke "{lease_id}" ({len(failed)} / {count}): ')
         return Response()
 
-    @operation(
-        "leases/revoke-force/{prefix...}",
-        update=RevokePrefix,
-        sudo=True,
-        calls_outside=True,
-        works=Works.IN_NAMESPACES | Works.IN_DELETED_NAMESPACES,
-    )
-    @operation(
-        "revoke-force/{prefix...}",
-        update=RevokePrefix,
-        sudo=True,
-        calls_outside=True,
-        works=Works.IN_NAMESPACES | Works.IN_DELETED_NAMESPACES,
-    )
+    @operation("leases/revoke-force/{prefix...}", update=RevokePrefix, sudo=True, calls_outside=True, works=_WORKS)
+    @operation("revoke-force/{prefix...}", update=RevokePrefix, sudo=True, calls_outside=True, works=_WORKS)
     @hints(wipes=True)
     def force_revocation(self, ctx: RequestContext, prefix: str, body: RevokePrefix) -> Response | Later:
         """Revoke all leases below a prefix, even if their engines cannot revoke the secrets."""
@@ -254,7 +202,7 @@ class LeaseOperations:
             await self._revoke_all_now(ctx, prefixes, FORCE_SECONDS_MAX)
         return await ctx.atomically(partial(_revoke_below, prefixes, is_forced=True))
 
-    @operation("leases/count", read=Count, works=Works.IN_NAMESPACES | Works.IN_DELETED_NAMESPACES)
+    @operation("leases/count", read=Count, works=_WORKS)
     def count_leases(self, ctx: RequestContext, body: Count) -> Response:
         """Count the irrevocable leases, by mount."""
         failing = _irrevocable(ctx, body)
@@ -262,14 +210,14 @@ class LeaseOperations:
         accessors = [mounts[job.mount_uuid].accessor for job in failing if job.mount_uuid in mounts]
         return Response({"counts": dict(Counter(accessors)), "lease_count": len(failing)})
 
-    @operation("leases", read=Count, sudo=True, works=Works.IN_NAMESPACES | Works.IN_DELETED_NAMESPACES)
+    @operation("leases", read=Count, sudo=True, works=_WORKS)
     def irrevocable_leases(self, ctx: RequestContext, body: Count) -> Response:
         """List the irrevocable leases, with their errors. Their revocation is still retried."""
         failing = _irrevocable(ctx, body)
         leases = [{"lease_id": job.name, "error": redacted(job.error)} for job in failing]
         return Response({"lease_count": len(leases), "leases": sorted(leases, key=lambda each: each["lease_id"])})
 
-    @operation("leases/tidy", update=True, writes=False, works=Works.IN_NAMESPACES | Works.IN_DELETED_NAMESPACES)
+    @operation("leases/tidy", update=True, writes=False, works=_WORKS)
     def tidy(self, ctx: RequestContext) -> Response:
         """Do nothing: the server tidies by itself."""
         del ctx

@@ -130,7 +130,7 @@ async def test_bug_b65_a_leader_that_cannot_open_its_state_for_a_follower_makes_
     def reject() -> StateReader:
         raise Corrupt("a page is corrupt")
 
-    sick.state.open_reader = reject  # type: ignore[method-assign]
+    sick.state.open_reader = reject  # type: ignore[method-assign]  # the planted fault
     await away.restart()
 
     await until(lambda: bool(sick.node.health.fault))

@@ -192,7 +192,9 @@ class _TestLoop(VirtualLoop):
         super()._run_once()  # type: ignore[misc]  # private in asyncio
 
     def _add_reader(self, *args: Any) -> Any:
-        return self._reject("uses a socket") if self._is_ready else super()._add_reader(*args)  # type: ignore[misc]
+        if self._is_ready:
+            self._reject("uses a socket")
+        return super()._add_reader(*args)  # type: ignore[misc]  # private in asyncio
 
     def _add_writer(self, *_: Any) -> None:
         self._reject("uses a socket")

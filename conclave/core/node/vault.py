@@ -187,7 +187,7 @@ class Vault(LocalNode, Owner):
     def audit_chains(self) -> "Checkpointer":
         """The chains of audit devices; imported at their first use."""
         if self._audit_chains is None:
-            from conclave.core.audit.chain.checkpointer import Checkpointer  # noqa: PLC0415
+            from conclave.core.audit.chain.checkpointer import Checkpointer  # noqa: PLC0415  (an idle node lacks it)
 
             self._audit_chains = Checkpointer(self, partial(self.forwarder.submit, RpcKind.AUDIT_CHECKPOINTS))
         return self._audit_chains
@@ -265,7 +265,7 @@ class Vault(LocalNode, Owner):
         """Discard all keys before this returns; nothing more is read with them. A step that fails is only logged."""
         try:
             self.audit_broker.write_waiting()  # A chain needs the keys to start a run.
-        except Exception:
+        except Exception:  # The keys must go all the same.
             log.exception("a step of sealing failed")
         keys, self.keys = self.keys, None
         if keys is None:

@@ -155,7 +155,7 @@ async def _bootstrap(lifecycle: Lifecycle, marker: Path | None, stopped: asyncio
     vault = lifecycle.vault
     async with asyncio.timeout(ACTIVE_SECONDS_MAX):
         # On an external store, another node may lead by now. This happens once per cluster, so is not worth a subscription.
-        while not (vault.leads or _has_other_leader(lifecycle)):  # noqa: ASYNC110
+        while not (vault.leads or _has_other_leader(lifecycle)):  # noqa: ASYNC110  (no event names a new leader)
             await asyncio.sleep(_POLL_SECONDS)
     return token
 

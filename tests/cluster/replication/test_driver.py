@@ -55,7 +55,7 @@ async def test_an_idle_cluster_sleeps_through_ticks_and_rests_until_it_changes()
 async def test_a_stall_of_its_own_is_no_evidence_against_the_disk() -> None:
     cluster = await Cluster().found("a", "b", "c")
     driver = driver_of(cluster.leader)
-    driver._writer.oldest_pending_seconds = lambda _: 100.0  # type: ignore[method-assign, assignment]
+    driver._writer.oldest_pending_seconds = lambda _: 100.0  # type: ignore[method-assign, assignment]  # a hung disk
 
     driver.tick(10.0)
     is_blamed_after_a_stall = bool(driver.fault)

@@ -3,12 +3,15 @@
 import asyncio
 import contextlib
 import functools
+import os
+from pathlib import Path
 
 import pytest
 import uvloop
 
 from conclave.cluster.external.stores.postgresql import PostgreSqlStore
 from conclave.cluster.external.stores.store import Change, StoreError
+from tests.support import loops
 from tests.support.stores.postgresql import connection_url
 
 FIRST = Change("head", None, b"1")
@@ -18,11 +21,21 @@ SECOND = Change("head", b"1", b"2")
 def in_real_time(test):
     """Run a test in the loop that a node has."""
 
+    async def with_cleanup(*arguments, **named):
+        before = _sockets()
+        await test(*arguments, **named)
+        await loops.until(lambda: _sockets() <= before)  # After a rejected login, asyncpg closes TLS in the background.
+
     @functools.wraps(test)
     def run(*arguments, **named):
-        uvloop.run(test(*arguments, **named))
+        uvloop.run(with_cleanup(*arguments, **named))
 
     return run
+
+
+def _sockets():
+    targets = {os.path.realpath(each) for each in Path("/proc/self/fd").iterdir()}
+    return {each for each in targets if "socket:" in each}
 
 
 def opened(url, **settings):

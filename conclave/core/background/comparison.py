@@ -16,7 +16,9 @@ See docs/internals/adr/0036-state-digests.md.
 import asyncio
 import contextlib
 import logging
+import math
 from collections.abc import Collection, Mapping
+from enum import Enum, auto
 from typing import Final
 
 from msgspec import Struct, msgpack
@@ -83,6 +85,14 @@ class Reply(Struct, array_like=True, frozen=True):
     abstains: bool = False  # its state is a copy that has never matched that of the sender
 
 
+class Match(Enum):
+    """The result of one round without pauses."""
+
+    EQUAL = auto()  # For each range, another member has matched.
+    INCOMPLETE = auto()  # also without members: an external store forgets those that have stopped
+    SUSPECT = auto()  # A member differs, or the state has turned out to be corrupt.
+
+
 Differences = dict[str, int | None]
 """By node id; None for a corrupt member."""
 
@@ -126,10 +136,15 @@ class Comparison:
             self._wake.set()  # Right after a start, the members may not be connected yet.
             await asyncio.sleep(FIRST_STEP_SECONDS)
 
-    async def confirm(self, receiver: int | None, seconds_max: float = CONFIRM_SECONDS_MAX) -> bool:
-        """Implement `StateMachine.confirm_state`: one round without pauses, with one member at a time."""
+    async def confirm(self, receiver: int | None) -> bool:
+        """Implement `StateMachine.confirm_state`."""
         if self._node.level < Level.RUNNING and not self._node.is_stopping:  # It has not started yet.
             return True
+        match = await self.match_member(receiver, CONFIRM_SECONDS_MAX)
+        return match is not Match.SUSPECT and not self._node.membership.store_fault
+
+    async def match_member(self, receiver: int | None = None, seconds_max: float = math.inf) -> Match:
+        """Compare the whole state without pauses, with one member at a time, except the receiver of a snapshot."""
         node, scope = self._node, self._scope
         peers = sorted(node.membership.peers(), key=lambda peer: peer.lag)
         members = [peer.node_id for peer in peers if peer.node_id != node.node_id and peer.raft_id != receiver]
@@ -140,15 +155,16 @@ class Comparison:
                 keys, differences, _ = await self._ask(left, members[:1])
             except StorageError as error:
                 node.failure(error)
-                return False
+                return Match.SUSPECT
             if differences.get(members[0]) == 0:
                 left = KeyRange(keys.last, left.last)
             elif differences.get(members.pop(0)):
                 is_disputed, self._suspect = True, keys
                 self._wake.set()
-        if scope is not self._scope:  # A repair has replaced the state that was copied.
-            return False
-        return (left.is_empty or not is_disputed) and not (node.store.gate.fault or node.membership.store_fault)
+        is_replaced = scope is not self._scope  # by a repair, so the state that was copied is gone
+        if is_replaced or node.store.gate.fault or (is_disputed and not left.is_empty):
+            return Match.SUSPECT
+        return Match.EQUAL if left.is_empty else Match.INCOMPLETE
 
     # -- after a copy --
 

@@ -9,6 +9,8 @@ Rules it enforces:
 * A saved file contains every write that was acknowledged before the request.
 * A damaged state gives no file, except by `salvage.py`. The records are counted and authenticated, for a client before the
   response begins.
+* No check of a file can find a missing record. So the whole state is compared with a member meanwhile, and a difference ends
+  the file before its last bytes. If no member responds in time, this node has the only usable state, and completes the file.
 * Nothing changes before the uploaded file was read to its last byte, its checksums were compared, and its keys were found to
   be those of this cluster. Forcing skips the last check: a snapshot with other keys also replaces keys and shares, and this
   node seals itself in the same step. Only the only member of a cluster accepts that.
@@ -43,7 +45,8 @@ from msgspec import structs
 
 from conclave.cluster.errors import ClusterError, JoinRejected
 from conclave.cluster.replica import SnapshotStatus
-from conclave.core.background.comparison import CONFIRM_SECONDS_MAX
+from conclave.core.background.comparison import Match
+from conclave.core.levels import Level
 from conclave.core.seal.keys import Keys
 from conclave.core.state.clock import note_restore
 from conclave.core.state.local_records import REPLICATION_DIRECTORY
@@ -98,8 +101,8 @@ NOT_ALONE: Final = (
     "remove them first (operator raft remove-peer), restore, and let them join again with wiped data directories; "
     "on an external store, stop them instead"
 )
-DOWNLOAD_COMPARE_SECONDS: Final = 20.0
-"""Clients wait 60 seconds for the first byte, and a pass through the whole state follows the comparison."""
+COMPARISON_SECONDS_MAX: Final = 20.0
+"""How long the end of a file waits for the comparison. So does the start of a download, to give its client the reason."""
 CORRUPT_HERE: Final = (
     "the state of this node is corrupt: save a snapshot on another node; if no node is healthy, "
     "`conclave operator raft snapshot save -salvage` saves the intact records"
@@ -137,7 +140,7 @@ class Snapshots:
     async def download(self, *, is_salvage: bool = False) -> "SavedFile":
         """Like `save`, for a client; the file is reported once it has been read to its end."""
         began_seconds = self._vault.store.wall_ns() // NANOSECONDS
-        file = await self.save(is_salvage=is_salvage, compare_seconds=DOWNLOAD_COMPARE_SECONDS)
+        file = await self.save(is_salvage=is_salvage)
         try:
             await file.check_state()
         except BaseException:
@@ -147,15 +150,14 @@ class Snapshots:
             file.on_complete = lambda: self.report(downloaded_seconds=began_seconds)
         return file
 
-    async def save(self, *, is_salvage: bool = False, compare_seconds: float = CONFIRM_SECONDS_MAX) -> "SavedFile":
+    async def save(self, *, is_salvage: bool = False) -> "SavedFile":
         """Return the current state as a file, to be read piece by piece and closed.
 
         Args:
             is_salvage: leave out damaged records, instead of failing.
-            compare_seconds: the time limit of the comparison with the members.
 
         Raises:
-            Unavailable: too many are being read, the state cannot be written, is corrupt, or differs from a member's.
+            Unavailable: too many are being read, or the state cannot be written or is corrupt.
             ClusterError: no quorum confirms that this node has every acknowledged write.
         """
         if len(self._open_files) >= DOWNLOADS_MAX:
@@ -194,20 +196,9 @@ class Snapshots:
             vault.store, reader, chain(salvage.measure() if salvage else (), content), self._open_files.discard
         )
         file.is_salvage, file.key_term = is_salvage, barrier.keyring.active
+        if not is_salvage and len(servers) > 1:
+            file.comparison = vault.scope(Level.CREATED).spawn(vault.comparison.match_member())
         self._open_files.add(file)
-        return file if is_salvage else await self._confirm(file, compare_seconds)
-
-    async def _confirm(self, file: "SavedFile", seconds_max: float) -> "SavedFile":
-        """Return a file unless the members' states differ. No check of the file itself can find a missing record."""
-        vault = self._vault
-        try:
-            # With a fault of an external store, nothing is compared. A backup matters most then.
-            is_confirmed = await vault.comparison.confirm(None, seconds_max) or vault.membership.store_fault
-            if vault.store.gate.fault or not is_confirmed:
-                raise Unavailable(CORRUPT_HERE if vault.store.gate.fault else DIFFERS_HERE)  # noqa: TRY301
-        except BaseException:
-            file.close()
-            raise
         return file
 
     # -- restoring --
@@ -371,7 +362,12 @@ def _barrier_of(reader: StateReader, keys: Keys) -> Barrier:
 
 
 class SavedFile:
-    """A snapshot file during its download (`Download`)."""
+    """A snapshot file during its download (`Download`).
+
+    Attributes:
+        comparison: of the state with a member's; None for a salvage, and without other members.
+        is_matched: whether that comparison has found the whole state to be equal.
+    """
 
     def __init__(
         self,
@@ -387,26 +383,38 @@ class SavedFile:
         self._first_piece = b""
         self.applied = reader.applied
         self.key_term = 0  # the active one of its keyring
-        self.is_salvage = False
+        self.is_salvage = self.is_matched = False
+        self.comparison: asyncio.Task[Match] | None = None
         self.on_complete: Callable[[], None] = lambda: None
 
     async def check_state(self) -> None:
         """Read up to the file's first bytes, which follow a pass through the whole state; raises like the iteration."""
+        await self._await_comparison()
         async with contextlib.aclosing(self._pieces()) as pieces:
             while not self._first_piece:
                 self._first_piece = await anext(pieces)
+
+    async def _await_comparison(self) -> None:
+        if (task := self.comparison) and (await asyncio.wait([task], timeout=COMPARISON_SECONDS_MAX))[0]:
+            if task.cancelled() or task.result() is Match.SUSPECT:
+                raise Unavailable(CORRUPT_HERE if self._store.gate.fault else DIFFERS_HERE)
+            self.is_matched = task.result() is Match.EQUAL
 
     async def __aiter__(self) -> AsyncIterator[bytes]:
         """Yield the file's bytes, in pieces of about a chunk; empty ones while the state is measured.
 
         Raises:
-            Unavailable: the state is corrupt.
+            Unavailable: the state is corrupt, or differs from a member's.
             InternalError: the state cannot be read.
         """
-        if self._first_piece:
-            yield self._first_piece
+        held = self._first_piece  # Without its last piece, a file cannot be restored.
         async for piece in self._pieces():
-            yield piece
+            yield held if piece else b""
+            held = piece or held
+        await self._await_comparison()
+        if self.comparison and not self.is_matched:
+            log.warning("saved a snapshot that no other member could check")
+        yield held
         self.on_complete()
 
     async def _pieces(self) -> AsyncGenerator[bytes, None]:
@@ -424,4 +432,6 @@ class SavedFile:
     def close(self) -> None:
         """Release the state, after the current read."""
         self._closed(self)
+        if self.comparison is not None:
+            self.comparison.cancel()
         self._store.in_thread_later(self._reader.close)

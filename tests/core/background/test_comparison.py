@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import copy
+import io
 from collections.abc import AsyncIterator
 
 import pytest
@@ -14,10 +15,12 @@ from conclave.sdk.engine import Response
 from conclave.sdk.errors import Unavailable
 from conclave.storage.errors import Corrupt
 from conclave.storage.state.memory import MemoryState
+from conclave.system.backup import snapshots
 from conclave.system.unseal import unsealer
 from tests.clients import rejection
 from tests.core.node.test_corruption import LARGE, change_file, flipped, records, turns, vault_with_a_secret
 from tests.support.fakes import FakeVault, data_of, on_loop, started_standby, until
+from tests.system.backup.archiving.archived import Archived
 from tests.system.snapshot_files import restore, saved
 
 Trio = tuple[FakeVault, FakeVault, FakeVault]
@@ -308,14 +311,45 @@ async def test_no_snapshot_is_saved_of_a_state_that_differs_from_the_members(kin
     async with comparing() as (a, b, c):
         for fake in a, b, c:
             fake.end_work("comparison")
-        (await a.node.snapshots.save()).close()
+        await saved(a)
         plant(a, kind)
 
         with pytest.raises(Unavailable, match="differs from that of another member"):
-            await a.node.snapshots.save()
+            await a.node.snapshots.download()
 
         assert not a.node.snapshots._open_files
-        (await b.node.snapshots.save()).close()
+        (await b.node.snapshots.download()).close()
+
+
+def slow_down(monkeypatch, fake, round_seconds):
+    call = fake.vault.comparison._call
+
+    async def slowly(*arguments):
+        await asyncio.sleep(round_seconds / len(records(fake)))
+        return await call(*arguments)
+
+    monkeypatch.setattr(comparison, "STEP_RECORDS", 1)
+    monkeypatch.setattr(fake.vault.comparison, "_call", slowly)
+
+
+@on_loop
+async def test_a_difference_that_is_found_during_a_download_leaves_no_valid_file(monkeypatch):
+    async with comparing() as (a, b, c):
+        for fake in a, b, c:
+            fake.end_work("comparison")
+        slow_down(monkeypatch, a, 1.5 * snapshots.COMPARISON_SECONDS_MAX)
+        change_file(a, {max(records(a))[0]: None})
+        received = io.BytesIO()
+
+        async def receive(file):
+            async for piece in file:
+                received.write(piece)
+
+        with contextlib.closing(await a.node.snapshots.download()) as file, pytest.raises(Unavailable, match="differs"):
+            await receive(file)
+
+        with pytest.raises(Corrupt):
+            await a.node.snapshots.check(received)
 
 
 @on_loop
@@ -323,27 +357,43 @@ async def test_a_slow_member_does_not_delay_a_download_until_the_client_gives_up
     async with comparing() as (a, b, c):
         for fake in a, b, c:
             fake.end_work("comparison")
-        call = a.vault.comparison._call
+        slow_down(monkeypatch, a, 300)
 
-        async def slowly(*arguments):
-            a.clock.advance(2.5)
-            return await call(*arguments)
+        content = await asyncio.wait_for(saved(a), TIMEOUT_SECONDS)
 
-        monkeypatch.setattr(comparison, "STEP_RECORDS", 1)
-        monkeypatch.setattr(a.vault.comparison, "_call", slowly)
-        began_seconds = a.clock.monotonic_seconds()
-
-        (await a.node.snapshots.download()).close()
-
-        assert 0 < a.clock.monotonic_seconds() - began_seconds < TIMEOUT_SECONDS / 2
+        assert await a.node.snapshots.check(io.BytesIO(content)) == len(records(a))
 
 
 @on_loop
-async def test_a_fault_of_the_store_is_no_difference_between_the_states():
+async def test_a_fault_of_the_store_is_no_difference_between_the_states(caplog):
     async with comparing() as (a, _, _):
         a.replica.store_fault = "the store is full"
 
-        (await a.node.snapshots.save()).close()
+        assert await saved(a)
+        assert "no other member could check" in caplog.text
+
+
+@pytest.mark.parametrize("is_damaged", [False, True])
+@on_loop
+async def test_a_base_that_no_member_could_check_is_compared_later(tmp_path, *, is_damaged):
+    async with comparing() as (a, b, c):
+        old, new = Archived(a, tmp_path), Archived(b, tmp_path)
+        for fake in a, b, c:
+            fake.end_work("comparison")
+        b.replica.is_reachable = c.replica.is_reachable = False
+        if is_damaged:
+            plant(a, "missing")
+        await old.configure()
+        await old.caught_up()
+
+        b.replica.is_reachable = c.replica.is_reachable = True
+        a.replica.follow()
+        b.replica.term = a.replica.term
+        b.replica.lead()
+        await asyncio.sleep(30)
+
+        assert len(new.files("snap")) == 1 + is_damaged
+        assert await new.restores((None, dict(records(b))))
 
 
 @on_loop

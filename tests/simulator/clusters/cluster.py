@@ -75,7 +75,7 @@ class Machine(VaultServer):
     def is_damaged(self) -> bool:
         """Whether its state still has the damage, and another member's does not.
 
-        If no member responds, a base is saved without a comparison. So a missing record can vanish from both clusters.
+        While no member responds, a base is not compared. A promotion in that time can take its damage to both clusters.
         """
         if self.damage is None:
             return False

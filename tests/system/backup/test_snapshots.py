@@ -432,7 +432,7 @@ def test_a_file_is_read_with_half_of_one_core_at_most(monkeypatch: pytest.Monkey
 
     pieces = asyncio.run(read())
 
-    assert pieces == [b"", b"a", b"", b"b"]  # the empty ones let a download see that its client is gone
+    assert pieces == [b"", b"", b"", b"a", b"b"]  # the empty ones let a download see that its client is gone
     assert pauses == [0.25] * 4
 
 

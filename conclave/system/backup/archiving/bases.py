@@ -4,6 +4,8 @@
   knows that it is verified.
 * The base of a reset has nothing to be compared with. It neither starts retention nor counts for it: after a restore, the old
   history is needed most. In an archive without segments it is enough to read a base back, unless it is a claim's.
+* The node that has made a reset may have lacked a record, while no member could tell. So the replay of that base is compared
+  with a state that a member has matched.
 """
 
 import contextlib
@@ -33,10 +35,11 @@ class Bases:
 
     Attributes:
         verified_name: of the last base that this object has verified.
+        matched_name: of the last base that is known to agree with another member.
     """
 
     def __init__(self, vault: Vault, spool_directory: Path, archive: Archive, status: Status) -> None:
-        self.verified_name = ""
+        self.verified_name = self.matched_name = ""
         self._vault = vault
         self._spool_directory = spool_directory
         self._archive = archive
@@ -55,6 +58,8 @@ class Bases:
             )
         finally:
             status.saving_since_ns, status.last_save_ns = 0, (began_ns, wall_ns())
+        if saved.is_matched:
+            self.matched_name = base.name
         log.info("archived a base", extra={"file": base.name, "size_bytes": base.size_bytes})
         return base
 
@@ -73,12 +78,16 @@ class Bases:
         Raises:
             Corrupt, SnapshotMismatch, WrongKey: the archive is damaged.
         """
-        digest = await self._digest(self._download(base))
+        digest = await self.digest(self._download(base))
         if head is not None:
-            plan = await self._archive.find_index(Period(head.base, head), base.index)
-            if await self._digest(fetch(self._archive, plan)) != digest:
-                raise SnapshotMismatch(f"the replay of {head.base.name} differs from the state at entry {base.index}")
+            await self.compare(head, base.index, digest)
         self.verified_name, self._status.verified_ns = base.name, self._vault.store.wall_ns()
+
+    async def compare(self, head: Header, index: int, digest: bytes) -> None:
+        """Compare the replay up to an entry with the `digest` of the state there; raises like `verify`."""
+        plan = await self._archive.find_index(Period(head.base, head), index)
+        if await self.digest(fetch(self._archive, plan)) != digest:
+            raise SnapshotMismatch(f"the replay of {head.base.name} differs from the state at entry {index}")
 
     async def _download(self, base: Base) -> AsyncGenerator[bytes, None]:
         digest = hashlib.sha256()
@@ -88,7 +97,7 @@ class Bases:
                 yield piece
         check_base(base, digest.digest())
 
-    async def _digest(self, pieces: AsyncGenerator[bytes, None]) -> bytes:
+    async def digest(self, pieces: AsyncGenerator[bytes, None]) -> bytes:
         """Return a hash of the records that a restore of this file would give."""
         store, directory, digest = self._vault.store, self._spool_directory, hashlib.sha256()
         async with contextlib.aclosing(pieces):

@@ -19,6 +19,7 @@ from typing import Final
 
 from msgspec import Struct
 
+from conclave.core.background.comparison import Match
 from conclave.core.node.vault import Vault
 from conclave.core.scope import Scope
 from conclave.formats.durations import NANOSECONDS
@@ -390,10 +391,20 @@ class Writer:
                 faults["verification"] = ""
             elif head.base.is_reset and head.base.name != self._bases.verified_name and not faults.get("verification"):
                 await self._bases.verify(head.base)
+            elif head.base.is_reset and head.base.name != self._bases.matched_name:
+                await self._compare_reset(head.base)
         except (Corrupt, SnapshotMismatch, WrongKey) as error:
             faults["verification"] = f"the archive failed its verification, and starts again with a new base: {error}"
             self._chain.is_broken = True
             raise
+
+    async def _compare_reset(self, base: Base) -> None:
+        if await self._vault.comparison.match_member() is not Match.EQUAL:
+            return
+        with contextlib.closing(await self._snapshots.save()) as saved:
+            index, digest = saved.applied.index, await self._bases.digest(piece async for piece in saved)
+        await self._bases.compare(await self._flush_until(lambda it: it.last.index >= index), index, digest)
+        self._bases.matched_name = base.name
 
     async def _add_base(self, head: Header) -> None:
         with contextlib.closing(await self._snapshots.save()) as saved:

@@ -6,7 +6,9 @@ Its clocks, threads, disk and network are those of `nodes/`. Nothing else of it 
 import asyncio
 import os
 import random
+import tempfile
 from collections.abc import Callable, Coroutine
+from contextlib import ExitStack
 from random import Random
 from typing import Any, Final
 
@@ -111,10 +113,12 @@ class ProductionWorld(World):
 
     def run(self, story: Coroutine[Any, Any, None]) -> None:
         """Run a story in which the seed also decides tokens, ids, jitter and the order of storage keys."""
-        before = random.getstate()
+        before, new_file = random.getstate(), tempfile.TemporaryFile
         random.seed(self._secrets.random())
         try:
             with (
+                ExitStack() as files,  # A process that dies does not close them.
+                replaced(tempfile, "TemporaryFile", lambda **named: files.enter_context(new_file(**named))),
                 replaced(os, "urandom", self._secrets.randbytes),
                 # Blocks of nonces expire by the real clock, which would then decide all later random bytes.
                 replaced(cipher, "next_nonce", lambda: os.urandom(NONCE_BYTES)),

@@ -132,7 +132,8 @@ async def damage_state(world: ClusterWorld, cluster: Cluster) -> None:
     """A record of one node gets a flipped bit, for the scrubber; or a spare one vanishes, for the comparison."""
     machine = _any_machine(world, cluster)
     state, random = machine.disk.state, world.random
-    if len(cluster.machines) < 3 or any(each.is_damaged for each in cluster.machines):
+    # A repair is complete when the copy has matched the others. Before that, new damage is a tie (ADR 0036).
+    if len(cluster.machines) < 3 or any(each.is_damaged or each.disk.state.is_copy for each in cluster.machines):
         return
     if random.random() < 0.5:
         key, value = random.choice(world.spare_keys), None

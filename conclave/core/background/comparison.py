@@ -48,6 +48,8 @@ REST_SECONDS: Final = 30.0
 """The shortest time from the start of a round to the next."""
 RETRY_SECONDS: Final = 1.0
 """Pause after a tie, or if no member has responded."""
+MATCH_RETRY_SECONDS: Final = 0.2
+"""The same while a backup waits."""
 TIES_MAX: Final = 3
 """A node stops after so many ties in a row, which gives a slow member time to settle them."""
 APPLY_SECONDS_MAX: Final = 2.0
@@ -165,6 +167,21 @@ class Comparison:
         if is_replaced or node.store.gate.fault or (is_disputed and not left.is_empty):
             return Match.SUSPECT
         return Match.EQUAL if left.is_empty else Match.INCOMPLETE
+
+    async def await_match(self) -> Match:
+        """Repeat `match_member` while an unsealed voter may still respond. It may lag, or be replacing its state."""
+        node, scope = self._node, self._scope
+        while (match := await self.match_member()) is Match.INCOMPLETE:
+            others = (peer for peer in node.membership.peers() if peer.node_id != node.node_id)
+            is_supported = node.membership.cluster_version() >= Feature.STATE_DIGESTS.version
+            if node.membership.store_fault or not (
+                is_supported and any(it.is_voter and not it.is_sealed for it in others)
+            ):
+                break
+            await asyncio.sleep(MATCH_RETRY_SECONDS)
+            if scope is not self._scope:
+                return Match.SUSPECT
+        return match
 
     # -- after a copy --
 

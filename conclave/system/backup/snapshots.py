@@ -197,7 +197,7 @@ class Snapshots:
         )
         file.is_salvage, file.key_term = is_salvage, barrier.keyring.active
         if not is_salvage and len(servers) > 1:
-            file.comparison = vault.scope(Level.CREATED).spawn(vault.comparison.match_member())
+            file.comparison = vault.scope(Level.CREATED).spawn(vault.comparison.await_match())
         self._open_files.add(file)
         return file
 

@@ -321,6 +321,19 @@ async def test_no_snapshot_is_saved_of_a_state_that_differs_from_the_members(kin
         (await b.node.snapshots.download()).close()
 
 
+@on_loop
+async def test_a_backup_waits_for_members_that_are_briefly_silent():
+    async with comparing() as (a, b, c):
+        for fake in a, b, c:
+            fake.end_work("comparison")
+        b.replica.is_reachable = c.replica.is_reachable = False
+        plant(a, "missing")
+        asyncio.get_running_loop().call_later(5, setattr, b.replica, "is_reachable", True)
+
+        with pytest.raises(Unavailable, match="differs from that of another member"):
+            await a.node.snapshots.download()
+
+
 def slow_down(monkeypatch, fake, round_seconds):
     call = fake.vault.comparison._call
 

@@ -73,16 +73,8 @@ class Machine(VaultServer):
 
     @property
     def is_damaged(self) -> bool:
-        """Whether its state still has the damage, and another member's does not.
-
-        While no member responds, a base is not compared. A promotion in that time can take its damage to both clusters.
-        """
-        if self.damage is None:
-            return False
-        key, value = self.damage
-        return self.disk.state.get(key) == value and any(
-            it.disk.state.get(key) != value for it in self.cluster.machines
-        )
+        """Whether its state still has the damage."""
+        return self.damage is not None and self.disk.state.get(self.damage[0]) == self.damage[1]
 
 
 class Cluster:

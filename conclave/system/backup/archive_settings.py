@@ -28,6 +28,7 @@ class ArchiveSettings(Struct, frozen=True, array_like=True):
         replaced_claim: the claim that `take_over` may follow. So it takes effect once, and never undoes a later claim.
         ignores_pause: whether it was set up on a node with `pause_jobs`.
         revision: rises with each write, which restarts the writer.
+        is_append_only: whether nothing is deleted or overwritten. The bucket's lifecycle does the retention.
     """
 
     storage_type: str = ""
@@ -44,6 +45,7 @@ class ArchiveSettings(Struct, frozen=True, array_like=True):
     replaced_claim: int = 0
     ignores_pause: bool = False
     revision: int = 0
+    is_append_only: bool = False
 
     def __repr__(self) -> str:
         return f"ArchiveSettings(url={self.url!r})"

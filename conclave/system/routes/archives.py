@@ -64,6 +64,9 @@ class ArchiveWrite(Struct):
         str | None, Meta(description="The time between two segments; `1s` by default. 0 stores only bases.")
     ] = None
     take_over: Annotated[bool, Meta(description="Claim an archive of another cluster, which then pauses.")] = False
+    append_only: Annotated[
+        bool | None, Meta(description="Never delete or overwrite an object; the bucket's lifecycle does the retention.")
+    ] = None
     local_max_space: Annotated[
         int | None, Meta(description="The most bytes in the directory, including one more base; 0 for no limit.")
     ] = None
@@ -113,6 +116,7 @@ class ArchiveOperations:
         settings = _existing(ctx, name)
         sync_seconds = settings.sync_interval_seconds
         shown = {
+            "append_only": settings.is_append_only,
             "file_prefix": settings.file_prefix,
             "interval": settings.interval_seconds,
             "path_prefix": settings.path_prefix,
@@ -134,7 +138,7 @@ class ArchiveOperations:
         """Create or change an archive. Its directory or bucket is tried first."""
         from conclave.system.backup.archiving.locations import checked  # noqa: PLC0415  (on demand)
 
-        ctx.require(Feature.ARCHIVES)
+        ctx.require(Feature.APPEND_ONLY_ARCHIVES if body.append_only else Feature.ARCHIVES)
         if not NAME.fullmatch(name):
             raise InvalidRequest(f"an archive's name {NAME_RULE}")
         vault, before = self.vault, read_archives(ctx.view).get(name)
@@ -207,6 +211,7 @@ def _changed(before: ArchiveSettings, body: ArchiveWrite) -> ArchiveSettings:
         "interval_seconds": body.interval,
         "sync_interval_seconds": _sync_seconds(body.sync_interval) if body.sync_interval else None,
         "retain": body.retain,
+        "is_append_only": body.append_only,
         "local_max_space": body.local_max_space,
         "aws": _changed_aws(before, body) if (body.storage_type or before.storage_type) == "aws-s3" else {},
         "revision": before.revision + 1,

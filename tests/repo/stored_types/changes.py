@@ -32,4 +32,7 @@ CHANGES: Final[dict[str, Change]] = {
     "sdk.messages:Request.typed_path": Harmless(
         "An older leader serves the normal path, as if the client had sent it."
     ),
+    "system.backup.archive_settings:ArchiveSettings.is_append_only": Gated(
+        Feature.APPEND_ONLY_ARCHIVES, "system.routes.archives"
+    ),
 }

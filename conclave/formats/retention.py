@@ -1,0 +1,47 @@
+"""Converts between the time that an archive keeps and its settings `interval` and `retain`. Pure.
+
+Right after a new base, `retain` bases span only `retain - 1` intervals.
+"""
+
+from typing import Final
+
+from conclave.formats.durations import format_short
+from conclave.formats.timestamps import SECONDS_OF_A_DAY
+
+RETAIN_MAX: Final = 10_000
+INTERVALS_SECONDS: Final = (3600, 6 * 3600, SECONDS_OF_A_DAY)
+USUAL_BASES_MAX: Final = 750
+"""A month of hourly bases. Frequent bases make a restore fast, but each takes the space of the whole state."""
+
+
+def schedule_for(keep_seconds: int, interval_seconds: int = 0) -> tuple[int, int]:
+    """Return an `interval`, unless one is given, and the `retain` that keeps at least this time.
+
+    Raises:
+        ValueError: the time is not positive, or needs too many bases.
+    """
+    if keep_seconds <= 0:
+        raise ValueError("the time to keep must be positive")
+    fitting = (each for each in INTERVALS_SECONDS if bases_for(keep_seconds, each) <= USUAL_BASES_MAX)
+    interval_seconds = interval_seconds or next(fitting, INTERVALS_SECONDS[-1])
+    retain = bases_for(keep_seconds, interval_seconds)
+    if retain > RETAIN_MAX:
+        longest = format_days(kept_seconds(interval_seconds, RETAIN_MAX))
+        raise ValueError(f"an archive with an interval of {format_days(interval_seconds)} keeps at most {longest}")
+    return interval_seconds, retain
+
+
+def bases_for(keep_seconds: int, interval_seconds: int) -> int:
+    """Return the fewest bases that always span a time."""
+    return -(-keep_seconds // interval_seconds) + 1
+
+
+def kept_seconds(interval_seconds: int, retain: int) -> int:
+    """Return the time that these settings always keep."""
+    return interval_seconds * (retain - 1)
+
+
+def format_days(seconds: int) -> str:
+    """Return a duration with days: "7d", "6d23h", "30m"."""
+    days, rest = divmod(seconds, SECONDS_OF_A_DAY)
+    return (f"{days}d" if days else "") + (format_short(rest) if rest or not days else "")

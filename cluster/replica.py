@@ -19,6 +19,9 @@ from conclave.cluster.clocks import Clocks
 from conclave.cluster.health import Condition, Health, fault_of
 from conclave.storage.errors import StorageError
 
+StateCheck = Callable[[], Awaitable[None]]
+"""Raises an exception if a copy of the state must not be used."""
+
 
 class NodeState(Enum):
     """This node's role in the cluster, as far as the core needs it."""
@@ -190,13 +193,14 @@ class StateMachine(Protocol):
     def check_records(self, index: int, records: Iterable[tuple[bytes, bytes]]) -> None:
         """Raise `Corrupt` if records of the state at an index are damaged. Without that state's keys, do nothing."""
 
-    async def confirm_state(self, receiver: int | None = None) -> bool:
+    async def confirm_state(self, receiver: int | None = None, fallback: StateCheck | None = None) -> bool:
         """Tell whether a copy of the state that has just been begun may be used.
 
         It may not if a member has other records, and none has the same. If no member responds, it may.
 
         Args:
             receiver: the Raft id of the member that gets the copy; it is not asked.
+            fallback: awaited if the copy may be used although no member has matched it.
         """
 
     def note_corruption(self, error: StorageError) -> None:

@@ -12,6 +12,7 @@ import contextlib
 import logging
 from collections import deque
 from collections.abc import Callable
+from itertools import chain
 from typing import Final
 
 from conclave.cluster.external.log import StoredLog
@@ -20,7 +21,6 @@ from conclave.cluster.replica import StateMachine
 from conclave.cluster.replication.snapshot_install import READER_POLL_SECONDS
 from conclave.cluster.waiting import to_the_end
 from conclave.storage.errors import Corrupt, SnapshotMismatch
-from conclave.storage.snapshot.stream import Progress, advance
 from conclave.storage.state.overlay import Overlay
 from conclave.storage.state.store import Applied, StateInstaller, StateStore
 
@@ -201,22 +201,16 @@ class Cache:
     async def _fetch(self, checkpoint: Checkpoint, installer: StateInstaller) -> None:
         """Give a checkpoint's records to an installer; raise `Corrupt` if chunks are missing or damaged."""
         await _in_thread(installer.start, b"")
-        if not checkpoint.index:
-            await _in_thread(installer.complete, Applied(), b"")
-            return
-        progress, records, size_bytes = Progress(), [], 0
-        async for number, chunk in self._stored.chunks(checkpoint.first_chunk, checkpoint.end_chunk):
-            if number != checkpoint.first_chunk + progress.position.sequence:
-                break
-            progress, pairs = advance(progress, chunk)
+        applied, records, size_bytes = Applied(), [], 0
+        async for manifest, pairs in self._stored.checkpoint(checkpoint):
+            applied = manifest.applied
             records += pairs
-            size_bytes += len(chunk)
-            if size_bytes >= LOADED_BYTES or progress.is_complete:
+            size_bytes += sum(map(len, chain.from_iterable(pairs)))
+            if size_bytes >= LOADED_BYTES:
                 await _in_thread(installer.put, records, b"")
                 records, size_bytes = [], 0
-        if not progress.is_complete or progress.manifest is None or progress.manifest.applied.index != checkpoint.index:
-            raise Corrupt("the store lacks a part of its checkpoint")
-        await _in_thread(installer.complete, progress.manifest.applied, b"")
+        await _in_thread(installer.put, records, b"")
+        await _in_thread(installer.complete, applied, b"")
 
     async def _install(self) -> None:
         await self._machine.prepare_replacement()

@@ -5,7 +5,7 @@ Rules enforced here:
 * A checkpoint is due when the log has half the size of the last one. So the work for each write stays constant, and the
   store holds at most about 2.5 times the state.
 * The state comes from this node's cache, and replaces the only other copy. So each record is authenticated first,
-  and the state is compared with that of another member.
+  and the state is compared with that of another member. If none matches it, it is compared with the store.
 * The head names a checkpoint only when it is complete. The next attempt overwrites the chunks of an interrupted one.
 * Every step is a small write of the term, so it is fenced, and delays entries only briefly.
 """
@@ -15,14 +15,18 @@ import contextlib
 import logging
 from collections.abc import Callable, Iterator
 from functools import partial
+from pathlib import Path
 from typing import Final
 
 from msgspec import structs
 
 from conclave.cluster.errors import NotLeader
 from conclave.cluster.external.leadership import Amendment, Leadership
+from conclave.cluster.external.log import StoredLog
 from conclave.cluster.external.records import NUMBER_MAX, Checkpoint, Head, batch_key, chunk_key
+from conclave.cluster.external.stores.store import StoreError
 from conclave.cluster.external.timing import StoreTiming
+from conclave.cluster.external.verification import contradicts_store
 from conclave.cluster.replica import StateMachine
 from conclave.cluster.runtime import NodeRuntime
 from conclave.cluster.waiting import to_the_end
@@ -48,18 +52,23 @@ RecordCheck = Callable[[int, Pairs], bool]
 
 
 class Compaction:
-    """The compaction during one term."""
+    """The compaction during one term. `directory` is for temporary files."""
 
     def __init__(
         self,
         leadership: Leadership,
+        stored: StoredLog,
         machine: StateMachine,
         state: StateStore,
         check: RecordCheck,
+        *,
+        directory: Path,
         timing: StoreTiming,
         runtime: NodeRuntime,
     ) -> None:
         self._leadership = leadership
+        self._stored = stored
+        self._directory = directory
         self._machine = machine
         self._state = state
         self._check = check
@@ -80,7 +89,7 @@ class Compaction:
                 rounds = 1
             except NotLeader:
                 return
-            except StorageError as error:
+            except (StorageError, StoreError) as error:
                 log.warning("cannot write a checkpoint", extra={"reason": str(error)})
             except Exception:  # the edge of the loop: without it, the store would grow unnoticed
                 log.exception("cannot write a checkpoint")
@@ -115,7 +124,7 @@ class Compaction:
             if reader.is_staging:
                 return
             checkpoint = await self._write_chunks(reader, before.checkpoint.end_chunk)
-        if not await self._machine.confirm_state():
+        if not await self._machine.confirm_state(fallback=partial(self._compare_with_store, checkpoint)):
             raise Corrupt("the other members do not confirm this node's state")
 
         def published(head: Head) -> Head:
@@ -125,6 +134,12 @@ class Compaction:
         await self._leadership.amend(Amendment(published, (), leftovers))
         self._written_at = self._runtime.clock()
         log.info("wrote a checkpoint", extra={"index": checkpoint.index, "size_bytes": checkpoint.size_bytes})
+
+    async def _compare_with_store(self, checkpoint: Checkpoint) -> None:
+        if await contradicts_store(checkpoint, self._stored, self._leadership.head, self._directory):
+            error = Corrupt("its records differ from those in the store")
+            self._machine.note_corruption(error)
+            raise error
 
     async def _write_chunks(self, reader: StateReader, first: int) -> Checkpoint:
         """Store a state from a chunk number on; raise `Corrupt` if its records fail the check."""

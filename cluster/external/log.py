@@ -8,8 +8,18 @@ from typing import Final, Literal, TypeVar
 from msgspec import structs
 
 from conclave.cluster.external import records
-from conclave.cluster.external.records import DATA_KEYS, HEAD_KEY, NODE_KEYS, ROW_OVERHEAD_BYTES, Batch, Head
+from conclave.cluster.external.records import (
+    DATA_KEYS,
+    HEAD_KEY,
+    NODE_KEYS,
+    ROW_OVERHEAD_BYTES,
+    Batch,
+    Checkpoint,
+    Head,
+)
 from conclave.cluster.external.stores.store import Change, Store, StoreError
+from conclave.storage.errors import Corrupt
+from conclave.storage.snapshot.stream import Manifest, Pairs, Progress, advance
 
 log = logging.getLogger(__name__)
 
@@ -105,6 +115,21 @@ class StoredLog:
         """Yield the stored chunks from one number up to, and without, another; each with its number."""
         async for key, chunk in self._scan(records.chunk_key(first), records.chunk_key(end)):
             yield records.number_in(key), chunk
+
+    async def checkpoint(self, checkpoint: Checkpoint) -> AsyncIterator[tuple[Manifest, Pairs]]:
+        """Yield the records of a checkpoint, chunk by chunk. They are valid only if the iteration ends."""
+        if not checkpoint.index:
+            return
+        progress = Progress()
+        async for number, chunk in self.chunks(checkpoint.first_chunk, checkpoint.end_chunk):
+            if number != checkpoint.first_chunk + progress.position.sequence:
+                break
+            progress, pairs = advance(progress, chunk)
+            if progress.manifest is None or progress.manifest.applied.index != checkpoint.index:
+                break
+            yield progress.manifest, pairs
+        if not progress.is_complete:
+            raise Corrupt("the store lacks a part of its checkpoint")
 
     async def registrations(self) -> dict[str, bytes]:
         """Return the nodes' records by key."""

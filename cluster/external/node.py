@@ -9,6 +9,7 @@ import contextlib
 import hashlib
 import logging
 from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
 from typing import Final
 
 from msgspec import Struct, structs
@@ -68,10 +69,12 @@ class StoreSettings(Struct, frozen=True):
 
     Attributes:
         accepted_index: the loss of data that an operator accepts; see `history.py`.
+        directory: for temporary files.
     """
 
     timing: StoreTiming = StoreTiming()
     accepted_index: int = 0
+    directory: Path = Path()
 
 
 class ExternalNode(ClusterNode):
@@ -129,6 +132,7 @@ class ExternalNode(ClusterNode):
             self._links,
             health=self.health,
             accepted_index=settings.accepted_index,
+            directory=settings.directory,
             timing=self._timing,
             runtime=runtime,
         )

@@ -18,6 +18,7 @@ import contextlib
 import logging
 from collections.abc import Callable
 from functools import partial
+from pathlib import Path
 from typing import Final, Protocol
 
 from msgspec import structs
@@ -69,6 +70,7 @@ class StoreReplica:
         raft_id: random, and new for each process.
         state: empty.
         accepted_index: see `history.record_loss`.
+        directory: for temporary files.
 
     Attributes:
         head: the newest one that this node follows; None while it has no cluster.
@@ -89,6 +91,7 @@ class StoreReplica:
         *,
         health: Health,
         accepted_index: int,
+        directory: Path,
         timing: StoreTiming,
         runtime: NodeRuntime,
     ) -> None:
@@ -105,6 +108,7 @@ class StoreReplica:
         self._state = state
         self._observer = observer
         self._accepted_index = accepted_index
+        self._directory = directory
         self._timing = timing
         self._runtime = runtime
         self._clock = runtime.clock
@@ -500,7 +504,16 @@ class StoreReplica:
 
     async def _lead(self, leadership: Leadership) -> None:
         log.info("leads", extra={"raft_term": leadership.head.term.number})
-        compaction = Compaction(leadership, self._machine, self._state, self.check_records, self._timing, self._runtime)
+        compaction = Compaction(
+            leadership,
+            self._stored,
+            self._machine,
+            self._state,
+            self.check_records,
+            directory=self._directory,
+            timing=self._timing,
+            runtime=self._runtime,
+        )
         compacting = asyncio.get_running_loop().create_task(compaction.run(), name="compaction")
         try:
             self._resign_if_sealed()

@@ -1,6 +1,6 @@
 """What the replicated state tells its node, and asks of it."""
 
-from conclave.cluster.replica import NodeState
+from conclave.cluster.replica import NodeState, StateCheck
 from conclave.storage.state.transaction import Transaction
 from conclave.storage.state.writeset import WriteSet
 
@@ -30,7 +30,9 @@ class Owner:
         """Return the fault of an external store; empty without one."""
         return ""
 
-    async def confirm_state(self, receiver: int | None) -> bool:
+    async def confirm_state(self, receiver: int | None, fallback: StateCheck | None) -> bool:
         """Implement `StateMachine.confirm_state`."""
         del receiver
+        if fallback is not None:
+            await fallback()
         return True

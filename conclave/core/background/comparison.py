@@ -26,6 +26,7 @@ from msgspec import Struct, msgpack
 from conclave.cluster.errors import ClusterError, NotLeader
 from conclave.cluster.features import Feature
 from conclave.cluster.health import Check
+from conclave.cluster.replica import StateCheck
 from conclave.core.background.digests import DIGEST_BYTES, RangeDigest, Verdict, verdict_on
 from conclave.core.levels import Level
 from conclave.core.local_node import LocalNode
@@ -138,12 +139,15 @@ class Comparison:
             self._wake.set()  # Right after a start, the members may not be connected yet.
             await asyncio.sleep(FIRST_STEP_SECONDS)
 
-    async def confirm(self, receiver: int | None) -> bool:
+    async def confirm(self, receiver: int | None, fallback: StateCheck | None) -> bool:
         """Implement `StateMachine.confirm_state`."""
-        if self._node.level < Level.RUNNING and not self._node.is_stopping:  # It has not started yet.
-            return True
-        match = await self.match_member(receiver, CONFIRM_SECONDS_MAX)
-        return match is not Match.SUSPECT and not self._node.membership.store_fault
+        has_started = self._node.level >= Level.RUNNING or self._node.is_stopping
+        match = await self.match_member(receiver, CONFIRM_SECONDS_MAX) if has_started else Match.INCOMPLETE
+        if match is Match.SUSPECT or self._node.membership.store_fault:
+            return False
+        if match is Match.INCOMPLETE and fallback is not None:
+            await fallback()
+        return True
 
     async def match_member(self, receiver: int | None = None, seconds_max: float = math.inf) -> Match:
         """Compare the whole state without pauses, with one member at a time, except the receiver of a snapshot."""

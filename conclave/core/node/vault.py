@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Final, Protocol
 from typing_extensions import override
 
 from conclave.cluster.errors import ClusterError, NotLeader
-from conclave.cluster.replica import ClusterNode, Membership, NodeState, Peers, Replica
+from conclave.cluster.replica import ClusterNode, Membership, NodeState, Peers, Replica, StateCheck
 from conclave.core.audit.broker import AuditBroker
 from conclave.core.background.comparison import Comparison
 from conclave.core.background.job_runner import JobRunner
@@ -410,8 +410,8 @@ class Vault(LocalNode, Owner):
         return self.membership.store_fault
 
     @override
-    async def confirm_state(self, receiver: int | None) -> bool:
-        return await self.comparison.confirm(receiver)
+    async def confirm_state(self, receiver: int | None, fallback: StateCheck | None) -> bool:
+        return await self.comparison.confirm(receiver, fallback)
 
     # -- for the parts (LocalNode) --
 

@@ -28,7 +28,7 @@ from typing_extensions import override
 
 from conclave.cluster.errors import NotLeader
 from conclave.cluster.health import Check, Health
-from conclave.cluster.replica import LogPosition, NodeState, Replica, StateMachine
+from conclave.cluster.replica import LogPosition, NodeState, Replica, StateCheck, StateMachine
 from conclave.cluster.waiting import to_the_end
 from conclave.core.state.gate import LOOKING_FOR_CLAIM, StateGate
 from conclave.core.state.local_records import REPLICATION_DIRECTORY
@@ -205,8 +205,8 @@ class ReplicatedState(StateMachine):
             authenticate(self.barrier, records)
 
     @override
-    async def confirm_state(self, receiver: int | None = None) -> bool:
-        return await self.owner.confirm_state(receiver)
+    async def confirm_state(self, receiver: int | None = None, fallback: StateCheck | None = None) -> bool:
+        return await self.owner.confirm_state(receiver, fallback)
 
     @override
     def note_corruption(self, error: StorageError) -> None:

@@ -56,7 +56,7 @@ class StoreAndCache:
             state=self.state,
             machine=machine,
             connect=tls_transport_factory(self._where.cluster_listen) if settings.has_peers else None,
-            settings=StoreSettings(_timing(settings), settings.accept_data_loss),
+            settings=StoreSettings(_timing(settings), settings.accept_data_loss, self._cache.path),
         )
         node.set_record_check(check)
         self._health = node.health

@@ -58,7 +58,7 @@ async def test_a_state_with_a_wrong_count_gives_no_checkpoint_and_is_reported(mo
 @on_loop
 async def test_a_state_that_the_members_do_not_confirm_replaces_no_log(monkeypatch):
     cluster, leader = await due(monkeypatch)
-    monkeypatch.setattr(leader.machine, "confirm_state", lambda: asyncio.sleep(0, result=False))
+    monkeypatch.setattr(leader.machine, "confirm_state", lambda **_: asyncio.sleep(0, result=False))
 
     await asyncio.sleep(60)
 

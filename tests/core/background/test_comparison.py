@@ -5,6 +5,7 @@ import contextlib
 import copy
 import io
 from collections.abc import AsyncIterator
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -114,7 +115,10 @@ async def test_a_state_may_be_copied_unless_all_responding_members_differ(
         for number in silent:
             trio[number].replica.is_reachable = False
 
-        assert await trio[0].store.confirm_state() is is_confirmed
+        fallback = AsyncMock()
+
+        assert await trio[0].store.confirm_state(fallback=fallback) is is_confirmed
+        assert fallback.await_count == (silent == (1, 2))
 
 
 @on_loop

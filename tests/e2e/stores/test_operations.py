@@ -152,3 +152,20 @@ def test_a_leader_with_a_damaged_cache_repairs_itself_and_stays_unsealed(tmp_pat
         wait_until(lambda: node.health() in (200, 429), "the node serves")
         assert [site.get(node, "secret/a") for _ in range(8)] == [secret] * 8
         assert state.with_name("state.damaged").exists()
+
+
+def test_a_record_that_the_only_cache_has_lost_survives_a_checkpoint(tmp_path, block):
+    with Cluster(tmp_path, "a", storage=block, is_forked=True) as site:
+        site.start(kv_version=1)
+        node, secret = site.leader(), {"v": "x" * 20_000}
+        site.insist(node, "POST", "secret/a", secret)
+        (state,) = (cache / "state" for cache in node.caches())
+        (key,) = wait_until(lambda: [key for key, value in records_of(state).items() if len(value) > 20_000], "a flush")
+
+        plant_record(state, key, None)
+        for digit in "123456":
+            site.insist(node, "POST", "secret/b", {"v": digit * 900_000})
+        wait_until(lambda: "wrote a checkpoint" in node.log.read_text(), "a checkpoint", 90, poll_seconds=0.2)
+
+        assert "differ from those in the store" in node.log.read_text()
+        assert site.get(node, "secret/a") == secret

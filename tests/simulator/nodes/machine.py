@@ -164,8 +164,8 @@ class Register:
     def check_records(self, index: int, records: object) -> None:
         """Accept all records: they are not encrypted."""
 
-    async def confirm_state(self, receiver: int | None = None) -> bool:
-        del receiver
+    async def confirm_state(self, receiver: int | None = None, fallback: object = None) -> bool:
+        del receiver, fallback
         return True
 
     def note_corruption(self, error: Exception) -> None:

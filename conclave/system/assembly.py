@@ -39,7 +39,7 @@ from conclave.storage.state.overlay import Overlay
 from conclave.storage.state.store import StateStore
 from conclave.system.background.declared_audit import DeclaredAudit
 from conclave.system.background.gauges import Gauges
-from conclave.system.backup.archiving.service import Archives
+from conclave.system.backup.archiving.service import TRIAL_PREFIX, Archives
 from conclave.system.backup.recovery.service import Recovery
 from conclave.system.backup.schedule import Schedule, ScheduledSnapshots
 from conclave.system.backup.snapshots import Snapshots
@@ -258,6 +258,10 @@ class VaultNode(Services):
             return await self.vault.namespace_keys.serve(body)
         if body.startswith(DIGEST_PREFIX):
             return await self.vault.comparison.serve(body)
+        if body.startswith(TRIAL_PREFIX):
+            from conclave.system.backup.archiving.trial import serve_trial  # noqa: PLC0415  (on demand)
+
+            return await serve_trial(self.vault, self.archives.allowed_paths, body)
         return await self.lifecycle.root_key_rotation.serve(body, requester)
 
     # -- for the core (Services) --

@@ -20,7 +20,7 @@ from typing import Final, TypeVar
 from typing_extensions import override
 
 from conclave.formats.files import sync_directory
-from conclave.storage.archive.objects import PIECE_BYTES, ObjectStore, deadline
+from conclave.storage.archive.objects import DELETE_DENIED, PIECE_BYTES, ObjectStore, deadline
 from conclave.storage.archive.segment import SEGMENT_BYTES_MAX
 from conclave.storage.errors import ObjectStoreError
 
@@ -34,6 +34,7 @@ ABANDONED_SECONDS: Final = 3600
 """An incomplete file that has not grown for this long was left by a crash."""
 _BAD_LINK: Final = frozenset({errno.ELOOP, errno.EACCES, errno.ENOTDIR, errno.ENAMETOOLONG})
 """Why the target of a foreign symbolic link cannot be examined."""
+_NO_LINKS: Final = frozenset({errno.EPERM, errno.ENOTSUP, errno.ENOSYS, errno.EMLINK})
 _INCOMPLETE: Final = ".upload-{}.incomplete"
 
 
@@ -54,7 +55,7 @@ class DirectoryStore(ObjectStore):
         fresh = self._new_file()
         try:
             _append(fresh, data)
-            return self._publish(fresh, name, os.link)
+            return self._publish(fresh, name, _link)
         finally:
             fresh.unlink(missing_ok=True)
 
@@ -132,7 +133,10 @@ class DirectoryStore(ObjectStore):
     async def delete(self, names: Sequence[str]) -> None:
         def unlink(start: int) -> None:
             for name in names[start : start + DELETES_MAX]:
-                (self._path / name).unlink(missing_ok=True)
+                try:
+                    (self._path / name).unlink(missing_ok=True)
+                except PermissionError as error:
+                    raise OSError(error.errno, f"{error.strerror}; {DELETE_DENIED}") from error
 
         for start in range(0, len(names), DELETES_MAX):
             await self._run("delete in", "", partial(unlink, start))
@@ -162,6 +166,15 @@ class DirectoryStore(ObjectStore):
         else:
             future.set_exception(ObjectStoreError(f"{self._path} does not respond"))
         return future
+
+
+def _link(source: Path, target: Path) -> None:
+    try:
+        os.link(source, target)
+    except OSError as error:
+        if error.errno in _NO_LINKS:
+            raise OSError(error.errno, "an archive needs a file system with hard links") from error
+        raise
 
 
 def _is_file(entry: os.DirEntry[str]) -> bool:

@@ -1,18 +1,18 @@
-"""The interface of the place that holds an archive. `directory.py` and `s3.py` implement it."""
+"""The interface of the place that holds an archive. `directory.py` and `conclave/providers/aws/s3/` implement it."""
 
 import asyncio
 import contextlib
-import os
 from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Sequence
 from typing import Final, Protocol
 
-from conclave.storage.errors import ConditionUnsupported, ObjectStoreError
+from conclave.storage.errors import ObjectStoreError
 
 STEP_SECONDS_MAX: Final = 15.0
 """The deadline of a small request, or of one piece of a download. SeaweedFS can stall for several seconds."""
 BYTES_PER_SECOND_MIN: Final = 256 << 10
 """The deadline of an upload grows with its size, at this rate."""
 PIECE_BYTES: Final = 256 << 10
+DELETE_DENIED: Final = "allow deletions, or set append_only=true"
 
 
 class ObjectStore(Protocol):
@@ -28,7 +28,12 @@ class ObjectStore(Protocol):
         """Store an object durably; return False if its name is taken."""
 
     async def upload(self, name: str, pieces: AsyncIterable[bytes]) -> None:
-        """Store an object of any size durably, without a condition."""
+        """Store an object of any size durably. Its name must be new: a store may reject an existing one, or overwrite it."""
+
+    async def upload_sample(self, name: str, data: bytes) -> Sequence[str]:
+        """Store a small object in the way of the largest ones, and return warnings about the store."""
+        await self.upload(name, one_piece(data))
+        return ()
 
     async def read(self, name: str) -> bytes | None:
         """Return an object, cut short if it is longer than any segment; None if it does not exist."""
@@ -43,35 +48,16 @@ class ObjectStore(Protocol):
         """Delete those of the objects that exist."""
 
 
-async def probe(store: ObjectStore) -> bool:
-    """Try each kind of request, and return whether the store rejects the creation of an object that exists.
-
-    Raises:
-        ObjectStoreError: the store cannot hold an archive.
-    """
-    name = f"probe-{os.urandom(8).hex()}"
-    await store.list()  # first, because the errors of an upload to S3 do not name the network fault
-    await store.upload(name, one_piece(b"first"))
-    try:
-        if name not in await store.list() or await store.read(name) != b"first":
-            raise ObjectStoreError(f"{store.url()} does not return an object that it has just stored")
-        return not await store.create(name, b"second") and await store.read(name) == b"first"
-    except ConditionUnsupported:
-        return False
-    finally:
-        await store.delete([name])
-
-
 async def one_piece(data: bytes) -> AsyncIterator[bytes]:
     yield data
 
 
 @contextlib.asynccontextmanager
-async def deadline(failure: str, size_bytes: int = 0) -> AsyncIterator[None]:
+async def deadline(failure: str, size_bytes: int = 0) -> AsyncIterator[asyncio.Timeout]:
     """Limit the time of a step that writes this much; `failure` begins the error's message."""
     seconds = STEP_SECONDS_MAX + size_bytes / BYTES_PER_SECOND_MIN
     try:
-        async with asyncio.timeout(seconds):
-            yield
+        async with asyncio.timeout(seconds) as timeout:
+            yield timeout
     except TimeoutError:
         raise ObjectStoreError(f"{failure}: no response within {seconds:.0f} seconds") from None

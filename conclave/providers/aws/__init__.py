@@ -1,6 +1,6 @@
 """Calls to AWS IAM and STS, and the rotation of access keys, for the `aws` engine and auth method.
 
-Start with `client.py`. botocore is imported at the first call, in a thread.
+Start with `client.py`. botocore is imported at the first call, in a thread. `s3/` has the buckets of archives.
 """
 
 from conclave.providers.aws.client import AwsClient, Fields, session_key

@@ -126,6 +126,11 @@ def sts_endpoints(settings: AwsSettings) -> list[Endpoint]:
     return found
 
 
+def domain_of(region: str) -> str:
+    """Return the domain of a region's default endpoints."""
+    return _partition(region).domain
+
+
 def region_in(partition: str) -> str:
     """Return a region of the partition that an ARN names; empty if that is unknown."""
     return next((each.iam_region for each in _PARTITIONS if each.name == partition), "")

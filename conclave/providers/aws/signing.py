@@ -2,6 +2,7 @@
 
 import asyncio
 import logging
+import os
 import time
 from typing import Any, Final
 
@@ -49,9 +50,14 @@ def signed_headers(key: Key, service: str, endpoint: Endpoint, body: bytes) -> d
 
 
 class NodeCredentials:
-    """The credentials of this node: from its environment, its files, a web identity, its container or its instance."""
+    """The credentials of this node: from its environment, its files, a web identity, its container or its instance.
 
-    def __init__(self) -> None:
+    Args:
+        region: of the STS that takes a web identity or a profile's role, if the node has no region of its own.
+    """
+
+    def __init__(self, region: str = "") -> None:
+        self._region = region
         self._credentials: Any = None
         self._lookup: asyncio.Future[Key | str] | None = None
         self._begun = 0.0
@@ -85,10 +91,8 @@ class NodeCredentials:
 
     def _look_up(self) -> Key | str:
         """Return the key, or the reason why there is none."""
-        import botocore.session  # noqa: PLC0415
-
         try:
-            self._credentials = self._credentials or botocore.session.Session().get_credentials()
+            self._credentials = self._credentials or self._session().get_credentials()
             if self._credentials is None:
                 return "none were found"
             found = self._credentials.get_frozen_credentials()
@@ -97,3 +101,11 @@ class NodeCredentials:
             return key if all(map(KEY_TEXT.fullmatch, parts)) else "they are not single words of ASCII characters"
         except Exception as error:  # noqa: BLE001  # the edge of a library, whose messages may quote credentials
             return f"botocore reports {type(error).__name__}"
+
+    def _session(self) -> Any:
+        import botocore.session  # noqa: PLC0415
+
+        session = botocore.session.Session()
+        if self._region and not session.get_config_variable("region"):
+            session.set_config_variable("region", os.environ.get("AWS_REGION") or self._region)
+        return session

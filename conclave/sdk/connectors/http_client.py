@@ -22,7 +22,7 @@ import re
 import ssl
 import sys
 import zlib
-from collections.abc import AsyncGenerator, Iterator, Mapping
+from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
 import msgspec
@@ -86,6 +86,7 @@ class HttpSettings(Struct, frozen=True):
         tolerated_extensions: OIDs of unknown critical extensions that its certificates may have.
         uses_proxy: False to ignore the proxies of the environment.
         keeps_body: False if only status and headers count. Then no message quotes the response either.
+        trusts_system: whether the system's authorities count beside `authorities_pem`.
     """
 
     address: str
@@ -98,6 +99,7 @@ class HttpSettings(Struct, frozen=True):
     tolerated_extensions: tuple[str, ...] = ()
     uses_proxy: bool = True
     keeps_body: bool = True
+    trusts_system: bool = False
 
     def __repr__(self) -> str:
         return f"HttpSettings({shown_address(self.address)!r})"
@@ -195,8 +197,6 @@ class HttpClient:
             Unavailable: the system times out, or sends too much.
         """
         pool = self._pool or await self._opened()
-        import httpx  # noqa: PLC0415
-
         content, sent = value, dict(headers or {})
         if value is not None and not isinstance(value, bytes):
             content = msgspec.json.encode(value)
@@ -206,6 +206,7 @@ class HttpClient:
         try:
             async with (
                 asyncio.timeout(seconds),
+                self._named_faults(sent),
                 self._places,
                 external_call("http", method if method in _METHODS else "other") as call,
                 pool.stream(self._request(method, path, content, form, sent)) as reply,
@@ -213,10 +214,32 @@ class HttpClient:
                 call.http_status = reply.status_code
                 body = await (self._body(reply) if self._settings.keeps_body else _drop_body(reply))
                 return Reply(reply.status_code, reply.reason_phrase, body, dict(reply.headers.items()))
+        except TimeoutError:
+            raise Unavailable(f"{self._shown} does not respond within {seconds:.3g} seconds") from None
+
+    @contextlib.asynccontextmanager
+    async def stream(
+        self, method: str, path: str, content: bytes | AsyncIterable[bytes], headers: Mapping[str, str]
+    ) -> "AsyncIterator[httpx.Response]":
+        """Yield a response with an unread body. The caller limits its time and size; errors as for `call`."""
+        pool = self._pool or await self._opened()
+        async with (
+            self._named_faults(headers),
+            self._places,
+            pool.stream(self._request(method, path, content, None, headers)) as reply,
+        ):
+            yield reply
+
+    @contextlib.asynccontextmanager
+    async def _named_faults(self, sent: Mapping[str, str]) -> AsyncIterator[None]:
+        import httpx  # noqa: PLC0415  # slow to import
+
+        try:
+            yield
         except httpx.ConnectTimeout:
             raise NotSent(f"{self._shown} does not respond within {CALL_SECONDS_MAX:g} seconds") from None
         except (TimeoutError, httpx.TimeoutException):
-            raise Unavailable(f"{self._shown} does not respond within {seconds:.3g} seconds") from None
+            raise TimeoutError from None
         except PoolClosed:
             raise Unavailable(f"the settings of {self._shown} have just been changed; try again") from None
         except httpx.InvalidURL:  # its message quotes a part, which may be that of a password
@@ -228,7 +251,12 @@ class HttpClient:
             raise _kind_of(error)(f"{self._shown}: {_NOT_HTTP if is_hidden else cause_of(error)}") from None
 
     def _request(
-        self, method: str, path: str, content: bytes | None, form: Mapping[str, str] | None, headers: Mapping[str, str]
+        self,
+        method: str,
+        path: str,
+        content: bytes | AsyncIterable[bytes] | None,
+        form: Mapping[str, str] | None,
+        headers: Mapping[str, str],
     ) -> "httpx.Request":
         import httpx  # noqa: PLC0415  # slow to import
 
@@ -390,6 +418,8 @@ def _tls_context(settings: HttpSettings) -> ssl.SSLContext:
         raise InvalidRequest(str(error)) from None
     except ValueError:
         raise InvalidRequest("the authorities' certificates cannot be read: PEM is expected") from None
+    if trusted and settings.trusts_system:
+        context.load_default_certs()
     if settings.tolerated_extensions:
         tolerate(context, settings.tolerated_extensions)
     return context

@@ -135,8 +135,9 @@ class ArchiveOperations:
         works=Works.ON_SECONDARY | Works.REJECTING_HEADER,
     )
     async def write_archive(self, ctx: RequestContext, name: str, body: ArchiveWrite) -> Response:
-        """Create or change an archive. Its directory or bucket is tried first."""
+        """Create or change an archive. Each member first tries its directory or bucket."""
         from conclave.system.backup.archiving.locations import checked  # noqa: PLC0415  (on demand)
+        from conclave.system.backup.archiving.trial import Trial  # noqa: PLC0415  (on demand)
 
         ctx.require(Feature.APPEND_ONLY_ARCHIVES if body.append_only else Feature.ARCHIVES)
         if not NAME.fullmatch(name):
@@ -144,6 +145,7 @@ class ArchiveOperations:
         vault, before = self.vault, read_archives(ctx.view).get(name)
         if body.take_over and vault.role.is_secondary:
             raise InvalidRequest("a DR secondary takes no archive over; use sys/replication/dr/secondary/promote")
+        trial = Trial(vault, ctx.require)
         try:
             settings = await checked(
                 _changed(before or ArchiveSettings(), body),
@@ -152,10 +154,11 @@ class ArchiveOperations:
                 is_paused=vault.jobs.is_paused,
                 takes_over=body.take_over,
                 has_retain=body.retain is not None,
+                try_place=trial.run,
             )
         except StorageError as error:
             raise InvalidRequest(str(error)) from error
-        response = await ctx.conclude(lambda step: _store(core_context(step), name, before, settings))
+        response = await ctx.conclude(lambda step: _store(core_context(step), name, before, settings, trial.warnings))
         if self.archives.archiver is not None:
             await self.archives.archiver.status(name)  # So a small state is archived when the client continues.
         return response
@@ -230,7 +233,7 @@ def _sync_seconds(text: str) -> float:
 
 
 def _changed_aws(before: ArchiveSettings, body: ArchiveWrite) -> dict[str, str | bool]:
-    from conclave.storage.archive.s3 import S3Settings  # noqa: PLC0415  (on demand)
+    from conclave.providers.aws.s3.settings import S3Settings  # noqa: PLC0415  (on demand)
 
     empty = structs.asdict(S3Settings(aws_s3_bucket=""))
     sent = {name: value for name in empty if (value := getattr(body, name)) is not None}
@@ -256,7 +259,9 @@ def _validate(settings: ArchiveSettings) -> None:
         raise InvalidRequest(f"the settings of an archive have at most {SETTINGS_BYTES_MAX} bytes")
 
 
-def _store(ctx: RequestContext, name: str, before: ArchiveSettings | None, settings: ArchiveSettings) -> Response:
+def _store(
+    ctx: RequestContext, name: str, before: ArchiveSettings | None, settings: ArchiveSettings, warnings: list[str]
+) -> Response:
     others = read_archives(ctx.view)
     if others.pop(name, None) != before:
         raise Unavailable("another request has just changed this archive; try again")
@@ -269,5 +274,7 @@ def _store(ctx: RequestContext, name: str, before: ArchiveSettings | None, setti
         raise InvalidRequest(f"the archive {twin!r} already has this path_prefix and file_prefix")
     if settings.replaced_claim and (before is None or before.location != settings.location):
         ctx.warn(f"after the next interval, retain={settings.retain} also deletes the previous owner's bases")
+    for warning in warnings:
+        ctx.warn(warning)
     store_archives(ctx.view, others | {name: settings})
     return Response()

@@ -7,6 +7,7 @@ import sys
 
 from conclave.cli.main import main
 from conclave.core.node import role_gate
+from conclave.providers.aws.s3.store import S3Store
 from conclave.storage.archive.catalog import Archive
 from conclave.storage.archive.objects import one_piece
 
@@ -20,7 +21,12 @@ async def _overwrite_claims(archive, segment, **more):
     return True
 
 
+async def _send_anyway(store, call):
+    return await store._client.send(call)
+
+
 if __name__ == "__main__":
     Archive.append = _overwrite_claims  # type: ignore[method-assign, assignment]  # a planted fault
+    S3Store._send_if_free = _send_anyway  # type: ignore[method-assign, assignment]  # part of that fault
     role_gate.CLAIM_SECONDS_MAX = 0  # type: ignore[misc]  # a planted fault
     sys.exit(main())

@@ -6,24 +6,34 @@ import shutil
 import sys
 import threading
 from asyncio import run
+from functools import partial
 
 import msgspec
 import pytest
 
+from conclave.providers.aws.s3.settings import S3Settings, bucket_endpoint
+from conclave.providers.aws.s3.store import PART_BYTES, S3Store, open_bucket
 from conclave.storage.archive import objects
+from conclave.storage.archive.catalog import Archive
 from conclave.storage.archive.directory import DirectoryStore
-from conclave.storage.archive.objects import one_piece, probe
-from conclave.storage.archive.s3 import PART_BYTES, S3Settings, S3Store, client_arguments
+from conclave.storage.archive.objects import one_piece
+from conclave.storage.archive.probe import probed
 from conclave.storage.archive.urls import open_url
 from conclave.storage.errors import ObjectStoreError
 from tests.storage.archive.histories import SECOND, START, History, replayed
 from tests.support.harness import free_ports
 
+pytestmark = pytest.mark.usefixtures("loopback_only")
 LOCAL = {"aws_s3_bucket": "b", "aws_s3_endpoint": "127.0.0.1", "aws_access_key_id": "a", "aws_secret_access_key": "s"}
 
 
 def s3(bucket, **more):
     return S3Store(msgspec.convert(bucket.config(**more), S3Settings), "/my vault/")
+
+
+async def probe(store):
+    async with probed(Archive(store, "v")) as found:
+        return found.is_conditional
 
 
 @pytest.fixture(params=["directory", pytest.param("bucket", marks=pytest.mark.servers)])
@@ -82,7 +92,7 @@ def test_an_upload_whose_source_fails_leaves_no_object(store):
 
 def test_the_probe_leaves_nothing(store):
     assert run(probe(store))
-    assert not run(store.list())
+    assert not run(store.list()) | run(store.list("v.segments"))
 
 
 def test_files_are_private_and_leftovers_are_removed(tmp_path):
@@ -131,7 +141,10 @@ def test_foreign_entries_of_a_directory_are_ignored(tmp_path):
 class TestBucket:
     @pytest.mark.parametrize("name", ["/notes.txt", "./a", "..", "a\x01", "a\x7f"])
     def test_foreign_names_are_ignored(self, bucket, tmp_path, name):
-        history, date_ns = History(open_url(bucket.url("a b+é&"), bucket.variables)).grow(3), START + 3 * SECOND
+        history, date_ns = (
+            History(open_url(bucket.url("a b+é&"), partial(open_bucket, bucket.variables))).grow(3),
+            START + 3 * SECOND,
+        )
         fetched = history.fetch(date_ns)
 
         for directory in ("", f"{history.archive.segment_directory}/x/", f"{history.archive.segment_directory}/"):
@@ -157,23 +170,27 @@ class TestBucket:
         ("response", "reason"),
         [
             ((403, "<Error><Code>AccessDenied</Code>secret</Error>"), "status 403, AccessDenied"),
+            ((200, "<ListBucketResult><NextContinuationToken>a</NextContinuationToken></ListBucketResult>"), "of S3"),
+            ((301, ""), "another region"),
             ((200, "<html></html>"), "the response is not that of S3"),
             ((200, "<ListBucketResult><IsTruncated>true</IsTruncated></ListBucketResult>"), "not that of S3"),
         ],
     )
-    def test_a_failed_listing_with_foreign_names_gives_its_own_reason(self, bucket, response, reason):
-        bucket.put("my vault//a", b"")
-        bucket.on("LIST", lambda forward: response if "encoding-type" in bucket.calls[-1]["path"] else forward())
+    def test_a_failed_listing_gives_its_reason(self, bucket, response, reason):
+        bucket.answer("LIST", *response)
 
         with pytest.raises(ObjectStoreError, match=f"{reason}$"):
             run(s3(bucket).list())
 
     def test_it_and_its_copy_give_the_same_file(self, bucket, tmp_path):
-        history, date_ns = History(open_url(bucket.url(), bucket.variables)).grow(3), START + 3 * SECOND
+        history, date_ns = (
+            History(open_url(bucket.url(), partial(open_bucket, bucket.variables))).grow(3),
+            START + 3 * SECOND,
+        )
         fetched = history.fetch(date_ns)
 
         bucket.copy_to(tmp_path)
-        history.archive.store = open_url(f"file://{tmp_path}/vault", {})
+        history.archive.store = open_url(f"file://{tmp_path}/vault", partial(open_bucket, {}))
 
         assert history.fetch(date_ns) == fetched
         assert replayed(fetched, tmp_path) == history.states[date_ns]
@@ -181,7 +198,7 @@ class TestBucket:
     def test_ignored_conditions_are_detected(self, bucket):
         bucket.ignores_conditions = True
 
-        assert not run(probe(open_url(bucket.url(), bucket.variables)))
+        assert not run(probe(open_url(bucket.url(), partial(open_bucket, bucket.variables))))
 
     def test_rejected_conditions_are_detected(self, bucket):
         bucket.on("PUT", lambda forward: (501, "") if "if-none-match" in bucket.calls[-1]["headers"] else forward())
@@ -245,6 +262,9 @@ class TestBucket:
     ("settings", "environment", "endpoint"),
     [
         ({"aws_s3_region": "eu-west-1"}, {}, "https://b.s3.eu-west-1.amazonaws.com"),
+        ({"aws_s3_region": "eusc-de-east-1"}, {}, "https://b.s3.eusc-de-east-1.amazonaws.eu"),
+        ({"aws_s3_region": "us-iso-east-1"}, {}, "https://b.s3.us-iso-east-1.c2s.ic.gov"),
+        ({"aws_s3_endpoint": "s3.test:443"}, {}, "https://b.s3.test"),
         ({"aws_s3_bucket": "a.b"}, {"AWS_REGION": "cn-north-1"}, "https://s3.cn-north-1.amazonaws.com.cn"),
         ({"aws_s3_endpoint": "s3.test:9", "aws_s3_disable_tls": True}, {}, "http://b.s3.test:9"),
         ({"aws_s3_endpoint": "s3.test", "aws_s3_force_path_style": True}, {}, "https://s3.test"),
@@ -253,9 +273,7 @@ class TestBucket:
     ],
 )
 def test_the_endpoint_follows_from_the_settings(settings, environment, endpoint):
-    arguments = client_arguments(S3Settings(**{"aws_s3_bucket": "b"} | settings), environment)
-
-    assert arguments["config"]["endpoint"] == endpoint
+    assert bucket_endpoint(S3Settings(**{"aws_s3_bucket": "b"} | settings), environment).origin == endpoint
 
 
 @pytest.mark.parametrize(
@@ -275,8 +293,9 @@ def test_invalid_settings_are_rejected(settings, message):
         S3Store(S3Settings(**LOCAL | settings), "")
 
 
-def test_a_missing_extra_is_named(monkeypatch):
-    monkeypatch.setitem(sys.modules, "obstore", None)
+def test_only_the_credentials_of_the_node_need_the_extra(monkeypatch):
+    monkeypatch.setitem(sys.modules, "botocore.auth", None)
 
+    S3Store(S3Settings(**LOCAL), "")
     with pytest.raises(ObjectStoreError, match="extra 's3'"):
-        S3Store(S3Settings(**LOCAL), "")
+        S3Store(S3Settings(aws_s3_bucket="b", aws_s3_endpoint="127.0.0.1"), "")

@@ -2,7 +2,7 @@
 
 import asyncio
 import os
-from collections.abc import AsyncIterable, AsyncIterator, Sequence
+from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -10,11 +10,11 @@ from typing import Final
 from msgspec import convert, structs
 from typing_extensions import override
 
+from conclave.providers.aws.s3.settings import S3Settings
+from conclave.providers.aws.s3.store import S3Store
 from conclave.sdk.errors import InvalidRequest
 from conclave.storage.archive.catalog import Archive
 from conclave.storage.archive.directory import DirectoryStore
-from conclave.storage.archive.objects import probe
-from conclave.storage.archive.s3 import S3Settings, S3Store
 from conclave.storage.errors import ObjectStoreError
 from conclave.system.backup.archive_settings import RETAIN_MAX, ArchiveSettings
 from conclave.system.backup.schedule import NoSpace, require_space
@@ -27,7 +27,7 @@ OTHER_OWNER: Final = (
     "the archive belongs to another cluster; choose another path_prefix, or claim it with take_over=true"
 )
 NO_CONDITIONS: Final = (
-    "this server ignores conditional writes (If-None-Match), so two writers could overwrite each other; "
+    "this server ignores or rejects conditional writes (If-None-Match), so two writers could overwrite each other; "
     "use another server, or set sync_interval=0 to store only full snapshots"
 )
 
@@ -55,12 +55,14 @@ async def checked(
     is_paused: bool,
     takes_over: bool,
     has_retain: bool,
+    try_place: Callable[[Archive, ArchiveSettings], Awaitable[bool]],
 ) -> ArchiveSettings:
     """Try the place of changed settings, and return them with the findings. Another cluster's archive is only read.
 
     Args:
         is_paused: whether this node has `pause_jobs`. Then it may be a copy of the owner's disk, with the same id.
         has_retain: whether the request sets `retain`. Otherwise it grows to the number of bases in a new place.
+        try_place: `Trial.run`.
 
     Raises:
         InvalidRequest, StorageError: the place cannot be used.
@@ -75,7 +77,7 @@ async def checked(
         settings = structs.replace(
             settings,
             url=url,
-            is_conditional=await probe(archive.store),
+            is_conditional=await try_place(archive, settings),
             owner=cluster_id,
             replaced_claim=head.header.claims[-1] if head and takes_over else 0,
             ignores_pause=is_paused,

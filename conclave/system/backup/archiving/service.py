@@ -23,6 +23,8 @@ if TYPE_CHECKING:
     from conclave.system.backup.archiving.archiver import Archiver
 
 UNKNOWN_NAME: Final = "there is no snapshot-auto configuration with this name"
+TRIAL_PREFIX: Final = b"archive trial 1:"
+"""Starts the message that asks a member to try the place of an archive."""
 _FOLLOWED_KEYS: Final = (ARCHIVES_KEY, ROLE_KEY, PAIRINGS_KEY, KEYRING_KEY)
 
 

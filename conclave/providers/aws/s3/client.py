@@ -1,0 +1,179 @@
+"""Signs and sends the requests to one bucket.
+
+* Each body has `Content-MD5`. Object Lock requires a checksum, and this is the one that all servers know.
+* Throttled, failed and cut requests are repeated within one deadline, which a download extends while it makes progress.
+* Large bodies are hashed in a thread, and sent in pieces.
+"""
+
+import asyncio
+import base64
+import contextlib
+import hashlib
+import re
+import time
+from collections.abc import AsyncGenerator, AsyncIterator, Mapping
+from pathlib import Path
+from typing import Final, NamedTuple, cast
+from urllib.parse import quote, urlencode
+
+from conclave.formats.backoff import backoff_seconds
+from conclave.formats.pem import authorities
+from conclave.providers.aws.s3.connections import shared_client
+from conclave.providers.aws.s3.documents import error_codes
+from conclave.providers.aws.s3.settings import S3Settings, bucket_endpoint, fixed_key
+from conclave.providers.aws.s3.signatures import AMAZON, Dialect, Signer
+from conclave.providers.aws.signing import NodeCredentials, load_botocore
+from conclave.sdk.connectors.http_client import ConnectionLost, HttpSettings, NotSent, Reply
+from conclave.sdk.errors import InvalidRequest, RequestError
+from conclave.storage.archive import objects
+from conclave.storage.archive.objects import PIECE_BYTES, deadline
+from conclave.storage.archive.segment import SEGMENT_BYTES_MAX
+from conclave.storage.errors import ObjectStoreError
+
+RETRIES_MAX: Final = 3
+FIRST_PAUSE_SECONDS: Final = 0.1
+THROTTLED_PAUSE_SECONDS: Final = 0.5
+"""The first pause after throttling. Cloudflare R2 and Google take one write a second for each name."""
+NO_BOTOCORE: Final = (
+    "without an access key, S3 needs the library botocore; install the extra 's3' again from Conclave's source: "
+    "pip install '.[s3]'"
+)
+_TRANSIENT_CODES: Final = frozenset({"InternalError", "RequestTimeout", "ServiceUnavailable", "SlowDown"})
+
+
+class Call(NamedTuple):
+    """A request for a key, or for the bucket.
+
+    Attributes:
+        failure: begins the message of its errors.
+        work_bytes: it gets the time of a body that is this much longer.
+    """
+
+    failure: str
+    method: str
+    key: str = ""
+    query: Mapping[str, str] = {}
+    body: bytes = b""
+    headers: Mapping[str, str] = {}
+    dialect: Dialect = AMAZON
+    work_bytes: int = 0
+
+    def rejection(self, reply: Reply) -> str:
+        """Return the message for a response that reports an error."""
+        parts = [f"{self.failure}: status {reply.status}", *error_codes(reply.body)[:1]]
+        region = reply.headers.get("x-amz-bucket-region", "")
+        if 300 <= reply.status <= 400 and re.fullmatch("[a-z0-9-]{1,40}", region):
+            parts.append(f"the bucket is in the region {region}")
+        elif 300 <= reply.status < 400:
+            parts.append("the bucket is in another region")
+        return ", ".join(parts)
+
+
+class S3Client:
+    """The endpoint and credentials of a bucket. The constructor reads files, and can raise `ObjectStoreError`."""
+
+    def __init__(self, settings: S3Settings, environment: Mapping[str, str]) -> None:
+        self._endpoint = endpoint = bucket_endpoint(settings, environment)
+        self._http = HttpSettings(endpoint.origin, _authorities(environment), trusts_system=True, keeps_body=False)
+        self._key = fixed_key(settings, environment)
+        self._node = NodeCredentials(endpoint.region if endpoint.is_default else environment.get("AWS_REGION", ""))
+        if self._key is None:
+            try:
+                load_botocore()
+            except InvalidRequest:
+                raise ObjectStoreError(NO_BOTOCORE) from None
+
+    async def require(self, call: Call) -> Reply:
+        """Return a successful response, or raise `ObjectStoreError`."""
+        reply = await self.send(call)
+        if not reply.is_success:
+            raise ObjectStoreError(call.rejection(reply))
+        return reply
+
+    async def send(self, call: Call) -> Reply:
+        """Return the last response, cut short if it is longer than any segment; raise `ObjectStoreError` without one."""
+        async with deadline(call.failure, len(call.body) + call.work_bytes) as timeout:
+            sums = await asyncio.to_thread(_sums, call.body) if len(call.body) > PIECE_BYTES else _sums(call.body)
+            try:
+                for failures in range(1, RETRIES_MAX + 1):
+                    pause_seconds = FIRST_PAUSE_SECONDS
+                    with contextlib.suppress(ConnectionLost, NotSent):
+                        reply = await self._attempt(call, *sums, timeout)
+                        if not (pause_seconds := _first_pause_seconds(call, reply)):
+                            return reply
+                    await asyncio.sleep(backoff_seconds(failures, pause_seconds))
+                return await self._attempt(call, *sums, timeout)
+            except RequestError as error:
+                reason = "the server does not speak TLS" if "WRONG_VERSION_NUMBER" in str(error) else error
+                raise ObjectStoreError(f"{call.failure}: {reason}") from None
+
+    async def _attempt(self, call: Call, md5: str, sha256: str, limit: asyncio.Timeout) -> Reply:
+        endpoint, key = self._endpoint, self._key or await self._node.key()
+        target = f"{endpoint.path}/{quote(call.key)}" if call.key else endpoint.path or "/"
+        if call.query:
+            target += f"?{urlencode(sorted(call.query.items()), quote_via=quote)}"
+        headers = {"host": endpoint.host, **call.headers}
+        if call.body or call.method == "PUT":
+            headers["content-md5"] = md5
+        signer = Signer(call.dialect, key, endpoint.region, time.strftime("%Y%m%dT%H%M%SZ", time.gmtime()))
+        headers = signer.headers(call.method, target, headers, sha256)
+        if call.body:
+            headers["content-length"] = str(len(call.body))
+        with shared_client(self._http) as http:
+            async with http.stream(call.method, target, _Pieces(call.body) if call.body else b"", headers) as response:
+                body = await _received(cast("AsyncGenerator[bytes, None]", response.aiter_raw()), limit)
+                return Reply(response.status_code, "", body, dict(response.headers.items()))
+
+
+class _Pieces:
+    """A body that TLS encrypts piece by piece. Unlike a generator, it needs no closing after a broken connection."""
+
+    def __init__(self, body: bytes) -> None:
+        self._rest = memoryview(body)
+
+    def __aiter__(self) -> AsyncIterator[bytes]:
+        return self
+
+    async def __anext__(self) -> bytes:
+        piece, self._rest = self._rest[:PIECE_BYTES], self._rest[PIECE_BYTES:]
+        if not piece:
+            raise StopAsyncIteration
+        return bytes(piece)
+
+
+async def _received(source: AsyncGenerator[bytes, None], limit: asyncio.Timeout) -> bytes:
+    pieces, size_bytes, step_end = [], 0, PIECE_BYTES
+    async with contextlib.aclosing(source):
+        async for piece in source:
+            pieces.append(piece)
+            size_bytes += len(piece)
+            if size_bytes > SEGMENT_BYTES_MAX:
+                break
+            if size_bytes >= step_end and not limit.expired():
+                step_end = size_bytes + PIECE_BYTES
+                limit.reschedule(asyncio.get_running_loop().time() + objects.STEP_SECONDS_MAX)
+    return b"".join(pieces)
+
+
+def _first_pause_seconds(call: Call, reply: Reply) -> float:
+    """Return 0 if a repetition would not help. The response to a POST can report an error with the status 200."""
+    codes = set() if reply.is_success and call.method != "POST" else set(error_codes(reply.body))
+    if reply.status == 429 or "SlowDown" in codes:
+        return THROTTLED_PAUSE_SECONDS
+    is_transient = reply.status in {408, 409, 500} or reply.status > 501 or codes & _TRANSIENT_CODES
+    return FIRST_PAUSE_SECONDS if is_transient else 0
+
+
+def _sums(body: bytes) -> tuple[str, str]:
+    md5 = hashlib.md5(body, usedforsecurity=False).digest()
+    return base64.b64encode(md5).decode(), hashlib.sha256(body).hexdigest()
+
+
+def _authorities(environment: Mapping[str, str]) -> str:
+    file = environment.get("AWS_CA_BUNDLE")
+    try:
+        return authorities(Path(file).read_text(encoding="ascii", errors="ignore")) if file else ""
+    except OSError as error:
+        raise ObjectStoreError(f"cannot read AWS_CA_BUNDLE: {error.strerror}") from error
+    except ValueError:
+        raise ObjectStoreError("cannot read AWS_CA_BUNDLE: certificates in PEM are expected") from None

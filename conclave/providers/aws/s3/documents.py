@@ -1,0 +1,73 @@
+"""The XML documents of S3. Pure. Responses can quote credentials, so only their codes go into messages.
+
+Source: the API reference of Amazon S3.
+"""
+
+import re
+from collections.abc import Iterable
+from html import escape
+from typing import Final, NamedTuple
+from urllib.parse import unquote_plus
+from xml.etree import ElementTree as ET
+
+_NAMESPACE: Final = "http://s3.amazonaws.com/doc/2006-03-01/"
+_NOT_IN_XML: Final = re.compile(r"[\x00-\x08\x0b-\x1f\ufffe\uffff]|&#(?:x0*1?[0-9a-fA-F]|0*(?:[12]?\d|3[01]));")
+"""Control characters, which a server sends if it ignores `encoding-type`."""
+
+
+class Page(NamedTuple):
+    """The sizes of objects by their keys, and the token of the next page; empty after the last."""
+
+    sizes: dict[str, int]
+    token: str
+
+
+class NotS3(Exception):
+    """A response is not the expected document."""
+
+
+def parse(body: bytes, tag: str) -> ET.Element:
+    """Return the root of a document, or raise `NotS3`."""
+    text = _NOT_IN_XML.sub(lambda found: " " if found[0] == "\r" else "\ufffd", body.decode(errors="replace").strip())
+    try:
+        root = ET.fromstring(text)  # noqa: S314  (expat limits entities, and loads no files)
+    except (ET.ParseError, ValueError):
+        raise NotS3 from None
+    if not root.tag.rpartition("}")[2].startswith(tag):
+        raise NotS3
+    return root
+
+
+def parse_page(body: bytes) -> Page:
+    """Return a page of a listing, or raise `NotS3`."""
+    root = parse(body, "List")
+    decoded = unquote_plus if root.findtext("{*}EncodingType") == "url" else str
+    found = root.iterfind("{*}Contents")
+    try:
+        sizes = {decoded(each.findtext("{*}Key", "")): int(each.findtext("{*}Size", "")) for each in found}
+    except ValueError:
+        raise NotS3 from None
+    token, truncated = root.findtext("{*}NextContinuationToken", ""), root.findtext("{*}IsTruncated")
+    if root.tag.endswith("ListAllMyBucketsResult") or (truncated == "true" and not token):
+        raise NotS3
+    return Page(sizes, "" if truncated == "false" else token)
+
+
+def error_codes(body: bytes) -> list[str]:
+    """Return the code of each error in a response."""
+    return [code.decode() for code in re.findall(rb"<Code>([\w.]{1,60})</Code>", body)]
+
+
+def deletion(keys: Iterable[str]) -> bytes:
+    """Return the body of DeleteObjects."""
+    objects = "".join(f"<Object><Key>{escape(key)}</Key></Object>" for key in keys)
+    return f'<Delete xmlns="{_NAMESPACE}">{objects}<Quiet>true</Quiet></Delete>'.encode()
+
+
+def completion(tags: Iterable[str]) -> bytes:
+    """Return the body of CompleteMultipartUpload, for the parts with these ETags."""
+    parts = "".join(
+        f"<Part><PartNumber>{number}</PartNumber><ETag>{escape(tag, quote=False)}</ETag></Part>"
+        for number, tag in enumerate(tags, 1)
+    )
+    return f'<CompleteMultipartUpload xmlns="{_NAMESPACE}">{parts}</CompleteMultipartUpload>'.encode()

@@ -1,0 +1,112 @@
+"""The settings of a bucket, and the endpoint and key that follow from them. They override the environment."""
+
+import re
+from collections.abc import Mapping
+from typing import Final, NamedTuple
+
+from msgspec import Struct
+
+from conclave.formats.text import clean_value
+from conclave.providers.aws.settings import DEFAULT_REGION, KEY_TEXT, Key, domain_of
+from conclave.storage.errors import ObjectStoreError
+
+_ENDPOINT: Final = re.compile(
+    r"(?:(https?)://)?([\w-]+(?:\.[\w-]+)*\.?|\[[0-9a-fA-F:]+\])(:\d{1,5})?((?:/[\w.~-]+)*)/?", re.ASCII
+)
+_WITHOUT_SUBDOMAINS: Final = re.compile(r"localhost|[\d.]+|\[.*")
+_PATTERNS: Final = {
+    "aws_s3_bucket": r"[A-Za-z0-9][\w.-]{0,254}",
+    "aws_s3_region": r"[\w.-]*",
+    **dict.fromkeys(("aws_access_key_id", "aws_secret_access_key", "aws_session_token", "aws_s3_kms_key"), "[ -~]*"),
+}
+_GOOGLE_KEY: Final = re.compile(r"GOOG[A-Z0-9]{16,}")
+_KEY_VARIABLES: Final = ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN")
+
+
+class S3Settings(Struct, frozen=True, kw_only=True):
+    """The settings of Vault's `snapshot-auto` for S3. Without keys, the environment or the machine's role supplies them."""
+
+    aws_s3_bucket: str
+    aws_s3_region: str = ""
+    aws_access_key_id: str = ""
+    aws_secret_access_key: str = ""
+    aws_session_token: str = ""
+    aws_s3_endpoint: str = ""
+    aws_s3_disable_tls: bool = False
+    aws_s3_force_path_style: bool = False
+    aws_s3_enable_kms: bool = False
+    aws_s3_server_side_encryption: bool = False
+    aws_s3_kms_key: str = ""
+
+    def __repr__(self) -> str:
+        return f"S3Settings(aws_s3_bucket={self.aws_s3_bucket!r})"
+
+
+class BucketEndpoint(NamedTuple):
+    """Where a bucket is. `host` includes a port, and `path` has no slash at its end."""
+
+    scheme: str
+    host: str
+    path: str
+    region: str
+    is_default: bool
+
+    @property
+    def origin(self) -> str:
+        return f"{self.scheme}://{self.host}"
+
+
+def validate(settings: S3Settings, prefix: str) -> None:
+    """Raise `ObjectStoreError` if a setting is invalid."""
+    for name, pattern in _PATTERNS.items():
+        if not re.fullmatch(pattern, getattr(settings, name), re.ASCII):
+            raise ObjectStoreError(f"{name} is missing, or has invalid characters")
+    if prefix and (not prefix.isprintable() or {"", ".", ".."} & set(prefix.split("/"))):
+        raise ObjectStoreError('path_prefix must be printable, without "//", "." or ".." between its parts')
+    keys = settings.aws_access_key_id, settings.aws_secret_access_key
+    if (any(keys) or settings.aws_session_token) and not all(keys):
+        raise ObjectStoreError("credentials need both aws_access_key_id and aws_secret_access_key")
+    if settings.aws_s3_enable_kms and settings.aws_s3_server_side_encryption:
+        raise ObjectStoreError("aws_s3_enable_kms and aws_s3_server_side_encryption exclude each other")
+    if settings.aws_s3_kms_key and not settings.aws_s3_enable_kms:
+        raise ObjectStoreError("aws_s3_kms_key needs aws_s3_enable_kms")
+
+
+def bucket_endpoint(settings: S3Settings, environment: Mapping[str, str]) -> BucketEndpoint:
+    """Return the endpoint, or raise `ObjectStoreError`."""
+    variable, bucket = environment.get, settings.aws_s3_bucket
+    region = settings.aws_s3_region or variable("AWS_REGION") or variable("AWS_DEFAULT_REGION") or DEFAULT_REGION
+    if not re.fullmatch(_PATTERNS["aws_s3_region"], region, re.ASCII):
+        raise ObjectStoreError("AWS_REGION must be a name like us-east-1")
+    inherited = "" if settings.aws_s3_endpoint else variable("AWS_ENDPOINT_URL_S3") or variable("AWS_ENDPOINT_URL")
+    given = settings.aws_s3_endpoint or inherited
+    found = _ENDPOINT.fullmatch(given or f"s3.{region}.{domain_of(region)}")
+    if found is None or int((found[3] or ":0")[1:]) > 0xFFFF:
+        raise ObjectStoreError("the S3 endpoint must be a host, or an HTTP or HTTPS URL without a user or a query")
+    scheme, host, port, path = found.groups("")
+    if scheme == "https" and settings.aws_s3_disable_tls:
+        raise ObjectStoreError("aws_s3_disable_tls contradicts an endpoint with https://")
+    scheme = scheme or ("http" if settings.aws_s3_disable_tls else "https")
+    can_be_subdomain = re.fullmatch("[a-z0-9-]+", bucket) and not _WITHOUT_SUBDOMAINS.fullmatch(host)
+    host += "" if (scheme, port) in {("http", ":80"), ("https", ":443")} else port
+    if can_be_subdomain and not (settings.aws_s3_force_path_style or inherited):
+        return BucketEndpoint(scheme, f"{bucket}.{host}", path, region, is_default=not given)
+    return BucketEndpoint(scheme, host, f"{path}/{bucket}", region, is_default=not given)
+
+
+def fixed_key(settings: S3Settings, environment: Mapping[str, str]) -> Key | None:
+    """Return the key of the settings or the variables, or None for the node's other credentials."""
+    if settings.aws_access_key_id:
+        return Key(settings.aws_access_key_id, settings.aws_secret_access_key, settings.aws_session_token)
+    access_key, secret_key, token = (clean_value(environment.get(name, "")) for name in _KEY_VARIABLES)
+    if not (access_key or secret_key):
+        return None
+    if not (KEY_TEXT.fullmatch(access_key) and secret_key and secret_key.isprintable() and token.isprintable()):
+        raise ObjectStoreError("credentials need both AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, in ASCII characters")
+    return Key(access_key, secret_key, token)
+
+
+def is_google(settings: S3Settings, environment: Mapping[str, str]) -> bool:
+    """Tell whether the bucket is in Google Cloud Storage. Behind a private endpoint, only the key shows that."""
+    key, host = fixed_key(settings, environment), bucket_endpoint(settings, environment).host
+    return host.endswith(".googleapis.com") or bool(key and _GOOGLE_KEY.fullmatch(key.access_key))

@@ -1,0 +1,291 @@
+"""A bucket as an object store. Where a server lacks a feature of S3, it takes another way.
+
+* Each upload asks that its name is free, because a bucket's policy may require that. Only `create` depends on it.
+* A server may deny access to a missing object, or to a taken name. A listing then decides.
+* Without DeleteObjects, objects are deleted one by one.
+
+Source: the API reference of Amazon S3.
+"""
+
+import asyncio
+import contextlib
+import os
+import re
+from collections.abc import AsyncGenerator, AsyncIterable, Iterator, Mapping, Sequence
+from typing import Final
+
+from typing_extensions import override
+
+from conclave.providers.aws.s3.client import Call, S3Client
+from conclave.providers.aws.s3.documents import NotS3, completion, deletion, error_codes, parse, parse_page
+from conclave.providers.aws.s3.settings import S3Settings, is_google, validate
+from conclave.providers.aws.s3.signatures import GOOGLE
+from conclave.sdk.connectors.http_client import Reply
+from conclave.storage.archive.objects import DELETE_DENIED, PIECE_BYTES, ObjectStore, one_piece
+from conclave.storage.errors import ConditionUnsupported, ObjectStoreError
+
+PART_BYTES: Final = 8 << 20
+"""S3 takes 10,000 parts, so a base can have 78 GiB."""
+PARTS_IN_FLIGHT: Final = 2
+NAMES_MAX: Final = 1000
+"""S3's limit for one deletion."""
+DELETES_IN_FLIGHT: Final = 8
+ABORT_SECONDS_MAX: Final = 2.0
+"""For removing the parts of a failed upload. The bucket's lifecycle removes those that stay."""
+VERSIONED: Final = (
+    "the bucket has versioning, so it keeps deleted backups and the secrets in them, unless its lifecycle has "
+    "NoncurrentVersionExpiration and ExpiredObjectDeleteMarker"
+)
+IF_FREE: Final = {"if-none-match": "*"}
+_UNSUPPORTED: Final = frozenset({400, 405, 501})
+_XML: Final = {"content-type": "application/xml"}
+
+
+def open_bucket(environment: Mapping[str, str], bucket: str, path_prefix: str) -> ObjectStore:
+    """Open a bucket with the `AWS_` variables; raises `ObjectStoreError`."""
+    return S3Store(S3Settings(aws_s3_bucket=bucket), path_prefix, environment)
+
+
+class S3Store(ObjectStore):
+    """The objects below a prefix. The constructor reads files, and sends nothing.
+
+    Raises:
+        ObjectStoreError: a setting is invalid, or its credentials need the extra.
+    """
+
+    def __init__(self, settings: S3Settings, path_prefix: str, environment: Mapping[str, str] = os.environ) -> None:
+        prefix = path_prefix.strip("/")
+        validate(settings, prefix)
+        self._client = S3Client(settings, environment)
+        self._url = f"s3://{settings.aws_s3_bucket}/{prefix}".rstrip("/")
+        self._prefix = f"{prefix}/" if prefix else ""
+        self._is_google = is_google(settings, environment)
+        if self._is_google and settings.aws_s3_enable_kms:
+            raise ObjectStoreError("Google Cloud Storage has no aws_s3_enable_kms; give the bucket a default key")
+        self._encryption = _encryption_headers(settings)
+
+    @override
+    def url(self, name: str = "") -> str:
+        return f"{self._url}/{name}".rstrip("/")
+
+    def _call(self, verb: str, method: str, name: str = "") -> Call:
+        return Call(f"cannot {verb} {self.url(name)}", method, name and self._prefix + name)
+
+    # -- writing --
+
+    @override
+    async def create(self, name: str, data: bytes) -> bool:
+        call = self._call("create", "PUT", name)._replace(body=data, headers=self._encryption | IF_FREE)
+        if self._is_google:  # It ignores If-None-Match, and always encrypts.
+            call = call._replace(headers={"x-goog-if-generation-match": "0"}, dialect=GOOGLE)
+        reply = await self._client.send(call)
+        if reply.is_success:
+            return True
+        if reply.status in {304, 409, 412} or (reply.status == 403 and await self._size(call, reply) is not None):
+            return False
+        raise (ConditionUnsupported if reply.status in _UNSUPPORTED else ObjectStoreError)(call.rejection(reply))
+
+    @override
+    async def upload(self, name: str, pieces: AsyncIterable[bytes]) -> None:
+        call = self._call("write", "PUT", name)
+        async with contextlib.aclosing(_parts(pieces)) as parts:
+            first = await anext(parts, b"")
+            if len(first) == PART_BYTES:
+                await self._upload_parts(call, first, parts)
+                return
+        reply = await self._send_if_free(call._replace(body=first, headers=self._encryption))
+        if not (reply.is_success or (reply.status == 412 and await self.read(name) == first)):
+            raise ObjectStoreError(call.rejection(reply))
+
+    @override
+    async def upload_sample(self, name: str, data: bytes) -> Sequence[str]:
+        stored = await self._upload_parts(self._call("write", "PUT", name), data, _parts(one_piece(b"")))
+        reply = await self._client.send(self._call("examine", "GET")._replace(query={"versioning": ""}))
+        if reply.status == 403:  # That request needs a right of its own.
+            return [VERSIONED] if stored.headers.get("x-amz-version-id", "null") != "null" else []
+        return [VERSIONED] if b">Enabled</Status>" in reply.body else []
+
+    async def _send_if_free(self, call: Call) -> Reply:
+        reply = await self._client.send(call._replace(headers={**call.headers, **IF_FREE}))
+        return await self._client.send(call) if reply.status in _UNSUPPORTED else reply
+
+    async def _upload_parts(self, call: Call, first: bytes, others: AsyncIterable[bytes]) -> Reply:
+        call = call._replace(failure=f"{call.failure} as a multipart upload")
+        begun = await self._client.require(
+            call._replace(method="POST", query={"uploads": ""}, headers=self._encryption)
+        )
+        with _expecting_s3(call):
+            if not (upload_id := parse(begun.body, "").findtext("{*}UploadId")):
+                raise NotS3
+        call = call._replace(query={"uploadId": upload_id})
+        try:
+            return await self._complete(call, *await self._send_parts(call, first, others))
+        except Exception:
+            with contextlib.suppress(ObjectStoreError, TimeoutError):
+                await asyncio.wait_for(self._client.send(call._replace(method="DELETE")), ABORT_SECONDS_MAX)
+            raise
+
+    async def _send_parts(self, call: Call, first: bytes, others: AsyncIterable[bytes]) -> tuple[Sequence[str], int]:
+        """Return their ETags, and their total size."""
+
+        async def send(number: int, part: bytes) -> str:
+            query = {**call.query, "partNumber": str(number)}
+            return (await self._client.require(call._replace(query=query, body=part))).headers.get("etag", "")
+
+        tasks, size_bytes = [asyncio.create_task(send(1, first))], len(first)
+        try:
+            async for part in others:
+                if len(tasks) >= PARTS_IN_FLIGHT:
+                    await tasks[-PARTS_IN_FLIGHT]
+                tasks.append(asyncio.create_task(send(len(tasks) + 1, part)))
+                size_bytes += len(part)
+            return [await task for task in tasks], size_bytes
+        finally:
+            for task in tasks:
+                task.cancel()
+            await asyncio.gather(*tasks, return_exceptions=True)
+
+    async def _complete(self, call: Call, tags: Sequence[str], size_bytes: int) -> Reply:
+        work_bytes = min(size_bytes, 3 * PART_BYTES)
+        reply = await self._send_if_free(
+            call._replace(method="POST", body=completion(tags), headers=_XML, work_bytes=work_bytes)
+        )
+        is_confirmed = reply.is_success and b"</CompleteMultipartUpload" in reply.body
+        # The repetition of a request whose response was lost finds the upload gone, or its name taken.
+        if not is_confirmed and await self._size(call, reply) != size_bytes:
+            raise ObjectStoreError(call.rejection(reply))
+        return reply
+
+    # -- reading --
+
+    @override
+    async def read(self, name: str) -> bytes | None:
+        reply = await self._get(self._call("read", "GET", name))
+        return None if reply is None else reply.body
+
+    @override
+    async def stream(self, name: str) -> AsyncGenerator[bytes, None]:
+        call, offset, size_bytes = self._call("read", "GET", name), 0, 1
+        while offset < size_bytes:  # In ranges, so that a broken connection repeats only one of them.
+            reply = await self._get(call._replace(headers={"range": f"bytes={offset}-{offset + PART_BYTES - 1}"}))
+            if reply is None:
+                raise ObjectStoreError(f"{call.failure}: no such object")
+            with _expecting_s3(call):
+                size_bytes = _whole_size(reply, offset)
+            for start in range(0, min(size_bytes, len(reply.body)), PIECE_BYTES):
+                yield reply.body[start : start + PIECE_BYTES]
+                await asyncio.sleep(0)
+            offset += len(reply.body)
+
+    async def _get(self, call: Call) -> Reply | None:
+        reply = await self._client.send(call)
+        if reply.status == 403:
+            if await self._size(call, reply) is None:
+                return None
+            reply = await self._client.send(call)  # It may have been created just now.
+        if reply.is_success or (reply.status == 416 and "range" in call.headers):
+            return reply
+        if reply.status == 404 and "NoSuchBucket" not in error_codes(reply.body):
+            return None
+        raise ObjectStoreError(call.rejection(reply))
+
+    async def _size(self, rejected: Call, reply: Reply) -> int | None:
+        """Return the listed size of a call's object, or None if it is missing. Without a listing, the rejection stands."""
+        try:
+            return (await self._listed(rejected.failure, rejected.key)).get(rejected.key.rpartition("/")[2])
+        except ObjectStoreError:
+            raise ObjectStoreError(rejected.rejection(reply)) from None
+
+    @override
+    async def list(self, directory: str = "", *, after: str = "", before: str = "") -> dict[str, int]:
+        folder = directory and f"{directory}/"
+        bounds = (after and self._prefix + after, before and self._prefix + before)
+        found = await self._listed(f"cannot list {self.url(directory)}", self._prefix + folder, *bounds)
+        sizes = ((folder + name, found[name]) for name in sorted(found) if name)
+        return {name: size_bytes for name, size_bytes in sizes if after < name and (not before or name < before)}
+
+    async def _listed(self, failure: str, prefix: str, after: str = "", before: str = "") -> dict[str, int]:
+        """Return the sizes of the objects in the folder of a prefix, by the last parts of their keys."""
+        fields = {"list-type": "2", "delimiter": "/", "encoding-type": "url", "prefix": prefix}
+        position, depth = {"start-after": after}, prefix.count("/")
+        sizes: dict[str, int] = {}
+        tokens: set[str] = set()
+        while True:
+            call = Call(failure, "GET", query={name: value for name, value in (fields | position).items() if value})
+            body = (await self._client.require(call)).body
+            with _expecting_s3(call):
+                page = await asyncio.to_thread(parse_page, body)
+                if page.token in tokens:
+                    raise NotS3
+            sizes |= {key.rpartition("/")[2]: size for key, size in page.sizes.items() if key.count("/") == depth}
+            if not page.token or (before and next(reversed(page.sizes), "") >= before):
+                return sizes
+            tokens.add(page.token)
+            position = {"continuation-token": page.token}
+
+    # -- deleting --
+
+    @override
+    async def delete(self, names: Sequence[str]) -> None:
+        call = self._call("delete in", "POST")._replace(query={"delete": ""}, headers=_XML)
+        for start in range(0, len(names), NAMES_MAX):
+            keys = (self._prefix + name for name in names[start : start + NAMES_MAX])
+            reply = await self._client.send(call._replace(body=deletion(keys)))
+            if reply.status in {*_UNSUPPORTED, 403, 404}:
+                await self._delete_each(names[start:])
+                return
+            _check_deleted(call, reply)
+
+    async def _delete_each(self, names: Sequence[str]) -> None:
+        for start in range(0, len(names), DELETES_IN_FLIGHT):
+            calls = [self._call("delete", "DELETE", name) for name in names[start : start + DELETES_IN_FLIGHT]]
+            replies = await asyncio.gather(*map(self._client.send, calls), return_exceptions=True)
+            for call, reply in zip(calls, replies, strict=True):
+                if isinstance(reply, BaseException):
+                    raise reply
+                _check_deleted(call, reply)
+
+
+def _check_deleted(call: Call, reply: Reply) -> None:
+    codes = set(error_codes(reply.body)) - {"NoSuchKey"}
+    if codes or not (reply.is_success or reply.status == 404):
+        is_denied = "AccessDenied" in codes or reply.status in {403, 405}
+        raise ObjectStoreError(call.rejection(reply) + (f"; {DELETE_DENIED}" if is_denied else ""))
+
+
+def _whole_size(reply: Reply, offset: int) -> int:
+    """Return the size of an object from the response to a range, or raise `NotS3`."""
+    if not offset and reply.status == 416:
+        return 0
+    if not offset and reply.status == 200 and len(reply.body) <= PART_BYTES:
+        return len(reply.body)
+    found = re.fullmatch(rf"bytes {offset}-\d+/(\d{{1,18}})", reply.headers.get("content-range", ""))
+    if not (found and reply.body):
+        raise NotS3
+    return int(found[1])
+
+
+async def _parts(pieces: AsyncIterable[bytes]) -> AsyncGenerator[bytes, None]:
+    """Yield parts of one size, as Cloudflare R2 requires, and then the rest."""
+    buffer = bytearray()
+    async for piece in pieces:
+        buffer += piece
+        while len(buffer) >= PART_BYTES:
+            part, buffer = bytes(memoryview(buffer)[:PART_BYTES]), buffer[PART_BYTES:]
+            yield part
+    if buffer:
+        yield bytes(buffer)
+
+
+def _encryption_headers(settings: S3Settings) -> dict[str, str]:
+    kind = "aws:kms" if settings.aws_s3_enable_kms else "AES256" if settings.aws_s3_server_side_encryption else ""
+    values = {"": kind, "-aws-kms-key-id": settings.aws_s3_kms_key}
+    return {f"x-amz-server-side-encryption{ending}": value for ending, value in values.items() if value}
+
+
+@contextlib.contextmanager
+def _expecting_s3(call: Call) -> Iterator[None]:
+    try:
+        yield
+    except NotS3:
+        raise ObjectStoreError(f"{call.failure}: the response is not that of S3") from None

@@ -1,0 +1,118 @@
+"""Tries the place of an archive from every member, because each may become its writer.
+
+* A member reads an object of the leader, which shows that both use the same place. Then it runs its own probe.
+* A voter's failure rejects a new place. For a place in use it is a warning, so that it never blocks an urgent change.
+* The settings have credentials, so the barrier encrypts them between members.
+"""
+
+import asyncio
+import hashlib
+import os
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Final
+
+from msgspec import MsgspecError, Struct, convert, msgpack, structs
+
+from conclave.cluster.errors import ClusterError, NotLeader
+from conclave.cluster.features import Feature
+from conclave.cluster.replica import Peer
+from conclave.core.node.vault import Vault
+from conclave.providers.aws.s3.settings import S3Settings, is_google
+from conclave.sdk.errors import InvalidRequest, RequestError
+from conclave.storage.archive.catalog import Archive
+from conclave.storage.archive.objects import STEP_SECONDS_MAX
+from conclave.storage.archive.probe import SAMPLE, probed
+from conclave.storage.errors import ObjectStoreError, StorageError
+from conclave.system.backup.archive_settings import ArchiveSettings
+from conclave.system.backup.archiving.locations import open_archive
+from conclave.system.backup.archiving.service import TRIAL_PREFIX
+
+RESPONSE_SECONDS_MAX: Final = STEP_SECONDS_MAX + 5
+"""Long enough for a member to report that the store does not respond."""
+SILENT_SECONDS_MAX: Final = 3.0
+"""A member that has been silent for longer is not asked."""
+NOT_SHARED: Final = "it does not find an object that the active node has just stored"
+SHARE_DIRECTORY: Final = "all nodes must share the directory, and run with the same user id"
+_UNREACHABLE: Final = "does not respond"
+_LOCATION: Final = hashlib.sha256(TRIAL_PREFIX).digest()
+
+
+class TrialRequest(Struct, frozen=True, array_like=True):
+    """The leader's settings and findings. The response is the text of a fault, or empty. Sent: new fields go last."""
+
+    settings: ArchiveSettings
+    sample: str
+
+
+class Trial:
+    """The leader's part, for one request."""
+
+    def __init__(self, vault: Vault, require: Callable[[Feature], None]) -> None:
+        self.warnings: list[str] = []
+        self._vault = vault
+        self._require = require
+
+    async def run(self, archive: Archive, settings: ArchiveSettings) -> bool:
+        """Return whether the store honours conditional writes. The settings of a new place have no `url`.
+
+        Raises:
+            InvalidRequest, ObjectStoreError: the place cannot be used.
+        """
+        if settings.aws and settings.sync_interval_seconds and is_google(convert(settings.aws, S3Settings), os.environ):
+            self._require(Feature.APPEND_ONLY_ARCHIVES)  # An older leader would overwrite segments there.
+        async with probed(archive, is_append_only=settings.is_append_only) as found:
+            self.warnings += found.warnings
+            tried = structs.replace(settings, local_max_space=0, is_conditional=found.is_conditional)
+            request = msgpack.encode(TrialRequest(tried, found.sample))
+            message = TRIAL_PREFIX + self._vault.serving_keys().barrier.encrypt_record(_LOCATION, request)
+            members = [peer for peer in self._vault.membership.peers() if not peer.is_leader]
+            faults = await asyncio.gather(*(self._ask(member, message) for member in members))
+        advice = f"; {SHARE_DIRECTORY}" if settings.storage_type == "local" else ""
+        errors: list[str] = []
+        for member, fault in zip(members, faults, strict=True):
+            if fault:
+                texts = errors if member.may_vote and not settings.url else self.warnings
+                texts.append(f"the node {member.node_id} cannot use the archive: {fault}{advice}")
+        if errors:
+            raise InvalidRequest(*errors)
+        return found.is_conditional
+
+    async def _ask(self, member: Peer, message: bytes) -> str:
+        """Return a member's fault. One that cannot be asked gets a warning instead."""
+        if not (obstacle := _obstacle(member)):
+            try:
+                call = self._vault.peers.call_member(member.node_id, message, timeout_seconds=RESPONSE_SECONDS_MAX)
+                return (await call).decode(errors="replace")
+            except ClusterError:
+                obstacle = _UNREACHABLE
+        self.warnings.append(
+            f"the node {member.node_id} {obstacle}, so it has not tried the archive; write these settings again later"
+        )
+        return ""
+
+
+def _obstacle(member: Peer) -> str:
+    silent_seconds = member.last_contact_seconds
+    if member.protocol is None or silent_seconds is None or silent_seconds > SILENT_SECONDS_MAX:
+        return _UNREACHABLE
+    if member.protocol < Feature.APPEND_ONLY_ARCHIVES.version:
+        return "has an older version"
+    return "is sealed" if member.is_sealed else ""
+
+
+async def serve_trial(vault: Vault, allowed_paths: Sequence[Path], message: bytes) -> bytes:
+    """Handle the leader's message; raises `NotLeader` if this member cannot read it."""
+    try:
+        plain = vault.serving_keys().barrier.decrypt_record(_LOCATION, message.removeprefix(TRIAL_PREFIX))
+        request = msgpack.decode(plain, type=TrialRequest)
+    except (RequestError, StorageError, MsgspecError) as error:
+        raise NotLeader("this node is sealed, or not up to date") from error
+    try:
+        archive = await open_archive(request.settings, allowed_paths)
+        if await archive.store.read(request.sample) != SAMPLE:
+            return NOT_SHARED.encode()
+        async with probed(archive, is_append_only=request.settings.is_append_only) as found:
+            return b"its writes are not conditional" if request.settings.is_conditional > found.is_conditional else b""
+    except ObjectStoreError as error:
+        return str(error).encode(errors="replace")

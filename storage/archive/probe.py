@@ -1,0 +1,69 @@
+"""Tries in an archive's store what its writer will do, with small objects whose names no reader knows."""
+
+import contextlib
+import os
+from collections.abc import AsyncIterator, Sequence
+from typing import Final, NamedTuple
+
+from conclave.storage.archive.catalog import Archive
+from conclave.storage.archive.objects import ObjectStore, one_piece
+from conclave.storage.errors import ConditionUnsupported, ObjectStoreError
+
+SAMPLE: Final = b"Conclave has tried this place. You can delete this object.\n"
+
+
+class Findings(NamedTuple):
+    """The result of a probe.
+
+    Attributes:
+        is_conditional: whether the store rejects the creation of an object that exists.
+        sample: the name of an object with the content `SAMPLE`.
+    """
+
+    is_conditional: bool
+    warnings: Sequence[str]
+    sample: str
+
+
+@contextlib.asynccontextmanager
+async def probed(archive: Archive, *, is_append_only: bool = False) -> AsyncIterator[Findings]:
+    """Try each kind of request. The objects are deleted at the end, except in an append-only archive.
+
+    Raises:
+        ObjectStoreError: the store cannot hold an archive.
+    """
+    store, mark = archive.store, os.urandom(8).hex()
+    # The second name sorts before all segments, so that their listings skip it.
+    base, segment = f"{archive.file_prefix}-probe-{mark}", f"{archive.segment_directory}/.probe-{mark}"
+    warnings = await store.upload_sample(base, SAMPLE)
+    try:
+        _require(store, base in await store.list() and b"".join([each async for each in store.stream(base)]) == SAMPLE)
+        yield Findings(await _try_segment(archive, segment), warnings, base)
+    except Exception:
+        if not is_append_only:
+            with contextlib.suppress(ObjectStoreError):  # The first error names the cause.
+                await store.delete([base, segment])
+        raise
+    if not is_append_only:
+        await store.delete([base, segment])
+
+
+async def _try_segment(archive: Archive, name: str) -> bool:
+    store = archive.store
+    if await store.read(name) is not None:
+        raise ObjectStoreError(f"{store.url()} returns an object that does not exist")
+    try:
+        await store.create(name, SAMPLE)
+        is_conditional = not await store.create(name, SAMPLE.upper())
+    except ConditionUnsupported:
+        await store.upload(name, one_piece(SAMPLE))
+        is_conditional = False
+    content = await store.read(name)
+    listed = await store.list(archive.segment_directory, before=archive.segment_name(0))
+    _require(store, name in listed and content in {SAMPLE, SAMPLE.upper()})
+    return is_conditional and content == SAMPLE
+
+
+def _require(store: ObjectStore, is_returned: object) -> None:
+    if not is_returned:
+        raise ObjectStoreError(f"{store.url()} does not return an object that it has just stored")

@@ -8,19 +8,21 @@
 import asyncio
 import contextlib
 import errno
+import heapq
 import os
 import threading
 import time
-from collections.abc import AsyncGenerator, AsyncIterable, Callable, Sequence
+from collections.abc import AsyncGenerator, AsyncIterable, Callable, Iterator, Sequence
 from concurrent.futures import Future
 from functools import partial
+from itertools import islice
 from pathlib import Path
 from typing import Final, TypeVar
 
 from typing_extensions import override
 
 from conclave.formats.files import sync_directory
-from conclave.storage.archive.objects import DELETE_DENIED, PIECE_BYTES, ObjectStore, deadline
+from conclave.storage.archive.objects import DELETE_DENIED, PAGE_NAMES_MAX, PIECE_BYTES, ObjectStore, Stamp, deadline
 from conclave.storage.archive.segment import SEGMENT_BYTES_MAX
 from conclave.storage.errors import ObjectStoreError
 
@@ -117,17 +119,26 @@ class DirectoryStore(ObjectStore):
 
     @override
     async def list(self, directory: str = "", *, after: str = "", before: str = "") -> dict[str, int]:
-        def sizes() -> dict[str, int]:
-            found = {}
-            with contextlib.suppress(FileNotFoundError), os.scandir(self._path / directory) as files:
-                for file in files:
-                    name = f"{directory}/{file.name}" if directory else file.name
-                    if after < name and (not before or name < before) and _is_file(file):
-                        with contextlib.suppress(FileNotFoundError):
-                            found[name] = file.stat().st_size
-            return dict(sorted(found.items()))
+        found = self._stamps(directory, after, before)
+        return await self._run("list", directory, lambda: {name: stamp.size_bytes for name, stamp in found})
 
-        return await self._run("list", directory, sizes)
+    @override
+    async def pages(self, directory: str = "", *, after: str = "") -> AsyncGenerator[dict[str, Stamp], None]:
+        found = self._stamps(directory, after, "")
+        while page := await self._run("list", directory, lambda: dict(islice(found, PAGE_NAMES_MAX))):
+            yield page
+
+    def _stamps(self, directory: str, after: str, before: str) -> Iterator[tuple[str, Stamp]]:
+        runs = []  # One long sort would keep the GIL from the event loop.
+        with contextlib.suppress(FileNotFoundError), os.scandir(self._path / directory) as files:
+            names = (f"{directory}/{file.name}" if directory else file.name for file in files if _is_file(file))
+            wanted = (name for name in names if after < name and (not before or name < before))
+            while run := sorted(islice(wanted, PAGE_NAMES_MAX)):
+                runs.append(run)
+        for name in heapq.merge(*runs):
+            with contextlib.suppress(FileNotFoundError):
+                found = (self._path / name).stat()
+                yield name, Stamp(found.st_size, found.st_ctime_ns)  # A copy can keep the time of modification.
 
     @override
     async def delete(self, names: Sequence[str]) -> None:

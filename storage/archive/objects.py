@@ -3,7 +3,7 @@
 import asyncio
 import contextlib
 from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Sequence
-from typing import Final, Protocol
+from typing import Final, NamedTuple, Protocol
 
 from conclave.storage.errors import ObjectStoreError
 
@@ -13,6 +13,15 @@ BYTES_PER_SECOND_MIN: Final = 256 << 10
 """The deadline of an upload grows with its size, at this rate."""
 PIECE_BYTES: Final = 256 << 10
 DELETE_DENIED: Final = "allow deletions, or set append_only=true"
+PAGE_NAMES_MAX: Final = 1000
+"""S3's limit for one page of a listing."""
+
+
+class Stamp(NamedTuple):
+    """What a listing tells of an object. `stored_ns` is of the store's clock, and changes when the object is replaced."""
+
+    size_bytes: int
+    stored_ns: int
 
 
 class ObjectStore(Protocol):
@@ -43,6 +52,9 @@ class ObjectStore(Protocol):
 
     async def list(self, directory: str = "", *, after: str = "", before: str = "") -> dict[str, int]:
         """Return the sizes of a directory's objects by their full names, in order; optionally only between two names."""
+
+    def pages(self, directory: str = "", *, after: str = "") -> AsyncGenerator[dict[str, Stamp], None]:
+        """Like `list`, for a directory of any size: yield the objects in order, with one request for each page."""
 
     async def delete(self, names: Sequence[str]) -> None:
         """Delete those of the objects that exist."""

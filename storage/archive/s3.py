@@ -22,7 +22,7 @@ from msgspec import Struct
 from typing_extensions import override
 
 from conclave.storage.archive import s3_listing
-from conclave.storage.archive.objects import PIECE_BYTES, ObjectStore, deadline
+from conclave.storage.archive.objects import PIECE_BYTES, ObjectStore, Stamp, deadline
 from conclave.storage.archive.segment import SEGMENT_BYTES_MAX
 from conclave.storage.errors import ConditionUnsupported, ObjectStoreError
 
@@ -170,19 +170,32 @@ class S3Store(ObjectStore):
 
     @override
     async def list(self, directory: str = "", *, after: str = "", before: str = "") -> dict[str, int]:
-        try:
-            sizes = await _collected(self._pages(directory, after), before)
-        except ObjectStoreError as error:
-            if not str(error).endswith(_MAY_BE_A_NAME):
-                raise
-            sizes = await _collected(self._pages_of_any_names(directory, after), before)
-        return {name: sizes[name] for name in sorted(sizes) if after < name and (not before or name < before)}
+        sizes: dict[str, int] = {}
+        async with contextlib.aclosing(self.pages(directory, after=after)) as pages:
+            async for page in pages:
+                sizes |= {name: stamp.size_bytes for name, stamp in page.items() if not before or name < before}
+                if before and max(page, default="") >= before:
+                    break
+        return sizes
 
-    async def _pages(self, directory: str, after: str) -> AsyncGenerator[dict[str, int], None]:
+    @override
+    async def pages(self, directory: str = "", *, after: str = "") -> AsyncGenerator[dict[str, Stamp], None]:
+        for source in (self._pages, self._pages_of_any_names):
+            try:
+                async with contextlib.aclosing(source(directory, after)) as pages:
+                    async for page in pages:
+                        yield {name: page[name] for name in sorted(page) if after < name}
+                        after = max([after, *page])
+                    return
+            except ObjectStoreError as error:
+                if source != self._pages or not str(error).endswith(_MAY_BE_A_NAME):
+                    raise
+
+    async def _pages(self, directory: str, after: str) -> AsyncGenerator[dict[str, Stamp], None]:
         if not directory:  # The library takes a delimiter or an offset, not both. Only the top has subdirectories.
             async with self._step("list", ""):
                 top = await self._store.list_with_delimiter_async()
-            yield {each["path"]: each["size"] for each in top["objects"]}
+            yield {each["path"]: _stamp(each) for each in top["objects"]}
             return
         pages = self._store.list(directory, offset=after or None, chunk_size=NAMES_MAX)
         while True:
@@ -190,9 +203,9 @@ class S3Store(ObjectStore):
                 page = await anext(pages, None)
             if page is None:
                 return
-            yield {each["path"]: each["size"] for each in page}
+            yield {each["path"]: _stamp(each) for each in page}
 
-    async def _pages_of_any_names(self, directory: str, after: str) -> AsyncGenerator[dict[str, int], None]:
+    async def _pages_of_any_names(self, directory: str, after: str) -> AsyncGenerator[dict[str, Stamp], None]:
         prefix, token = self._prefix + (directory and f"{directory}/"), ""
         authorities = self._arguments["client_options"].get("root_certificate")
         while True:
@@ -200,8 +213,8 @@ class S3Store(ObjectStore):
             async with self._step("list", directory):
                 signer = await asyncio.to_thread(self._signer, query)
                 url = await self._obstore.sign_async(signer, "GET", "unused", SIGNATURE_LIFETIME)
-                sizes, token = await asyncio.to_thread(s3_listing.fetch_page, url.partition("#")[0], authorities)
-            yield {key.removeprefix(self._prefix): size for key, size in sizes.items()}
+                stamps, token = await asyncio.to_thread(s3_listing.fetch_page, url.partition("#")[0], authorities)
+            yield {key.removeprefix(self._prefix): stamp for key, stamp in stamps.items()}
             if not token:
                 return
 
@@ -223,14 +236,8 @@ class S3Store(ObjectStore):
                 raise (ConditionUnsupported if is_unsupported else ObjectStoreError)(f"{failure}: {reason}") from None
 
 
-async def _collected(pages: AsyncGenerator[dict[str, int], None], before: str) -> dict[str, int]:
-    sizes: dict[str, int] = {}
-    async with contextlib.aclosing(pages):
-        async for page in pages:
-            sizes |= page
-            if before and max(page, default="") >= before:
-                break
-    return sizes
+def _stamp(found: Mapping[str, Any]) -> Stamp:
+    return s3_listing.stamp_of(found["size"], found["last_modified"])
 
 
 def _signer(obstore: Any, bucket: str, arguments: dict[str, Any], query: str) -> Any:

@@ -10,6 +10,7 @@ import http.client
 import re
 import ssl
 import urllib.request
+from datetime import datetime
 from typing import Final, NamedTuple
 from urllib.parse import quote, unquote_plus, urlencode
 from xml.etree import ElementTree as ET
@@ -25,9 +26,9 @@ _NOT_IN_XML: Final = re.compile(r"[\x00-\x08\x0b-\x1f\ufffe\uffff]|&#(?:x0*1?[0-
 
 
 class Page(NamedTuple):
-    """The sizes of objects by their keys, and the token of the next page; empty after the last."""
+    """The objects by their keys, and the token of the next page; empty after the last."""
 
-    sizes: dict[str, int]
+    stamps: dict[str, objects.Stamp]
     token: str
 
 
@@ -75,10 +76,19 @@ def parse_page(text: str) -> Page:
         root = ET.fromstring(_NOT_IN_XML.sub("\ufffd", text))  # noqa: S314  (expat limits entities, and loads no files)
         decoded = unquote_plus if root.findtext("{*}EncodingType") == "url" else str
         found = root.iterfind("{*}Contents")
-        sizes = {decoded(each.findtext("{*}Key", "")): int(each.findtext("{*}Size", "")) for each in found}
+        stamps = {decoded(each.findtext("{*}Key", "")): _parse_stamp(each) for each in found}
     except (ET.ParseError, ValueError):
         raise ObjectStoreError(NOT_S3) from None
     token, is_truncated = root.findtext("{*}NextContinuationToken", ""), root.findtext("{*}IsTruncated") == "true"
     if not root.tag.endswith("ListBucketResult") or (is_truncated and not token):
         raise ObjectStoreError(NOT_S3)
-    return Page(sizes, token)
+    return Page(stamps, token)
+
+
+def _parse_stamp(found: ET.Element) -> objects.Stamp:
+    modified = datetime.fromisoformat(found.findtext("{*}LastModified") or "1970-01-01T00:00:00Z")
+    return stamp_of(int(found.findtext("{*}Size", "")), modified)
+
+
+def stamp_of(size_bytes: int, modified: datetime) -> objects.Stamp:
+    return objects.Stamp(size_bytes, max(0, round(modified.timestamp() * 1000)) * 1_000_000)

@@ -63,6 +63,18 @@ def test_listing_and_deleting(store):
     assert (run(store.list("absent")), run(store.read("d/3"))) == ({}, None)
 
 
+def test_pages_tell_the_size_and_the_time(store):
+    async def listed():
+        return [each async for page in store.pages("d", after="d/1") for each in page.items()]
+
+    for name in ("d/1", "d/2"):
+        run(store.create(name, b"xy"))
+
+    [(name, stamp)] = run(listed())
+
+    assert (name, stamp.size_bytes, stamp.stored_ns > 0) == ("d/2", 2, True)
+
+
 def test_a_large_object_is_streamed(store):
     pieces = [os.urandom(PART_BYTES // 4) for _ in range(5)]
 

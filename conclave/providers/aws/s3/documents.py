@@ -5,10 +5,13 @@ Source: the API reference of Amazon S3.
 
 import re
 from collections.abc import Iterable
+from datetime import datetime
 from html import escape
 from typing import Final, NamedTuple
 from urllib.parse import unquote_plus
 from xml.etree import ElementTree as ET
+
+from conclave.storage.archive.objects import Stamp
 
 _NAMESPACE: Final = "http://s3.amazonaws.com/doc/2006-03-01/"
 _NOT_IN_XML: Final = re.compile(r"[\x00-\x08\x0b-\x1f\ufffe\uffff]|&#(?:x0*1?[0-9a-fA-F]|0*(?:[12]?\d|3[01]));")
@@ -16,9 +19,9 @@ _NOT_IN_XML: Final = re.compile(r"[\x00-\x08\x0b-\x1f\ufffe\uffff]|&#(?:x0*1?[0-
 
 
 class Page(NamedTuple):
-    """The sizes of objects by their keys, and the token of the next page; empty after the last."""
+    """The objects by their keys, and the token of the next page; empty after the last."""
 
-    sizes: dict[str, int]
+    stamps: dict[str, Stamp]
     token: str
 
 
@@ -44,13 +47,18 @@ def parse_page(body: bytes) -> Page:
     decoded = unquote_plus if root.findtext("{*}EncodingType") == "url" else str
     found = root.iterfind("{*}Contents")
     try:
-        sizes = {decoded(each.findtext("{*}Key", "")): int(each.findtext("{*}Size", "")) for each in found}
+        stamps = {decoded(each.findtext("{*}Key", "")): _stamp(each) for each in found}
     except ValueError:
         raise NotS3 from None
     token, truncated = root.findtext("{*}NextContinuationToken", ""), root.findtext("{*}IsTruncated")
     if root.tag.endswith("ListAllMyBucketsResult") or (truncated == "true" and not token):
         raise NotS3
-    return Page(sizes, "" if truncated == "false" else token)
+    return Page(stamps, "" if truncated == "false" else token)
+
+
+def _stamp(found: ET.Element) -> Stamp:
+    modified = datetime.fromisoformat(found.findtext("{*}LastModified") or "1970-01-01T00:00:00Z")
+    return Stamp(int(found.findtext("{*}Size", "")), max(0, round(modified.timestamp() * 1000)) * 1_000_000)
 
 
 def error_codes(body: bytes) -> list[str]:

@@ -21,7 +21,7 @@ from conclave.providers.aws.s3.documents import NotS3, completion, deletion, err
 from conclave.providers.aws.s3.settings import S3Settings, is_google, validate
 from conclave.providers.aws.s3.signatures import GOOGLE
 from conclave.sdk.connectors.http_client import Reply
-from conclave.storage.archive.objects import DELETE_DENIED, PIECE_BYTES, ObjectStore, one_piece
+from conclave.storage.archive.objects import DELETE_DENIED, PIECE_BYTES, ObjectStore, Stamp, one_piece
 from conclave.storage.errors import ConditionUnsupported, ObjectStoreError
 
 PART_BYTES: Final = 8 << 20
@@ -191,24 +191,31 @@ class S3Store(ObjectStore):
 
     async def _size(self, rejected: Call, reply: Reply) -> int | None:
         """Return the listed size of a call's object, or None if it is missing. Without a listing, the rejection stands."""
+        name = rejected.key.removeprefix(self._prefix)
         try:
-            return (await self._listed(rejected.failure, rejected.key)).get(rejected.key.rpartition("/")[2])
+            return max([page[name].size_bytes async for page in self._pages(name, "") if name in page], default=None)
         except ObjectStoreError:
             raise ObjectStoreError(rejected.rejection(reply)) from None
 
     @override
     async def list(self, directory: str = "", *, after: str = "", before: str = "") -> dict[str, int]:
-        folder = directory and f"{directory}/"
-        bounds = (after and self._prefix + after, before and self._prefix + before)
-        found = await self._listed(f"cannot list {self.url(directory)}", self._prefix + folder, *bounds)
-        sizes = ((folder + name, found[name]) for name in sorted(found) if name)
-        return {name: size_bytes for name, size_bytes in sizes if after < name and (not before or name < before)}
-
-    async def _listed(self, failure: str, prefix: str, after: str = "", before: str = "") -> dict[str, int]:
-        """Return the sizes of the objects in the folder of a prefix, by the last parts of their keys."""
-        fields = {"list-type": "2", "delimiter": "/", "encoding-type": "url", "prefix": prefix}
-        position, depth = {"start-after": after}, prefix.count("/")
         sizes: dict[str, int] = {}
+        async with contextlib.aclosing(self.pages(directory, after=after)) as pages:
+            async for page in pages:
+                sizes |= {name: stamp.size_bytes for name, stamp in page.items() if not before or name < before}
+                if before and max(page, default="") >= before:
+                    break
+        return sizes
+
+    @override
+    def pages(self, directory: str = "", *, after: str = "") -> AsyncGenerator[dict[str, Stamp], None]:
+        return self._pages(directory and f"{directory}/", after)
+
+    async def _pages(self, start: str, after: str) -> AsyncGenerator[dict[str, Stamp], None]:
+        """Yield the objects whose names have this start, and no further slash."""
+        failure, prefix, folder = f"cannot list {self.url(start)}", self._prefix + start, start[: start.rfind("/") + 1]
+        fields = {"list-type": "2", "delimiter": "/", "encoding-type": "url", "prefix": prefix}
+        position, depth = {"start-after": after and self._prefix + after}, prefix.count("/")
         tokens: set[str] = set()
         while True:
             call = Call(failure, "GET", query={name: value for name, value in (fields | position).items() if value})
@@ -217,9 +224,10 @@ class S3Store(ObjectStore):
                 page = await asyncio.to_thread(parse_page, body)
                 if page.token in tokens:
                     raise NotS3
-            sizes |= {key.rpartition("/")[2]: size for key, size in page.sizes.items() if key.count("/") == depth}
-            if not page.token or (before and next(reversed(page.sizes), "") >= before):
-                return sizes
+            found = {folder + key.rpartition("/")[2]: it for key, it in page.stamps.items() if key.count("/") == depth}
+            yield {name: found[name] for name in sorted(found) if name > max(after, folder)}
+            if not page.token:
+                return
             tokens.add(page.token)
             position = {"continuation-token": page.token}
 

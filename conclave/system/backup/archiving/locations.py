@@ -2,7 +2,7 @@
 
 import asyncio
 import os
-from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Awaitable, Callable, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -15,6 +15,7 @@ from conclave.providers.aws.s3.store import S3Store
 from conclave.sdk.errors import InvalidRequest
 from conclave.storage.archive.catalog import Archive
 from conclave.storage.archive.directory import DirectoryStore
+from conclave.storage.archive.objects import Stamp
 from conclave.storage.errors import ObjectStoreError
 from conclave.system.backup.archive_settings import RETAIN_MAX, ArchiveSettings
 from conclave.system.backup.schedule import NoSpace, require_space
@@ -147,6 +148,12 @@ class _LimitedDirectory(DirectoryStore):
         if not (sizes := await super().list(directory, after=after, before=before)):
             await self.check()
         return sizes
+
+    @override
+    async def pages(self, directory: str = "", *, after: str = "") -> AsyncGenerator[dict[str, Stamp], None]:
+        async for page in super().pages(directory, after=after):
+            yield page
+        await self.check()
 
     @override
     async def create(self, name: str, data: bytes) -> bool:

@@ -82,7 +82,7 @@ class Environment:
                 self._env.sync(True)  # the previous process may have ended between a write and its sync
             sync_directory(directory)  # and so may the name of the file
             for file in directory.iterdir():
-                file.chmod(0o600)
+                restrict(file, 0o600)
             with self._translated():
                 self._tables = {name: self._env.open_db(name.encode()) for name in tables}
         except BaseException:
@@ -167,9 +167,15 @@ class GuestEnvironment(Environment):
 
 
 def make_private_directory(directory: Path) -> None:
-    """Create `directory` if it is missing, and set its mode to 0700."""
+    """Create `directory` if it is missing, and `restrict` it to mode 0700."""
     make_directory(directory)
-    directory.chmod(0o700)
+    restrict(directory, 0o700)
+
+
+def restrict(file: Path | int, mode: int) -> None:
+    """Set the mode of a path or descriptor, unless it belongs to another user, as on a volume that a group shares."""
+    with contextlib.suppress(PermissionError):
+        os.chmod(file, mode)  # noqa: PTH101  (also for a descriptor)
 
 
 def make_directory(directory: Path) -> None:

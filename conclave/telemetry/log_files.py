@@ -4,6 +4,7 @@ Optional rotation by size or age: the file gets a name with the time in it, as i
 `conclave-1766080000000000000.log`), and a new file is started. The oldest files are deleted.
 """
 
+import contextlib
 import os
 import time
 from collections.abc import Callable
@@ -73,7 +74,8 @@ class LogFile:
 
     def _open(self) -> int:
         descriptor = os.open(self._path, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, _MODE)
-        os.fchmod(descriptor, _MODE)
+        with contextlib.suppress(PermissionError):  # A file of another user keeps its mode.
+            os.fchmod(descriptor, _MODE)
         self._opened_seconds = self._clock()
         return descriptor
 

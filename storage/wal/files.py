@@ -10,7 +10,7 @@ from typing import Final, Protocol
 
 from typing_extensions import override
 
-from conclave.storage.environment import lock_directory, make_private_directory
+from conclave.storage.environment import lock_directory, make_private_directory, restrict
 
 _CREATE: Final = os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC
 
@@ -82,7 +82,7 @@ class SystemFiles(Files):
     def create(self, path: Path) -> int:
         file = os.open(path, _CREATE, 0o600)
         try:
-            os.fchmod(file, 0o600)
+            restrict(file, 0o600)
         except OSError:
             os.close(file)
             raise

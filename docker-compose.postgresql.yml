@@ -9,9 +9,7 @@ x-environment: &environment
 
 x-node: &node
   image: conclave:local
-  build:
-    context: .
-    args: { CONCLAVE_REVISION: "${CONCLAVE_REVISION:-}" } # see Dockerfile
+  pull_policy: never
   restart: unless-stopped
   stop_grace_period: 60s
   cap_drop: [ALL]
@@ -37,6 +35,9 @@ services:
 
   node-1:
     <<: *node
+    build: # for all services: parallel builds of one tag can fail
+      context: .
+      args: { CONCLAVE_REVISION: "${CONCLAVE_REVISION:-}" } # see Dockerfile
     hostname: node-1
     environment: { <<: *environment, BAO_API_ADDR: "http://node-1:8200", BAO_CLUSTER_ADDR: "https://node-1:8201" }
     ports: ["127.0.0.1:8200:8200"]
@@ -56,6 +57,7 @@ services:
   # WARNING: writes the unseal key and the root token to the volume `keys`. For trying things out only.
   setup:
     image: conclave:local
+    pull_policy: never
     restart: "no"
     entrypoint: ["/bin/sh", "/conclave/setup.sh"]
     command: []

@@ -4,9 +4,7 @@
 
 x-node: &node
   image: conclave:local
-  build:
-    context: .
-    args: { CONCLAVE_REVISION: "${CONCLAVE_REVISION:-}" } # see Dockerfile
+  pull_policy: never
   restart: unless-stopped
   stop_grace_period: 60s
   cap_drop: [ALL]
@@ -20,6 +18,9 @@ x-node: &node
 services:
   node-1:
     <<: *node
+    build: # for all services: parallel builds of one tag can fail
+      context: .
+      args: { CONCLAVE_REVISION: "${CONCLAVE_REVISION:-}" } # see Dockerfile
     hostname: node-1
     environment: { BAO_RAFT_NODE_ID: node-1, BAO_API_ADDR: "http://node-1:8200", BAO_CLUSTER_ADDR: "https://node-1:8201" }
     ports: ["127.0.0.1:8200:8200"]
@@ -42,6 +43,7 @@ services:
   # WARNING: writes the unseal key and the root token to the volume `keys`. For trying things out only.
   setup:
     image: conclave:local
+    pull_policy: never
     restart: "no"
     entrypoint: ["/bin/sh", "/conclave/setup.sh"]
     command: []

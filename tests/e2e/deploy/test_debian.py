@@ -97,6 +97,10 @@ def test_the_listed_components_are_locked_and_include_no_tool(dist: Path) -> Non
     assert versions.keys() & {"cryptography", "asyncpg", "hatchling", "pip"} == {"cryptography", "asyncpg"}
 
 
+def test_an_upgrade_keeps_changes_of_the_rule_for_logrotate(dist: Path) -> None:
+    assert "/etc/logrotate.d/conclave" in run("dpkg-deb", "--info", *dist.glob("*.deb"), "conffiles").split()
+
+
 def test_a_secret_survives_an_upgrade_and_the_removal_of_the_package(debian: Callable[[str], str]) -> None:
     debian("apt-get install -y /dist/*.deb; dpkg --verify conclave; ! systemctl is-active conclave")
     debian(". /usr/share/bash-completion/completions/conclave; complete -p conclave")

@@ -23,6 +23,10 @@ def test_systemd_accepts_the_unit(tmp_path: Path) -> None:
     assert verified(unit) == (0, "")
 
 
+def test_the_unit_waits_for_the_check_of_a_large_state() -> None:
+    assert "TimeoutStartSec=infinity" in (DEPLOY / "systemd" / "conclave.service").read_text().splitlines()
+
+
 def test_the_unit_allows_each_kind_of_socket_that_the_server_opens() -> None:
     unit = (DEPLOY / "systemd" / "conclave.service").read_text()
     allowed = re.findall(r"^RestrictAddressFamilies=(.+)$", unit, re.MULTILINE)[0].split()

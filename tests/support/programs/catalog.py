@@ -15,6 +15,7 @@ _FOR_MAKE_TEST = {
     "etcd-server etcd-client": ["usr/bin/etcd", "usr/bin/etcdctl"],
     "libatomic1": ["usr/lib/*-linux-*/libatomic.so.1"],
     "libfaketime": ["usr/lib/*/faketime/libfaketime.so.1"],
+    "logrotate": ["usr/sbin/logrotate"],
     "mariadb-server mariadb-server-core mariadb-client mariadb-client-core": [
         "usr/sbin/mariadbd",
         "usr/bin/mariadb",

@@ -20,6 +20,7 @@ from conclave.sdk.engine.declarations import (
     shape_of,
     shapes_of,
 )
+from conclave.sdk.engine.recoverable import Recoverable
 from conclave.sdk.engine.reports import Reported
 from conclave.sdk.engine.responses import IssuedToken, Renewal
 from conclave.sdk.engine.restores import Compared
@@ -77,8 +78,11 @@ class Engine:
     snapshot_reads: ClassVar[tuple[str, ...]] = ()
     """The patterns whose reads and lists also work in a loaded snapshot; `*` stands for any rest. Their handlers must only
     show records: they generate nothing, and call no external system."""
+    recoverable: ClassVar[tuple[Recoverable, ...]] = ()
+    """Its roles, which can be read and listed in a loaded snapshot, and recovered. Only an auth method that declares some
+    can be recovered as a whole."""
     leased: ClassVar[tuple[str, ...]] = ()
-    """Directories of its storage with records that belong to leases. A recovered mount does not get them."""
+    """Directories of its storage with records of leases, or revocable credentials. A recovered mount does not get them."""
     spellings: ClassVar[Sequence[Spelling]] = ()
     """The placeholders that have several spellings of one name. Entries of base classes apply, too."""
     same_routes: ClassVar[Sequence[tuple[str, ...]]] = ()
@@ -246,6 +250,10 @@ class Engine:
 
     def take_over(self, ctx: MountContext) -> None:
         """Take over the storage of a mount from the engine's earlier version, in the step that changes the mount."""
+        del ctx
+
+    def after_recovery(self, ctx: MountContext) -> None:
+        """Invalidate what must not work again in a recovered mount, in the step that enables it."""
         del ctx
 
     def login_alias(self, ctx: Context, path: str) -> str:

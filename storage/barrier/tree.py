@@ -382,11 +382,14 @@ class Directory:
         return plaintext[end:]
 
     def _read_name(self, key: bytes) -> str:
-        plaintext = self._barrier.decrypt_record(key, record_at(self._view, key))
-        end = _LENGTH_BYTES + int.from_bytes(plaintext[:_LENGTH_BYTES], "big")
-        name = plaintext[_LENGTH_BYTES:end].decode()
+        name = name_in(self._barrier.decrypt_record(key, record_at(self._view, key)))
         self._barrier.note_name(key, name)
         return name
+
+
+def name_in(plaintext: bytes) -> str:
+    """Return the name in a decrypted record."""
+    return plaintext[_LENGTH_BYTES : _LENGTH_BYTES + int.from_bytes(plaintext[:_LENGTH_BYTES], "big")].decode()
 
 
 def record_at(view: View, key: bytes) -> bytes:

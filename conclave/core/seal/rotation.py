@@ -33,7 +33,7 @@ COUNT_STEP: Final = 1 << 20
 """Number of records after which the count is stored again; a crash loses at most this many."""
 
 _CONFIG: Final = "rotation"
-_COUNT: Final = "encryptions"
+ENCRYPTION_COUNT: Final = "encryptions"
 
 
 class RotationConfig(Struct, array_like=True, frozen=True):
@@ -77,14 +77,14 @@ def rotate(view: StateView, keys: Keys, new_root_key: bytes | None = None) -> by
     view.transaction.put(KEYRING_KEY, wrap_keyring(new_root_key or root_key, keyring))
     if new_root_key is not None:
         keys.use(new_root_key, keyring)
-    _cluster(view).put(_COUNT, EncryptionCount(keyring.active, 0))
+    _cluster(view).put(ENCRYPTION_COUNT, EncryptionCount(keyring.active, 0))
     emit(view.root, "keyring/rotate", "sys/key-status", term=keyring.active)
     return root_key
 
 
 def restore_count(view: StateView, keys: Keys) -> None:
     """Continue the barrier's count from the stored one, when a node becomes active."""
-    written = _cluster(view).get(_COUNT, EncryptionCount)
+    written = _cluster(view).get(ENCRYPTION_COUNT, EncryptionCount)
     barrier = keys.barrier
     if written is not None and written.key_term == barrier.keyring.active:
         barrier.encryption_count = max(barrier.encryption_count, written.count)
@@ -101,11 +101,11 @@ def rotation_step(view: StateView, keys: Keys) -> int:
         return 1
     if store_public_key(view, keys.public_key) or forget_result(view):
         return 1
-    written = _cluster(view).get(_COUNT, EncryptionCount)
+    written = _cluster(view).get(ENCRYPTION_COUNT, EncryptionCount)
     known = written.count if written is not None and written.key_term == barrier.keyring.active else 0
     if barrier.encryption_count - known < COUNT_STEP:
         return 0
-    _cluster(view).put(_COUNT, EncryptionCount(barrier.keyring.active, barrier.encryption_count))
+    _cluster(view).put(ENCRYPTION_COUNT, EncryptionCount(barrier.keyring.active, barrier.encryption_count))
     return 1
 
 

@@ -5,7 +5,7 @@ from collections.abc import Iterable, Mapping
 from typing_extensions import override
 
 from conclave.engines.ssh.issuers import DEFAULT, ISSUERS_PATH, IssuerOperations, Issuers, issuers_of
-from conclave.engines.ssh.passwords import PasswordOperations
+from conclave.engines.ssh.passwords import Password, PasswordOperations
 from conclave.engines.ssh.roles import REPORTED_ROLES, RoleOperations
 from conclave.engines.ssh.signing import SigningOperations
 from conclave.engines.ssh.upgrades import CHECKED
@@ -21,7 +21,17 @@ class Ssh(PasswordOperations, RoleOperations, IssuerOperations, SigningOperation
         ("issuer/{issuer_ref}", "config/{setting}"),
         ("issuers/import", "issuers/import/{issuer_name}", "config/ca", "config/{setting}"),
     )
-    compared = (Compared(Loss.KEY_VERSIONS, ISSUERS_PATH, Issuers, lambda issuers: issuers.by_id),)
+    compared = (
+        Compared(Loss.KEY_VERSIONS, ISSUERS_PATH, Issuers, lambda issuers: issuers.by_id),
+        Compared(
+            Loss.USED_PASSWORDS,
+            "otp/",
+            Password,
+            lambda password: [password],
+            lambda _, password: f"creds/{password.role_name} ({password.username} at {password.ip})",
+            expires_ns=lambda password: password.expires_ns,
+        ),
+    )
     snapshot_reads = ("config/*", "issuer*", "public_key", "roles*")
     leased = ("otp/",)
     reported = (REPORTED_ROLES, CHECKED)

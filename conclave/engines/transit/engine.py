@@ -81,6 +81,17 @@ class Transit(
             lambda key: [version.key for version in key.versions.values()],
             lambda name, _: f"keys/{name}",
         ),
+        Compared(
+            Loss.RETIRED_KEYS,
+            "key/",
+            Key,
+            lambda key: [
+                version.key
+                for number, version in key.versions.items()
+                if number >= key.min_decryption_version and not key.is_soft_deleted
+            ],
+            lambda name, _: f"keys/{name}",
+        ),
     )
     snapshot_reads = ("config/*", "keys*")
     unlisted = ("restore/",)

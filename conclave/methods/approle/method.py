@@ -51,6 +51,7 @@ from conclave.sdk.auth.checks import check_unchanged
 from conclave.sdk.auth.token_fields import TokenFields
 from conclave.sdk.crypto import hash_text, hmac_sha256, new_uuid
 from conclave.sdk.engine.reports import roles_in
+from conclave.sdk.engine.restores import Compared, Loss
 from conclave.sdk.fields.bodies import FIELDS_BYTES_MAX, decode_fields
 from conclave.sdk.fields.cidrs import are_within, check_cidrs, contains
 from conclave.sdk.formats import NANOSECONDS, Seconds, clean_value, rfc3339
@@ -101,6 +102,13 @@ class SecretId(Struct, array_like=True, frozen=True):
 
     def is_expired(self, now_ns: int) -> bool:
         return 0 < self.expires_ns <= now_ns
+
+
+def _role_keys(storage: Storage) -> Iterator[tuple[str, str]]:
+    """Yield the key and the name of each role."""
+    for name in all_paths(storage, "role/"):
+        if role := storage.get(ROLES.path(name), Role):
+            yield role.key, name
 
 
 # -- fields --
@@ -162,6 +170,18 @@ class AppRole(Engine):
     """Logins of machines, with a role id and a secret id."""
 
     type = "approle"
+    compared = (
+        Compared(Loss.OLD_LOGINS, "role/", Role, lambda role: (role.role_id, role.key)),
+        Compared(
+            Loss.USED_SECRET_IDS,
+            "secret/",
+            SecretId,
+            lambda secret: [(secret.accessor, secret.uses_left)],
+            lambda role, secret: f"role/{role} ({secret.accessor})",
+            expires_ns=lambda secret: secret.expires_ns,
+            owners=_role_keys,
+        ),
+    )
     reported = (roles_in("role/", is_lower_case=True),)
     importer = "conclave.methods.approle.importing:AppRoleImporter"
     unlisted = ("role/{role_name}/{field}",)

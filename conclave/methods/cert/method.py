@@ -34,6 +34,7 @@ from conclave.sdk.auth.checks import check_origin, check_same_policies, check_un
 from conclave.sdk.auth.provider_health import health_of
 from conclave.sdk.connectors.deadlines import seconds_left
 from conclave.sdk.engine.reports import roles_in
+from conclave.sdk.engine.restores import Compared, Loss
 from conclave.sdk.fields.bodies import decode_fields
 from conclave.sdk.x509 import Certificate
 
@@ -92,6 +93,9 @@ class Cert(RevocationListOperations):
     """Login with TLS client certificates."""
 
     type = "cert"
+    compared = (
+        Compared(Loss.OLD_LOGINS, "cert/", Role, lambda role: [role.certificate], lambda name, _: f"certs/{name}"),
+    )
     spellings = (Spelling("crls/{name}", str.lower),)
     reported = (roles_in("cert/", area="certs/", is_lower_case=True),)
     importer = "conclave.methods.cert.importing:CertImporter"

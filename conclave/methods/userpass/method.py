@@ -47,6 +47,7 @@ from conclave.sdk.crypto import (
     password_fits,
     with_usual_cost,
 )
+from conclave.sdk.engine.restores import Compared, Loss
 from conclave.sdk.errors import InvalidReference
 
 _NOBODYS_HASH: Final = "$2b$12$DAjfAmn97xC7ZV44h7wlLeR5f9rW5iX6FOXnbQUj.eLKfVvr1PmUy"
@@ -97,6 +98,9 @@ class Userpass(Engine):
     """Users with passwords."""
 
     type = "userpass"
+    compared = (
+        Compared(Loss.OLD_LOGINS, "user/", User, lambda user: [user.password_hash], lambda name, _: f"users/{name}"),
+    )
     spellings = (Spelling("login/{username}", str.lower),)
     names_ignore_case = True
     preparable = frozenset({"renewal"})

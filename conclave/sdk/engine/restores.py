@@ -5,14 +5,17 @@
     class Tickets(Engine):
         compared = (Compared(Loss.ROOT_CREDENTIALS, "config", Config, lambda config: [config.password]),)
 
-A record is set back if it has a value today that the snapshot's record lacks. Values are compared, and never shown.
+A record is set back if it has a value today that the snapshot's record lacks. For a credential that works again, it is
+the other way round. Values are compared, and never shown.
 """
 
 from collections.abc import Callable, Hashable, Iterable
 from enum import StrEnum
-from typing import Any
+from typing import Any, Final
 
 from msgspec import Struct
+
+from conclave.sdk.engine.storage import Storage
 
 
 class Loss(StrEnum):
@@ -22,6 +25,21 @@ class Loss(StrEnum):
     STATIC_CREDENTIALS = "static_credentials"  # which it hands out
     KEY_VERSIONS = "key_versions"
     REVOKED_CERTIFICATES = "revoked_certificates"
+    OLD_LOGINS = "old_logins"  # with which clients log in
+    DISABLED_ENTITIES = "disabled_entities"
+    USED_SECRET_IDS = "used_secret_ids"  # noqa: S105  (a kind)
+    USED_PASSWORDS = "used_passwords"  # for one use
+    RETIRED_KEYS = "retired_keys"
+
+    @property
+    def works_again(self) -> bool:
+        """Whether the end of a value is lost, so that only the snapshot has the value."""
+        return self in _WORKING_AGAIN
+
+
+_WORKING_AGAIN: Final = frozenset(
+    {Loss.OLD_LOGINS, Loss.DISABLED_ENTITIES, Loss.USED_SECRET_IDS, Loss.USED_PASSWORDS, Loss.RETIRED_KEYS}
+)
 
 
 class Compared(Struct, frozen=True):
@@ -29,8 +47,11 @@ class Compared(Struct, frozen=True):
 
     Attributes:
         path: of one record in the mount's storage, or of a directory ("key/") with records at any depth.
-        values: returns the values of a record that must not be lost; empty ones do not count.
+        values: returns the values of a record that matter; empty ones do not count.
         name: gets the record's path below the directory, and the record; returns its API path. By default, its storage path.
+        expires_ns: returns the time from which a record does not count; 0: never.
+        owners: yields the name of each subdirectory with that of its owner, such as a role. `name` then gets the owner's
+            name instead of the path, and records without an owner do not count.
     """
 
     loss: Loss
@@ -38,3 +59,19 @@ class Compared(Struct, frozen=True):
     record_type: type[Struct]
     values: Callable[[Any], Iterable[Hashable]]
     name: Callable[[str, Any], str] | None = None
+    expires_ns: Callable[[Any], int] | None = None
+    owners: Callable[[Storage], Iterable[tuple[str, str]]] | None = None
+
+    def covers(self, path: str) -> bool:
+        """Tell whether this declares the record at a storage path."""
+        return path.startswith(self.path) if self.path.endswith("/") else path == self.path
+
+    def values_of(self, record: object, now_ns: int) -> set[Hashable]:
+        """Return the values that count; `record` is None if it does not exist."""
+        if record is None or (self.expires_ns and 0 < self.expires_ns(record) <= now_ns):
+            return set()
+        return set(filter(None, self.values(record)))
+
+    def name_of(self, path: str, record: object) -> str:
+        """Return the name of the record at a storage path, for a report."""
+        return self.name(path.removeprefix(self.path), record) if self.name else path

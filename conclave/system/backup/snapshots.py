@@ -1,7 +1,7 @@
 """Saving the whole state to a file, and restoring it atomically on every node.
 
     save      read barrier ▸ flush ▸ one read transaction, streamed during further writes; on any node
-    restore   spool ▸ check everything (`opening.py`) ▸ copy ▸ freeze ▸ compare (`setbacks.py`) ▸ stage ▸ swap; on the leader
+    restore   spool ▸ check everything (`opening.py`) ▸ copy ▸ freeze ▸ compare (`setbacks/`) ▸ stage ▸ swap; on the leader
     found     spool ▸ check everything ▸ found a cluster with it (`founding.py`); on a node that is not initialised
 
 Rules it enforces:
@@ -87,7 +87,7 @@ from conclave.system.lifecycle import Lifecycle
 if TYPE_CHECKING:
     from conclave.core.node.vault import Vault
     from conclave.storage.archive.replay import Replay
-    from conclave.system.backup.setbacks import Setbacks
+    from conclave.system.backup.setbacks.report import Setbacks
 
 log = logging.getLogger(__name__)
 
@@ -323,7 +323,7 @@ class Snapshots:
         return setbacks
 
     async def _compare(self, copy: StateCopy | None) -> "Setbacks":
-        from conclave.system.backup.setbacks import find_setbacks  # noqa: PLC0415  (an idle node does not need it)
+        from conclave.system.backup.setbacks.survey import find_setbacks  # noqa: PLC0415  (on demand)
 
         return await find_setbacks(self._vault, copy)
 

@@ -5,36 +5,32 @@ retention has deleted that state, the differences also include later writes of t
 """
 
 import contextlib
-import heapq
 import logging
 import os
-from collections.abc import Iterator
-from itertools import groupby, islice
-from operator import itemgetter
 from typing import Final
 
 from msgspec import Struct
 
 from conclave.core.node.vault import Vault
-from conclave.core.state.local_records import LocalKeys, read_fixed, replication_key
+from conclave.core.state.local_records import read_fixed, replication_key
 from conclave.core.state.view import StateView
 from conclave.formats.timestamps import rfc3339
 from conclave.sdk.engine import Response
+from conclave.sdk.errors import Unavailable
 from conclave.storage.archive.catalog import Archive
 from conclave.storage.archive.segment import Header, Segment
 from conclave.storage.barrier.keyring import Keyring
 from conclave.storage.errors import Corrupt, StorageError
-from conclave.storage.state.event_rows import EVENT_TABLE
-from conclave.system.backup.opening import StateCopy, copy_of, paced
-from conclave.system.backup.setbacks import find_setbacks
+from conclave.system.backup.opening import StateCopy, copy_of
+from conclave.system.backup.setbacks.survey import find_setbacks
 from conclave.system.backup.snapshots import Snapshots
-from conclave.system.replication.loading import fetched, open_state
+from conclave.system.replication.loading import fetched
 from conclave.system.replication.records import Progress
 
 log = logging.getLogger(__name__)
 
 DISCARDED_KEY: Final = replication_key("discarded")
-STEP_RECORDS: Final = 1024
+NOT_COUNTED: Final = "the active node cannot compare its state with the archive; nothing has changed"
 DISCARDED: Final = (
     "This cluster had writes that the new primary lacks. They are discarded (changed records: {count}). "
     "The snapshot {url} has them, and stays until you delete it."
@@ -97,12 +93,14 @@ async def save_diverged(
     except StorageError:
         copy, is_exact = await copy_at(head), False
     try:
-        if not (count := await _count_differences(vault, copy)):
-            return Discarded()
         setbacks = await find_setbacks(vault, copy, is_failback=True)
     finally:
         vault.store.in_thread_later(copy.scratch.close)
         copy.barrier.forget_plaintext()
+    if (count := setbacks.record_count) is None:
+        raise Unavailable(NOT_COUNTED)
+    if not count:
+        return Discarded()
     name = f"{archive.file_prefix}-discarded-{os.urandom(8).hex()}.snap"  # Retention knows only the names of bases.
     with contextlib.closing(await snapshots.save()) as saved:
         await archive.store.upload(name, (piece async for piece in saved if piece))
@@ -110,18 +108,3 @@ async def save_diverged(
     log.warning("saved the writes that the new primary lacks", extra={"url": url, "records": count})
     warnings = [DISCARDED.format(count=count, url=url), *([] if is_exact else [INEXACT]), *setbacks.warnings()]
     return Discarded(count, url, rfc3339(vault.store.wall_ns()), warnings)
-
-
-async def _count_differences(vault: Vault, copy: StateCopy) -> int:
-    local, reader = LocalKeys(copy.barrier), await open_state(vault.store)
-
-    def differences() -> Iterator[bool]:
-        for key, group in groupby(heapq.merge(reader.pairs(), copy.scratch.pairs()), itemgetter(0)):
-            first, *others = group
-            yield others != [first] and key not in local and not key.startswith(EVENT_TABLE)
-
-    try:
-        found = differences()
-        return sum([sum(step) async for step in paced(vault.store, iter(lambda: [*islice(found, STEP_RECORDS)], []))])
-    finally:
-        vault.store.in_thread_later(reader.close)

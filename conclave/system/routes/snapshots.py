@@ -9,8 +9,9 @@ other operation.
   stream their body mistake a redirect for success (observed with `bao`).
 * `snapshot-force` also accepts a state with other keys, if the node is the only member. The node is sealed before the
   response is sent; afterwards, the shares of the restored state unseal it.
-* A restore responds with an empty 204, which programs test for. With `?report=true`, it says what it has set back. The dry
-  run has a path of its own, because a server that ignored a parameter would restore.
+* A restore responds with an empty 204, which programs test for. With `?report=true`, it says what it has set back. Scripts
+  expect a silent command, so only `?differences=true` adds the warnings about changed secrets and records.
+* The dry run has a path of its own, because a server that ignored a parameter would restore.
 * A node that is not initialised takes a snapshot at both paths without a token, as it takes `sys/init`.
 
 Source: Vault's API page "sys/storage/raft"; recorded from a real server, which rejects invalid files with 500 instead of 400.
@@ -51,6 +52,7 @@ class RestoreQuery(Struct):
     """The parameters of a restore, whose body is the file."""
 
     report: bool = False
+    differences: bool = False  # also as warnings; a dry run always has them
     force: bool = False  # only for a dry run
 
 
@@ -115,13 +117,16 @@ class SnapshotOperations:
         return Response(warnings=[LOST_SINCE.format(date=date)]) if is_reported else Response()
 
     async def _restore(self, ctx: Context, *, is_forced: bool, is_dry: bool = False) -> Response:
-        is_reported = is_dry or _query(ctx).report
+        query = _query(ctx)
+        has_differences = is_dry or query.differences
+        is_reported = has_differences or query.report
         if is_reported and ctx.request.wrap_ttl_seconds:  # Wrapping could fail after the restore has succeeded.
             raise InvalidRequest(NOT_WRAPPED)
 
         async def restore(upload: AsyncIterator[bytes]) -> Response:
             setbacks = await self.snapshots.restore(upload, is_forced=is_forced, is_dry=is_dry)
-            return Response(setbacks.describe(), warnings=setbacks.warnings()) if is_reported else Response()
+            warnings = setbacks.warnings(has_differences=has_differences)
+            return Response(setbacks.describe(), warnings=warnings) if is_reported else Response()
 
         return await upload_to_leader(self.lifecycle.vault, ctx.request, restore)
 

@@ -18,8 +18,9 @@ from conclave.providers.google.api import Access
 from conclave.providers.google.credentials import Credentials
 from conclave.sdk.engine import Response
 from conclave.sdk.errors import PermissionDenied
-from conclave.system.backup import setbacks
+from conclave.storage.errors import Full
 from conclave.system.backup.opening import FOREIGN
+from conclave.system.backup.setbacks import report as setbacks
 from tests.clients import auth_of, client, rejection
 from tests.support.fakes import data_of
 from tests.support.teams import SEAL, token_for
@@ -42,6 +43,15 @@ def save(vault):
 
 def dry_run(vault, content, **query):
     return vault.run(reported(vault.fake, content, DRY_RUN, **query))
+
+
+def counts_in(report):
+    return {each["path"]: each["count"] for each in report.data["differences"]}
+
+
+def write_all(vault, prefix, bodies):
+    for path, body in bodies.items():
+        data_of(vault.write(prefix + path, body))
 
 
 def issued(vault, prefix=""):
@@ -86,7 +96,7 @@ def test_a_dry_run_changes_nothing_and_says_what_the_restore_says(teams, prefix)
         "renewed_leases": [prefix + renewed],
     }
     assert (teams.records(), len(teams.outside.accounts)) == (before, 2)
-    assert vault.run(reported(vault.fake, content)) == report
+    assert vault.run(reported(vault.fake, content, differences="true")) == report
 
 
 def test_a_restore_responds_with_nothing_unless_a_report_is_requested(teams):
@@ -97,13 +107,151 @@ def test_a_restore_responds_with_nothing_unless_a_report_is_requested(teams):
     assert teams.vault.run(reported(teams.vault.fake, content, report="0")) == Response()
 
 
+@pytest.mark.parametrize("prefix", ["", "own/"])
+def test_credentials_that_work_again_are_named_without_their_values(teams, prefix):
+    vault = teams.vault
+    teams.create("own", seal=SEAL)
+    write_all(
+        vault,
+        prefix,
+        {
+            "sys/auth/people": {"type": "userpass"},
+            "sys/auth/apps": {"type": "approle"},
+            "sys/mounts/transit": {"type": "transit"},
+            "sys/mounts/ssh": {"type": "ssh"},
+            "sys/policies/acl/a": {"policy": 'path "a" { capabilities = ["read"] }'},
+            "auth/people/users/ann": {"password": "the old password"},
+            "auth/people/users/tuned": {"password": "the old password"},
+            "auth/apps/role/web": {"role_id": "the role id", "secret_id_num_uses": 1},
+            "auth/apps/role/gone": {},
+            "auth/apps/role/web/secret-id": {},
+            "identity/entity/name/ann": {},
+            "transit/keys/a": {},
+            "transit/keys/a/rotate": {},
+            "ssh/roles/r": {"key_type": "otp", "default_user": "ann", "cidr_list": "10.0.0.0/8"},
+        },
+    )
+    secret = data_of(vault.write(f"{prefix}auth/apps/role/web/secret-id"))
+    otp = data_of(vault.write(f"{prefix}ssh/creds/r", {"ip": "10.0.0.1"}))["key"]
+    content = save(vault)
+    write_all(
+        vault,
+        prefix,
+        {
+            "auth/people/users/ann": {"password": "new"},
+            "auth/people/users/tuned": {"token_ttl": "1h"},
+            "auth/apps/login": {"role_id": "the role id", "secret_id": secret["secret_id"]},
+            "identity/entity/name/ann": {"disabled": True},
+            "transit/keys/a/config": {"min_decryption_version": 2},
+            "ssh/verify": {"otp": otp},
+        },
+    )
+    vault.delete(f"{prefix}auth/apps/role/gone")
+    vault.delete(f"{prefix}sys/policies/acl/a")
+
+    report = dry_run(vault, content)
+
+    assert names_in(report) == {
+        "old_logins": [f"{prefix}auth/apps/role/gone", f"{prefix}auth/people/users/ann"],
+        "disabled_entities": [f"{prefix}identity/entity/name/ann"],
+        "used_secret_ids": [f"{prefix}auth/apps/role/web ({secret['secret_id_accessor']})"],
+        "used_passwords": [f"{prefix}ssh/creds/r (ann at 10.0.0.1)"],
+        "retired_keys": [f"{prefix}transit/keys/a"],
+        "policies": [f"{prefix}a"],
+    }
+    assert {prefix + path for path in ("identity/", "sys/policies/", "auth/token/", "ssh/")} < set(counts_in(report))
+    shown = str((report.data, report.warnings))
+    assert not [each for each in (otp, secret["secret_id"], "the role id", "the old", "$2b$") if each in shown]
+
+
+def test_secret_ids_that_cannot_work_again_are_not_named(vault):
+    write_all(vault, "", {"sys/auth/apps": {"type": "approle"}})
+    write_all(vault, "auth/apps/role/", {"a": {}, "a/secret-id": {"ttl": "1m"}, "gone": {}, "gone/secret-id": {}})
+    vault.delete("auth/apps/role/gone")
+    content = save(vault)
+    vault.pass_time(61)
+    vault.write("auth/apps/tidy/secret-id")
+
+    report = dry_run(vault, content)
+
+    assert (names_in(report), list(counts_in(report))) == ({}, ["auth/apps/"])
+
+
+def test_new_changed_and_deleted_secrets_are_counted_but_a_plain_restore_has_no_warning(vault):
+    write_all(vault, "secret/data/", {name: {"data": {"v": 1}} for name in ("a/kept", "a/b/gone", "destroyed")})
+    content = save(vault)
+    write_all(vault, "secret/data/", {f"new/{number}": {"data": {"v": 1}} for number in range(70)})
+    vault.write("secret/destroy/destroyed", {"versions": [1]})
+    vault.delete("secret/metadata/a/b/gone")
+
+    report, done = dry_run(vault, content), vault.run(reported(vault.fake, content))
+
+    assert names_in(report)["secrets"][:3] == ["secret/a/b/gone", "secret/destroyed", "secret/new/0"]
+    assert f"{setbacks.DIFFERING}: secret/ (72)" in report.warnings
+    assert (done.data, done.warnings) == (report.data, [])
+
+
+def test_equal_states_have_an_empty_report_also_after_a_restore(teams):
+    vault, empty = teams.vault, Response({"setbacks": [], "differences": []}, warnings=[], mount_type="system")
+    vault.catch_up()
+    content = save(vault)
+
+    assert vault.run(reported(vault.fake, content, differences="true")) == empty
+    vault.catch_up()
+    assert dry_run(vault, content) == empty
+
+
+def test_records_without_a_path_and_rules_that_go_back_are_counted(vault):
+    content, view = save(vault), vault.fake.view()
+    view.area("unknown").put("a", b"")
+    vault.commit(view)
+    data_of(vault.write("sys/storage/raft/autopilot/configuration", {"max_trailing_logs": 7}))
+
+    assert counts_in(dry_run(vault, content)) == {"sys/": 1, "other": 1}
+
+
+def test_the_records_of_paths_beyond_the_limit_are_counted(teams, monkeypatch):
+    content = save(teams.vault)
+    teams.create("new")
+    whole = dry_run(teams.vault, content)
+    monkeypatch.setattr(setbacks, "NAMES_MAX", 1)
+
+    counts = counts_in(dry_run(teams.vault, content))
+
+    assert names_in(whole)["namespaces"] == ["new/"]
+    assert (len(counts), sum(counts.values())) == (2, sum(counts_in(whole).values()))
+
+
+def test_a_sealed_namespace_is_counted_without_the_names_of_its_secrets(teams):
+    teams.create("own", seal=SEAL)
+    write_all(teams.vault, "own/", {"sys/mounts/plain": {"type": "kv"}})
+    content = save(teams.vault)
+    write_all(teams.vault, "", {"own/plain/a": {"v": 1}, "sys/namespaces/own/seal": {}})
+
+    report = dry_run(teams.vault, content)
+
+    assert (counts_in(report)["own/plain/"], list(names_in(report))) == (1, ["not_compared"])
+
+
+def test_a_state_that_cannot_be_counted_is_not_called_equal(vault, monkeypatch):
+    async def fail(*_):
+        raise Full("the disk is full")
+
+    content = save(vault)
+    monkeypatch.setattr(type(vault.fake.store), "flush_up_to", fail)
+
+    report = dry_run(vault, content)
+
+    assert (report.data["differences"], names_in(report)) == (None, {"not_compared": ["the records"]})
+
+
 def test_expired_and_newer_tokens_are_no_setback(vault):
     vault.new_token(ttl="1m")
     content = save(vault)
     vault.new_token()
     vault.pass_time(61)
 
-    assert not dry_run(vault, content).warnings
+    assert not names_in(dry_run(vault, content))
 
 
 def test_the_children_of_a_token_count_before_their_records_are_deleted(vault):
@@ -136,7 +284,7 @@ def test_the_tokens_of_a_deleted_namespace_count(teams):
     teams.vault.delete("team/sys/namespaces/app")
     teams.vault.catch_up()
 
-    assert list(names_in(dry_run(teams.vault, content))) == ["revoked_tokens"]
+    assert list(names_in(dry_run(teams.vault, content))) == ["revoked_tokens", "disabled_mounts", "deleted_namespaces"]
 
 
 def test_a_report_is_bounded(teams, monkeypatch):
@@ -211,7 +359,7 @@ def test_other_keys_need_force_and_leave_the_leases_unrevoked(teams, vault):
     report = dry_run(teams.vault, content, force="true")
 
     assert names_in(report)["unrevoked_leases"] == [lease]
-    assert teams.vault.run(reported(teams.vault.fake, content, FORCE)) == report
+    assert teams.vault.run(reported(teams.vault.fake, content, FORCE, differences="true")) == report
 
 
 def test_a_dry_run_needs_sudo_in_the_root_namespace(teams):

@@ -1,0 +1,86 @@
+"""The records in which the live state differs from a copy, in short steps and constant memory.
+
+A first pass counts them by their storage keys, so it misses none. Keys are hashes, so a path is only found by a walk from the
+top of its tree. Walks end as soon as all counted records are found. Neither needs the key of a sealed namespace.
+
+A record that was written again differs even if its value is the same, because its nonce is new.
+"""
+
+import heapq
+from collections.abc import Callable, Iterator
+from itertools import groupby, takewhile
+from operator import itemgetter
+from typing import Final, TypeAlias
+
+from conclave.storage.barrier.cipher import ID_BYTES, Barrier
+from conclave.storage.barrier.tree import name_in, record_at
+from conclave.storage.state.store import StateReader
+from conclave.system.backup.opening import StateCopy
+
+PIECE_KEYS: Final = 64
+
+_Pairs: TypeAlias = Iterator[tuple[bytes, bytes]]
+
+
+class Differences:
+    """One comparison. The copy must not change until its last walk has ended.
+
+    Args:
+        live, barrier: the live state.
+        copy: None for a state with other keys, which has no record in common.
+        is_ignored: tells whether a storage key is left out.
+
+    Attributes:
+        count: of the differing records. It ceases to include the marker of a directory when a walk finds that.
+    """
+
+    def __init__(
+        self, live: StateReader, barrier: Barrier, copy: StateCopy | None, is_ignored: Callable[[bytes], bool]
+    ) -> None:
+        self.count = 0
+        self._found_count = 0
+        self._live = live
+        self._barrier = barrier
+        self._copy = copy
+        self._is_ignored = is_ignored
+
+    def count_all(self) -> Iterator[None]:
+        """Do the first pass."""
+        for key, _, is_equal in _merged(self._live.pairs(), self._copy.scratch.pairs() if self._copy else iter(())):
+            self.count += not (is_equal or self._is_ignored(key))
+            yield None
+
+    def below(self, directory_id: bytes, directory: str = "") -> Iterator[str | None]:
+        """Yield the path of each differing record below a directory, and None for each other. Rows of tables have no name."""
+        live = takewhile(lambda pair: pair[0].startswith(directory_id), self._live.pairs(directory_id))
+        for key, record, is_equal in _merged(live, self._copied(directory_id)):
+            if self._found_count == self.count:
+                return
+            if self._is_ignored(key):
+                continue
+            name = self._name(key, record, is_equal=is_equal) if len(key) == 2 * ID_BYTES else ""
+            if name.endswith("/"):
+                self.count -= not is_equal
+                yield from self.below(self._barrier.directory_id(directory_id, name.encode()), directory + name)
+            else:
+                self._found_count += not is_equal
+                yield None if is_equal else directory + name
+
+    def _name(self, key: bytes, record: bytes, *, is_equal: bool) -> str:
+        """Prefer the copy, which is authenticated. After a failover, one key term can have another key in each state."""
+        if not is_equal and self._copy is not None and (copied := self._copy.scratch.get(key)):
+            return name_in(self._copy.barrier.decrypt_record(key, copied))
+        return name_in(self._barrier.decrypt_record(key, record))
+
+    def _copied(self, directory_id: bytes) -> _Pairs:
+        start = b""
+        while self._copy is not None and (keys := self._copy.scratch.keys(directory_id, start, PIECE_KEYS)):
+            yield from ((key, record_at(self._copy.scratch, key)) for key in keys)
+            start = keys[-1] + b"\0"
+
+
+def _merged(first: _Pairs, second: _Pairs) -> Iterator[tuple[bytes, bytes, bool]]:
+    """Yield each key, one of its records, and whether both states have that record."""
+    for key, group in groupby(heapq.merge(first, second), itemgetter(0)):
+        one, *others = group
+        yield key, one[1], others == [one]

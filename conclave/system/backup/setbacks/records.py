@@ -1,0 +1,188 @@
+"""Attributes the differing records to mounts and API paths, and names those that matter outside the cluster.
+
+Engines declare which of their records these are (`Engine.compared`, `Engine.searchable`).
+"""
+
+from collections.abc import Iterator, Sequence
+from functools import partial
+from typing import Final
+from urllib.parse import unquote
+
+from conclave.core.identity.entities import Entity
+from conclave.core.request.activity import AREA_ACTIVITY
+from conclave.core.routing.mounts import FIXED_PATHS, Mount
+from conclave.core.routing.namespaces import Namespace
+from conclave.core.state import view as areas
+from conclave.core.state.mount_index import view_of_mount
+from conclave.core.state.view import StateView
+from conclave.sdk.engine.restores import Compared, Loss
+from conclave.sdk.records import Records
+from conclave.system.backup.dropped_leases import with_key
+from conclave.system.backup.setbacks.differences import Differences
+from conclave.system.backup.setbacks.report import Kind, Setbacks
+from conclave.system.backup.setbacks.walks import Steps, all_namespaces, tolerating
+
+_NAMESPACE_PATHS: Final = {
+    areas.AREA_MOUNTS: "sys/mounts/",
+    areas.AREA_POLICIES: "sys/policies/",
+    areas.AREA_IDENTITY: "identity/",
+    areas.AREA_TOKENS: "auth/token/",
+    areas.AREA_LEASES: "sys/leases/",
+}
+_ROOT_PATHS: Final = {
+    areas.AREA_CLUSTER: "sys/",
+    areas.AREA_SETTINGS: "sys/",
+    areas.AREA_NAMESPACES: "sys/namespaces/",
+    areas.AREA_UNSEALED: "sys/namespaces/",
+    areas.AREA_AUDIT: "sys/audit/",
+    areas.AREA_AUDIT_CHAIN: "sys/audit-chain/",
+    areas.AREA_QUOTAS: "sys/quotas/",
+    areas.AREA_LEASE_QUOTAS: "sys/quotas/",
+    AREA_ACTIVITY: "sys/internal/counters/",
+    areas.TABLE_EXPIRY: "sys/leases/",
+    **_NAMESPACE_PATHS,
+}
+_ENTITIES: Final = Compared(
+    Loss.DISABLED_ENTITIES,
+    "entity/",
+    Entity,
+    lambda entity: [not entity.is_disabled],
+    lambda _, entity: f"entity/name/{entity.name}",
+)
+
+
+class RecordSurvey:
+    """One walk through both states, given by their root namespaces; `restored` is None if it has other keys."""
+
+    def __init__(
+        self, live: StateView, restored: StateView | None, differences: Differences, setbacks: Setbacks
+    ) -> None:
+        self._live = live
+        self._restored = restored
+        self._differences = differences
+        self._setbacks = setbacks
+        self._tolerating = partial(tolerating, setbacks)
+        self._visited: set[str] = set()  # A mount can move between namespaces, also during a dry run.
+
+    def steps(self) -> Steps:
+        yield from self._differences.count_all()
+        try:
+            for now, then in self._namespaces():
+                yield from self._namespace(now, then)
+        finally:
+            self._setbacks.record_count = self._differences.count
+
+    def _namespaces(self) -> Iterator[tuple[StateView | None, StateView | None]]:
+        """Yield each namespace in the live and in the restored state."""
+        live, restored, seen = self._live, self._restored, set()
+        for namespace in all_namespaces(live):
+            seen.add(namespace.uuid)
+            yield live.within(namespace), self._restored_view(namespace)
+        for namespace in all_namespaces(restored) if restored else ():
+            if namespace.uuid not in seen:
+                yield None, self._restored_view(namespace)
+
+    def _restored_view(self, namespace: Namespace) -> StateView | None:
+        found = self._restored.of(namespace.id) if self._restored else None
+        return with_key(found.root, found.namespace) if found and found.namespace.uuid == namespace.uuid else None
+
+    def _namespace(self, now: StateView | None, then: StateView | None) -> Steps:
+        views = [each for each in (now, then) if each is not None]
+        namespace = views[0].namespace
+        if namespace.id and len(views) == 1 and not namespace.is_deleting:
+            self._setbacks.add(Kind.NAMESPACES if now else Kind.DELETED_NAMESPACES, namespace.path)
+        for area, path in (_NAMESPACE_PATHS if namespace.id else _ROOT_PATHS).items():
+            prefix = namespace.path + path
+            paths = self._attributed(prefix, views[0].area(area))
+            naming = self._area(area, prefix, paths, now, then) if now and then and not now.is_sealed else iter(())
+            yield from self._part(prefix, paths, naming)
+        for view in views:
+            for mount in view.router.mounts:
+                if mount.uuid not in self._visited:
+                    self._visited.add(mount.uuid)
+                    prefix = namespace.path + mount.path
+                    paths = self._attributed(prefix, view.mount_storage(mount.uuid))
+                    yield from self._part(prefix, paths, self._mount(mount, prefix, paths))
+
+    def _attributed(self, prefix: str, storage: Records) -> Iterator[str | None]:
+        for path in self._differences.below(storage.directory.id):
+            if path is not None:
+                self._setbacks.attribute(prefix)
+            yield path
+
+    def _part(self, prefix: str, paths: Iterator[str | None], naming: Steps) -> Steps:
+        """Name the records, and attribute the rest if that ends early: without a plugin, or in a sealed namespace."""
+        yield from self._tolerating(prefix, naming)
+        yield from self._tolerating(prefix, (None for _ in paths))
+
+    def _area(self, area: str, prefix: str, paths: Iterator[str | None], now: StateView, then: StateView) -> Steps:
+        namer = _Namer(self._setbacks, prefix, now.area(area), then.area(area), now.now_ns)
+        for path in paths:
+            if path and area == areas.AREA_POLICIES and "/" not in path:
+                self._setbacks.add(Kind.POLICIES, now.namespace.path + unquote(path))
+            elif path and area == areas.AREA_IDENTITY:
+                yield from namer.compare([_ENTITIES], path)
+            yield None
+
+    def _mount(self, mount: Mount, prefix: str, paths: Iterator[str | None]) -> Steps:
+        now, then = _home(self._live, mount), self._restored and _home(self._restored, mount)
+        then = then and with_key(then.root, then.namespace)
+        if any(each and each.is_sealed for each in (now, then)):
+            return
+        if not (now and then) and mount.path not in FIXED_PATHS:
+            self._setbacks.add(Kind.MOUNTS if now else Kind.DISABLED_MOUNTS, prefix)
+        new, old = (each.mount_storage(mount.uuid) if each else None for each in (now, then))
+        namer, engine = _Namer(self._setbacks, prefix, new, old, self._live.now_ns), None
+        for path in paths:
+            if path:
+                if engine is None:
+                    yield mount
+                    engine = self._live.engines_of(mount).require(mount.engine_key)
+                namer.compare_secret(engine.searchable.directories if engine.searchable else (), path)
+                yield from namer.compare(engine.compared, path)
+            yield None
+
+
+class _Namer:
+    """Names the differing records of one mount or area. A storage is None if its state lacks the mount."""
+
+    def __init__(self, setbacks: Setbacks, prefix: str, now: Records | None, then: Records | None, now_ns: int) -> None:
+        self._setbacks = setbacks
+        self._prefix = prefix
+        self._now = now
+        self._then = then
+        self._now_ns = now_ns
+        self._owners: dict[Compared, dict[str, str]] = {}
+
+    def compare_secret(self, directories: Sequence[str], path: str) -> None:
+        for directory in filter(path.startswith, directories):
+            if self._now and self._then and self._now.get(path) != self._then.get(path):
+                self._setbacks.add(Kind.SECRETS, self._prefix + path.removeprefix(directory))
+
+    def compare(self, declared: Sequence[Compared], path: str) -> Iterator[None]:
+        for compared in declared:
+            having, lacking = (self._then, self._now) if compared.loss.works_again else (self._now, self._then)
+            if having is None or not compared.covers(path):
+                continue
+            record, other = having.get(path, compared.record_type), lacking and lacking.get(path, compared.record_type)
+            if compared.values_of(record, self._now_ns) - compared.values_of(other, self._now_ns):
+                yield from self._add(compared, having, path, record)
+
+    def _add(self, compared: Compared, storage: Records, path: str, record: object) -> Iterator[None]:
+        if compared.owners is not None:
+            if compared not in self._owners:
+                self._owners[compared] = {}
+                for directory, name in compared.owners(storage):
+                    self._owners[compared][directory] = name
+                    yield None
+            owner = self._owners[compared].get(path.removeprefix(compared.path).partition("/")[0])
+            if owner is None:
+                return
+            path = compared.path + owner
+        self._setbacks.add(compared.loss, self._prefix + compared.name_of(path, record))
+
+
+def _home(root: StateView, mount: Mount) -> StateView | None:
+    """Return the namespace of a mount; None if this state lacks the mount."""
+    view = view_of_mount(root, mount.uuid)
+    return view if mount.uuid in view.router.by_uuid else None

@@ -1,0 +1,139 @@
+"""The findings of a step back, as data and as warnings. A report has names and numbers, but no secret value. Pure."""
+
+from collections import Counter, defaultdict
+from collections.abc import Mapping, Sequence
+from enum import StrEnum
+from typing import Any, Final
+
+from conclave.sdk.engine.restores import Loss
+
+NAMES_MAX: Final = 1000
+"""Names of one kind in a response, which must fit into a frame to a standby."""
+KIND_CHARACTERS_MAX: Final = 128_000
+"""Their total length."""
+NAME_CHARACTERS_MAX: Final = 256
+WARNED_NAMES_MAX: Final = 20
+"""Names in one warning."""
+OTHER: Final = "other"
+"""Stands for records without a known path, and for the paths beyond a limit."""
+
+
+class Kind(StrEnum):
+    """The setbacks that the core finds itself."""
+
+    SECRETS = "secrets"
+    POLICIES = "policies"
+    REVOKED_TOKENS = "revoked_tokens"
+    MOUNTS = "mounts"
+    DISABLED_MOUNTS = "disabled_mounts"
+    NAMESPACES = "namespaces"
+    DELETED_NAMESPACES = "deleted_namespaces"
+    SEALED_NAMESPACES = "sealed_namespaces"
+    DROPPED_LEASES = "dropped_leases"
+    UNREVOKED_LEASES = "unrevoked_leases"
+    RENEWED_LEASES = "renewed_leases"
+    ARCHIVES = "archives"
+    NOT_COMPARED = "not_compared"
+
+
+# The audit log hashes the names after " accessors: ".
+CERTAIN: Final[Mapping[Kind | Loss, str]] = {
+    Kind.SECRETS: "Changes of these secrets are lost",
+    Kind.REVOKED_TOKENS: "Revoked tokens become valid again; revoke them by these accessors",
+    Loss.REVOKED_CERTIFICATES: "Revoked certificates become valid again until they expire; repeat their revocation",
+    Loss.OLD_LOGINS: "Old passwords, role ids or client certificates work again; change or delete them",
+    Loss.DISABLED_ENTITIES: "Disabled or deleted entities work again; disable or delete them",
+    Loss.USED_SECRET_IDS: "Used or destroyed secret ids work again; destroy them by these accessors",
+    Loss.USED_PASSWORDS: "Used or revoked one-time passwords work again; revoke their leases",
+    Loss.RETIRED_KEYS: "Retired key versions or deleted keys work again; retire or delete them",
+    Kind.POLICIES: "Changes of these policies are lost",
+    Loss.ROOT_CREDENTIALS: "Root credentials that were rotated or set after the snapshot are lost; configure valid ones",
+    Loss.STATIC_CREDENTIALS: "Static credentials that were rotated after the snapshot are lost; rotate them again",
+    Loss.KEY_VERSIONS: "Newer key versions are lost; what they encrypted or signed cannot be decrypted or verified",
+    Kind.MOUNTS: "Newer mounts are removed with their data",
+    Kind.DISABLED_MOUNTS: "Disabled mounts come back with their data and credentials",
+    Kind.NAMESPACES: "Newer namespaces are removed with their data",
+    Kind.DELETED_NAMESPACES: "Deleted namespaces come back with their data and credentials",
+    Kind.DROPPED_LEASES: "Newer leases are dropped, and revoked in their external systems",
+    Kind.UNREVOKED_LEASES: "Newer leases are dropped without a revocation; their secrets may stay valid",
+    Kind.RENEWED_LEASES: "Renewed leases get their earlier expiry back, and are revoked then",
+    Kind.ARCHIVES: "The settings of archives become the snapshot's, so backups may stop; configure them again",
+    Kind.NOT_COMPARED: "These parts cannot be compared with the snapshot, and their newer leases may not be revoked",
+}
+POSSIBLE: Final[Mapping[Kind | Loss, str]] = {
+    Loss.ROOT_CREDENTIALS: "Root credentials that were rotated since then no longer work; test these",
+    Loss.STATIC_CREDENTIALS: "Static credentials that were rotated since then are outdated; rotate these",
+    Loss.KEY_VERSIONS: (
+        "Key versions that were created since then are missing, and a rotation may use their numbers again; "
+        "fail back before you rotate these"
+    ),
+    Kind.SEALED_NAMESPACES: "These namespaces are sealed; unseal them with their own key shares",
+    Kind.NOT_COMPARED: "These parts could not be examined",
+}
+DIFFERING: Final = "Records that differ, and are set back"
+
+
+class Setbacks:
+    """The number of setbacks of each kind with the first names, and the number of differing records by path.
+
+    Args:
+        sentences: for each kind, in the order of the warnings.
+        advice: follows the warnings, if there are any.
+
+    Attributes:
+        record_count: of all differing records; None if they could not be counted.
+    """
+
+    def __init__(self, sentences: Mapping[Kind | Loss, str], advice: Sequence[str] = ()) -> None:
+        self.counts: Counter[str] = Counter()
+        self.record_count: int | None = None
+        self._sentences = sentences
+        self._advice = advice
+        self._names: defaultdict[str, list[str]] = defaultdict(list)
+        self._characters: Counter[str] = Counter()
+        self._records: Counter[str] = Counter()
+
+    def add(self, kind: Kind | Loss, name: str) -> None:
+        """Count one; a path starts at the root namespace."""
+        name = name[:NAME_CHARACTERS_MAX]
+        self.counts[kind.value] += 1
+        self._characters[kind] += len(name)
+        if self.counts[kind] <= NAMES_MAX and self._characters[kind] <= KIND_CHARACTERS_MAX:
+            self._names[kind].append(name)
+
+    def attribute(self, path: str) -> None:
+        """Attribute one of the differing records to a mount or an API path."""
+        path = path[:NAME_CHARACTERS_MAX]
+        if path in self._records or len(self._records) < NAMES_MAX:
+            self._records[path] += 1
+
+    def describe(self) -> dict[str, Any]:
+        """Return the data of a response."""
+        found = [{"kind": kind.value, "count": self.counts[kind], "names": names} for kind, names in self._found()]
+        differences = [{"path": path, "count": count} for path, count in self._differences(NAMES_MAX)]
+        return {"setbacks": found, "differences": None if self.record_count is None else differences}
+
+    def warnings(self, *, has_differences: bool = True) -> list[str]:
+        """Return a sentence for each kind.
+
+        Args:
+            has_differences: include the changed secrets and the numbers of records, which nearly every restore has.
+        """
+        sentences = []
+        for kind, names in self._found():
+            if has_differences or kind is not Kind.SECRETS:
+                shown = names[:WARNED_NAMES_MAX]
+                more = f" and {self.counts[kind] - len(shown)} more" if self.counts[kind] > len(shown) else ""
+                sentences.append(f"{self._sentences[kind]}: {', '.join(shown)}{more}")
+        if has_differences and (differences := self._differences(WARNED_NAMES_MAX)):
+            sentences.append(f"{DIFFERING}: {', '.join(f'{path} ({count})' for path, count in differences)}")
+        return sentences and [*sentences, *self._advice]
+
+    def _found(self) -> list[tuple[Kind | Loss, list[str]]]:
+        return [(kind, sorted(self._names[kind])) for kind in self._sentences if self.counts[kind]]
+
+    def _differences(self, paths_max: int) -> list[tuple[str, int]]:
+        """Return the paths with the most records. The numbers add up to `record_count`."""
+        listed = sorted(self._records.most_common(paths_max))
+        rest = (self.record_count or 0) - sum(count for _, count in listed)
+        return [*listed, (OTHER, rest)] if rest else listed

@@ -1,0 +1,178 @@
+"""What a restore or a failback sets back: the differences between the live state and a snapshot.
+
+Every differing record is counted (`records.py`), so an empty report means equal states. Tokens and leases are compared here.
+A restore is also the way out of a damaged state, so a part that cannot be compared is named, and stops nothing.
+
+The walks yield after each short step. During a dry run, live records may come and go between two steps.
+"""
+
+import contextlib
+from collections.abc import Callable, Iterator
+from functools import partial
+from itertools import chain
+from typing import Final
+
+from msgspec import structs
+
+from conclave.core.leases.disabled_mounts import mount_of
+from conclave.core.leases.jobs import AREA_JOBS, FAILING, JobKind, Jobs
+from conclave.core.leases.secret_leases import AREA_PENDING_LEASES, opened, pending_in
+from conclave.core.leases.store import LeaseKind, LeaseRecord, leases_of
+from conclave.core.node.vault import Vault
+from conclave.core.seal.rotation import ENCRYPTION_COUNT
+from conclave.core.state.clock import NOTIFIED, RESTORED
+from conclave.core.state.local_records import AUTOPILOT_RULES, LocalKeys
+from conclave.core.state.mount_index import view_of_mount
+from conclave.core.state.role import ROLE_KEY
+from conclave.core.state.view import AREA_CLUSTER, AREA_LEASES, AREA_TOKENS, StateView
+from conclave.core.tokens.imported import BATCH_KEYS
+from conclave.core.tokens.store import BATCH_TERM_MIN, REVOKED_PREFIXES, TokenRecord, is_valid
+from conclave.storage.errors import Corrupt, StorageError
+from conclave.storage.state.event_rows import EVENT_TABLE
+from conclave.storage.state.scratch import no_space
+from conclave.system.backup.archive_settings import read_archives
+from conclave.system.backup.dropped_leases import DroppedLeases, paths_below, with_key
+from conclave.system.backup.opening import StateCopy
+from conclave.system.backup.setbacks.differences import Differences
+from conclave.system.backup.setbacks.records import RecordSurvey
+from conclave.system.backup.setbacks.report import CERTAIN, Kind, Setbacks
+from conclave.system.backup.setbacks.walks import Steps, all_namespaces, tolerating, walk
+
+STEP_TOKENS: Final = 64
+ADVICE: Final = "To get back a secret or a mount without setting back anything else, use `conclave recover`."
+
+
+async def find_setbacks(vault: Vault, copy: StateCopy | None, *, is_failback: bool = False) -> Setbacks:
+    """Compare the committed state with a snapshot, and add the revocations of dropped leases to the copy.
+
+    Args:
+        copy: None if the snapshot has other keys, so that nothing of the live state stays.
+        is_failback: plan no revocations, because a secondary runs none.
+
+    Raises:
+        Sealed: this node was sealed meanwhile.
+        Full: the copy cannot be written.
+    """
+    setbacks = Setbacks(CERTAIN, [] if copy is None else [ADVICE])
+    live, restored = vault.view(vault.serving_keys(), vault.store.reading()), copy.view() if copy else None
+    try:
+        for name in read_archives(live):
+            if copy is None:
+                setbacks.add(Kind.ARCHIVES, name)
+    except Corrupt:
+        setbacks.add(Kind.ARCHIVES, "all (corrupt)")
+    if vault.store.gate.fault:
+        setbacks.add(Kind.NOT_COMPARED, "the whole state (corrupt)")
+        return setbacks
+    await _compare_records(vault, live, copy, setbacks)  # first, because revocations change the copy
+    steps = _Survey(live, restored, setbacks, is_failback=is_failback).steps()
+    with no_space():
+        await walk(vault, tolerating(setbacks, "the list of namespaces", steps), copy.scratch.settle if copy else None)
+    return setbacks
+
+
+async def _compare_records(vault: Vault, live: StateView, copy: StateCopy | None, setbacks: Setbacks) -> None:
+    store, part = vault.store, "the records"
+    try:
+        await store.flush_up_to(store.overlay.applied_index)
+        is_ignored, reader = _ignored(live), store.overlay.open_reader()
+    except StorageError:
+        setbacks.add(Kind.NOT_COMPARED, part)
+        return
+    with contextlib.closing(reader):
+        differences = Differences(reader, live.barrier, copy, is_ignored)
+        survey = RecordSurvey(live, copy.view() if copy else None, differences, setbacks)
+        await walk(vault, tolerating(setbacks, part, survey.steps()))
+
+
+def _ignored(live: StateView) -> Callable[[bytes], bool]:
+    """Return a test for the records that do not go back, and for those that each step back changes itself."""
+    local, key_of = LocalKeys(live.barrier), live.area(AREA_CLUSTER).directory.key_of
+    changed = set(map(key_of, (RESTORED, NOTIFIED, ENCRYPTION_COUNT)))
+    restored = None if live.transaction.get(ROLE_KEY) else key_of(AUTOPILOT_RULES)  # see `own_records`
+    return lambda key: (key in local and key != restored) or key in changed or key.startswith(EVENT_TABLE)
+
+
+class _Survey:
+    """One comparison of the tokens and leases of two root namespaces, with all below them."""
+
+    def __init__(self, live: StateView, restored: StateView | None, setbacks: Setbacks, *, is_failback: bool) -> None:
+        self._live = live
+        self._restored = restored
+        self._setbacks = setbacks
+        self._dropped = DroppedLeases(restored) if restored and not is_failback else None
+        self._tolerating = partial(tolerating, setbacks)
+
+    def steps(self) -> Steps:
+        live, restored = self._live, self._restored
+        if restored is not None:
+            for namespace in all_namespaces(restored):
+                yield from self._tolerating(f"{namespace.path}auth/token/", self._tokens(with_key(restored, namespace)))
+        for namespace in all_namespaces(live):
+            view = live.within(namespace)
+            if view.is_sealed:
+                self._setbacks.add(Kind.NOT_COMPARED, f"{namespace.path} (sealed)")
+                continue
+            yield from self._tolerating(f"{namespace.path}sys/leases/", self._leases(view))
+        yield from self._tolerating("pending leases", self._pending_leases())
+
+    def _tokens(self, restored: StateView) -> Iterator[None]:
+        live, then = self._live.within(restored.namespace), restored.area(AREA_TOKENS)
+        now, cursor = live.area(AREA_TOKENS), b""
+        # Until a revocation is cleared, the tokens below it have unchanged records.
+        lineage = filter(None, map(live.of, (*live.namespace.ancestors, live.namespace.id)))
+        is_clearing = any(
+            each.area(AREA_TOKENS).exists(mark) for each in lineage for mark in ("ending/", REVOKED_PREFIXES)
+        )
+        while keys := then.directory.keys_in(then.directory.id, cursor, limit=STEP_TOKENS):
+            cursor = keys[-1] + b"\0"
+            for key in keys:
+                if not is_clearing and restored.transaction.get(key) == live.transaction.get(key):
+                    continue
+                name = then.directory.name_under(key)
+                if name is None or name.endswith("/") or name in (REVOKED_PREFIXES, BATCH_KEYS, BATCH_TERM_MIN):
+                    continue
+                old, new = then.get(name, TokenRecord), now.get(name, TokenRecord)
+                if old and is_valid(then, old, restored.now_ns) and not (new and is_valid(now, new, restored.now_ns)):
+                    self._setbacks.add(Kind.REVOKED_TOKENS, old.accessor)
+            yield None
+
+    def _leases(self, view: StateView) -> Steps:
+        now = leases_of(view)
+        then = leases_of(with_key(self._restored, view.namespace)) if self._restored else None
+        for lease_id in paths_below(view.area(AREA_LEASES), skipped="auth/"):
+            lease, old = now.lookup(lease_id), then.lookup(lease_id) if then else None
+            if lease is not None and lease.kind is LeaseKind.SECRET:
+                if old is None:
+                    yield from self._drop(structs.replace(lease, settles_ns=0))  # Its creation has ended.
+                elif old.expires_ns < lease.expires_ns:
+                    self._setbacks.add(Kind.RENEWED_LEASES, view.namespace.path + lease.id)
+            yield None
+
+    def _pending_leases(self) -> Steps:
+        """Drop the leases of running and failed requests, and those that an earlier restore has dropped."""
+        pending, jobs = self._live.area(AREA_PENDING_LEASES), Jobs(self._live)
+        running = (pending.get(name, LeaseRecord) for name in paths_below(pending))
+        planned = (jobs.at(path) for path in paths_below(self._live.area(AREA_JOBS), skipped=FAILING))
+        failed = (pending_in(job) if job and job.kind is JobKind.PENDING else None for job in planned)
+        for lease in chain(running, failed):
+            if lease is not None and not self._comes_back(lease):
+                owner = view_of_mount(self._live, lease.mount_uuid)
+                if not owner.is_sealed:
+                    yield from self._drop(opened(owner, lease))
+            yield None
+
+    def _comes_back(self, lease: LeaseRecord) -> bool:
+        owner = self._restored and self._restored.view_of_id(lease.id)
+        return owner is not None and owner.area(AREA_LEASES).exists(lease.id)
+
+    def _drop(self, lease: LeaseRecord) -> Steps:
+        owner, kind = view_of_mount(self._live, lease.mount_uuid), Kind.UNREVOKED_LEASES
+        mount = mount_of(owner, lease.mount_uuid)
+        if mount is not None and self._dropped is not None and not owner.is_sealed:
+            yield mount
+            engine = owner.engine_of(mount)
+            if engine is None or engine.calls_outside:  # Another leader may have the plugin.
+                yield from self._dropped.add(owner, mount, lease)
+                kind = Kind.DROPPED_LEASES
+        self._setbacks.add(kind, owner.namespace.path + lease.id)

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple, TextIO
 
 from conclave.cli.flags import Flag, Kind, Values, parse_flags
 from conclave.client.errors import EXIT_LOCAL, CommandError, ServerError, UsageError
+from conclave.formats.text import printable
 
 if TYPE_CHECKING:
     from conclave.client.api import Client
@@ -67,6 +68,7 @@ class Command(NamedTuple):
         passes_arguments: whether they are for another program, so that none of them is read as a flag.
         usage_exit_code: the exit code for wrong usage and local errors.
         own_formats: the values of -format that only this command has.
+        has_trailing_flags: whether all flags may also follow the arguments. Vault's commands take them as arguments.
     """
 
     usage: str
@@ -78,6 +80,7 @@ class Command(NamedTuple):
     passes_arguments: bool = False
     usage_exit_code: int = EXIT_LOCAL
     own_formats: tuple[str, ...] = ()
+    has_trailing_flags: bool = False
 
     @property
     def synopsis(self) -> str:
@@ -97,6 +100,7 @@ def command(
     passes_arguments: bool = False,
     usage_exit_code: int = EXIT_LOCAL,
     own_formats: tuple[str, ...] = (),
+    has_trailing_flags: bool = False,
 ) -> "Callable[[Callable[[Call], int]], Command]":
     """Turn a function into a command; its docstring becomes the help."""
 
@@ -104,7 +108,18 @@ def command(
         lines = (function.__doc__ or "").strip().split("\n")
         indentation = "    " if sys.version_info < (3, 13) else ""  # later versions remove it when they compile
         text = "\n".join(line.removeprefix(indentation) for line in lines)
-        return Command(usage, text, flags, arguments, is_http, function, passes_arguments, usage_exit_code, own_formats)
+        return Command(
+            usage,
+            text,
+            flags,
+            arguments,
+            is_http,
+            function,
+            passes_arguments,
+            usage_exit_code,
+            own_formats,
+            has_trailing_flags,
+        )
 
     return declare
 
@@ -176,6 +191,22 @@ class Call:
         """Return a path argument without surrounding slashes and spaces."""
         return self.argument(position).strip().strip("/")
 
+    @property
+    def can_prompt(self) -> bool:
+        return self.stdin.isatty() and not self.flags.boolean("non-interactive")
+
+    def confirm(self, effects: Sequence[str], flag: str) -> None:
+        """Print effects, if there are any, and raise `CommandError` unless the user agrees. Scripts use `flag` instead."""
+        if not effects:
+            return
+        self.warn("\n".join(map(printable, effects)))
+        if not self.can_prompt:
+            raise CommandError(f"Nothing is changed. Confirm this with {flag}, or at a terminal.")
+        self.stderr.write("Continue? [y/N] ")
+        self.stderr.flush()
+        if self.stdin.readline().strip().lower() not in ("y", "yes"):
+            raise CommandError("Nothing is changed.")
+
     def prompt_hidden(self, prompt: str) -> str:
         """Prompt at the terminal, without echoing the input.
 
@@ -225,7 +256,13 @@ def doing(what: str) -> Iterator[None]:
 
 def parse_call(declared: Command, words: Sequence[str], environment: Mapping[str, str] = os.environ) -> Call:
     """Parse a command line into the input of its command; the caller prints errors."""
-    parsed = parse_flags(declared.all_flags, words, environment, passes_arguments=declared.passes_arguments)
+    parsed = parse_flags(
+        declared.all_flags,
+        words,
+        environment,
+        passes_arguments=declared.passes_arguments,
+        has_trailing_flags=declared.has_trailing_flags,
+    )
     call = Call(
         parsed.values,
         parsed.arguments,

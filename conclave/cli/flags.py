@@ -116,7 +116,12 @@ class Parsed(NamedTuple):
 
 
 def parse_flags(
-    flags: Sequence[Flag], words: Sequence[str], environment: Mapping[str, str], *, passes_arguments: bool = False
+    flags: Sequence[Flag],
+    words: Sequence[str],
+    environment: Mapping[str, str],
+    *,
+    passes_arguments: bool = False,
+    has_trailing_flags: bool = False,
 ) -> Parsed:
     """Parse a command line; with `passes_arguments`, all words from the first argument on stay unchanged.
 
@@ -144,7 +149,7 @@ def parse_flags(
     arguments: list[str] = []
     while rest:
         name = rest[0].lstrip("-").partition("=")[0]
-        if rest[0].startswith("-") and name in TRAILING and name in by_name:
+        if rest[0].startswith("-") and name and (has_trailing_flags or (name in TRAILING and name in by_name)):
             rest = _take(by_name, rest, values, given)
         else:
             arguments.append(rest.pop(0))

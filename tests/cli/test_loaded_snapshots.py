@@ -39,3 +39,13 @@ def test_loading_waits_and_reports_a_failure(shell: Shell, server: FakeServer) -
 @pytest.mark.parametrize("command", ["read", "list", "recover"])
 def test_an_empty_id_does_not_reach_the_live_state(shell: Shell, server: FakeServer, command: str) -> None:
     assert (shell(command, "-snapshot-id=", "kv/a").code, server.seen) == (1, [])
+
+
+def test_a_relative_time_is_sent_as_a_date(shell: Shell, server: FakeServer, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("time.time_ns", lambda: 3600 * 10**9)
+    load = ("operator", "raft", "snapshot", "load", "-archive=x")
+
+    shell(*load, "-time=10 minutes ago")
+
+    assert shell(*load, "-time=soon").code == 2
+    assert [each.body for each in server.seen] == [{"time": "1970-01-01T00:50:00Z"}]

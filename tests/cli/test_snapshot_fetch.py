@@ -106,3 +106,19 @@ def test_one_of_several_archives_must_be_chosen(fetch, history, file):
 @pytest.mark.parametrize("url", ["/a", "file://a/b", "s3://", "file:///a%00"])
 def test_a_wrong_url_is_explained(shell, file, url):
     assert_fails(shell(*SNAPSHOT, "fetch", url, str(file)), file, "file:///DIRECTORY or s3://BUCKET/PREFIX")
+
+
+def test_without_a_file_the_times_are_listed(shell, history, fetch):
+    words = (*SNAPSHOT, "fetch", history.store.url())
+
+    (found,) = json.loads(shell(*words, "-format=json").out)
+
+    assert found == {"From": "2027-01-15T08:00:00Z", "Until": "2027-01-15T08:00:06Z"}
+    assert shell(*words).out.split()[-2:] == list(found.values())
+    assert [fetch(f"-time={each}").code for each in found.values()] == [0, 0]
+    assert not shell.server.seen
+
+
+def test_a_listing_fails_with_a_time_or_without_an_archive(shell, history, file):
+    assert shell(*SNAPSHOT, "fetch", "-time=1h ago", history.store.url()).code == 1
+    assert shell(*SNAPSHOT, "fetch", file.parent.as_uri()).code == 2

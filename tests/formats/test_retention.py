@@ -3,7 +3,8 @@
 import pytest
 
 from conclave.formats.durations import parse_seconds
-from conclave.formats.retention import format_days, schedule_for
+from conclave.formats.retention import RETAIN_MAX, format_days, schedule_for
+from conclave.system.backup import archive_settings
 from conclave.system.backup.schedule import expired
 
 
@@ -21,3 +22,7 @@ def test_the_time_is_kept_also_right_after_a_new_base(keep):
 def test_an_impossible_time_is_rejected(keep, interval):
     with pytest.raises(ValueError, match=r"positive|at most"):
         schedule_for(keep, interval)
+
+
+def test_the_limit_is_that_of_the_server():
+    assert RETAIN_MAX == archive_settings.RETAIN_MAX

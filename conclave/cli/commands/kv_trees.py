@@ -11,7 +11,7 @@ from conclave.cli.flags import Flag, Kind
 from conclave.cli.kv_paths import MOUNT, KvPath, kv_folder, nothing_at
 from conclave.cli.output import show_document
 from conclave.cli.settings import bulk_settings
-from conclave.client.errors import EXIT_OK, EXIT_SERVER, CommandError, Rejected, UsageError
+from conclave.client.errors import EXIT_OK, EXIT_SERVER, Rejected, UsageError
 from conclave.client.settings import Settings
 from conclave.formats.text import printable
 
@@ -260,15 +260,7 @@ def _effect(verb: str, folder: "Folder", paths: list[str]) -> list[str]:
 
 
 def _confirm(call: Call, effects: list[str]) -> None:
-    if not effects:
-        return
-    call.warn("\n".join(map(printable, effects)))
-    if call.flags.boolean("non-interactive") or not call.stdin.isatty():
-        raise CommandError("Nothing is changed. Confirm this with -force, or at a terminal.")
-    call.stderr.write("Continue? [y/N] ")
-    call.stderr.flush()
-    if call.stdin.readline().strip().lower() not in ("y", "yes"):
-        raise CommandError("Nothing is changed.")
+    call.confirm(effects, "-force")
 
 
 def _show(call: Call, verb: str, outcomes: "list[Outcome]", report: "Report", targets: list[str] | None = None) -> int:

@@ -4,12 +4,14 @@ import time
 from collections import Counter
 from typing import Any, Final
 
+from conclave.cli.backup.fetching import TIME, wanted_time
 from conclave.cli.command import OUTPUT_FLAGS, Call, command, doing
 from conclave.cli.flags import Flag, Kind
 from conclave.cli.output import show_secret, show_written
 from conclave.cli.snapshot_files import reading
 from conclave.client.errors import EXIT_OK, EXIT_SERVER, CommandError, ServerError, UsageError
 from conclave.client.responses import Secret, secret_of
+from conclave.formats.timestamps import rfc3339
 
 POLL_SECONDS: Final = 0.2
 _LOADED: Final = "sys/storage/raft/snapshot-load"
@@ -19,7 +21,7 @@ _LOADED: Final = "sys/storage/raft/snapshot-load"
     "operator raft snapshot load [options] [FILE]",
     *OUTPUT_FLAGS,
     Flag("archive", "Load from the archive with this name in snapshot-auto, instead of a file."),
-    Flag("time", "With -archive: the time of the state, in RFC 3339; the newest by default."),
+    TIME._replace(help=f"{TIME.help} It needs -archive."),
     Flag("url", "With -archive: the URL of one of its bases."),
     arguments=(0, 1),
 )
@@ -29,7 +31,7 @@ def load(call: Call) -> int:
     It waits until the snapshot is ready. The active node keeps it for 72 hours. FILE can be a pipe, or "-".
 
         $ conclave operator raft snapshot load backup.snap
-        $ conclave operator raft snapshot load -archive=hourly -time=2027-01-05T09:30:00Z -field=snapshot_id
+        $ conclave operator raft snapshot load -archive=hourly -time='10 minutes ago' -field=snapshot_id
     """
     with doing("Error loading the snapshot"):
         status = secret_of(_start_loading(call))
@@ -46,6 +48,8 @@ def _start_loading(call: Call) -> dict[str, Any]:
     choice = {name: call.flags.text(name) for name in ("time", "url") if call.flags.is_given(name)}
     if bool(archive) == bool(call.arguments) or (choice and not archive):
         raise UsageError("Give either FILE or -archive; -time and -url need -archive")
+    if (date_ns := wanted_time(call, ServerError)) is not None:  # A wrong time has one exit code, whoever rejects it.
+        choice["time"] = rfc3339(date_ns)
     if archive:
         return call.client.fetch("POST", f"sys/storage/raft/snapshot-auto/snapshot-load/{archive}", choice)
     try:
@@ -75,13 +79,16 @@ def unload(call: Call) -> int:
     arguments=(1, 1),
 )
 def recover(call: Call) -> int:
-    """Recover a secret, a folder or a disabled mount from a loaded snapshot.
+    """Recover a secret, a folder, a policy, a role or a disabled mount from a loaded snapshot.
 
-    It needs the capability "recover" on each path that it writes, and "read" on those of -from.
+    It needs the capability "recover" on each path that it writes, and "read" on those of -from. Policies, roles and auth
+    methods also need the right to write them.
 
         $ conclave recover -snapshot-id="$ID" secret/data/app
         $ conclave recover -snapshot-id="$ID" -recursive secret/data/team/
         $ conclave recover -snapshot-id="$ID" sys/mounts/transit
+        $ conclave recover -snapshot-id="$ID" sys/policies/acl/app
+        $ conclave recover -snapshot-id="$ID" sys/auth/approle
     """
     slash = "/" if call.flags.boolean("recursive") else ""
     path, source = call.path_argument() + slash, call.flags.text("from").strip().strip("/")
@@ -92,7 +99,7 @@ def recover(call: Call) -> int:
         raise UsageError("-from is empty")
     if source:
         query["recover_source_path"] = source + slash
-    is_mount = "/sys/mounts/" in f"/{path}"
+    is_mount = any(f"/sys/{table}/" in f"/{path}" for table in ("mounts", "auth"))
     if call.argument(0).endswith("/") and not (slash or is_mount):
         raise UsageError("A folder needs -recursive")
     with doing(f"Error recovering {path}"):

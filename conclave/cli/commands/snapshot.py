@@ -4,7 +4,6 @@ A snapshot is a gzipped tar file with the encrypted state, a manifest and SHA-25
 name, so that an interrupted download never looks like a snapshot.
 """
 
-import contextlib
 import gzip
 import hashlib
 import tarfile
@@ -12,24 +11,20 @@ import zlib
 from pathlib import Path
 from typing import IO, Any, Final
 
+from conclave.cli.backup import restoring
+from conclave.cli.backup.fetching import FILE_PREFIX, TIME, Source, wanted_time
 from conclave.cli.command import FORMAT, Call, command, doing
 from conclave.cli.flags import Flag, Kind
 from conclave.cli.output import record, show_document, show_rows, show_warnings
 from conclave.cli.snapshot_files import COPY_BYTES, is_stream, reading, writing
 from conclave.cli.table import rows_of, table
-from conclave.client.errors import EXIT_OK, EXIT_SERVER, CommandError, Rejected, ServerError, UsageError
+from conclave.client.errors import EXIT_OK, CommandError, UsageError
 from conclave.formats.documents import parse_json
-from conclave.formats.timestamps import parse_rfc3339, rfc3339
+from conclave.formats.timestamps import rfc3339
 
 _MANIFEST: Final = "meta.json"
 _SUMS: Final = "SHA256SUMS"
 MANIFEST_BYTES_MAX: Final = 1 << 20
-
-
-class MissingFile(CommandError):
-    """The snapshot file cannot be read. Vault treats this as a failed restore, not as wrong usage."""
-
-    exit_code = EXIT_SERVER
 
 
 @command(
@@ -64,11 +59,11 @@ def _download(call: Call, file: IO[bytes], query: dict[str, str]) -> None:
 
 
 @command(
-    "operator raft snapshot fetch [options] URL FILE",
+    "operator raft snapshot fetch [options] URL [FILE]",
     FORMAT,
-    Flag("time", "The time of the state, in RFC 3339. The default is the archive's newest time."),
-    Flag("file-prefix", "The archive's file_prefix, if the URL has several archives."),
-    arguments=(2, 2),
+    TIME,
+    FILE_PREFIX,
+    arguments=(1, 2),
     is_http=False,
 )
 def fetch(call: Call) -> int:
@@ -77,34 +72,26 @@ def fetch(call: Call) -> int:
     URL is file:///DIRECTORY or s3://BUCKET/PREFIX. S3 uses AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_SESSION_TOKEN,
     AWS_REGION, AWS_ENDPOINT_URL and AWS_CA_BUNDLE. Every command that takes a snapshot takes FILE. "-" is standard output.
 
-    Check the printed time: if the archive has lost its last segments, it only ends earlier.
+    Without FILE, it lists the times that can be fetched. Check the newest: an archive that has lost its last segments only
+    ends earlier.
 
+        $ conclave operator raft snapshot fetch s3://backups/vault
         $ conclave operator raft snapshot fetch -time=2027-03-01T14:30:00Z s3://backups/vault backup.snap
     """
-    from conclave.migration.progress import Progress
-    from conclave.storage.archive.offline import Unusable, fetch_file
-
-    try:
-        date_ns = parse_rfc3339(call.flags.text("time")) if call.flags.is_given("time") else None
-    except ValueError as error:
-        raise UsageError(f"Invalid -time: {error}") from error
-    target = call.argument(1)
-    try:
-        with writing(call, target) as file, contextlib.closing(Progress(call.stderr)) as progress:
-            plan = fetch_file(
-                call.argument(0),
-                file,
-                date_ns=date_ns,
-                file_prefix=call.flags.text("file-prefix"),
-                environment=call.environment,
-                progress=lambda done, total: progress.show("Fetching", done, total),
-            )
-    except Unusable as error:
-        raise ServerError(f"Error fetching the snapshot: {error}") from error
-    if is_stream(target):
-        call.warn(f"Fetched the state of {rfc3339(plan.date_ns)}")
+    source = Source(call.argument(0), call.flags.text("file-prefix"), call.environment)
+    date_ns, target = wanted_time(call), call.argument(1)
+    if len(call.arguments) == 1:
+        if date_ns is not None:
+            raise UsageError("-time needs FILE")
+        ranges = source.ranges()
+        if not show_document(call, [{"From": since, "Until": until} for since, until in ranges]):
+            call.out(table(["From", "Until"], ranges))
         return EXIT_OK
-    shown = {"Time": rfc3339(plan.date_ns), "Base": plan.base.name, "Segments": len(plan.numbers)}
+    with writing(call, target) as file:
+        shown = source.fetch(call, file, date_ns)
+    if is_stream(target):
+        call.warn(f"Fetched the state of {shown['Time']}")
+        return EXIT_OK
     return EXIT_OK if show_document(call, shown) else show_rows(call, rows_of(shown))
 
 
@@ -118,7 +105,7 @@ def fetch(call: Call) -> int:
     ),
     Flag(
         "force",
-        "Allow a snapshot of another cluster, whose key shares are needed afterwards. For clusters of one node.",
+        "Allow a snapshot of another cluster, whose seal is needed afterwards. Several nodes must have that automatic seal.",
         Kind.BOOLEAN,
     ),
     arguments=(1, 1),
@@ -133,39 +120,17 @@ def restore(call: Call) -> int:
 
         $ conclave operator raft snapshot restore backup.snap
     """
-    run = _dry_run if call.flags.boolean("dry-run") else _restore
+    is_dry, is_forced = call.flags.boolean("dry-run"), call.flags.boolean("force")
     with reading(call, call.argument(0)) as source:
-        return run(call, source, is_forced=call.flags.boolean("force"))
-
-
-def _restore(call: Call, source: Path, *, is_forced: bool) -> int:
-    with doing("Error installing the snapshot"):
-        report = _upload(call, source, "snapshot-force" if is_forced else "snapshot", {"report": "true"})
-    if report and not show_document(call, report):
+        if is_dry:
+            report = restoring.dry_run(call, source, is_forced=is_forced)
+        else:  # Scripts expect an ordinary restore to be silent.
+            report = restoring.restore(call, source, is_forced=is_forced, has_counts=call.stderr.isatty())
+    if (report or is_dry) and not show_document(call, report):
         show_warnings(call, report.get("warnings"))
+        if is_dry:
+            call.out(restoring.DRY_RUN_PASSED)
     return EXIT_OK
-
-
-def _dry_run(call: Call, source: Path, *, is_forced: bool) -> int:
-    with doing("Error checking the snapshot"):
-        try:  # It has its own path, because other servers would ignore a parameter, and restore.
-            report = _upload(call, source, "snapshot-dry-run", {"force": "true"} if is_forced else {})
-        except Rejected as error:
-            if error.status in {404, 405} or "JSON input" in error.cause:  # They parse the body of an unknown path.
-                raise ServerError("this server has no dry run of a restore; nothing has changed") from error
-            raise
-    if not show_document(call, report):
-        show_warnings(call, report.get("warnings"))
-        call.out("The snapshot can be restored. This was a dry run: nothing has changed.")
-    return EXIT_OK
-
-
-def _upload(call: Call, source: Path, route: str, query: dict[str, str]) -> dict[str, Any]:
-    try:
-        with source.open("rb") as file:
-            return call.client.upload(f"sys/storage/raft/{route}", file, source.stat().st_size, query).json()
-    except OSError as error:
-        raise MissingFile(f"Error opening snapshot file: open {source}: {(error.strerror or '').lower()}") from error
 
 
 @command(

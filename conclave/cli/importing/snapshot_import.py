@@ -10,21 +10,20 @@ from typing import Any, Final
 
 from conclave.cli.command import Call, doing
 from conclave.cli.importing.import_report import show_report
+from conclave.cli.share_prompts import prompt_shares
 from conclave.cli.snapshot_files import reading
 from conclave.client.errors import EXIT_INTERRUPTED, EXIT_OK, CommandError, ServerError, UsageError
-from conclave.formats.text import TextError, clean_value, printable
+from conclave.formats.text import clean_value, printable
 from conclave.migration.archive import Archive, open_archive
 from conclave.migration.errors import Unreadable
 from conclave.migration.keys import Seal, SealConfig
 from conclave.migration.progress import Progress
-from conclave.migration.shares import ShareSeal, read_shares, share_of
+from conclave.migration.shares import ShareSeal, read_shares
 from conclave.migration.snapshot import Snapshot
 from conclave.migration.transfer import UNCHANGED, UNKNOWN_OUTCOME, Imported, Transfer
 from conclave.telemetry.runtime import share_interpreter
 
 FAILURE: Final = "Error importing"
-TYPOS_MAX: Final = 3
-"""Wrong entries in a row at a prompt."""
 
 
 def run_import(call: Call) -> int:
@@ -125,8 +124,8 @@ class _OldKeys:
         if namespace in self._shares:
             return self._shares[namespace]
         path = printable(namespace)
-        if _can_prompt(self._call):
-            return self._prompted(f"namespace {path}" if path else "the old server", threshold)
+        if self._call.can_prompt:
+            return prompt_shares(self._call, f"namespace {path}" if path else "the old server", threshold)
         if path:
             raise Unreadable(
                 f"namespace {path} has its own seal; pass {threshold} of its key shares with "
@@ -136,36 +135,6 @@ class _OldKeys:
             f"the snapshot needs {threshold} key shares, and there is no terminal for a prompt; "
             "pass them with -unseal-keys-file=FILE"
         )
-
-    def _prompted(self, owner: str, threshold: int) -> list[bytes]:
-        shares: list[bytes] = []
-        typos = 0
-        while len(shares) < threshold:
-            text = self._call.prompt_hidden(f"Key share {len(shares) + 1} of {threshold} of {owner} (will be hidden): ")
-            if problem := _add_share(shares, text):
-                typos += 1
-                if typos == TYPOS_MAX:
-                    raise Unreadable(problem)
-                self._call.warn(f"Try again: {problem}.")
-            else:
-                typos = 0
-        return shares
-
-
-def _can_prompt(call: Call) -> bool:
-    return call.stdin.isatty() and not call.flags.boolean("non-interactive")
-
-
-def _add_share(shares: list[bytes], text: str) -> str:
-    """Add an entered share, or return what is wrong with it."""
-    try:
-        share = share_of(text, "", "the input")
-    except TextError as error:
-        return error.problem
-    if share in shares:
-        return "this key share was already entered"
-    shares.append(share)
-    return ""
 
 
 def _namespace_path(text: str) -> str:

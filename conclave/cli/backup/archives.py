@@ -1,0 +1,81 @@
+"""The archives of a cluster, as the routes of `snapshot-auto` show them."""
+
+import time
+from pathlib import Path
+from typing import Any, Final
+
+from conclave.cli.command import Call, doing
+from conclave.formats.retention import format_days, kept_seconds
+
+CONFIG: Final = "sys/storage/raft/snapshot-auto/config"
+STATUS: Final = "sys/storage/raft/snapshot-auto/status"
+POLL_SECONDS: Final = 0.5
+POLLS_MAX: Final = 120
+"""After a minute, the first base of a large state is left to `backup status`."""
+NO_ARCHIVE: Final = "This cluster has no archive. Set one up with `conclave backup enable`."
+
+
+def all_settings(call: Call) -> dict[str, dict[str, Any]]:
+    """Return the settings of all archives, by name."""
+    with doing("Error listing the archives"):
+        listed = call.client.needing_results().replaced(wrap_ttl="").list_names(CONFIG)
+    names = (listed.data or {}).get("keys", []) if listed else []
+    return {name: settings_of(call, name) for name in names}
+
+
+def settings_of(call: Call, name: str) -> dict[str, Any]:
+    with doing(f'Error reading the archive "{name}"'):
+        return _read(call, f"{CONFIG}/{name}")
+
+
+def status_of(call: Call, name: str) -> dict[str, Any]:
+    with doing(f'Error reading the status of the archive "{name}"'):
+        return _read(call, f"{STATUS}/{name}")
+
+
+def first_status_of(call: Call, name: str) -> dict[str, Any]:
+    """Return the status, if possible once it has a base or a fault."""
+    for _ in range(POLLS_MAX):
+        status = status_of(call, name)
+        if status["newest_time"] or status["state"] != "running":
+            break
+        time.sleep(POLL_SECONDS)
+    return status
+
+
+def is_followed(call: Call, status: dict[str, Any]) -> bool:
+    """Whether an archive is paused only because this cluster is a secondary, which reads it."""
+    is_candidate = status["state"] == "paused" and "DR secondary" in status["reason"]
+    return is_candidate and _read(call, "sys/replication/dr/status")["mode"] == "secondary"
+
+
+def _read(call: Call, path: str) -> dict[str, Any]:
+    return dict(call.client.needing_results().replaced(wrap_ttl="").fetch("GET", path)["data"])
+
+
+def url_of(settings: dict[str, Any]) -> str:
+    if settings["storage_type"] == "local":
+        return Path(settings["path_prefix"]).as_uri()
+    return f"s3://{settings['aws_s3_bucket']}/{settings['path_prefix'].strip('/')}".rstrip("/")
+
+
+def keep_seconds_of(settings: dict[str, Any]) -> int:
+    return kept_seconds(settings["interval"], settings["retain"])
+
+
+def describe(name: str, settings: dict[str, Any], status: dict[str, Any]) -> list[list[str]]:
+    """Return the rows of an archive for people."""
+    keeps = "everything (append-only)" if settings.get("append_only") else format_days(keep_seconds_of(settings))
+    times = f"{status['oldest_time']} to {status['newest_time']}" if status["newest_time"] else "nothing yet"
+    if status["state"] != "running" and not status["newest_time"]:
+        times = "unknown"
+    return [
+        ["Archive", name],
+        ["URL", url_of(settings)],
+        *([["Endpoint", settings["aws_s3_endpoint"]]] if settings.get("aws_s3_endpoint") else []),
+        ["State", status["state"]],
+        ["Keeps", f"{keeps}, with a base every {format_days(settings['interval'])}"],
+        ["Restores", times if settings["sync_interval"] else f"{times} (bases only)"],
+        *(["Gap", f"{gap['from']} to {gap['until']}"] for gap in status["gaps"]),
+        ["Verified", status["last_verified_time"] or "not yet"],
+    ]

@@ -1,0 +1,176 @@
+"""`backup enable`: turns a URL and a time to keep into the settings of an archive.
+
+An existing archive keeps each setting that no flag names. Moving it, or deleting more of it, needs a confirmation.
+"""
+
+from pathlib import Path
+from typing import Any, Final
+from urllib.parse import unquote
+
+from conclave.cli.backup.archives import CONFIG, all_settings, keep_seconds_of, settings_of, url_of
+from conclave.cli.command import Call, doing
+from conclave.cli.output import show_warnings
+from conclave.client.errors import UsageError
+from conclave.formats.durations import NANOSECONDS, parse_strict_duration_ns
+from conclave.formats.retention import RETAIN_MAX, bases_for, format_days, schedule_for
+from conclave.formats.text import clean_value, variable
+
+NAME: Final = "offsite"
+KEEP_SECONDS: Final = 7 * 86_400
+_KEYS: Final = ("aws_access_key_id", "aws_secret_access_key", "aws_session_token")
+_PLACE: Final = ("storage_type", "aws_s3_bucket", "path_prefix")
+_OWN_FIELDS: Final = {*_PLACE, *_KEYS, "interval", "retain", "append_only", "aws_s3_endpoint", "aws_s3_region"}
+_TEMPORARY_KEYS: Final = (
+    "The credentials in your AWS_ variables are temporary, so backups would stop when they expire. "
+    "Use -credentials=nodes for the role of the nodes, or -credentials=env to store them all the same"
+)
+
+
+class Enabling:
+    """One run of the command. The constructor checks its input, and raises `UsageError`."""
+
+    def __init__(self, call: Call) -> None:
+        flags, self._call = call.flags, call
+        self._name, self._endpoint, self._region, self._credentials = (
+            clean_value(flags.text(name)) for name in ("name", "endpoint", "region", "credentials")
+        )
+        self._keep_seconds, self._interval_seconds = _seconds(call, "keep"), _seconds(call, "interval")
+        self._is_confirmed = flags.boolean("yes")
+        self._shown: set[str] = set()
+        self._more: dict[str, Any] = flags.pairs("set")
+        if own := sorted(self._more.keys() & _OWN_FIELDS):
+            raise UsageError(f"-set cannot change {own[0]}; the URL or another flag does that")
+        if flags.is_given("append-only"):
+            self._more["append_only"] = flags.boolean("append-only")
+        if self._credentials not in ("", "env", "nodes"):
+            raise UsageError('-credentials is "env" or "nodes"')
+        self._place = _place_of(clean_value(call.argument(0)))
+        if self._place["storage_type"] == "local" and (self._endpoint or self._region or self._credentials):
+            raise UsageError("-endpoint, -region and -credentials are for a bucket, not for a directory")
+
+    def run(self) -> str:
+        """Create or change the archive, and return its name."""
+        existing = all_settings(self._call)
+        here = [name for name, each in existing.items() if url_of(each) == url_of(self._place)]
+        if len(here) > 1 and not self._name:
+            raise UsageError(f"Several archives have this URL; choose one with -name: {', '.join(here)}")
+        name = self._name or next(iter(here), NAME)
+        before = existing.get(name, {})
+        fields = self._location(before) | self._schedule(before) | self._more
+        if before:
+            effects = _losses(name, before, before | fields)
+            if not self._is_confirmed:
+                self._call.confirm(effects, "-yes")
+            elif effects:
+                self._call.warn("\n".join(effects))
+            self._write(name, fields)
+        else:
+            self._create(name, fields)
+        return name
+
+    def _create(self, name: str, fields: dict[str, Any]) -> None:
+        """Without `retain`, the server keeps the bases that earlier settings have left in the place. So that comes second."""
+        retain = fields.pop("retain")
+        self._write(name, fields)
+        with doing("The archive is enabled, but -keep is not set yet; run the command again"):
+            found = settings_of(self._call, name)["retain"]
+            if found <= retain:
+                self._write(name, {"retain": retain} | self._more)  # Without `take_over`, it would be withdrawn.
+                return
+        self._call.warn(f"This place already has {found} bases, which are kept. To keep fewer, run the command again.")
+
+    def _write(self, name: str, fields: dict[str, Any]) -> None:
+        with doing("Error enabling backups"):
+            response = self._call.client.needing_results().replaced(wrap_ttl="").write(f"{CONFIG}/{name}", fields)
+        warnings = (response.warnings if response else None) or []
+        show_warnings(self._call, [each for each in warnings if each not in self._shown])
+        self._shown.update(warnings)
+
+    def _schedule(self, before: dict[str, Any]) -> dict[str, int]:
+        keep_seconds = self._keep_seconds or (keep_seconds_of(before) if before else 0) or KEEP_SECONDS
+        try:
+            interval, retain = schedule_for(keep_seconds, self._interval_seconds or before.get("interval", 0))
+        except ValueError as error:
+            raise UsageError(f"Invalid -keep or -interval: {error}") from None
+        if before and interval > before["interval"]:
+            # Retention counts bases, and the present ones are closer together than the new ones.
+            retain = min(bases_for(keep_seconds, before["interval"]), retain + before["retain"], RETAIN_MAX)
+            days = format_days(keep_seconds)
+            self._call.warn(f"The present bases need a longer retention. After {days}, set -keep={days} again.")
+        return {"interval": interval, "retain": retain}
+
+    def _location(self, before: dict[str, Any]) -> dict[str, Any]:
+        """Return the fields of the place and its credentials. Variables fill in only those of a new bucket."""
+        fields: dict[str, Any] = dict(self._place)
+        if fields["storage_type"] == "local":
+            return fields
+        endpoint, region = self._endpoint, self._region
+        if is_new := before.get("aws_s3_bucket") != fields["aws_s3_bucket"]:
+            endpoint = endpoint or self._variable("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL")
+            region = region or self._variable("AWS_REGION", "AWS_DEFAULT_REGION")
+        else:
+            del fields["storage_type"]  # With it, the server would reset the omitted settings.
+        if is_new or (endpoint and endpoint.rstrip("/") != before["aws_s3_endpoint"].rstrip("/")):
+            fields |= {"aws_s3_endpoint": endpoint, "aws_s3_force_path_style": bool(endpoint)}
+        return fields | ({"aws_s3_region": region} if region else {}) | self._keys(None if is_new else before)
+
+    def _keys(self, before: dict[str, Any] | None) -> dict[str, str]:
+        keys = {name: "" if self._credentials == "nodes" else self._variable(name.upper()) for name in _KEYS}
+        key_id, secret, session = keys.values()
+        if before and not self._credentials:
+            if key_id and key_id != before["aws_access_key_id"]:
+                self._call.warn("The archive keeps its credentials. To replace them with yours, add -credentials=env.")
+            return {}
+        if session and not self._credentials:
+            raise UsageError(_TEMPORARY_KEYS)
+        if (key_id or secret or self._credentials == "env") and not (key_id and secret):
+            raise UsageError("Set both AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or use -credentials=nodes")
+        return keys
+
+    def _variable(self, *names: str) -> str:
+        return variable(self._call.environment, *names)[1]
+
+
+def _seconds(call: Call, flag: str) -> int:
+    """Return a duration, rounded up; 0 if it is not given. A bare 7 would mean seconds, where people think of days."""
+    if not call.flags.is_given(flag):
+        return 0
+    text = clean_value(call.flags.text(flag))
+    try:
+        nanoseconds = 0 if text[-1:].isdigit() else parse_strict_duration_ns(text)
+    except ValueError:
+        nanoseconds = 0
+    if nanoseconds <= 0:
+        raise UsageError(f"Invalid -{flag}: expected a positive duration with a unit, such as 7d or 12h")
+    return -(-nanoseconds // NANOSECONDS)
+
+
+def _place_of(url: str) -> dict[str, str]:
+    if url.startswith(("/", "file:///")):
+        path = Path(url if url.startswith("/") else unquote(url.removeprefix("file://")))
+        return {"storage_type": "local", "path_prefix": str(path)}
+    bucket, _, prefix = url.removeprefix("s3://").partition("/")
+    if not (url.startswith("s3://") and bucket) or "@" in bucket:
+        raise UsageError("URL is s3://BUCKET/PREFIX, or the absolute path of a directory that all nodes share")
+    return {"storage_type": "aws-s3", "aws_s3_bucket": bucket, "path_prefix": prefix.strip("/")}
+
+
+def _losses(name: str, before: dict[str, Any], after: dict[str, Any]) -> list[str]:
+    """Return the effects that need a confirmation."""
+    effects, kept = [], format_days(keep_seconds_of(after))
+    if _where(before) != _where(after):
+        effects.append(
+            f'This moves the archive "{name}" from {_where(before)} to {_where(after)}. '
+            "Its backups stay in the old place, and its retention applies to those in the new one. "
+            "To keep both archives, choose another -name."
+        )
+    is_shorter = keep_seconds_of(after) < keep_seconds_of(before) or after["retain"] < before["retain"]
+    if not after.get("append_only") and (is_shorter or before.get("append_only")):
+        old = "everything" if before.get("append_only") else format_days(keep_seconds_of(before))
+        effects.append(f'The archive "{name}" keeps {old}. This shortens that to {kept}, and deletes older backups.')
+    return effects
+
+
+def _where(settings: dict[str, Any]) -> str:
+    endpoint = settings["storage_type"] != "local" and settings["aws_s3_endpoint"]
+    return f"{url_of(settings)}/{settings['file_prefix']}*" + (f" at {endpoint}" if endpoint else "")

@@ -1,0 +1,131 @@
+"""Reads an archive from this machine, with the user's credentials."""
+
+import contextlib
+import signal
+import tempfile
+import time
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import IO, Final, NamedTuple
+
+from conclave.cli.backup.archives import NO_ARCHIVE, all_settings, settings_of, url_of
+from conclave.cli.command import Call
+from conclave.cli.flags import Flag
+from conclave.client.errors import CommandError, ServerError, UsageError
+from conclave.formats.moments import parse_moment
+from conclave.formats.timestamps import rfc3339
+
+TIME: Final = Flag("time", 'The time of the state: in RFC 3339, or like "10 minutes ago". The newest by default.')
+FILE_PREFIX: Final = Flag("file-prefix", "The archive's file_prefix, if the URL has several archives.")
+SOURCE_FLAGS: Final = (TIME, Flag("name", "Without URL: the cluster's archive, if it has several."), FILE_PREFIX)
+
+
+def wanted_time(call: Call, rejection: type[CommandError] = UsageError) -> int | None:
+    """Return the date of -time; None without that flag."""
+    try:
+        return parse_moment(call.flags.text("time"), time.time_ns()) if call.flags.is_given("time") else None
+    except ValueError as error:
+        raise rejection(f"Invalid -time: {error}") from error
+
+
+class Source(NamedTuple):
+    """An archive, with the variables that reach it."""
+
+    url: str
+    file_prefix: str
+    environment: Mapping[str, str]
+
+    def fetch(self, call: Call, file: IO[bytes], date_ns: int | None) -> dict[str, str | int]:
+        """Write the state of a date, or the newest one, and describe it."""
+        from conclave.migration.progress import Progress
+        from conclave.storage.archive.offline import Unusable, fetch_file
+
+        try:
+            with contextlib.closing(Progress(call.stderr)) as progress:
+                plan = fetch_file(
+                    self.url,
+                    file,
+                    date_ns=date_ns,
+                    file_prefix=self.file_prefix,
+                    environment=self.environment,
+                    progress=lambda done, total: progress.show("Fetching", done, total),
+                )
+        except Unusable as error:
+            raise ServerError(f"Error fetching the snapshot: {error}") from error
+        return {"Time": rfc3339(plan.date_ns), "Base": plan.base.name, "Segments": len(plan.numbers)}
+
+    def ranges(self) -> list[tuple[str, str]]:
+        """Return the first and the last time of each range that can be fetched, oldest first."""
+        from conclave.storage.archive.offline import Unusable, list_times
+
+        try:
+            times = list_times(self.url, file_prefix=self.file_prefix, environment=self.environment)
+        except Unusable as error:
+            raise ServerError(f"Error listing the archive: {error}") from error
+        return [(rfc3339(since_ns), rfc3339(until_ns)) for since_ns, until_ns in times.ranges]
+
+
+class Fetched(NamedTuple):
+    """A state of an archive, in a temporary directory."""
+
+    file: Path
+    url: str
+    time: str
+
+
+@contextlib.contextmanager
+def fetched(call: Call) -> Iterator[Fetched]:
+    """Yield the state that `SOURCE_FLAGS` and the optional URL name."""
+    date_ns, source = wanted_time(call), _source(call)
+    with _temporary_directory() as directory:
+        path = directory / "backup.snap"
+        try:
+            with path.open("wb") as file:
+                shown = source.fetch(call, file, date_ns)
+        except OSError as error:
+            raise CommandError(f"Error writing to {directory.parent}: {error.strerror}; set TMPDIR") from error
+        except ServerError as error:
+            if not call.arguments:
+                error.args = (f"{error}\nThis command reads {source.url} from this machine, with your credentials.",)
+            raise
+        yield Fetched(path, source.url, str(shown["Time"]))
+
+
+def _source(call: Call) -> Source:
+    name, file_prefix, url = call.flags.text("name"), call.flags.text("file-prefix"), call.argument(0)
+    if name if call.arguments else file_prefix:
+        raise UsageError("Give either URL or -name; -file-prefix needs URL")
+    if call.arguments:
+        is_path = url and "://" not in url
+        return Source(Path(url).expanduser().resolve().as_uri() if is_path else url, file_prefix, call.environment)
+    try:
+        archives = {name: settings_of(call, name)} if name else all_settings(call)
+    except ServerError as error:
+        error.args = (f"{error}\nWithout a working cluster, give the archive's URL.",)
+        raise
+    if not archives:
+        raise ServerError(NO_ARCHIVE)
+    if len(archives) > 1:
+        raise UsageError(f"This cluster has several archives; choose one with -name: {', '.join(archives)}")
+    (settings,) = archives.values()
+    endpoint = settings.get("aws_s3_endpoint", "")
+    if endpoint and "://" not in endpoint and settings["aws_s3_disable_tls"]:
+        endpoint = f"http://{endpoint}"
+    known = {"AWS_ENDPOINT_URL_S3": endpoint, "AWS_REGION": settings.get("aws_s3_region", "")}
+    environment = {**call.environment, **{key: value for key, value in known.items() if value}}
+    return Source(url_of(settings), settings["file_prefix"], environment)
+
+
+@contextlib.contextmanager
+def _temporary_directory() -> Iterator[Path]:
+    """Yield a private directory. SIGTERM and a closed terminal act like Ctrl-C, and no signal interrupts the removal."""
+    before = {number: signal.getsignal(number) for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)}
+    with contextlib.ExitStack() as stack:
+        for number, handler in before.items():
+            stack.callback(signal.signal, number, handler)
+            if handler is not signal.SIG_IGN:
+                signal.signal(number, lambda *_: signal.raise_signal(signal.SIGINT))
+        signal.signal(signal.SIGINT, signal.default_int_handler)  # With this one, asyncio cancels its task in order.
+        directory = stack.enter_context(tempfile.TemporaryDirectory(prefix="conclave-backup-"))
+        stack.callback(signal.signal, signal.SIGINT, signal.SIG_IGN)
+        yield Path(directory)

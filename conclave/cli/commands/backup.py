@@ -1,0 +1,187 @@
+"""`backup enable, status, drill, restore`. Their steps are in `cli/backup/`, and the drill's node in `server/drill/`."""
+
+from pathlib import Path
+from typing import Any, Final
+
+from conclave.cli.backup import archives, restoring
+from conclave.cli.backup.enabling import NAME, Enabling
+from conclave.cli.backup.fetching import SOURCE_FLAGS, Fetched, fetched
+from conclave.cli.command import FORMAT, Call, command, doing
+from conclave.cli.flags import Flag, Kind
+from conclave.cli.output import show_document, show_warnings
+from conclave.cli.table import columns, table
+from conclave.client.errors import EXIT_OK, EXIT_SERVER, CommandError, ServerError, UsageError
+from conclave.formats.retention import format_days
+
+_YES: Final = Flag("yes", "Do not ask for a confirmation.", Kind.BOOLEAN)
+
+
+@command(
+    "backup enable [options] URL",
+    Flag("keep", "The least time to keep, such as 30d or 12h; 7d for a new archive."),
+    Flag("name", f'The archive\'s name. By default that of the archive at URL, or "{NAME}".'),
+    Flag("endpoint", "Address of a server other than AWS. For a new bucket, AWS_ENDPOINT_URL by default."),
+    Flag("region", "The bucket's region. For a new bucket, AWS_REGION by default."),
+    Flag("credentials", '"env" stores your AWS_ACCESS_KEY_ID and its secret; with "nodes", each node uses its role.'),
+    Flag("append-only", "Never delete or overwrite an object; the bucket's lifecycle must expire them.", Kind.BOOLEAN),
+    Flag("interval", "The time between two bases; 1h, or more for a -keep beyond a month."),
+    Flag("set", "Another setting of snapshot-auto, such as aws_s3_enable_kms=true. Can be repeated.", Kind.PAIRS),
+    _YES,
+    arguments=(1, 1),
+    has_trailing_flags=True,
+)
+def enable(call: Call) -> int:
+    """Back up continuously to a bucket or a directory.
+
+    URL is s3://BUCKET/PREFIX, or a directory that all nodes share. A new bucket gets the key in your AWS_ variables, if there
+    is one. Run the command again to change a setting; it asks before it shortens or moves an archive.
+
+        $ conclave backup enable s3://example-backups/vault -keep=7d
+    """
+    name = Enabling(call).run()
+    with doing("The settings are saved"):
+        settings, found = archives.settings_of(call, name), archives.first_status_of(call, name)
+    rows = archives.describe(name, settings, found)
+    if "aws_access_key_id" in settings:
+        rows.append(["Credentials", settings["aws_access_key_id"] or "those of each node"])
+    call.out(columns(rows))
+    if settings.get("append_only"):
+        age = format_days(archives.keep_seconds_of(settings) + 2 * settings["interval"])
+        call.warn(f"Conclave deletes nothing here. Let a lifecycle rule expire only objects that are older than {age}.")
+    if found["state"] != "running" and not archives.is_followed(call, found):
+        raise ServerError(f"The settings are saved, but the archive is {found['state']}: {found['reason']}")
+    call.out("\nSuccess! Backups are enabled. Test them with `conclave backup drill`.")
+    return EXIT_OK
+
+
+@command("backup status [options]", FORMAT, Flag("name", "Show only this archive."))
+def status(call: Call) -> int:
+    """Print the state of each archive, and the times that it can restore.
+
+    The exit code is 2 if there is no archive, or if one is failing, paused or still empty. Past gaps are only listed.
+
+        $ conclave backup status
+    """
+    name = call.flags.text("name")
+    settings = {name: archives.settings_of(call, name)} if name else archives.all_settings(call)
+    found = {name: archives.status_of(call, name) for name in settings}
+    if not show_document(call, [{"name": name, "settings": settings[name]} | found[name] for name in found]) and found:
+        call.out("\n\n".join(columns(archives.describe(name, settings[name], found[name])) for name in found))
+    if not found:
+        raise ServerError(archives.NO_ARCHIVE)
+    idle = {name: each for name, each in found.items() if each["state"] != "running" or not each["newest_time"]}
+    for name, each in idle.items():
+        call.warn(f'The archive "{name}" is {each["state"]}: {each["reason"] or "it has no base yet"}')
+    return EXIT_OK if all(archives.is_followed(call, each) for each in idle.values()) else EXIT_SERVER
+
+
+@command(
+    "backup drill [options] [URL]",
+    FORMAT,
+    *SOURCE_FLAGS,
+    Flag("unseal-keys-file", "File or pipe with key shares, one on each line, or the saved output of `operator init`."),
+    Flag("seal-config", "File with the cluster's `seal` block, if it unseals automatically."),
+    arguments=(0, 1),
+    has_trailing_flags=True,
+)
+def drill(call: Call) -> int:
+    """Restore a backup into a temporary node, and report what it has.
+
+    The node runs inside this command, without jobs, audit devices or listeners, and is deleted afterwards. It needs the key
+    shares or the seal of the backup's time; without a file, it prompts for shares. The archive is read from this machine,
+    with your AWS credentials. With URL, no server is needed.
+
+        $ conclave backup drill
+        $ conclave backup drill -seal-config=/etc/conclave/conclave.hcl s3://example-backups/vault
+    """
+    from msgspec import to_builtins
+
+    from conclave.cli.share_prompts import prompt_shares
+    from conclave.migration.errors import Unreadable
+    from conclave.migration.seals import read_seal_blocks
+    from conclave.migration.shares import read_shares
+    from conclave.server.drill import node
+
+    shares_file, seal_file = call.flags.text("unseal-keys-file"), call.flags.text("seal-config")
+    given = read_shares(Path("/dev/stdin" if shares_file == "-" else shares_file).expanduser()) if shares_file else []
+    try:
+        seals, warnings = read_seal_blocks(Path(seal_file).expanduser(), call.environment) if seal_file else ((), [])
+    except Unreadable as error:
+        raise CommandError(f"Error reading -seal-config: {error}") from None
+    for warning in warnings:
+        call.warn(f"WARNING! {warning}")
+
+    def shares(threshold: int) -> list[bytes]:
+        if not (given or call.can_prompt):
+            raise UsageError(f"The backup needs {threshold} of its key shares; use a terminal, or -unseal-keys-file")
+        return given or prompt_shares(call, "the backup", threshold)
+
+    with fetched(call) as backup:
+        try:
+            contents = node.drill(backup.file, backup.file.with_name("node"), seals, shares)
+        except node.DrillFailed as error:
+            raise ServerError(f"The drill of the state of {backup.time} failed: {error}") from None
+    report = {"url": backup.url, "time": backup.time} | to_builtins(contents)
+    if not show_document(call, report):
+        _show_drill(call, report)
+    return EXIT_OK
+
+
+def _show_drill(call: Call, report: dict[str, Any]) -> None:
+    titles = {"url": "URL", "time": "Time", "cluster_name": "Cluster", "records": "Records", "policies": "Policies"}
+    call.out(columns([[title, str(report[key])] for key, title in titles.items()]))
+    if rows := [["" if value is None else str(value) for value in each.values()] for each in report["mounts"]]:
+        call.out("\n" + table(["Mount", "Type", "Records", "Secrets"], rows))
+    if sealed := ", ".join(report["sealed_namespaces"]):
+        call.warn(f"These namespaces need key shares of their own, and were not opened: {sealed}")
+    call.out("\nSuccess! The backup was restored and unsealed, and all its records are intact.")
+
+
+@command(
+    "backup restore [options] [URL]",
+    *SOURCE_FLAGS,
+    Flag("dry-run", "Only print what the restore would set back.", Kind.BOOLEAN),
+    _YES,
+    arguments=(0, 1),
+    has_trailing_flags=True,
+)
+def restore(call: Call) -> int:
+    """Set the whole cluster back to a time of its archive.
+
+    It prints what would be lost, and asks. To get back one secret, use `conclave recover` instead. The archive is read from
+    this machine, with your AWS credentials. With URL, this also restores a lost cluster on a node that is not initialized.
+
+        $ conclave backup restore -time='10 minutes ago'
+        $ conclave backup restore s3://example-backups/vault
+    """
+    is_dry, is_confirmed = call.flags.boolean("dry-run"), call.flags.boolean("yes")
+    with fetched(call) as backup:
+        call.out(f"Fetched the state of {backup.time} from {backup.url}.")
+        call.stdout.flush()
+        with doing("Error checking the server"):
+            is_new = not call.client.fetch("GET", "sys/init")["initialized"]
+        if is_new and is_dry:
+            raise ServerError("A node that is not initialized has no dry run; use `conclave backup drill`")
+        shown = [] if is_new else restoring.dry_run(call, backup.file).get("warnings") or []
+        show_warnings(call, shown)
+        if is_dry:
+            call.out(restoring.DRY_RUN_PASSED)
+            return EXIT_OK
+        if not is_confirmed:
+            target = "initializes the node" if is_new else "replaces all data of the cluster"
+            call.confirm([f"This {target} at {call.client.settings.address} with the state of {backup.time}."], "-yes")
+        _replace_state(call, backup, shown)
+    call.out(f"Success! Restored the state of {backup.time}.")
+    if is_new:
+        call.out("Unseal the node with the keys of that time. Its archives stay paused until you take them over.")
+    return EXIT_OK
+
+
+def _replace_state(call: Call, backup: Fetched, shown: list[str]) -> None:
+    """Restore, and print what clients have changed since the dry run."""
+    try:
+        report = restoring.restore(call, backup.file, has_counts=True)
+    except KeyboardInterrupt:
+        call.warn(f"Interrupted. The server may still finish the restore. To repeat it, use -time={backup.time}.")
+        raise
+    show_warnings(call, [each for each in report.get("warnings") or [] if each not in shown])

@@ -1,0 +1,66 @@
+"""Counts what a restored state has. It names namespaces and mounts, but no secret."""
+
+from collections.abc import Iterator
+from typing import Final
+
+from msgspec import Struct
+
+from conclave.core.policy.policies import PolicyStore
+from conclave.core.routing.mounts import FIXED_PATHS, Mount
+from conclave.core.routing.namespaces import ROOT_NAMESPACE
+from conclave.core.state.view import AREA_POLICIES, StateView
+from conclave.sdk.cooperative import cooperatively
+from conclave.system.backup.dropped_leases import paths_below
+from conclave.system.lifecycle import cluster_info_of
+
+STEP_NAMES: Final = 1024
+"""Names that are counted between two chances for Ctrl-C."""
+
+
+class MountContents(Struct, frozen=True):
+    """One mount, with its path from the root namespace. `secrets` is None unless its engine stores secrets by name."""
+
+    path: str
+    type: str
+    records: int
+    secrets: int | None
+
+
+class Contents(Struct):
+    """A whole state. Of a namespace with its own seal, only the records are counted."""
+
+    cluster_name: str
+    records: int
+    policies: int = 0
+    mounts: list[MountContents] = []
+    sealed_namespaces: list[str] = []
+
+
+async def contents_of(root: StateView, record_count: int) -> Contents:
+    """Walk all namespaces of a state that does not change."""
+    info = cluster_info_of(root)
+    found = Contents(info.name if info else "", record_count)
+    for namespace in (ROOT_NAMESPACE, *root.namespaces.descendants(ROOT_NAMESPACE)):
+        view = root.within(namespace)
+        if view.is_sealed:
+            found.sealed_namespaces.append(namespace.path)
+            continue
+        found.policies += await _count(PolicyStore(view.area(AREA_POLICIES)).names())
+        found.mounts += [await _mount(view, each) for each in view.router.mounts if each.path not in FIXED_PATHS]
+    found.mounts.sort(key=lambda mount: mount.path)
+    return found
+
+
+async def _mount(view: StateView, mount: Mount) -> MountContents:
+    await view.load_engines([mount])
+    engine, storage, secrets = view.engine_of(mount), view.mount_storage(mount.uuid), None
+    if engine is not None and engine.searchable:
+        secrets = await _count(path for each in engine.searchable.directories for path in paths_below(storage, each))
+    return MountContents(view.namespace.path + mount.path, mount.type, await _count(paths_below(storage)), secrets)
+
+
+async def _count(names: Iterator[str]) -> int:
+    count = 0
+    async for _ in cooperatively(names, STEP_NAMES):
+        count += 1
+    return count

@@ -6,6 +6,7 @@ See docs/internals/faults.md.
 import base64
 import contextlib
 import io
+import json
 import random
 import signal
 import time
@@ -18,7 +19,7 @@ from conclave.storage.barrier.seal import KEYRING_KEY, ROOT_KEY_KEY, unwrap_root
 from conclave.storage.snapshot.archive import Checking
 from conclave.system.timekeeper import SERVED_AHEAD_NS
 from tests.e2e.backup import archives
-from tests.e2e.backup.archives import CONFIG, SNAPSHOT, wait_archived, write
+from tests.e2e.backup.archives import SNAPSHOT, rfc3339, wait_archived, write
 from tests.e2e.backup.oracle import MARKER, MOUNT, TOLERANCE_SECONDS, Timeline, Writer, check, read_folder
 from tests.support.buckets import SECRET_KEY
 from tests.support.harness import ONE_SHARE, wait_until
@@ -31,6 +32,11 @@ BUCKET_FAULTS = {
     "loses responses": lambda bucket: bucket.cut("PUT", times=1000, is_applied=True),
     "stores uploads late": lambda bucket: bucket.land_late(),
 }
+UPLOAD_FAULTS = BUCKET_FAULTS | {
+    "fails": lambda bucket: bucket.fail("PUT"),
+    "stalls": lambda bucket: bucket.stall("PUT"),
+}
+"""With these, a command can still read the archive."""
 
 
 class Run:
@@ -54,7 +60,7 @@ class Run:
     @contextlib.contextmanager
     def under_load(self):
         write(self.cluster, f"sys/mounts/{MOUNT}", type="kv-v2")
-        write(self.cluster, CONFIG, **self.bucket.config(interval="10s", retain=1000))
+        self._backup("enable", self.bucket.url(), "-keep=3h", "-interval=10s")
         wait_archived(self.cluster)
         with ThreadPoolExecutor(WRITERS) as threads:
             running = [threads.submit(each.run) for each in self.writers]
@@ -71,6 +77,7 @@ class Run:
         steps = {f"kill the leader while the bucket {name}": partial(self.kill_leader, name) for name in BUCKET_FAULTS}
         steps |= {"freeze the leader": self.freeze_leader, "rotate": self.rotate, "rekey": self.rekey}
         steps |= {"kill all": self.kill_all, "import": self.import_source, "restore": self.restore}
+        steps |= {"drill": self.drill, "watch a failing bucket": self.watch_failure}
         self._note_keys()
         for name in self.chooser.sample(list(steps), len(steps)):
             yield name
@@ -81,6 +88,7 @@ class Run:
             self.cluster.wait_whole()
             wait_archived(self.cluster)
             self.steps[name] = (began, time.time())
+            self._backup("status")
             self._note_keys()
 
     def kill_leader(self, fault):
@@ -125,16 +133,33 @@ class Run:
 
     def import_source(self):
         with self._bucket_that(), self.imported.changing({MARKER: (1, MARKER)}):
-            self._operator("import", f"-unseal-keys-file={self.source.shares_file}", self.source.snapshot)
+            self.command(
+                self.cluster.leader(),
+                "operator",
+                "import",
+                f"-unseal-keys-file={self.source.shares_file}",
+                self.source.snapshot,
+            )
 
     def restore(self):
         """Set the running cluster back, from its own archive."""
         seconds, states = self.chooser.choice(self._quiet_moments)
-        file = archives.fetched(self.bucket, self.cluster.directory, seconds)
-        with self._bucket_that(), self._without_writes() as stack:
+        with self._bucket_that(faults=UPLOAD_FAULTS), self._without_writes() as stack:
             for folder, timeline in self.folders.items():
                 stack.enter_context(timeline.changing(states[folder]))
-            self._operator("raft", "snapshot", "restore", file)
+            self._backup("restore", f"-time={rfc3339(seconds)}", "-yes")
+
+    def drill(self):
+        seconds, states = self.chooser.choice(self._quiet_moments)
+        ((share, *_),) = self.shares.possible(seconds, seconds)
+        (file := self.cluster.directory / "shares").write_text(share)
+        report = self._backup("drill", f"-time={rfc3339(seconds)}", f"-unseal-keys-file={file}", "-format=json")
+        assert sum(each["secrets"] or 0 for each in json.loads(report)["mounts"]) == sum(map(len, states.values()))
+
+    def watch_failure(self):
+        with self._bucket_that("fails"):
+            archives.wait_status(self.cluster, lambda found: found["state"] == "failing", "the archive fails")
+            assert "failing" in self._backup("status", code=2)
 
     def check_restore(self, file, earliest, latest, **settings):
         """Require that a file gives a new cluster the state of a moment in this period, and return the moment."""
@@ -151,15 +176,22 @@ class Run:
         )
         return [path for path, content in sent if any(form in content for form in forms)]
 
-    def _operator(self, *arguments):
-        variables = {"VAULT_ADDR": self.cluster.leader().address, "VAULT_TOKEN": self.cluster.token}
-        done = archives.run(self.cluster.directory, "operator", *arguments, **variables)
-        assert done.returncode == 0, done.stderr
+    def command(self, node, *arguments, code=0):
+        """Run the command line at a node, and return its output."""
+        variables = {"VAULT_ADDR": node.address, "VAULT_TOKEN": self.cluster.token, **self.bucket.variables}
+        done = archives.run(self.cluster.directory, *arguments, **variables)
+        assert done.returncode == code, done.stdout + done.stderr
+        return done.stdout
+
+    def _backup(self, *arguments, code=0):
+        leader = self.cluster.leader()
+        standby = next(each for each in self.cluster.nodes if each is not leader)
+        return self.command(standby, "backup", *arguments, code=code)
 
     @contextlib.contextmanager
-    def _bucket_that(self, fault=""):
+    def _bucket_that(self, fault="", faults=BUCKET_FAULTS):
         """Let the bucket have a fault, by default a random one. Writes must go on."""
-        BUCKET_FAULTS[fault or self.chooser.choice(list(BUCKET_FAULTS))](self.bucket)
+        faults[fault or self.chooser.choice(list(faults))](self.bucket)
         self._wait_bucket_asked()
         yield
         self.bucket.mend()

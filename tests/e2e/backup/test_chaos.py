@@ -11,7 +11,7 @@ import pytest
 
 from tests.e2e.backup.archives import fetch, fetched, rfc3339, seconds_of, wait_archived, wait_status
 from tests.e2e.backup.chaos import IMPORTED_MOUNT, Run
-from tests.e2e.backup.oracle import MARKER
+from tests.e2e.backup.oracle import MARKER, check, read_folder
 from tests.e2e.importing.moves import started_move
 from tests.support.database_servers import running
 from tests.support.harness import Cluster, wait_until
@@ -95,6 +95,24 @@ def test_the_loss_of_all_nodes_loses_five_seconds_at_most(lost, tmp_path):
     reached = lost.run.check_restore(fetched(lost.bucket, tmp_path), lost.ended - LOST_SECONDS_MAX, time.time())
 
     say(f"the disaster lost {max(0, lost.ended - reached):.2f} s")
+
+
+def test_three_new_nodes_get_the_newest_state(lost, new_storage, tmp_path):
+    run = lost.run
+    with Cluster(tmp_path, storage=new_storage(), is_forked=True) as new:
+        (first, *others), new.key, new.token = new.nodes, run.cluster.key, run.cluster.token
+        new.start_nodes()
+
+        run.command(first, "backup", "restore", lost.bucket.url(), "-yes")
+        new.unseal(first)
+        for node in others:
+            if not node.storage:
+                new.join(node, first)
+        new.unseal(*others)
+
+        found = {folder: read_folder(new, folder) for folder in run.folders}
+        assert "paused" in run.command(others[0], "backup", "status", code=2)
+    check(run.folders, found, lost.ended - LOST_SECONDS_MAX, time.time())
 
 
 def test_only_a_replaced_state_or_a_kill_of_all_nodes_leaves_a_gap(lost):

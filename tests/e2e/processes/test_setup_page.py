@@ -6,6 +6,7 @@ Only this is replaced on the page:
 |---|---|
 | `/etc`, `/opt`, `/usr`, `/var` | directories of each machine's own |
 | 10.0.0.1 to 10.0.0.3; ports 8200, 8201 | 127.0.0.1 to 127.0.0.3; free ports |
+| `s3://example-backups` | a bucket on this machine, with its variables |
 | `NODE=1` | the machine's number, as the page asks for |
 | `deploy/install` | the package that is being tested; test_packages.py installs a real one |
 | `useradd`, `chown`, `scp`, `systemctl` | scripts that do for such a directory what these do for a machine |
@@ -27,6 +28,7 @@ from typing import Protocol, TypeAlias
 
 import pytest
 
+from tests.support.buckets import Bucket
 from tests.support.harness import environment, free_ports, wait_until
 
 pytestmark = pytest.mark.programs("curl", "openssl")
@@ -85,8 +87,8 @@ class Reader(Protocol):
 class Machine:
     """One of three: a directory that stands for its file system, with a shell."""
 
-    def __init__(self, directory: Path, number: int, ports: list[int]) -> None:
-        self.number, self.ports = number, ports
+    def __init__(self, directory: Path, number: int, ports: list[int], bucket: Bucket) -> None:
+        self.number, self.ports, self._bucket = number, ports, bucket
         self.root = directory / str(number)
         commands = self.root / "usr" / "local" / "bin"
         for made in ("home", "etc/systemd/system", "opt/conclave/bin", "opt/conclave/share/conclave", "usr/local/bin"):
@@ -96,7 +98,7 @@ class Machine:
         self._script(self.root / "home/deploy/install", "")
         self._script(self.root / "opt/conclave/bin/conclave", f'exec {sys.executable} -W error -m conclave "$@"\n')
         shutil.copy(ROOT / "deploy/systemd/conclave.service", self.root / "opt/conclave/share/conclave")
-        self._environment = environment(self.root / "home", BASH_ENV=str(self.root / "exported"))
+        self._environment = environment(self.root / "home", BASH_ENV=str(self.root / "exported"), **bucket.variables)
         self._environment["PATH"] = f"{commands}:{os.environ['PATH']}"
 
     @staticmethod
@@ -109,6 +111,7 @@ class Machine:
         """Replace what the table above lists."""
         block = re.sub(r"(?<![\w/.~])/(etc|opt|usr|var)/", rf"{self.root}/\1/", block)
         block = block.replace("NODE=1", f"NODE={self.number}").replace("10.0.0.", "127.0.0.")
+        block = block.replace("example-backups", self._bucket.name)
         return block.replace(":8200", f":{self.ports[0]}").replace(":8201", f":{self.ports[1]}")
 
     def type(self, block: str, typed: Typed) -> str:
@@ -137,9 +140,9 @@ class Machine:
 
 
 @pytest.fixture
-def machines(tmp_path: Path) -> Iterator[list[Machine]]:
+def machines(tmp_path: Path, bucket: Bucket) -> Iterator[list[Machine]]:
     ports = free_ports(2)
-    made = [Machine(tmp_path, number, ports) for number in (1, 2, 3)]
+    made = [Machine(tmp_path, number, ports, bucket) for number in (1, 2, 3)]
     yield made
     for machine in made:
         machine.stop()
@@ -169,11 +172,14 @@ def follow(machines: Sequence[Reader]) -> None:
     on([first], New=[PASSWORD])
     on([first], Password=[PASSWORD])
     secret = on([first])
+    drilled = on([first], Key=shares[2:])
     checked = on([first])
 
     assert next(blocks, None) is None
     assert "role_id" in secret
     assert "secret_id" in secret
+    assert re.search(r"^secret/ +kv +\d+ +1\s*$", drilled, re.MULTILINE), drilled
+    assert re.search(r"^State +running", checked, re.MULTILINE), checked
     assert len(re.findall(r"^node-\d .* true\s*$", checked, re.MULTILINE)) == 3, checked
     assert re.search(r"^Healthy: +true", checked, re.MULTILINE), checked
     assert '"type":"response"' in checked

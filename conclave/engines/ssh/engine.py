@@ -10,6 +10,7 @@ from conclave.engines.ssh.roles import REPORTED_ROLES, RoleOperations
 from conclave.engines.ssh.signing import SigningOperations
 from conclave.engines.ssh.upgrades import CHECKED
 from conclave.sdk import Context, Operation
+from conclave.sdk.engine.recoverable import Recoverable
 from conclave.sdk.engine.restores import Compared, Loss
 
 
@@ -17,6 +18,7 @@ class Ssh(PasswordOperations, RoleOperations, IssuerOperations, SigningOperation
     """Certificates and one-time passwords for SSH."""
 
     type = "ssh"
+    recoverable = (Recoverable("roles/{name}"),)
     same_routes = (
         ("issuer/{issuer_ref}", "config/{setting}"),
         ("issuers/import", "issuers/import/{issuer_name}", "config/ca", "config/{setting}"),

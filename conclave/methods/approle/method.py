@@ -50,6 +50,8 @@ from conclave.sdk.auth import token_fields
 from conclave.sdk.auth.checks import check_unchanged
 from conclave.sdk.auth.token_fields import TokenFields
 from conclave.sdk.crypto import hash_text, hmac_sha256, new_uuid
+from conclave.sdk.engine.recoverable import Recoverable
+from conclave.sdk.engine.recoverable import RoleId as StoredRoleId
 from conclave.sdk.engine.reports import roles_in
 from conclave.sdk.engine.restores import Compared, Loss
 from conclave.sdk.fields.bodies import FIELDS_BYTES_MAX, decode_fields
@@ -170,6 +172,9 @@ class AppRole(Engine):
     """Logins of machines, with a role id and a secret id."""
 
     type = "approle"
+    recoverable = (Recoverable("role/{role_name}", role_id=StoredRoleId(ROLES.path, Role)),)
+    snapshot_reads = ("role/{role_name}/role-id",)
+    leased = ("accessor/", "orphaned/", "secret/")
     compared = (
         Compared(Loss.OLD_LOGINS, "role/", Role, lambda role: (role.role_id, role.key)),
         Compared(

@@ -33,6 +33,7 @@ from conclave.sdk import (
 from conclave.sdk.auth.checks import check_origin, check_same_policies, check_unchanged, overwritten, shown_fields
 from conclave.sdk.auth.provider_health import health_of
 from conclave.sdk.connectors.deadlines import seconds_left
+from conclave.sdk.engine.recoverable import Recoverable
 from conclave.sdk.engine.reports import roles_in
 from conclave.sdk.engine.restores import Compared, Loss
 from conclave.sdk.fields.bodies import decode_fields
@@ -93,6 +94,7 @@ class Cert(RevocationListOperations):
     """Login with TLS client certificates."""
 
     type = "cert"
+    recoverable = (Recoverable("certs/{name}"),)
     compared = (
         Compared(Loss.OLD_LOGINS, "cert/", Role, lambda role: [role.certificate], lambda name, _: f"certs/{name}"),
     )

@@ -47,6 +47,7 @@ from conclave.sdk.crypto import (
     password_fits,
     with_usual_cost,
 )
+from conclave.sdk.engine.recoverable import Recoverable
 from conclave.sdk.engine.restores import Compared, Loss
 from conclave.sdk.errors import InvalidReference
 
@@ -98,6 +99,7 @@ class Userpass(Engine):
     """Users with passwords."""
 
     type = "userpass"
+    recoverable = (Recoverable("users/{username}", obstacle="a user needs a new password"),)
     compared = (
         Compared(Loss.OLD_LOGINS, "user/", User, lambda user: [user.password_hash], lambda name, _: f"users/{name}"),
     )

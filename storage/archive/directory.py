@@ -22,6 +22,7 @@ from typing import Final, TypeVar
 from typing_extensions import override
 
 from conclave.formats.files import sync_directory
+from conclave.storage.archive.nfs import mount_warnings
 from conclave.storage.archive.objects import DELETE_DENIED, PAGE_NAMES_MAX, PIECE_BYTES, ObjectStore, Stamp, deadline
 from conclave.storage.archive.segment import SEGMENT_BYTES_MAX
 from conclave.storage.errors import ObjectStoreError
@@ -73,6 +74,11 @@ class DirectoryStore(ObjectStore):
         except BaseException:
             self._start(fresh.unlink)
             raise
+
+    @override
+    async def upload_sample(self, name: str, data: bytes) -> Sequence[str]:
+        await super().upload_sample(name, data)
+        return await self._run("use", "", partial(mount_warnings, self._path))
 
     def _prepare(self) -> None:
         for directory in (*reversed(self._path.parents), self._path):

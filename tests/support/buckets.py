@@ -10,6 +10,7 @@ import os
 import secrets
 import signal
 import threading
+from functools import partial
 from http.server import BaseHTTPRequestHandler
 from pathlib import Path
 
@@ -24,6 +25,7 @@ from tests.support.providers.moto import moto_server
 from tests.support.servers import Server
 
 ACCESS_KEY, SECRET_KEY, REGION = "bucket-access-key", "bucket-secret-key", "us-east-1"
+GOOGLE_KEY = "GOOG" + "0" * 20
 _OWN_HEADERS = {"connection", "date", "server", "transfer-encoding"}
 
 
@@ -33,13 +35,14 @@ class Bucket(Front):
     The methods that read and change objects bypass the rules.
 
     Attributes:
-        calls: the `Action`, `path`, `headers` and `body` of each request.
+        calls: the `Action`, `method`, `path`, `headers` and `body` of each request.
         ignores_conditions: whether `If-None-Match` has no effect, as with Garage and rclone.
+        deviations: functions of `bucket_deviations.py`. They stay after `mend`.
     """
 
     def __init__(self, server):
         self.name, self.ignores_conditions = f"backups-{secrets.token_hex(4)}", False
-        self._s3, self._late = server, []
+        self._s3, self._late, self.deviations = server, [], []
         self._call("create_bucket")
         self.put("first", b"object")  # SeaweedFS creates a bucket's volumes now, which can outlast a node's time limit.
         self.delete("first")
@@ -98,6 +101,12 @@ class Bucket(Front):
     def delete(self, name):
         self._call("delete_object", Key=name)
 
+    def keep_versions(self):
+        self._call("put_bucket_versioning", VersioningConfiguration={"Status": "Enabled"})
+
+    def open_uploads(self):
+        return self._call("list_multipart_uploads").get("Uploads", [])
+
     def copy_to(self, directory):
         """Write each object into a file, as `aws s3 sync` does."""
         for name in self.names():
@@ -127,8 +136,11 @@ class _Handler(BaseHTTPRequestHandler):
             if len(body := self.rfile.read(length)) < length:
                 return
             action = "LIST" if "list-type=" in self.path else "DELETE" if "?delete" in self.path else self.command
-            call = {"Action": action, "path": self.path, "headers": headers, "body": body}
-            self._send(*bucket.apply_rules(call, lambda: bucket.forward(self.command, self.path, body, headers)))
+            call = {"Action": action, "method": self.command, "path": self.path, "headers": headers, "body": body}
+            forward = partial(bucket.forward, self.command, self.path, body, headers)
+            for deviation in bucket.deviations:
+                forward = partial(deviation, bucket, call, forward)
+            self._send(*bucket.apply_rules(call, forward))
 
     do_GET = do_HEAD = do_PUT = do_POST = do_DELETE = _handle  # noqa: N815 -- the names that http.server calls
 
@@ -185,8 +197,8 @@ def _moto():
 @contextlib.contextmanager
 def _seaweedfs():
     weed, process = program("weed"), Server()
-    keys = {"accessKey": ACCESS_KEY, "secretKey": SECRET_KEY}
-    users = {"identities": [{"name": "vault", "credentials": [keys], "actions": ["Admin", "Read", "Write", "List"]}]}
+    keys = [{"accessKey": each, "secretKey": SECRET_KEY} for each in (ACCESS_KEY, GOOGLE_KEY)]
+    users = {"identities": [{"name": "vault", "credentials": keys, "actions": ["Admin", "Read", "Write", "List"]}]}
     names = ["s3.port.grpc", *(f"{part}.port{end}" for part in ("master", "volume", "filer") for end in ("", ".grpc"))]
     ports = free_ports(len(names))
     try:

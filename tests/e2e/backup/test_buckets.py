@@ -1,11 +1,14 @@
 """A real node and a bucket: moto, or SeaweedFS in the suite `seaweedfs`."""
 
 import time
+from functools import partial
 
 import pytest
 
 from tests.e2e.backup.archives import CONFIG, fetched, restored, seconds_of, status, wait_archived, wait_status, write
-from tests.support.harness import Cluster
+from tests.support import bucket_deviations as like
+from tests.support.buckets import GOOGLE_KEY
+from tests.support.harness import Cluster, wait_until
 
 
 @pytest.fixture
@@ -39,6 +42,28 @@ def test_a_bucket_and_its_copy_in_a_directory_restore_to_a_time(archiving, bucke
 
     assert password_in(fetched(bucket, tmp_path, between), archiving) == "second"
     assert password_in(fetched(bucket, tmp_path, url=f"file://{tmp_path}/synced/vault"), archiving) == "third"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("deviations", "fields"),
+    [
+        ([like.object_lock, like.no_deletions, like.required_conditions], {"append_only": True}),
+        ([like.google], {"aws_access_key_id": GOOGLE_KEY}),
+    ],
+    ids=["append-only", "google"],
+)
+def test_each_member_tries_a_strict_bucket_and_its_archive_restores(bucket, tmp_path, deviations, fields):
+    bucket.deviations = deviations
+    with Cluster(tmp_path, "abc", is_forked=True) as three:
+        three.start(kv_version=1)
+        request = partial(three.leader().request, "POST", CONFIG, bucket.config(**fields), three.token)
+        wait_until(lambda: request()[0] == 204, "there is no warning", poll_seconds=1)
+        write(three, "secret/app", password="second")
+        wait_archived(three)
+
+    assert len({call["path"] for call in bucket.asked("PUT") if "/.probe-" in call["path"]}) >= 3
+    assert password_in(fetched(bucket, tmp_path), three) == "second"
 
 
 def test_a_server_that_ignores_conditional_writes_gets_only_bases(cluster, bucket, tmp_path):

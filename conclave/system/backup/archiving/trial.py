@@ -39,10 +39,17 @@ _LOCATION: Final = hashlib.sha256(TRIAL_PREFIX).digest()
 
 
 class TrialRequest(Struct, frozen=True, array_like=True):
-    """The leader's settings and findings. The response is the text of a fault, or empty. Sent: new fields go last."""
+    """The leader's settings and findings. Sent: new fields go last."""
 
     settings: ArchiveSettings
     sample: str
+
+
+class TrialResponse(Struct, frozen=True, array_like=True):
+    """A member's findings. Sent: new fields go last."""
+
+    fault: str = ""
+    warnings: tuple[str, ...] = ()
 
 
 class Trial:
@@ -83,9 +90,12 @@ class Trial:
         if not (obstacle := _obstacle(member)):
             try:
                 call = self._vault.peers.call_member(member.node_id, message, timeout_seconds=RESPONSE_SECONDS_MAX)
-                return (await call).decode(errors="replace")
-            except ClusterError:
+                response = msgpack.decode(await call, type=TrialResponse)
+            except (ClusterError, MsgspecError):
                 obstacle = _UNREACHABLE
+            else:
+                self.warnings += [each for each in response.warnings if each not in self.warnings]
+                return response.fault
         self.warnings.append(
             f"the node {member.node_id} {obstacle}, so it has not tried the archive; write these settings again later"
         )
@@ -109,10 +119,15 @@ async def serve_trial(vault: Vault, allowed_paths: Sequence[Path], message: byte
     except (RequestError, StorageError, MsgspecError) as error:
         raise NotLeader("this node is sealed, or not up to date") from error
     try:
-        archive = await open_archive(request.settings, allowed_paths)
-        if await archive.store.read(request.sample) != SAMPLE:
-            return NOT_SHARED.encode()
-        async with probed(archive, is_append_only=request.settings.is_append_only) as found:
-            return b"its writes are not conditional" if request.settings.is_conditional > found.is_conditional else b""
+        response = await _try_as_member(await open_archive(request.settings, allowed_paths), request)
     except ObjectStoreError as error:
-        return str(error).encode(errors="replace")
+        response = TrialResponse(str(error))
+    return msgpack.encode(response)
+
+
+async def _try_as_member(archive: Archive, request: TrialRequest) -> TrialResponse:
+    if await archive.store.read(request.sample) != SAMPLE:
+        return TrialResponse(NOT_SHARED)
+    async with probed(archive, is_append_only=request.settings.is_append_only) as found:
+        is_weaker = request.settings.is_conditional and not found.is_conditional
+        return TrialResponse("its writes are not conditional" if is_weaker else "", tuple(found.warnings))

@@ -1,0 +1,24 @@
+"""Finds a mount of NFS that remembers missing names, and so hides new segments of other nodes. Source: nfs(5), proc(5)."""
+
+import os
+import re
+from pathlib import Path
+from typing import Final
+
+MOUNTS: Final = Path("/proc/self/mounts")
+STALE_LOOKUPS: Final = (
+    "mount the archive's NFS share with lookupcache=positive on every node; "
+    "otherwise a node can miss a new file for a minute"
+)
+_SAFE_OPTIONS: Final = frozenset({"lookupcache=pos", "lookupcache=positive", "lookupcache=none", "noac", "acdirmax=0"})
+
+
+def mount_warnings(directory: Path) -> list[str]:
+    """Return the warnings about a directory's mount; none on a system without that table."""
+    try:
+        rows = [line.split(" ") for line in os.fsdecode(MOUNTS.read_bytes()).split("\n") if line]
+    except OSError:
+        return []
+    mounts = {Path(re.sub(r"\\([0-7]{3})", lambda found: chr(int(found[1], 8)), row[1])): row[2:4] for row in rows}
+    kind, options = next((mounts[each] for each in (directory, *directory.parents) if each in mounts), ["", ""])
+    return [STALE_LOOKUPS] if kind in {"nfs", "nfs4"} and _SAFE_OPTIONS.isdisjoint(options.split(",")) else []

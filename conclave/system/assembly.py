@@ -39,6 +39,7 @@ from conclave.storage.state.overlay import Overlay
 from conclave.storage.state.store import StateStore
 from conclave.system.background.declared_audit import DeclaredAudit
 from conclave.system.background.gauges import Gauges
+from conclave.system.background.lost_writes import notice_lost_writes
 from conclave.system.backup.archiving.service import TRIAL_PREFIX, Archives
 from conclave.system.backup.recovery.service import Recovery
 from conclave.system.backup.schedule import Schedule, ScheduledSnapshots
@@ -50,6 +51,7 @@ from conclave.system.routes.provided import Diagnostics, Provided
 from conclave.system.routes.whole import System
 from conclave.system.seals.choice import Seals
 from conclave.system.timekeeper import Timekeeper, commit_time, mark_last_time
+from conclave.system.unseal.foreign_seal import SEAL_PREFIX, confirm_seal
 from conclave.system.webhooks.service import Webhooks
 
 log = logging.getLogger(__name__)
@@ -144,7 +146,7 @@ class VaultNode(Services):
         self.lifecycle = Lifecycle(vault, options.info, options.unsafe_options, options.seals)
         self.declared_audit = DeclaredAudit(vault, options.audit_devices, runtime.random_bytes)
         self.gauges = Gauges(vault, has_votes=options.info.takes_joins)
-        self.snapshots = Snapshots(vault, options.directory)
+        self.snapshots = Snapshots(vault, options.directory, options.seals)
         schedule = options.snapshot_schedule
         self.schedule = ScheduledSnapshots(vault, self.snapshots, schedule) if schedule else None
         self.archives = Archives(vault, self.snapshots, options.archive_paths)
@@ -192,6 +194,7 @@ class VaultNode(Services):
             Work(Level.LEADING, "proposed keyring", rotation.drop_proposed_keyring, survives_restore=True),
             Work(Level.ACTIVE, "active time", vault.note_activity, survives_restore=True),
             Work(Level.ACTIVE, "ceremonies", lifecycle.hold_ceremonies),
+            Work(Level.ACTIVE, "lost writes", lambda scope: notice_lost_writes(vault, scope), survives_restore=True),
             Work(Level.ACTIVE, "claims", vault.role_gate.watch_claims, survives_restore=True),
             Work(Level.ACTIVE, "gap in time", steer, survives_restore=True),
             Work(Level.ACTIVE, "missing namespace keys", lambda _: vault.namespace_keys.fetch()),
@@ -262,6 +265,8 @@ class VaultNode(Services):
             from conclave.system.backup.archiving.trial import serve_trial  # noqa: PLC0415  (on demand)
 
             return await serve_trial(self.vault, self.archives.allowed_paths, body)
+        if body.startswith(SEAL_PREFIX):
+            return await confirm_seal(self.lifecycle.seals, body)
         return await self.lifecycle.root_key_rotation.serve(body, requester)
 
     # -- for the core (Services) --

@@ -289,6 +289,11 @@ class Checking:
             raise SnapshotMismatch("the snapshot's encrypted checksums do not match")
 
 
+def read_meta(source: Readable) -> Meta:
+    """Return the metadata at the start of a file, without checking the rest; raises like `verify_file`."""
+    return _decode_meta(_Archive(source).content(META, META_BYTES_MAX))
+
+
 def _decode_meta(written: bytes) -> Meta:
     try:
         meta = msgspec.json.decode(written, type=Meta)

@@ -52,6 +52,10 @@ def replication_key(name: str) -> bytes:
     return REPLICATION_DIRECTORY + blake2b(name.encode(), digest_size=16, person=b"conclave.replica").digest()
 
 
+CONSENSUS_KEY: Final = replication_key("consensus")
+"""See `system/background/lost_writes.py`."""
+
+
 def read_fixed(view: StateView, key: bytes, as_type: type[T]) -> T | None:
     """Return the record with a fixed storage key; None if it does not exist."""
     stored = view.transaction.get(key)

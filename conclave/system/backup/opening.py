@@ -191,6 +191,12 @@ async def verify(
     return keyring
 
 
+async def clear_records(vault: Vault, replay: "Replay") -> dict[bytes, bytes]:
+    """Return the records for unsealing a verified file."""
+    steps = paced(vault.store, replay.records())
+    return {key: value async for pairs in steps for key, value in pairs if key in CLEAR_KEYS}
+
+
 async def _shared_keyring(store: ReplicatedState, replay: "Replay", keyring: Keyring) -> Keyring:
     """Return this cluster's keyring if it opens all of an earlier primary's file, which has another root key."""
     await store.in_thread(partial(replay.authenticate, keyring))

@@ -13,7 +13,8 @@ Rules it enforces:
   the file before its last bytes. If no member responds in time, this node has the only usable state, and completes the file.
 * Nothing changes before the uploaded file was read to its last byte, its checksums were compared, and its keys were found to
   be those of this cluster. Forcing skips the last check: a snapshot with other keys also replaces keys and shares, and this
-  node seals itself in the same step. Only the only member of a cluster accepts that.
+  node seals itself in the same step. Several members accept that only if the automatic seal of each opens the file.
+  The leader then puts the key of their authority into the new state, so that their certificates can still be renewed.
 * Restored records reach every node as log entries, staged beside the live state. One last entry replaces the state by them,
   so each node has either the old state or the new one, at the same index. During that time nothing else can be proposed, so
   no acknowledged write is lost.
@@ -49,11 +50,13 @@ from conclave.core.background.comparison import Match
 from conclave.core.levels import Level
 from conclave.core.seal.keys import Keys
 from conclave.core.state.clock import note_restore
-from conclave.core.state.local_records import REPLICATION_DIRECTORY
+from conclave.core.state.local_records import AUTHORITY_KEY, REPLICATION_DIRECTORY
 from conclave.core.state.state_machine import RESTORING, ReplicatedState
+from conclave.core.state.view import AREA_CLUSTER
 from conclave.formats.durations import NANOSECONDS
 from conclave.sdk.errors import InternalError, InvalidRequest, RequestError, Unavailable
 from conclave.storage.barrier.cipher import Barrier
+from conclave.storage.barrier.keyring import unwrap_keyring, wrap_keyring
 from conclave.storage.barrier.seal import CLEAR_KEYS, KEYRING_KEY, authenticate, check_clear_records
 from conclave.storage.errors import Corrupt, SnapshotMismatch, StorageError, WrongKey, is_corruption
 from conclave.storage.snapshot.archive import SEAL_LOCATION, Server, write_file
@@ -62,6 +65,7 @@ from conclave.storage.state.store import StateReader
 from conclave.system.backup.founding import bounded, found_with
 from conclave.system.backup.opening import (
     StateCopy,
+    clear_records,
     copy_of,
     file_version,
     paced,
@@ -83,10 +87,12 @@ from conclave.system.backup.staging import (
     without_events,
 )
 from conclave.system.lifecycle import Lifecycle
+from conclave.system.seals.choice import Seals
+from conclave.system.unseal.foreign_seal import open_root_key, unable_members
 
 if TYPE_CHECKING:
     from conclave.core.node.vault import Vault
-    from conclave.storage.archive.replay import Replay
+    from conclave.storage.archive.replay import Replay, Replayed
     from conclave.system.backup.setbacks.report import Setbacks
 
 log = logging.getLogger(__name__)
@@ -101,6 +107,8 @@ NOT_ALONE: Final = (
     "remove them first (operator raft remove-peer), restore, and let them join again with wiped data directories; "
     "on an external store, stop them instead"
 )
+UNABLE: Final = "{}. These members lack its automatic seal, are unreachable, or run an older version: {}"
+JOINING: Final = "a node is joining the cluster; nothing has changed, try again"
 COMPARISON_SECONDS_MAX: Final = 20.0
 """How long the end of a file waits for the comparison. So does the start of a download, to give its client the reason."""
 CORRUPT_HERE: Final = (
@@ -121,10 +129,12 @@ class Snapshots:
     Args:
         vault: the core to save or restore.
         spool_directory: directory for an upload while it is checked, in an unnamed file; None: that of temporary files.
+        seals: the automatic seals of the configuration.
     """
 
-    def __init__(self, vault: "Vault", spool_directory: Path | None = None) -> None:
+    def __init__(self, vault: "Vault", spool_directory: Path | None = None, seals: Seals | None = None) -> None:
         self._vault = vault
+        self._seals = seals or Seals()
         self.spool_directory = spool_directory or _temporary_directory()
         self._is_receiving = False
         self._open_files: set[SavedFile] = set()
@@ -213,8 +223,8 @@ class Snapshots:
             is_dry: check and compare, and change nothing.
 
         Raises:
-            InvalidRequest: it is not a snapshot, it is corrupt, or it has other keys and was not forced or this cluster has
-                other members; nothing has changed.
+            InvalidRequest: it is not a snapshot, it is corrupt, or it has other keys and was not forced or other members
+                could not open it; nothing has changed.
             TooLarge: there is not enough space; nothing has changed.
             Unavailable: another restore is in progress, or leadership was lost; the message tells the outcome.
             NotLeader: this node does not lead; nothing has changed.
@@ -224,9 +234,11 @@ class Snapshots:
             with rejecting(takes_other_keys=is_forced), replaying(vault, spool, directory) as replay:
                 keys = vault.serving_keys()
                 keyring = await verify(vault, replay, keys, takes_other_keys=is_forced)
-                if keyring is None:
+                if keyring is None and len(vault.membership.peers()) <= 1:
                     require_alone(vault, NOT_ALONE)
                     setbacks = await (self._compare(None) if is_dry else self._replace_keys(replay, keys))
+                elif keyring is None:
+                    setbacks = await self._replace_keys_of_all(replay, keys, is_dry=is_dry)
                 else:
                     with contextlib.closing(await copy_of(vault, replay, keyring, directory)) as copy:
                         await vault.store.in_thread(spool.close)
@@ -237,11 +249,8 @@ class Snapshots:
                     log.info("restored a snapshot", extra=fields | setbacks.counts)
         return setbacks
 
-    async def found(self, upload: AsyncIterator[bytes], lifecycle: Lifecycle) -> int:
+    async def found(self, upload: AsyncIterator[bytes], lifecycle: Lifecycle) -> "Replayed":
         """Initialise this node with an uploaded file. Until that is checked, an init or a join may come first, and wins.
-
-        Returns:
-            the date of the file's state.
 
         Raises:
             InvalidRequest: the node is initialised, the file is not a valid snapshot, or it arrives too slowly; nothing has
@@ -267,7 +276,7 @@ class Snapshots:
                         raise Unavailable(INTERRUPTED.format(cause=error)) from error
         await flush_new_state(self._vault.store)
         log.info("initialized from a snapshot", extra={"records": replayed.count})
-        return replayed.date_ns
+        return replayed
 
     @contextlib.asynccontextmanager
     async def _spooled(self, upload: AsyncIterator[bytes]) -> AsyncIterator[IO[bytes]]:
@@ -321,6 +330,42 @@ class Snapshots:
             await staging.run(portions_of(self._records(replay), {}))
             await flush_new_state(self._vault.store)
         return setbacks
+
+    async def _replace_keys_of_all(self, replay: "Replay", keys: Keys, *, is_dry: bool) -> "Setbacks":
+        """Do the same with several members. Each seals itself at the swap, and its automatic seal unseals it."""
+        vault, store, members = self._vault, self._vault.store, self._members()
+        clear = await clear_records(vault, replay)
+        if (root_key := await open_root_key(self._seals, clear)) is None:
+            raise InvalidRequest(NOT_ALONE)
+        keyring = unwrap_keyring(root_key, clear[KEYRING_KEY])
+        await store.in_thread(partial(replay.authenticate, keyring))
+        if unable := await unable_members(vault.peers, set(members.values()) - {vault.node_id}, clear):
+            raise InvalidRequest(UNABLE.format(NOT_ALONE, ", ".join(unable)))
+        keyring = keyring.rotate(store.now_ns(), after=keys.barrier.keyring.active)
+        with contextlib.closing(await copy_of(vault, replay, keyring, self.spool_directory)) as copy:
+            require_space(self.spool_directory, 2 * copy.scratch.size_bytes)
+            if is_dry:
+                return await self._compare(None)
+            with replacing_state(vault, changes_keys=True) as staging:
+                await staging.settle()
+                self._require_keys(keys)
+                authority_key = vault.view(keys, store.reading()).area(AREA_CLUSTER).get(AUTHORITY_KEY)
+                assert authority_key is not None, "written when the cluster was founded"
+                copy.view().area(AREA_CLUSTER).put(AUTHORITY_KEY, authority_key)
+                note_restore(copy.view())
+                setbacks = await self._compare(None)
+                staging.before_swap = partial(self._require_no_new_member, members)
+                staging.time_ns = lambda: copy.time_ns
+                await staging.run(portions_of(_chunks_of(copy), {KEYRING_KEY: wrap_keyring(root_key, keyring)}))
+        await flush_new_state(store)
+        return setbacks
+
+    def _members(self) -> dict[int, str]:
+        return {peer.raft_id: peer.node_id for peer in self._vault.membership.peers()}
+
+    def _require_no_new_member(self, known: dict[int, str]) -> None:
+        if self._vault.admitting or self._members().keys() - known.keys():
+            raise Unavailable(JOINING)
 
     async def _compare(self, copy: StateCopy | None) -> "Setbacks":
         from conclave.system.backup.setbacks.survey import find_setbacks  # noqa: PLC0415  (on demand)

@@ -10,7 +10,13 @@ import os
 from typing import Final
 
 from conclave.core.node.vault import Vault
-from conclave.core.state.local_records import REPLICATION_DIRECTORY, read_fixed, replication_key, store_fixed
+from conclave.core.state.local_records import (
+    CONSENSUS_KEY,
+    REPLICATION_DIRECTORY,
+    read_fixed,
+    replication_key,
+    store_fixed,
+)
 from conclave.core.state.role import OPERATION_TOKENS_KEY, Mode, Role, read_role, store_role
 from conclave.core.state.view import StateView
 from conclave.sdk.errors import InvalidRequest
@@ -133,6 +139,7 @@ def _store_pairing(view: StateView, token: PairingToken, wrapped_key: bytes) -> 
     store_archives(view, others | {token.archive: token.settings})
     for key in set(view.transaction.keys(REPLICATION_DIRECTORY)) - {
         NEW_PRIVATE_KEY,
+        CONSENSUS_KEY,
         DISCARDED_KEY,
         OPERATION_TOKENS_KEY,
     }:

@@ -7,8 +7,8 @@ other operation.
 * Every node can save its own state, once that includes every acknowledged write.
 * Only the leader restores. Other nodes forward the upload to it, piece by piece. They do not redirect, because clients that
   stream their body mistake a redirect for success (observed with `bao`).
-* `snapshot-force` also accepts a state with other keys, if the node is the only member. The node is sealed before the
-  response is sent; afterwards, the shares of the restored state unseal it.
+* `snapshot-force` also accepts a state with other keys, if the node is the only member, or the automatic seal of each member
+  opens it. The nodes are sealed before the response is sent; afterwards, the seal of the restored state unseals them.
 * A restore responds with an empty 204, which programs test for. With `?report=true`, it says what it has set back. Scripts
   expect a silent command, so only `?differences=true` adds the warnings about changed secrets and records.
 * The dry run has a path of its own, because a server that ignored a parameter would restore.
@@ -37,6 +37,7 @@ LOST_SINCE: Final = (
     "This is the state of {date}. Later revocations and rotations are lost, and accounts that were created later have no "
     "lease. If the original cluster still runs, set pause_jobs before this node is unsealed."
 )
+SEAL_OF: Final = "Unsealing needs the key shares or the seal that {} had at that time."
 NOT_WRAPPED: Final = "the report of a restore cannot be wrapped; it contains no secrets"
 
 
@@ -110,11 +111,14 @@ class SnapshotOperations:
 
     async def initialize_from_snapshot(self, ctx: Context) -> Response:
         """Found a cluster with the state of a file."""
+        from conclave.storage.archive.origin import origin_of  # noqa: PLC0415  (on demand)
+
         if ctx.request.upload is None:
             raise InvalidRequest(NO_UPLOAD)
         is_reported = _query(ctx).report
-        date = rfc3339(await self.snapshots.found(ctx.request.upload, self.lifecycle))
-        return Response(warnings=[LOST_SINCE.format(date=date)]) if is_reported else Response()
+        replayed = await self.snapshots.found(ctx.request.upload, self.lifecycle)
+        warnings = [LOST_SINCE.format(date=rfc3339(replayed.date_ns)), SEAL_OF.format(origin_of(replayed.meta))]
+        return Response(warnings=warnings) if is_reported else Response()
 
     async def _restore(self, ctx: Context, *, is_forced: bool, is_dry: bool = False) -> Response:
         query = _query(ctx)

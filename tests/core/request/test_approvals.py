@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 from msgspec import msgpack
 
+from conclave.cluster.membership.recovery import TERM_STEP
 from conclave.core.policy.control_groups import Factor
 from conclave.core.request.approvals import records
 from conclave.core.request.approvals.records import Approval, Decision, Requester, find_request
@@ -242,6 +243,29 @@ def restore(team: Team) -> None:
     view = team.fake.view()
     note_restore(view)
     team.server.run(team.fake.commit(view))
+
+
+def elect(team: Team, terms: int, cluster_id: str = "") -> None:
+    async def change() -> None:
+        replica = team.fake.replica
+        replica.follow(replica.term + terms)
+        replica.founded_id = cluster_id or replica.founded_id
+        replica.lead()
+
+    team.server.run(change())
+
+
+@pytest.mark.parametrize(("terms", "cluster_id"), [(TERM_STEP, ""), (0, "after an accepted loss")])
+def test_a_recovery_with_lost_writes_ends_the_earlier_requests_only(team: Team, terms: int, cluster_id: str) -> None:
+    earlier = team.approved(team.alice.read(SECRET))
+
+    elect(team, terms, cluster_id)
+    later = team.approved(team.alice.read(SECRET))
+    team.fake.clock.advance(1)
+    for _ in range(3):
+        elect(team, TERM_STEP // 2)
+
+    assert (team.successes_of_eight(earlier), team.successes_of_eight(later)) == (0, 1)
 
 
 def test_a_request_runs_once_even_if_its_guard_was_removed(team: Team) -> None:

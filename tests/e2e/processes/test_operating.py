@@ -7,6 +7,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
+from cryptography import x509
 
 from tests.support.harness import Cluster, Node, conclave, free_ports, started, wait_until
 
@@ -226,6 +227,30 @@ def test_a_lost_quorum_is_got_back_from_one_survivor(tmp_path: Path) -> None:
         join_anew(cluster, former, survivor)
 
         assert cluster.read(former, "kept") == {"value": "after"}
+
+
+def crl_number(cluster: Cluster, node: Node) -> int:
+    crl = x509.load_pem_x509_crl(cluster.insist(node, "GET", "pki/cert/crl")["data"]["certificate"].encode())
+    return crl.extensions.get_extension_for_class(x509.CRLNumber).value.crl_number
+
+
+@pytest.mark.slow
+def test_crl_numbers_rise_after_a_recovery_from_a_survivor_that_lags(tmp_path: Path) -> None:
+    with started(tmp_path) as cluster:
+        leader, survivor = cluster.leader(), cluster.standbys()[0]
+        cluster.insist(leader, "POST", "sys/mounts/pki", {"type": "pki"})
+        cluster.insist(leader, "POST", "pki/root/generate/internal", {"common_name": "ca", "key_type": "ec"})
+        crl_number(cluster, survivor)
+        survivor.end()
+        cluster.insist(leader, "GET", "pki/crl/rotate")
+        published = crl_number(cluster, leader)
+        cluster.stop()
+
+        recover(survivor, "-apply")
+        survivor.start()
+        cluster.unseal(survivor)
+
+        assert crl_number(cluster, survivor) > published
 
 
 @pytest.mark.slow

@@ -1,0 +1,64 @@
+"""Treats `raft recover` and an accepted data loss of a store like a restore: open approvals end, and CRL numbers jump.
+
+Both happen without keys, so they cannot write that down. But a recovery raises the term by `TERM_STEP`, and an accepted loss
+changes the consensus id. The active node compares both with a local record, which it renews long before ordinary elections
+could add up to that step.
+"""
+
+import asyncio
+import contextlib
+from collections.abc import Coroutine
+from typing import Any, Final
+
+from msgspec import Struct
+
+from conclave.cluster.errors import ClusterError
+from conclave.cluster.membership.recovery import TERM_STEP
+from conclave.core.node.vault import Vault
+from conclave.core.scope import Scope
+from conclave.core.state.clock import note_restore
+from conclave.core.state.local_records import CONSENSUS_KEY, read_fixed, store_fixed
+from conclave.core.state.role import read_role
+from conclave.core.state.view import StateView
+from conclave.sdk.errors import Unavailable
+from conclave.system.lifecycle import cluster_info_of
+
+RENEWAL_TERMS: Final = TERM_STEP // 10
+RETRY_SECONDS: Final = 0.1
+
+
+class Consensus(Struct, array_like=True, frozen=True):
+    """The record `CONSENSUS_KEY`. Without it, the values are those of the founding. New fields go last, with defaults."""
+
+    cluster_id: str
+    term: int = 0
+
+
+def notice_lost_writes(vault: Vault, scope: Scope) -> Coroutine[Any, Any, None] | None:
+    """Propose the records at once, so that they precede every request. The next leader repeats a lost proposal."""
+
+    def attempt() -> bool:
+        with contextlib.suppress(ClusterError, Unavailable):
+            if _note(view := vault.writing(scope), Consensus(vault.membership.cluster_id, vault.replica.term)):
+                vault.propose(scope, view, lambda _: vault.background.wake())
+            return True
+        return False
+
+    async def retry() -> None:
+        while not attempt():  # noqa: ASYNC110  # rare, and without an event
+            await asyncio.sleep(RETRY_SECONDS)
+
+    return None if attempt() else retry()
+
+
+def _note(view: StateView, now: Consensus) -> bool:
+    """Return whether anything was written."""
+    info = cluster_info_of(view)
+    known = read_fixed(view, CONSENSUS_KEY, Consensus) or Consensus(info.id if info else now.cluster_id)
+    is_lost = now.cluster_id != known.cluster_id or now.term >= known.term + TERM_STEP
+    if not is_lost and now.term < known.term + RENEWAL_TERMS:
+        return False
+    store_fixed(view, CONSENSUS_KEY, now)
+    if is_lost and not read_role(view).is_secondary:  # A secondary replays the lost writes.
+        note_restore(view)
+    return True

@@ -73,6 +73,9 @@ class ReadinessOperations:
         return Response(await self._readiness(ctx.view, body))
 
     async def _readiness(self, view: StateView, needed: Requirements) -> dict[str, Any]:
+        from conclave.system.backup.setbacks.report import Kind  # noqa: PLC0415  (on demand)
+        from conclave.system.backup.setbacks.risks import find_risks  # noqa: PLC0415
+
         membership = self.vault.membership
         problems = list(self._node_problems(needed))
         problems += [problem for plugin in needed.plugins if (problem := await _plugin_problem(view, plugin))]
@@ -84,6 +87,7 @@ class ReadinessOperations:
             or any(view.namespaces.descendants(view.namespace)),
             "nodes": {peer.node_id: {"healthy": peer.is_healthy} for peer in membership.peers()},
             "problems": problems,
+            "sealed_namespaces": (await find_risks(self.vault, is_lossless=True)).names(Kind.SEALED_NAMESPACES),
         }
 
     def _node_problems(self, needed: Requirements) -> Iterator[str]:

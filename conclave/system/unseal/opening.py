@@ -35,6 +35,10 @@ NOT_CAUGHT_UP: Final = (
     "these key shares do not open this node's state, which is not up to date with the cluster yet: "
     "make sure that a majority of the nodes runs, and try again"
 )
+RESTORED_STATE: Final = (
+    f"{WRONG_KEY}; a state that was restored with its own keys needs the shares of the cluster that wrote the snapshot: "
+    "with replication, those of the primary at that time"
+)
 
 
 class Opening:
@@ -132,7 +136,7 @@ class Opening:
         try:
             root_key = unwrap_root_key(unseal_key, wrapped_root)
         except WrongKey as error:
-            raise InvalidRequest(WRONG_KEY) from error
+            raise InvalidRequest(RESTORED_STATE if overlay.swapped_at else WRONG_KEY) from error
         try:
             keyring = unwrap_keyring(root_key, wrapped_keyring)
         except WrongKey as error:

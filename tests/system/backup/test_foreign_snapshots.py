@@ -67,7 +67,7 @@ async def test_the_shares_of_a_vault_that_was_replaced_open_nothing() -> None:
         assert fake.made is not None
         await fake.lifecycle.unseal(fake.made.shares_hex[0])
 
-        with pytest.raises(InvalidRequest):
+        with pytest.raises(InvalidRequest, match="the shares of the cluster that wrote the snapshot"):
             await fake.lifecycle.unseal(fake.made.shares_hex[0][::-1])
 
         assert fake.vault.is_sealed

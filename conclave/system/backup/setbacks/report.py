@@ -107,6 +107,9 @@ class Setbacks:
         if path in self._records or len(self._records) < NAMES_MAX:
             self._records[path] += 1
 
+    def names(self, kind: Kind | Loss) -> list[str]:
+        return sorted(self._names[kind])
+
     def describe(self) -> dict[str, Any]:
         """Return the data of a response."""
         found = [{"kind": kind.value, "count": self.counts[kind], "names": names} for kind, names in self._found()]
@@ -130,7 +133,7 @@ class Setbacks:
         return sentences and [*sentences, *self._advice]
 
     def _found(self) -> list[tuple[Kind | Loss, list[str]]]:
-        return [(kind, sorted(self._names[kind])) for kind in self._sentences if self.counts[kind]]
+        return [(kind, self.names(kind)) for kind in self._sentences if self.counts[kind]]
 
     def _differences(self, paths_max: int) -> list[tuple[str, int]]:
         """Return the paths with the most records. The numbers add up to `record_count`."""

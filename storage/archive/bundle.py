@@ -18,6 +18,7 @@ from typing import IO, Final, NamedTuple
 
 from conclave.storage.archive.catalog import Archive, Plan
 from conclave.storage.archive.segment import SEGMENT_BYTES_MAX, Base, Segment
+from conclave.storage.archive.times import Times
 from conclave.storage.checksums import checksum
 from conclave.storage.errors import Corrupt, UnsupportedFormat
 
@@ -72,6 +73,18 @@ async def fetch(
             chain.add(segment)
             progress(done := done + SEGMENT_COST_BYTES, total)
             yield len(segment.encoded).to_bytes(_LENGTH_BYTES, "big") + segment.encoded
+
+
+async def fetch_or_advise(
+    archive: Archive, plan: Plan, progress: Callable[[int, int], None] = lambda _done, _total: None
+) -> AsyncGenerator[bytes, None]:
+    """Like `fetch`, for an operator: a `Corrupt` also names the nearest dates that work."""
+    try:
+        async with contextlib.aclosing(fetch(archive, plan, progress)) as pieces:
+            async for piece in pieces:
+                yield piece
+    except Corrupt as error:
+        raise type(error)(f"{error}; {Times(await archive.periods(plan.last)).explain(plan.date_ns)}") from error
 
 
 async def download(archive: Archive, numbers: range) -> AsyncGenerator[Segment, None]:

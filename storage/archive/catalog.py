@@ -5,28 +5,29 @@
 
 Each segment names the newest base, and the first segment that did so. So a search reads one segment for each base, and then
 bisects. It passes over damaged segments, which matter only if a replay needs them. A base that no segment names is ignored.
+If the search meets a fault, a survey of all objects decides, and names the nearest dates that work.
 """
 
+import asyncio
 import contextlib
 import hashlib
 import os
 import re
 from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Callable, Collection
+from itertools import pairwise
 from typing import Final, NamedTuple
 
-from conclave.formats.timestamps import rfc3339
-from conclave.storage.archive.objects import ObjectStore, one_piece
+from typing_extensions import override
+
+from conclave.storage.archive.objects import ObjectStore, Stamp, one_piece
 from conclave.storage.archive.segment import BASE_NAME, FILE_PREFIX, Base, Header, Segment
+from conclave.storage.archive.survey import READS_AT_ONCE, Objects, Survey, base_number
+from conclave.storage.archive.times import Period, Times
 from conclave.storage.errors import Corrupt, NotArchived, ObjectStoreError
 
 _SEGMENT_NAME: Final = re.compile(r"[^/]+/([0-9]{12})\.seg")
-
-
-class Period(NamedTuple):
-    """A base with the last segment that names it. It restores the dates from `base.since_ns` to `last.until_ns`."""
-
-    base: Base
-    last: Header
+PASSES_MAX: Final = 4
+"""Of a single survey. An archive that was copied in any order would otherwise be downloaded in full."""
 
 
 class Plan(NamedTuple):
@@ -45,7 +46,7 @@ class Plan(NamedTuple):
         return range(self.base.first_segment, self.last.number + 1)
 
 
-class Archive:
+class Archive(Objects):
     """The objects of a store with one prefix. Each method, also the constructor, can raise `ObjectStoreError`."""
 
     def __init__(self, store: ObjectStore, file_prefix: str) -> None:
@@ -108,8 +109,11 @@ class Archive:
 
     async def delete_segments(self, *, before: int, keep: Collection[int]) -> None:
         """Delete the segments with lower numbers, oldest first."""
-        numbers = await self.numbers(before=before)
-        await self.store.delete([self.segment_name(number) for number in numbers if number not in keep])
+        async with contextlib.aclosing(self.segment_pages(0)) as pages:
+            async for page in pages:
+                await self.store.delete([self.segment_name(it) for it in page if it < before and it not in keep])
+                if max(page, default=0) >= before:
+                    return
 
     # -- reading --
 
@@ -132,22 +136,56 @@ class Archive:
 
     async def last_number(self) -> int:
         """Return the number of the last segment, or 0. Usually, this lists only the segments since the newest base."""
-        newest = max((int(name.split("-")[-2]) for name in await self.bases()), default=0)
+        newest = max(map(base_number, await self.bases()), default=0)
         return max(await self.numbers(after=max(0, newest - 2)) or await self.numbers(), default=0)
 
     async def bases(self) -> dict[str, int]:
         """Return the sizes of the bases by their names, oldest first; also of those that no segment names."""
-        return {
-            name: size_bytes
-            for name, size_bytes in (await self.store.list()).items()
-            if (found := re.match(BASE_NAME, name)) and found[1] == self.file_prefix
-        }
+        return {name: size_bytes for name, size_bytes in (await self.store.list()).items() if self._is_base(name)}
 
-    async def periods(self) -> list[Period]:
-        """Return the periods whose bases exist, oldest first."""
-        ends = [header async for header in self._period_ends(await self.last_number())]
-        bases = await self.bases()
-        return [Period(header.base, header) for header in reversed(ends) if header.base.name in bases]
+    def _is_base(self, name: str) -> bool:
+        return (found := re.match(BASE_NAME, name)) is not None and found[1] == self.file_prefix
+
+    @override
+    async def base_stamps(self) -> dict[str, Stamp]:
+        return {name: it async for page in self.store.pages() for name, it in page.items() if self._is_base(name)}
+
+    @override
+    async def segment_pages(self, after: int) -> AsyncGenerator[dict[int, Stamp], None]:
+        async with contextlib.aclosing(
+            self.store.pages(self.segment_directory, after=self.segment_name(after))
+        ) as pages:
+            async for page in pages:
+                yield {int(found[1]): it for name, it in page.items() if (found := _SEGMENT_NAME.fullmatch(name))}
+
+    @override
+    async def intact(self, numbers: range) -> list[Segment | None]:
+        outcomes = await asyncio.gather(*map(self.segment, numbers), return_exceptions=True)
+        for outcome in outcomes:
+            if isinstance(outcome, BaseException) and not isinstance(outcome, Corrupt):
+                raise outcome
+        return [outcome if isinstance(outcome, Segment) else None for outcome in outcomes]
+
+    @override
+    async def is_base_intact(self, base: Base) -> bool:
+        digest = hashlib.sha256()
+        async for piece in self.store.stream(base.name):
+            digest.update(piece)
+        return digest.digest() == base.checksum
+
+    # -- searching --
+
+    async def periods(self, failed: Header | None = None) -> list[Period]:
+        """Survey all objects, and return the whole periods. `failed` is the last segment of a replay that has failed."""
+        survey = Survey(self)
+        if failed:
+            survey.doubt(failed)
+        await survey.list_segments()
+        for _ in range(PASSES_MAX):
+            await survey.find_periods()
+            if survey.is_finished:
+                break
+        return survey.periods
 
     async def find(self, date_ns: int | None = None) -> Plan:
         """Plan the replay to a date, or to the end. If the wall clock has passed a date twice, the later state counts.
@@ -159,12 +197,23 @@ class Archive:
         number = await self.last_number()
         if not number:
             raise NotArchived(f"the archive in {self.store.url()} has no segments")
-        last = (await self.require(number)).header if date_ns is None else await self._find_date(date_ns, number)
-        if last.base.name not in await self.bases():
-            if previous := await self.segment(last.number - 1):  # A foreign segment names a foreign base.
-                (await self.require(last.number)).check_link(previous)
-            raise Corrupt(f"the base for that time is missing, or no longer retained: {self.store.url(last.base.name)}")
-        return Plan(last, last.until_ns if date_ns is None else date_ns, last.last.index)
+        last, fault = None, None
+        try:
+            last = (await self.require(number)).header if date_ns is None else await self._search(date_ns, number)
+            if last:
+                await self._check_end(last)
+                return Plan(last, last.until_ns if date_ns is None else date_ns, last.last.index)
+        except Corrupt as error:
+            fault = error
+        periods = await self.periods(last)
+        for period in reversed(periods):
+            if date_ns is not None and period.covers(date_ns):
+                last = await self._bisect(period.last, lambda header: header.until_ns >= date_ns)
+                return Plan(last, date_ns, last.last.index)
+        times = Times(periods)
+        if fault is None or (date_ns is not None and date_ns < times.oldest_ns and last is None):
+            raise NotArchived(times.explain(date_ns))
+        raise type(fault)(f"{fault}; {times.explain(date_ns)}") from fault
 
     async def find_index(self, period: Period, index: int) -> Plan:
         """Plan the replay of a period up to an entry; raises like `find`."""
@@ -173,40 +222,39 @@ class Archive:
         last = await self._bisect(period.last, lambda header: header.last.index >= index)
         return Plan(last, last.until_ns, index)
 
-    async def _find_date(self, date_ns: int, last_number: int) -> Header:
-        later: Base | None = None  # the earliest base after the date
+    async def _search(self, date_ns: int, last_number: int) -> Header | None:
+        """Return the segment with a date, or None to leave it to a survey; raise `Corrupt` at a bad segment."""
         earlier: Header | None = None
         async with contextlib.aclosing(self._period_ends(last_number)) as ends:
             async for end in ends:
-                if end.base.since_ns <= date_ns <= end.until_ns:
+                # The first date of a regular base also ends the period before it, and either may be lost.
+                if date_ns == end.base.since_ns and not end.base.is_reset:
+                    return None
+                if Period(end.base, end).covers(date_ns):
                     return await self._bisect(end, lambda header: header.until_ns >= date_ns)
-                if earlier is None and date_ns < end.base.since_ns:
-                    later = end.base
-                else:
-                    earlier = earlier or end
-        raise await self._explain(date_ns, earlier, later, last_number)
+                if earlier is None and end.until_ns < date_ns:
+                    earlier = end
+        if earlier and earlier.number < last_number:
+            (await self.require(earlier.number + 1)).check_link(await self.require(earlier.number))
+        return None
 
-    async def _explain(self, date_ns: int, earlier: Header | None, later: Base | None, last_number: int) -> NotArchived:
-        """Return the error for a date that is in no period; raise `Corrupt` if a bad segment is the cause."""
-        date, periods = rfc3339(date_ns), await self.periods()
-        if periods and date_ns < (oldest_ns := min(period.base.since_ns for period in periods)):
-            return NotArchived(f"{date} is before the archive's oldest time, {rfc3339(oldest_ns)}")
-        if later and 0 < later.gap_since_ns < date_ns:
-            ends = f"{rfc3339(later.gap_since_ns)} and {rfc3339(later.since_ns)}"
-            return NotArchived(f"{date} is in a gap of the archive; the nearest times are {ends}")
-        number = earlier.number if earlier else last_number
-        last = await self.require(number)
-        if number < last_number:
-            (await self.require(number + 1)).check_link(last)
-        if not periods or later:
-            return NotArchived(f"the archive has no base for {date}")
-        return NotArchived(f"{date} is after the archive's newest time, {rfc3339(last.header.until_ns)}")
+    async def _check_end(self, last: Header) -> None:
+        """Raise `Corrupt` if a replay has a bad base or end. Near a fault, another chain can have the same date."""
+        base = last.base
+        numbers = range(base.first_segment, last.number + 1)[-READS_AT_ONCE:]
+        found = zip(numbers, await self.intact(numbers), strict=True)
+        for previous, segment in pairwise([each or await self.require(number) for number, each in found]):
+            segment.check_link(previous)
+        if (size_bytes := (await self.bases()).get(base.name)) is None:
+            raise Corrupt(f"the base for that time is missing, or no longer retained: {self.store.url(base.name)}")
+        if size_bytes != base.size_bytes:
+            raise Corrupt(f"the base {base.name} is damaged or was replaced: its size is wrong")
 
     async def _period_ends(self, number: int) -> AsyncGenerator[Header, None]:
         """Yield the last intact segment of each base, from this number down."""
         listed: list[int] | None = None
         while number:
-            if header := await self._intact(number):
+            if header := await self._header(number):
                 yield header
                 number = header.base.segment - 1
                 continue
@@ -220,7 +268,7 @@ class Archive:
         low, high = end.base.segment, end.number
         while low < high:
             middle = (low + high) // 2
-            header = await self._intact(middle)
+            header = await self._header(middle)
             if header and header.base == end.base and not is_far_enough(header):
                 low = middle + 1
             else:  # No replay gets beyond a bad segment.
@@ -230,7 +278,7 @@ class Archive:
             raise Corrupt(f"segments {low} and {end.number} name different bases: one belongs to another archive")
         return found.header
 
-    async def _intact(self, number: int) -> Header | None:
+    async def _header(self, number: int) -> Header | None:
         try:
             return (await self.require(number)).header
         except Corrupt:

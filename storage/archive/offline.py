@@ -13,9 +13,10 @@ from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import IO, Final
 
-from conclave.storage.archive.bundle import MAGIC, fetch
+from conclave.storage.archive.bundle import MAGIC, fetch_or_advise
 from conclave.storage.archive.catalog import Archive, Plan
 from conclave.storage.archive.replay import Replay, Replayed
+from conclave.storage.archive.times import Times
 from conclave.storage.archive.urls import open_url
 from conclave.storage.errors import Full, StorageError
 
@@ -39,10 +40,9 @@ def fetch_file(
     """Write the bundle for a date, or for the archive's end; raises `Unusable` or `OSError`."""
 
     async def download() -> Plan:
-        store = open_url(url, environment)
-        archive = Archive(store, file_prefix) if file_prefix else await Archive.discover(store)
+        archive = await _open(url, file_prefix, environment)
         plan = await archive.find(date_ns)
-        async with contextlib.aclosing(fetch(archive, plan, progress)) as pieces:
+        async with contextlib.aclosing(fetch_or_advise(archive, plan, progress)) as pieces:
             async for piece in pieces:
                 file.write(piece)
         return plan
@@ -51,6 +51,26 @@ def fetch_file(
         return asyncio.run(download())
     except StorageError as error:
         raise Unusable(str(error)) from error
+
+
+def list_times(url: str, *, file_prefix: str, environment: Mapping[str, str]) -> Times:
+    """Return the dates that an archive can restore; raises `Unusable`, also if there is none."""
+
+    async def survey() -> Times:
+        archive = await _open(url, file_prefix, environment)
+        if not (periods := await archive.periods()):
+            raise Unusable(f"the archive in {archive.store.url()} cannot restore any time: no base has its segments")
+        return Times(periods)
+
+    try:
+        return asyncio.run(survey())
+    except StorageError as error:
+        raise Unusable(str(error)) from error
+
+
+async def _open(url: str, file_prefix: str, environment: Mapping[str, str]) -> Archive:
+    store = open_url(url, environment)
+    return Archive(store, file_prefix) if file_prefix else await Archive.discover(store)
 
 
 def is_bundle(file: Path) -> bool:

@@ -62,7 +62,7 @@ class Base(Struct, frozen=True, array_like=True):
         first_segment: where its replay begins. Segments continue during its upload, so this can be before `segment`.
         segment: the first one that names it.
         since_ns: the first date that is restored from it.
-        gap_since_ns: the start of a gap that ends at `since_ns`; 0 if there is none.
+        gap_since_ns: the start of a gap that ends at `since_ns`; 0 if there is none. A writer sets it if all else is lost.
         is_reset: whether it replaces the state, instead of following from the earlier entries.
     """
 
@@ -276,7 +276,7 @@ def _reset(previous: Segment | None, base: Base | None, owner: str, date_ns: int
     assert base is not None, "a reset needs a base"
     old = previous.header if previous else None
     number, claims = (old.number + 1, old.claims) if old else (1, ())
-    gap_since_ns = old.until_ns if old and old.until_ns + 1 < date_ns else 0
+    gap_since_ns = base.gap_since_ns or (old.until_ns if old and old.until_ns + 1 < date_ns else 0)
     return Header(
         number=number,
         owner=owner,

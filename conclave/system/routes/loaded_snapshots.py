@@ -108,7 +108,7 @@ class LoadedSnapshotOperations:
         return Response()
 
     async def _find(self, archive: "Archive", wanted: ArchivedState) -> _Download:
-        from conclave.storage.archive.bundle import fetch  # noqa: PLC0415  (many nodes have no archive)
+        from conclave.storage.archive.bundle import fetch_or_advise  # noqa: PLC0415  (many nodes have no archive)
 
         if wanted.url is not None and wanted.time is not None:
             raise InvalidRequest("give either url or time")
@@ -122,7 +122,7 @@ class LoadedSnapshotOperations:
         except ValueError as error:
             raise InvalidRequest(f"invalid time: {error}") from None
         await self.archives.flush()
-        return partial(fetch, archive, await archive.find(date_ns))
+        return partial(fetch_or_advise, archive, await archive.find(date_ns))
 
     async def _download(self, name: str, download: _Download) -> StateCopy:
         with self.archives.reading(name), _archive_errors():

@@ -1,12 +1,14 @@
 """Writes archives as a cluster does, and remembers the state of each date."""
 
 import asyncio
+from collections import UserDict
 from io import BytesIO
+from itertools import count
 from random import Random
 
-from conclave.storage.archive.bundle import fetch
+from conclave.storage.archive.bundle import fetch_or_advise
 from conclave.storage.archive.catalog import Archive
-from conclave.storage.archive.objects import one_piece
+from conclave.storage.archive.objects import PAGE_NAMES_MAX, Stamp, one_piece
 from conclave.storage.archive.replay import Replay
 from conclave.storage.archive.segment import Position, entry_of, next_segment
 from conclave.storage.barrier.cipher import Barrier
@@ -22,9 +24,18 @@ START = 1_800_000_000 * SECOND  # 2027-01-15T08:00:00Z
 AHEAD = 3600 * SECOND
 
 
+class StampedObjects(UserDict[str, bytes]):
+    def __init__(self):
+        super().__init__()
+        self.stamps, self._clock = {}, count(1)
+
+    def __setitem__(self, name, content):
+        self.data[name], self.stamps[name] = content, Stamp(len(content), next(self._clock))
+
+
 class MemoryStore:
     def __init__(self):
-        self.objects, self.reads, self.listed = {}, 0, 0
+        self.objects, self.reads, self.listed = StampedObjects(), 0, 0
 
     def url(self, name=""):
         return f"memory:///{name}"
@@ -48,6 +59,12 @@ class MemoryStore:
         ]
         self.listed += len(names)
         return {name: len(self.objects[name]) for name in sorted(names)}
+
+    async def pages(self, directory="", *, after=""):
+        names = sorted(name for name in self.objects if name.rpartition("/")[0] == directory and after < name)
+        stamps = [(name, self.objects.stamps[name]) for name in names]
+        for start in range(0, len(names) or 1, PAGE_NAMES_MAX):
+            yield dict(stamps[start : start + PAGE_NAMES_MAX])
 
     async def delete(self, names):
         for name in names:
@@ -137,7 +154,7 @@ class History:
 
     def fetch(self, date_ns=None, plan=None):
         async def download():
-            return [piece async for piece in fetch(self.archive, plan or await self.archive.find(date_ns))]
+            return [piece async for piece in fetch_or_advise(self.archive, plan or await self.archive.find(date_ns))]
 
         return b"".join(asyncio.run(download()))
 

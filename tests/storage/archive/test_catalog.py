@@ -6,6 +6,7 @@ import contextlib
 import pytest
 
 from conclave.storage.archive.bundle import DOWNLOADS_MAX, download
+from conclave.storage.archive.survey import READS_AT_ONCE
 from conclave.storage.errors import Corrupt, NotArchived
 from tests.storage.archive.histories import SECOND, START, History, replayed
 
@@ -24,7 +25,7 @@ def test_a_search_reads_and_lists_few_segments():
 
     asyncio.run(history.archive.find(START + 77 * SECOND))
 
-    assert max(history.store.reads, history.store.listed) <= 10
+    assert max(history.store.reads - READS_AT_ONCE, history.store.listed) <= 10
 
 
 @pytest.mark.parametrize("number", range(1, 11))
@@ -34,8 +35,10 @@ def test_a_missing_segment_costs_only_the_dates_that_need_it(history, number, tm
     del history.store.objects[history.archive.segment_name(number)]
 
     for date_ns, plan in plans.items():
-        if number in plan.numbers:
-            with pytest.raises(Corrupt, match=f"segment {number} is missing"):
+        if number in plan.numbers and date_ns != START + 8 * SECOND:  # Both bases have that date.
+            with pytest.raises(
+                (Corrupt, NotArchived), match=f"segment {number} is missing" if number > 1 else "oldest"
+            ):
                 history.fetch(date_ns)
         else:
             assert replayed(history.fetch(date_ns), tmp_path) == history.states[date_ns]

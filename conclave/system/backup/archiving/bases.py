@@ -1,33 +1,58 @@
-"""The bases of one archive: saving them, verifying them, and deleting old ones.
+"""The bases of one archive: saving and verifying them.
 
 * A regular base is read back, and compared with the replay of the previous one, before a segment names it. So each leader
   knows that it is verified.
-* The base of a reset has nothing to be compared with. It neither starts retention nor counts for it: after a restore, the old
-  history is needed most. In an archive without segments it is enough to read a base back, unless it is a claim's.
+* The base of a reset has nothing to be compared with. It is only read back.
 * The node that has made a reset may have lacked a record, while no member could tell. So the replay of that base is compared
   with a state that a member has matched.
+* A base that fails is deleted. Where that is not possible, only a few may fail in each interval.
 """
 
+import asyncio
 import contextlib
 import hashlib
 import logging
-from collections.abc import AsyncGenerator, Iterator
+from collections import deque
+from collections.abc import AsyncGenerator, Callable, Iterator
 from pathlib import Path
+from typing import Final
 
 from msgspec import msgpack
 
 from conclave.core.node.vault import Vault
 from conclave.storage.archive.bundle import check_base, fetch
-from conclave.storage.archive.catalog import Archive, Period
+from conclave.storage.archive.catalog import Archive
 from conclave.storage.archive.replay import Replay
 from conclave.storage.archive.segment import Base, Header
-from conclave.storage.errors import ObjectStoreError, SnapshotMismatch
+from conclave.storage.archive.times import Period
+from conclave.storage.errors import ObjectStoreError, SnapshotMismatch, StorageError
+from conclave.system.backup.archive_settings import ArchiveSettings
 from conclave.system.backup.archiving.status import Status
 from conclave.system.backup.opening import paced, receive, replaying
-from conclave.system.backup.schedule import expired
+from conclave.system.backup.schedule import RETRY_SECONDS
 from conclave.system.backup.snapshots import SavedFile
 
 log = logging.getLogger(__name__)
+
+FAILURES_MAX: Final = 3
+FAILURE_SECONDS_MAX: Final = 3600
+"""A failure counts for one interval, but no longer than this."""
+
+
+class Failures:
+    """Counts the recent bases that were uploaded in vain, so that they do not pile up."""
+
+    def __init__(self, settings: ArchiveSettings, monotonic_seconds: Callable[[], float]) -> None:
+        self._now_seconds = monotonic_seconds
+        self._lifetime_seconds = min(settings.interval_seconds, FAILURE_SECONDS_MAX)
+        self._expiries: deque[float] = deque(maxlen=FAILURES_MAX)
+
+    def add(self) -> None:
+        self._expiries.append(self._now_seconds() + self._lifetime_seconds)
+
+    @property
+    def are_too_many(self) -> bool:
+        return len(self._expiries) == FAILURES_MAX and self._now_seconds() < self._expiries[0]
 
 
 class Bases:
@@ -44,6 +69,16 @@ class Bases:
         self._spool_directory = spool_directory
         self._archive = archive
         self._status = status
+        self._failures = Failures(status.settings, vault.store.monotonic_seconds)
+        self._last_failure = ""
+
+    def check_failures(self) -> None:
+        """Raise `ObjectStoreError` if the next base for `verify_new` has to wait."""
+        if self._failures.are_too_many:
+            raise ObjectStoreError(
+                f"{FAILURES_MAX} bases have failed their verification: {self._last_failure}; "
+                "the next one follows within an hour, or when you write the settings again"
+            )
 
     async def upload(self, saved: SavedFile, after: Header | None) -> Base:
         """Upload a state that was saved after a segment was stored."""
@@ -64,13 +99,37 @@ class Bases:
         return base
 
     async def verify_new(self, base: Base, head: Header | None = None) -> None:
-        """Verify a base that no segment names yet, and delete it if that fails."""
+        """Verify a base that no segment names yet, and discard it if that fails."""
+        try:
+            while not await self._try_verify(base, head):  # noqa: ASYNC110  (a pause between attempts)
+                await asyncio.sleep(RETRY_SECONDS)
+        except Exception as error:  # The retry uploads another base, whatever has failed.
+            if not await self._delete(base):
+                self._failures.add()
+                self._last_failure = str(error) if isinstance(error, StorageError) else "the log has the reason"
+            raise
+        finally:
+            self._status.faults["reading"] = ""
+
+    async def _try_verify(self, base: Base, head: Header | None) -> bool:
+        """Return False if the same base deserves another attempt, because it cannot be deleted."""
         try:
             await self.verify(base, head)
-        except Exception:  # Each retry uploads another base, whatever has failed.
+        except ObjectStoreError as error:
+            if not self._status.settings.is_append_only or base.name not in await self._archive.bases():
+                raise
+            if not self._status.faults.get("reading"):
+                log.error("archiving failed", extra={"reason": str(error)})  # noqa: TRY400  (its text says it)
+            self._status.faults["reading"] = str(error)
+            return False
+        return True
+
+    async def _delete(self, base: Base) -> bool:
+        if not self._status.settings.is_append_only:
             with contextlib.suppress(ObjectStoreError):  # Retention deletes it later.
                 await self._archive.store.delete([base.name])
-            raise
+                return True
+        return False
 
     async def verify(self, base: Base, head: Header | None = None) -> None:
         """Read a base back. With a segment that has reached its index, also compare it with the replay of that one's base.
@@ -110,26 +169,6 @@ class Bases:
         finally:
             store.in_thread_later(file.close)
         return digest.digest()
-
-    async def delete_old(self, periods: list[Period]) -> None:
-        """Delete what lies before the retained bases, which end with the newest verified one."""
-        settings, bases = self._status.settings, [period.base for period in periods]
-        while bases and not self._starts_retention(bases[-1], periods[-1].last):
-            bases.pop()
-        if not bases or periods[-1].last.owner != settings.owner:
-            return
-        counted = [base for base in bases if not (base.is_reset and settings.sync_interval_seconds)]
-        oldest = counted[len(expired(counted, settings.retain))] if len(counted) >= settings.retain else bases[0]
-        self._status.bases = kept = [period.base for period in periods[bases.index(oldest) :]]
-        # Interrupted uploads leave bases that no segment names. A newer one may be in progress.
-        older = {name for name in await self._archive.bases() if name < bases[-1].name}
-        await self._archive.store.delete(sorted(older - {base.name for base in kept}))
-        await self._archive.delete_segments(before=kept[0].first_segment, keep=periods[-1].last.claims)
-
-    def _starts_retention(self, base: Base, head: Header) -> bool:
-        if base.is_reset and not self._status.settings.sync_interval_seconds:
-            return base.name == self.verified_name and base.segment not in head.claims
-        return not base.is_reset
 
 
 def _encoded_records(replay: Replay) -> Iterator[bytes]:

@@ -1,13 +1,19 @@
 """The status of an archive on the active node. Source of the `snapshot` fields: Vault's API page "snapshot-auto"."""
 
-from typing import Any
+import logging
+from typing import Any, Final
 
 from msgspec import Struct
 
 from conclave.formats.durations import NANOSECONDS
 from conclave.formats.timestamps import rfc3339
 from conclave.storage.archive.segment import Base, Header
+from conclave.storage.archive.times import Period, Times
 from conclave.system.backup.archive_settings import ArchiveSettings
+
+log = logging.getLogger(__name__)
+
+LOST: Final = "objects of the archive are lost, so it starts again with a new base; earlier times may be gone"
 
 
 class Status(Struct):
@@ -17,7 +23,10 @@ class Status(Struct):
         pause: why nothing is written; empty while the writer runs.
         faults: the present failure of each kind of work; empty if it succeeds.
         head: the last stored segment.
-        bases: the retained ones, oldest first.
+        periods: the whole ones at the last survey; None before the first.
+        written: the periods that have grown since then, by the names of their bases.
+        lost_base: the newest base at that survey, if its period was not whole.
+        lost_since_ns: the start of lost times before the oldest one.
         last_save_ns: the start and the end of this writer's last upload of a base.
     """
 
@@ -26,7 +35,10 @@ class Status(Struct):
     faults: dict[str, str] = {}
     consecutive_errors: int = 0
     head: Header | None = None
-    bases: list[Base] = []
+    periods: list[Period] | None = None
+    written: dict[str, Period] = {}
+    lost_base: Base | None = None
+    lost_since_ns: int = 0
     saving_since_ns: int = 0
     last_save_ns: tuple[int, int] | None = None
     verified_ns: int = 0
@@ -39,26 +51,57 @@ class Status(Struct):
     def state(self) -> str:
         return "paused" if self.pause else "failing" if self.fault else "running"
 
+    def note_written(self, header: Header) -> None:
+        """Offer the times up to a stored segment, until the next survey."""
+        if header.base != self.lost_base:
+            self.written[header.base.name] = Period(header.base, header)
+
+    def note_survey(self, periods: list[Period], lost_since_ns: int, written: dict[str, Period]) -> None:
+        """Offer the results of a survey, instead of what was `written` before it began."""
+        if not periods:  # The next reset records it.
+            lost_since_ns = self.first_promised_ns or lost_since_ns
+        elif self.settings.is_append_only:  # A lifecycle expires a base before its segments.
+            lost_since_ns = 0
+        self.periods, self.lost_since_ns = periods, lost_since_ns
+        self.written = {
+            name: it for name, it in self.written.items() if it != written.get(name) and it.base != self.lost_base
+        }
+
+    def report_loss(self) -> None:
+        """Fail until the next regular base is verified."""
+        if not self.faults.get("verification"):
+            log.error("archiving failed", extra={"reason": LOST})
+            self.faults["verification"] = LOST
+
     @property
     def oldest_ns(self) -> int:
-        return min((base.since_ns for base in self._all_bases()), default=0)
+        return min((it.base.since_ns for it in self._offered()), default=0)
 
     @property
     def newest_ns(self) -> int:
-        return self.head.until_ns if self.head else 0
+        """The end of the last period. An earlier one can have later dates, if the clock was set back."""
+        return next((it.last.until_ns for it in self._offered()[-1:]), 0)
+
+    @property
+    def first_promised_ns(self) -> int:
+        """The oldest time, or the start of a gap before it."""
+        recorded = (it.base.gap_since_ns for it in self._offered()[:1])
+        return min(filter(None, (self.oldest_ns, self.lost_since_ns, *recorded)), default=0)
 
     @property
     def last_verified_ns(self) -> int:
-        return self.verified_ns or max((base.since_ns for base in self.bases if not base.is_reset), default=0)
+        regular = (it.base.since_ns for it in self._offered() if not it.base.is_reset)
+        return self.verified_ns or max(regular, default=0)
 
     @property
     def gaps(self) -> list[tuple[int, int]]:
-        """The times between the oldest and the newest that cannot be restored. Without segments, none is promised."""
-        later = self._all_bases()[1:] if self.settings.sync_interval_seconds else []
-        return [(base.gap_since_ns, base.since_ns) for base in later if base.gap_since_ns]
+        """The times before the newest that cannot be restored. Without segments, none is promised."""
+        times, first_ns = Times(self._offered()), self.first_promised_ns
+        leading = [(first_ns, times.oldest_ns)] if first_ns < times.oldest_ns else []
+        return leading + times.gaps if self.settings.sync_interval_seconds else []
 
-    def _all_bases(self) -> list[Base]:
-        return [*self.bases, self.head.base] if self.head and self.head.base not in self.bases else self.bases
+    def _offered(self) -> list[Period]:
+        return [] if self.periods is None else [*self.periods, *self.written.values()]
 
     def document(self) -> dict[str, Any]:
         """Return it as the API shows it."""

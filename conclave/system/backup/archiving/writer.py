@@ -2,7 +2,7 @@
 
     segments    find the end of the archive ▸ reset it if the buffer does not continue there ▸ append the buffered entries
     bases       due ▸ save ▸ verify ▸ let the next segment name it
-    retention   a new base ▸ list the bases ▸ delete the old ones
+    upkeep      list the objects ▸ update the status ▸ delete the old ones (`upkeep.py`)
 
 A *reset* is a base that does not follow from earlier segments: the first one, and one after a claim, a restore, an import,
 lost entries or damage. The entries after it stay in the buffer until it is stored.
@@ -17,7 +17,7 @@ import logging
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final
 
-from msgspec import Struct
+from msgspec import Struct, structs
 
 from conclave.core.background.comparison import Match
 from conclave.core.node.vault import Vault
@@ -30,6 +30,7 @@ from conclave.system.backup.archiving.bases import Bases
 from conclave.system.backup.archiving.buffer import Buffer, position_of
 from conclave.system.backup.archiving.chain import Chain, TakenOver
 from conclave.system.backup.archiving.status import Status
+from conclave.system.backup.archiving.upkeep import Upkeep
 from conclave.system.backup.schedule import LOOK_SECONDS, RETRY_SECONDS, Timer, failure_of
 from conclave.system.backup.snapshots import Snapshots
 
@@ -45,7 +46,6 @@ SEGMENT_RETRY_SECONDS: Final = 3.0
 """The longest pause after a failed segment."""
 CLOCK_STEP_NS_MAX: Final = 60 * NANOSECONDS
 """If the wall clock goes back further, a reset lets the archive's dates go back, too."""
-LOST: Final = "objects of the archive are lost, so it starts again with a new base; earlier times may be gone"
 SLOW: Final = f"the newest writes are not archived, because an upload takes more than {SLOW_SECONDS:.0f} seconds"
 
 
@@ -103,9 +103,8 @@ class Writer:
         self._wake = asyncio.Event()
         self._waiters: list[asyncio.Event] = []
         self._next_base: Base | None = None  # verified, and not named yet
-        self._listed_base: Base | None = None  # the newest one at the last retention
         self._swap: _Swap | None = None
-        self._checked_seconds = self._appended_seconds = float("-inf")
+        self._appended_seconds = float("-inf")
         self._wants_heartbeat = True
 
     @property
@@ -233,15 +232,12 @@ class Writer:
             archive = await self._open_archive()
             self._chain = Chain(archive, self._settings)
             self._bases = Bases(self._vault, self._snapshots.spool_directory, archive, self.status)
+            clock = self._vault.store.monotonic_seconds
+            self._upkeep = Upkeep(self._chain, self._bases, self.status, clock, self.flush, self._has_readers)
             self._is_open = True
-        now_seconds = self._vault.store.monotonic_seconds()
-        if now_seconds - self._checked_seconds >= CHECK_SECONDS:
-            self._checked_seconds = now_seconds
-            await self._chain.check()
         await self._chain.refresh()
-        if self._chain.is_broken and not self.status.faults.get("verification"):
-            log.error("archiving failed", extra={"reason": LOST})
-            self.status.faults["verification"] = LOST
+        if self._chain.is_broken:
+            self.status.report_loss()
         await self._send()
 
     async def _send(self) -> bool:
@@ -256,8 +252,10 @@ class Writer:
             self.status.head = head.header if head and is_own else None
             if head and is_own and self._buffer.continues(head.header.last):
                 self.needed_index = head.header.last.index
+            if head and is_own and not self._chain.is_broken:
+                self.status.note_written(head.header)
             if is_own and self._tasks:
-                self._start("retention", self._apply_retention)
+                self._start("upkeep", self._keep_up, SEGMENT_RETRY_SECONDS)
 
     async def _claim(self) -> None:
         """Stop the previous owner, with a tag that its secondaries can check. Without its key term, the reset claims."""
@@ -352,10 +350,13 @@ class Writer:
 
     async def _reset(self) -> None:
         self._cancel("bases")
+        if self._is_open and not self.writes_segments:
+            self._bases.check_failures()
         store, swap, self._swap = self._vault.store, self._swap, None
         self.needed_index, date_ns, ahead_ns = self._buffer.last_index, store.wall_ns(), store.ahead_ns
         with contextlib.closing(await self._snapshots.save()) as saved:
             await self._find_end()
+            await self._chain.refresh(is_forced=self._chain.is_broken)
             head, applied = self._chain.head, saved.applied
             base = await self._bases.upload(saved, head.header if head else None)
         date_ns = max(date_ns, applied.time_ns - ahead_ns)
@@ -367,14 +368,12 @@ class Writer:
         while True:  # A claim competes with the segments of the previous owner.
             await self._chain.refresh(is_forced=True)
             await self._confirmed_date_ns()
+            if not (self._chain.head and self.status.periods):  # No other object may tell when the lost times began.
+                base = structs.replace(base, gap_since_ns=self.status.first_promised_ns)
             self._append([], last, date_ns, base, is_reset=True)
             if await self._send():
                 break
         self._timer.restart()
-        if self.writes_segments and self.status.head and (since_ns := self.status.head.base.gap_since_ns):
-            log.warning(
-                "the archive has a gap", extra={"url": self._settings.url, "seconds": (date_ns - since_ns) / 1e9}
-            )
 
     def _is_base_due(self) -> bool:
         head = self.status.head
@@ -383,19 +382,19 @@ class Writer:
     async def _renew_base(self) -> None:
         """Add a base if one is due. Damage leads to a reset, and is reported until a later comparison succeeds."""
         head, faults = self.status.head, self.status.faults
-        if head is None or self._chain.is_broken or not self.keeps_up:
+        if head is None or self._chain.is_broken or not self.keeps_up or self._upkeep.is_damaged(head.base):
             return
         try:
             if self._is_base_due():
                 await self._add_base(head)
                 faults["verification"] = ""
-            elif head.base.is_reset and head.base.name != self._bases.verified_name and not faults.get("verification"):
+            elif head.base.is_reset and head.base.name != self._bases.verified_name:
                 await self._bases.verify(head.base)
             elif head.base.is_reset and head.base.name != self._bases.matched_name:
                 await self._compare_reset(head.base)
         except (Corrupt, SnapshotMismatch, WrongKey) as error:
             faults["verification"] = f"the archive failed its verification, and starts again with a new base: {error}"
-            self._chain.is_broken = True
+            self._upkeep.note_damage(self.status.head or head)
             raise
 
     async def _compare_reset(self, base: Base) -> None:
@@ -407,6 +406,7 @@ class Writer:
         self._bases.matched_name = base.name
 
     async def _add_base(self, head: Header) -> None:
+        self._bases.check_failures()
         with contextlib.closing(await self._snapshots.save()) as saved:
             base = await self._bases.upload(saved, head)
         await self._bases.verify_new(base, await self._flush_until(lambda it: it.last.index >= base.index))
@@ -419,16 +419,10 @@ class Writer:
             await self.flush()
         return self.status.head
 
-    # -- retention --
+    # -- upkeep --
 
-    async def _apply_retention(self) -> None:
-        head = self.status.head
-        if head is None or head.base == self._listed_base:
-            return
-        periods = await self._chain.archive.periods()
-        self.status.bases = [period.base for period in periods]
-        self.is_known.set()
-        while self._has_readers():  # noqa: ASYNC110  (nothing is urgent)
-            await asyncio.sleep(LOOK_SECONDS)
-        await self._bases.delete_old(periods)
-        self._listed_base = head.base
+    async def _keep_up(self) -> None:
+        await self._upkeep.inspect()
+        if self._upkeep.is_listed:
+            self.is_known.set()
+            await self._upkeep.retain()

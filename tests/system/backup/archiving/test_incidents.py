@@ -4,7 +4,7 @@ import shutil
 
 from conclave.core.state.local_records import ARCHIVES_KEY
 from conclave.sdk.engine import Response
-from conclave.system.backup.archiving import writer
+from conclave.system.backup.archiving.upkeep import INSPECTION_SECONDS_MIN
 from tests.core.node.test_corruption import change, flipped
 from tests.support.fakes import on_loop, started_vault
 from tests.system.backup.archiving.archived import archived
@@ -29,7 +29,7 @@ async def test_the_loss_of_all_objects_is_reported(tmp_path):
 
         shutil.rmtree(node.path)
         node.path.mkdir()
-        node.fake.clock.advance(writer.CHECK_SECONDS)
+        node.fake.clock.advance(INSPECTION_SECONDS_MIN)
 
         await node.status(lambda it: it["last_snapshot_url"] not in ("", url) and it["last_verified_time"])
         await node.archives.flush()

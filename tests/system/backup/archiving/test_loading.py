@@ -47,7 +47,8 @@ async def test_a_wrong_time_loads_nothing(tmp_path, time):
 async def test_a_damaged_base_is_an_error_of_the_snapshot_only(tmp_path):
     async with archived(tmp_path) as node:
         await node.caught_up()
-        node.files("snap")[0].write_bytes(b"damaged")
+        [base] = node.files("snap")
+        base.write_bytes(base.read_bytes()[::-1])
 
         past = await settled(node.fake, await node.fake.write(FROM_ARCHIVE))
 

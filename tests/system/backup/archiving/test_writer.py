@@ -13,6 +13,8 @@ from conclave.storage.errors import NotArchived, ObjectStoreError
 from conclave.system.backup.archive_settings import read_archives
 from conclave.system.backup.archiving import buffer, writer
 from conclave.system.backup.archiving.service import summaries
+from conclave.system.backup.archiving.status import LOST
+from conclave.system.backup.archiving.upkeep import INSPECTION_SECONDS_MIN
 from tests.support.fakes import on_loop, started_standby, started_vault, until
 from tests.system.backup.archiving.archived import CONFIG, HOUR, Archived, archived
 from tests.system.snapshot_files import PATH, restore, saved
@@ -298,7 +300,7 @@ async def test_a_failed_comparison_deletes_nothing_and_the_archive_starts_again(
 
         await node.next_base()
 
-        await node.status(lambda it: "verification" in it["reason"], state="failing")
+        await node.status(lambda it: "starts again with a new base" in it["reason"], state="failing")
         assert first.exists()
         assert not node.fake.store.is_corrupt
         await node.next_base()
@@ -330,9 +332,9 @@ async def test_an_emptied_archive_is_filled_again_and_its_return_is_no_claim(tmp
         for away, back in (("full", "empty"), ("empty", "full")):
             node.path.rename(tmp_path / away)
             (tmp_path / back).rename(node.path)
-            node.fake.clock.advance(writer.CHECK_SECONDS)
+            node.fake.clock.advance(INSPECTION_SECONDS_MIN)
             await node.archives.flush()
-            await node.status(state="failing", reason=writer.LOST)
+            await node.status(state="failing", reason=LOST)
 
         await node.next_base()
         await node.status(state="running")

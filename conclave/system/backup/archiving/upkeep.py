@@ -1,0 +1,181 @@
+"""Keeps the status of an archive true to its objects, and deletes the old ones.
+
+    due, or a new base ▸ list ▸ survey ▸ publish the periods ▸ ask for a reset if the newest is lost ▸ retention
+
+Each inspection lists all bases and the newest segments. Older segments take turns if they exceed `PAGES_MAX`.
+"""
+
+import logging
+import math
+from collections.abc import Awaitable, Callable
+from typing import Final
+
+from conclave.formats.timestamps import rfc3339
+from conclave.storage.archive.objects import PAGE_NAMES_MAX
+from conclave.storage.archive.segment import Base, Header
+from conclave.storage.archive.survey import Survey
+from conclave.storage.errors import ObjectStoreError
+from conclave.system.backup.archiving.bases import Bases, Failures
+from conclave.system.backup.archiving.chain import Chain
+from conclave.system.backup.archiving.retention import delete_others, first_retained
+from conclave.system.backup.archiving.status import LOST, Status
+from conclave.system.backup.schedule import RETRY_SECONDS, failure_of
+
+log = logging.getLogger(__name__)
+
+PAGES_MAX: Final = 12
+"""Of one inspection while the cluster is idle; enough for a week of heartbeats. Each new segment allows one more."""
+BUSY_PAGES_MAX: Final = 60
+INSPECTION_SECONDS_MIN: Final = 10.0
+INSPECTION_SECONDS_MAX: Final = 50.0
+SECONDS_PER_PAGE: Final = 5.0
+"""A longer listing is repeated less often, so an idle cluster stays below 0.4 requests a second."""
+IN_VAIN: Final = (
+    "several new bases were lost or failed their verification; check the storage. "
+    "The next base follows within an hour, or when you write the settings again"
+)
+
+
+class Upkeep:
+    """The inspections and the retention of one writer.
+
+    Args:
+        flush: see `Writer.flush`.
+        has_readers: tells whether retention has to wait.
+
+    Attributes:
+        is_listed: whether the status describes the whole archive.
+    """
+
+    def __init__(
+        self,
+        chain: Chain,
+        bases: Bases,
+        status: Status,
+        monotonic_seconds: Callable[[], float],
+        flush: Callable[[], Awaitable[None]],
+        has_readers: Callable[[], bool],
+    ) -> None:
+        self._survey = Survey(chain.archive)
+        self.is_listed = False
+        self._chain, self._bases, self._status = chain, bases, status
+        self._now_seconds, self._flush, self._has_readers = monotonic_seconds, flush, has_readers
+        self._failed_resets = Failures(status.settings, monotonic_seconds)
+        self._inspected: Header | None = None  # the head at the last inspection
+        self._whole_base: Base | None = None  # the last one that was the newest, and whole
+        self._damaged_base: Base | None = None
+        self._retained_base: Base | None = None  # the newest one at the last retention
+        self._due_seconds = self._retry_seconds = -math.inf
+        self._older_after = 0
+        self._logged_gaps: set[tuple[int, int]] = set()
+
+    async def inspect(self) -> None:
+        """Update the status, if that is due; raises `ObjectStoreError`."""
+        status = self._status
+        if status.head and self._inspected is None and status.head.number > PAGE_NAMES_MAX:
+            await self._inspect(status.head, is_due=False)  # The newest times need not wait for a long listing.
+        is_due = self._now_seconds() >= self._due_seconds
+        if status.head and (is_due or not self._has_inspected(status.head.base)):
+            await self._inspect(status.head, is_due=is_due)
+
+    async def retain(self) -> None:
+        """Delete old objects, once for each new base."""
+        status = self._status
+        if (head := status.head) and self._is_retention_due(head.base):
+            known = status.faults.get("retention", "")
+            status.faults["retention"] = await failure_of(self._apply_retention(head), "archiving failed", known)
+
+    def note_damage(self, head: Header) -> None:
+        """Read the period of a failed verification again, and end it with a reset."""
+        self._survey.doubt(head)
+        if not self.is_damaged(head.base):
+            self._failed_resets.add()
+        self._damaged_base, self._due_seconds = head.base, -math.inf
+
+    def is_damaged(self, base: Base) -> bool:
+        """Tell whether a base waits for a reset."""
+        return base in (self._damaged_base, self._status.lost_base)
+
+    def _has_inspected(self, base: Base) -> bool:
+        return self._inspected is not None and self._inspected.base == base
+
+    async def _inspect(self, head: Header, *, is_due: bool) -> None:
+        status, survey, began_seconds = self._status, self._survey, self._now_seconds()
+        written = dict(status.written)
+        await self._list(head, is_due=is_due)
+        periods = await survey.find_periods()
+        is_whole = any(base == head.base and (last == head or last.number > head.number) for base, last in periods)
+        if is_whole:
+            self._whole_base = head.base
+        elif head.base != self._whole_base and not self.is_damaged(head.base):
+            self._failed_resets.add()
+        self._inspected, self.is_listed = head, self.is_listed or is_due
+        status.lost_base = None if is_whole else head.base
+        status.note_survey(periods, survey.lost_since_ns if self.is_listed else 0, written)
+        self._log_new_gaps()
+        if is_due:
+            pause_seconds = INSPECTION_SECONDS_MIN + len(survey.listing) // PAGE_NAMES_MAX * SECONDS_PER_PAGE
+            self._due_seconds = began_seconds + min(pause_seconds, INSPECTION_SECONDS_MAX)
+        if self.is_damaged(head.base):
+            await self._start_again(head)
+        elif (tip := self._chain.tip) and survey.ends[-1].number > tip.header.number:
+            await self._flush()  # The conflict lets the writer find out whose segment that is.
+
+    def _log_new_gaps(self) -> None:
+        gaps, url = set(self._status.gaps), self._status.settings.url
+        for since_ns, until_ns in sorted(gaps - self._logged_gaps):
+            fields = {"url": url, "since": rfc3339(since_ns), "seconds": (until_ns - since_ns) / 1e9}
+            log.warning("the archive has a gap", extra=fields)
+        self._logged_gaps = gaps
+
+    async def _list(self, head: Header, *, is_due: bool) -> None:
+        survey, known = self._survey, self._inspected or head
+        pages_left = min(PAGES_MAX + max(0, head.number - known.number), BUSY_PAGES_MAX)
+        if is_due and (not self.is_listed or len(survey.listing) < pages_left * PAGE_NAMES_MAX):
+            await survey.list_segments()
+            return
+        first = min(head.base.first_segment, known.base.first_segment)
+        if self.is_listed:
+            first = max(first, min(head.number, known.number) - pages_left // 2 * PAGE_NAMES_MAX)
+        await survey.list_segments(first - 1)
+        if is_due:
+            pages_left -= 1 + (head.number - first) // PAGE_NAMES_MAX
+            self._older_after = await survey.list_segments(self._older_after, pages_left)
+
+    async def _start_again(self, head: Header) -> None:
+        """Ask for a reset, unless the last ones were in vain. Meanwhile, segments continue for the secondaries."""
+        status, chain, ends = self._status, self._chain, self._survey.ends
+        status.report_loss()
+        if self._failed_resets.are_too_many:
+            status.faults["verification"] = IN_VAIN
+            return
+        # A heartbeat keeps the lost numbers from being used again, so their objects can return. It must not bury a claim.
+        if not chain.is_broken and all(end.owner == head.owner for end in ends[-1:]):
+            await self._flush()
+        if status.faults.get("verification") == IN_VAIN:
+            status.faults["verification"] = LOST
+        if chain.tip and chain.tip.header.base == head.base:
+            chain.is_broken = True
+
+    def _is_retention_due(self, base: Base) -> bool:
+        is_current = self._has_inspected(base) and not self.is_damaged(base)
+        is_wanted = base != self._retained_base and self._now_seconds() >= self._retry_seconds
+        return is_current and is_wanted and not self._has_readers()
+
+    async def _apply_retention(self, head: Header) -> None:
+        status, survey = self._status, self._survey
+        first = first_retained(survey.periods, status.settings, self._bases.verified_name)
+        if first is not None and survey.ends[-1].base == head.base:
+            # A period that is not whole stays as long as its neighbours, because its objects may return.
+            kept = [end for end in survey.ends if end.base.segment >= first]
+            status.note_survey(
+                [it for it in survey.periods if it.base.segment >= first], 0 if first else survey.lost_since_ns, {}
+            )
+            try:
+                await delete_others(self._chain.archive, kept)
+            except ObjectStoreError:
+                self._retry_seconds = self._now_seconds() + RETRY_SECONDS
+                status.note_survey(await survey.find_periods(), 0, {})
+                raise
+            survey.listing.replace(1, min(end.base.first_segment for end in kept) - 1, {})
+        self._retained_base = head.base

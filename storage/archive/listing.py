@@ -1,0 +1,78 @@
+"""The listed segments of an archive, and what is known of the links between them. Pure.
+
+A busy week has 600,000 segments. So they are kept in arrays, at 25 bytes each, and Python loops only over one page at a time.
+"""
+
+import enum
+from array import array
+from bisect import bisect_left, bisect_right
+from typing import Final
+
+from conclave.storage.archive.objects import Stamp
+
+NUMBER_MAX: Final = 10**12
+"""Above the number of any segment."""
+
+
+class Link(enum.IntEnum):
+    """Whether a segment follows the one before it. `CHANGED`: one of them was replaced, or has returned."""
+
+    UNREAD = 0
+    CHANGED = 1
+    GOOD = 2
+    BROKEN = 3
+
+
+class Listing:
+    """The stamps and links of segments, by number. Each range includes both its ends."""
+
+    def __init__(self) -> None:
+        self._numbers, self._sizes, self._stored = array("q"), array("q"), array("q")
+        self._links = bytearray()
+
+    def __len__(self) -> int:
+        return len(self._numbers)
+
+    def replace(self, first: int, last: int, stamps: dict[int, Stamp]) -> None:
+        """Note that a range has exactly these segments, given in order."""
+        span, numbers = self._span(first, last), array("q", stamps)
+        sizes, stored = (array("q", [stamp[part] for stamp in stamps.values()]) for part in range(2))
+        if (numbers, sizes, stored) == (self._numbers[span], self._sizes[span], self._stored[span]):
+            return
+        for number, stamp in stamps.items():
+            if self.stamp(number) != stamp:
+                self.mark(number, number + 1, Link.CHANGED)
+        self._links[span] = b"".join(self._links[self._span(it, it)] or bytes([Link.UNREAD]) for it in stamps)
+        self._numbers[span], self._sizes[span], self._stored[span] = numbers, sizes, stored
+
+    def stamp(self, number: int) -> Stamp | None:
+        span = self._span(number, number)
+        return Stamp(self._sizes[span.start], self._stored[span.start]) if span.start < span.stop else None
+
+    def before(self, number: int) -> int:
+        """Return the next lower number, or 0."""
+        index = bisect_left(self._numbers, number)
+        return self._numbers[index - 1] if index else 0
+
+    def run_start(self, number: int) -> int:
+        """Return the lowest number from which none is missing up to this listed one."""
+        numbers, index = self._numbers, bisect_left(self._numbers, number)
+        return numbers[bisect_left(range(index), number - index, key=lambda each: numbers[each] - each)]
+
+    def is_in_order(self, first: int, last: int) -> bool:
+        """Tell whether the segments of a range were stored one after the other, and before the newest."""
+        stored = (self._stored[self._span(first, last)] + self._stored[-1:]).tolist()
+        return stored == sorted(stored)
+
+    def mark(self, first: int, last: int, link: Link) -> None:
+        span = self._span(first, last)
+        self._links[span] = bytes([link]) * (span.stop - span.start)
+
+    def last_with(self, first: int, last: int, *links: Link) -> int:
+        """Return the highest number of a range with one of these links, or 0."""
+        span = self._span(first, last)
+        index = max(self._links.rfind(link, span.start, span.stop) for link in links)
+        return self._numbers[index] if index >= 0 else 0
+
+    def _span(self, first: int, last: int) -> slice:
+        return slice(bisect_left(self._numbers, first), bisect_right(self._numbers, last))

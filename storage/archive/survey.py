@@ -1,0 +1,188 @@
+"""Finds out from its objects which periods an archive can restore. It needs no keys.
+
+A period is *whole* if its base exists, and a chain of linked segments leads from the base to its end. A listing shows missing
+objects. It does not show a segment of another history that has taken a number, and there are too many to read them all. So:
+
+* A regular base proves that its writer has replayed the period before it. That period is not read, as long as its objects
+  were stored in order. An object that was overwritten or copied back is newer than its successors.
+* Each other segment is read once, and again when its stamp changes. So is a base that is newer than its first segment.
+
+Damage that changes no stamp is found only by a replay, which then calls `doubt`.
+"""
+
+import asyncio
+import contextlib
+import math
+from bisect import bisect_right
+from collections.abc import AsyncGenerator
+from typing import Final, Protocol
+
+from conclave.storage.archive.listing import NUMBER_MAX, Link, Listing
+from conclave.storage.archive.objects import PAGE_NAMES_MAX, Stamp
+from conclave.storage.archive.segment import Base, Header, Segment
+from conclave.storage.archive.times import Period
+
+READS_MAX: Final = 4096
+"""The links that one pass checks, newest first: a busy hour's. The others count as good until a later pass reads them."""
+READ_BYTES: Final = 256 << 10
+"""This much of a download counts as one more read."""
+READS_AT_ONCE: Final = 16
+
+
+class Objects(Protocol):
+    """The part of `catalog.Archive` that a survey uses."""
+
+    def segment_pages(self, after: int) -> AsyncGenerator[dict[int, Stamp], None]:
+        """Yield the segments with higher numbers, in order."""
+
+    async def base_stamps(self) -> dict[str, Stamp]:
+        """Return the bases by their names, oldest first; also those that no segment names."""
+
+    async def intact(self, numbers: range) -> list[Segment | None]:
+        """Read a few segments at once; None stands for a missing or damaged one."""
+
+    async def is_base_intact(self, base: Base) -> bool:
+        """Read a base, and compare its checksum."""
+
+
+class Survey:
+    """Remembers what it has listed and read, so that a later pass costs little. Its coroutines raise `ObjectStoreError`.
+
+    Attributes:
+        periods: the whole ones at the last pass, in the order of their segments.
+        ends: the last segment of each chain, whole or not, in the same order.
+        lost_since_ns: the start of lost periods before the first whole one, if segments of them are left; otherwise 0.
+    """
+
+    def __init__(self, objects: Objects) -> None:
+        self.listing = Listing()
+        self.periods: list[Period] = []
+        self.ends: list[Header] = []
+        self.lost_since_ns = 0
+        self._objects = objects
+        self._bases: dict[str, Stamp] = {}
+        self._base_numbers: list[int] = []
+        self._read_bases: dict[str, tuple[Stamp | None, bool]] = {}
+        self._headers: dict[int, tuple[Stamp | None, Header | None]] = {}
+        self._doubted: list[Header] = []
+        self._reads_left = 0
+
+    async def list_segments(self, after: int = 0, pages_max: float = math.inf) -> int:
+        """List the segments after a number; return the number after which to continue, or 0 at the end."""
+        async with contextlib.aclosing(self._objects.segment_pages(after)) as pages:
+            async for page in pages:
+                last = max(page, default=after)
+                self.listing.replace(after + 1, last, page)
+                after, pages_max = last, pages_max - len(page) / PAGE_NAMES_MAX
+                if pages_max <= 0:
+                    return after
+        self.listing.replace(after + 1, NUMBER_MAX, {})
+        return 0
+
+    def doubt(self, last: Header) -> None:
+        """Let the next pass read all objects of a replay that has failed."""
+        self._doubted.append(last)
+
+    async def find_periods(self) -> list[Period]:
+        """Make a pass through the listed segments, from the newest down."""
+        await self._begin_pass()
+        periods: list[Period] = []
+        chains: list[tuple[int, Header]] = []
+        number, later = self.listing.before(NUMBER_MAX), None
+        while number:
+            await asyncio.sleep(0)  # Most periods need no request.
+            if (end := await self._header(number)) is None:
+                number = self.listing.before(number if self._reads_left > 0 else self.listing.run_start(number))
+                continue
+            start = await self._chain_start(end, later)
+            chains.append((start, end))
+            later = end.base if start == end.base.first_segment else None
+            if later and await self._has_base(later):
+                periods.append(Period(later, end))
+            number = self.listing.before(max(start, end.base.segment))
+        self.periods, self.ends = periods[::-1], [end for _, end in reversed(chains)]
+        self.lost_since_ns = _lost_since_ns(chains, periods[-1].base.first_segment if periods else NUMBER_MAX)
+        return self.periods
+
+    async def _begin_pass(self) -> None:
+        self._bases, self._reads_left = await self._objects.base_stamps(), READS_MAX
+        self._base_numbers = sorted(map(base_number, self._bases))
+        self._read_bases = {name: known for name, known in self._read_bases.items() if name in self._bases}
+        ends = {end.number for end in self.ends}
+        self._headers = {
+            number: (stamp, header)
+            for number, (stamp, header) in self._headers.items()
+            if (number in ends or header is None) and stamp == self.listing.stamp(number) and not self._doubted
+        }
+        while self._doubted:
+            last = self._doubted.pop()
+            self.listing.mark(last.base.first_segment, last.number, Link.CHANGED)
+            self._read_bases[last.base.name] = None, True
+
+    @property
+    def is_finished(self) -> bool:
+        """Whether the last pass has read all that it had to."""
+        return self._reads_left > 0
+
+    async def _chain_start(self, end: Header, later: Base | None) -> int:
+        """Return how far down to its base a segment is linked. `later` is the base of the next chain, if that is complete."""
+        listing, last = self.listing, end.number
+        first = max(end.base.first_segment, listing.run_start(last))
+        is_trusted = self._was_replayed(end, later)
+        while True:
+            first = listing.last_with(first + 1, last, Link.BROKEN) or first
+            last = listing.last_with(first + 1, last, Link.UNREAD, Link.CHANGED)
+            if is_trusted or not last or self._reads_left <= 0:
+                return first
+            known = listing.last_with(first, last, Link.GOOD)
+            await self._read_links(range(max(first, known, last + 1 - READS_AT_ONCE), last + 1))
+
+    def _was_replayed(self, end: Header, later: Base | None) -> bool:
+        if later is None or later.is_reset or (later.segment, later.since_ns) != (end.number + 1, end.until_ns):
+            return False
+        first, numbers = end.base.first_segment, self._base_numbers
+        # A base between the two may be that of another history with the same numbers.
+        has_rival = bisect_right(numbers, later.first_segment - 1) > bisect_right(numbers, first)
+        is_changed = self.listing.last_with(first + 1, end.number, Link.CHANGED)
+        return not (has_rival or is_changed) and self.listing.is_in_order(first, later.segment)
+
+    async def _read_links(self, numbers: range) -> None:
+        segments = await self._objects.intact(numbers)
+        for number, previous, segment in zip(numbers[1:], segments, segments[1:], strict=False):
+            is_linked = previous and segment and segment.header.previous == previous.checksum
+            self.listing.mark(number, number, Link.GOOD if is_linked else Link.BROKEN)
+            self._reads_left -= 1 + (len(segment.encoded) // READ_BYTES if segment else 0)
+
+    async def _header(self, number: int) -> Header | None:
+        if number not in self._headers:
+            [segment] = await self._objects.intact(range(number, number + 1))
+            self._headers[number] = self.listing.stamp(number), segment.header if segment else None
+            self._reads_left -= segment is None
+        return self._headers[number][1]
+
+    async def _has_base(self, base: Base) -> bool:
+        stamp, naming = self._bases.get(base.name), self.listing.stamp(base.segment)
+        if stamp is None or naming is None or stamp.size_bytes != base.size_bytes:
+            return False
+        presumed = stamp if stamp.stored_ns <= naming.stored_ns else None
+        if self._read_bases.setdefault(base.name, (presumed, True))[0] != stamp and self._reads_left > 0:
+            self._read_bases[base.name] = stamp, await self._objects.is_base_intact(base)
+            self._reads_left -= 1 + base.size_bytes // READ_BYTES
+        return self._read_bases[base.name][1]
+
+
+def base_number(name: str) -> int:
+    """Return the number in the name of a base."""
+    return int(name.split("-")[-2])
+
+
+def _lost_since_ns(chains: list[tuple[int, Header]], first_needed: int) -> int:
+    """Retention leaves only claims before the first segment that is needed."""
+    return min(
+        (
+            end.base.since_ns
+            for start, end in chains
+            if any(number not in end.claims for number in range(start, min(end.number + 1, first_needed)))
+        ),
+        default=0,
+    )

@@ -1,0 +1,64 @@
+"""The dates that an archive can restore. Pure."""
+
+from collections.abc import Iterable
+from itertools import pairwise
+from typing import NamedTuple
+
+from conclave.formats.timestamps import rfc3339
+from conclave.storage.archive.segment import Base, Header
+
+
+class Period(NamedTuple):
+    """A base with the last segment that names it. It restores the dates from `base.since_ns` to `last.until_ns`."""
+
+    base: Base
+    last: Header
+
+    def covers(self, date_ns: int) -> bool:
+        return self.base.since_ns <= date_ns <= self.last.until_ns
+
+
+class Times:
+    """The dates of some periods. 0 stands for none.
+
+    Attributes:
+        ranges: the first and the last date of each, oldest first.
+    """
+
+    def __init__(self, periods: Iterable[Period]) -> None:
+        self.ranges: list[tuple[int, int]] = []
+        for since_ns, until_ns in sorted((base.since_ns, last.until_ns) for base, last in periods):
+            if self.ranges and since_ns <= self.newest_ns + 1:
+                self.ranges[-1] = self.ranges[-1][0], max(self.newest_ns, until_ns)
+            else:
+                self.ranges.append((since_ns, until_ns))
+
+    @property
+    def oldest_ns(self) -> int:
+        return self.ranges[0][0] if self.ranges else 0
+
+    @property
+    def newest_ns(self) -> int:
+        return self.ranges[-1][1] if self.ranges else 0
+
+    @property
+    def gaps(self) -> list[tuple[int, int]]:
+        """The restorable dates on both sides of each gap."""
+        return [(earlier[1], later[0]) for earlier, later in pairwise(self.ranges)]
+
+    def explain(self, date_ns: int | None) -> str:
+        """Name the dates that are nearest to one that has failed; None stands for the archive's end."""
+        if not self.ranges:
+            return "the archive cannot restore any time"
+        if date_ns is None:
+            return f"the archive's newest time is {rfc3339(self.newest_ns)}"
+        date = rfc3339(date_ns)
+        if date_ns < self.oldest_ns:
+            return f"{date} is before the archive's oldest time, {rfc3339(self.oldest_ns)}"
+        if date_ns > self.newest_ns:
+            return f"{date} is after the archive's newest time, {rfc3339(self.newest_ns)}"
+        for since_ns, until_ns in self.gaps:
+            if since_ns < date_ns < until_ns:
+                ends = f"{rfc3339(since_ns)} and {rfc3339(until_ns)}"
+                return f"{date} is in a gap of the archive; the nearest times are {ends}"
+        return "try again, or choose an earlier time"

@@ -1,0 +1,296 @@
+"""The status follows the objects of a bucket, whatever happens to them."""
+
+import asyncio
+import contextlib
+
+import pytest
+
+from conclave.formats.timestamps import parse_rfc3339
+from conclave.storage.archive.bundle import fetch
+from conclave.storage.archive.catalog import Archive
+from conclave.storage.archive.objects import one_piece
+from conclave.storage.archive.segment import next_segment
+from conclave.storage.errors import ObjectStoreError
+from conclave.system.backup.archiving import archiver, bases, upkeep
+from conclave.system.backup.archiving.status import LOST
+from tests.storage.archive.histories import SECOND, MemoryStore
+from tests.support.fakes import on_loop
+from tests.system.backup.archiving.archived import HOUR, archived
+
+
+class Bucket(MemoryStore):
+    def __init__(self):
+        super().__init__()
+        self.requests, self.denied, self.spoil = [], set(), lambda content: content
+
+    def _request(self, kind):
+        self.requests.append(kind)
+        if kind in self.denied:
+            raise ObjectStoreError("status 403, AccessDenied")
+
+    async def create(self, name, data):
+        self._request("create")
+        return await super().create(name, data)
+
+    async def upload(self, name, pieces):
+        self._request("upload")
+        assert name not in self.objects
+        self.objects[name] = self.spoil(b"".join([piece async for piece in pieces]))
+
+    async def read(self, name):
+        self._request("read")
+        return await super().read(name)
+
+    async def stream(self, name):
+        self._request("stream")
+        yield self.objects.get(name, b"")
+
+    async def pages(self, directory="", *, after=""):
+        async for page in super().pages(directory, after=after):
+            self._request("page")
+            yield page
+
+    async def delete(self, names):
+        self._request("delete")
+        await super().delete(names)
+
+    def names(self, suffix=""):
+        return sorted(name for name in self.objects if name.endswith(suffix))
+
+    def lose(self, names):
+        return {name: self.objects.pop(name) for name in names}
+
+
+@pytest.fixture
+def start(tmp_path, monkeypatch):
+    @contextlib.asynccontextmanager
+    async def started(**fields):
+        archive = Archive(Bucket(), "vault-snapshot")
+        monkeypatch.setattr(archiver, "open_archive", lambda *_, **__: asyncio.sleep(0, archive))
+        async with archived(tmp_path, **fields) as node:
+            node.archive = archive
+            await node.status(lambda it: it["last_verified_time"])
+            yield node, archive.store
+
+    return started
+
+
+async def write(node, count):
+    for _ in range(count):
+        await node.write("a")
+        await node.archives.flush()
+    await asyncio.sleep(0.1)
+    return await node.status()
+
+
+async def wait(node, seconds=55, step_seconds=5):
+    for _ in range(seconds // step_seconds):
+        node.fake.clock.advance(step_seconds)
+        await asyncio.sleep(0.05)
+    return await node.status()
+
+
+@contextlib.asynccontextmanager
+async def election(node):
+    node.fake.replica.follow()
+    await node.archives.stop()
+    yield
+    node.fake.replica.lead()
+
+
+async def next_leaders_status(node):
+    async with election(node):
+        pass
+    return await node.status()
+
+
+async def fetch_offered_times(node):
+    status = await node.status()
+    gaps = [(parse_rfc3339(gap["from"]), parse_rfc3339(gap["until"])) for gap in status["gaps"]]
+    for date_ns in range(parse_rfc3339(status["oldest_time"]), parse_rfc3339(status["newest_time"]) + 1, SECOND):
+        if not any(since_ns < date_ns < until_ns for since_ns, until_ns in gaps):
+            assert [piece async for piece in fetch(node.archive, await node.archive.find(date_ns))]
+
+
+@pytest.mark.parametrize("later_writes", [0, 2])
+@on_loop
+async def test_a_lost_tail_is_a_gap_of_its_true_length_and_causes_a_base(start, later_writes):
+    async with start() as (node, bucket):
+        kept, names = await write(node, 2), set(bucket.names())
+        lost = await write(node, 4)
+
+        bucket.lose(set(bucket.names()) - names)
+        await write(node, later_writes)
+
+        status = await wait(node)
+        [gap] = status["gaps"]
+        assert (gap["from"], status["reason"], len(bucket.names("snap"))) == (kept["newest_time"], LOST, 2)
+        assert parse_rfc3339(gap["until"]) >= parse_rfc3339(lost["newest_time"])
+        assert node.fake.pipeline.metrics.archive_gaps.values == {"main": 1}
+        await fetch_offered_times(node)
+        assert (await next_leaders_status(node))["gaps"] == [gap]
+
+
+@on_loop
+async def test_a_lost_tail_can_return_because_its_numbers_stay_free(start):
+    async with start() as (node, bucket):
+        await write(node, 4)
+        lost = bucket.lose(bucket.names("seg")[-3:])
+        await wait(node)
+        assert not lost.keys() & bucket.objects.keys()
+
+        bucket.objects.update(lost)
+
+        assert (await wait(node))["gaps"] == []
+        await fetch_offered_times(node)
+
+
+@pytest.mark.parametrize("suffix", ["", "snap", "seg", "01.seg"])
+@on_loop
+async def test_the_loss_of_all_times_is_a_gap_before_the_oldest_time(start, suffix):
+    async with start() as (node, bucket):
+        before = await write(node, 3)
+
+        bucket.lose(bucket.names(suffix))
+
+        status = await wait(node)
+        assert status["gaps"] == [{"from": before["oldest_time"], "until": status["oldest_time"]}]
+        assert (await next_leaders_status(node))["gaps"] == status["gaps"]
+        await fetch_offered_times(node)
+
+
+@pytest.mark.parametrize("index", [0, 1])
+@on_loop
+async def test_an_older_base_that_is_cut_short_is_a_gap_and_causes_no_base(start, index):
+    async with start() as (node, bucket):
+        starts = [(await it())["last_snapshot_start"] for it in (node.status, node.next_base, node.next_base)]
+
+        bucket.objects[bucket.names("snap")[index]] = b"short"
+
+        status = await wait(node)
+        assert status["gaps"] == [{"from": starts[index], "until": starts[index + 1]}]
+        assert (status["state"], len(bucket.names("snap"))) == ("running", 3)
+        assert (await next_leaders_status(node))["gaps"] == status["gaps"]
+
+
+@pytest.mark.parametrize("has_election", [False, True])
+@pytest.mark.parametrize("skipped", [0, 2])
+@on_loop
+async def test_old_segments_over_numbers_that_were_used_again_cause_a_base(start, has_election, skipped):
+    async with start() as (node, bucket):
+        await write(node, 6)
+        async with election(node):
+            lost = bucket.lose(bucket.names("seg")[-4:])
+        await write(node, 6)
+
+        async with election(node) if has_election else contextlib.nullcontext():
+            bucket.objects.update(list(lost.items())[skipped:])
+
+        assert (await wait(node))["reason"] == LOST
+        moment = await node.write("b")
+        await node.archives.flush()
+        assert await node.restores(moment)
+        await fetch_offered_times(node)
+
+
+async def add_idle_hours(node, hours):
+    head, keyring = await node.archive.head(), node.fake.vault.keys.barrier.keyring
+    for minute in range(1, 60 * hours + 1):
+        old, base = head.header, None
+        if minute % 60 == 0:
+            place = {"index": old.last.index, "key_term": old.key_term, "first_segment": old.number + 1}
+            base = await node.archive.upload_base(one_piece(b"base"), **place)
+        fields = {"owner": old.owner, "version": old.version, "last": old.last, "base": base}
+        head = next_segment(head, [], keyring, until_ns=old.until_ns + 60 * SECOND, **fields)
+        await node.archive.append(head)
+    node.fake.clock.advance(hours * HOUR)
+
+
+@pytest.mark.parametrize("hours", [2, 168])
+@on_loop
+async def test_an_idle_cluster_sends_few_requests_and_finds_an_old_hole_within_a_minute(start, hours):
+    async with start(retain=1000) as (node, bucket):
+        async with election(node):
+            await add_idle_hours(node, hours)
+        await wait(node)
+        bucket.requests.clear()
+
+        assert (await wait(node, 200))["gaps"] == []
+
+        assert len(bucket.requests) <= 0.35 * 200  # The rest is for the hourly base.
+        bucket.lose(bucket.names("seg")[30:31])
+        assert len((await wait(node))["gaps"]) == 1
+
+
+@on_loop
+async def test_the_older_segments_of_a_large_archive_take_turns(start, monkeypatch):
+    monkeypatch.setattr(upkeep, "BUSY_PAGES_MAX", 2)
+    async with start(retain=1000) as (node, bucket):
+        async with election(node):
+            await add_idle_hours(node, 60)
+        await node.status()
+        bucket.requests.clear()
+
+        bucket.lose(bucket.names("seg")[30:3000:1000])
+
+        assert [len((await wait(node, 25))["gaps"]) for _ in range(3)] == [1, 2, 3]
+        assert bucket.requests.count("page") == 3 * 3
+
+
+@on_loop
+async def test_an_append_only_archive_leaves_retention_to_the_lifecycle(start):
+    async with start(append_only=True, retain=1) as (node, bucket):
+        await write(node, 2)
+        oldest = bucket.names()
+        second = await node.next_base()
+        await node.next_base()
+
+        for name in oldest:
+            bucket.lose([name])
+            status = await wait(node, 15)
+            assert (status["state"], status["gaps"]) == ("running", [])
+
+        assert status["oldest_time"] == second["last_snapshot_start"]
+        assert "delete" not in bucket.requests
+
+
+@pytest.mark.parametrize("sync_interval", [0, "10ms"])
+@on_loop
+async def test_an_append_only_base_that_cannot_be_read_is_not_uploaded_again(start, sync_interval, monkeypatch):
+    monkeypatch.setattr(bases, "RETRY_SECONDS", 0.01)
+    async with start(append_only=True, sync_interval=sync_interval) as (node, bucket):
+        bucket.denied = {"stream"}
+
+        assert "AccessDenied" in (await wait(node, 3 * HOUR, HOUR // 2))["reason"]
+
+        bucket.denied = set()
+        await node.status(state="running")
+        assert len(bucket.names("snap")) <= 3
+
+
+@pytest.mark.parametrize("sync_interval", [0, "10ms"])
+@pytest.mark.parametrize("spoil", [lambda it: it[:-1], lambda it: it[::-1]], ids=["cut", "changed"])
+@on_loop
+async def test_a_bucket_that_spoils_each_base_gets_only_a_few(start, sync_interval, spoil):
+    async with start(append_only=True, sync_interval=sync_interval) as (node, bucket):
+        bucket.spoil = spoil
+        node.fake.clock.advance(HOUR)
+
+        status = await wait(node, HOUR // 2, 60)
+
+        assert (status["state"], "delete" in bucket.requests) == ("failing", False)
+        assert len(bucket.names("snap")) <= 2 + bases.FAILURES_MAX
+        plan = await node.archive.find(parse_rfc3339(status["newest_time"]) - bool(sync_interval))
+        assert await node.archive.is_base_intact(plan.base)
+
+
+@on_loop
+async def test_a_retention_that_may_not_delete_says_what_to_do(start):
+    async with start(retain=1) as (node, bucket):
+        bucket.denied, oldest = {"delete"}, (await node.status())["oldest_time"]
+
+        await node.next_base()
+
+        await node.status(lambda it: "append_only=true" in it["reason"], state="failing", oldest_time=oldest)
+        await node.configure(append_only=True)
+        await node.status(state="running")

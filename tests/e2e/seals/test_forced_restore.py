@@ -1,11 +1,20 @@
 """A prepared script for a disaster: new nodes with the old seal and `retry_join`, then `snapshot restore -force`."""
 
 import shutil
+import subprocess
 from pathlib import Path
 
 import pytest
 
 from tests.e2e.seals.drill import Drill, drilled
+from tests.support.harness import Node, conclave, environment
+
+
+def snapshot(node: Node, token: str, *words: str) -> None:
+    command = conclave("operator", "raft", "snapshot", *words)
+    variables = environment(node.directory, VAULT_ADDR=f"http://{node.host}:{node.api_port}", VAULT_TOKEN=token)
+    done = subprocess.run(command, env=variables, capture_output=True, text=True, check=False, timeout=90)
+    assert done.returncode == 0, done.stderr
 
 
 @pytest.mark.slow
@@ -15,11 +24,11 @@ def test_three_joined_nodes_take_a_snapshot_with_their_seal(tmp_path: Path, is_t
     (tmp_path / "new").mkdir()
     with drilled("static", tmp_path, names="a") as old, Drill(tmp_path / "new", old.service, 0, "abc", "") as new:
         old.must("POST", "secret/kept", {"v": "old"})
-        SNAP(old.nodes[0], old.token, "save", str(file))
+        snapshot(old.nodes[0], old.token, "save", str(file))
         old.stop()
         new.begin()
 
-        SNAP(new.standbys()[0] if is_through_standby else new.leader(), new.token, "restore", "-force", str(file))
+        snapshot(new.standbys()[0] if is_through_standby else new.leader(), new.token, "restore", "-force", str(file))
 
         new.token = old.token
         for node in new.nodes:

@@ -42,6 +42,7 @@ class Check(Enum):
     AUDIT_DEVICE = "audit_device", Severity.WARNING
     CLUSTER_TIME = "cluster_time", Severity.WARNING
     CONNECTIONS = "connections", Severity.WARNING
+    OWNERSHIP = "ownership", Severity.WARNING
     REPLICATION = "replication", Severity.WARNING
     SNAPSHOTS = "snapshots", Severity.WARNING
     STORE_COMPACTION = "store_compaction", Severity.WARNING

@@ -49,6 +49,7 @@ class SnapshotStatus(Struct, array_like=True, frozen=True):
     is_failing: bool = False  # the last scheduled attempt has failed
     archived_index: int = 0  # no archive needs the entries up to this one any more
     archives: tuple[ArchiveStatus, ...] = ()
+    is_confirmed_primary: bool = False  # it leads a DR primary, and has found that no other cluster was promoted
 
 
 class Peer(Struct, frozen=True):

@@ -94,6 +94,9 @@ class Header(Struct, frozen=True, array_like=True):
         next_key_term: of the next segment's tag, unless that names a new base.
         keyrings: the keyring for each paired secondary (`keyrings.py`); None if the previous ones still apply.
         is_forced: whether it is a claim without a base, whose owner may lack earlier entries.
+        stored_generation: see `generation`; 0 in the segments of release 0.3.0.
+        is_primary: whether its owner is a DR primary, which a claim would demote.
+        is_final: whether it completes a demotion, so that its owner has no later writes.
     """
 
     number: _Count
@@ -110,6 +113,14 @@ class Header(Struct, frozen=True, array_like=True):
     next_key_term: _Count
     keyrings: dict[bytes, bytes] | None = None
     is_forced: bool = False
+    stored_generation: _Count = 0
+    is_primary: bool = False
+    is_final: bool = False
+
+    @property
+    def generation(self) -> int:
+        """Rises with each change of the owner, also if the archive has lost the earlier claims."""
+        return self.stored_generation or len(self.claims)
 
     @property
     def is_claim(self) -> bool:
@@ -209,6 +220,9 @@ def next_segment(
     base: Base | None = None,
     reset_ns: int | None = None,
     keyrings: dict[bytes, bytes] | None = None,
+    generation: int = 0,
+    is_primary: bool = False,
+    is_final: bool = False,
 ) -> Segment:
     """Return the segment that follows `previous`. Without entries it is a heartbeat, and with another owner a claim.
 
@@ -216,6 +230,7 @@ def next_segment(
         until_ns: see `Header`; raised to the date of the last entry.
         base: a new one. Without a reset, `previous` must have reached its index.
         reset_ns: the date of `base`, if the entries follow that instead of `previous`. Another owner needs it.
+        generation: the owner's; raised to what `previous` requires.
 
     Raises:
         WrongKey: the keyring lacks the key term for the tag.
@@ -237,18 +252,32 @@ def next_segment(
         until_ns=max(until_ns, date_ns),
         next_key_term=next_key_term,
         keyrings=keyrings,
+        stored_generation=max(generation, previous.header.generation + header.is_claim if previous else 1),
+        is_primary=is_primary,
+        is_final=is_final,
     )
     return Segment(encode_segment(header, dated, keyring), header.number)
 
 
-def claim_after(previous: Segment, keyring: Keyring, *, owner: str, is_forced: bool = False) -> Segment:
+def claim_after(
+    previous: Segment, keyring: Keyring, *, owner: str, generation: int = 0, is_forced: bool = False
+) -> Segment:
     """Return the claim of a promotion, which needs no new base; raises like `next_segment`.
 
     It restores the same state as `previous`. No log continues at its position, so the owner's next segment is a reset.
     """
     header = _continued(previous, None)
     last, claims = structs.replace(header.last, digest=b""), (*header.claims, header.number)
-    header = structs.replace(header, owner=owner, claims=claims, last=last, is_forced=is_forced)
+    header = structs.replace(
+        header,
+        owner=owner,
+        claims=claims,
+        last=last,
+        is_forced=is_forced,
+        stored_generation=max(generation, previous.header.generation + 1),
+        is_primary=True,
+        is_final=False,
+    )
     return Segment(encode_segment(header, [], keyring), header.number)
 
 

@@ -281,7 +281,7 @@ async def test_the_old_primary_can_return_if_its_successor_is_lost_before_the_pa
         with new.down():
             assert "-ignore-claim" in (await run(both, "promote -force")).err
             done = await run(both, "promote -ignore-claim")
-            await old.configure_archive(take_over=True)
+            await old.configure_archive(take_over=True, force=True)
             await old.archived()
 
         assert (done.code, await old.get("kept")) == (0, "value"), done

@@ -95,8 +95,9 @@ def status(call: Call) -> int:
     faults = [f"{each['address']}: {each['reason']}" for each in found if each.get("reason")]
     if not show_document(call, found):
         call.out(table(["Address", "Mode", "State", "Segment", "Lag", "Pairings"], [_row(each) for each in found]))
-        for fault in faults:
-            call.warn(fault)
+        differences = [f"{each['address']}: {it}" for each in found for it in each.get("differences") or ()]
+        for warning in (*faults, *differences):
+            call.warn(warning)
     return EXIT_SERVER if faults else EXIT_OK
 
 

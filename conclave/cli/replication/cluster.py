@@ -33,6 +33,7 @@ class Status(NamedTuple):
     last_remote_wal: int = 0
     last_remote_time: str = ""
     lag_seconds: float = 0
+    differences: tuple[str, ...] = ()
 
     def follows(self, primary: "Status") -> bool:
         """Tell whether both clusters know their pairing, and this one has not stopped."""

@@ -17,6 +17,7 @@ POLL_SECONDS: Final = 0.1
 RETRY_SECONDS: Final = 1.0
 RETRIES_MAX: Final = 30
 """Of requests without a response. A cluster that responds may be loading a base, so it gets the whole -timeout."""
+_UNREACHABLE: Final = "cannot read the archive"
 _SWITCHOVER_ROUTES: Final = (
     "primary/demote",
     "secondary/promote",
@@ -99,16 +100,20 @@ def pair(run: Run, primary: Cluster, secondary: Cluster, archive: str, name: str
     if source.mode == "secondary":
         raise ServerError(f"{primary.address} is a secondary; -address must name the primary")
     if target.mode == "primary":
-        raise ServerError(f"{secondary.address} is a primary. A former one demotes itself once it reaches the archive.")
+        raise ServerError(
+            f"{secondary.address} is a primary. A former one demotes itself once it reaches the archive. "
+            "If that is lost, write force=true to its sys/replication/dr/primary/demote."
+        )
     if archive and source.archive not in ("", archive):
         raise UsageError(f"{primary.address} already replicates through the archive {source.archive!r}")
-    if not target.follows(source) or name not in ("", target.secondary_id):
+    is_cut_off = target.reason.startswith(_UNREACHABLE)  # A new pairing brings the present credentials.
+    if not target.follows(source) or is_cut_off or name not in ("", target.secondary_id):
         archive = archive or source.archive or primary.only_archive()
         _, ready = _compare(primary, secondary)
         problems = _problems(run, secondary, ready) + _faults(primary, source)
         if target.mode == "disabled" and len(ready["nodes"]) > 1:
             raise ServerError(f"{secondary.address} must have a single node; add the others after pairing")
-        if target.mode == "secondary" and target.cluster_id == source.cluster_id:
+        if target.mode == "secondary":  # It rejects a primary with unrelated data.
             run.say(f"If {secondary.address} has writes that the primary lacks, it saves a snapshot and discards them.")
         else:
             run.say(f"Pairing replaces all data and tokens of {secondary.address}. Its seal and key shares stay.")
@@ -161,6 +166,7 @@ def _check_switchover(run: Run, old: Cluster, new: Cluster, source: Status, targ
     problems += [f"the token lacks the capabilities for {path}" for path in old.forbidden(*_SWITCHOVER_ROUTES)]
     if own["cluster_version"] < ready["cluster_version"]:
         problems.append(f"{old.address} could not follow the newer version of {new.address}; upgrade it first")
+    _say_differences(run, new)
     run.say("A switchover loses no write. Requests fail between the demotion and the promotion.")
     if others := sorted(set(source.known_secondaries) - {target.secondary_id}):
         run.say(f"Pair these secondaries with {new.address} afterwards: {', '.join(others)}")
@@ -192,6 +198,7 @@ def _check_promotion(run: Run, cluster: Cluster, status: Status, *, is_forced: b
     if status.secondary_id:
         run.say(f"{cluster.address} has all writes until {status.last_remote_time} ({status.lag_seconds:.0f}s ago).")
         run.say("Later writes are lost unless it can read them from the archive. If the primary works, use switchover.")
+    _say_differences(run, cluster)
     problems = []
     if status.secondary_id and status.reason and not is_forced:
         problems.append(f"{cluster.address}: {status.reason} (wait if that can pass; -force is for a lost archive)")
@@ -233,6 +240,11 @@ def _problems(run: Run, cluster: Cluster, readiness: Any) -> list[str]:
     if unhealthy := [name for name, node in readiness["nodes"].items() if not node["healthy"]]:
         run.say(f"These nodes of {cluster.address} are unhealthy: {', '.join(unhealthy)}")
     return [f"{cluster.address}: {problem}" for problem in readiness["problems"]]
+
+
+def _say_differences(run: Run, cluster: Cluster) -> None:
+    for difference in cluster.status().differences:
+        run.say(f"{cluster.address}: {difference}")
 
 
 def _faults(cluster: Cluster, status: Status) -> list[str]:

@@ -4,7 +4,7 @@
 * An unreachable system is tried again with one job at a time, within seconds. Its other jobs wait, without writes.
 * If a system rejects a job, that job is retried after 1, 2, 4 … seconds, at most ten minutes.
 * The entry that removes a job also records its result. If that entry is lost, the job is run again.
-* With `pause_jobs`, the jobs of engines that call external systems wait, without writes.
+* With `pause_jobs`, and on a primary in doubt, the jobs of engines that call external systems wait, without writes.
 
 The runner knows when the first job of each queue is due, initially from the state, then from the feed. It stops when this
 node loses leadership; the next leader continues from the state, and rolls back pending leases.
@@ -99,6 +99,10 @@ class Paused(InvalidRequest):
     """The work would reach an external system from a copy of the cluster."""
 
 
+class InDoubt(Unavailable):
+    """The work would reach an external system from a primary that may have been replaced."""
+
+
 class LacksPlugin(str):
     """The reason of a job's failure, if this node cannot use its plugin."""
 
@@ -145,8 +149,11 @@ class _Queue:
 class JobRunner:
     """Runs the jobs of one node."""
 
-    def __init__(self, node: LocalNode, flush_archives: Callable[[], Awaitable[None]]) -> None:
+    def __init__(
+        self, node: LocalNode, flush_archives: Callable[[], Awaitable[None]], doubt: Callable[[], str]
+    ) -> None:
         self.is_paused = False  # the key `pause_jobs`
+        self._doubt = doubt
         self.flush_archives = flush_archives
         self.confirm = node.confirm
         self._node = node
@@ -218,9 +225,11 @@ class JobRunner:
     # -- for engines --
 
     def require_unpaused(self) -> None:
-        """Raise `Paused` if this node must leave external systems alone; before a job or request changes anything."""
+        """Raise `Paused` or `InDoubt` if this node must leave external systems alone; before any change."""
         if self.is_paused:
             raise Paused(PAUSED)
+        if reason := self._doubt():
+            raise InDoubt(reason)
 
     def expect(self, lease_id: str, seconds_max: float) -> None:
         """Register a pending lease of this task's request, until it calls `settle`."""
@@ -455,9 +464,9 @@ class JobRunner:
             log.info("a job could not be committed", extra={"reason": str(error)})
             queue.unreachable(self._node.store.now_ns())
             return NOT_WRITTEN
-        except (Sealed, Paused) as error:  # it waits, without writes
+        except (Sealed, Paused, InDoubt) as error:  # it waits, without writes
             queue.unreachable(self._node.store.now_ns())
-            return PAUSED if isinstance(error, Paused) else NAMESPACE_SEALED
+            return NAMESPACE_SEALED if isinstance(error, Sealed) else ", ".join(error.messages)
         except NotLoaded as error:
             return LacksPlugin(await self._failed(job, scope, ", ".join(error.messages), queue))
         except Unavailable as error:

@@ -3,16 +3,20 @@
     the cluster is              requests                   jobs    proposals
     a secondary                 `Works.ON_SECONDARY`       none    only local records, from the proposal of a demotion on
     a primary, newly active     writes wait                wait    only local records, until it has checked for a claim
+    a primary in doubt          none calls an external system      all
 
-After a stall, new writes wait for another check. After a long one, the node counts as newly active.
+A primary is *in doubt* from a start or a long stall until it has read its archive. An ordinary election raises no doubt, and
+hardly waits for the check. After any stall, new writes wait for another check. After a long one, jobs wait, too.
 Jobs are all that the active node writes or sends by itself: the work of `Level.JOBS`.
 """
 
 import asyncio
 import logging
+import math
 from collections.abc import Awaitable, Callable
 from typing import Final
 
+from conclave.cluster.health import Check
 from conclave.core.local_node import Event, LocalNode
 from conclave.core.scope import ENDED, Scope
 from conclave.core.state.gate import LOOKING_FOR_CLAIM
@@ -27,6 +31,10 @@ log = logging.getLogger(__name__)
 
 CLAIM_SECONDS_MAX: Final = 5.0
 """How long a primary's new active node waits for its archive. Cut off from it, the cluster must still serve."""
+ELECTION_SECONDS_MAX: Final = 0.2
+"""The same after an ordinary election: enough for a nearby bucket, and less than clients notice."""
+CONFIRMED_SECONDS_MAX: Final = 15.0
+"""An election is ordinary if the cluster had a leader without doubt at most this long ago, and no stall since."""
 TICK_SECONDS: Final = 0.25
 STALL_SECONDS: Final = 1.0
 """A primary whose event loop has stood still for this long checks for a claim before it starts another write."""
@@ -34,6 +42,10 @@ LONG_STALL_SECONDS: Final = 10.0
 """Then jobs wait, too. That cancels running requests and resets lockouts, which an overload must not cause."""
 RESTARTS_MAX: Final = 3
 """How often short stalls restart a running check. An overload must not hold the writes for ever."""
+UNREAD: Final = (
+    "this primary has not read its archive since it started or stood still, so another cluster may have been promoted; "
+    "if none was, write to sys/replication/dr/primary/resume"
+)
 
 
 class RoleGate:
@@ -43,6 +55,10 @@ class RoleGate:
         check_for_claim: see `Services.check_for_claim`.
         on_changed: called after a change of the role or of `allows_jobs`.
         steady_seconds: a clock that also counts while the machine is suspended.
+
+    Attributes:
+        doubt: why calls to external systems wait; empty if they do not. Clients without a token can read it.
+        check_count: rises whenever earlier reads of the archive become outdated.
     """
 
     def __init__(
@@ -53,6 +69,9 @@ class RoleGate:
         steady_seconds: Callable[[], float],
     ) -> None:
         self.allows_jobs = False
+        self.doubt = ""
+        self.check_count = 0
+        self._confirmed_seconds = self._stalled_seconds = self._long_stalled_seconds = -math.inf
         self._node = node
         self._check_for_claim = check_for_claim
         self._on_changed = on_changed
@@ -60,7 +79,7 @@ class RoleGate:
         self._active = self._checking = ENDED
         self._holds_jobs = False
         self._restarts = 0  # of the running check
-        self._ticker: asyncio.TimerHandle | None = None  # on a primary's active node
+        self._ticker: asyncio.TimerHandle | None = None  # on a primary's nodes
         self._awake_seconds = 0.0
 
     # -- on an unsealed node --
@@ -91,6 +110,10 @@ class RoleGate:
             node.role, node.pipeline.planner.is_secondary = role, role.is_secondary
             node.store.has_role = role != Role()
             self._schedule_tick()
+            if not role.is_primary:
+                self._set_doubt("")
+                self._confirmed_seconds = -math.inf
+            self._note_confirmation()
             node.publish(Event.ROLE_CHANGED)
             self._consider_jobs()
 
@@ -98,49 +121,109 @@ class RoleGate:
 
     def watch_claims(self, scope: Scope) -> None:
         """Let jobs start; on a primary, only after a check for another cluster's claim, which each stall repeats."""
+        self.notice_stall()
         self._active = scope
         scope.defer(self._release)
-        scope.defer(self._schedule_tick)
-        self._schedule_tick()
+        scope.defer(lambda: self._set_doubt(""))
         self._begin_check(holds_jobs=True)
 
     def _begin_check(self, *, holds_jobs: bool) -> None:
         self._checking.end()
         if self._node.role.is_primary:
-            self._holds_jobs = holds_jobs
+            self._holds_jobs, self.check_count = holds_jobs, self.check_count + 1
+            recent_seconds = self._steady_seconds() - CONFIRMED_SECONDS_MAX
+            if self._confirmed_seconds < recent_seconds:
+                self.doubt = self.doubt or UNREAD
+            is_ordinary = not self.doubt and self._stalled_seconds < recent_seconds
             self._node.store.gate.hold_writes(is_held=True)
             self._checking = self._active.child()
-            self._checking.spawn(self._check())
+            self._checking.spawn(self._check(ELECTION_SECONDS_MAX if is_ordinary else CLAIM_SECONDS_MAX))
         self._consider_jobs()
 
     def _schedule_tick(self) -> None:
         if self._ticker is not None:
             self._ticker.cancel()
         self._ticker, self._awake_seconds = None, self._steady_seconds()
-        if self._active.is_open and self._node.role.is_primary:
+        if self._node.role.is_primary:
             self._ticker = asyncio.get_running_loop().call_later(TICK_SECONDS, self._tick)
 
     def _tick(self) -> None:
         self.notice_stall()
+        self._note_confirmation()
         self._schedule_tick()
+
+    def _note_confirmation(self) -> None:
+        """Remember when the cluster last had a leader without doubt. Messages from before a long stall do not count."""
+        now_seconds = self._steady_seconds()
+        if self.is_confirmed:
+            self._confirmed_seconds = now_seconds
+        elif not self._active.is_open and now_seconds - self._long_stalled_seconds > CONFIRMED_SECONDS_MAX:
+            for peer in self._node.membership.peers():
+                is_other_leader = peer.is_leader and peer.node_id != self._node.node_id
+                if is_other_leader and peer.snapshots.is_confirmed_primary and peer.last_contact_seconds is not None:
+                    self._confirmed_seconds = now_seconds - peer.last_contact_seconds
+
+    @property
+    def is_confirmed(self) -> bool:
+        """Whether this is the active node of a primary, without doubt."""
+        return self._active.is_open and self._node.role.is_primary and not self.doubt
+
+    def confirm(self, check_count: int) -> None:
+        """End the doubt, after a read of the archive that began at this `check_count`."""
+        self.notice_stall()
+        if check_count == self.check_count:
+            self._set_doubt("")
+            self._note_confirmation()
+
+    def raise_doubt(self, reason: str) -> None:
+        """Let calls to external systems wait until `confirm`."""
+        if self._node.role.is_primary:
+            self._confirmed_seconds = -math.inf
+            self._set_doubt(reason)
+
+    def _set_doubt(self, reason: str) -> None:
+        if reason != self.doubt:
+            self.doubt = reason
+            self._report_doubt()
+            if self.allows_jobs and self._active.is_open:  # Jobs start again: running ones end, waiting ones are due.
+                self.allows_jobs = False
+                self._on_changed()
+                self._consider_jobs()
+
+    def _report_doubt(self) -> None:
+        """Not at once: consensus may be calling, and reacts to a node's health."""
+        asyncio.get_running_loop().call_soon(lambda: self._node.health.report(Check.OWNERSHIP, self.waiting_reason))
+
+    @property
+    def waiting_reason(self) -> str:
+        """The doubt with its effect, for operators and clients."""
+        return self.doubt and f"calls to external systems wait: {self.doubt}"
 
     def notice_stall(self, seconds_min: float = STALL_SECONDS) -> None:
         """Start a check after a stall. Each write calls this, because the event loop may read sockets before timers run."""
         seconds = self._steady_seconds() - self._awake_seconds
         if self._ticker is not None and seconds > seconds_min:
             self._schedule_tick()
-            is_long = seconds > LONG_STALL_SECONDS
+            self._stalled_seconds = self._awake_seconds
+            if is_long := seconds > LONG_STALL_SECONDS:
+                self._long_stalled_seconds, self._confirmed_seconds = self._awake_seconds, -math.inf
+            else:  # Short stalls can keep the ticks from running.
+                self._note_confirmation()
             # A running check may have read the archive before the stall, or have used up its time in it.
             self._restarts += self._node.store.gate.holds_writes
-            if is_long or self._restarts <= RESTARTS_MAX:
+            if self._active.is_open and (is_long or self._restarts <= RESTARTS_MAX):
                 self._begin_check(holds_jobs=is_long or self._holds_jobs)
 
-    async def _check(self) -> None:
+    async def _check(self, seconds_max: float) -> None:
         try:
-            async with asyncio.timeout(CLAIM_SECONDS_MAX):
+            async with asyncio.timeout(seconds_max):
                 await self._check_for_claim()
         except Exception as error:  # noqa: BLE001  # the edge of a task: no failure may hold the writes for ever
-            log.warning("serving without a look for another cluster's claim", extra={"reason": str(error) or "timeout"})
+            if seconds_max > ELECTION_SECONDS_MAX:
+                log.warning(
+                    "serving without a look for another cluster's claim", extra={"reason": str(error) or "timeout"}
+                )
+        self._report_doubt()
         self._release()
 
     def _release(self) -> None:

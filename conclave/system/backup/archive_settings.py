@@ -25,10 +25,13 @@ class ArchiveSettings(Struct, frozen=True, array_like=True):
         aws: the fields of `S3Settings`.
         is_conditional: whether its store honours conditional writes.
         owner: the consensus cluster that may use these settings. A restored copy has another id.
-        replaced_claim: the claim that `take_over` may follow. So it takes effect once, and never undoes a later claim.
+        replaced_claim: the number of a claim that the owner may replace, while generations are unknown.
         ignores_pause: whether it was set up on a node with `pause_jobs`.
         revision: rises with each write, which restarts the writer.
         is_append_only: whether nothing is deleted or overwritten. The bucket's lifecycle does the retention.
+        generation: of the owner's claim (`archiving/ownership.py`); 0 if unknown.
+        is_behind: whether the archive has writes of the owner that its state lacks.
+        abandoned_ns: the cluster's time up to which `take_over` has given such writes up.
     """
 
     storage_type: str = ""
@@ -46,6 +49,9 @@ class ArchiveSettings(Struct, frozen=True, array_like=True):
     ignores_pause: bool = False
     revision: int = 0
     is_append_only: bool = False
+    generation: int = 0
+    is_behind: bool = False
+    abandoned_ns: int = 0
 
     def __repr__(self) -> str:
         return f"ArchiveSettings(url={self.url!r})"

@@ -42,6 +42,7 @@ from conclave.system.replication.records import (
     wrap_private_key,
 )
 from conclave.system.replication.service import NOT_A_SECONDARY, Replication
+from conclave.system.replication.settings import ADOPTED_KEY
 
 NEW_PRIVATE_KEY: Final = replication_key("new private key")
 """For the next token. The present pairing keeps its own copy."""
@@ -121,7 +122,7 @@ async def _find_end(archive: Archive, token: PairingToken, private_key: bytes) -
     head = await archive.head()
     if head is None or head.header.number < token.segment:
         raise InvalidRequest(NOT_THE_ARCHIVE.format(url=archive.store.url()))
-    if head.header.claims[-1:] != (token.claim,):
+    if head.header.claims[-1:] != (token.claim,) or head.header.owner != token.settings.owner:
         raise InvalidRequest(OUTDATED)
     async with contextlib.aclosing(download(archive, range(head.header.number, token.segment, -1))) as segments:
         async for segment in segments:
@@ -144,5 +145,6 @@ def _store_pairing(view: StateView, token: PairingToken, wrapped_key: bytes) -> 
         OPERATION_TOKENS_KEY,
     }:
         view.transaction.delete(key)
+    store_fixed(view, ADOPTED_KEY, token.settings)
     store_role(view, Role(Mode.SECONDARY, token.archive, token.cluster_id))
     store_fixed(view, UPSTREAM_KEY, Upstream(token.id, wrapped_key, token.secret, token.segment))

@@ -23,29 +23,40 @@ from conclave.core.node.vault import Vault
 from conclave.core.scope import Scope
 from conclave.core.seal.rotation import rotate
 from conclave.core.state.clock import note_restore
-from conclave.core.state.local_records import store_fixed
+from conclave.core.state.local_records import ARCHIVES_KEY, store_fixed
 from conclave.core.state.role import Mode, Role, read_role, store_role
 from conclave.core.state.view import StateView
 from conclave.storage.archive.bundle import download
 from conclave.storage.archive.catalog import Archive
 from conclave.storage.archive.keyrings import keyring_in
-from conclave.storage.archive.segment import Segment
+from conclave.storage.archive.segment import Header, Segment
 from conclave.storage.barrier.keyring import Keyring
 from conclave.storage.errors import Corrupt, ObjectStoreError, UnsupportedFormat, WrongKey
 from conclave.system.backup.archive_settings import ArchiveSettings, read_archives, store_archives
 from conclave.system.backup.archiving.locations import open_archive
+from conclave.system.backup.archiving.ownership import has_generations
 from conclave.system.backup.schedule import failure_of
-from conclave.system.replication.loading import compare, reload
+from conclave.system.replication.loading import compare, fetched, reload
 from conclave.system.replication.records import (
     PROGRESS_KEY,
     SUPERSEDED,
     UPSTREAM_KEY,
     Progress,
     idle_reason,
+    read_progress,
     read_upstream,
     unwrap_private_key,
 )
 from conclave.system.replication.replaying import Replayer
+from conclave.system.replication.settings import (
+    ADOPTED_KEY,
+    RECEIVED_KEY,
+    adopt_settings,
+    changed_settings,
+    receive_settings,
+    received_settings,
+    settings_after_promotion,
+)
 from conclave.system.unseal.root_key_rotation import retire_earlier_root_keys
 
 log = logging.getLogger(__name__)
@@ -53,11 +64,17 @@ log = logging.getLogger(__name__)
 POLLS_PER_INTERVAL: Final = 4
 POLL_SECONDS_MIN: Final = 0.01
 POLL_SECONDS_MAX: Final = 1.0
-LIST_SECONDS: Final = 5.0
+IDLE_FACTOR: Final = 10
+IDLE_POLL_SECONDS_MAX: Final = 2.5
+"""After `IDLE_FACTOR` polls without writes, the pause grows by that factor, up to this. Each poll costs money."""
+LIST_SECONDS: Final = 15.0
 """How often the segments are listed. Only that tells a deleted segment from one that is not written yet."""
 RETRY_SECONDS_MAX: Final = 5.0
 """The longest pause after a failure."""
-UNREACHABLE: Final = "cannot read the archive; the active node's log has the reason"
+UNREACHABLE: Final = (
+    "cannot read the archive; the active node's log has the reason. "
+    "If the bucket's credentials have changed, pair this cluster again, or write them to its snapshot-auto configuration"
+)
 RELOADING: Final = "loading a base from the archive"
 DIVERGED: Final = "the state differs from the archive, and is loaded again"
 
@@ -84,8 +101,9 @@ class Follower:
         self.promoted_at: Progress | None = None
         self._spool_directory, self._allowed_paths = spool_directory, allowed_paths
         self._settings = ArchiveSettings()
-        self._listed_seconds = float("-inf")
-        self._is_comparison_due = self._is_unreachable = False
+        self._listed_seconds = self._tried_seconds = float("-inf")
+        self._idle_polls = 0
+        self._is_comparison_due = self._is_unreachable = self._has_fetched_settings = False
         self._comparison: asyncio.Task[bool] | None = None
 
     async def run(self) -> None:
@@ -101,6 +119,9 @@ class Follower:
                     pause_seconds = min(2 * pause_seconds, RETRY_SECONDS_MAX)
                 else:
                     pause_seconds = min(self._settings.sync_interval_seconds / POLLS_PER_INTERVAL, POLL_SECONDS_MAX)
+                    self._idle_polls += 1
+                    if self._idle_polls > IDLE_FACTOR:
+                        pause_seconds = min(IDLE_FACTOR * pause_seconds, IDLE_POLL_SECONDS_MAX)
                 await asyncio.sleep(pause_seconds := max(pause_seconds, POLL_SECONDS_MIN))
         finally:
             self._cancel_comparison()
@@ -112,7 +133,9 @@ class Follower:
             await self.catch_up()
         except ObjectStoreError:
             self._is_unreachable = True
+            await self.follow_settings()  # The last segments may have brought new credentials.
             raise
+        await self.follow_settings()
         await self.replayer.commit()
         self._report(idle_reason(self.replayer.view()))
         await failure_of(self._compare(), "cannot compare the state with the archive")
@@ -125,6 +148,35 @@ class Follower:
     def _is_following(self) -> bool:
         progress = self.replayer.progress
         return progress.number > 0 and not (progress.is_superseded or progress.is_revoked)
+
+    # -- settings --
+
+    async def follow_settings(self, *, is_urgent: bool = False) -> None:
+        """Copy the primary's changes of the archive's settings; another way to the bucket only if that works from here."""
+        view, now_seconds = self.replayer.view(), self.vault.store.monotonic_seconds()
+        if not (self._is_following and read_upstream(view)):
+            return
+        if not (received_settings(view) or self._has_fetched_settings or self._is_unreachable):
+            self._has_fetched_settings = True
+            await failure_of(self._fetch_settings(), "cannot read the primary's settings of the archive")
+        if (changed := changed_settings(self.replayer.view())) is None:
+            return
+        works = changed.aws == self._settings.aws
+        if not works and (is_urgent or now_seconds - self._tried_seconds >= LIST_SECONDS):
+            works = not await failure_of(self._try(changed), "cannot use the primary's settings of the archive")
+            self._tried_seconds = float("-inf") if works else now_seconds
+        await self.replayer.commit(lambda view: adopt_settings(view, with_access=works))
+
+    async def _try(self, settings: ArchiveSettings) -> None:
+        await (await open_archive(settings, self._allowed_paths)).require(self.replayer.progress.number)
+
+    async def _fetch_settings(self) -> None:
+        """Release 0.3.0 has skipped the primary's settings, so only the archive has them."""
+        found: dict[bytes, bytes] = {}
+        async with fetched(
+            self.vault, self._spool_directory, self.archive, await self.last_segment(), self.keyring, found
+        ):
+            await self.replayer.commit(lambda view: receive_settings(view, view.barrier, found[ARCHIVES_KEY]))
 
     # -- segments --
 
@@ -184,7 +236,7 @@ class Follower:
             raise Corrupt(f"segment {header.number} does not follow the segment that this cluster has applied")
         sent = self._authenticate(segment)
         if header.is_claim and header.owner == self.vault.membership.cluster_id:
-            await self.become_primary(owns_archive=True)
+            await self.become_primary(owns_archive=True, claim=header)
         elif header.is_claim and not sent:
             await self._stop(is_superseded=True)
         elif upstream and header.number > upstream.segment and header.keyrings is not None and not sent:
@@ -194,7 +246,8 @@ class Follower:
                 raise Corrupt(f"the archive ends with an older base than segment {header.number} names")
         else:
             self._require_version(segment)
-            await self.replayer.replay(segment, sent or self.keyring)
+            if await self.replayer.replay(segment, sent or self.keyring):
+                self._idle_polls = 0
             self._is_comparison_due |= header.base.segment == header.number
             self._report("")
             return True
@@ -235,21 +288,40 @@ class Follower:
         await self.replayer.store(structs.replace(self.replayer.progress, **cause))
         log.warning("stopped following the archive", extra={"reason": idle_reason(self.replayer.view())})
 
-    async def become_primary(self, *, owns_archive: bool) -> None:
-        """Change the role in one entry, with a key term that no other cluster has. The archive's writer does the rest."""
-        progress = self.replayer.progress
+    @property
+    def generation(self) -> int:
+        """That of the last owner whose state this cluster has; 0 if unknown."""
+        view = self.replayer.view()
+        return max(read_progress(view).generation, read_archives(view)[self.vault.role.archive].generation)
+
+    async def become_primary(self, *, owns_archive: bool, claim: Header | None = None) -> None:
+        """Change the role in one entry, with a key term that no other cluster has. The archive's writer does the rest.
+
+        Args:
+            claim: this cluster's, if it is stored. Only that proves that nothing has followed a demotion.
+        """
+        progress, followed = self.replayer.progress, self.generation
+        progress = structs.replace(progress, is_final=progress.is_final and claim is not None)
+        # A demotion that has not reached the archive is only taken back. Repeating that must not outbid a real successor.
+        generation = claim.generation if claim else max(followed, 1) + (not self.vault.role.is_demoting)
 
         def change(view: StateView) -> None:
-            role, archives = read_role(view), read_archives(view)
-            owner = self.vault.membership.cluster_id if owns_archive else ""
+            role = read_role(view)
             settings = structs.replace(
-                archives[role.archive], owner=owner, replaced_claim=progress.claim, ignores_pause=False
+                settings_after_promotion(view),
+                owner=self.vault.membership.cluster_id if owns_archive else "",
+                generation=generation,
+                replaced_claim=0 if claim or (followed and has_generations(self.vault)) else progress.claim,
+                ignores_pause=False,
+                is_behind=False,
+                abandoned_ns=0,
             )
-            store_archives(view, archives | {role.archive: settings})
+            store_archives(view, read_archives(view) | {role.archive: settings})
             store_role(view, Role(Mode.PRIMARY, role.archive, role.cluster_id))
-            for key in (UPSTREAM_KEY, PROGRESS_KEY):
+            for key in (UPSTREAM_KEY, PROGRESS_KEY, RECEIVED_KEY, ADOPTED_KEY):
                 store_fixed(view, key, None)
-            note_restore(view)  # The old primary may have got further.
+            if not progress.is_final:
+                note_restore(view)  # The old primary may have got further.
             retire_earlier_root_keys(view)
             rotate(view, self.vault.serving_keys())
 
@@ -264,6 +336,8 @@ class Follower:
         archive, progress = self.archive, self.replayer.progress
         if (head := await archive.head()) is None:
             return False
+        if 0 < head.header.stored_generation < progress.generation and head.header.owner != self._settings.owner:
+            return False  # A replaced primary has written there, or the archive has gone back.
         first = await archive.require(head.header.base.segment)
         base, keyring = first.header.base, self._sent_keyring(first)
         # An archive that has lost its end uses numbers again.
@@ -285,7 +359,11 @@ class Follower:
         """Return the first claim that this cluster has not followed. Retention keeps all claims."""
         progress = self.replayer.progress
         numbers = [number for number in head.header.claims if number > (progress.claim or progress.number)]
+        if not numbers and head.header.generation > progress.generation > 0:  # The numbers have started again.
+            numbers = [head.header.claims[-1]]
         it = await self.archive.require(numbers[0]) if numbers else None
+        if it and 0 < it.header.stored_generation <= progress.generation and head.header.owner == self._settings.owner:
+            return None  # Its own primary has replaced an older claim.
         return it if it and it.header.is_claim and it.header.owner != self.vault.membership.cluster_id else None
 
     async def _load(self, last: Segment, keyring: Keyring, reason: str) -> None:

@@ -18,7 +18,7 @@ from msgspec import msgpack
 
 from conclave.core.node.vault import Vault
 from conclave.core.scope import Scope
-from conclave.core.state.local_records import LocalKeys
+from conclave.core.state.local_records import ARCHIVES_KEY, LocalKeys
 from conclave.core.state.state_machine import ReplicatedState
 from conclave.core.state.view import StateView
 from conclave.storage.archive.bundle import fetch
@@ -39,6 +39,7 @@ from conclave.system.backup.staging import (
     replacing_state,
     require_alone,
 )
+from conclave.system.replication.settings import receive_settings
 
 log = logging.getLogger(__name__)
 
@@ -65,12 +66,15 @@ async def reload(
     """
     store, local = vault.store, LocalKeys(Barrier(keyring))
     is_first = keyring.name_key != vault.serving_keys().barrier.keyring.name_key
-    async with fetched(vault, directory, archive, last, keyring) as replay:
+    found: dict[bytes, bytes] = {}
+    async with fetched(vault, directory, archive, last, keyring, found) as replay:
         with replacing_state(
             vault, changes_keys=is_first, is_reload=True, reason=RELOADING, broken_off=BROKEN_OFF
         ) as staging:
             await staging.settle()
             finish(view := vault.view(vault.serving_keys(), store.writing()))
+            if ARCHIVES_KEY in found:
+                receive_settings(view, Barrier(keyring), found[ARCHIVES_KEY])
             own = own_records(vault, view.transaction, keyring)
             staging.time_ns = lambda: replay.result().time_ns
             if is_first:
@@ -100,9 +104,14 @@ async def compare(
 
 @contextlib.asynccontextmanager
 async def fetched(
-    vault: Vault, directory: Path, archive: Archive, last: Segment, keyring: Keyring
+    vault: Vault,
+    directory: Path,
+    archive: Archive,
+    last: Segment,
+    keyring: Keyring,
+    found: dict[bytes, bytes] | None = None,
 ) -> AsyncIterator[Replay]:
-    """Yield the authenticated state at the end of a segment."""
+    """Yield the authenticated state at the end of a segment. `found` gets its record `ARCHIVES_KEY`."""
     store, header = vault.store, last.header
     if not last.is_authentic(keyring):  # The replay checks another download of it.
         raise Corrupt(f"segment {header.number} has a wrong tag: it was changed, or written with other keys")
@@ -110,8 +119,9 @@ async def fetched(
         file = await receive(vault, pieces, directory)
     try:
         with replaying(vault, file, directory) as replay:
-            async for _ in unpaced(store, replay.records()):
-                pass
+            async for pairs in unpaced(store, replay.records()):
+                if found is not None:
+                    found.update(pair for pair in pairs if pair[0] == ARCHIVES_KEY)
             await store.in_thread(partial(replay.authenticate, keyring))
             if replay.result().version > vault.membership.cluster_version():
                 raise UnsupportedFormat(NEWER)

@@ -13,6 +13,7 @@ from typing import Final
 from conclave.sdk.errors import InvalidRequest, Unavailable
 from conclave.storage.archive.segment import claim_after
 from conclave.storage.errors import ObjectStoreError, StorageError
+from conclave.system.backup.archiving.ownership import MAY_BE_A_COPY
 from conclave.system.replication.follower import Follower, Unpaired, UnverifiedClaim
 from conclave.system.replication.records import DEMOTING, REVOKED, SUPERSEDED
 
@@ -21,7 +22,6 @@ RETRY_SECONDS_MAX: Final = 3.0
 RETRY_PAUSE_SECONDS: Final = 0.2
 CLAIMS_MAX: Final = 200
 """Attempts to get in between the segments of a running primary."""
-PAUSED_JOBS: Final = "this node has pause_jobs, so it may be a copy, which must not claim the archive"
 CONTENDED: Final = "the primary has taken each segment first; demote or stop it, and try again"
 CLAIM_IGNORED: Final = (
     "promoted despite another cluster's claim, and without its writes; the archive is paused: "
@@ -76,15 +76,21 @@ async def _claim(follower: Follower) -> None:
     await follower.catch_up()
     if follower.promoted_at is not None:  # by an earlier claim
         return
+    await follower.follow_settings(is_urgent=True)
     progress = follower.replayer.progress
     if progress.is_superseded:
         raise _Superseded(SUPERSEDED)
     if progress.is_revoked:
         raise Unpaired(REVOKED)
     if follower.vault.jobs.is_paused:
-        raise Unpaired(PAUSED_JOBS)
+        raise Unpaired(MAY_BE_A_COPY)
     if not progress.number:
         raise ObjectStoreError(DEMOTING)
-    claim = claim_after(await follower.last_segment(), follower.keyring, owner=follower.vault.membership.cluster_id)
+    claim = claim_after(
+        await follower.last_segment(),
+        follower.keyring,
+        owner=follower.vault.membership.cluster_id,
+        generation=follower.generation + 1,
+    )
     if await follower.archive.append(claim):
-        await follower.become_primary(owns_archive=True)
+        await follower.become_primary(owns_archive=True, claim=claim.header)

@@ -44,7 +44,7 @@ class Progress(Struct, frozen=True, array_like=True):
     """The record `PROGRESS_KEY`. New fields go last, with defaults.
 
     Attributes:
-        number, checksum, until_ns, next_key_term: of the last segment that is wholly applied.
+        number, checksum, until_ns, next_key_term, generation, is_final: of the last segment that is wholly applied.
         claim: the last one up to that segment.
         index: the last applied entry of the primary's log; it can be in the next segment.
         is_superseded: whether another cluster has claimed the archive.
@@ -61,12 +61,23 @@ class Progress(Struct, frozen=True, array_like=True):
     is_superseded: bool = False
     is_revoked: bool = False
     is_diverged: bool = False
+    generation: int = 0
+    is_final: bool = False
 
     @staticmethod
     def after(segment: "Segment") -> "Progress":
         """Return the position at the end of a segment."""
         it = segment.header
-        return Progress(it.number, segment.checksum, it.until_ns, it.next_key_term, it.claims[-1], it.last.index)
+        return Progress(
+            it.number,
+            segment.checksum,
+            it.until_ns,
+            it.next_key_term,
+            it.claims[-1],
+            it.last.index,
+            generation=it.generation,
+            is_final=it.is_final,
+        )
 
 
 def read_upstream(view: StateView) -> Upstream | None:

@@ -7,13 +7,14 @@ from msgspec import structs
 
 from conclave.core.node.vault import Vault
 from conclave.core.scope import Scope
-from conclave.core.state.local_records import LocalKeys, store_fixed
+from conclave.core.state.local_records import ARCHIVES_KEY, LocalKeys, store_fixed
 from conclave.core.state.view import StateView
 from conclave.storage.archive.segment import Entry, Segment
 from conclave.storage.barrier.keyring import Keyring, wrap_keyring
 from conclave.storage.barrier.seal import KEYRING_KEY
-from conclave.storage.state.writeset import WriteSet
+from conclave.storage.state.writeset import KEY_BYTES_MIN, WriteSet
 from conclave.system.replication.records import PROGRESS_KEY, Progress, read_progress
+from conclave.system.replication.settings import receive_settings
 
 BATCH_BYTES_MAX: Final = 256 << 10
 """Write sets share an entry up to this size; merging them takes a few milliseconds."""
@@ -46,8 +47,8 @@ class Replayer:
     async def store(self, progress: Progress) -> None:
         await self.commit(lambda view: store_fixed(view, PROGRESS_KEY, progress))
 
-    async def replay(self, segment: Segment, keyring: Keyring) -> None:
-        """Propose the rest of the next segment. A newer keyring is committed first."""
+    async def replay(self, segment: Segment, keyring: Keyring) -> bool:
+        """Propose the rest of the next segment, and return whether that has records. A newer keyring is committed first."""
         keys, overlay, before = self._vault.serving_keys(), self._store.overlay, self.progress
         if keyring.active > keys.barrier.keyring.active:
             await self.commit(lambda view: view.transaction.put(KEYRING_KEY, wrap_keyring(keys.root_key, keyring)))
@@ -56,12 +57,14 @@ class Replayer:
         for batch in batches:
             if overlay.last_proposed_index - overlay.applied_index >= IN_FLIGHT_MAX:
                 await self.commit()
-            view, write_set = self.view(), _merged(batch, local)
+            view, (write_set, archives) = self.view(), _merged(batch, local)
             if batch and len(batch[0].data) > BATCH_BYTES_MAX:
                 # It may fill an entry. If the position after it is lost, it is applied again, which changes nothing.
                 self._store.replay(write_set, lambda _: None)
             else:
                 view.transaction.adopt(write_set.puts, write_set.deletes, ())
+            if archives is not None:
+                receive_settings(view, view.barrier, archives)
             progress = (
                 Progress.after(segment) if batch is batches[-1] else structs.replace(before, index=batch[-1].index)
             )
@@ -69,6 +72,7 @@ class Replayer:
             with_position = view.transaction.write_set(write_set.time_ns)
             assert with_position is not None, "the position is a change"
             self._store.replay(with_position, lambda _: None)
+        return any(len(entry.data) > KEY_BYTES_MIN for batch in batches for entry in batch)
 
 
 def _batches(entries: Iterable[Entry]) -> Iterator[list[Entry]]:
@@ -84,7 +88,8 @@ def _batches(entries: Iterable[Entry]) -> Iterator[list[Entry]]:
     yield batch
 
 
-def _merged(entries: Iterable[Entry], skipped: LocalKeys) -> WriteSet:
+def _merged(entries: Iterable[Entry], skipped: LocalKeys) -> tuple[WriteSet, bytes | None]:
+    """Return the changes of replicated records, and the settings of the archives if they have changed."""
     changes: dict[bytes, bytes | None] = {}
     time_ns = 0
     for entry in entries:
@@ -93,4 +98,5 @@ def _merged(entries: Iterable[Entry], skipped: LocalKeys) -> WriteSet:
         changes.update(dict.fromkeys(write_set.deletes))
         time_ns = max(time_ns, write_set.time_ns)
     puts = [(key, value) for key, value in changes.items() if value is not None and key not in skipped]
-    return WriteSet(time_ns, puts, [key for key, value in changes.items() if value is None and key not in skipped])
+    deletes = [key for key, value in changes.items() if value is None and key not in skipped]
+    return WriteSet(time_ns, puts, deletes), changes.get(ARCHIVES_KEY)

@@ -18,6 +18,7 @@ from conclave.system.backup.archive_settings import read_pairings
 from conclave.system.backup.archiving.service import Archives
 from conclave.system.backup.snapshots import Snapshots
 from conclave.system.replication.records import Progress, idle_reason, read_progress, read_upstream
+from conclave.system.replication.settings import differences
 
 if TYPE_CHECKING:
     from conclave.system.backup.archiving.status import Status
@@ -121,7 +122,9 @@ class Replication:
             "known_secondaries": sorted(read_pairings(view)),
             "last_dr_wal": head.number if head else 0,
             "lag_seconds": _age_seconds(view, head.until_ns if head else 0),
-            "reason": fault or ("" if head else END_UNKNOWN),
+            "external_calls_wait": bool(self.vault.role_gate.doubt),
+            "generation": head.generation if head else status.settings.generation if status else 0,
+            "reason": self.vault.role_gate.waiting_reason or fault or ("" if head else END_UNKNOWN),
         }
 
     def _secondary_status(self) -> dict[str, Any]:
@@ -136,6 +139,8 @@ class Replication:
             "last_dr_wal": self.vault.role.last_segment,
             "lag_seconds": _age_seconds(view, progress.until_ns),
             "superseded": progress.is_superseded,
+            "generation": progress.generation,
+            "differences": differences(view),
             "reason": idle or fault,
         }
 

@@ -27,6 +27,7 @@ from conclave.system.backup.archive_settings import (
     RETAIN_MAX,
     ArchiveSettings,
     read_archives,
+    read_pairings,
     store_archives,
 )
 from conclave.system.backup.archiving.service import Archives
@@ -64,6 +65,9 @@ class ArchiveWrite(Struct):
         str | None, Meta(description="The time between two segments; `1s` by default. 0 stores only bases.")
     ] = None
     take_over: Annotated[bool, Meta(description="Claim an archive of another cluster, which then pauses.")] = False
+    force: Annotated[bool, Meta(description="With `take_over`: also from a working DR primary, which is demoted.")] = (
+        False
+    )
     append_only: Annotated[
         bool | None, Meta(description="Never delete or overwrite an object; the bucket's lifecycle does the retention.")
     ] = None
@@ -131,6 +135,7 @@ class ArchiveOperations:
     @operation(
         "storage/raft/snapshot-auto/config/{name}",
         update=ArchiveWrite,
+        calls_outside=True,
         sudo=True,
         works=Works.ON_SECONDARY | Works.REJECTING_HEADER,
     )
@@ -150,15 +155,17 @@ class ArchiveOperations:
             settings = await checked(
                 _changed(before or ArchiveSettings(), body),
                 self.archives.allowed_paths,
-                cluster_id=vault.membership.cluster_id,
-                is_paused=vault.jobs.is_paused,
+                vault=vault,
                 takes_over=body.take_over,
+                is_forced=body.force,
                 has_retain=body.retain is not None,
                 try_place=trial.run,
             )
         except StorageError as error:
             raise InvalidRequest(str(error)) from error
         response = await ctx.conclude(lambda step: _store(core_context(step), name, before, settings, trial.warnings))
+        if body.take_over and name == vault.role.archive:
+            vault.role_gate.confirm(vault.role_gate.check_count)
         if self.archives.archiver is not None:
             await self.archives.archiver.status(name)  # So a small state is archived when the client continues.
         return response
@@ -272,7 +279,13 @@ def _store(
         raise InvalidRequest(f"a cluster has at most {ARCHIVES_MAX} archives")
     if twin := next((other for other, each in others.items() if each.location == settings.location), None):
         raise InvalidRequest(f"the archive {twin!r} already has this path_prefix and file_prefix")
-    if settings.replaced_claim and (before is None or before.location != settings.location):
+    if before and before.aws != settings.aws and name == read_role(ctx.view).archive and read_pairings(ctx.view):
+        ctx.warn(
+            "secondaries get these settings from the archive; keep the old credentials valid until they have caught up"
+        )
+    if settings.generation > (before.generation if before else 1) and not (
+        before and before.location == settings.location
+    ):
         ctx.warn(f"after the next interval, retain={settings.retain} also deletes the previous owner's bases")
     for warning in warnings:
         ctx.warn(warning)

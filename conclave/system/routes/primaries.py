@@ -28,6 +28,7 @@ from conclave.system.backup.archive_settings import (
     Pairing,
     read_archives,
     read_pairings,
+    store_archives,
     store_pairings,
 )
 from conclave.system.backup.archiving.service import UNKNOWN_NAME, Archives
@@ -44,7 +45,7 @@ NOT_A_PRIMARY: Final = "this cluster is not a DR primary"
 UNKNOWN_ID: Final = "there is no secondary with this id; sys/replication/dr/status lists them"
 UNFINISHED: Final = (
     "this cluster accepts no more writes, but its last ones are not archived yet; "
-    "repeat the request until it succeeds, before you promote a secondary"
+    "repeat the request until it succeeds, before you promote a secondary. If one is promoted already, use force=true"
 )
 OVERTAKEN: Final = (
     "this cluster is demoted, but another one has claimed the archive before the last writes were stored; "
@@ -65,6 +66,15 @@ class Revocation(Struct):
     revoke_batch_tokens: Annotated[bool, Meta(description="End all batch tokens, which the secondary could forge.")] = (
         False
     )
+
+
+class Demotion(Struct):
+    force: Annotated[
+        bool,
+        Meta(
+            description="Do not archive the last writes. Only if the archive is lost, and another cluster was promoted."
+        ),
+    ] = False
 
 
 class SecondaryToken(Struct):
@@ -174,11 +184,29 @@ class PrimaryOperations:
         retire_earlier_root_keys(ctx.view)
         rotation.rotate(ctx.view, self.vault.serving_keys())
 
-    @operation("replication/dr/primary/demote", update=True, sudo=True, calls_outside=True, works=Works.ON_SECONDARY)
-    async def demote_primary(self, ctx: RequestContext) -> Response:
+    @operation("replication/dr/primary/resume", update=True, sudo=True, works=Works.ON_SECONDARY)
+    def resume_primary(self, ctx: RequestContext) -> Response:
+        """Call external systems although the archive cannot be read or is empty. Only if no other cluster was promoted."""
+        from conclave.system.backup.archiving.chain import BEHIND  # noqa: PLC0415  (on demand)
+
+        gate = self.vault.role_gate
+        if read_archives(ctx.view)[_primary_role(ctx).archive].is_behind or gate.doubt == BEHIND:
+            raise InvalidRequest(BEHIND)
+        if not gate.doubt:
+            ctx.warn("nothing was waiting")
+        asyncio.get_running_loop().call_soon(gate.confirm, gate.check_count)  # Jobs must not start within this step.
+        return Response()
+
+    @operation(
+        "replication/dr/primary/demote", update=Demotion, sudo=True, calls_outside=True, works=Works.ON_SECONDARY
+    )
+    async def demote_primary(self, ctx: RequestContext, body: Demotion) -> Response:
         """Stop writes and jobs, archive everything, and become an idle secondary. It can be repeated."""
         if ctx.request.wrap_ttl_seconds:
             raise InvalidRequest("the response of a demotion cannot be wrapped, because a secondary stores no tokens")
+        if body.force:
+            await ctx.atomically(lambda step: self._demote_at_once(core_context(step)))
+            return Response({"last_dr_wal": self.vault.role.last_segment})
         await ctx.atomically(lambda step: self._begin_demotion(core_context(step)))
         vault, demoter = self.vault, self.archives.archiver.demoter if self.archives.archiver else None
         if demoter is not None:
@@ -194,7 +222,18 @@ class PrimaryOperations:
         if not (role.is_demoting or role.last_segment):
             self._running_writer(_primary_role(ctx).archive)
             self.vault.propose_audit_checkpoints()
+            store_archives(
+                ctx.view, read_archives(ctx.view)
+            )  # A secondary's leader of 0.3.0 may have skipped a change.
             store_role(ctx.view, structs.replace(role, mode=Mode.SECONDARY, is_demoting=True))
+
+    def _demote_at_once(self, ctx: RequestContext) -> None:
+        role = read_role(ctx.view)
+        if not role.is_secondary:
+            _primary_role(ctx)
+            self.vault.propose_audit_checkpoints()
+        store_role(ctx.view, structs.replace(role, mode=Mode.SECONDARY, is_demoting=False))
+        store_pairings(ctx.view, {})
 
     def _running_writer(self, name: str) -> "Writer":
         """Return the writer of an archive, or raise a `RequestError`."""

@@ -28,7 +28,7 @@ class Webhooks:
 
     def start(self, scope: Scope) -> None:
         """Deliver events whenever a webhook exists."""
-        if not self._vault.jobs.is_paused:
+        if not (self._vault.jobs.is_paused or self._vault.role_gate.doubt):
             area = area_id(self._vault.serving_keys().barrier, AREA_REGISTRATIONS)
             scope.defer(self._stop_deliveries)
             scope.defer(self._vault.store.overlay.subscribe(area, lambda _index, _key: self._follow(scope, area)))

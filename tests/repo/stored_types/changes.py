@@ -14,7 +14,22 @@ _LOGIN_GUARD: Final = Harmless(
     "that it applies to a new one, so a gate would protect nothing."
 )
 
+_OWNERSHIP: Final = Harmless(
+    "An older leader drops it, and decides by the numbers of claims, which are still stored. Newer nodes then do the same."
+)
+_BEHIND: Final = Harmless("An older leader does not notice that it is behind its archive, with or without it.")
+_SWITCHOVER: Final = Harmless("Without it, a promotion counts as unplanned, and ends the open approvals.")
+
 CHANGES: Final[dict[str, Change]] = {
+    "cluster.replica:SnapshotStatus.is_confirmed_primary": Harmless("Without it, an election counts as a start."),
+    "storage.archive.segment:Header.stored_generation": _OWNERSHIP,
+    "storage.archive.segment:Header.is_primary": Harmless("A segment without a generation is judged by its keyrings."),
+    "storage.archive.segment:Header.is_final": _SWITCHOVER,
+    "system.backup.archive_settings:ArchiveSettings.generation": _OWNERSHIP,
+    "system.backup.archive_settings:ArchiveSettings.is_behind": _BEHIND,
+    "system.backup.archive_settings:ArchiveSettings.abandoned_ns": _BEHIND,
+    "system.replication.records:Progress.generation": _OWNERSHIP,
+    "system.replication.records:Progress.is_final": _SWITCHOVER,
     "core.policy.control_groups:ControlGroup.remarks": Harmless("They only become warnings for the policy's writer."),
     "core.policy.control_groups:Factor.group_ids": Gated(Feature.CONTROL_GROUP_DEFAULTS, "system.routes.policies"),
     "core.quotas.lease_counts:_Rules.generation": Gated(Feature.RAISED_LIMITS, "system.routes.quotas"),

@@ -27,9 +27,11 @@ from conclave.storage.barrier.seal import KEYRING_KEY
 from conclave.storage.errors import StorageError
 from conclave.system.backup.archive_settings import ArchiveSettings, read_archives, read_pairings, store_archives
 from conclave.system.backup.archiving.buffer import Buffer
-from conclave.system.backup.archiving.chain import Chain
+from conclave.system.backup.archiving.chain import BEHIND, Chain
 from conclave.system.backup.archiving.demotion import Demoter
+from conclave.system.backup.archiving.history import store_breaks
 from conclave.system.backup.archiving.locations import open_archive
+from conclave.system.backup.archiving.ownership import has_generations
 from conclave.system.backup.archiving.status import Status
 from conclave.system.backup.archiving.writer import Writer
 from conclave.system.backup.schedule import LOOK_SECONDS, failure_of
@@ -38,9 +40,10 @@ from conclave.system.backup.snapshots import Snapshots
 WAIT_SECONDS_MAX: Final = 3.0
 """How long a rotation, a stop or a request for the status waits for an archive."""
 INHERITED: Final = (
-    "these settings come from another cluster, by a restore or a migration; take_over=true claims the archive"
+    "these settings come from another cluster, by a restore or a migration; "
+    "if that cluster is gone for good, take_over=true claims the archive"
 )
-PAUSED_JOBS: Final = "this node has pause_jobs; remove that, or claim the archive with take_over=true"
+PAUSED_JOBS: Final = "this node has pause_jobs, so it may be a copy, and leaves the archive alone"
 
 
 class Archiver:
@@ -87,7 +90,7 @@ class Archiver:
             self._start_writer(name, wanted[name], is_final=name == final_name)
         for name, writer in self.writers.items():
             writer.keyrings = keyrings if name == role.archive else {}
-            writer.claims_first = name == role.archive and not keyrings  # Paired secondaries need theirs in the claim.
+            writer.is_replicated = name == role.archive
         self._watch(self.writers.get(role.archive))
         asyncio.get_running_loop().call_soon(self._report)  # Consensus may be calling, and reacts to a node's health.
 
@@ -113,10 +116,13 @@ class Archiver:
 
     def _start_writer(self, name: str, settings: ArchiveSettings, *, is_final: bool) -> None:
         status = Status(settings)
-        if settings.owner != self._vault.membership.cluster_id:
-            status.pause = INHERITED
-        elif self._vault.jobs.is_paused and not settings.ignores_pause:
+        is_inherited = settings.owner != self._vault.membership.cluster_id
+        if self._vault.jobs.is_paused and (is_inherited or not settings.ignores_pause):
             status.pause = PAUSED_JOBS
+        elif is_inherited:
+            status.pause = INHERITED
+        elif settings.is_behind:
+            status.pause = BEHIND
         self.writers[name] = Writer(
             self._vault,
             self._vault.scope(Level.ACTIVE),
@@ -179,9 +185,36 @@ class Archiver:
         while True:
             await asyncio.sleep(LOOK_SECONDS)
             self._report()
-            if not self._vault.jobs.is_paused and any(it.status.settings.ignores_pause for it in self.writers.values()):
-                commit = self._vault.commit(self._vault.scope(Level.ACTIVE), _heed_pauses)
+            if self._has_findings and not self._vault.store.is_frozen:
+                commit = self._vault.commit(self._vault.scope(Level.ACTIVE), self._store_findings)
                 await failure_of(commit, "cannot update the settings of archives")
+
+    @property
+    def _has_findings(self) -> bool:
+        return self._is_unread or any(self._updated(it.status) != it.status.settings for it in self.writers.values())
+
+    @property
+    def _is_unread(self) -> bool:
+        """Whether a writer has not compared its archive with the log yet."""
+        return any(it.writes_segments and it.status.head is None for it in self.writers.values())
+
+    def _store_findings(self, view: StateView) -> None:
+        """Store what the writers know and a later leader could not find out."""
+        stored = read_archives(view)
+        statuses = {name: it.status for name, it in self.writers.items() if it.status.settings == stored.get(name)}
+        if (updated := stored | {name: self._updated(it) for name, it in statuses.items()}) != stored:
+            store_archives(view, updated)
+        if self._is_unread:
+            store_breaks(self.buffer, view)
+
+    def _updated(self, status: Status) -> ArchiveSettings:
+        settings = status.settings
+        if not self._vault.jobs.is_paused:  # It runs its jobs now, so a later node with `pause_jobs` may be its copy.
+            settings = structs.replace(settings, ignores_pause=False)
+        if status.head and has_generations(self._vault):  # The right to replace a claim ends with its use.
+            generation = max(settings.generation, status.head.generation)
+            settings = structs.replace(settings, generation=generation, replaced_claim=0)
+        return structs.replace(settings, is_behind=settings.is_behind or status.pause == BEHIND)
 
     def _report(self) -> None:
         """Announce the archives, report their health, and trim the buffer."""
@@ -192,7 +225,9 @@ class Archiver:
         needed = (writer.needed_index for writer in self.writers.values() if writer.writes_segments)
         leads = bool(archives) or (self._vault.leads and self._vault.role.is_secondary)
         index = min(needed, default=self.buffer.last_index) if leads else 0
-        self._snapshots.report(archives=archives, archived_index=index)
+        self._snapshots.report(
+            archives=archives, archived_index=index, is_confirmed_primary=self._vault.role_gate.is_confirmed
+        )
         state = min((each.state for each in archives if each.state != "running"), default="")
         self._vault.health.report(
             Check.ARCHIVE, state and f"an archive is {state}; sys/storage/raft/snapshot-auto/status/NAME has the reason"
@@ -218,11 +253,6 @@ class Archiver:
 
 def committed_keyring(vault: Vault) -> Keyring:
     return vault.serving_keys().open_keyring(vault.store.reading().get(KEYRING_KEY) or b"")[1]
-
-
-def _heed_pauses(view: StateView) -> None:
-    """End `ignores_pause`: this cluster runs its jobs now, so a later node with `pause_jobs` may be its copy."""
-    store_archives(view, {name: structs.replace(it, ignores_pause=False) for name, it in read_archives(view).items()})
 
 
 async def _send_last(chain: Chain) -> str:

@@ -10,6 +10,8 @@ from conclave.storage.state.writeset import KEY_BYTES_MIN
 
 BUFFER_BYTES_MAX: Final = 64 << 20
 """Beyond this, the oldest entries are dropped, and an archive that lacks them gets a gap."""
+BREAKS_MAX: Final = 256
+"""More than the elections during one outage of a bucket."""
 _ENTRY_OVERHEAD_BYTES: Final = 200
 
 
@@ -18,10 +20,12 @@ class Buffer:
 
     Attributes:
         changed_index: of the last entry that has records. The others have at most the time.
+        breaks: for recent changes of the term, the time of the last entry before it, with the next time in the log.
     """
 
     def __init__(self, store: ReplicatedState) -> None:
         self._store = store
+        self.breaks: dict[int, int] = {}
         self.clear()
 
     def clear(self) -> None:
@@ -29,6 +33,7 @@ class Buffer:
         overlay = self._store.overlay
         self.first_index = self.last_index = overlay.applied_index
         self.changed_index = 0
+        self._timed_term = overlay.applied_term  # of the last entry that has moved the time
         self._entries = deque([(overlay.applied_term, overlay.now_ns, self._store.ahead_ns, b"")])
         self._size_bytes = _ENTRY_OVERHEAD_BYTES
 
@@ -38,6 +43,9 @@ class Buffer:
             self.clear()
             return
         overlay = self._store.overlay
+        if overlay.applied_term != self._timed_term and overlay.now_ns > (since_ns := self._entries[-1][1]):
+            self._timed_term = overlay.applied_term
+            self.breaks = dict([*self.breaks.items(), (since_ns, overlay.now_ns)][-BREAKS_MAX:])
         self._entries.append((overlay.applied_term, overlay.now_ns, self._store.ahead_ns, data))
         self.last_index = index
         if len(data) > KEY_BYTES_MIN:
@@ -68,6 +76,11 @@ class Buffer:
         return entries, self._position(index)
 
     @property
+    def first_time_ns(self) -> int:
+        """The cluster's time at the first entry."""
+        return self._entries[0][1]
+
+    @property
     def last_date_ns(self) -> int:
         """The wall clock of the last entry."""
         _, time_ns, ahead_ns, _ = self._entries[-1]
@@ -83,3 +96,8 @@ def position_of(index: int, term: int, time_ns: int) -> Position:
     Unlike a hash of the entry, its time is known after a restart, and in a snapshot.
     """
     return Position(index, term, time_ns.to_bytes(8, "big"))
+
+
+def time_of(position: Position) -> int:
+    """Return the cluster's time at a position; 0 for that of a claim, which is in no log."""
+    return int.from_bytes(position.digest[:8], "big")

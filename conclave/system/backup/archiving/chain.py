@@ -2,33 +2,38 @@
 
 * The conditional creation of the next segment is the only lock. After a conflict or an error, the archive is listed again.
 * An upload that has failed can land later. It is repeated with the same bytes, so either attempt may win.
-* The previous leader's last uploads can come before this writer's first one. Any later stranger is another cluster.
+* The previous leader's last uploads can come before this writer's first one. Their entries are in this node's log.
 """
 
 from collections import deque
+from collections.abc import Callable
 from typing import Final
 
 from conclave.storage.archive.catalog import Archive
 from conclave.storage.archive.segment import Header, Segment
 from conclave.storage.errors import Corrupt, ObjectStoreError
 from conclave.system.backup.archive_settings import ArchiveSettings
+from conclave.system.backup.archiving.ownership import is_superseded
 
 TAKEN_OVER: Final = (
     "another cluster has taken the archive over; unless it is a promoted secondary, stop it, then write take_over=true"
 )
+BEHIND: Final = (
+    "the archive has writes that this cluster lacks: its state has gone back, or a copy of its disk is running. "
+    "Promote a secondary, or restore the archive's newest time and then write take_over=true. "
+    "Without a restore, take_over=true gives those writes up, also on the secondaries"
+)
 
 
 class TakenOver(ObjectStoreError):
-    """Another cluster writes to the archive, unless this node has a successor of which it does not know yet."""
-
-
-def is_superseded(settings: ArchiveSettings, header: Header) -> bool:
-    """Tell whether a segment belongs to another cluster's claim, which these settings may not replace."""
-    return header.owner != settings.owner and settings.replaced_claim not in header.claims[-1:]
+    """Another cluster or history owns the archive, unless this node has a successor of which it does not know yet."""
 
 
 class Chain:
     """Appends segments to one archive. It holds no keys. Its coroutines raise `StorageError`.
+
+    Args:
+        is_ahead: see `history.py`.
 
     Attributes:
         head: the last stored segment.
@@ -36,14 +41,14 @@ class Chain:
         is_broken: whether objects are lost or damaged, so that only a new base helps.
     """
 
-    def __init__(self, archive: Archive, settings: ArchiveSettings) -> None:
+    def __init__(self, archive: Archive, settings: ArchiveSettings, is_ahead: Callable[[Header], bool]) -> None:
         self.archive = archive
         self.head: Segment | None = None
         self.unsent: deque[Segment] = deque()
         self.is_broken = False
         self._settings = settings
         self._is_current = self._has_written = False
-        self._lost_checksum = b""  # of a head that has vanished, and may return with its share
+        self._is_ahead = is_ahead
 
     @property
     def tip(self) -> Segment | None:
@@ -51,11 +56,15 @@ class Chain:
         return self.unsent[-1] if self.unsent else self.head
 
     async def check(self) -> None:
-        """Look for a claim, and for the loss of the base, without listing the segments."""
-        if self.head is not None and self._is_current:
-            self._is_current = False
-            has_base = self.head.header.base.name in await self.archive.bases()
-            self._is_current = has_base and await self.archive.segment(self.head.header.number + 1) is None
+        """Make `refresh` due if the archive ends with a stranger's segment. After a loss, that can have any number."""
+        if (head := self.head) is None or not self._is_current:
+            return
+        self._is_current = False
+        if await self.archive.store.read(self.archive.segment_name(head.header.number)) == head.encoded:
+            self._is_current = True  # A claim would take the next number.
+        else:
+            last = await self.archive.head()
+            self._is_current = last is None or last.header.owner == self._settings.owner
 
     async def refresh(self, *, is_forced: bool = False) -> None:
         """Find the last segment, unless it is known."""
@@ -75,18 +84,11 @@ class Chain:
             self._advance()
         elif (found and found.checksum) != (self.head and self.head.checksum):
             self.unsent.clear()
-            if found and self._is_of_another(found):
+            if found and is_superseded(self._settings, found.header):
                 raise TakenOver(TAKEN_OVER)
-            self._lost_checksum = self.head.checksum if self.head else self._lost_checksum
+            if found and self._is_ahead(found.header):
+                raise TakenOver(BEHIND)
             self.head, self.is_broken = found, self.is_broken or self._has_written
-
-    def _is_of_another(self, found: Segment) -> bool:
-        header = found.header
-        if header.owner != self._settings.owner:
-            return is_superseded(self._settings, header)
-        # A copy of this cluster's disk or store has the same id.
-        is_later = header.number > (self.head.header.number if self.head else 0)
-        return self._has_written and is_later and found.checksum != self._lost_checksum
 
     async def send(self) -> bool:
         """Upload the unsent segments; return False if another segment was first, after which `refresh` is due."""

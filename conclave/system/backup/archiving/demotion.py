@@ -16,13 +16,17 @@ from conclave.core.node.vault import Vault
 from conclave.core.state.role import Mode, read_role, store_role
 from conclave.core.state.view import StateView
 from conclave.storage.archive.catalog import Archive
+from conclave.storage.archive.segment import Header
 from conclave.system.backup.archive_settings import store_pairings
-from conclave.system.backup.archiving.chain import is_superseded
-from conclave.system.backup.archiving.writer import CHECK_SECONDS, Writer
-from conclave.system.backup.schedule import LOOK_SECONDS, failure_of
+from conclave.system.backup.archiving.chain import BEHIND
+from conclave.system.backup.archiving.ownership import is_superseded
+from conclave.system.backup.archiving.writer import CHECK_SECONDS, EMPTIED, Writer
+from conclave.system.backup.schedule import failure_of
 
 log = logging.getLogger(__name__)
 
+POLL_SECONDS_MAX: Final = 2.0
+"""The time between two checks for a claim. Each is a request to the bucket, which costs money."""
 RETRY_SECONDS: Final = 0.1
 """The pause after a failure while writes are waiting, or have to be stopped."""
 
@@ -31,7 +35,7 @@ class Demoter:
     """Watches the archive of replication, for as long as one writer exists.
 
     Attributes:
-        has_looked: set once it has found no claim, has failed twice to read the archive, or has stopped.
+        has_looked: set once it has found no claim, or has stopped. Two failures are enough, except after a start.
         task: runs until it is cancelled.
     """
 
@@ -46,15 +50,19 @@ class Demoter:
         self.task.add_done_callback(lambda _: self.has_looked.set())
 
     async def _run(self) -> None:
-        status, fault = self.writer.status, ""
+        status, gate, fault = self.writer.status, self._vault.role_gate, ""
         for attempt in count():
-            pause_seconds = CHECK_SECONDS if status.pause else min(status.settings.sync_interval_seconds, LOOK_SECONDS)
             fault = await failure_of(self._step(), "cannot check whether this cluster is still the primary", fault)
+            pause_seconds = (
+                CHECK_SECONDS if status.pause else min(2 * status.settings.sync_interval_seconds, POLL_SECONDS_MAX)
+            )
             if self._has_found_claim or (fault and not attempt):
                 pause_seconds = RETRY_SECONDS
+            elif fault and gate.doubt:
+                pause_seconds = min(attempt * RETRY_SECONDS, POLL_SECONDS_MAX)
             else:
                 self.has_looked.set()
-            await asyncio.sleep(pause_seconds)
+            await asyncio.sleep(min(pause_seconds, POLL_SECONDS_MAX) if gate.doubt else pause_seconds)
 
     async def _step(self) -> None:
         if self.writer.is_final:
@@ -70,15 +78,32 @@ class Demoter:
             await self._demote(0)
 
     async def _is_superseded(self) -> bool:
-        status = self.writer.status
-        if not status.settings.owner:  # It was promoted without the right to claim, and has left the archive.
-            return False
-        archive = self._archive = self._archive or await self._open_archive()
-        # Retention keeps each claim, so the next numbers are enough.
-        found = await (archive.segment(status.head.number + 1) if status.head and not status.pause else archive.head())
-        while found is not None and found.header.owner == status.settings.owner:  # The writer's status can lag.
-            found = await archive.segment(found.header.number + 1)
-        return found is not None and is_superseded(status.settings, found.header)
+        """Read the end of the archive. Without a claim there, tell the role gate whether this cluster is the owner."""
+        gate, writer, settings = self._vault.role_gate, self.writer, self.writer.status.settings
+        check_count = gate.check_count
+        if settings.is_behind:  # also if the archive cannot be read
+            gate.raise_doubt(BEHIND)
+        # Without an owner, it was promoted without the right to claim, and has left the archive.
+        last = await self._last_header() if settings.owner else None
+        if last is not None and is_superseded(settings, last):
+            return True
+        if settings.is_behind or (last is not None and writer.is_ahead(last)):
+            gate.raise_doubt(BEHIND)
+        elif writer.must_await_operator(last):
+            gate.raise_doubt(EMPTIED)
+        else:
+            gate.confirm(check_count)
+        return False
+
+    async def _last_header(self) -> Header | None:
+        status, archive = self.writer.status, self._archive or await self._open_archive()
+        last, self._archive = status.head, archive
+        if last is None or status.pause or self._vault.role_gate.doubt or not self.has_looked.is_set():
+            return head.header if (head := await archive.head()) else None
+        # The writer's status can lag. If the archive has lost objects, `Chain.check` notices that.
+        while last.owner == status.settings.owner and (found := await archive.segment(last.number + 1)):
+            last = found.header
+        return last
 
     async def _demote(self, last_segment: int) -> None:
         role = self._vault.role

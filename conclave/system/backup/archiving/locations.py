@@ -10,6 +10,7 @@ from typing import Final
 from msgspec import convert, structs
 from typing_extensions import override
 
+from conclave.core.node.vault import Vault
 from conclave.providers.aws.s3.settings import S3Settings
 from conclave.providers.aws.s3.store import S3Store
 from conclave.sdk.errors import InvalidRequest
@@ -18,14 +19,12 @@ from conclave.storage.archive.directory import DirectoryStore
 from conclave.storage.archive.objects import Stamp
 from conclave.storage.errors import ObjectStoreError
 from conclave.system.backup.archive_settings import RETAIN_MAX, ArchiveSettings
+from conclave.system.backup.archiving.ownership import owned
 from conclave.system.backup.schedule import NoSpace, require_space
 
 NOT_ALLOWED: Final = (
     'path_prefix must be an absolute path without "..", and lie in a directory of allowed_paths, '
     "in the snapshots block of the server's configuration"
-)
-OTHER_OWNER: Final = (
-    "the archive belongs to another cluster; choose another path_prefix, or claim it with take_over=true"
 )
 NO_CONDITIONS: Final = (
     "this server ignores or rejects conditional writes (If-None-Match), so two writers could overwrite each other; "
@@ -52,16 +51,15 @@ async def checked(
     settings: ArchiveSettings,
     allowed_paths: Sequence[Path],
     *,
-    cluster_id: str,
-    is_paused: bool,
+    vault: Vault,
     takes_over: bool,
+    is_forced: bool,
     has_retain: bool,
     try_place: Callable[[Archive, ArchiveSettings], Awaitable[bool]],
 ) -> ArchiveSettings:
     """Try the place of changed settings, and return them with the findings. Another cluster's archive is only read.
 
     Args:
-        is_paused: whether this node has `pause_jobs`. Then it may be a copy of the owner's disk, with the same id.
         has_retain: whether the request sets `retain`. Otherwise it grows to the number of bases in a new place.
         try_place: `Trial.run`.
 
@@ -69,22 +67,12 @@ async def checked(
         InvalidRequest, StorageError: the place cannot be used.
     """
     archive = await open_archive(structs.replace(settings, local_max_space=0), allowed_paths, may_create=True)
-    head, url = await archive.head(), archive.store.url()
-    is_free = head is None or (head.header.owner == cluster_id and (settings.ignores_pause or not is_paused))
-    if is_free or takes_over:
+    if own := await owned(vault, archive, settings, takes_over=takes_over, is_forced=is_forced):
+        settings = own
         if not (has_retain or settings.url):
             base_count = min(len(await archive.bases()), RETAIN_MAX)
             settings = structs.replace(settings, retain=max(settings.retain, base_count))
-        settings = structs.replace(
-            settings,
-            url=url,
-            is_conditional=await try_place(archive, settings),
-            owner=cluster_id,
-            replaced_claim=head.header.claims[-1] if head and takes_over else 0,
-            ignores_pause=is_paused,
-        )
-    elif url != settings.url:
-        raise InvalidRequest(OTHER_OWNER)
+        settings = structs.replace(settings, url=archive.store.url(), is_conditional=await try_place(archive, settings))
     if settings.sync_interval_seconds and not settings.is_conditional:
         raise InvalidRequest(NO_CONDITIONS)
     return settings

@@ -25,10 +25,12 @@ from conclave.core.scope import Scope
 from conclave.formats.durations import NANOSECONDS
 from conclave.storage.archive.catalog import Archive
 from conclave.storage.archive.segment import Base, Entry, Header, Position, Segment, claim_after, next_segment
-from conclave.storage.errors import Corrupt, SnapshotMismatch, WrongKey
+from conclave.storage.errors import Corrupt, ObjectStoreError, SnapshotMismatch, WrongKey
 from conclave.system.backup.archiving.bases import Bases
 from conclave.system.backup.archiving.buffer import Buffer, position_of
 from conclave.system.backup.archiving.chain import Chain, TakenOver
+from conclave.system.backup.archiving.history import is_ahead
+from conclave.system.backup.archiving.ownership import HEARTBEAT_SECONDS, PRIMARY_HEARTBEAT_SECONDS
 from conclave.system.backup.archiving.status import Status
 from conclave.system.backup.archiving.upkeep import Upkeep
 from conclave.system.backup.schedule import LOOK_SECONDS, RETRY_SECONDS, Timer, failure_of
@@ -36,8 +38,6 @@ from conclave.system.backup.snapshots import Snapshots
 
 log = logging.getLogger(__name__)
 
-HEARTBEAT_SECONDS: Final = 60.0
-"""The time between the segments of an idle cluster."""
 CHECK_SECONDS: Final = 10.0
 """How often to look for a claim. An idle cluster also notices a failing store that way."""
 SLOW_SECONDS: Final = 10.0
@@ -46,6 +46,10 @@ SEGMENT_RETRY_SECONDS: Final = 3.0
 """The longest pause after a failed segment."""
 CLOCK_STEP_NS_MAX: Final = 60 * NANOSECONDS
 """If the wall clock goes back further, a reset lets the archive's dates go back, too."""
+EMPTIED: Final = (
+    "the archive lost this primary's segments while it was away, so a secondary may have been promoted; "
+    "if none was, write to sys/replication/dr/primary/resume"
+)
 SLOW: Final = f"the newest writes are not archived, because an upload takes more than {SLOW_SECONDS:.0f} seconds"
 
 
@@ -68,7 +72,7 @@ class Writer:
         needed_index: the buffer must keep the entries after this one.
         is_known: set once the status describes the archive, or a fault.
         keyrings: for the secondaries. They go into its first segment, the next after a change, and each with a new base.
-        claims_first: whether a claim precedes the upload of its base, as after a forced promotion.
+        is_replicated: whether this is the archive of replication.
         final_segment: the one with which it has ended.
     """
 
@@ -87,7 +91,7 @@ class Writer:
         self.scope = scope
         self.status = status
         self.is_final = is_final
-        self.claims_first = False
+        self.is_replicated = False
         self.final_segment: Segment | None = None
         self.keyrings: dict[bytes, bytes] = {}
         self._appended = b"", self.keyrings  # the checksum of its last segment, and the keyrings that apply there
@@ -104,8 +108,9 @@ class Writer:
         self._waiters: list[asyncio.Event] = []
         self._next_base: Base | None = None  # verified, and not named yet
         self._swap: _Swap | None = None
-        self._appended_seconds = float("-inf")
+        self._checked_seconds = self._appended_seconds = float("-inf")
         self._wants_heartbeat = True
+        self._start_index = vault.store.overlay.applied_index
 
     @property
     def writes_segments(self) -> bool:
@@ -116,6 +121,15 @@ class Writer:
     def keeps_up(self) -> bool:
         """Whether a write can be expected to be archived soon."""
         return self.writes_segments and not self.status.faults.get("segments")
+
+    def is_ahead(self, header: Header) -> bool:
+        """See `history.is_ahead`. An archive without segments promises no writes."""
+        settings = self._settings
+        return bool(settings.sync_interval_seconds) and is_ahead(self._vault, self._buffer, settings, header)
+
+    def must_await_operator(self, last: Header | None) -> bool:
+        """Tell whether a primary with secondaries has returned to an archive without its segments, and so without claims."""
+        return bool(self.keyrings and self._vault.role_gate.doubt) and not (last and last.owner == self._settings.owner)
 
     def start(self) -> None:
         """Start, unless the archive is paused or complete."""
@@ -200,7 +214,7 @@ class Writer:
             if self._swap:  # At once, because a base with later writes would leave a gap.
                 await self._reset()
             await self._find_end()
-            if self.claims_first:
+            if self.is_replicated and not self.keyrings:  # Paired secondaries need their keyring in the claim.
                 await self._claim()
             if self.is_final:
                 await self._catch_up(is_forced=True)
@@ -230,12 +244,18 @@ class Writer:
     async def _find_end(self) -> None:
         if not self._is_open:
             archive = await self._open_archive()
-            self._chain = Chain(archive, self._settings)
+            self._chain = Chain(archive, self._settings, self.is_ahead)
             self._bases = Bases(self._vault, self._snapshots.spool_directory, archive, self.status)
             clock = self._vault.store.monotonic_seconds
             self._upkeep = Upkeep(self._chain, self._bases, self.status, clock, self.flush, self._has_readers)
             self._is_open = True
-        await self._chain.refresh()
+        now_seconds = self._vault.store.monotonic_seconds()
+        if self.is_replicated and now_seconds - self._checked_seconds >= CHECK_SECONDS:
+            self._checked_seconds = now_seconds
+            await self._chain.check()
+        await self._chain.refresh(is_forced=self.is_replicated and bool(self._vault.role_gate.doubt))
+        if self.must_await_operator(self._chain.head.header if self._chain.head else None):
+            raise ObjectStoreError(EMPTIED)
         if self._chain.is_broken:
             self.status.report_loss()
         await self._send()
@@ -264,7 +284,9 @@ class Writer:
             if tip.header.next_key_term != tip.header.key_term or not tip.is_authentic(keyring):
                 return
             await self._confirmed_date_ns()
-            self._chain.unsent.append(claim_after(tip, keyring, owner=owner, is_forced=True))
+            self._chain.unsent.append(
+                claim_after(tip, keyring, owner=owner, generation=self._settings.generation, is_forced=True)
+            )
             await self._send()
 
     async def _catch_up(self, *, is_forced: bool) -> None:
@@ -286,7 +308,8 @@ class Writer:
 
     def _is_segment_due(self, tip: Header) -> bool:
         has_news = self._wants_heartbeat or self._buffer.changed_index > tip.last.index
-        pause_seconds = max(self._settings.sync_interval_seconds, 0 if has_news else HEARTBEAT_SECONDS)
+        idle_seconds = PRIMARY_HEARTBEAT_SECONDS if self.is_replicated else HEARTBEAT_SECONDS
+        pause_seconds = max(self._settings.sync_interval_seconds, 0 if has_news else idle_seconds)
         # The task itself makes a short pause.
         return pause_seconds <= max(LOOK_SECONDS, self._vault.store.monotonic_seconds() - self._appended_seconds)
 
@@ -339,6 +362,9 @@ class Writer:
                 base=base,
                 reset_ns=until_ns if is_reset else None,
                 keyrings=self.keyrings if has_keyrings else None,
+                generation=self._settings.generation,
+                is_primary=self.is_replicated and not self.is_final,
+                is_final=self.is_final and last.index >= self._start_index,
             )
         except WrongKey:
             self._chain.is_broken = True

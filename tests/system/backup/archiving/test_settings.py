@@ -17,6 +17,7 @@ async def test_omitted_settings_stay(tmp_path):
         await node.fake.write(CONFIG, {"retain": "3"})
 
         shown = {
+            "append_only": False,
             "file_prefix": "vault-snapshot",
             "interval": 3600,
             "local_max_space": 0,

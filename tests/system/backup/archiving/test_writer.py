@@ -239,9 +239,9 @@ async def test_a_copied_disk_with_pause_jobs_leaves_the_archive_alone(tmp_path):
         assert "pause_jobs" in (await node.status())["reason"]
 
 
-@pytest.mark.parametrize("position", [{"digest": b"other"}, {"term": 9}, {"index": 1000}])
+@pytest.mark.parametrize("position", [{"digest": b"another!"}, {"term": 9}, {"index": 1000}])
 @on_loop
-async def test_an_archive_of_another_history_gets_a_new_base(tmp_path, position):
+async def test_an_archive_of_another_history_pauses_until_a_take_over(tmp_path, position):
     async with archived(tmp_path, sync_interval="1h") as node:
         node.fake.replica.follow()
         await node.archives.stop()
@@ -249,6 +249,8 @@ async def test_an_archive_of_another_history_gets_a_new_base(tmp_path, position)
 
         node.fake.replica.lead()
 
+        await node.status(state="paused")
+        await node.configure(take_over=True)
         await node.caught_up()
         assert len(node.files("snap")) == 2
 

@@ -1,0 +1,114 @@
+"""Decides which cluster may write to an archive. See docs/internals/adr/0046-generations.md.
+
+* Each claim has a higher *generation* than the one that it replaces. Segments carry it, and so do their owner's settings.
+* A cluster replaces only a lower generation. So the order of the owners outlives the objects of the archive.
+* Of two claims with one generation, the one in the archive wins.
+"""
+
+import asyncio
+from typing import Final
+
+from msgspec import structs
+
+from conclave.cluster.features import Feature
+from conclave.core.node.vault import Vault
+from conclave.sdk.errors import InvalidRequest
+from conclave.storage.archive.catalog import Archive
+from conclave.storage.archive.segment import Header
+from conclave.system.backup.archive_settings import ArchiveSettings
+from conclave.system.backup.archiving.buffer import time_of
+
+HEARTBEAT_SECONDS: Final = 60.0
+"""The time between the segments of an idle cluster."""
+PRIMARY_HEARTBEAT_SECONDS: Final = 20.0
+"""The same for a DR primary. A take-over waits for one, within the time limit of a request."""
+LATE_SECONDS_MAX: Final = 5.0
+"""How much later a heartbeat may arrive."""
+CLOCK_ERROR_SECONDS_MAX: Final = 300.0
+"""Between two clusters. A segment that is older by more than this shows that its writer has stopped."""
+RECENT_SEGMENTS: Final = 16
+"""Segments of release 0.3.0 show a primary only by their keyrings. So many are searched for those."""
+
+OTHER_OWNER: Final = (
+    "the archive belongs to another cluster; choose another path_prefix, or claim it with take_over=true"
+)
+MAY_BE_A_COPY: Final = "this node has pause_jobs, so it may be a copy, which must not claim the archive"
+WORKING_PRIMARY: Final = (
+    "a DR primary is still writing to this archive. A take-over demotes it and stops its secondaries, so none of them "
+    "would serve clients. If you want that, stop the primary first, or add force=true"
+)
+
+
+def is_superseded(settings: ArchiveSettings, header: Header) -> bool:
+    """Tell whether a segment belongs to another cluster's claim, which these settings may not replace."""
+    if header.owner == settings.owner or header.generation < settings.generation:
+        return False
+    return bool(header.stored_generation) or settings.replaced_claim not in header.claims[-1:]
+
+
+def has_generations(vault: Vault) -> bool:
+    """Tell whether all members know generations. Until then, `replaced_claim` is stored, too."""
+    return vault.membership.cluster_version() >= Feature.ARCHIVE_GENERATIONS.version
+
+
+async def owned(
+    vault: Vault, archive: Archive, settings: ArchiveSettings, *, takes_over: bool, is_forced: bool
+) -> ArchiveSettings | None:
+    """Return changed settings with this cluster as the owner; None if it may only read the archive.
+
+    Raises:
+        InvalidRequest: it must not use this place, or must not take it over.
+    """
+    cluster_id, is_paused = vault.membership.cluster_id, vault.jobs.is_paused
+    head = segment.header if (segment := await archive.head()) else None
+    is_known = archive.store.url() == settings.url
+    # A copy of the owner's disk has the same id, and an archive that was emptied still has its owner.
+    may_be_a_copy = is_paused and not settings.ignores_pause and (is_known or head is not None)
+    is_own = settings.owner == cluster_id if is_known else head is None
+    if head is not None:
+        is_own = head.owner == cluster_id or (is_own and not is_superseded(settings, head))
+    if takes_over and (may_be_a_copy or (is_paused and not is_own)):
+        raise InvalidRequest(MAY_BE_A_COPY)
+    if may_be_a_copy or not (is_own or takes_over):
+        if not is_known:
+            raise InvalidRequest(OTHER_OWNER)
+        return None
+    generation = max(settings.generation, head.generation if head else 0)
+    if not is_own:
+        if head and not is_forced and await _has_working_primary(vault, archive, settings, head):
+            raise InvalidRequest(WORKING_PRIMARY)
+        replaced_claim = head.claims[-1] if head and not has_generations(vault) else 0
+        settings = structs.replace(settings, generation=max(generation, 1) + 1, replaced_claim=replaced_claim)
+    elif has_generations(vault) and not settings.replaced_claim:
+        settings = structs.replace(settings, generation=max(generation, 1))
+    if takes_over or not is_known:
+        abandoned_ns = time_of(head.last) if head and takes_over and head.owner == cluster_id else 0
+        settings = structs.replace(settings, is_behind=False, abandoned_ns=abandoned_ns)
+    return structs.replace(settings, owner=cluster_id, ignores_pause=is_paused)
+
+
+async def _has_working_primary(vault: Vault, archive: Archive, settings: ArchiveSettings, head: Header) -> bool:
+    """Wait for a primary's next segment. If that would take too long, judge by the age of its last one."""
+    heartbeat_seconds = PRIMARY_HEARTBEAT_SECONDS if head.stored_generation else HEARTBEAT_SECONDS
+    due_seconds = max(heartbeat_seconds, settings.sync_interval_seconds) + LATE_SECONDS_MAX
+    age_seconds = (vault.store.wall_ns() - head.until_ns) / 1e9
+    if head.is_claim and not head.is_reset:  # A promoted cluster is uploading its first base.
+        return True
+    if age_seconds > due_seconds + CLOCK_ERROR_SECONDS_MAX or not await _is_of_a_primary(archive, head):
+        return False
+    if due_seconds > PRIMARY_HEARTBEAT_SECONDS + LATE_SECONDS_MAX:
+        return age_seconds < due_seconds
+    for _ in range(round(due_seconds)):
+        await asyncio.sleep(1)
+        if await archive.numbers(after=head.number):
+            return True
+    return False
+
+
+async def _is_of_a_primary(archive: Archive, head: Header) -> bool:
+    if head.stored_generation:
+        return head.is_primary
+    for number in (*range(head.number, head.base.segment, -1)[:RECENT_SEGMENTS], head.base.segment):
+        if (segment := await archive.segment(number)) and segment.header.keyrings is not None:
+            return bool(segment.header.keyrings)
+    return False

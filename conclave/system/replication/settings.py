@@ -1,0 +1,92 @@
+"""Lets the settings of a secondary's archive follow those of its primary.
+
+The primary's settings arrive with its other writes, and are kept beside this cluster's own. Each field that the primary has
+changed is then copied. So a value that only the secondary needs, such as its endpoint, stays. The owner is never copied.
+"""
+
+from typing import Final
+
+from msgspec import msgpack, structs
+
+from conclave.core.state.local_records import ARCHIVES_KEY, read_fixed, replication_key, store_fixed
+from conclave.core.state.role import read_role
+from conclave.core.state.view import StateView
+from conclave.storage.barrier.cipher import Barrier
+from conclave.system.backup.archive_settings import ArchiveSettings, read_archives, store_archives
+
+RECEIVED_KEY: Final = replication_key("archives of the primary")
+ADOPTED_KEY: Final = replication_key("adopted settings")
+"""The primary's settings when their changes were last copied. A secondary that release 0.3.0 has paired lacks it."""
+
+_FIELDS: Final = {
+    "interval_seconds": "interval",
+    "sync_interval_seconds": "sync_interval",
+    "retain": "retain",
+    "local_max_space": "local_max_space",
+    "is_append_only": "append_only",
+}
+"""With their names in the API."""
+_CREDENTIALS: Final = frozenset({"aws_access_key_id", "aws_secret_access_key", "aws_session_token"})
+
+
+def receive_settings(view: StateView, barrier: Barrier, record: bytes) -> None:
+    """Keep the primary's encrypted record `ARCHIVES_KEY`."""
+    store_fixed(view, RECEIVED_KEY, msgpack.decode(barrier.decrypt_record(ARCHIVES_KEY, record)))
+
+
+def received_settings(view: StateView) -> dict[str, ArchiveSettings]:
+    """Return the primary's archives by name; empty if they are unknown."""
+    return read_fixed(view, RECEIVED_KEY, dict[str, ArchiveSettings]) or {}
+
+
+def changed_settings(view: StateView) -> ArchiveSettings | None:
+    """Return the settings of the followed archive with the primary's changes; None if it has made none."""
+    name = read_role(view).archive
+    new, old = received_settings(view).get(name), read_fixed(view, ADOPTED_KEY, ArchiveSettings)
+    if new is None or new == old:
+        return None
+    own = read_archives(view)[name]
+    fields = {it: getattr(new, it) for it in _FIELDS if old is None or getattr(new, it) != getattr(old, it)}
+    keys = {key for key in new.aws if new.aws[key] != old.aws.get(key)} if old else new.aws.keys() - {"aws_s3_endpoint"}
+    if keys & _CREDENTIALS:  # They work only together.
+        keys |= _CREDENTIALS & new.aws.keys()
+    return structs.replace(own, aws=own.aws | {key: new.aws[key] for key in keys}, **fields)
+
+
+def adopt_settings(view: StateView, *, with_access: bool) -> None:
+    """Store `changed_settings`. Without `with_access`, the changes of the way to the bucket stay due."""
+    name, archives = read_role(view).archive, read_archives(view)
+    if (changed := changed_settings(view)) is None:
+        return
+    if with_access:
+        store_fixed(view, ADOPTED_KEY, received_settings(view)[name])
+    else:
+        changed = structs.replace(changed, aws=archives[name].aws)
+    if changed != archives[name]:
+        store_archives(view, archives | {name: changed})
+
+
+def settings_after_promotion(view: StateView) -> ArchiveSettings:
+    """Return the settings of the followed archive, with a retention that deletes no backup of the primary's."""
+    adopt_settings(view, with_access=False)
+    name = read_role(view).archive
+    own = read_archives(view)[name]
+    theirs = received_settings(view).get(name, own)
+    return structs.replace(
+        own, retain=max(own.retain, theirs.retain), is_append_only=own.is_append_only or theirs.is_append_only
+    )
+
+
+def differences(view: StateView) -> list[str]:
+    """Describe how this cluster's archives differ from the primary's. Clients without a token can read this."""
+    name, own, theirs = read_role(view).archive, read_archives(view), received_settings(view)
+    found = [
+        f"only the primary writes the archive {other!r}; after a promotion, nothing does"
+        for other in sorted(theirs.keys() - own.keys())
+    ]
+    if name in theirs and name in own:
+        fields = [shown for it, shown in _FIELDS.items() if getattr(own[name], it) != getattr(theirs[name], it)]
+        fields += [key for key, value in theirs[name].aws.items() if own[name].aws.get(key) != value]
+        if fields:
+            found.append(f"these settings of the archive {name!r} differ from the primary's: {', '.join(fields)}")
+    return found

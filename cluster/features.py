@@ -74,6 +74,7 @@ class Feature(Enum):
     CONTROL_GROUP_DEFAULTS = 7, "this form of a control group"
     RAISED_LIMITS = 7, "a request of this size"
     STRANGER_LIMITS = 7, "the limits for clients that have proved nothing"
+    AUTH_RECOVERY = 7, "recovering an auth method"
     ARCHIVE_GENERATIONS = 7, "generations of an archive's owners"
     APPEND_ONLY_ARCHIVES = 7, "an append-only archive"
 

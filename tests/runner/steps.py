@@ -126,6 +126,11 @@ SUITES = {
 
 FAULTS = {
     "simulate": Step("more seeds of each simulator (SEEDS or HOURS)", "tests/simulator/run", short="SEEDS=100"),
+    "disasters": Step(
+        "simulated bad days of clusters and their bucket (SEEDS)",
+        "python -m tests.simulator --disasters --seeds ${SEEDS:-2000}",
+        short="SEEDS=100",
+    ),
     "chaos": Step(
         "random faults of real nodes (MINUTES, WORKERS, SEED, STORE, PLANT)",
         f'[ -n "$ARGS$PLANT" ] || {_RESTORES} -k "${{STORE:-raft}}" && {_NODES}'

@@ -2,6 +2,7 @@
 # ruff: noqa: T201  (a command line prints)
 
 import argparse
+import gc
 import os
 import sys
 import time
@@ -15,6 +16,8 @@ from tests.simulator.account_mutations import judge_all as judge_accounts
 from tests.simulator.accounts import play as play_accounts
 from tests.simulator.clusters.mutations import judge_all as judge_clusters
 from tests.simulator.clusters.play import play as play_clusters
+from tests.simulator.disasters.mutations import judge_all as judge_disasters
+from tests.simulator.disasters.play import play as play_disasters
 from tests.simulator.gate import judge_all
 from tests.simulator.nodes.mutations import judge_all as judge_nodes
 from tests.simulator.nodes.play import play as play_nodes
@@ -61,6 +64,7 @@ def main(arguments: list[str] | None = None) -> int:
     parser.add_argument(
         "--clusters", action="store_true", help="play a primary and a secondary cluster of whole vaults"
     )
+    parser.add_argument("--disasters", action="store_true", help="play the bad days of clusters and their bucket")
     parser.add_argument(
         "--jobs",
         type=int,
@@ -71,10 +75,12 @@ def main(arguments: list[str] | None = None) -> int:
     parser.add_argument("--mutations", action="store_true", help="break one rule after the other; each must be noticed")
     chosen = parser.parse_args(arguments)
     warnings.filterwarnings("ignore", "coroutine .* was never awaited")  # A process can die before a task's first step.
+    gc.freeze()  # Otherwise each full collection walks all modules.
     if chosen.mutations:
         judges: dict[str, Callable[[], int]] = {
             "accounts": judge_accounts,
             "clusters": judge_clusters,
+            "disasters": judge_disasters,
             "standbys": judge_standbys,
             "workers": judge_workers,
             "nodes": judge_nodes,
@@ -84,6 +90,7 @@ def main(arguments: list[str] | None = None) -> int:
     kinds = {
         "accounts": play_accounts,
         "clusters": play_clusters,
+        "disasters": play_disasters,
         "standbys": play_standbys,
         "vaults": play_vaults,
         "workers": play_workers,

@@ -128,4 +128,9 @@ _TOLD = (
     "wrong clock",
     "outage",
     "claim",
+    "lost objects",
+    "old state",
+    "interruption",
+    "override",
+    "fetch",
 )

@@ -20,7 +20,7 @@ from conclave.core.state.state_machine import result_of
 from conclave.core.state.view import StateView
 from conclave.engines import REGISTRY as ENGINES
 from conclave.methods import REGISTRY as METHODS
-from conclave.sdk.engine import Engine, Operation, Response
+from conclave.sdk.engine import Engine, Operation, Request, Response
 from conclave.sdk.errors import InvalidRequest, RequestError, Sealed, Unavailable
 from conclave.storage.barrier import cipher
 from conclave.storage.barrier.keyring import NONCE_BYTES
@@ -45,6 +45,8 @@ class VaultServer(Server):
         offsets_ns: each difference between the cluster's time and its dates, in its present process.
     """
 
+    pauses_jobs = False
+
     def _build(self) -> None:
         self.process.context.copy().run(self._assemble)  # A new node already starts tasks.
 
@@ -54,6 +56,7 @@ class VaultServer(Server):
             info=NodeInfo(self.name, f"http://{self.address}"),
             engines=self.engines(),
             methods={name: kind() for name, kind in METHODS.items()},
+            is_paused=self.pauses_jobs,
         )
         self.whole = VaultNode(
             options,
@@ -131,6 +134,10 @@ class ProductionWorld(World):
         self, server: VaultServer, operation: Operation, path: str, fields: Any = None, token: str = ""
     ) -> Outcome | None:
         """Return a node's response, by default for the root token; None if there is none."""
+        return await self.deliver(server, request_for(operation, path, fields, token=token or self.token))
+
+    async def deliver(self, server: VaultServer, request: Request) -> Outcome | None:
+        """Like `ask`, for any request."""
         if not server.is_up:
             return None
         response: asyncio.Future[Outcome] = self.loop.create_future()
@@ -139,7 +146,6 @@ class ProductionWorld(World):
             if not response.done():
                 response.set_result(outcome)
 
-        request = request_for(operation, path, fields, token=token or self.token)
         server.process.post(
             server.vault.handle, request, lambda outcome: self.loop.in_world(0.001, lambda: arrived(outcome))
         )
@@ -149,7 +155,7 @@ class ProductionWorld(World):
         except TimeoutError:
             return None
         if not isinstance(outcome, (Response, Unavailable, Sealed, *self.rejections)):
-            self.checkers.fail(f"{server.name} answers {path}: {outcome!r}")
+            self.checkers.fail(f"{server.name} answers {request.path}: {outcome!r}")
         return outcome
 
     def any_server(self) -> VaultServer:

@@ -2,15 +2,16 @@
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterable, Callable, Sequence
+from enum import Enum
 from functools import partial
+from pathlib import PurePath
 from random import Random
 from typing import Final, TypeVar
 
 from typing_extensions import override
 
-from conclave.storage.archive.catalog import Archive
-from conclave.storage.archive.objects import ObjectStore
-from conclave.storage.archive.segment import Header, Segment
+from conclave.storage.archive.objects import STEP_SECONDS_MAX, ObjectStore
+from conclave.storage.archive.segment import Segment
 from conclave.storage.errors import ObjectStoreError
 from tests.simulator.nodes.loop import VirtualLoop
 
@@ -21,30 +22,39 @@ LATENCY_SECONDS_MAX: Final = 0.02
 REFUSED: Final = "connection refused"
 
 
+class Link(Enum):
+    """The way from a cluster to the bucket."""
+
+    WORKING = "working"
+    REFUSED = "refused"
+    STALLED = "stalled"  # requests vanish
+    ONE_WAY = "one way"  # requests take effect, and their responses are lost
+
+
 class Bucket(ObjectStore):
     """The objects of one archive.
 
     Args:
-        is_reachable: tells whether the calling process can connect.
+        link: returns that of the calling process.
         on_segment: is told of each segment, at the moment at which it is stored.
     """
 
     def __init__(
-        self, loop: VirtualLoop, random: Random, is_reachable: Callable[[], bool], on_segment: Callable[[Header], None]
+        self, loop: VirtualLoop, random: Random, link: Callable[[], Link], on_segment: Callable[[Segment], None]
     ) -> None:
         self.objects: dict[str, bytes] = {}
         self._loop = loop
         self._random = random
-        self._is_reachable = is_reachable
+        self._link = link
         self._on_segment = on_segment
-        self._archive = Archive(self, FILE_PREFIX)
-        self._last_number = 0
 
     async def _call(self, action: Callable[[], T]) -> T:
         """Perform a request. Once it is sent, it takes effect, whatever becomes of its sender."""
-        if not self._is_reachable():
-            await asyncio.sleep(self._latency())
-            raise ObjectStoreError(f"{self.url()}: {REFUSED}")
+        if (link := self._link()) is not Link.WORKING:
+            if link is Link.ONE_WAY:
+                self._loop.in_world(self._latency(), action)
+            await asyncio.sleep(STEP_SECONDS_MAX if link is Link.STALLED else self._latency())
+            raise ObjectStoreError(f"{self.url()}: {REFUSED if link is Link.REFUSED else 'no response'}")
         response: asyncio.Future[T] = self._loop.create_future()
 
         def respond(result: T) -> None:
@@ -61,9 +71,8 @@ class Bucket(ObjectStore):
         if name in self.objects:
             return False
         self.objects[name] = data
-        if name == self._archive.segment_name(self._last_number + 1):
-            self._last_number += 1
-            self._on_segment(Segment(data, self._last_number).header)
+        if name.endswith(".seg"):
+            self._on_segment(Segment(data, int(PurePath(name).stem)))
         return True
 
     @override

@@ -11,6 +11,7 @@ from conclave.storage.errors import Corrupt
 from tests.simulator.clusters.bucket import REFUSED
 from tests.simulator.clusters.cluster import Cluster
 from tests.simulator.clusters.ledger import Lifetime
+from tests.simulator.clusters.regions import Regions
 from tests.simulator.clusters.world import ClusterWorld
 
 Checker = Callable[[ClusterWorld], Iterator[str]]
@@ -162,12 +163,18 @@ EXPECTED_ERRORS: Final[tuple[tuple[str, Callable[[ClusterWorld, str], bool]], ..
 """The start of a message, and whether a disturbance explains it, given the reason in the record."""
 
 
+def is_explained(world: ClusterWorld, message: str, reason: str) -> bool:
+    """Tell whether a disturbance explains an error in a log."""
+    return any(message.startswith(start) and explains(world, reason) for start, explains in EXPECTED_ERRORS)
+
+
 class ErrorWatch(logging.Handler):
     """Fails the seed at an exception in a log, and at an error that no disturbance explains."""
 
-    def __init__(self, world: ClusterWorld) -> None:
+    def __init__(self, world: Regions, is_expected: Callable[[str, str], bool]) -> None:
         super().__init__()
         self._world = world
+        self._is_expected = is_expected
 
     def emit(self, record: logging.LogRecord) -> None:
         """See `logging.Handler`."""
@@ -175,7 +182,5 @@ class ErrorWatch(logging.Handler):
         world.note("log", f"{world.caller.name} {message} {reason}")
         if record.exc_info:
             world.checkers.fail(f"{world.caller.name} logged: {message}: {record.exc_info[1]!r}")
-        elif record.levelno >= logging.ERROR and not any(
-            message.startswith(start) and is_explained(world, reason) for start, is_explained in EXPECTED_ERRORS
-        ):
+        elif record.levelno >= logging.ERROR and not self._is_expected(message, reason):
             world.checkers.fail(f"{world.caller.name} logged: {message}: {reason}")

@@ -5,16 +5,21 @@ Each step is repeated until it has its effect. Each command ends with a primary,
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
+from conclave.core.request.outcomes import Outcome
 from conclave.sdk.engine import Operation, Response
 from tests.clients import auth_of
 from tests.simulator.clusters.bucket import FILE_PREFIX
 from tests.simulator.clusters.cluster import Cluster
 from tests.simulator.clusters.disturbances import all_down, all_frozen
-from tests.simulator.clusters.world import INSIST_SECONDS_MAX, ClusterWorld
+from tests.simulator.clusters.regions import INSIST_SECONDS_MAX, Regions
+from tests.simulator.clusters.world import ClusterWorld
 from tests.support.fakes import data_of
 
+C = TypeVar("C", bound=Cluster)
+
+CONFIG: Final = "sys/storage/raft/snapshot-auto/config/main"
 DR: Final = "sys/replication/dr/"
 ARCHIVE: Final = {
     "storage_type": "aws-s3",
@@ -31,14 +36,24 @@ async def set_up(world: ClusterWorld) -> None:
     """Found both clusters, and pair them."""
     east, west = world.clusters
     world.token, west_token = await asyncio.gather(world.found_cluster(east), world.found_cluster(west))
-    await world.insist(east, "sys/mounts/secret", {"type": "kv"})
-    await world.insist(east, "sys/mounts/accounts", {"type": "accounts"})
+    await mount_engines(world, east)
     await _write_spare_records(world)
     world.counted_token = auth_of(await world.insist(east, "auth/token/create", {"num_uses": 10**6})).client_token
-    await world.insist(east, "sys/storage/raft/snapshot-auto/config/main", ARCHIVE)
-    await world.insist(east, DR + "primary/enable", {"archive": "main"})
+    await make_primary(world, east, ARCHIVE)
     await pair(world, "enable", west_token)
     await asyncio.gather(*map(world.grow, world.clusters, world.sizes))
+
+
+async def mount_engines(world: Regions, cluster: Cluster) -> None:
+    """Give a new cluster the mounts that clients use."""
+    await world.insist(cluster, "sys/mounts/secret", {"type": "kv"})
+    await world.insist(cluster, "sys/mounts/accounts", {"type": "accounts"})
+
+
+async def make_primary(world: Regions, cluster: Cluster, archive: dict[str, Any]) -> None:
+    """Give a new cluster its archive and its role."""
+    await world.insist(cluster, CONFIG, archive)
+    await world.insist(cluster, DR + "primary/enable", {"archive": "main"})
 
 
 async def _write_spare_records(world: ClusterWorld) -> None:
@@ -53,17 +68,26 @@ async def _write_spare_records(world: ClusterWorld) -> None:
 async def pair(world: ClusterWorld, route: str = "update-primary", token: str = "") -> None:
     """Let the secondary follow the primary."""
     deadline, secondary = world.now + INSIST_SECONDS_MAX, world.secondary
-    while True:
-        outcome = await world.request(secondary, Operation.UPDATE, DR + "secondary/generate-public-key", token=token)
-        if isinstance(outcome, Response):
-            fields = {"id": secondary.name, "secondary_public_key": data_of(outcome)["secondary_public_key"]}
-            fields = {
-                "token": data_of(await world.insist(world.primary, DR + "primary/secondary-token", fields))["token"]
-            }
-            outcome = await world.request(secondary, Operation.UPDATE, f"{DR}secondary/{route}", fields, token)
-        if isinstance(outcome, Response):
-            return
+
+    async def send(cluster: Cluster, path: str, fields: Any) -> Outcome | None:
+        if cluster is secondary:
+            return await world.request(cluster, Operation.UPDATE, path, fields, token)
+        return await world.insist(cluster, path, fields)
+
+    while not isinstance(outcome := await try_to_pair(send, world.primary, secondary, route), Response):
         await world.pause_before(deadline, f"{secondary.name} cannot be paired: {outcome!r}")
+
+
+async def try_to_pair(
+    send: Callable[[C, str, Any], Awaitable[Outcome | None]], primary: C, secondary: C, route: str
+) -> Outcome | None:
+    """Send the writes of a pairing until one fails, and return the last outcome."""
+    outcome = await send(secondary, DR + "secondary/generate-public-key", None)
+    if isinstance(outcome, Response):
+        outcome = await send(primary, DR + "primary/secondary-token", {"id": secondary.name, **data_of(outcome)})
+    if isinstance(outcome, Response):
+        outcome = await send(secondary, f"{DR}secondary/{route}", {"token": data_of(outcome)["token"]})
+    return outcome
 
 
 async def _until(world: ClusterWorld, cluster: Cluster, is_done: Callable[[Any], object], route: str = "") -> None:

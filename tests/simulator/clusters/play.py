@@ -2,11 +2,11 @@
 
 import asyncio
 import contextlib
-from collections.abc import Awaitable, Callable, Mapping
-from typing import Any, Final, TypeVar
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import Any, Final
 
 from conclave.core.background import comparison, scrubber
-from conclave.system.backup.archiving import locations
 from tests.simulator.clusters import checkers, clients, commands
 from tests.simulator.clusters.disturbances import DISTURBANCES
 from tests.simulator.clusters.world import ClusterWorld
@@ -14,8 +14,6 @@ from tests.simulator.mutations import replaced
 from tests.simulator.nodes.loop import Stuck
 from tests.simulator.nodes.world import Broken
 from tests.simulator.play import Outcome
-
-T = TypeVar("T")
 
 PLAY_SECONDS: Final = 12.0
 HEAL_SECONDS_MAX: Final = 60.0
@@ -31,9 +29,9 @@ REPLACEMENTS: Final[tuple[tuple[Any, str, object], ...]] = (
 def play(seed: int, *, play_seconds: float = PLAY_SECONDS, trace: Callable[[str], None] | None = None) -> Outcome:
     """Play one seed."""
     world, failure = ClusterWorld(seed, trace), ""
-    world.watch = checkers.ErrorWatch(world)
+    world.watch = checkers.ErrorWatch(world, partial(checkers.is_explained, world))
     with contextlib.ExitStack() as stack:
-        for replacement in (*REPLACEMENTS, (locations, "S3Store", lambda *_: world.bucket)):
+        for replacement in REPLACEMENTS:
             stack.enter_context(replaced(*replacement))
         try:
             world.run(_story(world, play_seconds))
@@ -59,10 +57,6 @@ async def _story(world: ClusterWorld, play_seconds: float) -> None:
     await _must_heal(world)
 
 
-def _draw(world: ClusterWorld, table: Mapping[T, int]) -> T:
-    return world.random.choices(list(table), list(table.values()))[0]
-
-
 async def _check(world: ClusterWorld) -> None:
     while True:
         for checker in checkers.ALWAYS:
@@ -74,7 +68,7 @@ async def _request(world: ClusterWorld, tasks: list[asyncio.Future[Any]]) -> Non
     """Send requests without waiting for earlier ones, so that some wait for a frozen node."""
     while not world.is_healing:
         cluster = world.primary if world.random.random() < 0.8 else world.secondary
-        tasks.append(asyncio.ensure_future(_draw(world, clients.REQUESTS)(world, cluster)))
+        tasks.append(asyncio.ensure_future(world.draw(clients.REQUESTS)(world, cluster)))
         await asyncio.sleep(world.random.expovariate(1 / REQUEST_PAUSE_SECONDS))
 
 
@@ -84,7 +78,7 @@ async def _disturb(world: ClusterWorld, tasks: list[asyncio.Future[Any]]) -> Non
         await asyncio.sleep(min(world.random.expovariate(1 / world.faults.disturb_seconds), PLAY_SECONDS / 2))
         if world.is_healing:
             return
-        disturbance, cluster = _draw(world, table), world.random.choice([world.primary, *world.clusters])
+        disturbance, cluster = world.draw(table), world.random.choice([world.primary, *world.clusters])
         world.note("disturb", f"{disturbance.__name__} {cluster.name}")
         tasks.append(asyncio.ensure_future(disturbance(world, cluster)))
 
@@ -94,7 +88,7 @@ async def _operate(world: ClusterWorld) -> None:
         await asyncio.sleep(world.random.uniform(0.5, 6.0))
         if world.is_healing:
             return
-        command = _draw(world, commands.COMMANDS)
+        command = world.draw(commands.COMMANDS)
         world.note("command", command.__name__)
         await command(world)
 

@@ -1,0 +1,2 @@
+def judge_all() -> int:
+    return 0

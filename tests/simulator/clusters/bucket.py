@@ -10,7 +10,7 @@ from typing import Final, TypeVar
 
 from typing_extensions import override
 
-from conclave.storage.archive.objects import STEP_SECONDS_MAX, ObjectStore
+from conclave.storage.archive.objects import STEP_SECONDS_MAX, ObjectStore, Stamp
 from conclave.storage.archive.segment import Segment
 from conclave.storage.errors import ObjectStoreError
 from tests.simulator.nodes.loop import VirtualLoop
@@ -43,6 +43,7 @@ class Bucket(ObjectStore):
         self, loop: VirtualLoop, random: Random, link: Callable[[], Link], on_segment: Callable[[Segment], None]
     ) -> None:
         self.objects: dict[str, bytes] = {}
+        self._stamps: dict[str, Stamp] = {}
         self._loop = loop
         self._random = random
         self._link = link
@@ -67,10 +68,24 @@ class Bucket(ObjectStore):
     def _latency(self) -> float:
         return self._random.uniform(0.001, LATENCY_SECONDS_MAX)
 
+    def copy(self) -> "Bucket":
+        """Return the objects of this moment, for a checker. Requests to them take no time."""
+        copy = _InstantBucket(self._loop, self._random, self._link, self._on_segment)
+        copy.objects, copy._stamps = dict(self.objects), dict(self._stamps)
+        return copy
+
+    def put(self, name: str, data: bytes) -> None:
+        """Store an object at once."""
+        self.objects[name], self._stamps[name] = data, Stamp(len(data), round(self._loop.world_time() * 1e9))
+
+    def _names(self, directory: str, after: str, before: str = "") -> Sequence[str]:
+        inside = (name for name in self.objects if name.rpartition("/")[0] == directory.rstrip("/"))
+        return sorted(name for name in inside if after < name and (not before or name < before))
+
     def _create(self, name: str, data: bytes) -> bool:
         if name in self.objects:
             return False
-        self.objects[name] = data
+        self.put(name, data)
         if name.endswith(".seg"):
             self._on_segment(Segment(data, int(PurePath(name).stem)))
         return True
@@ -85,7 +100,7 @@ class Bucket(ObjectStore):
 
     @override
     async def upload(self, name: str, pieces: AsyncIterable[bytes]) -> None:
-        await self._call(partial(self.objects.update, {name: b"".join([piece async for piece in pieces])}))
+        await self._call(partial(self.put, name, b"".join([piece async for piece in pieces])))
 
     @override
     async def read(self, name: str) -> bytes | None:
@@ -99,11 +114,18 @@ class Bucket(ObjectStore):
 
     @override
     async def list(self, directory: str = "", *, after: str = "", before: str = "") -> dict[str, int]:
-        def is_wanted(name: str) -> bool:
-            return name.rpartition("/")[0] == directory.rstrip("/") and after < name and (not before or name < before)
+        return await self._call(lambda: {it: len(self.objects[it]) for it in self._names(directory, after, before)})
 
-        return await self._call(lambda: {it: len(self.objects[it]) for it in sorted(self.objects) if is_wanted(it)})
+    @override
+    async def pages(self, directory: str = "", *, after: str = "") -> AsyncGenerator[dict[str, Stamp], None]:
+        yield await self._call(lambda: {name: self._stamps[name] for name in self._names(directory, after)})
 
     @override
     async def delete(self, names: Sequence[str]) -> None:
         await self._call(lambda: [self.objects.pop(name, None) for name in names])
+
+
+class _InstantBucket(Bucket):
+    @override
+    async def _call(self, action: Callable[[], T]) -> T:
+        return action()

@@ -78,10 +78,10 @@ async def promote(world: DisasterWorld, site: Site, *, is_planned: bool = False,
     return True
 
 
-async def demote(world: DisasterWorld, site: Site) -> int:
+async def demote(world: DisasterWorld, site: Site, **flags: bool) -> int:
     """Demote a primary while a client writes; return its last segment, or 0."""
     site.may_step_down = True
-    _, outcome = await asyncio.gather(writes.write_secret(world, site), send(world, site, DR + "primary/demote"))
+    _, outcome = await asyncio.gather(writes.write_secret(world, site), send(world, site, DR + "primary/demote", flags))
     await world.observe(site)
     return data_of(outcome)["last_dr_wal"] if isinstance(outcome, Response) else 0
 
@@ -127,14 +127,11 @@ async def restore(world: DisasterWorld, site: Site) -> None:
     """Set a primary to one of the times that it offers, or to the archive's end. It must report the writes that it loses."""
     dates = offers.offered_dates(world, await world.read(site, offers.STATUS))
     try:
-        file, _ = await offers.fetch(world.bucket.objects, world.random.choice([*dates, None]))
+        file, _ = await offers.fetch(world.bucket.copy(), world.random.choice([*dates, None]))
     except StorageError:
         return
-    forgotten, site.forgotten = site.forgotten, None
-    world.ownership.review()
     outcome = await send(world, site, SNAPSHOT, file)
     if isinstance(outcome, InvalidRequest):
-        site.forgotten = forgotten
         return
     secrets, kept = site.generation.secrets, await writes.list_secrets(world, site)
     lost = secrets.keys() - (kept or ())
@@ -148,7 +145,7 @@ async def restore(world: DisasterWorld, site: Site) -> None:
 async def restore_elsewhere(world: DisasterWorld, *, is_drill: bool) -> Site | None:
     """Found a cluster from the archive's end; None if that cannot be fetched. It must have the writes until then."""
     try:
-        file, last = await offers.fetch(world.bucket.objects, None)
+        file, last = await offers.fetch(world.bucket.copy(), None)
     except StorageError:
         return None
     site = Site(f"copy{len(world.servers)}", is_drill=is_drill)

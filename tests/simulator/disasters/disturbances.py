@@ -114,6 +114,7 @@ def return_objects(world: DisasterWorld) -> None:
     """The objects of the last loss come back, unless their names are in use again."""
     world.note("found objects", "")
     for name, content in world.lost_objects.items():
-        world.bucket.objects.setdefault(name, content)
+        if name not in world.bucket.objects:
+            world.bucket.put(name, content)
     world.lost_objects, world.loss_seconds = {}, world.now
     world.ownership.review()

@@ -1,9 +1,6 @@
 """Each time that a status offers can be fetched. After a loss of objects, the status has a minute to say so."""
 
-from collections.abc import Callable
-from typing import Any, Final, TypeVar
-
-from typing_extensions import override
+from typing import Any, Final
 
 from conclave.formats.timestamps import parse_rfc3339, rfc3339
 from conclave.storage.archive import bundle
@@ -15,25 +12,12 @@ from tests.simulator.disasters.ownership import LOSS_SECONDS_MAX
 from tests.simulator.disasters.sites import Site
 from tests.simulator.disasters.world import DisasterWorld
 
-T = TypeVar("T")
-
 STATUS: Final = "sys/storage/raft/snapshot-auto/status/main"
 
 
-class _Copy(Bucket):
-    """The objects of one moment, without latency."""
-
-    def __init__(self, objects: dict[str, bytes]) -> None:
-        self.objects = dict(objects)
-
-    @override
-    async def _call(self, action: Callable[[], T]) -> T:
-        return action()
-
-
-async def fetch(objects: dict[str, bytes], date_ns: int | None) -> tuple[bytes, Header]:
+async def fetch(bucket: Bucket, date_ns: int | None) -> tuple[bytes, Header]:
     """Return the file of `snapshot fetch`, and its last segment; raises `StorageError`."""
-    archive = Archive(_Copy(objects), FILE_PREFIX)
+    archive = Archive(bucket, FILE_PREFIX)
     plan = await archive.find(date_ns)
     return b"".join([piece async for piece in bundle.fetch(archive, plan)]), plan.last
 
@@ -55,7 +39,8 @@ async def check_offers(world: DisasterWorld, site: Site, *, is_thorough: bool = 
     """Fetch some of the times that a primary offers, or all; return False if it has yet to notice a loss."""
     ownership, before = world.ownership, dict(world.bucket.objects)
     status = await world.read(site, STATUS)
-    objects = before | world.bucket.objects  # Retention may have run since the response.
+    bucket = world.bucket.copy()
+    bucket.objects = before | bucket.objects  # Retention may have run since the response.
     if status.get("state") == "running" and ownership.is_behind(site) and ownership.must_know(site):
         world.checkers.fail(f"{site.name} has lost archived writes, and its status does not report that")
     if ownership.is_superseded(site):  # Its successor's retention deletes what it offers.
@@ -64,7 +49,7 @@ async def check_offers(world: DisasterWorld, site: Site, *, is_thorough: bool = 
     for date_ns in dates if is_thorough or not dates else (world.random.choice(dates), dates[-1]):
         try:
             world.happened["fetch"] += 1
-            await fetch(objects, date_ns)
+            await fetch(bucket, date_ns)
         except StorageError as error:
             if not world.loss_seconds or world.now > max(world.loss_seconds, site.connected_seconds) + LOSS_SECONDS_MAX:
                 world.checkers.fail(

@@ -1,4 +1,4 @@
-"""Plays one seed: set-up; a few steps, each followed by requests and checks; then the operator must be able to repair it all."""
+"""Plays one seed: set-up; a few steps, each followed by requests and checks; then the operator repairs everything."""
 
 from collections.abc import Callable
 from typing import Any, Final

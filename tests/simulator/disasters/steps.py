@@ -88,6 +88,11 @@ async def switch_over(world: DisasterWorld, site: Site) -> None:
     await commands.switch_over(world, world.primaries[0], site)
 
 
+async def demote(world: DisasterWorld, site: Site) -> None:
+    """Demote a primary, and leave it at that."""
+    await commands.demote(world, site, force=world.chance(0.5))
+
+
 async def pair(world: DisasterWorld, site: Site) -> None:
     """Pair a secondary with any cluster that says that it is the primary."""
     await commands.pair(world, world.random.choice(world.primaries), site)
@@ -189,7 +194,7 @@ STEPS: Final = (
     Step(lose_region, 8, lambda world, site: _primary(world, site) and world.secondaries),
     Step(promote, 3, lambda world, site: site in world.secondaries),
     Step(switch_over, 8, _following),
-    Step(commands.demote, 1, _primary),
+    Step(demote, 1, _primary),
     Step(pair, 10, _stray),
     Step(change_settings, 4, _primary),
     Step(change_keys, 2, _primary),

@@ -152,7 +152,12 @@ async def _received(source: AsyncGenerator[bytes, None], limit: asyncio.Timeout)
             if size_bytes >= step_end and not limit.expired():
                 step_end = size_bytes + PIECE_BYTES
                 limit.reschedule(asyncio.get_running_loop().time() + objects.STEP_SECONDS_MAX)
-    return b"".join(pieces)
+    return await joined(pieces)
+
+
+async def joined(pieces: list[bytes]) -> bytes:
+    """Concatenate pieces; many in a thread, which frees the GIL for that."""
+    return await asyncio.to_thread(b"".join, pieces) if sum(map(len, pieces)) > 4 * PIECE_BYTES else b"".join(pieces)
 
 
 def _first_pause_seconds(call: Call, reply: Reply) -> float:

@@ -16,7 +16,7 @@ from typing import Final
 
 from typing_extensions import override
 
-from conclave.providers.aws.s3.client import Call, S3Client
+from conclave.providers.aws.s3.client import Call, S3Client, joined
 from conclave.providers.aws.s3.documents import NotS3, completion, deletion, error_codes, parse, parse_page
 from conclave.providers.aws.s3.settings import S3Settings, is_google, validate
 from conclave.providers.aws.s3.signatures import GOOGLE
@@ -275,14 +275,18 @@ def _whole_size(reply: Reply, offset: int) -> int:
 
 async def _parts(pieces: AsyncIterable[bytes]) -> AsyncGenerator[bytes, None]:
     """Yield parts of one size, as Cloudflare R2 requires, and then the rest."""
-    buffer = bytearray()
+    held, missing_bytes = [], PART_BYTES
     async for piece in pieces:
-        buffer += piece
-        while len(buffer) >= PART_BYTES:
-            part, buffer = bytes(memoryview(buffer)[:PART_BYTES]), buffer[PART_BYTES:]
+        rest = piece
+        while len(rest) >= missing_bytes:
+            held.append(rest[:missing_bytes])
+            part, held = await joined(held), []
+            rest, missing_bytes = rest[missing_bytes:], PART_BYTES
             yield part
-    if buffer:
-        yield bytes(buffer)
+        held.append(rest)
+        missing_bytes -= len(rest)
+    if missing_bytes < PART_BYTES:
+        yield await joined(held)
 
 
 def _encryption_headers(settings: S3Settings) -> dict[str, str]:

@@ -38,6 +38,7 @@
     const first = ["[aria-invalid]", "[data-result]", "[autofocus]:not(dialog *)", "#main"];
     first.map((selector) => document.querySelector(selector)).find(Boolean).focus();
     if (document.activeElement.matches("[data-result]")) document.activeElement.scrollIntoView({ block: "nearest" });
+    else if (!response.ok && document.activeElement.id === "main") document.querySelector("main .alert.error")?.scrollIntoView({ block: "center" });
     document.dispatchEvent(new Event("conclave:content"));
   }
 

@@ -17,6 +17,13 @@ EVENT_ROUTES: Final = ("sys/events/subscribe/*", "sys/events/subscribe/kv*")
 MOUNT_EVENTS: Final = ("sys/mounts/*", "sys/auth/*")
 """The paths of the events that change the sidebar."""
 
+RECOVERY_PATH: Final = "sys/recovery"
+BACKUPS_PATH: Final = "sys/guides/backups"
+LOADED_SNAPSHOTS: Final = "sys/storage/raft/snapshot-load/"
+ARCHIVES: Final = "sys/storage/raft/snapshot-auto/config/"
+NEW_ARCHIVE: Final = ARCHIVES + "offsite"
+"""A token that may write this path is offered the setup of backups."""
+
 
 class Entry(NamedTuple):
     """A link, shown if the token has a capability at one of some API paths, or always if there are none."""
@@ -65,9 +72,7 @@ SECTIONS: Final = {
     ),
     "System": (
         Entry("Cluster", "cluster", "sys/cluster", is_only_in_root=True),
-        Entry(
-            "Recovery", "history", "sys/recovery", (("sys/storage/raft/snapshot-load/", "list"),), is_only_in_root=True
-        ),
+        Entry("Recovery", "history", RECOVERY_PATH, ((LOADED_SNAPSHOTS, "list"),), is_only_in_root=True),
         Entry("Namespaces", "layers", "sys/namespaces/", (("sys/namespaces/", "list"),)),
         Entry("Approvals", "check", "sys/control-group/requests/"),
         Entry("Report", "file", "sys/reports/findings", covers=("sys/reports/",)),
@@ -75,7 +80,7 @@ SECTIONS: Final = {
             "Guided setups",
             "plus",
             "sys/guides",
-            tuple((path, "update") for path in ("identity/group", "sys/auth/oidc", "sys/mounts/pki")),
+            tuple((path, "update") for path in ("identity/group", "sys/auth/oidc", "sys/mounts/pki", NEW_ARCHIVE)),
         ),
         Entry("Tools", "tool", "sys/tools", covers=("sys/wrapping/",)),
         Entry("Settings", "sliders", "sys/", (("sys/mounts", "read"),)),

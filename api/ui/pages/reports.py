@@ -7,6 +7,7 @@ from starlette.responses import Response
 
 from conclave.api.ui import filters
 from conclave.api.ui.context import PageContext
+from conclave.api.ui.navigation import NEW_ARCHIVE
 from conclave.api.ui.routing import page
 from conclave.formats.spreadsheet import csv_lines
 from conclave.formats.text import clean_value, printable
@@ -34,7 +35,7 @@ async def report(ctx: PageContext) -> Response:
         return ctx.render("reports/findings.html", status=400, error=filters.message(error), reply=None, **values)
     findings = reply.data["findings"]
     pages = [await _page_of(ctx, each) for each in findings]
-    permissions = await ctx.api.permissions([CONFIG, *filter(None, pages)])
+    permissions = await ctx.api.permissions([CONFIG, NEW_ARCHIVE, *filter(None, pages)])
     addresses = [ctx.url(path) if path and permissions.allows(path, "read") else "" for path in pages]
     return ctx.render(
         "reports/findings.html",
@@ -42,6 +43,7 @@ async def report(ctx: PageContext) -> Response:
         reply=reply,
         rows=list(zip(findings, addresses, strict=True)),
         may_configure=not ctx.namespace and permissions.allows(CONFIG, "read"),
+        may_back_up=not ctx.namespace and permissions.allows_with_sudo(NEW_ARCHIVE, "update"),
         **values,
     )
 

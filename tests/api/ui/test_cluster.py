@@ -161,7 +161,12 @@ def test_after_a_demotion_only_the_cluster_page_works_and_signing_out_warns(tmp_
         site.write(f"auth/{mount}/users/a", password="secret")
         somebody.get("sys/login")
         somebody.submit("sys/login", "userpass", mount=mount, username="a", password="secret")
-        assert "Secondaries: none" in text_of(somebody.get(PAGE))
+        of_primary = text_of(somebody.get(PAGE))
+        assert [each in of_primary for each in ("Secondaries: none", "Archive lag", "Replication lag")] == [
+            True,
+            True,
+            False,
+        ]
 
         dr(cluster, "primary/demote")
 

@@ -2,23 +2,29 @@
 
 import pytest
 
+from conclave.api.ui.pages.recovery import loading
 from conclave.formats.timestamps import rfc3339
 from conclave.system.backup.archiving import archiver
 from conclave.system.backup.recovery import service, stored_secrets
 from tests.clients import client
+from tests.support.approvals import guarded_rule
 from tests.support.fakes import data_of
 from tests.support.harness import wait_until
-from tests.support.pages import signed_in, submit
+from tests.support.pages import Inputs, signed_in, submit
 from tests.support.ui import links_of, text_of
 from tests.system.backup.archiving.archived import Archived
 
 START = "sys/recovery"
+LOADING = """path "sys/storage/raft/snapshot-load/*" { capabilities = ["sudo", "list", "read"] }
+path "sys/storage/raft/snapshot-auto/snapshot-load/main" { capabilities = ["sudo", "update"] }
+"""
 
 
 @pytest.fixture
 def vault(monkeypatch):
     monkeypatch.setattr(archiver, "WAIT_SECONDS_MAX", 30)
     with client() as vault:
+        monkeypatch.setattr(loading, "time_ns", vault.fake.store.wall_ns)
         for path, kind in {"two": "kv-v2", "old/one": "kv", "transit": "transit", "database": "database"}.items():
             data_of(vault.write(f"sys/mounts/{path}", {"type": kind}))
         for name in ("team/a", "team/<b> ?", "hidden"):
@@ -53,10 +59,14 @@ def past(vault, admin, tmp_path):
     return loaded(admin, time).url.path.removeprefix("/ui/")
 
 
-def loaded(admin, time):
-    address = admin.submit(START, "load", archive="main", time=time).url
+def loaded(admin, time, start=START):
+    address = admin.submit(start, "load", archive="main", time=time).url
     wait_until(lambda: admin.get(address, params={"view": "progress"}).history, "the snapshot has loaded")
     return admin.get(address)
+
+
+def offers_of(page):
+    return [each.removeprefix("/ui/") for each in Inputs(page).addresses if START in each]
 
 
 def holder_of(vault, rules):
@@ -168,10 +178,12 @@ def test_bad_input_is_explained(admin, past):
         admin.submit(past + "transit/", "recover-mount", target="two/"),
         admin.submit(START, "load", archive="main", time="yesterday"),
         admin.submit(START, "load", archive="main", time="2001-01-01T00:00"),
+        admin.submit(START, "load", archive="main", time="99999999999 weeks ago"),
+        admin.get(START, params={"path": "two/../x"}),
         admin.get(f"{START}/unknown/"),
     ]
 
-    assert [each.status_code for each in responses] == [400] * 9
+    assert [each.status_code for each in responses] == [400] * 11
     assert "No secret at that time" in text_of(admin.get(past, params={"view": "go", "path": "/two/never"}))
 
 
@@ -193,3 +205,91 @@ def test_todays_policies_decide_what_is_shown_and_offered(vault, past):
 
 def test_an_unloaded_snapshot_leaves_the_list(admin, past):
     assert f"/ui/{past}" not in links_of(admin.submit(START, "unload", snapshot=past.split("/")[2]))
+
+
+def test_a_deleted_secrets_page_leads_to_its_recovery_with_a_relative_time(vault, past):
+    del past
+    name = "team/%3Cb%3E%20%3F"
+    with holder_of(vault, LOADING + 'path "two/data/team/*" { capabilities = ["read", "recover"] }') as owner:
+        (offer,) = offers_of(owner.get(f"two/data/{name}"))
+        shown = loaded(owner, "3 seconds ago", offer)
+        owner.submit(shown.url, "recover", target="two/team/<b> ?")
+
+    assert "two/team/<b> ? Deleted since" in text_of(shown)
+    assert vault.data("two/data/team/<b> ?")["data"]["password"] == "hunter2"
+
+
+def test_recovery_is_offered_wherever_data_can_be_lost(vault, admin, past):
+    data_of(vault.write("two/destroy/hidden", {"versions": [1]}))
+    pages = ["two/data/hidden", "two/data/team/a", "two/metadata/team/", "two/metadata/gone/", "kv/b?namespace=shop"]
+
+    offers = [offers_of(admin.get(each)) for each in pages]
+
+    assert [len(each) for each in offers] == [1] * 5
+    assert f"/ui/{past}kv/b?namespace=shop" in links_of(admin.get(offers[-1][0]))
+    assert offers_of(admin.get("cubbyhole/gone")) == []
+
+
+def test_a_token_that_cannot_recover_learns_what_it_needs(vault, past):
+    with holder_of(vault, 'path "two/*" { capabilities = ["read", "list"] }') as reader:
+        assert offers_of(reader.get("two/data/gone")) == []
+        assert "An administrator can recover it" in text_of(reader.get("two/data/gone"))
+        assert "recover at two/data/team/a" in text_of(reader.get(past + "two/team/a"))
+        assert "recover at two/data/team/*" in text_of(reader.get(past + "two/team/"))
+
+
+def test_the_proposed_time_is_one_that_the_archive_has(vault, admin, past):
+    del past
+    young = Inputs(admin.get(START)).values["time"]
+    vault.fake.clock.advance(595)
+
+    assert Inputs(admin.get(START)).values["time"] == "10 minutes ago"
+    assert "This is the past" in text_of(loaded(admin, young))
+
+
+def test_a_folder_marks_what_has_happened_to_each_secret(vault, admin, past):
+    data_of(vault.write("two/data/team/new", {"data": {"a": "b"}}))
+
+    assert "<b> ? Deleted since a Changed since new Created since" in text_of(admin.get(past + "two/team/"))
+    assert "hidden Unchanged" in text_of(admin.get(past + "two/"))
+    assert "a Deleted since" in text_of(admin.get(past + "old/one/"))
+
+
+def test_values_decide_and_not_versions(vault, admin, past):
+    admin.submit(past + "two/team/a", "recover", target="two/team/a")
+    data_of(vault.delete("two/data/hidden"))
+
+    assert "a Unchanged" in text_of(admin.get(past + "two/team/"))
+    assert "hidden Deleted since" in text_of(admin.get(past + "two/"))
+
+
+def test_a_secret_marks_each_key_without_its_values(vault, admin, past):
+    data_of(vault.write("two/data/team/a", {"data": {"password": "wrong", "host": "db"}}))
+
+    shown = admin.get(past + "two/team/a")
+
+    assert "host Created since — password Changed since port Deleted since —" in text_of(shown)
+    assert "wrong" not in shown.text
+
+
+def test_a_moved_mount_is_compared_at_its_new_path(vault, admin, past):
+    data_of(vault.write("sys/remount", {"from": "two", "to": "three"}))
+
+    assert "hidden Unchanged" in text_of(admin.get(past + "two/"))
+
+
+@pytest.mark.parametrize("rule", ["", guarded_rule("two/data/*")])
+def test_a_token_that_may_not_read_learns_nothing_about_values(vault, past, rule):
+    with holder_of(vault, 'path "two/metadata/*" { capabilities = ["list"] }\n' + rule) as lister:
+        shown = text_of(lister.get(past + "two/team/"))
+
+    assert "<b> ? Deleted since a Not compared" in shown
+    assert "approval" not in shown
+
+
+def test_the_names_of_both_times_are_paged_together(vault, admin, past):
+    for number in range(101):
+        data_of(vault.write(f"two/data/b{number:03}", {"data": {}}))
+
+    assert f"/ui/{past}two/?after=b099" in links_of(admin.get(past + "two/"))
+    assert "b100 Created since hidden Unchanged team/ Open to compare" in text_of(admin.get(past + "two/?after=b099"))

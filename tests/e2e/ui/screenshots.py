@@ -84,7 +84,7 @@ def log_in(site, name, *policies):
 
 def recovery(page, site):
     page.goto(f"{site.address}/ui/sys/recovery")
-    page.get_by_label("Time, in UTC").clear()
+    page.get_by_label("Time", exact=True).clear()
     page.get_by_role("button", name="Browse this time").click()
     expect(page.get_by_text("This is the past")).to_be_visible()
     site.api("DELETE", "sys/mounts/transit")

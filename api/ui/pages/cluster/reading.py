@@ -7,7 +7,7 @@ from typing import Any, Final
 import msgspec
 from msgspec import structs
 
-from conclave.api.ui import session
+from conclave.api.ui import navigation, session
 from conclave.api.ui.client import ApiClient, encode_json
 from conclave.api.ui.pages.cluster.status import Archive, Condition, Member, Replication, Requests, Status
 from conclave.config.schema import JOINING_STORAGES
@@ -19,7 +19,8 @@ RIGHTS: Final = {
     "metrics": ("sys/metrics", ("read",)),
     "audit": ("sys/audit", ("read", "sudo")),
     "snapshot": ("sys/storage/raft/snapshot", ("read",)),
-    "recovery": ("sys/storage/raft/snapshot-load/", ("list", "sudo")),
+    "recovery": (navigation.LOADED_SNAPSHOTS, ("list", "sudo")),
+    "backups": (navigation.NEW_ARCHIVE, ("update", "sudo")),
     "remove": ("sys/storage/raft/remove-peer", ("update",)),
     "step-down": ("sys/step-down", ("update", "sudo")),
     "seal": ("sys/seal", ("update", "sudo")),

@@ -7,6 +7,7 @@ from starlette.responses import Response
 
 from conclave.api.ui.context import PageContext
 from conclave.api.ui.forms import Form
+from conclave.api.ui.navigation import NEW_ARCHIVE
 from conclave.api.ui.pages.mounts.tables import ENGINES, METHODS, Table
 from conclave.api.ui.routing import action, page
 from conclave.sdk.errors import NotFound
@@ -38,9 +39,14 @@ _PATH: Final = Field("path", description="Where clients reach it.", is_required=
 @page("sys/guides")
 async def index(ctx: PageContext) -> Response:
     paths = {kind: f"{guide.table.path}/{kind}" for kind, guide in GUIDES.items()}
-    permissions = await ctx.api.permissions([*paths.values(), "identity/group"])
+    permissions = await ctx.api.permissions([*paths.values(), "identity/group", NEW_ARCHIVE])
     guides = {kind: each for kind, each in GUIDES.items() if each.table.allows(permissions, paths[kind], "update")}
-    return ctx.render("guides/index.html", guides=guides, can_onboard=permissions.allows("identity/group", "update"))
+    return ctx.render(
+        "guides/index.html",
+        guides=guides,
+        can_onboard=permissions.allows("identity/group", "update"),
+        can_back_up=not ctx.namespace and permissions.allows_with_sudo(NEW_ARCHIVE, "update"),
+    )
 
 
 @page("sys/guides/{kind}")

@@ -69,6 +69,7 @@ async def folder_page(ctx: PageContext, folder: str) -> Response:
         facts=await facts_of(store, folder, secrets, span),
         may=may,
         can_copy=await may_copy(store, may),
+        recovery_url=await store.recovery_url(folder),
         next_after=next_after,
         is_searchable=bool(store.mount.engine and store.mount.engine.searchable),
         is_listed=listing is not None,

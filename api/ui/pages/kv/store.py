@@ -12,6 +12,7 @@ from typing import Any, Final, NamedTuple
 from conclave.api.ui.client import ApiClient, Denied, Guarded, Permissions, Reply
 from conclave.api.ui.context import PageContext
 from conclave.api.ui.mounts import Mount
+from conclave.api.ui.navigation import LOADED_SNAPSHOTS, RECOVERY_PATH
 from conclave.api.ui.pages.kv.values import UNKNOWN, canonical, patch_between
 from conclave.api.ui.routing import H, action, page
 from conclave.sdk.errors import InvalidRequest, NotFound
@@ -118,6 +119,17 @@ class Store:
         """Return the address of a folder or a secret."""
         area = "metadata" if is_folder(name) else "data"
         return self.ctx.url(self.path(area, name) if name else self.mount.path, **query)
+
+    async def recovery_url(self, name: str) -> str:
+        """Return the address that leads to the past of a folder or secret; empty if the token may not open it."""
+        ctx = self.ctx
+        if self.mount.kind == "cubbyhole" or not (ctx.session and ctx.session.reaches("")):
+            return ""
+        if not ctx.namespace and all(entry.path != RECOVERY_PATH for entry in ctx.sidebar["System"]):
+            return ""  # This saves most people a call.
+        permissions = await ctx.api.using(namespace="").permissions([LOADED_SNAPSHOTS])
+        may_open = permissions.allows_with_sudo(LOADED_SNAPSHOTS, "list")
+        return ctx.url(RECOVERY_PATH, path=self.mount.path + name) if may_open else ""
 
     def follow(self, name: str) -> None:
         """Have the open page updated when a secret changes, or any secret below a folder."""

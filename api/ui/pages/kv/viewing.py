@@ -51,6 +51,7 @@ async def show_secret(ctx: PageContext, name: str) -> Response:
         next_after=keys[PAGE_NAMES - 1] if len(keys) > PAGE_NAMES else "",
         lifetimes=LIFETIMES_SECONDS if secret.may.read and secret.permissions.allows(_WRAP, "update") else (),
         can_copy=await may_copy(secret.store, secret.may),
+        recovery_url=await secret.store.recovery_url(name),
         can_explain=any(secret.permissions.allows(path, "update") for path in _EXPLANATIONS),
     )
 

@@ -8,8 +8,9 @@ from starlette.responses import PlainTextResponse, Response
 from conclave.api.ui import navigation
 from conclave.api.ui.client import PAGE_NAMES
 from conclave.api.ui.context import PageContext
-from conclave.api.ui.filters import pretty_json
 from conclave.api.ui.mounts import Mount, mount_at
+from conclave.api.ui.pages.kv.values import compared_keys, plain_text
+from conclave.api.ui.pages.recovery.differences import change_between, compared_folder, today_of
 from conclave.api.ui.pages.recovery.loading import status_of
 from conclave.api.ui.pages.recovery.past import KV_KINDS, PAST, Past, api_path_of, mount_route, open_past
 from conclave.api.ui.routing import action, page
@@ -24,7 +25,7 @@ _CONTENTS: Final = {"database": "roles/", "pki": "roles/", "ssh": "roles/", "tot
 async def browse(ctx: PageContext, snapshot_id: str, path: str) -> Response:
     snapshot = await status_of(ctx, snapshot_id)
     if snapshot and snapshot["status"] != "ready":
-        return ctx.render("recovery/loading.html", snapshot=snapshot)
+        return ctx.render("recovery/loading.html", snapshot=snapshot, path=path)
     past = await open_past(ctx, snapshot_id)
     values: dict[str, Any] = {"past": past, "snapshot": snapshot, "path": path}
     if not path:
@@ -51,11 +52,12 @@ async def browse(ctx: PageContext, snapshot_id: str, path: str) -> Response:
     await mount.load_engine()
     is_recoverable = mount.engine is not None and not mount.engine.calls_outside
     contents = _CONTENTS.get(mount.kind, "")
+    listing = await past.listing(api_path_of(mount, path, "metadata") + contents) if is_kv or contents else None
     return ctx.render(
         "recovery/folder.html",
         is_kv=is_kv,
         contents=contents,
-        listing=await past.listing(api_path_of(mount, path, "metadata") + contents) if is_kv or contents else None,
+        listing=await compared_folder(past, path, listing) if is_kv and listing else listing,
         is_recoverable=is_recoverable,
         may_recover_mount=is_recoverable and path == mount.path and permissions.allows(route, "recover"),
         **values,
@@ -76,14 +78,22 @@ async def _changes_of(ctx: PageContext, mounts: list[Mount]) -> dict[Mount, str]
 
 async def _secret_page(past: Past, path: str, values: dict[str, Any], *, may_read: bool) -> Response:
     data = await past.secret(path) if may_read else {}
+    today, present, difference = await today_of(past, path), None, "unknown"
+    if may_read:
+        with suppress(PermissionDenied):
+            present = await today.secret()
+            difference = change_between(data, present)
     after = past.ctx.query.get("after")
-    keys = [(number, key) for number, key in enumerate(data or ()) if after is None or key > after]
+    rows = [row for row in compared_keys(data or {}, present or {}) if after is None or row.key > after]
     return past.ctx.render(
         "recovery/secret.html",
         is_missing=data is None,
         may_read=may_read,
-        keys=keys[:PAGE_NAMES],
-        next_after=keys[PAGE_NAMES - 1][1] if len(keys) > PAGE_NAMES else "",
+        difference=difference,
+        today_url="" if present is None else past.ctx.url(today.api_path()),
+        numbers={key: number for number, key in enumerate(data or ())},
+        rows=rows[:PAGE_NAMES],
+        next_after=rows[PAGE_NAMES - 1].key if len(rows) > PAGE_NAMES else "",
         **values,
     )
 
@@ -94,17 +104,16 @@ async def reveal(ctx: PageContext, snapshot_id: str, path: str) -> Response:
     data = await (await open_past(ctx, snapshot_id)).secret(path) or {}
     for number, value in enumerate(data.values()):
         if str(number) == ctx.form.get("number"):
-            return PlainTextResponse(value if isinstance(value, str) else pretty_json(value))
+            return PlainTextResponse(plain_text(value))
     raise NotFound("this snapshot has no such value")
 
 
 @page(PAST, view="progress")
 async def progress(ctx: PageContext, snapshot_id: str, path: str) -> Response:
     """Respond to the script that waits for a snapshot."""
-    del path
     snapshot = await status_of(ctx, snapshot_id)
     if snapshot and snapshot["status"] == "loading":
-        return ctx.render("recovery/loading.html", snapshot=snapshot)
+        return ctx.render("recovery/loading.html", snapshot=snapshot, path=path)
     return ctx.redirect(ctx.url(ctx.path))
 
 

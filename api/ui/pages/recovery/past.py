@@ -6,7 +6,7 @@ from conclave.api.ui import navigation
 from conclave.api.ui.client import ApiClient, Listing
 from conclave.api.ui.context import PageContext
 from conclave.api.ui.mounts import Mount, mount_at, mounts_of
-from conclave.api.ui.pages.recovery.loading import RECOVERY_PATH
+from conclave.api.ui.navigation import RECOVERY_PATH
 from conclave.sdk.errors import NotFound
 
 PAST: Final = RECOVERY_PATH + "/{snapshot_id}/{path...}"
@@ -42,14 +42,17 @@ class Past(NamedTuple):
         return await self.api.listing(api_path, self.ctx.query.get("after", ""))
 
     async def secret(self, path: str) -> dict[str, Any] | None:
-        """Return the values of a secret, ordered by key; None if it was missing or deleted."""
-        mount = self.mount_of(path)
-        try:
-            found = await self.api.read(api_path_of(mount, path))
-        except NotFound:
-            return None
-        data = found.get("data") if mount.kind == "kv-v2" else found
-        return None if data is None else dict(sorted(data.items()))
+        return await read_secret(self.api, self.mount_of(path), path)
+
+
+async def read_secret(api: ApiClient, mount: Mount, path: str) -> dict[str, Any] | None:
+    """Return the values of a secret, ordered by key; None if it is missing or deleted."""
+    try:
+        found = await api.read(api_path_of(mount, path))
+    except NotFound:
+        return None
+    data = found.get("data") if mount.kind == "kv-v2" else found
+    return None if data is None else dict(sorted(data.items()))
 
 
 async def open_past(ctx: PageContext, snapshot_id: str) -> Past:

@@ -51,6 +51,12 @@ BENCHMARKS: Final = {
     "replication": Benchmark(
         "fails if a secondary lags, or its promotion grows with the data", ["bench.replication"], ("wrk", "weed")
     ),
+    "polling": Benchmark(
+        "fails if an idle primary and its secondary ask their bucket too often, or react slowly",
+        ["bench.polling"],
+        ("weed",),
+        is_recorded=False,
+    ),
     "page": Benchmark(
         "all figures of the performance page and the README",
         ["bench.pages"],

@@ -8,8 +8,8 @@ is a claim's.
 from typing import Final
 
 from conclave.storage.archive.catalog import Archive
-from conclave.storage.archive.segment import Base, Header
-from conclave.storage.archive.survey import base_number
+from conclave.storage.archive.segment import Base
+from conclave.storage.archive.survey import Survey, base_number
 from conclave.storage.archive.times import Period
 from conclave.storage.errors import ObjectStoreError
 from conclave.system.backup.archive_settings import ArchiveSettings
@@ -37,18 +37,27 @@ def first_retained(periods: list[Period], settings: ArchiveSettings, verified_na
     return counted[-settings.retain].segment if len(counted) >= settings.retain else 0
 
 
-async def delete_others(archive: Archive, kept: list[Header]) -> None:
-    """Delete what the chains with these ends do not need, up to the last one's base; raises `ObjectStoreError`."""
-    named, first = {end.base.name for end in kept}, min(end.base.first_segment for end in kept)
-    bases = await archive.bases()
+async def delete_old(archive: Archive, survey: Survey, first: int) -> None:
+    """Delete what lies before a result of `first_retained`; raises `ObjectStoreError`.
+
+    A later period that is not whole stays: its objects may return, and its base is still a snapshot.
+    """
+    kept, bases = [end for end in survey.ends if end.base.segment >= first], await archive.bases()
     if kept[-1].base.name not in bases:  # The same numbers may belong to a new history by now.
         return
-    # Interrupted uploads leave bases that no segment names. A newer one may be in progress.
-    older = {name for name in bases if base_number(name) <= kept[-1].base.first_segment}
+    first_needed = min(end.base.first_segment for end in kept) if first else 0
+
+    def is_unneeded(number: int) -> bool:
+        # Interrupted uploads leave bases within a period that does not name them. A newer one may be in progress.
+        is_within = (it.base.first_segment <= number <= it.last.number for it in survey.periods)
+        return number < first_needed or (number <= kept[-1].base.first_segment and any(is_within))
+
+    unnamed = bases.keys() - {end.base.name for end in kept}
     try:
-        await archive.store.delete(sorted(older - named))
-        await archive.delete_segments(before=first, keep=kept[-1].claims)
+        await archive.store.delete(sorted(name for name in unnamed if is_unneeded(base_number(name))))
+        await archive.delete_segments(before=first_needed, keep=kept[-1].claims)
     except ObjectStoreError as error:
         if "append_only" in str(error):  # The store has recognised a denial.
             raise
         raise ObjectStoreError(f"{error}; {ADVICE}") from error
+    survey.listing.replace(0, first_needed - 1, {})

@@ -101,7 +101,8 @@ class Status(Struct):
         return leading + times.gaps if self.settings.sync_interval_seconds else []
 
     def _offered(self) -> list[Period]:
-        return [] if self.periods is None else [*self.periods, *self.written.values()]
+        """A paused writer no longer looks at the objects, so it promises nothing."""
+        return [] if self.pause or self.periods is None else [*self.periods, *self.written.values()]
 
     def document(self) -> dict[str, Any]:
         """Return it as the API shows it."""

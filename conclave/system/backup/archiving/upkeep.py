@@ -17,7 +17,7 @@ from conclave.storage.archive.survey import Survey
 from conclave.storage.errors import ObjectStoreError
 from conclave.system.backup.archiving.bases import Bases, Failures
 from conclave.system.backup.archiving.chain import Chain
-from conclave.system.backup.archiving.retention import delete_others, first_retained
+from conclave.system.backup.archiving.retention import delete_old, first_retained
 from conclave.system.backup.archiving.status import LOST, Status
 from conclave.system.backup.schedule import RETRY_SECONDS, failure_of
 
@@ -75,8 +75,9 @@ class Upkeep:
         if status.head and self._inspected is None and status.head.number > PAGE_NAMES_MAX:
             await self._inspect(status.head, is_due=False)  # The newest times need not wait for a long listing.
         is_due = self._now_seconds() >= self._due_seconds
-        if status.head and (is_due or not self._has_inspected(status.head.base)):
-            await self._inspect(status.head, is_due=is_due)
+        head = status.head or self._inspected  # An emptied archive has none until its reset is stored.
+        if head and (is_due or not self._has_inspected(head.base)):
+            await self._inspect(head, is_due=is_due)
 
     async def retain(self) -> None:
         """Delete old objects, once for each new base."""
@@ -119,7 +120,7 @@ class Upkeep:
         if self.is_damaged(head.base):
             await self._start_again(head)
         elif (tip := self._chain.tip) and survey.ends[-1].number > tip.header.number:
-            await self._flush()  # The conflict lets the writer find out whose segment that is.
+            await self._flush()  # The writer then finds out whose segment that is.
 
     def _log_new_gaps(self) -> None:
         gaps, url = set(self._status.gaps), self._status.settings.url
@@ -166,16 +167,13 @@ class Upkeep:
         status, survey = self._status, self._survey
         first = first_retained(survey.periods, status.settings, self._bases.verified_name)
         if first is not None and survey.ends[-1].base == head.base:
-            # A period that is not whole stays as long as its neighbours, because its objects may return.
-            kept = [end for end in survey.ends if end.base.segment >= first]
             status.note_survey(
                 [it for it in survey.periods if it.base.segment >= first], 0 if first else survey.lost_since_ns, {}
             )
             try:
-                await delete_others(self._chain.archive, kept)
+                await delete_old(self._chain.archive, survey, first)
             except ObjectStoreError:
                 self._retry_seconds = self._now_seconds() + RETRY_SECONDS
                 status.note_survey(await survey.find_periods(), 0, {})
                 raise
-            survey.listing.replace(1, min(end.base.first_segment for end in kept) - 1, {})
         self._retained_base = head.base

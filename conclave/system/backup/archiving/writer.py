@@ -227,6 +227,8 @@ class Writer:
             elif self._is_base_due():
                 self.status.faults["verification"] = ""
                 await self._reset()
+            elif waiters:  # Without segments, no conflict shows a claim.
+                await self._chain.refresh(is_forced=True)
         except TakenOver as error:
             await self._confirmed_date_ns()
             self.status.pause = str(error)

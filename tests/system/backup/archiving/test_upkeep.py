@@ -9,7 +9,7 @@ from conclave.formats.timestamps import parse_rfc3339
 from conclave.storage.archive.bundle import fetch
 from conclave.storage.archive.catalog import Archive
 from conclave.storage.archive.objects import one_piece
-from conclave.storage.archive.segment import next_segment
+from conclave.storage.archive.segment import claim_after, next_segment
 from conclave.storage.errors import ObjectStoreError
 from conclave.system.backup.archiving import archiver, bases, upkeep
 from conclave.system.backup.archiving.status import LOST
@@ -294,3 +294,43 @@ async def test_a_retention_that_may_not_delete_says_what_to_do(start):
         await node.status(lambda it: "append_only=true" in it["reason"], state="failing", oldest_time=oldest)
         await node.configure(append_only=True)
         await node.status(state="running")
+
+
+@on_loop
+async def test_retention_deletes_an_interrupted_upload_but_not_a_base_that_has_lost_its_segments(start):
+    async with start() as (node, bucket):
+        [first] = bucket.names("snap")
+        await node.next_base()
+        bucket.lose(bucket.names("seg"))
+        await wait(node)
+        number = await node.archive.last_number() + 1
+        unnamed = await node.archive.upload_base(one_piece(b"base"), index=1, key_term=1, first_segment=number)
+
+        await node.next_base()
+        await wait(node)
+
+        assert (first in bucket.objects, unnamed.name in bucket.objects) == (True, False)
+
+
+@on_loop
+async def test_an_emptied_bucket_that_takes_no_writes_offers_no_time(start):
+    async with start() as (node, bucket):
+        bucket.denied = {"create", "upload"}
+        bucket.lose(bucket.names())
+
+        await write(node, 1)
+
+        status = await wait(node)
+        assert (status["state"], status["oldest_time"], status["newest_time"]) == ("failing", None, None)
+
+
+@pytest.mark.parametrize("sync_interval", [0, "1h"])
+@on_loop
+async def test_an_idle_writer_notices_a_claim_and_then_offers_no_time(start, sync_interval):
+    async with start(sync_interval=sync_interval) as (node, _):
+        keyring = node.fake.vault.keys.barrier.keyring
+
+        await node.archive.append(claim_after(await node.archive.head(), keyring, owner="another"))
+
+        status = await wait(node, 15)
+        assert (status["state"], status["newest_time"]) == ("paused", None)

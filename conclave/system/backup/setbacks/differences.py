@@ -6,10 +6,8 @@ top of its tree. Walks end as soon as all counted records are found. Neither nee
 A record that was written again differs even if its value is the same, because its nonce is new.
 """
 
-import heapq
 from collections.abc import Callable, Iterator
-from itertools import groupby, takewhile
-from operator import itemgetter
+from itertools import takewhile
 from typing import Final, TypeAlias
 
 from conclave.storage.barrier.cipher import ID_BYTES, Barrier
@@ -18,6 +16,8 @@ from conclave.storage.state.store import StateReader
 from conclave.system.backup.opening import StateCopy
 
 PIECE_KEYS: Final = 64
+STEP_BYTES: Final = 16 << 10
+"""Records between two yields: a yield costs more than a small record."""
 
 _Pairs: TypeAlias = Iterator[tuple[bytes, bytes]]
 
@@ -38,7 +38,7 @@ class Differences:
         self, live: StateReader, barrier: Barrier, copy: StateCopy | None, is_ignored: Callable[[bytes], bool]
     ) -> None:
         self.count = 0
-        self._found_count = 0
+        self._found_count = self._step_bytes = 0
         self._live = live
         self._barrier = barrier
         self._copy = copy
@@ -46,25 +46,33 @@ class Differences:
 
     def count_all(self) -> Iterator[None]:
         """Do the first pass."""
-        for key, _, is_equal in _merged(self._live.pairs(), self._copy.scratch.pairs() if self._copy else iter(())):
+        copied = self._copy.scratch.pairs() if self._copy else iter(())
+        for key, record, is_equal in _merged(self._live.pairs(), copied):
             self.count += not (is_equal or self._is_ignored(key))
-            yield None
+            if self._ends_step(record):
+                yield None
 
     def below(self, directory_id: bytes, directory: str = "") -> Iterator[str | None]:
-        """Yield the path of each differing record below a directory, and None for each other. Rows of tables have no name."""
+        """Yield the path of each differing record below a directory, and None between steps. Rows of tables have no name."""
         live = takewhile(lambda pair: pair[0].startswith(directory_id), self._live.pairs(directory_id))
         for key, record, is_equal in _merged(live, self._copied(directory_id)):
             if self._found_count == self.count:
                 return
-            if self._is_ignored(key):
+            if self._ends_step(record):
+                yield None
+            if not is_equal and self._is_ignored(key):
                 continue
             name = self._name(key, record, is_equal=is_equal) if len(key) == 2 * ID_BYTES else ""
             if name.endswith("/"):
                 self.count -= not is_equal
                 yield from self.below(self._barrier.directory_id(directory_id, name.encode()), directory + name)
-            else:
-                self._found_count += not is_equal
-                yield None if is_equal else directory + name
+            elif not is_equal:
+                self._found_count += 1
+                yield directory + name
+
+    def _ends_step(self, record: bytes) -> bool:
+        steps, self._step_bytes = divmod(self._step_bytes + len(record), STEP_BYTES)
+        return steps > 0
 
     def _name(self, key: bytes, record: bytes, *, is_equal: bool) -> str:
         """Prefer the copy, which is authenticated. After a failover, one key term can have another key in each state."""
@@ -81,6 +89,14 @@ class Differences:
 
 def _merged(first: _Pairs, second: _Pairs) -> Iterator[tuple[bytes, bytes, bool]]:
     """Yield each key, one of its records, and whether both states have that record."""
-    for key, group in groupby(heapq.merge(first, second), itemgetter(0)):
-        one, *others = group
-        yield key, one[1], others == [one]
+    other = next(second, None)
+    for key, record in first:
+        while other is not None and other[0] < key:
+            yield *other, False
+            other = next(second, None)
+        yield key, record, other == (key, record)
+        if other is not None and other[0] == key:
+            other = next(second, None)
+    while other is not None:
+        yield *other, False
+        other = next(second, None)

@@ -14,6 +14,7 @@ from conclave.sdk.engine import Operation
 from conclave.testing.vault import request_for
 from tests.support.fakes import on_real_loop
 from tests.support.replication import DR, paired, sites
+from tests.support.teams import SEAL
 from tests.system.backup.archiving.test_writer import stall
 from tests.system.replication.test_failback import split_brain
 
@@ -89,6 +90,22 @@ async def test_an_interrupted_pairing_continues_and_leaves_one_pairing(run, tmp_
         assert "run it again" in first.err
         name = (await both[1].status(state="stream-wals"))["secondary_id"]
         assert (await both[0].status())["known_secondaries"] == [name]
+
+
+@on_real_loop
+async def test_a_switchover_names_the_sealed_namespaces_and_a_promotion_the_keys_at_risk(run, tmp_path):
+    async with paired(tmp_path) as both:
+        await both[0].write("sys/namespaces/own", {"seal": SEAL})
+        await both[0].fake.mount("transit/", "transit")
+        await both[0].write("transit/keys/a")
+        await both[1].catch_up(both[0])
+
+        planned, unplanned = await run(both, f"switchover {WEST}"), await run(both, "promote")
+
+        assert "need their own key shares: own/" in planned.out
+        assert f"Unseal these namespaces at {WEST}: own/" in planned.out
+        assert "transit/keys/a" not in planned.out + planned.err
+        assert "transit/keys/a" in unplanned.out + unplanned.err
 
 
 @on_real_loop

@@ -74,18 +74,21 @@ class Cluster:
         with doing(f"Error checking {self.address}"):
             return self._client.fetch("POST" if requirements else "GET", ROUTES + "readiness", requirements)["data"]
 
-    def write(self, route: str, **fields: object) -> dict[str, Any]:
-        """Write to a route, print its warnings, and return its data."""
+    def write(self, route: str, *, is_quiet: bool = False, **fields: object) -> dict[str, Any]:
+        """Write to a route, print its warnings unless `is_quiet`, and return its data."""
         client = self._client.replaced(timeout_seconds=step_seconds(self._call))
         with doing(f"Error at {self.address}"):
             response = client.fetch("POST", ROUTES + route, fields)
-        show_warnings(self._call, response.get("warnings"))
+        if not is_quiet:
+            show_warnings(self._call, response.get("warnings"))
         return response.get("data") or {}
 
-    def promote(self, *, is_forced: bool = False, ignores_claim: bool = False) -> dict[str, Any]:
+    def promote(
+        self, *, is_forced: bool = False, ignores_claim: bool = False, is_quiet: bool = False
+    ) -> dict[str, Any]:
         """Return the position of the promotion; empty if the claim of an earlier attempt has just completed it."""
         try:
-            return self.write("secondary/promote", force=is_forced, ignore_claim=ignores_claim)
+            return self.write("secondary/promote", is_quiet=is_quiet, force=is_forced, ignore_claim=ignores_claim)
         except Rejected as error:
             if error.status >= 500 or self.status().mode != "primary":
                 raise

@@ -6,6 +6,7 @@ interruption, and `Run` repeats it after a change of leader. All checks come bef
 
 import time
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from http import HTTPStatus
 from typing import Any, Final
 
@@ -147,12 +148,15 @@ def switch_over(run: Run, old: Cluster, new: Cluster, name: str) -> None:
         last = old.write("primary/demote")["last_dr_wal"]
         run.say(f"Demoted {old.address}; its last segment is {last}.")
         run.catch_up(new, last)
-        if new.promote():
+        if new.promote(is_quiet=True):  # It cannot recognize the demotion of an older release, and would warn.
             run.say(f"Promoted {new.address}; no write was lost.")
     if not source.follows(target):
         run.advice = f"{new.address} is the primary. Run the command again to let {old.address} follow it."
         _connect(new, old, name)
     _confirm(run, new, old)
+    with suppress(ServerError):  # The switchover is complete.
+        if sealed := new.readiness().get("sealed_namespaces"):
+            run.say(f"Unseal these namespaces at {new.address}: {', '.join(sealed)}")
 
 
 def _check_switchover(run: Run, old: Cluster, new: Cluster, source: Status, target: Status) -> None:
@@ -168,6 +172,8 @@ def _check_switchover(run: Run, old: Cluster, new: Cluster, source: Status, targ
         problems.append(f"{old.address} could not follow the newer version of {new.address}; upgrade it first")
     _say_differences(run, new)
     run.say("A switchover loses no write. Requests fail between the demotion and the promotion.")
+    if sealed := ready.get("sealed_namespaces"):
+        run.say(f"These namespaces will be sealed, and need their own key shares: {', '.join(sealed)}")
     if others := sorted(set(source.known_secondaries) - {target.secondary_id}):
         run.say(f"Pair these secondaries with {new.address} afterwards: {', '.join(others)}")
     run.begin(problems)
@@ -184,13 +190,19 @@ def promote(run: Run, cluster: Cluster, *, is_forced: bool, ignores_claim: bool)
         )
     if status.superseded:
         run.say("All writes since the other cluster's promotion are lost.")
+    reached = {}
     if status.mode == "secondary":
         if not run.advice:
             _check_promotion(run, cluster, status, is_forced=is_forced or ignores_claim)
         reached = cluster.promote(is_forced=is_forced, ignores_claim=ignores_claim)
         if reached and status.secondary_id:
             run.say(f"Promoted with all writes until {reached['last_remote_time']}.")
+        if reached and reached.get("writes_may_be_lost", status.secondary_id):
             run.say("Accounts that the former primary created later have no lease; remove them from their systems.")
+    if run.advice and not reached:
+        run.say(
+            "The report of the promotion did not arrive. Check all root credentials, static roles and transit keys."
+        )
     run.say(f"{cluster.address} is the primary. Send clients to it, and pair the other clusters with it.")
 
 
@@ -198,6 +210,7 @@ def _check_promotion(run: Run, cluster: Cluster, status: Status, *, is_forced: b
     if status.secondary_id:
         run.say(f"{cluster.address} has all writes until {status.last_remote_time} ({status.lag_seconds:.0f}s ago).")
         run.say("Later writes are lost unless it can read them from the archive. If the primary works, use switchover.")
+        run.say("That includes rotations of root credentials, static roles and transit keys.")
     _say_differences(run, cluster)
     problems = []
     if status.secondary_id and status.reason and not is_forced:

@@ -5,7 +5,7 @@ Source: Vault's API pages "/sys/replication" and "/sys/replication/dr".
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Annotated, Any
+from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct
 
@@ -14,6 +14,11 @@ from conclave.core.request.authorization import NeedsLeader
 from conclave.core.state.role import Mode
 from conclave.sdk.engine import Later, Response, Works, operation
 from conclave.system.replication.service import Replication, position_of
+
+MAYBE_LOST: Final = (
+    "Writes after {time} may be lost. Tokens, certificates, passwords and one-time credentials that "
+    "were revoked, changed or used since then work again."
+)
 
 
 class Promotion(Struct):
@@ -56,7 +61,16 @@ class ReplicationOperations:
     @operation("replication/dr/secondary/promote", update=Promotion, calls_outside=True, works=Works.ON_SECONDARY)
     async def promote_secondary(self, ctx: RequestContext, body: Promotion) -> Response:
         """Replay the archive to its end, claim it, and start to serve as the primary."""
+        from conclave.system.backup.setbacks.risks import find_risks  # noqa: PLC0415  (on demand)
+
         progress, warning = await self.replication.promote(is_forced=body.force, ignores_claim=body.ignore_claim)
         assert ctx.attempt is not None, "the leader executes writes"
         ctx.attempt.is_concluded = True  # A further step would need the token, which can end with the promotion.
-        return Response(position_of(progress), warnings=[str(it) for it in (*ctx.warnings, warning) if it])
+        data, risks = position_of(progress), await find_risks(self.replication.vault, is_lossless=progress.is_final)
+        lost = (
+            "" if progress.is_final else MAYBE_LOST.format(time=data["last_remote_time"] or "this cluster's demotion")
+        )
+        return Response(
+            data | {"writes_may_be_lost": not progress.is_final, "at_risk": risks.describe()["setbacks"]},
+            warnings=[str(it) for it in (*ctx.warnings, warning, lost, *risks.warnings()) if it],
+        )

@@ -9,7 +9,7 @@ import contextlib
 import errno
 import os
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import IO, Final
 
@@ -17,7 +17,7 @@ from conclave.storage.archive.bundle import MAGIC, fetch_or_advise
 from conclave.storage.archive.catalog import Archive, Plan
 from conclave.storage.archive.replay import Replay, Replayed
 from conclave.storage.archive.times import Times
-from conclave.storage.archive.urls import open_url
+from conclave.storage.archive.urls import OpenBucket, open_url
 from conclave.storage.errors import Full, StorageError
 
 _DIRECTORY_BYTES: Final = 16
@@ -34,13 +34,13 @@ def fetch_file(
     *,
     date_ns: int | None,
     file_prefix: str,
-    environment: Mapping[str, str],
+    open_bucket: OpenBucket,
     progress: Callable[[int, int], None],
 ) -> Plan:
     """Write the bundle for a date, or for the archive's end; raises `Unusable` or `OSError`."""
 
     async def download() -> Plan:
-        archive = await _open(url, file_prefix, environment)
+        archive = await _open(url, file_prefix, open_bucket)
         plan = await archive.find(date_ns)
         async with contextlib.aclosing(fetch_or_advise(archive, plan, progress)) as pieces:
             async for piece in pieces:
@@ -53,11 +53,11 @@ def fetch_file(
         raise Unusable(str(error)) from error
 
 
-def list_times(url: str, *, file_prefix: str, environment: Mapping[str, str]) -> Times:
+def list_times(url: str, *, file_prefix: str, open_bucket: OpenBucket) -> Times:
     """Return the dates that an archive can restore; raises `Unusable`, also if there is none."""
 
     async def survey() -> Times:
-        archive = await _open(url, file_prefix, environment)
+        archive = await _open(url, file_prefix, open_bucket)
         if not (periods := await archive.periods()):
             raise Unusable(f"the archive in {archive.store.url()} cannot restore any time: no base has its segments")
         return Times(periods)
@@ -68,8 +68,8 @@ def list_times(url: str, *, file_prefix: str, environment: Mapping[str, str]) ->
         raise Unusable(str(error)) from error
 
 
-async def _open(url: str, file_prefix: str, environment: Mapping[str, str]) -> Archive:
-    store = open_url(url, environment)
+async def _open(url: str, file_prefix: str, open_bucket: OpenBucket) -> Archive:
+    store = open_url(url, open_bucket)
     return Archive(store, file_prefix) if file_prefix else await Archive.discover(store)
 
 

@@ -5,6 +5,7 @@ import signal
 import tempfile
 import time
 from collections.abc import Iterator, Mapping
+from functools import partial
 from pathlib import Path
 from typing import IO, Final, NamedTuple
 
@@ -38,6 +39,7 @@ class Source(NamedTuple):
     def fetch(self, call: Call, file: IO[bytes], date_ns: int | None) -> dict[str, str | int]:
         """Write the state of a date, or the newest one, and describe it."""
         from conclave.migration.progress import Progress
+        from conclave.providers.aws.s3.store import open_bucket
         from conclave.storage.archive.offline import Unusable, fetch_file
 
         try:
@@ -47,7 +49,7 @@ class Source(NamedTuple):
                     file,
                     date_ns=date_ns,
                     file_prefix=self.file_prefix,
-                    environment=self.environment,
+                    open_bucket=partial(open_bucket, self.environment),
                     progress=lambda done, total: progress.show("Fetching", done, total),
                 )
         except Unusable as error:
@@ -56,10 +58,13 @@ class Source(NamedTuple):
 
     def ranges(self) -> list[tuple[str, str]]:
         """Return the first and the last time of each range that can be fetched, oldest first."""
+        from conclave.providers.aws.s3.store import open_bucket
         from conclave.storage.archive.offline import Unusable, list_times
 
         try:
-            times = list_times(self.url, file_prefix=self.file_prefix, environment=self.environment)
+            times = list_times(
+                self.url, file_prefix=self.file_prefix, open_bucket=partial(open_bucket, self.environment)
+            )
         except Unusable as error:
             raise ServerError(f"Error listing the archive: {error}") from error
         return [(rfc3339(since_ns), rfc3339(until_ns)) for since_ns, until_ns in times.ranges]

@@ -69,7 +69,7 @@ def _download(call: Call, file: IO[bytes], query: dict[str, str]) -> None:
 def fetch(call: Call) -> int:
     """Fetch the state of any time from an archive, without a server or keys.
 
-    URL is file:///DIRECTORY or s3://BUCKET/PREFIX. S3 uses AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_SESSION_TOKEN,
+    URL is file:///DIRECTORY or s3://BUCKET/PREFIX. S3 uses AWS's usual credentials (variables, a profile or a role),
     AWS_REGION, AWS_ENDPOINT_URL and AWS_CA_BUNDLE. Every command that takes a snapshot takes FILE. "-" is standard output.
 
     Without FILE, it lists the times that can be fetched. Check the newest: an archive that has lost its last segments only

@@ -27,6 +27,6 @@ async def _send_anyway(store, call):
 
 if __name__ == "__main__":
     Archive.append = _overwrite_claims  # type: ignore[method-assign, assignment]  # a planted fault
-    S3Store._send_if_free = _send_anyway  # type: ignore[method-assign, assignment]  # part of that fault
+    S3Store._send_if_free = _send_anyway  # type: ignore[method-assign]  # part of that fault
     role_gate.CLAIM_SECONDS_MAX = 0  # type: ignore[misc]  # a planted fault
     sys.exit(main())

@@ -140,8 +140,8 @@ def test_the_times_are_listed_without_a_server(tmp_path):
     history = three_periods(store=DirectoryStore(tmp_path))
     (tmp_path / history.archive.segment_name(3)).unlink()
 
-    times = list_times(tmp_path.as_uri(), file_prefix="", environment={})
+    times = list_times(tmp_path.as_uri(), file_prefix="", open_bucket=pytest.fail)
 
     assert times.gaps == [(START + 2 * SECOND, START + 8 * SECOND)]
     with pytest.raises(Unusable, match="cannot restore any time"):
-        list_times(tmp_path.as_uri(), file_prefix="other", environment={})
+        list_times(tmp_path.as_uri(), file_prefix="other", open_bucket=pytest.fail)

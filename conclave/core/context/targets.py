@@ -88,7 +88,7 @@ def route_at(
     """Return the route of a path in a namespace or below it; None also if it is sealed, or its engine not imported yet."""
     check_path_length(path)
     namespace, within = view.namespaces.descend(view.namespace, path)
-    below = view.within(namespace)
+    below = view if namespace.id == view.namespace.id else view.within(namespace)
     location = Location(within) if below.is_sealed else router_at(below, within).locate(within, namespace)
     engine = None if location.mount is None or below.is_loading(location.mount) else below.engine_of(location.mount)
     match = None if engine is None else match_of(engine, location.relative_path, operation)

@@ -22,6 +22,7 @@ from msgspec import Struct
 
 from conclave.core.identity.alias_names import EXACT, AliasIndex, NameRules
 from conclave.core.identity.attributes import ENTRIES_MAX, Alias, check_attributes, check_name, name_key
+from conclave.core.identity.disabled_methods import DisabledMethods
 from conclave.core.identity.group_aliases import GroupAliases
 from conclave.core.identity.groups import EXTERNAL, GENERATION, GroupHead, Groups, free_name, is_id
 from conclave.core.identity.mfa import MfaRecords
@@ -108,6 +109,10 @@ class Identities:
     def mfa(self) -> MfaRecords:
         """The records of login MFA."""
         return MfaRecords(self._storage)
+
+    @property
+    def disabled_methods(self) -> DisabledMethods:
+        return DisabledMethods(self._storage)
 
     def _changed(self) -> None:
         self._storage.put(GENERATION, self._random(8))
@@ -474,14 +479,18 @@ class Identities:
         """
         keys = self.names.some_keys(mount_accessor, limit)
         left_bytes = CLEARED_BYTES_MAX
+        deleted: list[Alias] = []
         for number, key in enumerate(keys):
             for alias in self.names.at(key, mount_accessor):
                 is_first = left_bytes == CLEARED_BYTES_MAX
                 left_bytes -= len(self._storage.get(f"entity/{alias.entity_id}") or b"")
                 if left_bytes < 0 and not is_first:
+                    self.disabled_methods.note_deleted(mount_accessor, deleted)
                     return max(1, number)
                 self.delete_alias(alias)
+                deleted.append(alias)
             self._storage.delete(key)
+        self.disabled_methods.note_deleted(mount_accessor, deleted)
         return len(keys) or self.group_aliases.mount_removed(mount_accessor, limit)
 
     def has_aliases_at(self, mount_accessor: str) -> bool:

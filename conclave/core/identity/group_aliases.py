@@ -15,6 +15,7 @@ import msgspec
 
 from conclave.core.identity.alias_names import EXACT, AliasIndex, NameRules
 from conclave.core.identity.attributes import Alias, check_name
+from conclave.core.identity.disabled_methods import DisabledMethods
 from conclave.core.identity.groups import EXTERNAL, GENERATION, Group, is_id
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.listing import all_paths
@@ -91,10 +92,13 @@ class GroupAliases:
         self._storage.put(GENERATION, b"")  # Caches compare the encrypted record, which differs after each write.
 
     def mount_removed(self, mount_accessor: str, limit: int) -> int:
-        """Remove the aliases of at most `limit` names at a removed auth mount; return the number of names."""
+        """Remove at most `limit` names of a removed auth mount, after those of entities; return their number."""
         keys = self.names.some_keys(mount_accessor, limit)
+        deleted = []
         for key in keys:
             for alias in self.names.at(key, mount_accessor):
                 self.delete(alias)
+                deleted.append(alias)
             self._storage.delete(key)
+        DisabledMethods(self._storage).note_deleted(mount_accessor, deleted, is_cleared=not keys)
         return len(keys)

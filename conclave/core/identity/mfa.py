@@ -95,6 +95,10 @@ class MfaRecords:
         self._put(_ENFORCEMENTS, {**self.enforcements(), name: enforcement})
         self._storage.put(GENERATION, b"")  # The cached entities of logins depend on the enforcements.
 
+    def covers(self, mount: Mount) -> bool:
+        """Whether some enforcement applies to every login at a mount."""
+        return any(each.covers(mount) for each in self.enforcements().values())
+
     def naming(self, ids: set[str]) -> set[str]:
         """Return the names of the enforcements that select one of these entities or groups."""
         return {

@@ -248,7 +248,9 @@ def _digests(view: StateView, mount: Mount, paths: Iterable[str]) -> dict[str, b
             raise PermissionDenied(f"a login that depends on more than {WATCHED_NAMES_MAX} records needs X-Vault-MFA")
         return "\0".join(storage.list(path)).encode()
 
-    return {path: hashlib.sha256(content(path)).digest() for path in paths}
+    # A recovered mount has the old accessor and records, but must not finish the old logins.
+    own = {"recovered-as": mount.uuid.encode()} if mount.is_recovered else {}
+    return {path: hashlib.sha256(content(path)).digest() for path in paths} | own
 
 
 class _WatchedRecords(Records):

@@ -7,10 +7,11 @@ from typing_extensions import override
 
 from conclave.engines.aws import static_roles, users
 from conclave.engines.aws.config import ROOT_KEY, Config, ConfigOperations, lease_times
-from conclave.engines.aws.roles import IAM_USER, ROLES, RoleOperations, credential_type
+from conclave.engines.aws.roles import IAM_USER, ROLES, RoleOperations, as_written, credential_type
 from conclave.engines.aws.sessions import Issue, Session, issue_session, warn_of_unused
 from conclave.providers.aws import ROOT_TASK
 from conclave.sdk import Feature, HeldLease, InvalidRequest, Lease, MountContext, Step, exists_in, hints, operation
+from conclave.sdk.engine.recoverable import OWNS_ACCOUNT, Recoverable
 from conclave.sdk.engine.reports import roles_in
 from conclave.sdk.engine.restores import Compared, Loss
 
@@ -21,6 +22,10 @@ class Aws(ConfigOperations, RoleOperations, static_roles.StaticRoleOperations):
     """Credentials for AWS: IAM users, assumed roles, federation and session tokens, and static roles."""
 
     type = "aws"
+    recoverable = (
+        Recoverable("roles/{name}", fields=as_written),
+        Recoverable("static-roles/{name}", obstacle=OWNS_ACCOUNT),
+    )
     same_routes = (("creds/{name}", "sts/{name}"),)
     reported = (REPORTED_ROLES, static_roles.REPORTED_STATIC_ROLES)
     importer = "conclave.engines.aws.importing:AwsImporter"

@@ -187,6 +187,15 @@ def credential_type(role: Role, *, is_sts: bool) -> str:
     return kind
 
 
+def as_written(ctx: Context, name: str, shown: dict[str, Any]) -> dict[str, Any]:
+    """Return the fields that write a role. A read does not show that it is a legacy role, which permits less."""
+    role = or_not_found(ROLES.get(ctx, name))
+    if not role.is_legacy:
+        return shown
+    arns = [*(role.role_arns or ()), *(role.policy_arns or ())]
+    return {"arn": arns[0]} if arns else {"policy": role.policy_document}
+
+
 def legacy_role(given: str) -> Role:
     """Return the role for the value of `policy` or `arn`.
 

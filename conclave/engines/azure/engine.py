@@ -7,7 +7,7 @@ from typing_extensions import override
 
 from conclave.engines.azure import applications, passwords
 from conclave.engines.azure.applications import APPLICATIONS, Application, Work
-from conclave.engines.azure.roles import ROLES, Role, WriteRole, changed, described, resolved
+from conclave.engines.azure.roles import ROLES, Role, WriteRole, as_written, changed, described, resolved
 from conclave.providers.azure.account import (
     ACCOUNT_PATH,
     COMPARED_ACCOUNT,
@@ -38,6 +38,7 @@ from conclave.sdk import (
 )
 from conclave.sdk.connectors.locks import latest
 from conclave.sdk.crypto import new_uuid
+from conclave.sdk.engine.recoverable import Recoverable
 from conclave.sdk.engine.reports import roles_in
 from conclave.sdk.formats import NANOSECONDS
 
@@ -76,6 +77,7 @@ class Azure(Engine):
     """Service principals of Azure."""
 
     type = "azure"
+    recoverable = (Recoverable("roles/{name}", fields=as_written),)
     spellings = (Spelling("creds/{name}", str.lower),)
     reported = (REPORTED_ROLES,)
     importer = "conclave.engines.azure.importing:AzureImporter"

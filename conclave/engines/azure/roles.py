@@ -14,8 +14,9 @@ from conclave.providers.azure.account import PASSWORD_SECONDS_MAX
 from conclave.providers.azure.passwords import Registration
 from conclave.providers.azure.resource_ids import Guid, check_guid, check_id, is_guid, is_same
 from conclave.providers.azure.session import Session, literal
-from conclave.sdk import Collection, InvalidRequest, common, one_of
+from conclave.sdk import Collection, Context, InvalidRequest, common, one_of
 from conclave.sdk.auth.checks import overwritten
+from conclave.sdk.engine.recoverable import OWNS_ACCOUNT
 from conclave.sdk.formats import Seconds, clean_value
 
 T = TypeVar("T")
@@ -124,6 +125,13 @@ class _Group(Struct, rename="camel"):
 def described(role: Role) -> dict[str, Any]:
     """Return the fields of a role for a response."""
     return {name: msgspec.to_builtins(getattr(role, name)) for name in sorted(WriteRole.__struct_fields__)}
+
+
+def as_written(_ctx: Context, _name: str, shown: dict[str, Any]) -> dict[str, Any]:
+    """Return the fields that recover a role, unless it has an application of its own."""
+    if shown["persist_app"]:
+        raise InvalidRequest(f"a role with persist_app cannot be recovered, because {OWNS_ACCOUNT}")
+    return shown
 
 
 def changed(before: Role, sent: WriteRole) -> Role:

@@ -35,6 +35,7 @@ from conclave.sdk import (
     operation,
 )
 from conclave.sdk.crypto import new_uuid
+from conclave.sdk.engine.recoverable import Recoverable
 from conclave.sdk.engine.reports import roles_in
 from conclave.sdk.fields.stored_fields import KeepStored, with_stored
 from conclave.sdk.formats import clean_value, shown_address
@@ -112,6 +113,7 @@ class Consul(Engine):
     """ACL tokens of Consul."""
 
     type = "consul"
+    recoverable = (Recoverable("roles/{name}"),)
     reported = (REPORTED_ROLES,)
     importer = "conclave.engines.consul.importing:ConsulImporter"
     feature = Feature.PROVIDERS

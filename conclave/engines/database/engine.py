@@ -59,6 +59,7 @@ from conclave.sdk import (
 from conclave.sdk.databases import NotReached, Purpose
 from conclave.sdk.databases.pool import OPEN_MAX
 from conclave.sdk.databases.statements import has_statements
+from conclave.sdk.engine.recoverable import OWNS_ACCOUNT, Recoverable
 from conclave.sdk.engine.reports import roles_in
 from conclave.sdk.engine.restores import Compared, Loss
 from conclave.sdk.fields.cron import is_new_form
@@ -73,7 +74,8 @@ class Database(Engine):
     """Accounts in PostgreSQL, MySQL, MariaDB, MongoDB, Redis and Valkey."""
 
     type = "database"
-    snapshot_reads = ("roles*", "static-creds/*", "static-roles*")
+    recoverable = (Recoverable("roles/{name}"), Recoverable("static-roles/{name}", obstacle=OWNS_ACCOUNT))
+    snapshot_reads = ("static-creds/*",)
     reported = (REPORTED_ROLES, REPORTED_STATIC_ROLES, *CHECKED)
     importer = "conclave.engines.database.importing:DatabaseImporter"
     calls_outside = True

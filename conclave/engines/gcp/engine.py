@@ -10,6 +10,7 @@ from conclave.engines.gcp.rolesets import RolesetOperations
 from conclave.engines.gcp.settings import ConfigOperations
 from conclave.engines.gcp.static_accounts import StaticAccountOperations
 from conclave.sdk import MountContext, exists_in
+from conclave.sdk.engine.recoverable import OWNS_ACCOUNT, Recoverable
 from conclave.sdk.engine.restores import Compared, Loss
 
 
@@ -17,6 +18,11 @@ class Gcp(IssuingOperations, ImpersonatedOperations, StaticAccountOperations, Ro
     """Access tokens and keys of Google Cloud's service accounts."""
 
     type = "gcp"
+    recoverable = (
+        Recoverable("roleset/{name}", obstacle=OWNS_ACCOUNT),
+        Recoverable("static-account/{name}", obstacle=OWNS_ACCOUNT),
+        Recoverable("impersonated-account/{name}"),
+    )
     same_routes = (
         *((f"roleset/{{name}}/{kind}", f"{kind}/{{name}}") for kind in ("token", "key")),
         *((kind, f"{kind}s") for kind in ("roleset", "static-account", "impersonated-account")),

@@ -17,6 +17,7 @@ from conclave.engines.identity.oidc import OidcOperations
 from conclave.engines.identity.oidc.records import Key
 from conclave.engines.identity.other_names import SAME_ROUTES, other_names
 from conclave.sdk import Context, Spelling, Storage
+from conclave.sdk.engine.recoverable import Recoverable
 from conclave.sdk.engine.restores import Compared, Loss
 
 
@@ -33,6 +34,7 @@ class Identity(
     """Entities and groups, the users of the server."""
 
     type = "identity"
+    recoverable = (Recoverable("oidc/role/{name}"),)
     compared = (Compared(Loss.KEY_VERSIONS, "oidc/key/", Key, lambda key: [pair.private_der for pair in key.pairs]),)
     importer = "conclave.engines.identity.importing:IdentityImporter"
     unlisted = ("entity", "group", "oidc/provider/{name}/", "mfa/method/{method_id}")

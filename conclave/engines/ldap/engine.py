@@ -17,6 +17,7 @@ from conclave.engines.ldap.ownership import CLAIM_SECONDS, CLAIMS, Claim
 from conclave.engines.ldap.static_roles import REPORTED_STATIC_ROLES, StaticRoleOperations
 from conclave.engines.ldap.upgrades import CHECKED
 from conclave.sdk import Context, HeldLease, Lease, MountContext, Spelling, Step, Storage
+from conclave.sdk.engine.recoverable import OWNS_ACCOUNT, Recoverable
 from conclave.sdk.engine.restores import Compared, Loss
 from conclave.sdk.formats import NANOSECONDS
 
@@ -25,6 +26,7 @@ class Ldap(ConfigOperations, StaticRoleOperations, DynamicRoleOperations, Librar
     """Accounts of an LDAP directory: static roles, dynamic roles, and libraries for check-out."""
 
     type = "ldap"
+    recoverable = (Recoverable("role/{name...}"), Recoverable("static-role/{name...}", obstacle=OWNS_ACCOUNT))
     spellings = tuple(
         Spelling(f"{folder}/{{name...}}", str.lower)
         for folder in ("library", "library/manage", "role", "creds", "static-role", "static-cred", "rotate-role")

@@ -37,6 +37,7 @@ from conclave.sdk import (
     operation,
     or_not_found,
 )
+from conclave.sdk.engine.recoverable import Recoverable
 from conclave.sdk.engine.reports import roles_in
 from conclave.sdk.formats import NANOSECONDS, Seconds, clean_value, shown_address
 from conclave.sdk.messages import REQUEST_SECONDS_MAX
@@ -128,6 +129,7 @@ class Nomad(Engine):
     """ACL tokens of Nomad."""
 
     type = "nomad"
+    recoverable = (Recoverable("role/{name}"),)
     reported = (REPORTED_ROLES,)
     importer = "conclave.engines.nomad.importing:NomadImporter"
     feature = Feature.PROVIDERS

@@ -7,7 +7,7 @@ from typing_extensions import override
 from conclave.engines.pki import tidy, tidy_runs
 from conclave.engines.pki.acme import routes as acme
 from conclave.engines.pki.encoding.formats import serial_number, serial_text
-from conclave.engines.pki.issuance.roles import REPORTED_ROLES, Role, RoleOperations
+from conclave.engines.pki.issuance.roles import REPORTED_ROLES, Role, RoleOperations, as_written
 from conclave.engines.pki.operations import expiring
 from conclave.engines.pki.operations.authorities import AuthorityOperations
 from conclave.engines.pki.operations.config import ConfigOperations
@@ -24,6 +24,7 @@ from conclave.engines.pki.store import crl
 from conclave.engines.pki.store.catalog import DEFAULT, Catalog, catalog_of
 from conclave.engines.pki.store.inventory import Revocation
 from conclave.sdk import Context, Feature, JobResult, MountContext, Spelling
+from conclave.sdk.engine.recoverable import Recoverable
 from conclave.sdk.engine.reports import Checked
 from conclave.sdk.engine.restores import Compared, Loss
 from conclave.sdk.fields.role_templates import check_template_counts
@@ -54,6 +55,7 @@ class Pki(
     """A certificate authority for X.509 certificates."""
 
     type = "pki"
+    recoverable = (Recoverable("roles/{name}", fields=as_written),)
     same_routes = (
         *((f"{verb}/{{role}}", f"issuer/{{issuer_ref}}/{verb}/{{role}}") for verb in ("issue", "sign")),
         tuple(f"{issuer}sign-verbatim{role}" for issuer in ("", "issuer/{issuer_ref}/") for role in ("", "/{role}")),
@@ -68,7 +70,7 @@ class Pki(
         ("root", "issuer/{issuer_ref}", "key/{key_ref}"),
     )
     spellings = (Spelling("cert/{serial}", _serial_in_path, keeps_typed=True),)
-    snapshot_reads = ("ca*", "cert*", "config/*", "issuer/{issuer_ref}", "issuers", "key*", "roles", "roles/{name}")
+    snapshot_reads = ("ca*", "cert*", "config/*", "issuer/{issuer_ref}", "issuers", "key*")
     clock_task = "clock"
     compared = (
         *(

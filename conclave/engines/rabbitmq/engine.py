@@ -44,6 +44,7 @@ from conclave.sdk.connectors.locks import locked
 from conclave.sdk.connectors.retries import is_throttled, with_default_retries
 from conclave.sdk.connectors.usernames import account_text
 from conclave.sdk.crypto import hash_text
+from conclave.sdk.engine.recoverable import Recoverable
 from conclave.sdk.engine.reports import roles_in
 from conclave.sdk.fields.root_rotation import RootRotation, reject_schedule
 from conclave.sdk.formats import NANOSECONDS, Seconds
@@ -169,6 +170,7 @@ class RabbitMq(Engine):
     """Accounts of a RabbitMQ broker."""
 
     type = "rabbitmq"
+    recoverable = (Recoverable("roles/{name}"),)
     reported = (REPORTED_ROLES,)
     importer = "conclave.engines.rabbitmq.importing:RabbitMqImporter"
     calls_outside = True

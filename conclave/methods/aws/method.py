@@ -28,6 +28,7 @@ from conclave.sdk import (
 from conclave.sdk.auth.checks import check_current, check_origin, check_unchanged
 from conclave.sdk.auth.named_roles import ROLES, RoleMethod, role_path
 from conclave.sdk.crypto import new_uuid
+from conclave.sdk.engine.recoverable import Recoverable, RoleId
 from conclave.sdk.engine.restores import Compared, Loss
 from conclave.sdk.fields.bodies import decode_fields
 
@@ -47,6 +48,9 @@ class Aws(SettingsOperations, AliasOperations, RoleMethod):
     """Login with the credentials of AWS IAM users and roles."""
 
     type = "aws"
+    recoverable = (
+        Recoverable("role/{name}", pinned=("bound_iam_principal_id",), role_id=RoleId(role_path, Role, "id")),
+    )
     importer = "conclave.methods.aws.importing:AwsImporter"
     feature = Feature.PROVIDERS
     calls_outside = True

@@ -33,6 +33,7 @@ from conclave.sdk.auth.checks import check_origin, check_same_policies, check_un
 from conclave.sdk.auth.named_roles import ROLES, RoleMethod, role_path
 from conclave.sdk.auth.provider_health import health_of
 from conclave.sdk.crypto import new_uuid
+from conclave.sdk.engine.recoverable import Recoverable, RoleId
 from conclave.sdk.fields.bodies import decode_fields
 from conclave.sdk.formats import clean_value
 
@@ -48,6 +49,7 @@ class Gcp(GoogleMount, RoleMethod):
     """Login of service accounts and instances of Google Cloud."""
 
     type = "gcp"
+    recoverable = (Recoverable("role/{name}", role_id=RoleId(role_path, Role)),)
     importer = "conclave.methods.gcp.importing:GcpImporter"
     role_type = Role
     role_fields = staticmethod(roles.described)

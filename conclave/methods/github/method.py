@@ -41,6 +41,7 @@ from conclave.sdk.auth.checks import (
 from conclave.sdk.auth.provider_health import health_of
 from conclave.sdk.auth.token_fields import TokenFields
 from conclave.sdk.connectors.http_client import HttpClient, HttpSettings, check_address
+from conclave.sdk.engine.recoverable import Recoverable
 
 LOOKUP_TOKEN_VARIABLE: Final = "VAULT_AUTH_CONFIG_GITHUB_TOKEN"  # noqa: S105  (the name of a variable)
 _PROVIDER: Final = "GitHub"
@@ -81,6 +82,7 @@ class GitHub(MapOperations):
     """Login with a personal access token of GitHub."""
 
     type = "github"
+    recoverable = (Recoverable("map/teams/{key}"), Recoverable("map/users/{key}"))
     spellings = (Spelling("map/teams/{key}", str.lower), Spelling("map/users/{key}", str.lower))
     names_ignore_case = True
     importer = "conclave.methods.github.importing:GitHubImporter"

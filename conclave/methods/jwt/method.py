@@ -2,7 +2,8 @@
 
 from typing import Annotated, Final
 
-from msgspec import Meta, Struct
+from msgspec import Meta, Struct, structs
+from typing_extensions import override
 
 from conclave.methods.jwt import browser, form_post, provider_config
 from conclave.methods.jwt.browser import (
@@ -88,6 +89,7 @@ class Jwt(RoleMethod):
     preparable = frozenset({"login", "renewal"})
     calls_outside = True
     swept = "ended/"
+    leased = ("ended/",)
     role_type = Role
     role_fields = staticmethod(described_role)
 
@@ -254,6 +256,12 @@ class Jwt(RoleMethod):
             expires_seconds = int(storage.get(path) or 0)
         if expires_seconds * NANOSECONDS < now_ns:
             storage.delete(path)
+
+    @override
+    def after_recovery(self, ctx: MountContext) -> None:
+        # The snapshot does not tell which logins have used their `state` since.
+        if config := ctx.storage.get("config", Config):
+            ctx.storage.put("config", structs.replace(config, state_key=ctx.random(32)))
 
 
 class Oidc(Jwt):

@@ -30,6 +30,7 @@ from conclave.sdk import (
 from conclave.sdk.auth.checks import check_current, check_origin, check_same_policies, with_policies
 from conclave.sdk.auth.provider_health import health_of
 from conclave.sdk.connectors.ldap_client import has_paths
+from conclave.sdk.engine.recoverable import Recoverable
 
 PASSWORD_CHARACTERS_MAX: Final = 1024
 _PROVIDER: Final = "directory"
@@ -47,6 +48,7 @@ class Ldap(MappingOperations, RotationOperations):
     """Login with an account of an LDAP directory or of Active Directory."""
 
     type = "ldap"
+    recoverable = (Recoverable("groups/{name...}"), Recoverable("users/{name...}"))
     spellings = (Spelling("login/{username...}", lambda name: " ".join(name.split()).lower(), keeps_typed=True),)
     names_ignore_case = True
     importer = "conclave.methods.ldap.importing:LdapImporter"

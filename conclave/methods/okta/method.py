@@ -30,6 +30,7 @@ from conclave.sdk import (
 from conclave.sdk.auth.checks import check_current, check_origin, check_same_policies, check_unchanged, with_policies
 from conclave.sdk.auth.provider_health import health_of
 from conclave.sdk.connectors.http_client import HttpClient, HttpSettings
+from conclave.sdk.engine.recoverable import Recoverable
 
 NAME_CHARACTERS_MAX: Final = 255
 PASSWORD_CHARACTERS_MAX: Final = 1024
@@ -49,6 +50,7 @@ class Okta(MappingOperations):
     """Login with an account of Okta."""
 
     type = "okta"
+    recoverable = (Recoverable("groups/{name...}"), Recoverable("users/{name...}"))
     spellings = (Spelling("login/{username...}", str.lower, keeps_typed=True), Spelling("groups/{name...}", str.lower))
     names_ignore_case = True
     importer = "conclave.methods.okta.importing:OktaImporter"

@@ -42,6 +42,7 @@ from conclave.sdk.auth.checks import (
 )
 from conclave.sdk.auth.provider_health import health_of
 from conclave.sdk.auth.token_fields import TokenFields
+from conclave.sdk.engine.recoverable import Recoverable
 from conclave.sdk.formats import Seconds
 from conclave.sdk.names import without_realm
 
@@ -95,6 +96,7 @@ class Radius(Engine):
     """Login with an account of a RADIUS server."""
 
     type = "radius"
+    recoverable = (Recoverable("users/{name}"),)
     spellings = (Spelling("login/{urlusername}", lambda name: name.strip().lower(), keeps_typed=True),)
     names_ignore_case = True
     importer = "conclave.methods.radius.importing:RadiusImporter"

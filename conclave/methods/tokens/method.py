@@ -71,6 +71,7 @@ from conclave.sdk import (
     unsupported_path,
 )
 from conclave.sdk.auth.token_fields import POLICIES_MAX
+from conclave.sdk.engine.recoverable import Recoverable
 from conclave.sdk.engine.reports import roles_in
 from conclave.sdk.fields.marks import DURATION_TEXT
 from conclave.sdk.formats import NANOSECONDS, Seconds, clean_value, parse_seconds, rfc3339
@@ -173,6 +174,7 @@ class TokenMethod(Engine):
     """Tokens and their roles: create, look up, renew and revoke."""
 
     type = "token"
+    recoverable = (Recoverable("roles/{role_name}"),)
     names_ignore_case = True
     reported = (REPORTED_ROLES,)
     importer = "conclave.methods.tokens.importing:TokenImporter"

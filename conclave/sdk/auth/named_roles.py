@@ -6,6 +6,7 @@ from msgspec import Struct
 
 from conclave.sdk.collection import Collection, exists_in
 from conclave.sdk.engine import Context, Engine, IssuedToken, Response, operation
+from conclave.sdk.engine.recoverable import Recoverable
 from conclave.sdk.engine.reports import Reported, roles_in
 from conclave.sdk.errors import InvalidRequest, or_not_found
 
@@ -19,6 +20,7 @@ class RoleMethod(Engine):
 
     role_type: ClassVar[type[Struct]]
     has_roles = True
+    recoverable: ClassVar[tuple[Recoverable, ...]] = (Recoverable("role/{name}"),)
     reported: ClassVar[tuple[Reported, ...]] = (roles_in("role/", is_lower_case=True),)
 
     @staticmethod

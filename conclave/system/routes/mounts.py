@@ -18,6 +18,8 @@ from conclave.core.background.job_runner import JobRunner
 from conclave.core.context.request_context import RequestContext, core_context
 from conclave.core.events.emitting import emit_mount
 from conclave.core.identity.alias_names import CASE_OPTION, check_case_option
+from conclave.core.identity.disabled_methods import DisabledMethod
+from conclave.core.identity.entities import Identities
 from conclave.core.leases.revocation import delete_aliases_later, is_clearing, revoke_mount, revoke_moved
 from conclave.core.leases.store import leases_of
 from conclave.core.login.lockout import LockoutFields, tuned
@@ -181,7 +183,7 @@ class Migrations(Struct, array_like=True, frozen=True):
 class MountOperations:
     """The mount tables' part of `sys/`."""
 
-    snapshot_reads = ("mounts*", "internal/ui/mounts")
+    snapshot_reads = ("auth", "auth/*", "mounts*", "internal/ui/mounts")
     vault: Vault
     unlisted = ("auth", "mounts", "remount/")
 
@@ -412,6 +414,9 @@ def _disable(ctx: RequestContext, path: str) -> Response:
         leases_of(ctx.view).quotas.remove_mount(ctx.view.namespace.path + path)
         if mount.is_auth:
             delete_aliases_later(ctx.view, mount.accessor)
+        if mount.is_auth and ctx.supports(Feature.AUTH_RECOVERY):
+            identities = Identities.of(ctx.view)
+            identities.disabled_methods.put(mount.accessor, DisabledMethod(ctx.wall_ns, identities.mfa.covers(mount)))
     return Response()
 
 

@@ -11,6 +11,7 @@ from msgspec import Meta, Struct
 from conclave.core.policy.passwords import DIRECTORY, StoredPasswordPolicy, generate_password, parse_password_policy
 from conclave.core.policy.policies import PARSED_AT_ONCE_MAX, decode_text
 from conclave.sdk.engine import Context, Later, Response, Step, Works, operation
+from conclave.sdk.engine.recoverable import Recoverable
 from conclave.sdk.errors import InvalidRequest, NotFound
 from conclave.sdk.fields.marks import MULTILINE, common
 from conclave.sdk.hints import hints
@@ -28,6 +29,8 @@ class PasswordPolicyWrite(Struct):
 
 class PasswordOperations:
     """The password policies' part of `sys/`."""
+
+    recoverable = (Recoverable("policies/password/{name}"),)
 
     @operation("policies/password", list=Page, works=Works.IN_NAMESPACES)
     @hints(title="Password policies")

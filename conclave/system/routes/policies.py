@@ -39,7 +39,8 @@ from conclave.formats.duration_fields import Seconds
 from conclave.formats.durations import NANOSECONDS
 from conclave.formats.timestamps import rfc3339
 from conclave.sdk.cooperative import cooperatively
-from conclave.sdk.engine import Feature, Later, Operation, Response, Works, operation
+from conclave.sdk.engine import Context, Feature, Later, Operation, Response, Works, operation
+from conclave.sdk.engine.recoverable import Recoverable
 from conclave.sdk.errors import InvalidRequest, NotFound
 from conclave.sdk.fields.marks import MULTILINE, older_name_of
 from conclave.sdk.listing import Page, list_details, list_keys
@@ -124,9 +125,15 @@ class AccessorPaths(Struct):
     path: Annotated[list[str], Meta(description="The old name of `paths`.")] = []
 
 
+def _as_written(_ctx: Context, _name: str, shown: dict[str, Any]) -> dict[str, Any]:
+    return shown | {"cas": shown["version"], "cas_required": shown["cas_required"] or None}
+
+
 class PolicyOperations:
     """The policies' part of `sys/`."""
 
+    recoverable = (Recoverable("policies/acl/{name...}", fields=_as_written),)
+    snapshot_reads = ("policy", "policy/{name...}")
     unlisted = ("internal/", "policies/acl", "policies/detailed/", "policy")
 
     @operation("policies/acl", list=Page, works=Works.IN_NAMESPACES)

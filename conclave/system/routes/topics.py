@@ -1,7 +1,8 @@
 """Makes one engine of several topics.
 
 A topic is a class with methods marked by `@operation`. If it needs parts of the node, it is a dataclass: each field without a
-default gets the part of its type. It may have `same_routes`, `snapshot_reads`, `spellings` and `unlisted`, as an `Engine`.
+default gets the part of its type. It may have `recoverable`, `same_routes`, `snapshot_reads`, `spellings` and `unlisted`,
+as an `Engine`.
 """
 
 import dataclasses
@@ -36,6 +37,7 @@ class Topics(Engine):
     def __init_subclass__(cls) -> None:
         cls._owners = _owners_of(cls.topics)
         cls.same_routes = (*cls.same_routes, *_collected(cls.topics, "same_routes"))
+        cls.recoverable = _collected(cls.topics, "recoverable")
         cls.snapshot_reads = _collected(cls.topics, "snapshot_reads")
         cls.spellings = (*cls.spellings, *_collected(cls.topics, "spellings"))
         cls.unlisted = _collected(cls.topics, "unlisted")

@@ -13,6 +13,7 @@ from tests.support.events import recorded
 from tests.support.fakes import data_of
 from tests.support.pages import Inputs, signed_in, submit
 from tests.support.providers.google_cloud import SCOPE
+from tests.system.loaded_snapshots import loaded
 
 
 def test_a_roleset_has_an_account_until_it_is_deleted(world):
@@ -123,6 +124,17 @@ def test_an_impersonated_account_gives_tokens_without_a_key(world):
     world.vault.write("gcp/config", {"max_ttl": 600})
     assert world.vault.data("gcp/impersonated-account/a/token")["token_ttl"] == 600
     assert world.made() == NOTHING
+
+
+def test_an_impersonated_account_is_recovered(world):
+    vault, path = world.vault, "gcp/impersonated-account/a"
+    world.create("impersonated-account/a", {"service_account_email": BACKUP, "token_scopes": ["email"], "ttl": 1800})
+    before, past = vault.data(path), vault.run(loaded(vault.fake))
+    vault.delete(path)
+
+    vault.run(past.recover(path))
+
+    assert vault.data(path) == before
 
 
 def test_the_form_of_a_roleset_has_its_bindings_as_they_are_written(world):

@@ -236,6 +236,11 @@ def store_role(ctx: Context, name: str, role: Role) -> Response:
     return Response(_shown(ctx, role), warnings=extensions.usage_warnings(role.key_usage, role.ext_key_usage))
 
 
+def as_written(ctx: Context, name: str, shown: dict[str, Any]) -> dict[str, Any]:
+    """Return the fields that write a role, without the default hash of its issuer."""
+    return shown | {"signature_bits": or_not_found(find_role(ctx.storage, name)).signature_bits}
+
+
 def _shown(ctx: Context, role: Role) -> dict[str, Any]:
     """Return the fields. As in Vault, the default hash appears unless the key of the role's issuer determines it."""
     issuer = catalog_of(ctx.storage).find_issuer(role.issuer_ref)

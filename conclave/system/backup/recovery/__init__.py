@@ -1,1 +1,1 @@
-"""Reading loaded snapshots, and recovering secrets and mounts from them into the live state. Start with `service.py`."""
+"""Reading loaded snapshots, and recovering secrets, policies, roles and mounts from them. Start with `service.py`."""

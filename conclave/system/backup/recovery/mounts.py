@@ -4,6 +4,7 @@ Until that step, no request reaches the copy, and its uuid is in the area `unfin
 copies there that it is not working on. So an interrupted recovery leaves nothing, whatever has interrupted it.
 
 A request copies for a limited time. If that is not enough, it responds with 202, and its repetition continues.
+`auth_methods.py` has the further rules for auth methods.
 """
 
 import asyncio
@@ -13,30 +14,51 @@ from functools import partial
 from http import HTTPStatus
 from typing import Final, NamedTuple, TypeAlias
 
-from msgspec import Struct, structs
+from msgspec import Struct, msgpack, structs
 
 from conclave.cluster.errors import ClusterError
 from conclave.core.context.equivalents import permits
 from conclave.core.context.request_context import RequestContext, core_context
 from conclave.core.events.emitting import emit_mount
+from conclave.core.identity.disabled_methods import NO_ALIASES, checksum_with
+from conclave.core.identity.entities import Identities
 from conclave.core.leases.jobs import AREA_JOBS, Job, JobKind, Jobs
-from conclave.core.leases.revocation import delete_later
+from conclave.core.leases.revocation import delete_aliases_later, delete_later
 from conclave.core.node.vault import Vault
-from conclave.core.routing.mounts import FIXED_PATHS, Mount, MountTable, check_path, is_auth_path, new_mount, normalize
+from conclave.core.routing.mounts import (
+    FIXED_PATHS,
+    IDENTITY_PATH,
+    Mount,
+    MountTable,
+    check_path,
+    is_auth_path,
+    new_mount,
+    normalize,
+)
 from conclave.core.scope import ENDED, Scope
 from conclave.core.state.mount_index import index_mount, view_of_mount
-from conclave.core.state.view import AREA_MOUNTS, AREA_UNFINISHED_MOUNTS, StateView
+from conclave.core.state.view import AREA_MOUNTS, AREA_PENDING_DELETIONS, AREA_UNFINISHED_MOUNTS, StateView
 from conclave.sdk.engine import Engine, MountContext, Operation, Response
 from conclave.sdk.engine.reports import USE_TIMES
 from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied, RequestError
 from conclave.sdk.listing import all_paths
 from conclave.storage.errors import StorageError
+from conclave.system.backup.recovery.auth_methods import (
+    METHOD_SET_BACK,
+    PastAlias,
+    aliases_at,
+    check_aliases,
+    check_method,
+    disabled_method,
+    store_alias,
+)
 from conclave.system.backup.recovery.loaded import NOT_LOADED, LoadedSnapshot
 from conclave.system.backup.recovery.sources import Source, has_changed, is_copy
 
 log = logging.getLogger(__name__)
 
 MOUNTS: Final = "sys/mounts/"
+METHODS: Final = "sys/auth/"
 STEP_BYTES: Final = 256 << 10
 """The size of a step, unless it has a single record."""
 RECORD_BYTES: Final = 512
@@ -44,6 +66,9 @@ RECORD_BYTES: Final = 512
 UNFINISHED_MAX: Final = 4
 """Copies that wait for their next request; a further one replaces the oldest."""
 RETRY_SECONDS: Final = 5.0
+POLL_SECONDS: Final = 0.05
+ALIAS_BYTES: Final = 8 << 10
+"""Added for each alias, which changes its entity and indexes, and is judged by policies."""
 SET_BACK: Final = (
     "The mount is as it was in the snapshot, without its leases. Later changes, such as new key versions and revocations "
     "of certificates, are missing."
@@ -55,7 +80,14 @@ class _Record(NamedTuple):
     value: bytes
 
 
-_Piece: TypeAlias = list[_Record | Job]
+class _Checksum(NamedTuple):
+    """Of an auth method's aliases in the snapshot."""
+
+    value: bytes
+
+
+_Item: TypeAlias = _Record | Job | PastAlias | _Checksum
+_Piece: TypeAlias = list[_Item]
 _Key: TypeAlias = tuple[str, str, str, str]
 """The ids of the snapshot, of its mount and of the target's namespace, and the target's path."""
 
@@ -93,19 +125,36 @@ class MountRecovery:
             try:
                 copy = self._copies.get(key)
                 if copy is None:
+                    if old.is_auth and not await self._free_accessor(ctx, old, has_time):
+                        return _unfinished(ctx, 0)
                     copy = self._add(key, _Copy(_renewed(ctx, old, path), _pieces(source.view, old, engine)))
                     await ctx.atomically(partial(_begin, copy.mount))
                     snapshot.resources.callback(self._forget, key)
                 for piece in copy.pieces:
                     await ctx.atomically(partial(_store, copy.mount, piece))
-                    copy.record_count += len(piece)
+                    copy.record_count += sum(not isinstance(each, _Checksum) for each in piece)
                     if is_paused := not has_time():
-                        ctx.warn("The mount is not recovered yet; repeat this request to continue.")
-                        return Response({"records": copy.record_count, "status": "copying"}, status=HTTPStatus.ACCEPTED)
-                return await ctx.conclude(partial(_enable, copy, engine))
+                        return _unfinished(ctx, copy.record_count)
+                return await ctx.conclude(partial(_enable, copy, engine, source.view, old))
             finally:
                 if not is_paused:
                     self._forget(key)
+
+    async def _free_accessor(self, ctx: RequestContext, mount: Mount, has_time: Callable[[], bool]) -> bool:
+        """Wait until the aliases of a disabled auth method, and of its other copies, are deleted; False if time is up."""
+        for key in [key for key, each in self._copies.items() if each.mount.accessor == mount.accessor]:
+            self._forget(key)
+
+        def is_clearing(step: MountContext) -> bool:
+            view = core_context(step).view
+            self._delete_abandoned(view.root)
+            return view.area(AREA_PENDING_DELETIONS).exists(mount.accessor)
+
+        while await ctx.atomically(is_clearing):
+            if not has_time():
+                return False
+            await asyncio.sleep(POLL_SECONDS)
+        return True
 
     def _add(self, key: _Key, copy: _Copy) -> _Copy:
         if len(self._copies) >= UNFINISHED_MAX:
@@ -130,17 +179,29 @@ class MountRecovery:
         unfinished = view.area(AREA_UNFINISHED_MOUNTS)
         abandoned = set(unfinished.list()) - {each.mount.uuid for each in self._copies.values()}
         for mount_uuid in abandoned:
+            namespace_id, _, accessor = (unfinished.get(mount_uuid) or b"").decode().partition("/")
+            if accessor and (owner := view.of(namespace_id)):
+                delete_aliases_later(owner, accessor)
             unfinished.delete(mount_uuid)
             delete_later(view, mount_uuid)
+
+
+def _unfinished(ctx: RequestContext, record_count: int) -> Response:
+    ctx.warn("The mount is not recovered yet; repeat this request to continue.")
+    return Response({"records": record_count, "status": "copying"}, status=HTTPStatus.ACCEPTED)
 
 
 # -- the source --
 
 
 def _mount_path(ctx: RequestContext) -> str:
-    path = normalize(ctx.request.path.removeprefix(MOUNTS), is_auth=False)
-    if not path or not ctx.request.path.startswith(MOUNTS) or is_auth_path(path) or path in FIXED_PATHS:
-        raise InvalidRequest(f'"{ctx.request.path}" is not the mount of a secrets engine that can be disabled')
+    route = ctx.request.path
+    is_auth = route.startswith(METHODS)
+    name = route.removeprefix(METHODS if is_auth else MOUNTS)
+    path = normalize(name, is_auth=is_auth)
+    if name == route or not name.strip("/") or is_auth_path(path) != is_auth or path in FIXED_PATHS:
+        kind = "an auth method" if is_auth else "a secrets engine"
+        raise InvalidRequest(f'"{route}" is not the mount of {kind} that can be disabled')
     return path
 
 
@@ -150,6 +211,8 @@ async def _recoverable(ctx: RequestContext, source: Source) -> tuple[Mount, Engi
     mount = MountTable(source.view.area(AREA_MOUNTS)).at(path)
     if mount is None:
         raise NotFound(f'the snapshot has no mount at "{path}"')
+    if mount.is_auth != is_auth_path(_mount_path(ctx)):
+        raise InvalidRequest("either both paths are auth methods, or neither")
     _check_free(ctx.view, _mount_path(ctx))
     is_move = is_copy(ctx) or has_changed(mount, ctx.view)  # Other policies will apply to its secrets.
     if is_move and not all(_may_move(ctx, each) for each in {namespace.path + path, _current_path(ctx, mount)} - {""}):
@@ -157,8 +220,11 @@ async def _recoverable(ctx: RequestContext, source: Source) -> tuple[Mount, Engi
     if namespace.seal_ids and namespace.seal_ids != ctx.view.namespace.seal_ids:
         raise InvalidRequest("a mount cannot move between namespaces with different keys")
     await ctx.view.load_engines([mount])
-    engine = ctx.view.engines.require(mount.engine_key)
-    if engine.calls_outside:
+    engine = ctx.view.engines_of(mount).require(mount.engine_key)
+    if mount.is_auth:
+        await ctx.view.load_engines(filter(None, [ctx.view.router.locate(IDENTITY_PATH).mount]))  # It judges aliases.
+        check_method(ctx, source.view, mount, engine, _mount_path(ctx))
+    elif engine.calls_outside:
         raise InvalidRequest(f"a mount of type {mount.type} manages external accounts, and cannot be recovered")
     return mount, engine
 
@@ -179,8 +245,9 @@ def _current_path(ctx: RequestContext, mount: Mount) -> str:
 
 def _renewed(ctx: RequestContext, old: Mount, path: str) -> Mount:
     new = new_mount(path, old.type, ctx.random, ctx.now_ns)
+    accessor = old.accessor if old.is_auth else new.accessor
     return structs.replace(
-        old, path=path, uuid=new.uuid, accessor=new.accessor, created_ns=new.created_ns, is_recovered=True
+        old, path=path, uuid=new.uuid, accessor=accessor, created_ns=new.created_ns, is_recovered=True
     )
 
 
@@ -196,8 +263,10 @@ def _pieces(past: StateView, mount: Mount, engine: Engine) -> Iterator[_Piece]:
     yield piece
 
 
-def _contents(past: StateView, mount: Mount, engine: Engine) -> Iterator[tuple[_Record | Job | None, int]]:
+def _contents(past: StateView, mount: Mount, engine: Engine) -> Iterator[tuple[_Item | None, int]]:
     """Yield the records and tasks of a mount with their sizes; None for what is left out, because that takes time, too."""
+    if mount.is_auth:
+        yield from _aliases(past, mount)
     storage, jobs = past.mount_storage(mount.uuid), past.root.area(AREA_JOBS)
     for path in all_paths(storage, ""):
         value = None if path.startswith((USE_TIMES, *engine.leased)) else storage.get(path)
@@ -208,13 +277,28 @@ def _contents(past: StateView, mount: Mount, engine: Engine) -> Iterator[tuple[_
         yield job if job and job.kind is JobKind.TASK else None, 4 * RECORD_BYTES
 
 
+def _aliases(past: StateView, mount: Mount) -> Iterator[tuple[_Item | None, int]]:
+    """Yield the checksum of the aliases, and only then the aliases."""
+    checksum = NO_ALIASES
+    for each in aliases_at(past, mount):
+        checksum = checksum_with(checksum, [each.alias])
+        yield None, 4 * RECORD_BYTES
+    yield _Checksum(checksum), 0
+    for each in aliases_at(past, mount):
+        entity = Identities.of(past).entity(each.alias.entity_id)
+        yield each, ALIAS_BYTES + len(msgpack.encode((each.alias, entity)))
+
+
 # -- the steps --
 
 
 def _begin(mount: Mount, step: MountContext) -> None:
     view = core_context(step).view
     _check_free(view, mount.path)
-    view.root.area(AREA_UNFINISHED_MOUNTS).put(mount.uuid, b"")
+    if mount.is_auth:
+        disabled_method(view, mount)  # Another request may have recovered it, and must keep its aliases.
+    aliases = f"{view.namespace.id}/{mount.accessor}" if mount.is_auth else ""
+    view.root.area(AREA_UNFINISHED_MOUNTS).put(mount.uuid, aliases.encode())
 
 
 def _store(mount: Mount, piece: _Piece, step: MountContext) -> None:
@@ -223,20 +307,30 @@ def _store(mount: Mount, piece: _Piece, step: MountContext) -> None:
     for item in piece:
         if isinstance(item, Job):
             Jobs(view).plan(structs.replace(item, mount_uuid=mount.uuid))
+        elif isinstance(item, _Checksum):
+            check_aliases(view, mount, item.value)
+        elif isinstance(item, PastAlias):
+            store_alias(core_context(step), item)
         else:
             storage.put(item.path, item.value)
 
 
-def _enable(copy: _Copy, engine: Engine, step: MountContext) -> Response:
+def _enable(copy: _Copy, engine: Engine, past: StateView, old: Mount, step: MountContext) -> Response:
     mount, view = copy.mount, _unless_abandoned(copy.mount, step)
     _check_free(view, mount.path)
+    if mount.is_auth:
+        check_method(core_context(step), past, old, engine, mount.path)
+        Identities.of(view).disabled_methods.put(mount.accessor, None)
     view.root.area(AREA_UNFINISHED_MOUNTS).delete(mount.uuid)
     MountTable(view.area(AREA_MOUNTS)).put(mount)
     index_mount(view, mount)
+    engine.after_recovery(core_context(step).for_mount(mount))
     if engine.clock_task:  # as after a restore
         Jobs(view).plan(Job(JobKind.TASK, engine.clock_task, mount.uuid, view.now_ns))
-    emit_mount(view, "mount/enable", mount)
-    return Response({"records": copy.record_count, "status": "recovered"}, warnings=[SET_BACK])
+    emit_mount(view, "auth/enable" if mount.is_auth else "mount/enable", mount)
+    return Response(
+        {"records": copy.record_count, "status": "recovered"}, warnings=[METHOD_SET_BACK if mount.is_auth else SET_BACK]
+    )
 
 
 def _unless_abandoned(mount: Mount, step: MountContext) -> StateView:

@@ -8,11 +8,11 @@ from typing import Annotated, Final
 
 from msgspec import Meta, Struct, structs
 
-from conclave.core.context.equivalents import judged
 from conclave.core.context.plans import Plan
 from conclave.core.context.request_context import RequestContext
 from conclave.core.node.vault import Vault
 from conclave.core.request.pipeline import call_handler
+from conclave.core.routing.mounts import is_auth_path
 from conclave.core.scope import Scope
 from conclave.formats.globs import matches_glob
 from conclave.sdk.engine import Declaration, Engine, Operation, Request, Response
@@ -20,8 +20,10 @@ from conclave.sdk.engine.recovery import NOT_IN_SNAPSHOTS
 from conclave.sdk.errors import InvalidRequest, permission_denied
 from conclave.sdk.fields.bodies import convert_fields
 from conclave.system.backup.recovery.loaded import LoadedSnapshots
-from conclave.system.backup.recovery.mounts import MOUNTS, MountRecovery
-from conclave.system.backup.recovery.sources import Source, find_source
+from conclave.system.backup.recovery.mounts import METHODS, MOUNTS, MountRecovery
+from conclave.system.backup.recovery.records import recover_record, route_of
+from conclave.system.backup.recovery.rights import may_read
+from conclave.system.backup.recovery.sources import Source, find_source, live_target
 from conclave.system.backup.recovery.stored_secrets import recover_folder, recover_secret
 
 WORK_SECONDS_MAX: Final = 25.0
@@ -66,42 +68,31 @@ class Recovery(Engine):
         """Run the engine's own handler of a read or list on a snapshot."""
         with self.loaded.using(snapshot_id) as (_, past):
             source = await find_source(ctx, past)
-            if ctx.request.path != _FILTERED_BY_POLICIES and not all(_may_read(ctx, each) for each in (ctx, source)):
+            decisions = (may_read(each, ctx.request.operation, ctx.request.query) for each in (ctx, source))
+            if ctx.request.path != _FILTERED_BY_POLICIES and not all(decisions):
                 raise permission_denied()
             return await _read(source)
 
     async def recover(self, ctx: RequestContext, snapshot_id: str) -> Response:
-        """Recover a secret, a folder or a mount."""
+        """Recover a secret, a folder, a policy, a role or a mount."""
         path, now = ctx.request.path, self._vault.store.monotonic_seconds
         until = now() + min(WORK_SECONDS_MAX, ctx.request.seconds_max / 2)
         with self.loaded.using(snapshot_id) as (snapshot, past):
             if ctx.location.mount is None:
-                raise InvalidRequest(f'nothing is mounted for "{path}"; enable a mount, or recover {MOUNTS}PATH')
+                table = METHODS if is_auth_path(path) else MOUNTS
+                raise InvalidRequest(f'nothing is mounted for "{path}"; enable a mount, or recover {table}PATH')
             await ctx.view.load_engines([ctx.location.mount])
             source = await find_source(ctx, past)
-            if path.startswith(MOUNTS):
+            if path.startswith((MOUNTS, METHODS)):
                 return await self._mounts.recover(ctx, source, snapshot, lambda: now() < until)
             if path.endswith("/") != source.request.path.endswith("/"):
                 raise InvalidRequest("either both paths are folders and end in a slash, or neither")
             if not path.endswith("/"):
+                if route := route_of(live_target(ctx)):
+                    return await recover_record(ctx, source, route)
                 return await ctx.conclude(recover_secret(ctx, source))
             after = convert_fields(Continuation, ctx.request.query).after
             return await recover_folder(ctx, source, self._vault.execution, after, lambda: now() < until)
-
-
-def _may_read(ctx: RequestContext, at: RequestContext) -> bool:
-    """Judge a read with the routes, fields and names of today or of the snapshot. Its own plan has none of them."""
-    request, acl = ctx.request, ctx.acl
-    if acl is None or acl.is_root:
-        return acl is not None
-    slash = "/" if request.typed_path.endswith("/") and not request.path.endswith("/") else ""
-    target, fields, _ = judged(at, at.location.path + slash, request.operation, request.query)
-    return acl.check(
-        target.below(request.path.removesuffix(at.location.path)),
-        request.operation,
-        parameters=lambda: fields,
-        wrap_ttl_seconds=request.wrap_ttl_seconds or None,
-    )
 
 
 async def _read(source: Source) -> Response:
@@ -116,7 +107,9 @@ async def _read(source: Source) -> Response:
 
 
 def _only_shows_records(engine: Engine, declared: Declaration) -> bool:
-    """Tell whether a read or list may run on a snapshot. It was authorized without `sudo`."""
-    if declared.writes or declared.calls_outside or declared.sudo:
+    """Tell whether a read or list may run on a snapshot."""
+    if declared.writes or declared.calls_outside:
         return False
+    if any(each.is_shown_by(declared) for each in engine.recoverable):
+        return True
     return any(matches_glob(each, declared.pattern) for each in engine.snapshot_reads)

@@ -13,7 +13,7 @@ from msgspec import structs
 from typing_extensions import override
 
 from conclave.core.context.equivalents import permits
-from conclave.core.context.permissions import acl_of
+from conclave.core.context.permissions import acl_of, acl_within
 from conclave.core.context.plans import Plan
 from conclave.core.context.request_context import RequestContext
 from conclave.core.policy.acl import Acl
@@ -34,17 +34,17 @@ NEEDS_SUDO: Final = (
 class Source(RequestContext):
     """The context of an engine in a snapshot: the records of that time, and the client of today."""
 
-    def __init__(self, live: RequestContext, plan: Plan, view: StateView) -> None:
+    def __init__(self, live: RequestContext, plan: Plan, view: StateView, acl: Acl) -> None:
         super().__init__(
             plan, structs.replace(live.request, path=plan.location.path), view, live.token_record, live.runtime
         )
         self.warnings = live.warnings
-        self._live = live
+        self._acl = acl
 
     @property
     @override
     def acl(self) -> Acl | None:
-        return self._live.acl
+        return self._acl
 
     @override
     def note_use(self, stored: Stored, name: str) -> None:
@@ -90,7 +90,7 @@ async def find_source(ctx: RequestContext, past: StateView) -> Source:
     if location.mount is None:
         raise NotFound(f'the snapshot has no mount for "{path}"')
     await view.load_engines([location.mount])
-    return Source(ctx, plan_at(location, view), view)
+    return Source(ctx, plan_at(location, view), view, acl_within(acl, start, namespace))
 
 
 def has_changed(mount: Mount, today: StateView) -> bool:
@@ -106,6 +106,13 @@ def has_changed(mount: Mount, today: StateView) -> bool:
         return True
     current = [same] if same else [each for each in today.router.mounts if each.overlaps(mount.path)]
     return any((each.path, each.engine_key) != (mount.path, mount.engine_key) for each in current)
+
+
+def live_target(ctx: RequestContext) -> RequestContext:
+    """Return the context of the live engine at a request's path."""
+    target = RequestContext(plan_at(ctx.location, ctx.view), ctx.request, ctx.view, ctx.token_record, ctx.runtime)
+    target.warnings = ctx.warnings
+    return target
 
 
 def plan_at(location: Location, view: StateView) -> Plan:

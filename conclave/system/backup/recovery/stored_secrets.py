@@ -21,21 +21,22 @@ from conclave.sdk.engine.recovery import SecretStore
 from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied, Sealed, Unavailable
 from conclave.sdk.listing import Page, list_merged
 from conclave.sdk.search import Detail
-from conclave.system.backup.recovery.sources import Source, is_copy, plan_at, source_path_of
+from conclave.system.backup.recovery.sources import Source, is_copy, live_target, source_path_of
 
 SECRETS_AT_ONCE: Final = 16
 """These share a disk sync."""
 FAILURES_MAX: Final = 100
 """After this many, a response is sent, and the next request continues."""
 NOT_RECOVERABLE: Final = (
-    'only secrets of kv and cubbyhole ("secret/data/app"), and mounts ("sys/mounts/pki") can be recovered'
+    'only secrets of kv and cubbyhole ("secret/data/app"), policies ("sys/policies/acl/app"), roles ("pki/roles/web") '
+    'and mounts ("sys/mounts/pki", "sys/auth/approle") can be recovered'
 )
 _UNCHANGED: Final = {"unchanged": True}
 
 
 def recover_secret(ctx: RequestContext, source: Source) -> Step:
     """Return the step that writes the source to the request's path."""
-    (engine, name), (past_engine, past_name) = _secret_of(_target(ctx)), _secret_of(source)
+    (engine, name), (past_engine, past_name) = _secret_of(live_target(ctx)), _secret_of(source)
     if not name or not past_name:
         raise InvalidRequest("the path of a folder ends in a slash")
     data = past_engine.secret_at(source, past_name)
@@ -45,7 +46,7 @@ def recover_secret(ctx: RequestContext, source: Source) -> Step:
     skips_equal = ctx.request.snapshot is not None and ctx.request.snapshot.is_in_folder
 
     def write(step: MountContext) -> Response:
-        target = _target(core_context(step))
+        target = live_target(core_context(step))
         if target.engine is not engine:
             raise Unavailable("the mount has changed its version; try again")
         if skips_equal and engine.secret_at(target, name) == data:
@@ -53,11 +54,6 @@ def recover_secret(ctx: RequestContext, source: Source) -> Step:
         return engine.recover(target, name, data, past)
 
     return write
-
-
-def _target(ctx: RequestContext) -> RequestContext:
-    """Return the context of the live engine at a request's path."""
-    return RequestContext(plan_at(ctx.location, ctx.view), ctx.request, ctx.view, ctx.token_record, ctx.runtime)
 
 
 def _secret_of(ctx: RequestContext) -> tuple[SecretStore, str]:
@@ -94,7 +90,7 @@ async def recover_folder(
     ctx: RequestContext, source: Source, executor: Executor, after: int, has_time: Callable[[], bool]
 ) -> Response:
     """Recover the secrets below the source, except for the first `after` of them."""
-    _secret_of(_target(ctx))
+    _secret_of(live_target(ctx))
     is_known = await _known_names(ctx, source) if is_copy(ctx) else None
     names, report = await _names_below(source), _Report()
     for start in range(after, len(names), SECRETS_AT_ONCE):

@@ -70,7 +70,7 @@ async def test_a_version_expires_by_the_time_of_the_snapshot() -> None:
     "path",
     [
         "sys/health",
-        "sys/policies/acl/default",
+        "sys/policies/password/a/generate",
         "sys/internal/ui/mounts/secret",
         "auth/token/lookup-self",
         "identity/oidc/token/a",

@@ -1,0 +1,115 @@
+"""What the recovery of an auth method needs beyond that of another mount.
+
+* It keeps its accessor, because enforcements of MFA and templates in policies name that.
+* Its aliases return before it is enabled. A user without one would get a new entity, without restrictions. For the same
+  reason, the snapshot must have exactly the aliases that disabling has deleted.
+* Its records are copied, so no rule can judge their fields. The client must be allowed to write anything there.
+"""
+
+from collections.abc import Iterator
+from typing import Final, NamedTuple
+
+from msgspec import structs
+
+from conclave.core.context.request_context import RequestContext
+from conclave.core.identity.attributes import Alias
+from conclave.core.identity.disabled_methods import DisabledMethod
+from conclave.core.identity.entities import Identities
+from conclave.core.leases.jobs import AREA_JOBS
+from conclave.core.routing.mounts import Mount
+from conclave.core.state.view import StateView
+from conclave.formats.timestamps import rfc3339
+from conclave.sdk.engine import Engine, Feature
+from conclave.sdk.engine.restores import Loss
+from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.listing import all_paths
+from conclave.system.backup.recovery.rights import check_all_writes, check_write
+
+METHOD_SET_BACK: Final = (
+    "The auth method is as it was in the snapshot, without its tokens, secret ids and quotas. Users, passwords, roles and "
+    "certificates that were deleted, changed or revoked later work again, and a later root credential is missing."
+)
+_OTHERWISE: Final = "enable a new auth method, and recover its roles"
+_ENABLING: Final = ("type", "description", "config", "options", "local", "seal_wrap", "external_entropy_access")
+
+
+class PastAlias(NamedTuple):
+    """An alias in a snapshot."""
+
+    alias: Alias
+    is_of_group: bool
+
+
+def check_method(ctx: RequestContext, past: StateView, mount: Mount, engine: Engine, path: str) -> None:
+    """Check that the client may have an auth method of a snapshot at a path, and that this is safe."""
+    described = mount.describe()
+    check_write(
+        ctx, ctx.request.typed_path or ctx.request.path, {it: described[it] for it in _ENABLING if described[it]}
+    )
+    check_all_writes(ctx, path)
+    ctx.require(Feature.AUTH_RECOVERY)
+    if not engine.recoverable:
+        raise InvalidRequest(f"an auth method of type {mount.type} does not support recovery")
+    if past.namespace.uuid != ctx.view.namespace.uuid:
+        raise InvalidRequest(f"the entities of this auth method are in another namespace; {_OTHERWISE}")
+    if (disabled_method(ctx.view, mount).needs_mfa or _needs_mfa(past, mount)) and not _needs_mfa(ctx.view, mount):
+        raise InvalidRequest(
+            "this auth method has needed a second factor, but no login enforcement covers it today; "
+            f"write one with auth_method_types={mount.type} first"
+        )
+    has_root = any(each.loss is Loss.ROOT_CREDENTIALS for each in engine.compared)
+    if has_root and any(all_paths(past.root.area(AREA_JOBS), mount.uuid)):
+        raise InvalidRequest("the root credential of this auth method was being rotated; load another time")
+
+
+def aliases_at(past: StateView, mount: Mount) -> Iterator[PastAlias]:
+    """Yield each alias of a mount once. Spellings of one name keep their order, because the oldest one decides."""
+    identities, seen = Identities.of(past), set()
+    for index, is_of_group in ((identities.names, False), (identities.group_aliases.names, True)):
+        for found in (each for key in index.all_keys(mount.accessor) for each in index.at(key, mount.accessor)):
+            for alias in (*index.spellings(mount.accessor, found.name.lower()), found):
+                if alias.id not in seen:
+                    seen.add(alias.id)
+                    yield PastAlias(alias, is_of_group)
+
+
+def check_aliases(view: StateView, mount: Mount, checksum: bytes) -> None:
+    """Reject the aliases of a snapshot, unless they are those that the mount had last."""
+    method = disabled_method(view, mount)
+    if checksum != method.checksum:
+        raise InvalidRequest(
+            "the aliases of this auth method have changed since the snapshot, so users could escape the restrictions of "
+            f"their entities; load a time just before {rfc3339(method.disabled_ns)}, or {_OTHERWISE}"
+        )
+
+
+def store_alias(ctx: RequestContext, past: PastAlias) -> None:
+    """Give an alias back to its entity or group, unless that was deleted."""
+    identities, alias = Identities.of(ctx.view, ctx.cluster_version), past.alias
+    given = {"name", "mount_accessor", "custom_metadata", "external_id", "issuer"}
+    fields = {name: value for name, value in structs.asdict(alias).items() if value and name in given}
+    if not past.is_of_group:
+        if entity := identities.resolve_entity(alias.entity_id):
+            check_write(ctx, "identity/entity-alias", fields | {"canonical_id": entity.id})
+            if any(each.mount_accessor == alias.mount_accessor for each in identities.aliases_of(entity)):
+                raise InvalidRequest(f"two users of this auth method were merged into {entity.id}; {_OTHERWISE}")
+            identities.save_alias(structs.replace(alias, entity_id=entity.id))
+    elif group := identities.groups.find(alias.entity_id):
+        check_write(ctx, "identity/group-alias", fields | {"canonical_id": group.id})
+        if identities.group_aliases.of(group.id) is not None:
+            raise InvalidRequest(f"the group {group.id} has an alias at another auth method today; delete that first")
+        identities.group_aliases.save(alias, group)
+
+
+def disabled_method(view: StateView, mount: Mount) -> DisabledMethod:
+    """Return what is remembered of an auth method; raise `InvalidRequest` unless its accessor is free."""
+    method = Identities.of(view).disabled_methods.get(mount.accessor)
+    if method is None or mount.accessor in view.router.auth_mounts:
+        raise InvalidRequest(
+            f"this auth method is still enabled, or this namespace has no record of its last aliases; {_OTHERWISE}"
+        )
+    return method
+
+
+def _needs_mfa(view: StateView, mount: Mount) -> bool:
+    return Identities.of(view).mfa.covers(mount)

@@ -1,0 +1,185 @@
+"""Recovers a policy or a role: the route's own write gets what its read shows in the snapshot.
+
+So the write's validation, events and indexes apply, and policies judge it as if the client had sent it. The write is
+committed only if the record then reads as it did in the snapshot. Engines declare these routes in `Engine.recoverable`.
+"""
+
+from collections.abc import Mapping
+from functools import partial
+from typing import Any, Final, NamedTuple
+
+from msgspec import Struct, json, structs
+
+from conclave.core.context.request_context import RequestContext, core_context
+from conclave.core.context.targets import match_of
+from conclave.core.request.pipeline import call_handler
+from conclave.sdk.engine import MountContext, Operation, Response, Step
+from conclave.sdk.engine.recoverable import Recoverable
+from conclave.sdk.errors import InvalidRequest, NotFound, Unavailable, permission_denied
+from conclave.sdk.fields.marks import FORM, OLDER_NAME_OF, marked_fields
+from conclave.system.backup.recovery.rights import check_write, may_read
+from conclave.system.backup.recovery.sources import Source, is_copy, live_target
+
+_CAS: Final = "cas"
+_ROLE_ID: Final = "role_id"
+_BY_HAND: Final = "read it in the snapshot, and write it yourself"
+
+
+class Route(NamedTuple):
+    """A record's route, its name, and the declared fields of its write."""
+
+    kind: Recoverable
+    name: str
+    fields: type[Struct]
+
+
+def route_of(ctx: RequestContext) -> Route | None:
+    """Return the route of a context's path; None unless its engine declares it."""
+    match = match_of(ctx.engine, ctx.location.relative_path, Operation.UPDATE)
+    if match is None or match.declaration.fields is None:
+        return None
+    kind = next((each for each in ctx.engine.recoverable if each.pattern == match.declaration.pattern), None)
+    return None if kind is None else Route(kind, next(iter(match.arguments.values())), match.declaration.fields)
+
+
+async def recover_record(ctx: RequestContext, source: Source, route: Route) -> Response:
+    """Write the source to the request's path."""
+    write = _planned(ctx, source, route)
+    target = write.authorized(ctx)
+    target.run_step = lambda step: ctx.atomically(partial(write.run, step))
+    if target.engine.calls_outside:
+        ctx.runtime.leader_services.require_unpaused()
+    result = await target.atomically(_write_at_once) or await _call(target, Operation.UPDATE)
+    if not isinstance(result, Response):
+        result = await target.atomically(result)
+    return Response(warnings=result.warnings)
+
+
+def _write_at_once(step: MountContext) -> Response | None:
+    """Run the handler; None if it has to wait, which only a call shows."""
+    ctx = core_context(step)
+    result = _call(ctx, Operation.UPDATE)
+    if isinstance(result, Response):
+        return result
+    result.close()
+    ctx.warnings.clear()  # The next call repeats them.
+    return None
+
+
+class _Write(Struct, frozen=True):
+    """The write that recovers a record.
+
+    Attributes:
+        past, present: the record in the snapshot and before the write, from `_shown`.
+        role_id: the one to keep, if it is no field of the write.
+    """
+
+    route: Route
+    fields: dict[str, Any]
+    past: dict[str, Any]
+    present: dict[str, Any] | None
+    role_id: str
+
+    def authorized(self, ctx: RequestContext) -> RequestContext:
+        """Return the context of the write, if the client may send it."""
+        target = live_target(ctx)
+        target.request = structs.replace(ctx.request, operation=Operation.UPDATE, body=json.encode(self.fields))
+        exists = target.engine.exists(target, target.location.relative_path)
+        # An id leads to an entity and its policies, which a new role would not get.
+        check_write(
+            ctx, ctx.request.typed_path or ctx.request.path, self.fields, exists=exists, sudo=bool(self.role_id)
+        )
+        return target
+
+    def run(self, step: Step, ctx: MountContext) -> Response:
+        """Run a step of the handler, and check the record if that has written it."""
+        target = self.authorized(core_context(ctx))
+        if _shown(target, self.route) != self.present:
+            raise Unavailable("another request has changed it; try again")
+        response = step(target)
+        if target.view.transaction.has_changes:
+            self._finish(target)
+        return response
+
+    def _finish(self, target: RequestContext) -> None:
+        kind, name, declared = self.route
+        written = _shown(target, self.route)
+        if written is None:
+            return
+        ignored = {_CAS, *(field.encode_name for field, _ in marked_fields(declared, OLDER_NAME_OF))}
+        names = sorted({*written, *self.past} - ignored)
+        if differing := [each for each in names if _normal(written.get(each)) != _normal(self.past.get(each))]:
+            is_merged = self.present is not None and set(differing).isdisjoint(kind.pinned)
+            raise InvalidRequest(
+                f"it cannot be recovered, because {', '.join(differing)} would differ from the snapshot; "
+                + ("delete it first" if is_merged else _BY_HAND)
+            )
+        if self.role_id and (place := kind.role_id):
+            role: Any = target.storage.get(place.path(name), place.record_type)
+            target.storage.put(place.path(name), structs.replace(role, **{place.attribute: self.role_id}))
+
+
+def _planned(ctx: RequestContext, source: Source, route: Route) -> _Write:
+    origin, target = route_of(source), live_target(ctx)
+    if origin is None or (origin.kind, origin.fields) != (route.kind, route.fields):
+        raise InvalidRequest("the snapshot has another kind of record at the source's path")
+    if is_copy(ctx) and not may_read(source, Operation.READ, {}):
+        raise permission_denied()
+    if route.kind.obstacle:
+        raise InvalidRequest(f"it cannot be recovered, because {route.kind.obstacle}; {_BY_HAND}")
+    past, present = _shown(source, origin), _shown(target, route)
+    if past is None:
+        raise NotFound("the snapshot has nothing at this path")
+    fields, role_id = _fields(route, past, present or {}), ""
+    if (place := route.kind.role_id) and present is None and not is_copy(ctx):  # A replaced id stays invalid.
+        role_id = getattr(source.storage.get(place.path(origin.name), place.record_type), place.attribute)
+        if _ROLE_ID in route.fields.__struct_encode_fields__:
+            fields[_ROLE_ID], role_id = role_id, ""
+    return _Write(route, fields, past, present, role_id)
+
+
+def _fields(route: Route, past: Mapping[str, Any], present: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the fields of the write. Most writes keep omitted fields, so those that were set later get empty values."""
+    values = {name: type(value)() for name, value in present.items() if value} | dict(past)
+    fields = {
+        each.encode_name: values[each.encode_name]
+        for each in structs.fields(route.fields)
+        if values.get(each.encode_name, each.default) != each.default
+    }
+    for field, current in marked_fields(
+        route.fields, OLDER_NAME_OF
+    ):  # Reads show an older name only if it was written.
+        fields.pop(current if fields.get(field.encode_name) else field.encode_name, None)
+    for field, convert in marked_fields(route.fields, FORM + "written_form"):
+        if field.encode_name in fields:
+            fields[field.encode_name] = convert(fields[field.encode_name])
+    fields.pop(_CAS, None)
+    if fields.get("cas_required"):
+        fields[_CAS] = present.get(_CAS, -1)
+    return fields
+
+
+def _shown(ctx: RequestContext, route: Route) -> dict[str, Any] | None:
+    """Return the settings of a record as plain values; None if it does not exist."""
+    try:
+        response = _call(ctx, Operation.READ)
+    except NotFound:
+        return None
+    assert isinstance(response, Response), "a recoverable route is read at once"
+    shown = json.decode(json.encode(response.data))
+    if route.kind.fields is not None:
+        shown = route.kind.fields(ctx, route.name, shown)
+    names = (*route.fields.__struct_encode_fields__, *route.kind.pinned)
+    return {name: shown[name] for name in names if shown.get(name) is not None}
+
+
+def _call(ctx: RequestContext, operation: Operation) -> Any:
+    match = ctx.engine.match(ctx.location.relative_path, operation)
+    assert match is not None, "a recoverable route has a read and a write"
+    request = structs.replace(ctx.request, operation=operation, query={})
+    return call_handler(ctx.engine, match.declaration, match.arguments, request, ctx)
+
+
+def _normal(value: Any) -> Any:
+    """Return a value without its order, which an import may have kept and a write may not."""
+    return (sorted(value, key=repr) if isinstance(value, list) else value) or None

@@ -1,0 +1,75 @@
+"""The rights that a request about a snapshot needs beyond the pipeline's check, which knows no route and no fields."""
+
+from collections.abc import Mapping
+from itertools import takewhile
+from typing import Any, Final
+
+from conclave.core.context.equivalents import judged
+from conclave.core.context.permissions import acl_of
+from conclave.core.context.request_context import RequestContext
+from conclave.core.policy.acl import Acl, rule_below
+from conclave.sdk.engine import Operation
+from conclave.sdk.errors import PermissionDenied
+
+_WRITING: Final = frozenset({"create", "update"})
+_DEEP_PATH: Final = "*/" * 16 + "*"
+"""Only a rule that ends in `*` covers it."""
+
+
+def may_read(at: RequestContext, operation: Operation, query: Mapping[str, str]) -> bool:
+    """Judge a read or list with the routes, fields and names of today or of the snapshot."""
+    request, acl = at.request, at.acl
+    if acl is None or acl.is_root:
+        return acl is not None
+    slash = "/" if request.typed_path.endswith("/") and not request.path.endswith("/") else ""
+    target, fields, needs_sudo = judged(at, at.location.path + slash, operation, query)
+    wrapping = request.wrap_ttl_seconds or None
+    return acl.check(target, operation, parameters=lambda: fields, sudo_needed=needs_sudo, wrap_ttl_seconds=wrapping)
+
+
+def check_write(
+    ctx: RequestContext, path: str, fields: Mapping[str, Any], *, exists: bool | None = None, sudo: bool = False
+) -> None:
+    """Raise `PermissionDenied` unless the client could send this write itself, without an approval."""
+    acl = ctx.acl
+    assert acl is not None, "snapshots need a token"
+    if acl.is_root:
+        return
+    target, parameters, needs_sudo = judged(ctx, path, Operation.UPDATE, fields)
+    if not acl.check(
+        target,
+        Operation.UPDATE,
+        parameters=lambda: parameters,
+        sudo_needed=sudo or needs_sudo,
+        exists=lambda: exists,
+        wrap_ttl_seconds=ctx.request.wrap_ttl_seconds or None,
+    ):
+        right = "sudo and the right" if sudo or needs_sudo else "the right"
+        raise PermissionDenied(
+            f'permission denied: this needs {right} to write the recovered values to "{path}" without an approval'
+        )
+
+
+def check_all_writes(ctx: RequestContext, folder: str) -> None:
+    """Raise `PermissionDenied` unless the client may write anything to each path in a folder."""
+    assert ctx.token_record is not None, "snapshots need a token"
+    home = ctx.view.above(ctx.token_record.namespace_id)
+    acl = acl_of(home, ctx.token_record)
+    if not (acl.is_root or _is_unrestricted(acl, ctx.view.namespace.path.removeprefix(home.namespace.path) + folder)):
+        raise PermissionDenied(
+            f'permission denied: this needs create and update on "{folder}*", without exceptions or conditions'
+        )
+
+
+def _is_unrestricted(acl: Acl, folder: str) -> bool:
+    """Tell whether the rule for a whole folder, and each that takes precedence in it, permits every write."""
+    deciding = acl.covering(folder + _DEEP_PATH)[:1]
+    if not _WRITING.issubset(acl.capabilities(folder + _DEEP_PATH)):
+        return False
+    whole, (exact, prefixes) = deciding[0].path, acl.described()
+    for rule in (*exact, *(f"{each}*" for each in prefixes), *acl.described_wildcards()):
+        if rest := rule_below(rule, folder):
+            deciding += takewhile(lambda each: each.path != whole, acl.covering(folder + rest))
+    return all(
+        each.is_plain and each.grants and each.capabilities >= _WRITING for each in (it.permissions for it in deciding)
+    )

@@ -1,17 +1,18 @@
-"""The commands of the guide "Backups", with the events that it describes between them."""
+"""The commands of the guides "Backups" and "Recover what was deleted", with the events between them."""
 
 import re
-import subprocess
 from pathlib import Path
 
 import pytest
 
-from tests.e2e.backup.archives import wait_archived, write
+from tests.e2e.backup.archives import fetched, restored, status, wait_archived, write
+from tests.e2e.processes.test_setup_page import converse
 from tests.support.harness import Cluster, environment
 
 pytestmark = pytest.mark.slow
-PAGE = Path(__file__).resolve().parents[3] / "docs/guides/operate/backups.md"
-SECTIONS = dict(re.findall(r"^## (.*?)\n(.*?)(?=^## |\Z)", PAGE.read_text("utf-8"), re.DOTALL | re.MULTILINE))
+GUIDES = Path(__file__).resolve().parents[3] / "docs/guides/operate"
+TEXT = "".join((GUIDES / name).read_text("utf-8") for name in ("backups.md", "recovering.md"))
+SECTIONS = dict(re.findall(r"^## (.*?)\n(.*?)(?=^## |\Z)", TEXT, re.DOTALL | re.MULTILINE))
 
 
 def blocks(section, kind="sh"):
@@ -27,18 +28,16 @@ def cluster(tmp_path):
 
 @pytest.fixture
 def follow(bucket, cluster, tmp_path):
-    """Set up the archive; return a function that runs a section at a node, and returns its output."""
+    """Set up the archive; return a function that runs sections at a terminal, and returns its output."""
 
-    def run(section, node=cluster.nodes[0], time=""):
-        script = blocks(section).replace("example-backups", bucket.name).replace("2027-03-01T14:30:00Z", time)
-        for command, typed in {"operator unseal": cluster.key, "conclave login": cluster.token}.items():
-            script = script.replace(command, f"{command} {typed}")
+    def run(*sections, node=cluster.nodes[0], time=""):
+        script = "".join(map(blocks, sections)).replace("example-backups", bucket.name)
+        script = re.sub(r"2027-03-01T14:30:00Z|10 minutes ago", time, script)
+        typed = {"Key": [cluster.key], "Token": [cluster.token], "Continue": ["y"]}
         variables = environment(tmp_path, VAULT_ADDR=node.address, VAULT_TOKEN=cluster.token, **bucket.variables)
-        done = subprocess.run(
-            ["bash", "-euc", script], cwd=tmp_path, env=variables, capture_output=True, text=True, check=False
-        )
-        assert done.returncode == 0, done.stdout + done.stderr
-        return done.stdout + done.stderr
+        code, shown = converse(["bash", "-euo", "pipefail", "-c", script], typed, env=variables, cwd=tmp_path)
+        assert code == 0, shown
+        return shown
 
     run("Set up")
     wait_archived(cluster)
@@ -47,15 +46,15 @@ def follow(bucket, cluster, tmp_path):
     return run
 
 
-def test_a_drill_reads_a_secret_and_leaves_the_archive_to_production(follow, cluster, tmp_path):
+def test_a_drill_and_a_copy_leave_the_archive_to_production(follow, bucket, cluster, tmp_path):
     wait_archived(cluster)
-    with Cluster(tmp_path, ["drill"], more_config=blocks("Run a drill", "hcl"), is_forked=True) as drill:
-        drill.start_nodes()
+    paused = blocks("Run a drill", "hcl")
 
-        output = follow("Run a drill", *drill.nodes)
+    assert re.search(r"secret/ +kv +\d+ +2\s", follow("Run a drill"))
+    with restored(fetched(bucket, tmp_path), [cluster.key], cluster.token, more_config=paused) as copy:
+        assert copy.read(copy.leader(), "team/database") == {"password": "of-database"}
+        assert (copy.leader().status()["pause_jobs"], status(copy)["state"]) == (True, "paused")
 
-        assert drill.nodes[0].status()["pause_jobs"]
-    assert re.search(r"of-database\npaused", output), output
     assert wait_archived(cluster)["gaps"] == []
 
 
@@ -67,7 +66,7 @@ def test_deleted_secrets_and_a_disabled_mount_are_recovered(follow, cluster):
         cluster.insist(node, "DELETE", path)
     cluster.write(node, "team/newer", password="stays")
 
-    assert "of-database" in follow("I deleted something", time=before)
+    assert "of-database" in follow("Read the past", "Recover", time=before)
 
     found = [
         cluster.read(node, path)["password"] for path in ("team/database", "old-database", "team/mail", "team/newer")
@@ -76,13 +75,13 @@ def test_deleted_secrets_and_a_disabled_mount_are_recovered(follow, cluster):
     assert write(cluster, "transit/decrypt/app", ciphertext=ciphertext)["data"]["plaintext"] == "b25l"
 
 
-def test_a_restore_and_its_dry_run_name_a_revoked_token(follow, cluster):
+def test_a_restore_names_a_revoked_token_before_it_asks(follow, cluster):
     accessor = write(cluster, "auth/token/create", ttl="1h")["auth"]["accessor"]
     before = wait_archived(cluster)["newest_time"]
     write(cluster, "auth/token/revoke-accessor", accessor=accessor)
     cluster.write(cluster.leader(), "team/database", password="newer")
 
-    assert follow("Restore", time=before).count(accessor) == 2
+    assert accessor in follow("Restore", time=before).partition("Continue?")[0]
 
     assert cluster.read(cluster.leader(), "team/database") == {"password": "of-database"}
     wait_archived(cluster)
@@ -95,7 +94,7 @@ def test_a_lost_cluster_is_restored_and_continues_its_archive(follow, cluster, t
         (first, second), new.key, new.token = new.nodes, cluster.key, cluster.token
         new.start_nodes()
 
-        follow("Restore a lost cluster", first)
+        follow("Restore a lost cluster", node=first)
         new.join(second, first)
 
         assert new.read(second, "team/database") == {"password": "of-database"}

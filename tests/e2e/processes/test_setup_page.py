@@ -70,7 +70,7 @@ def converse(
         while part := os.read(terminal.stdout.fileno(), 65536):
             shown += part.decode()
             for question, left in responses.items():
-                if re.search(rf"{question}[^\n]*: $", shown[answered:]):
+                if re.search(rf"{question}[^\n]*[:\]] $", shown[answered:]):
                     answered = len(shown)
                     terminal.stdin.write((left.pop(0) if len(left) > 1 else left[0]).encode() + b"\n")
                     terminal.stdin.flush()

@@ -37,7 +37,7 @@ class Enabling:
         self._keep_seconds, self._interval_seconds = _seconds(call, "keep"), _seconds(call, "interval")
         self._is_confirmed = flags.boolean("yes")
         self._shown: set[str] = set()
-        self._more: dict[str, Any] = flags.pairs("set")
+        self._more = dict[str, Any](flags.pairs("set"))
         if own := sorted(self._more.keys() & _OWN_FIELDS):
             raise UsageError(f"-set cannot change {own[0]}; the URL or another flag does that")
         if flags.is_given("append-only"):

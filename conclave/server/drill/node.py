@@ -36,7 +36,9 @@ from conclave.system.seals import load_service
 from conclave.system.unseal.opening import Opening
 
 PIECE_BYTES: Final = 1 << 20
-WRONG_KEYS: Final = "these keys do not open the backup; it needs those that its cluster had at that time"
+WRONG_KEYS: Final = (
+    "these keys do not open the backup; it needs those of its time, and of the cluster that was the primary then"
+)
 NO_SEAL: Final = (
     'the backup has seal "{type}", and recovery keys do not open it; pass a file with that block as -seal-config'
 )

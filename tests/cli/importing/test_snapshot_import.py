@@ -8,7 +8,6 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 import pytest
 
 from conclave.cli.command import Call
-from conclave.cli.importing import snapshot_import
 from conclave.formats import import_stream
 from conclave.migration import transfer
 from tests.migration.reading import Tree, file_of
@@ -228,7 +227,7 @@ def typed(monkeypatch):
             raise KeyboardInterrupt
         return entries.pop(0)
 
-    monkeypatch.setattr(snapshot_import, "_can_prompt", lambda _: True)
+    monkeypatch.setattr("conclave.cli.command.Call.can_prompt", property(lambda _: True))
     monkeypatch.setattr(Call, "prompt_hidden", prompt)
     return entries
 

@@ -13,7 +13,7 @@ import contextlib
 import hashlib
 import os
 import re
-from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Callable, Collection
+from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Callable, Collection, Sequence
 from itertools import pairwise
 from typing import Final, NamedTuple
 
@@ -159,7 +159,7 @@ class Archive(Objects):
                 yield {int(found[1]): it for name, it in page.items() if (found := _SEGMENT_NAME.fullmatch(name))}
 
     @override
-    async def intact(self, numbers: range) -> list[Segment | None]:
+    async def intact(self, numbers: Sequence[int]) -> list[Segment | None]:
         outcomes = await asyncio.gather(*map(self.segment, numbers), return_exceptions=True)
         for outcome in outcomes:
             if isinstance(outcome, BaseException) and not isinstance(outcome, Corrupt):

@@ -39,10 +39,13 @@ class Listing:
         sizes, stored = (array("q", [stamp[part] for stamp in stamps.values()]) for part in range(2))
         if (numbers, sizes, stored) == (self._numbers[span], self._sizes[span], self._stored[span]):
             return
-        for number, stamp in stamps.items():
-            if self.stamp(number) != stamp:
-                self.mark(number, number + 1, Link.CHANGED)
-        self._links[span] = b"".join(self._links[self._span(it, it)] or bytes([Link.UNREAD]) for it in stamps)
+        if span.start == len(self):  # All are new, as in a first listing.
+            self._links += bytes([Link.UNREAD]) * len(stamps)
+        else:
+            for number, stamp in stamps.items():
+                if self.stamp(number) != stamp:
+                    self.mark(number, number + 1, Link.CHANGED)
+            self._links[span] = b"".join(self._links[self._span(it, it)] or bytes([Link.UNREAD]) for it in stamps)
         self._numbers[span], self._sizes[span], self._stored[span] = numbers, sizes, stored
 
     def stamp(self, number: int) -> Stamp | None:

@@ -14,8 +14,8 @@ import asyncio
 import contextlib
 import math
 from bisect import bisect_right
-from collections.abc import AsyncGenerator
-from typing import Final, Protocol
+from collections.abc import AsyncGenerator, Sequence
+from typing import Final, NamedTuple, Protocol
 
 from conclave.storage.archive.listing import NUMBER_MAX, Link, Listing
 from conclave.storage.archive.objects import PAGE_NAMES_MAX, Stamp
@@ -38,11 +38,19 @@ class Objects(Protocol):
     async def base_stamps(self) -> dict[str, Stamp]:
         """Return the bases by their names, oldest first; also those that no segment names."""
 
-    async def intact(self, numbers: range) -> list[Segment | None]:
+    async def intact(self, numbers: Sequence[int]) -> list[Segment | None]:
         """Read a few segments at once; None stands for a missing or damaged one."""
 
     async def is_base_intact(self, base: Base) -> bool:
         """Read a base, and compare its checksum."""
+
+
+class _Read(NamedTuple):
+    """What is kept of a segment. A bad one has no header."""
+
+    stamp: Stamp | None
+    header: Header | None = None
+    checksum: bytes | None = None
 
 
 class Survey:
@@ -63,7 +71,7 @@ class Survey:
         self._bases: dict[str, Stamp] = {}
         self._base_numbers: list[int] = []
         self._read_bases: dict[str, tuple[Stamp | None, bool]] = {}
-        self._headers: dict[int, tuple[Stamp | None, Header | None]] = {}
+        self._known: dict[int, _Read] = {}  # the ends of chains, and the bad segments after them
         self._doubted: list[Header] = []
         self._reads_left = 0
 
@@ -109,10 +117,10 @@ class Survey:
         self._base_numbers = sorted(map(base_number, self._bases))
         self._read_bases = {name: known for name, known in self._read_bases.items() if name in self._bases}
         ends = {end.number for end in self.ends}
-        self._headers = {
-            number: (stamp, header)
-            for number, (stamp, header) in self._headers.items()
-            if (number in ends or header is None) and stamp == self.listing.stamp(number) and not self._doubted
+        self._known = {
+            number: it
+            for number, it in self._known.items()
+            if (number in ends or it.header is None) and it.stamp == self.listing.stamp(number) and not self._doubted
         }
         while self._doubted:
             last = self._doubted.pop()
@@ -147,18 +155,27 @@ class Survey:
         return not (has_rival or is_changed) and self.listing.is_in_order(first, later.segment)
 
     async def _read_links(self, numbers: range) -> None:
-        segments = await self._objects.intact(numbers)
-        for number, previous, segment in zip(numbers[1:], segments, segments[1:], strict=False):
-            is_linked = previous and segment and segment.header.previous == previous.checksum
+        found = await self._read(numbers)
+        for number in numbers[1:]:
+            header = found[number].header
+            is_linked = header and header.previous == found[number - 1].checksum
             self.listing.mark(number, number, Link.GOOD if is_linked else Link.BROKEN)
-            self._reads_left -= 1 + (len(segment.encoded) // READ_BYTES if segment else 0)
+            self._reads_left -= 1
 
     async def _header(self, number: int) -> Header | None:
-        if number not in self._headers:
-            [segment] = await self._objects.intact(range(number, number + 1))
-            self._headers[number] = self.listing.stamp(number), segment.header if segment else None
-            self._reads_left -= segment is None
-        return self._headers[number][1]
+        if number not in self._known:
+            self._known |= await self._read([number])
+            self._reads_left -= self._known[number].header is None
+        return self._known[number].header
+
+    async def _read(self, numbers: Sequence[int]) -> dict[int, _Read]:
+        found = {number: self._known[number] for number in numbers if number in self._known}
+        unknown = [number for number in numbers if number not in found]
+        for number, segment in zip(unknown, await self._objects.intact(unknown), strict=True):
+            stamp = self.listing.stamp(number)
+            found[number] = _Read(stamp, segment.header, segment.checksum) if segment else _Read(stamp)
+            self._reads_left -= len(segment.encoded) // READ_BYTES if segment else 0
+        return found
 
     async def _has_base(self, base: Base) -> bool:
         stamp, naming = self._bases.get(base.name), self.listing.stamp(base.segment)

@@ -24,12 +24,15 @@ from conclave.system.backup.schedule import RETRY_SECONDS, failure_of
 log = logging.getLogger(__name__)
 
 PAGES_MAX: Final = 12
-"""Of one inspection while the cluster is idle; enough for a week of heartbeats. Each new segment allows one more."""
+"""Of one inspection while the cluster is idle; enough for a week with a heartbeat each minute."""
 BUSY_PAGES_MAX: Final = 60
-INSPECTION_SECONDS_MIN: Final = 10.0
+"""Each new segment allows one more page, up to this."""
+HEARTBEATS_MAX: Final = 3
+"""This many new segments do not make a cluster busy."""
+INSPECTION_SECONDS_MIN: Final = 20.0
 INSPECTION_SECONDS_MAX: Final = 50.0
 SECONDS_PER_PAGE: Final = 5.0
-"""A longer listing is repeated less often, so an idle cluster stays below 0.4 requests a second."""
+"""A longer listing is repeated less often, so an idle cluster lists less than 0.3 pages a second."""
 IN_VAIN: Final = (
     "several new bases were lost or failed their verification; check the storage. "
     "The next base follows within an hour, or when you write the settings again"
@@ -131,7 +134,7 @@ class Upkeep:
 
     async def _list(self, head: Header, *, is_due: bool) -> None:
         survey, known = self._survey, self._inspected or head
-        pages_left = min(PAGES_MAX + max(0, head.number - known.number), BUSY_PAGES_MAX)
+        pages_left = min(PAGES_MAX + max(0, head.number - known.number - HEARTBEATS_MAX), BUSY_PAGES_MAX)
         if is_due and (not self.is_listed or len(survey.listing) < pages_left * PAGE_NAMES_MAX):
             await survey.list_segments()
             return

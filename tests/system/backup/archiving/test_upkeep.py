@@ -233,7 +233,7 @@ async def test_the_older_segments_of_a_large_archive_take_turns(start, monkeypat
 
         bucket.lose(bucket.names("seg")[30:3000:1000])
 
-        assert [len((await wait(node, 25))["gaps"]) for _ in range(3)] == [1, 2, 3]
+        assert [len((await wait(node, 35))["gaps"]) for _ in range(3)] == [1, 2, 3]
         assert bucket.requests.count("page") == 3 * 3
 
 
@@ -247,7 +247,7 @@ async def test_an_append_only_archive_leaves_retention_to_the_lifecycle(start):
 
         for name in oldest:
             bucket.lose([name])
-            status = await wait(node, 15)
+            status = await wait(node, 25)
             assert (status["state"], status["gaps"]) == ("running", [])
 
         assert status["oldest_time"] == second["last_snapshot_start"]
@@ -332,5 +332,5 @@ async def test_an_idle_writer_notices_a_claim_and_then_offers_no_time(start, syn
 
         await node.archive.append(claim_after(await node.archive.head(), keyring, owner="another"))
 
-        status = await wait(node, 15)
+        status = await wait(node, 25)
         assert (status["state"], status["newest_time"]) == ("paused", None)

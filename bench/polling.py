@@ -19,9 +19,11 @@ from typing import Any, Final, NamedTuple
 from bench.harness.clusters import CONCLAVE, Cluster, Program
 from bench.reporting import results
 from bench.reporting.tables import Table
-from tests.e2e.backup import archives
+from conclave.formats.timestamps import parse_rfc3339
+from tests.e2e.backup.archives import STATUS
 from tests.e2e.replication.regions import become_primary, start_secondary, status, wait_status
 from tests.support.buckets import Bucket, S3Server, s3_server
+from tests.support.harness import wait_until
 
 ROOT: Final = Path(__file__).parents[1]
 BASELINE: Final = "955d98d3"
@@ -111,11 +113,13 @@ def _paired(server: S3Server, program: Program, size: int) -> Iterator[Pair]:
 
 def _delays(pair: Pair) -> tuple[float, float]:
     """Write once; return the seconds until the archive has the write, and until the secondary has it."""
-    archives.write(pair.primary, "cubbyhole/probe", at=time.time())
-    date, began = time.time(), time.monotonic()
-    archives.wait_status(
-        pair.primary, lambda it: archives.seconds_of(it["newest_time"]) >= date, "the write is archived"
-    )
+    pair.primary.request("POST", "cubbyhole/probe", {"at": time.time()})
+    date_ns, began = time.time_ns(), time.monotonic()
+
+    def is_archived() -> bool:
+        return parse_rfc3339(pair.primary.get(pair.primary.leader(), STATUS)["newest_time"]) >= date_ns
+
+    wait_until(is_archived, "the write is archived", poll_seconds=0.05)
     archived_seconds, number = time.monotonic() - began, status(pair.primary)["last_dr_wal"]
     wait_status(pair.secondary, lambda it: it["last_remote_wal"] >= number)
     return archived_seconds, time.monotonic() - began

@@ -115,6 +115,8 @@ nav:
               - Keys: guides/operate/keys.md
               - Automatic unseal: guides/operate/auto-unseal.md
               - Backups: guides/operate/backups.md
+              - Recover what was deleted: guides/operate/recovering.md
+              - Buckets and directories: guides/operate/buckets.md
               - Replication: guides/operate/replication.md
           - Kubernetes:
               - Run on Kubernetes: guides/operate/kubernetes.md
@@ -242,3 +244,4 @@ nav:
           - "0043: a release uses up its approval": internals/adr/0043-approvals.md
           - "0044: normalise, then authorize": internals/adr/0044-normalise-then-authorize.md
           - "0045: one level, and a scope for each": internals/adr/0045-levels-and-scopes.md
+          - "0046: an archive's owners have generations": internals/adr/0046-generations.md

@@ -77,6 +77,7 @@ class Feature(Enum):
     AUTH_RECOVERY = 7, "recovering an auth method"
     ARCHIVE_GENERATIONS = 7, "generations of an archive's owners"
     APPEND_ONLY_ARCHIVES = 7, "an append-only archive"
+    GOOGLE_ARCHIVES = 7, "a continuous archive in Google Cloud Storage"
 
     def __init__(self, version: int, subject: str) -> None:
         assert version <= PROTOCOL, "a feature needs a protocol that exists"

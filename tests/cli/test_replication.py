@@ -13,10 +13,11 @@ from conclave.client.errors import NoResponse
 from conclave.sdk.engine import Operation
 from conclave.testing.vault import request_for
 from tests.support.fakes import on_real_loop
-from tests.support.replication import DR, paired, sites
+from tests.support.replication import CONFIG, DR, paired, sites
 from tests.support.teams import SEAL
 from tests.system.backup.archiving.test_writer import stall
 from tests.system.replication.test_failback import split_brain
+from tests.system.replication.test_settings import BUCKET, key, revoked  # noqa: F401  (a fixture)
 
 EAST, WEST, NORTH = (f"http://{name}.invalid" for name in ("east", "west", "north"))
 PAIRING = ["primary/enable", "secondary/generate-public-key", "primary/secondary-token", "secondary/enable"]
@@ -303,3 +304,33 @@ async def test_the_old_primary_can_return_if_its_successor_is_lost_before_the_pa
 
         assert (done.code, await old.get("kept")) == (0, "value"), done
         await new.status(superseded=True)
+
+
+@on_real_loop
+async def test_pair_repairs_a_secondary_whose_credentials_were_revoked(run, tmp_path, revoked):  # noqa: F811  (a fixture)
+    async with paired(tmp_path, **BUCKET, **key("old")) as both:
+        primary, secondary = both
+        revoked.add("old")
+        await primary.write(CONFIG, key("new"))
+        await primary.archived()
+        await secondary.status(connection_state="transient_failure")
+
+        done = await run(both, f"pair {WEST}")
+
+        assert (done.code, (await secondary.read(CONFIG))["aws_access_key_id"]) == (0, "new"), done
+
+
+@on_real_loop
+async def test_the_clusters_are_paired_through_a_new_bucket_after_the_old_one_is_lost(run, tmp_path, monkeypatch):
+    monkeypatch.setattr("conclave.system.replication.promotion.RETRY_SECONDS_MAX", 0)
+    async with paired(tmp_path) as (old, new):
+        old.path.rename(tmp_path / "gone")
+        await old.put("only here")
+        await new.dr("secondary/promote", force=True)
+
+        await new.dr("primary/disable")
+        await new.configure_archive(path_prefix=str(tmp_path / "new"))
+        await old.dr("primary/demote", force=True)
+        done = await run((new, old), f"pair {EAST}")
+
+        assert (done.code, "discarded" in done.err) == (0, True), done

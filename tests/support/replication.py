@@ -144,7 +144,7 @@ def _data(outcome: Any) -> Any:
 
 
 @contextlib.asynccontextmanager
-async def sites(allowed: Path, count: int = 2) -> AsyncIterator[list[Site]]:
+async def sites(allowed: Path, count: int = 2, engines: Any = None) -> AsyncIterator[list[Site]]:
     """Yield unrelated clusters with kv 2 at secret/, and without an archive."""
     async with contextlib.AsyncExitStack() as stack:
         patch = stack.enter_context(pytest.MonkeyPatch.context())
@@ -153,16 +153,18 @@ async def sites(allowed: Path, count: int = 2) -> AsyncIterator[list[Site]]:
         stopped = await stack.enter_async_context(contextlib.AsyncExitStack())
         started = []
         for name in ("east", "west", "north", "south")[:count]:
-            fake = await stack.enter_async_context(started_vault())
+            fake = await stack.enter_async_context(started_vault(engines=engines))
             stopped.push_async_callback(fake.node.archives.stop)
             started.append(Site(name, fake, allowed))
         yield started
 
 
 @contextlib.asynccontextmanager
-async def paired(allowed: Path, secondaries: int = 1, **archive_fields: Any) -> AsyncIterator[list[Site]]:
+async def paired(
+    allowed: Path, secondaries: int = 1, engines: Any = None, **archive_fields: Any
+) -> AsyncIterator[list[Site]]:
     """Yield a primary, and secondaries that have caught up."""
-    async with sites(allowed, 1 + secondaries) as started:
+    async with sites(allowed, 1 + secondaries, engines) as started:
         await started[0].become_primary(**archive_fields)
         for secondary in started[1:]:
             await secondary.follow(started[0])

@@ -67,7 +67,7 @@ class Trial:
             InvalidRequest, ObjectStoreError: the place cannot be used.
         """
         if settings.aws and settings.sync_interval_seconds and is_google(convert(settings.aws, S3Settings), os.environ):
-            self._require(Feature.APPEND_ONLY_ARCHIVES)  # An older leader would overwrite segments there.
+            self._require(Feature.GOOGLE_ARCHIVES)  # An older leader would overwrite segments there.
         async with probed(archive, is_append_only=settings.is_append_only) as found:
             self.warnings += found.warnings
             tried = structs.replace(settings, local_max_space=0, is_conditional=found.is_conditional)

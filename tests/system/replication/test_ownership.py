@@ -1,0 +1,250 @@
+"""Only the newest primary writes to the archive, and calls external systems."""
+
+import asyncio
+import contextlib
+import shutil
+
+import pytest
+
+from conclave.cluster.health import Check
+from conclave.core.node.role_gate import CLAIM_SECONDS_MAX
+from conclave.sdk.errors import InvalidRequest, Unavailable
+from conclave.system.backup.archiving.chain import BEHIND
+from conclave.system.backup.archiving.ownership import PRIMARY_HEARTBEAT_SECONDS
+from conclave.system.backup.archiving.writer import EMPTIED
+from tests.simulator.accounts import Accounts
+from tests.support.approvals import guarded_rule
+from tests.support.fakes import on_loop, started_vault, until
+from tests.support.replication import ARCHIVE_STATUS, CONFIG, Site, paired, switch_over
+from tests.system.backup.archiving.archived import Archived
+from tests.system.backup.archiving.test_writer import append_as_a_copy, stall
+from tests.system.replication.test_primary import archive_of, outage
+from tests.system.snapshot_files import PATH, restore, saved
+
+SLOW = {"sync_interval": "200ms"}
+
+
+class Database(set):
+    async def order(self, kind, name):
+        (self.add if kind == "create" else self.discard)(name)
+
+
+@contextlib.asynccontextmanager
+async def with_account(tmp_path):
+    """Yield a pair, and a database with an account whose lease lasts a minute."""
+    database = Database()
+    async with paired(tmp_path, engines={"accounts": Accounts(database)}, **SLOW) as (old, new):
+        await old.fake.mount("accounts/", "accounts")
+        await old.write("accounts/creds")
+        await new.catch_up(old)
+        yield old, new, database
+
+
+async def stop(site):
+    await site.fake.lifecycle.seal()
+    await site.fake.node.archives.stop()
+
+
+async def start(site):
+    site.fake.clock.advance(90)
+    site.fake.replica.lead()
+    await site.fake.unseal()
+
+
+def empty(site):
+    shutil.rmtree(site.path)
+    site.path.mkdir()
+
+
+@on_loop
+async def test_a_replaced_primary_that_returns_before_its_network_drops_no_account(tmp_path):
+    async with with_account(tmp_path) as (old, new, database):
+        await stop(old)
+        await new.dr("secondary/promote")
+        await new.archived()
+
+        with outage(old):
+            await start(old)
+            await asyncio.sleep(CLAIM_SECONDS_MAX + 2)
+            assert (await old.status())["external_calls_wait"]
+            assert "primary/resume" in old.fake.vault.health.message(Check.OWNERSHIP)
+            with pytest.raises(Unavailable, match="has not read its archive"):
+                await old.write("accounts/creds")
+
+        await old.status(mode="secondary")
+        assert len(database) == 1
+
+
+@pytest.mark.parametrize("is_resumed", [False, True])
+@on_loop
+async def test_waiting_jobs_run_once_the_archive_is_read_or_an_operator_says_so(tmp_path, is_resumed):
+    async with with_account(tmp_path) as (site, _, database):
+        await stop(site)
+        with outage(site):
+            await start(site)
+            await site.put("served")
+            await asyncio.sleep(1)
+            assert database
+            if is_resumed:
+                await site.dr("primary/resume")
+                await until(lambda: not database)
+
+        await until(lambda: not (database or site.fake.vault.health.message(Check.OWNERSHIP)))
+
+
+@on_loop
+async def test_an_ordinary_election_does_not_wait_for_a_stalled_bucket(tmp_path, monkeypatch):
+    async with paired(tmp_path, 0, **SLOW) as (site,), site.standby() as standby:
+        await asyncio.sleep(1)
+        _, released = stall(monkeypatch, "head")
+
+        site.fake.replica.follow()
+        standby.fake.replica.term = site.fake.replica.term
+        standby.fake.replica.lead()
+
+        await asyncio.wait_for(standby.put("a"), 0.3)
+        standby.fake.vault.jobs.require_unpaused()
+        released.set()
+
+
+@on_loop
+async def test_a_stale_primary_never_takes_an_emptied_archive_from_its_successor(tmp_path):
+    async with paired(tmp_path, **SLOW) as (new, old):
+        await switch_over(new, old)
+        await stop(old)
+        empty(old)
+        await new.dr("secondary/promote", force=True)
+        await new.put("kept")
+        await new.archived()
+
+        await start(old)
+
+        await old.status(mode="secondary")
+        await new.status(mode="primary", generation=3)
+        assert await new.get("kept")
+
+
+@on_loop
+async def test_a_primary_that_returns_to_an_emptied_archive_waits_for_the_operator(tmp_path):
+    async with with_account(tmp_path) as (site, _, database):
+        await stop(site)
+        empty(site)
+
+        await start(site)
+
+        await site.status(lambda it: EMPTIED in it["reason"])
+        await asyncio.sleep(2)
+        assert (len(database), await archive_of(site).head()) == (1, None)
+        await site.dr("primary/resume")
+        await site.status(lambda it: it["last_dr_wal"] and not database)
+
+
+@on_loop
+async def test_the_promoted_cluster_replaces_a_stale_one_that_has_refilled_the_archive(tmp_path):
+    async with paired(tmp_path, **SLOW) as (old, new):
+        await stop(old)
+        with outage(old):
+            await new.dr("secondary/promote", force=True)
+            await stop(new)
+        empty(old)
+        await start(old)
+        await old.dr("primary/resume")
+        await old.status(lambda it: it["last_dr_wal"])
+
+        await start(new)
+
+        await old.status(mode="secondary")
+        await new.status(mode="primary", external_calls_wait=False)
+
+
+@pytest.mark.parametrize("is_read_late", [False, True])
+@on_loop
+async def test_a_primary_that_is_behind_its_archive_pauses_and_yields_to_its_secondary(tmp_path, is_read_late):
+    async with with_account(tmp_path) as (old, new, database):
+        await stop(old)
+        lost_ns = old.fake.overlay.now_ns + 1000
+        await append_as_a_copy(Archived(new.fake, tmp_path), digest=lost_ns.to_bytes(8))
+        head = await archive_of(old).head()
+        if is_read_late:
+            with outage(old):
+                await start(old)
+                await old.put("later")
+                await asyncio.sleep(1)
+                await stop(old)
+            buffer = old.fake.node.archives.archiver.buffer  # A restart loses it.
+            buffer.clear()
+            buffer.breaks.clear()
+
+        await start(old)
+
+        await old.status(lambda it: BEHIND in it["reason"])
+        with pytest.raises(InvalidRequest, match="writes that this cluster lacks"):
+            await old.dr("primary/resume")
+        assert (await old.read(ARCHIVE_STATUS))["state"] == "paused"
+        assert (await archive_of(old).head()).checksum == head.checksum
+        await new.dr("secondary/promote")
+        await old.status(mode="secondary")
+        assert database
+
+
+@contextlib.asynccontextmanager
+async def copy_of(site):
+    async with started_vault() as fake:
+        copy = Site("copy", fake, site.path.parent)
+        await restore(fake, await saved(site.fake), PATH + "-force")
+        fake.made, fake.root = site.fake.made, site.fake.root
+        await fake.unseal()
+        yield copy
+    await fake.node.archives.stop()
+
+
+@on_loop
+async def test_a_drill_copy_cannot_take_the_archive_over(tmp_path):
+    async with paired(tmp_path, 0, **SLOW) as (site,), copy_of(site) as copy:
+        with copy.down():
+            copy.fake.vault.jobs.is_paused = True
+
+        assert "take_over" not in (await copy.read(ARCHIVE_STATUS))["reason"]
+        with pytest.raises(InvalidRequest, match="pause_jobs"):
+            await copy.write(CONFIG, {"take_over": True, "force": True})
+
+
+@on_loop
+async def test_only_force_takes_the_archive_from_an_idle_primary(tmp_path):
+    async with paired(tmp_path, 0, **SLOW) as (site,), copy_of(site) as copy:
+        await asyncio.sleep(1)
+        asyncio.get_running_loop().call_later(2, site.fake.clock.advance, PRIMARY_HEARTBEAT_SECONDS)
+
+        with pytest.raises(InvalidRequest, match="demotes it"):
+            await copy.write(CONFIG, {"take_over": True})
+        await copy.write(CONFIG, {"take_over": True, "force": True})
+
+        await site.status(mode="secondary")
+
+
+@on_loop
+async def test_the_archive_of_a_lost_primary_is_taken_over_without_force(tmp_path):
+    async with paired(tmp_path, 0, **SLOW) as (site,), copy_of(site) as copy:
+        await stop(site)
+
+        await copy.write(CONFIG, {"take_over": True})
+
+        await copy.archived()
+        assert (await archive_of(copy).head()).header.generation == 2
+
+
+@pytest.mark.parametrize("is_planned", [False, True])
+@on_loop
+async def test_approvals_survive_only_a_planned_switchover(tmp_path, is_planned):
+    async with paired(tmp_path) as (old, new):
+        await old.put("a")
+        await old.write("sys/policies/acl/guarded", {"policy": guarded_rule("secret/*")})
+        await old.write("auth/token/roles/people", {"allowed_entity_aliases": ["*"]})
+        person = await old.fake.write("auth/token/create/people", {"entity_alias": "a", "policies": ["guarded"]})
+        held = await old.fake.read("secret/data/a", token=person.auth.client_token)
+        await (old.dr("primary/demote") if is_planned else old.archived())
+
+        await new.dr("secondary/promote")
+
+        with contextlib.nullcontext() if is_planned else pytest.raises(InvalidRequest):
+            assert await new.write("sys/control-group/request", {"accessor": held.wrap_info.accessor})

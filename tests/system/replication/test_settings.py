@@ -1,0 +1,110 @@
+"""The settings of the archive follow the primary."""
+
+import contextlib
+
+import pytest
+
+from conclave.core.levels import Level
+from conclave.core.state.local_records import store_fixed
+from conclave.storage.archive.directory import DirectoryStore
+from conclave.storage.errors import ObjectStoreError
+from conclave.system.backup.archiving import locations
+from conclave.system.replication.settings import ADOPTED_KEY, RECEIVED_KEY
+from tests.support.fakes import on_loop
+from tests.support.replication import CONFIG, paired, switch_over
+
+BUCKET = {"storage_type": "aws-s3", "aws_s3_bucket": "bucket", "path_prefix": ""}
+
+
+def key(name):
+    return {"aws_access_key_id": name, "aws_secret_access_key": f"secret of {name}"}
+
+
+@pytest.fixture
+def revoked(monkeypatch, tmp_path):
+    """Replace the bucket by a directory that rejects the keys and endpoints in this set."""
+    names = set()
+
+    class Store(DirectoryStore):
+        def __init__(self, settings, *_, **__):
+            super().__init__(tmp_path)
+            self.names = {settings.aws_access_key_id, settings.aws_s3_endpoint}
+
+        async def _run(self, *arguments, **named):
+            if self.names & names:
+                raise ObjectStoreError("access denied")
+            return await super()._run(*arguments, **named)
+
+    monkeypatch.setattr(locations, "S3Store", Store)
+    return names
+
+
+@pytest.mark.parametrize("is_lagging", [False, True])
+@on_loop
+async def test_a_switchover_keeps_a_retention_that_was_raised_after_the_pairing(tmp_path, is_lagging):
+    async with paired(tmp_path, retain=1) as (old, new):
+        with new.down() if is_lagging else contextlib.nullcontext():
+            await old.write(CONFIG, {"retain": 1000})
+            for _ in range(3):
+                await old.next_base()
+        bases = set(old.path.glob("*.snap"))
+
+        await switch_over(old, new)
+
+        assert [(await each.read(CONFIG))["retain"] for each in (old, new)] == [1000, 1000]
+        assert bases < set(old.path.glob("*.snap"))
+
+
+@on_loop
+async def test_a_secondary_of_an_older_release_fetches_the_settings_that_it_has_skipped(tmp_path):
+    async with paired(tmp_path, retain=1000) as (_, secondary):
+        vault = secondary.fake.vault
+        await secondary.write(CONFIG, {"retain": 2})
+
+        await vault.commit(
+            vault.scope(Level.ACTIVE), lambda view: [store_fixed(view, it, None) for it in (RECEIVED_KEY, ADOPTED_KEY)]
+        )
+
+        await secondary._wait(CONFIG, lambda it: it["retain"] == 1000)
+
+
+@on_loop
+async def test_the_status_names_differences_and_a_promotion_keeps_the_longer_retention(tmp_path):
+    async with paired(tmp_path) as (old, new):
+        assert (await new.status())["differences"] == []
+        await old.write(CONFIG + "2", {"storage_type": "local", "path_prefix": str(tmp_path / "2"), "interval": "1h"})
+        await new.write(CONFIG, {"retain": 1})
+
+        archive, setting = (await new.catch_up(old))["differences"]
+        await new.dr("secondary/promote")
+
+        assert ("'main2'" in archive, setting.endswith(": retain")) == (True, True)
+        assert (await new.read(CONFIG))["retain"] == 9
+
+
+@on_loop
+async def test_new_credentials_reach_a_secondary_that_keeps_its_own_endpoint(tmp_path, revoked):
+    async with paired(tmp_path, **BUCKET, **key("old")) as (primary, secondary):
+        await secondary.write(CONFIG, {"aws_s3_endpoint": "http://127.0.0.1:1"})
+
+        await primary.write(CONFIG, key("new"))
+        await secondary.catch_up(primary)
+        revoked.add("old")
+        await primary.put("a")
+
+        [difference] = (await secondary.catch_up(primary))["differences"]
+        assert difference.endswith(": aws_s3_endpoint")
+
+
+@on_loop
+async def test_a_secondary_keeps_its_way_to_the_bucket_if_the_new_one_fails_there(tmp_path, revoked):
+    async with paired(tmp_path, **BUCKET, **key("old")) as (primary, secondary):
+        with secondary.down():
+            await primary.write(CONFIG, {"aws_s3_endpoint": "http://127.0.0.1:1", "retain": 50})
+            await primary.dr("primary/demote")
+            revoked.add("http://127.0.0.1:1")
+
+        await secondary.dr("secondary/promote")
+
+        await secondary.archived()
+        assert (await secondary.read(CONFIG))["retain"] == 50

@@ -19,6 +19,7 @@ from conclave.formats.timestamps import rfc3339
 TIME: Final = Flag("time", 'The time of the state: in RFC 3339, or like "10 minutes ago". The newest by default.')
 FILE_PREFIX: Final = Flag("file-prefix", "The archive's file_prefix, if the URL has several archives.")
 SOURCE_FLAGS: Final = (TIME, Flag("name", "Without URL: the cluster's archive, if it has several."), FILE_PREFIX)
+ORIGIN: Final = "Key Shares Of"
 
 
 def wanted_time(call: Call, rejection: type[CommandError] = UsageError) -> int | None:
@@ -41,6 +42,7 @@ class Source(NamedTuple):
         from conclave.migration.progress import Progress
         from conclave.providers.aws.s3.store import open_bucket
         from conclave.storage.archive.offline import Unusable, fetch_file
+        from conclave.storage.archive.origin import origin_of_file
 
         try:
             with contextlib.closing(Progress(call.stderr)) as progress:
@@ -54,7 +56,9 @@ class Source(NamedTuple):
                 )
         except Unusable as error:
             raise ServerError(f"Error fetching the snapshot: {error}") from error
-        return {"Time": rfc3339(plan.date_ns), "Base": plan.base.name, "Segments": len(plan.numbers)}
+        file.flush()
+        origin = origin_of_file(Path(file.name))
+        return {"Time": rfc3339(plan.date_ns), "Base": plan.base.name, "Segments": len(plan.numbers), ORIGIN: origin}
 
     def ranges(self) -> list[tuple[str, str]]:
         """Return the first and the last time of each range that can be fetched, oldest first."""
@@ -71,11 +75,12 @@ class Source(NamedTuple):
 
 
 class Fetched(NamedTuple):
-    """A state of an archive, in a temporary directory."""
+    """A state of an archive, in a temporary directory. `origin` names the cluster whose keys open it."""
 
     file: Path
     url: str
     time: str
+    origin: str
 
 
 @contextlib.contextmanager
@@ -93,7 +98,7 @@ def fetched(call: Call) -> Iterator[Fetched]:
             if not call.arguments:
                 error.args = (f"{error}\nThis command reads {source.url} from this machine, with your credentials.",)
             raise
-        yield Fetched(path, source.url, str(shown["Time"]))
+        yield Fetched(path, source.url, str(shown["Time"]), str(shown[ORIGIN]))
 
 
 def _source(call: Call) -> Source:

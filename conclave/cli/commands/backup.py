@@ -114,13 +114,15 @@ def drill(call: Call) -> int:
     def shares(threshold: int) -> list[bytes]:
         if not (given or call.can_prompt):
             raise UsageError(f"The backup needs {threshold} of its key shares; use a terminal, or -unseal-keys-file")
-        return given or prompt_shares(call, "the backup", threshold)
+        return given or prompt_shares(call, backup.origin, threshold)
 
     with fetched(call) as backup:
         try:
             contents = node.drill(backup.file, backup.file.with_name("node"), seals, shares)
         except node.DrillFailed as error:
-            raise ServerError(f"The drill of the state of {backup.time} failed: {error}") from None
+            raise ServerError(
+                f"The drill failed: {error}\nThis is the state of {backup.origin} at {backup.time}."
+            ) from None
     report = {"url": backup.url, "time": backup.time} | to_builtins(contents)
     if not show_document(call, report):
         _show_drill(call, report)
@@ -173,7 +175,8 @@ def restore(call: Call) -> int:
         _replace_state(call, backup, shown)
     call.out(f"Success! Restored the state of {backup.time}.")
     if is_new:
-        call.out("Unseal the node with the keys of that time. Its archives stay paused until you take them over.")
+        call.out(f"Unseal the node with the keys that {backup.origin} had then.")
+        call.out("Its archives stay paused until you take them over.")
     return EXIT_OK
 
 

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import IO, Any, Final
 
 from conclave.cli.backup import restoring
-from conclave.cli.backup.fetching import FILE_PREFIX, TIME, Source, wanted_time
+from conclave.cli.backup.fetching import FILE_PREFIX, ORIGIN, TIME, Source, wanted_time
 from conclave.cli.command import FORMAT, Call, command, doing
 from conclave.cli.flags import Flag, Kind
 from conclave.cli.output import record, show_document, show_rows, show_warnings
@@ -90,7 +90,7 @@ def fetch(call: Call) -> int:
     with writing(call, target) as file:
         shown = source.fetch(call, file, date_ns)
     if is_stream(target):
-        call.warn(f"Fetched the state of {shown['Time']}")
+        call.warn(f"Fetched the state of {shown['Time']}\nIt needs the keys of {shown[ORIGIN]}")
         return EXIT_OK
     return EXIT_OK if show_document(call, shown) else show_rows(call, rows_of(shown))
 

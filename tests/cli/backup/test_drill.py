@@ -124,3 +124,11 @@ def test_shares_come_through_a_pipe_and_the_node_logs_nothing(cluster):
     done = subprocess.run(words, input=cluster.key, capture_output=True, text=True, check=False)
 
     assert (done.returncode, done.stderr) == (0, "")
+
+
+@pytest.mark.usefixtures("keys")
+@pytest.mark.parametrize("target", ["fetched.snap", "/dev/null"])
+def test_fetch_names_the_cluster_whose_shares_are_needed(shell, cluster, place, tmp_path, target):
+    run = shell("operator", "raft", "snapshot", "fetch", place.as_uri(), str(tmp_path / target))
+
+    assert f"the cluster of a (127.0.0.1:{cluster.nodes[0].cluster_port})" in run.out + run.err

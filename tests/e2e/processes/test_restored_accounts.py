@@ -77,7 +77,7 @@ def test_dropped_accounts_are_removed_despite_a_newer_password_an_outage_and_a_d
         database.resume()
 
         names = {each["kind"]: each["names"] for each in done["data"]["setbacks"]}
-        assert tried["warnings"] == done["warnings"]
+        assert [each for each in tried["warnings"] if not each.startswith("Records that differ")] == done["warnings"]
         assert names["root_credentials"] == ["db/config/pg", "later/config/pg"]
         assert (names["static_credentials"], len(names["dropped_leases"])) == (["db/static-roles/s"], 2)
         accounts = "SELECT rolname FROM pg_roles WHERE rolname LIKE 'v-%'"

@@ -451,6 +451,7 @@ async def test_a_file_that_is_saved_while_the_keys_are_rotated_can_be_restored(
 
         monkeypatch.setattr(fake.store, "flush_up_to", slow)
         content = await saved(fake)
+        monkeypatch.setattr(fake.store, "flush_up_to", flush_up_to)
         await written(fake, "after")
 
         assert await restore(fake, content) == Response()

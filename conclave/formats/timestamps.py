@@ -6,12 +6,24 @@ from datetime import UTC, datetime
 from functools import lru_cache
 from typing import Final
 
-from conclave.formats.durations import NANOSECONDS
+from conclave.formats.durations import NANOSECONDS, parse_strict_duration_ns
+from conclave.formats.text import clean_value
 
 SECONDS_OF_A_DAY: Final = 86_400
 _LAST_SECOND: Final = 253_402_300_799  # of the year 9999
 _RFC3339: Final = r"([0-9]{4}-[0-9]{2}-[0-9]{2}[T ][0-9:]{8})(?:[.,]([0-9]+))?(Z|[-+][0-9]{2}:?[0-9]{2})"
 _TWO_DIGITS: Final = tuple(f"{number:02d}" for number in range(60))
+_MOMENT_CHARACTERS_MAX: Final = 100
+_NO_MOMENT: Final = 'expected a time with a zone, such as 2027-03-01T14:30:00Z, or one like "10 minutes ago"'
+
+_AGE_PART: Final = re.compile(r"([0-9]{1,12}(?:\.[0-9]{1,9})? ?|an? )([a-z]{1,7}) ?")
+_UNIT_SECONDS: Final = {
+    **dict.fromkeys(("s", "sec", "secs", "second", "seconds"), 1),
+    **dict.fromkeys(("m", "min", "mins", "minute", "minutes"), 60),
+    **dict.fromkeys(("h", "hour", "hours"), 3600),
+    **dict.fromkeys(("d", "day", "days"), 86_400),
+    **dict.fromkeys(("w", "week", "weeks"), 7 * 86_400),
+}
 
 
 def rfc3339(time_ns: int) -> str:
@@ -37,6 +49,30 @@ def parse_rfc3339(text: str) -> int:
         raise ValueError("expected a time with a zone, such as 2027-03-01T14:30:00Z")
     seconds, fraction, zone = found.groups("")
     return int(datetime.fromisoformat(seconds + zone).timestamp()) * NANOSECONDS + int(fraction[:9].ljust(9, "0"))
+
+
+def parse_moment(text: str, now_ns: int) -> int:
+    """Return the nanoseconds since 1970 of "10 minutes ago", "1h30m ago" or RFC 3339; raises `ValueError`.
+
+    A time without a zone is rejected, because a wrong guess would restore another hour.
+    """
+    text = " ".join(clean_value(text).lower().split())
+    if len(text) > _MOMENT_CHARACTERS_MAX:
+        raise ValueError(_NO_MOMENT)
+    try:
+        return _before(now_ns, text.removesuffix(" ago")) if text.endswith(" ago") else parse_rfc3339(text)
+    except (KeyError, ValueError):
+        raise ValueError(_NO_MOMENT) from None
+
+
+def _before(now_ns: int, age: str) -> int:
+    age_ns = sum(
+        parse_strict_duration_ns("1s" if count.startswith("a") else f"{count.strip()}s") * _UNIT_SECONDS[unit]
+        for count, unit in _AGE_PART.findall(age)
+    )
+    if _AGE_PART.sub("", age) or age_ns > now_ns:
+        raise ValueError(_NO_MOMENT)
+    return now_ns - age_ns
 
 
 def parse_deadline(text: str) -> int:

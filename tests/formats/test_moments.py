@@ -2,8 +2,7 @@
 
 import pytest
 
-from conclave.formats.moments import parse_moment
-from conclave.formats.timestamps import parse_rfc3339, rfc3339
+from conclave.formats.timestamps import parse_moment, parse_rfc3339, rfc3339
 
 NOW_NS = parse_rfc3339("2027-03-15T12:00:00Z")
 

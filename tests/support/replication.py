@@ -67,7 +67,7 @@ class Site:
         end = loop.time() + WAIT_SECONDS_MAX
         while not condition(data := await self.read(path)):
             assert loop.time() < end, (self.name, data)
-            await asyncio.sleep(0.005)
+            await asyncio.sleep(0.005 if PAUSES else 0.1)
         return data
 
     async def configure_archive(self, **fields: Any) -> None:

@@ -13,8 +13,7 @@ from conclave.cli.backup.archives import NO_ARCHIVE, all_settings, settings_of, 
 from conclave.cli.command import Call
 from conclave.cli.flags import Flag
 from conclave.client.errors import CommandError, ServerError, UsageError
-from conclave.formats.moments import parse_moment
-from conclave.formats.timestamps import rfc3339
+from conclave.formats.timestamps import parse_moment, rfc3339
 
 TIME: Final = Flag("time", 'The time of the state: in RFC 3339, or like "10 minutes ago". The newest by default.')
 FILE_PREFIX: Final = Flag("file-prefix", "The archive's file_prefix, if the URL has several archives.")

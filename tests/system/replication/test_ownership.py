@@ -24,6 +24,12 @@ from tests.system.snapshot_files import PATH, restore, saved
 SLOW = {"sync_interval": "200ms"}
 
 
+@pytest.fixture(autouse=True)
+def _usual_pauses(monkeypatch):
+    """These tests let many seconds pass, which short pauses would fill with polling."""
+    monkeypatch.setattr("tests.support.replication.PAUSES", [])
+
+
 class Database(set):
     async def order(self, kind, name):
         (self.add if kind == "create" else self.discard)(name)
@@ -65,7 +71,7 @@ async def test_a_replaced_primary_that_returns_before_its_network_drops_no_accou
 
         with outage(old):
             await start(old)
-            await asyncio.sleep(CLAIM_SECONDS_MAX + 2)
+            await asyncio.sleep(CLAIM_SECONDS_MAX + 1)
             assert (await old.status())["external_calls_wait"]
             assert "primary/resume" in old.fake.vault.health.message(Check.OWNERSHIP)
             with pytest.raises(Unavailable, match="has not read its archive"):
@@ -95,7 +101,7 @@ async def test_waiting_jobs_run_once_the_archive_is_read_or_an_operator_says_so(
 @on_loop
 async def test_an_ordinary_election_does_not_wait_for_a_stalled_bucket(tmp_path, monkeypatch):
     async with paired(tmp_path, 0, **SLOW) as (site,), site.standby() as standby:
-        await asyncio.sleep(1)
+        await asyncio.sleep(2)
         _, released = stall(monkeypatch, "head")
 
         site.fake.replica.follow()
@@ -169,7 +175,7 @@ async def test_a_primary_that_is_behind_its_archive_pauses_and_yields_to_its_sec
             with outage(old):
                 await start(old)
                 await old.put("later")
-                await asyncio.sleep(1)
+                await asyncio.sleep(2)
                 await stop(old)
             buffer = old.fake.node.archives.archiver.buffer  # A restart loses it.
             buffer.clear()
@@ -213,7 +219,7 @@ async def test_a_drill_copy_cannot_take_the_archive_over(tmp_path):
 async def test_only_force_takes_the_archive_from_an_idle_primary(tmp_path):
     async with paired(tmp_path, 0, **SLOW) as (site,), copy_of(site) as copy:
         await asyncio.sleep(1)
-        asyncio.get_running_loop().call_later(2, site.fake.clock.advance, PRIMARY_HEARTBEAT_SECONDS)
+        asyncio.get_running_loop().call_later(2, site.fake.clock.advance, PRIMARY_HEARTBEAT_SECONDS + 1)
 
         with pytest.raises(InvalidRequest, match="demotes it"):
             await copy.write(CONFIG, {"take_over": True})

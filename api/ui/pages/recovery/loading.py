@@ -13,9 +13,8 @@ from starlette.responses import Response
 from conclave.api.ui.context import PageContext
 from conclave.api.ui.navigation import ARCHIVES, LOADED_SNAPSHOTS, NEW_ARCHIVE, RECOVERY_PATH
 from conclave.api.ui.routing import action, page
-from conclave.formats.moments import parse_moment
 from conclave.formats.text import clean_value
-from conclave.formats.timestamps import parse_rfc3339, rfc3339
+from conclave.formats.timestamps import parse_moment, parse_rfc3339, rfc3339
 from conclave.sdk.errors import InvalidRequest
 
 ARCHIVE_STATUS: Final = "sys/storage/raft/snapshot-auto/status/"

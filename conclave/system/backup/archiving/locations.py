@@ -72,10 +72,10 @@ async def checked(
         if not (has_retain or settings.url):
             base_count = min(len(await archive.bases()), RETAIN_MAX)
             settings = structs.replace(settings, retain=max(settings.retain, base_count))
-        settings = structs.replace(settings, url=archive.store.url(), is_conditional=await try_place(archive, settings))
+        settings = structs.replace(settings, is_conditional=await try_place(archive, settings))
     if settings.sync_interval_seconds and not settings.is_conditional:
         raise InvalidRequest(NO_CONDITIONS)
-    return settings
+    return structs.replace(settings, url=archive.store.url())
 
 
 class _LimitedDirectory(DirectoryStore):

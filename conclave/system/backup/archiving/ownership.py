@@ -70,7 +70,7 @@ async def owned(
     if takes_over and (may_be_a_copy or (is_paused and not is_own)):
         raise InvalidRequest(MAY_BE_A_COPY)
     if may_be_a_copy or not (is_own or takes_over):
-        if not is_known:
+        if not (is_known or (vault.role.is_secondary and head and head.owner == settings.owner)):  # by another endpoint
             raise InvalidRequest(OTHER_OWNER)
         return None
     generation = max(settings.generation, head.generation if head else 0)

@@ -33,6 +33,7 @@ OWNERS = {
     "NamespaceKeys": (UNSEALED, ONE_STATE),
     "Recorder": (UNSEALED, ANY_STATE),
     "Reporting": (UNSEALED, ANY_STATE),
+    "RoleGate._tick": (UNSEALED, ANY_STATE),
     "RoleGate._record_changed": (UNSEALED, ONE_STATE),
     "Rules": (UNSEALED, ONE_STATE),
     "Scrubber": (UNSEALED, ONE_STATE),

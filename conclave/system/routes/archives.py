@@ -270,7 +270,10 @@ def _store(
     ctx: RequestContext, name: str, before: ArchiveSettings | None, settings: ArchiveSettings, warnings: list[str]
 ) -> Response:
     others = read_archives(ctx.view)
-    if others.pop(name, None) != before:
+    stored = others.pop(name, None)
+    if stored and before:  # The writer may have stored this finding meanwhile. If it still holds, it does so again.
+        stored = structs.replace(stored, is_behind=before.is_behind)
+    if stored != before:
         raise Unavailable("another request has just changed this archive; try again")
     is_moved = before and (before.url, before.file_prefix) != (settings.url, settings.file_prefix)
     if name == read_role(ctx.view).archive and (is_moved or not settings.sync_interval_seconds):

@@ -56,20 +56,22 @@ async def pair(world: DisasterWorld, primary: Site, secondary: Site) -> None:
         # This also has the report of an earlier attempt, whose response was lost.
         report = await world.request(secondary, Operation.READ, DR + "secondary/discarded")
         world.report(writes.judge_report(report if isinstance(report, Response) else outcome, lost, "a failback"))
-    secondary.followed, secondary.has_own_writes = primary.generation, False
+    secondary.followed, secondary.candidate, secondary.has_own_writes = primary.generation, None, False
 
 
 async def promote(world: DisasterWorld, site: Site, *, is_planned: bool = False, **flags: bool) -> bool:
     """Promote a secondary. It must have all writes until the time that it reports; after a demotion, all."""
     if (await world.observe(site)).get("mode") != "secondary" or site.is_primary:
         return False
-    followed = site.followed
+    followed, earlier = site.followed, site.candidate
     site.candidate = generation = Generation(
         site.name, site.generation.lineage | (followed.lineage if followed else set())
     )
     site.may_wait |= bool(flags)
     outcome = await send(world, site, DR + "secondary/promote", flags)
     await world.observe(site)
+    if isinstance(outcome, InvalidRequest) and not earlier:
+        site.candidate = None
     if not isinstance(outcome, Response):
         return False
     if followed and (time := data_of(outcome)["last_remote_time"]):
@@ -109,18 +111,21 @@ async def switch_over(world: DisasterWorld, old: Site, new: Site) -> None:
 async def take_over(world: DisasterWorld, site: Site, **flags: bool) -> None:
     """Claim the archive. Unless that is rejected, it begins a generation, which gives up the writes that it lacks."""
     world.note("override", f"{site.name} takes over {flags}")
-    old, forgotten = site.generation, site.forgotten
+    old, before = site.generation, (site.forgotten, site.may_call, site.may_step_down)
     world.ownership.begin(site, Generation(site.name, old.lineage, old.secrets))
     if isinstance(await send(world, site, CONFIG, {"take_over": True, **flags}), InvalidRequest):
         world.ownership.revert(site, old)
-        site.forgotten = forgotten
+        site.forgotten, site.may_call, site.may_step_down = before
+        world.ownership.review()
 
 
 async def resume(world: DisasterWorld, site: Site) -> None:
     """Let a primary act without having read its archive."""
     world.note("override", f"{site.name} resumes")
-    site.may_call = True
-    await send(world, site, DR + "primary/resume")
+    before, site.may_call = site.may_call, True
+    if isinstance(await send(world, site, DR + "primary/resume"), InvalidRequest):
+        site.may_call = before
+        world.ownership.review()
 
 
 async def restore(world: DisasterWorld, site: Site) -> None:

@@ -78,7 +78,7 @@ async def set_back(world: DisasterWorld, site: Site) -> None:
     secrets = site.generation.secrets
     before = set(secrets)
     for _ in range(world.random.randint(1, 2)):
-        await writes.write_secret(world, site)
+        await writes.write_secret(world, site if site.is_primary else world.primaries[0])
         await world.wait(world.random.uniform(0.0, 2.0))
     crash(world, site)
     await world.wait(0.1)
@@ -103,7 +103,7 @@ def lose_objects(world: DisasterWorld) -> None:
     """The bucket is emptied, goes back to an earlier time, or loses one object."""
     names = list(world.bucket.objects)  # in the order of their creation
     one = world.random.sample(names, min(1, len(names)))
-    lost = world.random.choice([names, names[-world.random.randint(1, 5) :], one])
+    lost = world.random.choice([names, names, names[-world.random.randint(1, 5) :], one])
     world.note("lost objects", "all" if lost == names else " ".join(lost))
     world.lost_objects = {name: world.bucket.objects.pop(name) for name in lost}
     world.loss_seconds = world.now

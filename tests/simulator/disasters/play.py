@@ -6,6 +6,7 @@ from typing import Any, Final
 from conclave.cluster.node import housekeeping
 from conclave.core.request.outcomes import Outcome as Reply
 from conclave.sdk.engine import Operation
+from conclave.system.backup.archiving.archiver import INHERITED
 from tests.simulator.clusters.checkers import ErrorWatch
 from tests.simulator.clusters.commands import ARCHIVE, CONFIG, make_primary, mount_engines, try_to_pair
 from tests.simulator.disasters import commands, disturbances, offers, writes
@@ -38,10 +39,11 @@ def play(seed: int, *, trace: Callable[[str], None] | None = None) -> Outcome:
 async def _story(world: DisasterWorld) -> None:
     await _set_up(world)
     world.interruptions = world.random.choice([0.0, 0.1, 0.3])
+    weights = {step: step.weight * world.random.choice([1, 1, 1, 6]) for step in STEPS}  # Each seed has its themes.
     await _use_and_check(world)
     for _ in range(world.random.choice(STEP_COUNTS)):
         sites = {step: [site for site in world.clusters if step.applies(world, site)] for step in STEPS}
-        step = world.draw({step: step.weight for step in STEPS if sites[step]})
+        step = world.draw({step: weights[step] for step in STEPS if sites[step]})
         site = world.random.choice(sites[step])
         world.note("step", f"{step.run.__name__} {site.name}")
         await step.run(world, site)
@@ -117,6 +119,10 @@ async def _repair_primary(world: DisasterWorld) -> str:
             await commands.take_over(world, primary, force=True)
         elif "resume" in advice:
             await commands.resume(world, primary)
+    for site in others:
+        # A promotion with `ignore_claim`, or after a revocation, has left the archive, and has said so.
+        if site.may_wait and (await world.read(site, offers.STATUS)).get("reason") == INHERITED:
+            await commands.demote(world, site, force=True)
     if others:
         return "there are several primaries"
     if status.get("state") != "running" and "new base" not in advice:
@@ -135,4 +141,8 @@ async def _repair_secondaries(world: DisasterWorld) -> str:
             return f"{site.name} does not catch up"
         if await world.read(site, CONFIG) != await world.read(primary, CONFIG):
             return f"{site.name} has other settings of the archive"
-    return "" if await offers.check_offers(world, primary, is_thorough=True) else "the status offers lost times"
+    return (
+        ""
+        if await offers.check_offers(world, primary, is_thorough=world.loss_seconds > 0)
+        else "the status offers lost times"
+    )

@@ -47,7 +47,7 @@ async def elect(world: DisasterWorld, site: Site) -> None:
 
 
 async def go_back(world: DisasterWorld, site: Site) -> None:
-    """A primary starts with an older state."""
+    """A cluster starts with an older state."""
     await disturbances.set_back(world, site)
     await come_back(world, site)
 
@@ -104,6 +104,7 @@ async def change_settings(world: DisasterWorld, site: Site) -> None:
     changes = [
         {"retain": world.random.choice([1, 3, 1000])},
         {"interval": world.random.choice(["12s", "2h"])},
+        {"append_only": world.chance(0.7)},
         {"aws_access_key_id": key, "aws_secret_access_key": f"secret of {key}"},
     ]
     await commands.send(world, site, CONFIG, world.random.choice(changes))
@@ -188,6 +189,7 @@ STEPS: Final = (
     Step(come_back, 16, lambda _, site: not site.is_connected),
     Step(elect, 10, lambda _, site: site.is_running and site.size > 1),
     Step(go_back, 2, _primary),
+    Step(go_back, 1, _following),
     Step(go_back, 10, lambda world, site: _primary(world, site) and site.size > 1),
     Step(lose_objects, 3, lambda world, site: site.is_primary or not world.primaries),
     Step(return_objects, 3, lambda world, _: world.lost_objects),

@@ -13,8 +13,8 @@ import pytest
 from cryptography import x509
 
 from conclave.providers.aws.s3 import connections
-from conclave.providers.aws.s3.store import open_bucket
-from conclave.providers.aws.signing import NodeCredentials
+from conclave.providers.aws.s3.settings import S3Settings
+from conclave.providers.aws.s3.store import S3Store, open_bucket
 from conclave.sdk.connectors.http_client import HttpSettings
 from conclave.storage.errors import ObjectStoreError
 from tests.support.certificates import issue
@@ -106,8 +106,11 @@ def test_unusable_variables_send_nothing(read, server, variables, message):
     assert not server.calls
 
 
-def test_a_web_identity_goes_to_the_partition_of_the_bucket():
-    assert NodeCredentials("cn-north-1")._session().get_config_variable("region") == "cn-north-1"
+@pytest.mark.parametrize("endpoint", ["", "bucket.vpce-1.s3.cn-north-1.vpce.amazonaws.com.cn"])
+def test_a_web_identity_goes_to_the_partition_of_the_bucket(endpoint):
+    unused = S3Store(S3Settings(aws_s3_bucket="b", aws_s3_region="cn-north-1", aws_s3_endpoint=endpoint), "", {})
+
+    assert unused._client._node._session().get_config_variable("region") == "cn-north-1"
 
 
 @pytest.mark.parametrize(

@@ -82,7 +82,7 @@ def google(bucket, call, forward):
         if headers.get("x-goog-if-generation-match") == "0" and key in bucket.names():
             return error(412, "PreconditionFailed")
         bucket.put(key, call["body"])
-        return 200, ""
+        return 200, "", ("ETag", '"1"')
     return rejected_conditions(bucket, call, lambda: no_bulk_deletion(bucket, call, forward))
 
 

@@ -3,6 +3,7 @@
 * Each body has `Content-MD5`. Object Lock requires a checksum, and this is the one that all servers know.
 * Throttled, failed and cut requests are repeated within one deadline, which a download extends while it makes progress.
 * Large bodies are hashed in a thread, and sent in pieces.
+* A status of 200 alone confirms no change: a gateway can send it with its maintenance page.
 """
 
 import asyncio
@@ -12,6 +13,7 @@ import hashlib
 import re
 import time
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping
+from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple, cast
 from urllib.parse import quote, urlencode
@@ -34,11 +36,18 @@ RETRIES_MAX: Final = 3
 FIRST_PAUSE_SECONDS: Final = 0.1
 THROTTLED_PAUSE_SECONDS: Final = 0.5
 """The first pause after throttling. Cloudflare R2 and Google take one write a second for each name."""
+EARLY_SECONDS_MAX: Final = 2.0
+"""The wait for a response to a request without its body."""
+NOT_S3: Final = "the response is not that of S3"
 NO_BOTOCORE: Final = (
     "without an access key, S3 needs the library botocore; install the extra 's3' again from Conclave's source: "
     "pip install '.[s3]'"
 )
-_TRANSIENT_CODES: Final = frozenset({"InternalError", "RequestTimeout", "ServiceUnavailable", "SlowDown"})
+_TRANSIENT_CODES: Final = frozenset(
+    {"BadDigest", "IncompleteBody", "InternalError", "RequestTimeout", "ServiceUnavailable"}
+)
+_THROTTLED_CODES: Final = frozenset({"KMS.ThrottlingException", "SlowDown", "ThrottlingException"})
+_OLD_KEY_CODES: Final = frozenset({"ExpiredToken", "InvalidAccessKeyId", "InvalidToken", "TokenRefreshRequired"})
 
 
 class Call(NamedTuple):
@@ -47,6 +56,7 @@ class Call(NamedTuple):
     Attributes:
         failure: begins the message of its errors.
         work_bytes: it gets the time of a body that is this much longer.
+        withholds_body: only its headers are sent.
     """
 
     failure: str
@@ -57,6 +67,7 @@ class Call(NamedTuple):
     headers: Mapping[str, str] = {}
     dialect: Dialect = AMAZON
     work_bytes: int = 0
+    withholds_body: bool = False
 
     def rejection(self, reply: Reply) -> str:
         """Return the message for a response that reports an error."""
@@ -76,7 +87,9 @@ class S3Client:
         self._endpoint = endpoint = bucket_endpoint(settings, environment)
         self._http = HttpSettings(endpoint.origin, _authorities(environment), trusts_system=True, keeps_body=False)
         self._key = fixed_key(settings, environment)
-        self._node = NodeCredentials(endpoint.region if endpoint.is_default else environment.get("AWS_REGION", ""))
+        sts_region = endpoint.region if endpoint.is_amazon else environment.get("AWS_REGION", "")
+        self._new_credentials = partial(NodeCredentials, sts_region)
+        self._node = self._new_credentials()
         if self._key is None:
             try:
                 load_botocore()
@@ -95,17 +108,38 @@ class S3Client:
         async with deadline(call.failure, len(call.body) + call.work_bytes) as timeout:
             sums = await asyncio.to_thread(_sums, call.body) if len(call.body) > PIECE_BYTES else _sums(call.body)
             try:
-                for failures in range(1, RETRIES_MAX + 1):
-                    pause_seconds = FIRST_PAUSE_SECONDS
-                    with contextlib.suppress(ConnectionLost, NotSent):
-                        reply = await self._attempt(call, *sums, timeout)
-                        if not (pause_seconds := _first_pause_seconds(call, reply)):
-                            return reply
-                    await asyncio.sleep(backoff_seconds(failures, pause_seconds))
-                return await self._attempt(call, *sums, timeout)
+                reply = await self._repeated(call, sums, timeout)
             except RequestError as error:
                 reason = "the server does not speak TLS" if "WRONG_VERSION_NUMBER" in str(error) else error
                 raise ObjectStoreError(f"{call.failure}: {reason}") from None
+        codes = _codes(call, reply)
+        if codes & _OLD_KEY_CODES:  # botocore reads a profile's key only once, but another program may renew it.
+            self._node = self._new_credentials()
+        if reply.is_success and call.method == "PUT" and codes:
+            raise ObjectStoreError(call.rejection(reply))
+        if reply.is_success and _is_foreign(call, reply):
+            raise ObjectStoreError(f"{call.failure}: {NOT_S3}")
+        return reply
+
+    async def _repeated(self, call: Call, sums: tuple[str, str], limit: asyncio.Timeout) -> Reply:
+        for failures in range(1, RETRIES_MAX + 1):
+            pause_seconds = FIRST_PAUSE_SECONDS
+            with contextlib.suppress(ConnectionLost, NotSent):
+                reply = await self._attempt(call, *sums, limit)
+                if not (pause_seconds := _first_pause_seconds(call, reply)):
+                    return reply
+            await asyncio.sleep(backoff_seconds(failures, pause_seconds))
+        try:
+            return await self._attempt(call, *sums, limit)
+        except ConnectionLost:
+            # A server may reject a request by its headers, and close the connection. Writing on loses that response.
+            if len(call.body) > PIECE_BYTES:
+                with contextlib.suppress(RequestError, TimeoutError):
+                    async with asyncio.timeout(EARLY_SECONDS_MAX):
+                        reply = await self._attempt(call._replace(withholds_body=True), *sums, limit)
+                    if not reply.is_success:
+                        return reply
+            raise
 
     async def _attempt(self, call: Call, md5: str, sha256: str, limit: asyncio.Timeout) -> Reply:
         endpoint, key = self._endpoint, self._key or await self._node.key()
@@ -119,8 +153,9 @@ class S3Client:
         headers = signer.headers(call.method, target, headers, sha256)
         if call.body:
             headers["content-length"] = str(len(call.body))
+        content = _Withheld() if call.withholds_body else _Pieces(call.body)
         with shared_client(self._http) as http:
-            async with http.stream(call.method, target, _Pieces(call.body) if call.body else b"", headers) as response:
+            async with http.stream(call.method, target, content if call.body else b"", headers) as response:
                 body = await _received(cast("AsyncGenerator[bytes, None]", response.aiter_raw()), limit)
                 return Reply(response.status_code, "", body, dict(response.headers.items()))
 
@@ -139,6 +174,18 @@ class _Pieces:
         if not piece:
             raise StopAsyncIteration
         return bytes(piece)
+
+
+class _Withheld:
+    """A body that is never sent. httpcore lacks `Expect: 100-continue`, but reads the response after a failed write."""
+
+    def __aiter__(self) -> AsyncIterator[bytes]:
+        return self
+
+    async def __anext__(self) -> bytes:
+        import httpcore  # noqa: PLC0415  # slow to import
+
+        raise httpcore.WriteError
 
 
 async def _received(source: AsyncGenerator[bytes, None], limit: asyncio.Timeout) -> bytes:
@@ -160,10 +207,27 @@ async def joined(pieces: list[bytes]) -> bytes:
     return await asyncio.to_thread(b"".join, pieces) if sum(map(len, pieces)) > 4 * PIECE_BYTES else b"".join(pieces)
 
 
+def is_unsupported(reply: Reply) -> bool:
+    """Tell whether a server may lack a feature of the request. The status 400 also has causes that pass."""
+    others = _TRANSIENT_CODES | _THROTTLED_CODES | _OLD_KEY_CODES
+    codes = error_codes(reply.body)
+    return reply.status in {400, 405, 501} and not any(code in others or code.startswith("KMS.") for code in codes)
+
+
+def _codes(call: Call, reply: Reply) -> set[str]:
+    """The response to a change can report an error with the status 200."""
+    return set() if reply.is_success and call.method == "GET" else set(error_codes(reply.body))
+
+
+def _is_foreign(call: Call, reply: Reply) -> bool:
+    is_page = call.method != "GET" and re.search(rb"(?i)<(?:!doctype )?html", reply.body) is not None
+    return is_page or (call.method == "PUT" and "etag" not in reply.headers)
+
+
 def _first_pause_seconds(call: Call, reply: Reply) -> float:
-    """Return 0 if a repetition would not help. The response to a POST can report an error with the status 200."""
-    codes = set() if reply.is_success and call.method != "POST" else set(error_codes(reply.body))
-    if reply.status == 429 or "SlowDown" in codes:
+    """Return 0 if a repetition would not help."""
+    codes = _codes(call, reply)
+    if reply.status == 429 or codes & _THROTTLED_CODES:
         return THROTTLED_PAUSE_SECONDS
     is_transient = reply.status in {408, 409, 500} or reply.status > 501 or codes & _TRANSIENT_CODES
     return FIRST_PAUSE_SECONDS if is_transient else 0

@@ -49,11 +49,15 @@ class BucketEndpoint(NamedTuple):
     host: str
     path: str
     region: str
-    is_default: bool
 
     @property
     def origin(self) -> str:
         return f"{self.scheme}://{self.host}"
+
+    @property
+    def is_amazon(self) -> bool:
+        """Whether the region is one of AWS. That includes private and FIPS endpoints."""
+        return self.host.endswith(f".{domain_of(self.region)}")
 
 
 def validate(settings: S3Settings, prefix: str) -> None:
@@ -90,8 +94,8 @@ def bucket_endpoint(settings: S3Settings, environment: Mapping[str, str]) -> Buc
     can_be_subdomain = re.fullmatch("[a-z0-9-]+", bucket) and not _WITHOUT_SUBDOMAINS.fullmatch(host)
     host += "" if (scheme, port) in {("http", ":80"), ("https", ":443")} else port
     if can_be_subdomain and not (settings.aws_s3_force_path_style or inherited):
-        return BucketEndpoint(scheme, f"{bucket}.{host}", path, region, is_default=not given)
-    return BucketEndpoint(scheme, host, f"{path}/{bucket}", region, is_default=not given)
+        return BucketEndpoint(scheme, f"{bucket}.{host}", path, region)
+    return BucketEndpoint(scheme, host, f"{path}/{bucket}", region)
 
 
 def fixed_key(settings: S3Settings, environment: Mapping[str, str]) -> Key | None:

@@ -16,7 +16,7 @@ from typing import Final
 
 from typing_extensions import override
 
-from conclave.providers.aws.s3.client import Call, S3Client, joined
+from conclave.providers.aws.s3.client import NOT_S3, Call, S3Client, is_unsupported, joined
 from conclave.providers.aws.s3.documents import NotS3, completion, deletion, error_codes, parse, parse_page
 from conclave.providers.aws.s3.settings import S3Settings, is_google, validate
 from conclave.providers.aws.s3.signatures import GOOGLE
@@ -36,8 +36,10 @@ VERSIONED: Final = (
     "the bucket has versioning, so it keeps deleted backups and the secrets in them, unless its lifecycle has "
     "NoncurrentVersionExpiration and ExpiredObjectDeleteMarker"
 )
+NO_RANGES: Final = (
+    f"the server ignores the header Range, so a base of more than {PART_BYTES >> 20} MiB cannot be read from it"
+)
 IF_FREE: Final = {"if-none-match": "*"}
-_UNSUPPORTED: Final = frozenset({400, 405, 501})
 _XML: Final = {"content-type": "application/xml"}
 
 
@@ -83,7 +85,7 @@ class S3Store(ObjectStore):
             return True
         if reply.status in {304, 409, 412} or (reply.status == 403 and await self._size(call, reply) is not None):
             return False
-        raise (ConditionUnsupported if reply.status in _UNSUPPORTED else ObjectStoreError)(call.rejection(reply))
+        raise (ConditionUnsupported if is_unsupported(reply) else ObjectStoreError)(call.rejection(reply))
 
     @override
     async def upload(self, name: str, pieces: AsyncIterable[bytes]) -> None:
@@ -100,14 +102,19 @@ class S3Store(ObjectStore):
     @override
     async def upload_sample(self, name: str, data: bytes) -> Sequence[str]:
         stored = await self._upload_parts(self._call("write", "PUT", name), data, _parts(one_piece(b"")))
+        piece = await self._get(self._call("read", "GET", name)._replace(headers={"range": "bytes=0-0"}))
+        found = {VERSIONED: await self._is_versioned(stored), NO_RANGES: piece is not None and len(piece.body) > 1}
+        return [warning for warning, applies in found.items() if applies]
+
+    async def _is_versioned(self, stored: Reply) -> bool:
         reply = await self._client.send(self._call("examine", "GET")._replace(query={"versioning": ""}))
         if reply.status == 403:  # That request needs a right of its own.
-            return [VERSIONED] if stored.headers.get("x-amz-version-id", "null") != "null" else []
-        return [VERSIONED] if b">Enabled</Status>" in reply.body else []
+            return stored.headers.get("x-amz-version-id", "null") != "null"
+        return b">Enabled</Status>" in reply.body
 
     async def _send_if_free(self, call: Call) -> Reply:
         reply = await self._client.send(call._replace(headers={**call.headers, **IF_FREE}))
-        return await self._client.send(call) if reply.status in _UNSUPPORTED else reply
+        return await self._client.send(call) if is_unsupported(reply) else reply
 
     async def _upload_parts(self, call: Call, first: bytes, others: AsyncIterable[bytes]) -> Reply:
         call = call._replace(failure=f"{call.failure} as a multipart upload")
@@ -127,10 +134,11 @@ class S3Store(ObjectStore):
 
     async def _send_parts(self, call: Call, first: bytes, others: AsyncIterable[bytes]) -> tuple[Sequence[str], int]:
         """Return their ETags, and their total size."""
+        call = call._replace(work_bytes=PARTS_IN_FLIGHT * len(first))  # They share the link, also with segments.
 
         async def send(number: int, part: bytes) -> str:
             query = {**call.query, "partNumber": str(number)}
-            return (await self._client.require(call._replace(query=query, body=part))).headers.get("etag", "")
+            return (await self._client.require(call._replace(query=query, body=part))).headers["etag"]
 
         tasks, size_bytes = [asyncio.create_task(send(1, first))], len(first)
         try:
@@ -170,6 +178,8 @@ class S3Store(ObjectStore):
             reply = await self._get(call._replace(headers={"range": f"bytes={offset}-{offset + PART_BYTES - 1}"}))
             if reply is None:
                 raise ObjectStoreError(f"{call.failure}: no such object")
+            if len(reply.body) > PART_BYTES:
+                raise ObjectStoreError(f"{call.failure}: {NO_RANGES}")
             with _expecting_s3(call):
                 size_bytes = _whole_size(reply, offset)
             for start in range(0, min(size_bytes, len(reply.body)), PIECE_BYTES):
@@ -239,7 +249,7 @@ class S3Store(ObjectStore):
         for start in range(0, len(names), NAMES_MAX):
             keys = (self._prefix + name for name in names[start : start + NAMES_MAX])
             reply = await self._client.send(call._replace(body=deletion(keys)))
-            if reply.status in {*_UNSUPPORTED, 403, 404}:
+            if is_unsupported(reply) or reply.status in {403, 404}:
                 await self._delete_each(names[start:])
                 return
             _check_deleted(call, reply)
@@ -265,7 +275,7 @@ def _whole_size(reply: Reply, offset: int) -> int:
     """Return the size of an object from the response to a range, or raise `NotS3`."""
     if not offset and reply.status == 416:
         return 0
-    if not offset and reply.status == 200 and len(reply.body) <= PART_BYTES:
+    if not offset and reply.status == 200:
         return len(reply.body)
     found = re.fullmatch(rf"bytes {offset}-\d+/(\d{{1,18}})", reply.headers.get("content-range", ""))
     if not (found and reply.body):
@@ -300,4 +310,4 @@ def _expecting_s3(call: Call) -> Iterator[None]:
     try:
         yield
     except NotS3:
-        raise ObjectStoreError(f"{call.failure}: the response is not that of S3") from None
+        raise ObjectStoreError(f"{call.failure}: {NOT_S3}") from None

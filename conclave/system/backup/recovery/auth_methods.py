@@ -2,7 +2,8 @@
 
 * It keeps its accessor, because enforcements of MFA and templates in policies name that.
 * Its aliases return before it is enabled. A user without one would get a new entity, without restrictions. For the same
-  reason, the snapshot must have exactly the aliases that disabling has deleted.
+  reason, the snapshot must have exactly the aliases that disabling has deleted, and a deleted entity is replaced by a
+  disabled one.
 * Its records are copied, so no rule can judge their fields. The client must be allowed to write anything there.
 """
 
@@ -27,7 +28,8 @@ from conclave.system.backup.recovery.rights import check_all_writes, check_write
 
 METHOD_SET_BACK: Final = (
     "The auth method is as it was in the snapshot, without its tokens, secret ids and quotas. Users, passwords, roles and "
-    "certificates that were deleted, changed or revoked later work again, and a later root credential is missing."
+    "certificates that were deleted, changed or revoked later work again, and a later root credential is missing. "
+    "Users whose entity was deleted have a new one, which is disabled."
 )
 _OTHERWISE: Final = "enable a new auth method, and recover its roles"
 _ENABLING: Final = ("type", "description", "config", "options", "local", "seal_wrap", "external_entropy_access")
@@ -42,10 +44,10 @@ class PastAlias(NamedTuple):
 
 def check_method(ctx: RequestContext, past: StateView, mount: Mount, engine: Engine, path: str) -> None:
     """Check that the client may have an auth method of a snapshot at a path, and that this is safe."""
-    described = mount.describe()
-    check_write(
-        ctx, ctx.request.typed_path or ctx.request.path, {it: described[it] for it in _ENABLING if described[it]}
-    )
+    described, route = mount.describe(), ctx.request.typed_path or ctx.request.path
+    if route.endswith("/tune") and path != "auth/tune/":  # Policies would judge it as that route, not as enabling.
+        raise InvalidRequest(f'"{route}" is not the mount of an auth method, but the path of its settings')
+    check_write(ctx, route, {it: described[it] for it in _ENABLING if described[it]})
     check_all_writes(ctx, path)
     ctx.require(Feature.AUTH_RECOVERY)
     if not engine.recoverable:
@@ -84,7 +86,7 @@ def check_aliases(view: StateView, mount: Mount, checksum: bytes) -> None:
 
 
 def store_alias(ctx: RequestContext, past: PastAlias) -> None:
-    """Give an alias back to its entity or group, unless that was deleted."""
+    """Give an alias back to its entity, or to its group unless that was deleted."""
     identities, alias = Identities.of(ctx.view, ctx.cluster_version), past.alias
     given = {"name", "mount_accessor", "custom_metadata", "external_id", "issuer"}
     fields = {name: value for name, value in structs.asdict(alias).items() if value and name in given}
@@ -93,7 +95,10 @@ def store_alias(ctx: RequestContext, past: PastAlias) -> None:
             check_write(ctx, "identity/entity-alias", fields | {"canonical_id": entity.id})
             if any(each.mount_accessor == alias.mount_accessor for each in identities.aliases_of(entity)):
                 raise InvalidRequest(f"two users of this auth method were merged into {entity.id}; {_OTHERWISE}")
-            identities.save_alias(structs.replace(alias, entity_id=entity.id))
+        else:  # Its restrictions are lost, and the next login would create an entity without any.
+            check_write(ctx, "identity/entity-alias", fields)
+            entity = identities.save_entity(structs.replace(identities.new_entity(), is_disabled=True))
+        identities.save_alias(structs.replace(alias, entity_id=entity.id))
     elif group := identities.groups.find(alias.entity_id):
         check_write(ctx, "identity/group-alias", fields | {"canonical_id": group.id})
         if identities.group_aliases.of(group.id) is not None:

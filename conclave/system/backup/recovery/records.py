@@ -13,6 +13,7 @@ from msgspec import Struct, json, structs
 from conclave.core.context.request_context import RequestContext, core_context
 from conclave.core.context.targets import match_of
 from conclave.core.request.pipeline import call_handler
+from conclave.core.routing.mounts import is_auth_path
 from conclave.sdk.engine import MountContext, Operation, Response, Step
 from conclave.sdk.engine.recoverable import Recoverable
 from conclave.sdk.errors import InvalidRequest, NotFound, Unavailable, permission_denied
@@ -23,6 +24,11 @@ from conclave.system.backup.recovery.sources import Source, is_copy, live_target
 _CAS: Final = "cas"
 _ROLE_ID: Final = "role_id"
 _BY_HAND: Final = "read it in the snapshot, and write it yourself"
+_OLD_ROLE_ID: Final = "The role id of the snapshot works again. If it was replaced later, replace it again."
+_OTHER_METHOD: Final = (
+    "This is another auth method than in the snapshot. Its logins do not get the old method's entities or second factors, "
+    "so a user who was disabled there is not disabled here."
+)
 
 
 class Route(NamedTuple):
@@ -52,6 +58,10 @@ async def recover_record(ctx: RequestContext, source: Source, route: Route) -> R
     result = await target.atomically(_write_at_once) or await _call(target, Operation.UPDATE)
     if not isinstance(result, Response):
         result = await target.atomically(result)
+    if route.kind.role_id and _ROLE_ID in write.fields:
+        ctx.warn(_OLD_ROLE_ID)
+    if is_auth_path(ctx.location.path) and source.mount.accessor != target.mount.accessor:
+        ctx.warn(_OTHER_METHOD)
     return Response(warnings=result.warnings)
 
 

@@ -233,3 +233,25 @@ def test_it_stays_in_the_namespace_of_its_entities(vault):
     past = deleted(vault, f"team/{METHOD}")
 
     assert "another namespace" in rejection(vault.run(past.recover("sys/auth/mine", f"team/{METHOD}")))
+
+
+def test_a_user_whose_entity_was_deleted_returns_disabled(vault):
+    entity = f"identity/entity/id/{auth_of(log_in(vault)).entity_id}"
+    vault.write(entity, {"disabled": True})
+    past = deleted(vault, METHOD)
+    vault.pass_time(1)
+    vault.delete(entity)
+
+    data_of(vault.run(past.recover(METHOD)))
+
+    assert isinstance(log_in(vault), PermissionDenied)
+    (new_id,) = vault.keys("identity/entity/id")
+    vault.write(f"identity/entity/id/{new_id}", {"disabled": False})
+    assert auth_of(log_in(vault)).entity_id == new_id
+
+
+def test_the_right_to_tune_enables_no_method(vault):
+    rights = dict.fromkeys(("sys/auth/+/tune", "sys/remount", "auth/*"), "create update recover sudo")
+    past = vault.run(deleted(vault, METHOD).granted(rights | {METHOD: "read sudo"}))
+
+    assert "is not the mount" in rejection(vault.run(past.recover("sys/auth/mine/tune", METHOD)))

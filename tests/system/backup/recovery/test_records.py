@@ -161,3 +161,31 @@ def test_a_deleted_transit_key_returns_through_a_copy_of_its_mount(vault):
     vault.write("transit/restore/orders", vault.data("old/backup/orders"))
 
     assert data_of(vault.write("transit/decrypt/orders", encrypted))["plaintext"] == "YQ=="
+
+
+@pytest.mark.parametrize("padding", [0, PARSED_AT_ONCE_MAX])
+@pytest.mark.parametrize("later", [{}, {"ttl": 600}, {"cas_required": True, "cas": 2}])
+def test_a_changed_policy_is_recovered_by_a_token_with_one_use(vault, padding, later):
+    text = f"{TEXT}\n#{'a' * padding}"
+    vault.write(POLICY, {"policy": text})
+    past = Past(vault.fake, vault.run(loaded(vault.fake)).id, vault.new_token(num_uses=1).client_token)
+    data_of(vault.write(POLICY, {"policy": TEXT} | later))
+
+    data_of(vault.run(past.recover(POLICY)))
+
+    assert vault.data(POLICY)["policy"] == text
+
+
+def test_the_return_of_a_role_id_is_announced(vault):
+    past = deleted(vault, ROLE)
+
+    first, second = (vault.run(past.recover(ROLE)).warnings for _ in range(2))
+
+    assert (["role id" in each for each in first], list(second)) == ([True], [])
+
+
+def test_a_role_in_a_new_method_is_announced_to_lose_its_entity(vault):
+    past = deleted(vault, "sys/auth/approle")
+    vault.write("sys/auth/approle", {"type": "approle"})
+
+    assert "not disabled here" in " ".join(vault.run(past.recover(ROLE)).warnings)

@@ -61,6 +61,7 @@ class ArchiveWrite(Struct):
     retain: Annotated[int | None, Meta(description="How many bases are kept, with their segments; 1 by default.")] = (
         None
     )
+    keep_existing: Annotated[bool, Meta(description="Raise `retain` to the number of bases in the place.")] = False
     sync_interval: Annotated[
         str | None, Meta(description="The time between two segments; `1s` by default. 0 stores only bases.")
     ] = None
@@ -151,18 +152,21 @@ class ArchiveOperations:
         if body.take_over and vault.role.is_secondary:
             raise InvalidRequest("a DR secondary takes no archive over; use sys/replication/dr/secondary/promote")
         trial = Trial(vault, ctx.require)
+        changed = _changed(before or ArchiveSettings(), body)
         try:
             settings = await checked(
-                _changed(before or ArchiveSettings(), body),
+                changed,
                 self.archives.allowed_paths,
                 vault=vault,
                 takes_over=body.take_over,
                 is_forced=body.force,
-                has_retain=body.retain is not None,
+                keeps_bases=body.keep_existing or (body.retain is None and not changed.url),
                 try_place=trial.run,
             )
         except StorageError as error:
             raise InvalidRequest(str(error)) from error
+        if body.keep_existing and settings.retain > changed.retain:
+            ctx.warn(f"this place already has {settings.retain} bases, so that many are kept; lower retain for fewer")
         response = await ctx.conclude(lambda step: _store(core_context(step), name, before, settings, trial.warnings))
         if body.take_over and name == vault.role.archive:
             vault.role_gate.confirm(vault.role_gate.check_count)

@@ -72,7 +72,7 @@ PLACES: Final = {
 _IN_EACH_PLACE: Final = {
     "days": Question(
         "Days to keep",
-        "You can restore any time within these days. Older backups are deleted, also those already in this place.",
+        "You can restore any time within these days. New backups then replace the oldest, one by one.",
         is_required=True,
     ),
     "append_only": Question(
@@ -125,7 +125,7 @@ def _form(ctx: PageContext, place: Place, taken: list[str]) -> Form:
         ctx.subject,
         NEW_ARCHIVE.removeprefix(ctx.subject.path),
         extra=[Field("days"), Field("name")],
-        without=["storage_type", "interval", "retain"],
+        without=["storage_type", "interval", "retain", "keep_existing"],
     )
     questions = {**place.questions, **_IN_EACH_PLACE}
     foreign = "aws_" if place.storage_type == "local" else "local_"
@@ -152,7 +152,7 @@ def _worded(field: Field, question: Question | None) -> Field:
 
 async def _create(ctx: PageContext, place: Place, form: Form, values: Mapping[str, Any]) -> Reply | None:
     """Write the settings, which tries the place; None if the form has an error."""
-    fields = {**values, "storage_type": place.storage_type}
+    fields = {**values, "storage_type": place.storage_type, "keep_existing": True}
     days = fields.pop("days")
     if not (days.isascii() and days.isdigit() and len(days) < 10 and 1 <= int(days) <= DAYS_MAX):
         form.reject(InvalidRequest(f"enter a whole number from 1 to {DAYS_MAX}"), "days")

@@ -54,13 +54,13 @@ async def checked(
     vault: Vault,
     takes_over: bool,
     is_forced: bool,
-    has_retain: bool,
+    keeps_bases: bool,
     try_place: Callable[[Archive, ArchiveSettings], Awaitable[bool]],
 ) -> ArchiveSettings:
     """Try the place of changed settings, and return them with the findings. Another cluster's archive is only read.
 
     Args:
-        has_retain: whether the request sets `retain`. Otherwise it grows to the number of bases in a new place.
+        keeps_bases: whether `retain` grows to the number of bases in the place.
         try_place: `Trial.run`.
 
     Raises:
@@ -68,11 +68,10 @@ async def checked(
     """
     archive = await open_archive(structs.replace(settings, local_max_space=0), allowed_paths, may_create=True)
     if own := await owned(vault, archive, settings, takes_over=takes_over, is_forced=is_forced):
-        settings = own
-        if not (has_retain or settings.url):
-            base_count = min(len(await archive.bases()), RETAIN_MAX)
-            settings = structs.replace(settings, retain=max(settings.retain, base_count))
-        settings = structs.replace(settings, is_conditional=await try_place(archive, settings))
+        settings = structs.replace(own, is_conditional=await try_place(archive, own))
+    if keeps_bases:
+        base_count = min(len(await archive.bases()), RETAIN_MAX)
+        settings = structs.replace(settings, retain=max(settings.retain, base_count))
     if settings.sync_interval_seconds and not settings.is_conditional:
         raise InvalidRequest(NO_CONDITIONS)
     return structs.replace(settings, url=archive.store.url())

@@ -154,3 +154,16 @@ def test_unknown_places_and_archives_and_other_namespaces_have_no_setup(vault, r
 
     assert [root.get(GUIDE + end).status_code for end in ("?place=tape", "/none", "?namespace=shop")] == [404] * 3
     assert "Set up backups" not in text_of(root.get("sys/guides?namespace=shop"))
+
+
+def test_retention_covers_the_bases_that_a_place_already_has(vault, operator, set_up, tmp_path):
+    set_up(operator)
+    data_of(vault.delete(CONFIG))
+    (base,) = tmp_path.rglob("*.snap")
+    for number in range(30):
+        base.with_name(f"{base.name.rpartition('-')[0]}-{number:016x}.snap").write_bytes(base.read_bytes())
+
+    result = text_of(set_up(operator, days="1"))
+
+    assert vault.data(CONFIG)["retain"] == 31
+    assert "already has 31 bases" in result

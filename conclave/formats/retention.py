@@ -41,6 +41,11 @@ def kept_seconds(interval_seconds: int, retain: int) -> int:
     return interval_seconds * (retain - 1)
 
 
+def retains_by_time(sync_interval_seconds: float, local_max_space: int) -> bool:
+    """Whether an archive keeps `kept_seconds` even with more than `retain` bases, which might not fit into a limit."""
+    return bool(sync_interval_seconds) and not local_max_space
+
+
 def format_days(seconds: int) -> str:
     """Return a duration with days: "7d", "6d23h", "30m"."""
     days, rest = divmod(seconds, SECONDS_OF_A_DAY)

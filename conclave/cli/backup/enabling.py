@@ -12,7 +12,7 @@ from conclave.cli.command import Call, doing
 from conclave.cli.output import show_warnings
 from conclave.client.errors import UsageError
 from conclave.formats.durations import NANOSECONDS, parse_strict_duration_ns
-from conclave.formats.retention import RETAIN_MAX, bases_for, format_days, schedule_for
+from conclave.formats.retention import format_days, kept_seconds, retains_by_time, schedule_for
 from conclave.formats.text import clean_value, variable
 
 NAME: Final = "offsite"
@@ -77,7 +77,9 @@ class Enabling:
             if found <= retain:
                 self._write(name, {"retain": retain} | self._more)  # Without `take_over`, it would be withdrawn.
                 return
-        self._call.warn(f"This place already has {found} bases, which are kept. To keep fewer, run the command again.")
+        self._call.warn(
+            f"This place already has {found} bases, so it keeps that many. For fewer, run the command again."
+        )
 
     def _write(self, name: str, fields: dict[str, Any]) -> None:
         with doing("Error enabling backups"):
@@ -92,11 +94,6 @@ class Enabling:
             interval, retain = schedule_for(keep_seconds, self._interval_seconds or before.get("interval", 0))
         except ValueError as error:
             raise UsageError(f"Invalid -keep or -interval: {error}") from None
-        if before and interval > before["interval"]:
-            # Retention counts bases, and the present ones are closer together than the new ones.
-            retain = min(bases_for(keep_seconds, before["interval"]), retain + before["retain"], RETAIN_MAX)
-            days = format_days(keep_seconds)
-            self._call.warn(f"The present bases need a longer retention. After {days}, set -keep={days} again.")
         return {"interval": interval, "retain": retain}
 
     def _location(self, before: dict[str, Any]) -> dict[str, Any]:
@@ -164,11 +161,23 @@ def _losses(name: str, before: dict[str, Any], after: dict[str, Any]) -> list[st
             "Its backups stay in the old place, and its retention applies to those in the new one. "
             "To keep both archives, choose another -name."
         )
-    is_shorter = keep_seconds_of(after) < keep_seconds_of(before) or after["retain"] < before["retain"]
-    if not after.get("append_only") and (is_shorter or before.get("append_only")):
+    if after.get("append_only"):
+        return effects
+    if keep_seconds_of(after) < keep_seconds_of(before) or before.get("append_only"):
         old = "everything" if before.get("append_only") else format_days(keep_seconds_of(before))
         effects.append(f'The archive "{name}" keeps {old}. This shortens that to {kept}, and deletes older backups.')
+    if after["retain"] < before["retain"] and not _retains_by_time(before, after):
+        span = format_days(kept_seconds(before["interval"], after["retain"]))
+        effects.append(f"Only the newest {after['retain']} bases stay. The present ones may span {span} or less.")
     return effects
+
+
+def _retains_by_time(before: dict[str, Any], after: dict[str, Any]) -> bool:
+    """False if in doubt: a server without `append_only` only counts bases, and the values of -set are still text."""
+    is_known = "append_only" in before and all(
+        before.get(it) == after.get(it) for it in ("sync_interval", "local_max_space")
+    )
+    return is_known and retains_by_time(before["sync_interval"], before.get("local_max_space", 0))
 
 
 def _where(settings: dict[str, Any]) -> str:

@@ -40,6 +40,7 @@ def test_the_archive_at_a_url_keeps_its_name_and_settings(backup, place, setting
     ("first", "end", "second", "effect"),
     [
         ("-keep=7d", "", "-keep=1d", "keeps 7d. This shortens that to 1d"),
+        ("-set=local_max_space=9000000", "", "-interval=1d", "may span 7h or less"),
         ("-append-only", "", "-append-only=false", "keeps everything"),
         ("-keep=7d", "-2", "-keep=7d", "This moves"),
         ("-keep=7d", "", "-set=file_prefix=other", "This moves"),
@@ -56,11 +57,14 @@ def test_shortening_and_moving_need_a_confirmation(backup, place, settings, firs
     assert settings() != before
 
 
-@pytest.mark.parametrize(("flag", "retain"), [("-keep=40d", 961), ("-interval=1d", 169)])
-def test_longer_times_keep_the_present_bases(backup, place, settings, flag, retain):
+@pytest.mark.parametrize(("flag", "retain"), [("-keep=40d", 961), ("-interval=1d", 8)])
+def test_longer_times_need_no_confirmation(backup, place, settings, flag, retain):
     backup("enable", place)
 
-    assert (backup("enable", place, flag).code, settings()["retain"]) == (0, retain)
+    assert ([backup("enable", place, "-keep=7d", flag).code for _ in range(2)], settings()["retain"]) == (
+        [0, 0],
+        retain,
+    )
 
 
 def test_the_bases_of_deleted_settings_are_kept(backup, shell, place, settings):

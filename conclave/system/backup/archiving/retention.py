@@ -3,10 +3,14 @@
 Only whole periods count, up to the newest verified base. The base of a reset neither starts retention nor counts for it:
 after a restore, the old history is needed most. In an archive without segments it is enough to read a base back, unless it
 is a claim's.
+
+Bases can be closer together than `interval`, as after that was raised. Then more than `retain` stay, for the same time.
 """
 
 from typing import Final
 
+from conclave.formats.durations import NANOSECONDS
+from conclave.formats.retention import kept_seconds, retains_by_time
 from conclave.storage.archive.catalog import Archive
 from conclave.storage.archive.segment import Base
 from conclave.storage.archive.survey import Survey, base_number
@@ -34,7 +38,16 @@ def first_retained(periods: list[Period], settings: ArchiveSettings, verified_na
     if settings.is_append_only or not bases or periods[-1].last.owner != settings.owner:
         return None
     counted = [base for base in bases if not (base.is_reset and settings.sync_interval_seconds)]
-    return counted[-settings.retain].segment if len(counted) >= settings.retain else 0
+    return _oldest_kept(counted, settings) if len(counted) >= settings.retain else 0
+
+
+def _oldest_kept(counted: list[Base], settings: ArchiveSettings) -> int:
+    oldest = counted[-settings.retain]
+    since_ns = counted[-1].since_ns - kept_seconds(settings.interval_seconds, settings.retain) * NANOSECONDS
+    is_too_young = oldest.since_ns - since_ns > settings.interval_seconds * NANOSECONDS / 2  # Uploads vary in length.
+    if is_too_young and retains_by_time(settings.sync_interval_seconds, settings.local_max_space):
+        return max((base.segment for base in counted[: -settings.retain] if base.since_ns <= since_ns), default=0)
+    return oldest.segment
 
 
 async def delete_old(archive: Archive, survey: Survey, first: int) -> None:

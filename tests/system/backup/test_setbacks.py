@@ -385,3 +385,11 @@ def test_crl_numbers_rise_with_each_restore(teams, prefix):
         numbers.append(crl_number(vault, f"{prefix}pki/crl"))
 
     assert numbers == sorted(set(numbers))
+
+
+def test_a_name_cannot_erase_the_warnings_from_a_terminal(vault):
+    entity_id = data_of(vault.write("identity/entity", {"name": "a\x1b[2J"}))["id"]
+    content = save(vault)
+    vault.write(f"identity/entity/id/{entity_id}", {"disabled": True})
+
+    assert dry_run(vault, content).warnings[0].endswith(r"identity/entity/name/a\x1b[2J")

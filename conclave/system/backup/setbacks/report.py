@@ -5,6 +5,7 @@ from collections.abc import Mapping, Sequence
 from enum import StrEnum
 from typing import Any, Final
 
+from conclave.formats.text import printable
 from conclave.sdk.engine.restores import Loss
 
 NAMES_MAX: Final = 1000
@@ -94,8 +95,8 @@ class Setbacks:
         self._records: Counter[str] = Counter()
 
     def add(self, kind: Kind | Loss, name: str) -> None:
-        """Count one; a path starts at the root namespace."""
-        name = name[:NAME_CHARACTERS_MAX]
+        """Count one; a path starts at the root namespace. Clients choose names, so control characters are escaped."""
+        name = printable(name)[:NAME_CHARACTERS_MAX]
         self.counts[kind.value] += 1
         self._characters[kind] += len(name)
         if self.counts[kind] <= NAMES_MAX and self._characters[kind] <= KIND_CHARACTERS_MAX:

@@ -9,16 +9,20 @@ from functools import partial
 from pathlib import Path
 from typing import IO, Final, NamedTuple
 
-from conclave.cli.backup.archives import NO_ARCHIVE, all_settings, settings_of, url_of
+from conclave.cli.backup.archives import NO_ARCHIVE, all_settings, is_followed, settings_of, status_of, url_of
 from conclave.cli.command import Call
 from conclave.cli.flags import Flag
 from conclave.client.errors import CommandError, ServerError, UsageError
-from conclave.formats.timestamps import parse_moment, rfc3339
+from conclave.formats.durations import NANOSECONDS
+from conclave.formats.retention import format_days
+from conclave.formats.timestamps import parse_moment, parse_rfc3339, rfc3339
 
 TIME: Final = Flag("time", 'The time of the state: in RFC 3339, or like "10 minutes ago". The newest by default.')
 FILE_PREFIX: Final = Flag("file-prefix", "The archive's file_prefix, if the URL has several archives.")
 SOURCE_FLAGS: Final = (TIME, Flag("name", "Without URL: the cluster's archive, if it has several."), FILE_PREFIX)
 ORIGIN: Final = "Key Shares Of"
+USUAL_AGE_SECONDS_MAX: Final = 300
+"""Of the newest backup. Even an idle cluster writes a segment each minute."""
 
 
 def wanted_time(call: Call, rejection: type[CommandError] = UsageError) -> int | None:
@@ -30,11 +34,12 @@ def wanted_time(call: Call, rejection: type[CommandError] = UsageError) -> int |
 
 
 class Source(NamedTuple):
-    """An archive, with the variables that reach it."""
+    """An archive, with the variables that reach it. It has a `name` if it comes from the cluster's settings."""
 
     url: str
     file_prefix: str
     environment: Mapping[str, str]
+    name: str = ""
 
     def fetch(self, call: Call, file: IO[bytes], date_ns: int | None) -> dict[str, str | int]:
         """Write the state of a date, or the newest one, and describe it."""
@@ -74,18 +79,25 @@ class Source(NamedTuple):
 
 
 class Fetched(NamedTuple):
-    """A state of an archive, in a temporary directory. `origin` names the cluster whose keys open it."""
+    """A state of an archive, in a temporary directory.
+
+    Attributes:
+        origin: names the cluster whose keys open it.
+        fault: why the newest state may lack writes of the cluster; empty for a chosen time.
+    """
 
     file: Path
     url: str
     time: str
     origin: str
+    fault: str
 
 
 @contextlib.contextmanager
 def fetched(call: Call) -> Iterator[Fetched]:
     """Yield the state that `SOURCE_FLAGS` and the optional URL name."""
     date_ns, source = wanted_time(call), _source(call)
+    promised_ns, fault = _promise(call, source.name) if source.name and date_ns is None else (0, "")
     with _temporary_directory() as directory:
         path = directory / "backup.snap"
         try:
@@ -97,7 +109,26 @@ def fetched(call: Call) -> Iterator[Fetched]:
             if not call.arguments:
                 error.args = (f"{error}\nThis command reads {source.url} from this machine, with your credentials.",)
             raise
-        yield Fetched(path, source.url, str(shown["Time"]), str(shown[ORIGIN]))
+        found_ns = parse_rfc3339(str(shown["Time"]))
+        if found_ns < promised_ns:
+            fault = (
+                f"The cluster has archived its writes until {rfc3339(promised_ns)}, but {source.url} ends earlier. "
+                "It has lost objects, or this machine reads a copy."
+            )
+        if date_ns is None and (age_seconds := (time.time_ns() - found_ns) // NANOSECONDS) > USUAL_AGE_SECONDS_MAX:
+            call.warn(f"WARNING! The newest backup is {format_days(age_seconds)} old.")
+        yield Fetched(path, source.url, str(shown["Time"]), str(shown[ORIGIN]), fault)
+
+
+def _promise(call: Call, name: str) -> tuple[int, str]:
+    """Return the newest date of an archive's status, or else its fault. A cluster that needs a restore may have no status."""
+    try:
+        status = status_of(call, name)
+        if status["state"] != "running" and not is_followed(call, status):
+            return 0, f'The archive "{name}" is {status["state"]}: {status["reason"]}'
+    except ServerError as error:
+        return 0, str(error)
+    return parse_rfc3339(status["newest_time"]) if status["newest_time"] else 0, ""
 
 
 def _source(call: Call) -> Source:
@@ -116,13 +147,13 @@ def _source(call: Call) -> Source:
         raise ServerError(NO_ARCHIVE)
     if len(archives) > 1:
         raise UsageError(f"This cluster has several archives; choose one with -name: {', '.join(archives)}")
-    (settings,) = archives.values()
+    ((name, settings),) = archives.items()
     endpoint = settings.get("aws_s3_endpoint", "")
     if endpoint and "://" not in endpoint and settings["aws_s3_disable_tls"]:
         endpoint = f"http://{endpoint}"
     known = {"AWS_ENDPOINT_URL_S3": endpoint, "AWS_REGION": settings.get("aws_s3_region", "")}
     environment = {**call.environment, **{key: value for key, value in known.items() if value}}
-    return Source(url_of(settings), settings["file_prefix"], environment)
+    return Source(url_of(settings), settings["file_prefix"], environment, name)
 
 
 @contextlib.contextmanager

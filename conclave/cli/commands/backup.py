@@ -14,6 +14,7 @@ from conclave.client.errors import EXIT_OK, EXIT_SERVER, CommandError, ServerErr
 from conclave.formats.retention import format_days
 
 _YES: Final = Flag("yes", "Do not ask for a confirmation.", Kind.BOOLEAN)
+_NO_COUNTS: Final = "WARNING! This server is too old to count the changes that are lost, so its report is incomplete."
 
 
 @command(
@@ -89,7 +90,7 @@ def drill(call: Call) -> int:
 
     The node runs inside this command, without jobs, audit devices or listeners, and is deleted afterwards. It needs the key
     shares or the seal of the backup's time; without a file, it prompts for shares. The archive is read from this machine,
-    with your AWS credentials. With URL, no server is needed.
+    with your AWS credentials. With URL, no server is needed. Without URL and -time, a fault of the archive fails the drill.
 
         $ conclave backup drill
         $ conclave backup drill -seal-config=/etc/conclave/conclave.hcl s3://example-backups/vault
@@ -123,9 +124,11 @@ def drill(call: Call) -> int:
             raise ServerError(
                 f"The drill failed: {error}\nThis is the state of {backup.origin} at {backup.time}."
             ) from None
-    report = {"url": backup.url, "time": backup.time} | to_builtins(contents)
+    report = {"url": backup.url, "time": backup.time, "fault": backup.fault} | to_builtins(contents)
     if not show_document(call, report):
         _show_drill(call, report)
+    if backup.fault:
+        raise ServerError(f"The backup is intact, but may lack later writes.\n{backup.fault}")
     return EXIT_OK
 
 
@@ -136,7 +139,8 @@ def _show_drill(call: Call, report: dict[str, Any]) -> None:
         call.out("\n" + table(["Mount", "Type", "Records", "Secrets"], rows))
     if sealed := ", ".join(report["sealed_namespaces"]):
         call.warn(f"These namespaces need key shares of their own, and were not opened: {sealed}")
-    call.out("\nSuccess! The backup was restored and unsealed, and all its records are intact.")
+    if not report["fault"]:
+        call.out("\nSuccess! The backup was restored and unsealed, and all its records are intact.")
 
 
 @command(
@@ -160,12 +164,13 @@ def restore(call: Call) -> int:
     with fetched(call) as backup:
         call.out(f"Fetched the state of {backup.time} from {backup.url}.")
         call.stdout.flush()
+        if backup.fault:
+            call.warn(f"WARNING! {backup.fault}")
         with doing("Error checking the server"):
             is_new = not call.client.fetch("GET", "sys/init")["initialized"]
         if is_new and is_dry:
             raise ServerError("A node that is not initialized has no dry run; use `conclave backup drill`")
-        shown = [] if is_new else restoring.dry_run(call, backup.file).get("warnings") or []
-        show_warnings(call, shown)
+        shown = [] if is_new else _preview(call, backup)
         if is_dry:
             call.out(restoring.DRY_RUN_PASSED)
             return EXIT_OK
@@ -178,6 +183,16 @@ def restore(call: Call) -> int:
         call.out(f"Unseal the node with the keys that {backup.origin} had then.")
         call.out("Its archives stay paused until you take them over.")
     return EXIT_OK
+
+
+def _preview(call: Call, backup: Fetched) -> list[str]:
+    """Print the warnings of a dry run, and return them."""
+    report = restoring.dry_run(call, backup.file)
+    warnings = list(report.get("warnings") or [])
+    show_warnings(call, warnings)
+    if "differences" not in (report.get("data") or {}):
+        call.warn(_NO_COUNTS)
+    return warnings
 
 
 def _replace_state(call: Call, backup: Fetched, shown: list[str]) -> None:

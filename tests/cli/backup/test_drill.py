@@ -2,17 +2,20 @@
 
 import base64
 import json
+import os
 import pkgutil
+import shutil
 import signal
 import socket
 import subprocess
 
 import pytest
 
+from conclave.formats.timestamps import parse_rfc3339
 from conclave.storage.archive.replay import Replay
 from conclave.storage.errors import SnapshotMismatch
-from tests.e2e.backup.archives import CONFIG, wait_archived, write
-from tests.support.harness import Cluster, conclave
+from tests.e2e.backup.archives import CONFIG, status, wait_archived, write
+from tests.support.harness import Cluster, conclave, wait_until
 
 pytestmark = pytest.mark.servers
 SEAL = 'seal "static" {{\n current_key_id = "a"\n current_key = "{}"\n}}'
@@ -69,6 +72,40 @@ def test_shares_are_asked_for_only_at_a_terminal(backup, cluster, monkeypatch):
 
     assert "-unseal-keys-file" in backup("drill").err
     assert "Success!" in backup("drill", is_terminal=True).out
+
+
+def test_an_intact_backup_of_a_failing_archive_is_no_success(backup, cluster, keys, place):
+    time = wait_archived(cluster)["newest_time"]
+    write(cluster, CONFIG, local_max_space=sum(each.stat().st_size for each in place.rglob("*.s*")) + 20_000)
+    write(cluster, "cubbyhole/large", value=os.urandom(100_000).hex())
+    wait_until(lambda: status(cluster)["state"] == "failing", "the directory is full")
+
+    run = backup("drill", keys)
+
+    assert (run.code, "Success" in run.out, "is failing" in run.err) == (2, False, True)
+    assert "is failing" in backup("restore", "-dry-run").err
+    assert backup("drill", keys, f"-time={time}").code == 0
+
+
+def test_an_outdated_copy_of_the_archive_is_no_success(backup, cluster, keys, place, tmp_path, monkeypatch):
+    wait_archived(cluster)
+    copy = shutil.copytree(place, tmp_path / "copy")
+    write(cluster, "cubbyhole/later", value="x")
+    wait_archived(cluster)
+    monkeypatch.setattr("conclave.cli.backup.fetching.url_of", lambda _: copy.as_uri())
+
+    run = backup("drill", keys, "-format=json")
+
+    assert (run.code, "ends earlier" in json.loads(run.out)["fault"]) == (2, True)
+
+
+def test_the_age_of_an_old_backup_is_a_warning(backup, cluster, keys, place, monkeypatch):
+    later_ns = parse_rfc3339(wait_archived(cluster)["newest_time"]) + 50 * 3600 * 10**9
+    monkeypatch.setattr("time.time_ns", lambda: later_ns)
+
+    run = backup("drill", place, keys)
+
+    assert (run.code, "The newest backup is 2d" in run.err) == (0, True)
 
 
 def test_wrong_shares_fail_the_drill(backup, keys, tmp_path):

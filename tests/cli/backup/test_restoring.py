@@ -54,3 +54,12 @@ def test_the_endpoint_comes_from_the_archive(backup, shell, server, bucket):
     shell.set(AWS_ENDPOINT_URL=server.address)
 
     assert (backup("restore", "-dry-run").code, server.seen) == (0, [])
+
+
+def test_the_silence_of_an_older_server_does_not_mean_equal(backup, server, place):
+    backup("enable", place)
+    server.respond("GET /v1/sys/init", body={"initialized": True})
+    server.respond("POST /v1/sys/storage/raft/snapshot-dry-run", body={"data": {"setbacks": []}})
+
+    assert "incomplete" in backup("restore", place, "-dry-run", f"-address={server.address}").err
+    assert "incomplete" not in backup("restore", place, "-dry-run").err

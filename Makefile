@@ -92,7 +92,7 @@ test-%: tools
 	$(RUN) suite $* $(if $(filter long,$*),workers)
 replay pki-roles: tools
 	$(RUN) suite $@
-simulate chaos kills failover soak orphans seals steady revocations restores replication fuzz-import fuzz-archive: tools
+simulate disasters chaos kills failover soak orphans seals steady revocations restores replication fuzz-import fuzz-archive: tools
 	$(RUN) fault $@
 bench-%: tools
 	scripts/bench $* $(ARGS)

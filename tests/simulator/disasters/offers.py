@@ -8,10 +8,10 @@ from conclave.storage.archive.catalog import Archive
 from conclave.storage.archive.segment import Header
 from conclave.storage.errors import StorageError
 from tests.simulator.clusters.bucket import FILE_PREFIX, Bucket
-from tests.simulator.disasters.ownership import LOSS_SECONDS_MAX
 from tests.simulator.disasters.sites import Site
 from tests.simulator.disasters.world import DisasterWorld
 
+LOSS_SECONDS_MAX: Final = 60.0
 STATUS: Final = "sys/storage/raft/snapshot-auto/status/main"
 
 

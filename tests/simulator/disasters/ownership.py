@@ -17,8 +17,8 @@ if TYPE_CHECKING:
 
 NOTICE_SECONDS_MAX: Final = 3.0
 """How long a running primary may overlook a claim."""
-LOSS_SECONDS_MAX: Final = 60.0
-"""How long it may overlook a loss of objects, after which a claim can have any number."""
+SEARCH_SECONDS_MAX: Final = 15.0
+"""The same once objects were lost. Then a claim can have any number, so only a listing finds it."""
 
 
 class Stored(NamedTuple):
@@ -68,9 +68,11 @@ class Ownership:
 
     def review(self) -> None:
         """Note which clusters can see an archive that lets them act; after each change of a cluster or the bucket."""
-        waiting = [site for site in self._world.clusters if site.is_connected and not site.may_call]
-        for site in waiting if (segments := waiting and self.segments()) else ():
-            site.may_call = self._evidence_seconds(site, segments) == NEVER
+        for site in self._world.clusters:
+            if site.is_connected and not site.may_call:
+                segments = self.segments()
+                is_own = bool(segments) and segments[-1].header.owner == site.id
+                site.may_call = (is_own or not site.has_secondaries) and self._evidence_seconds(site, segments) == NEVER
 
     def _evidence_seconds(self, site: Site, segments: list[Stored]) -> float:
         """Return since when the bucket shows that a cluster must not act."""
@@ -85,7 +87,7 @@ class Ownership:
         """Tell whether a cluster has had the time to find out that it must not act."""
         world = self._world
         since_seconds = max(self._evidence_seconds(site, self.segments()), site.connected_seconds, world.loss_seconds)
-        return world.now - since_seconds > (LOSS_SECONDS_MAX if world.loss_seconds else NOTICE_SECONDS_MAX)
+        return world.now - since_seconds > (SEARCH_SECONDS_MAX if world.loss_seconds else NOTICE_SECONDS_MAX)
 
     def judge_segment(self, site: Site, segment: Segment) -> Iterator[str]:
         """Record a segment at the moment at which it is stored."""
@@ -108,6 +110,7 @@ class Ownership:
     def judge_status(self, site: Site) -> Iterator[str]:
         """Follow a change of the mode."""
         mode, generation = site.status["mode"], site.generation
+        site.has_secondaries = bool(site.status.get("known_secondaries"))
         if mode == "primary" and site.candidate:
             self.begin(site, site.candidate)
         elif mode == "primary" and not site.is_primary:

@@ -160,7 +160,8 @@ class Roster:
         """
         stored = await self._stored.registrations()
         expired = self._take(stored)
-        snapshots = structs.replace(announce.snapshots, archived_index=0, archives=())  # The store sees no names.
+        # The store sees no names. A registration outlives its node, so it must not vouch for a running primary.
+        snapshots = structs.replace(announce.snapshots, archived_index=0, archives=(), is_confirmed_primary=False)
         public = structs.replace(announce, unsealing=0, snapshots=snapshots)
         proof = self._proof(self._raft_id, announce)
         key, own = records.node_key(announce.cluster_address), self._own

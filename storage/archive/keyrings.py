@@ -34,5 +34,10 @@ def keyring_in(header: Header, private_key: bytes, secret: bytes) -> Keyring | N
     return Keyring.decode(unwrap_with(X25519PrivateKey.from_private_bytes(private_key), _PURPOSE, wrapped, secret))
 
 
+def has_keyring(header: Header, secret: bytes) -> bool:
+    """Tell whether a header has a keyring for one pairing."""
+    return _label(secret) in (header.keyrings or {})
+
+
 def _label(secret: bytes) -> bytes:
     return blake2b(key=secret, digest_size=16, person=b"conclave.pairing").digest()

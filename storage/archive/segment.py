@@ -97,6 +97,7 @@ class Header(Struct, frozen=True, array_like=True):
         stored_generation: see `generation`; 0 in the segments of release 0.3.0.
         is_primary: whether its owner is a DR primary, which a claim would demote.
         is_final: whether it completes a demotion, so that its owner has no later writes.
+        breaks: with a primary's new base, pairs of cluster times between which its log has no entry.
     """
 
     number: _Count
@@ -116,6 +117,7 @@ class Header(Struct, frozen=True, array_like=True):
     stored_generation: _Count = 0
     is_primary: bool = False
     is_final: bool = False
+    breaks: dict[int, int] | None = None
 
     @property
     def generation(self) -> int:
@@ -223,6 +225,7 @@ def next_segment(
     generation: int = 0,
     is_primary: bool = False,
     is_final: bool = False,
+    breaks: dict[int, int] | None = None,
 ) -> Segment:
     """Return the segment that follows `previous`. Without entries it is a heartbeat, and with another owner a claim.
 
@@ -255,6 +258,7 @@ def next_segment(
         stored_generation=max(generation, previous.header.generation + header.is_claim if previous else 1),
         is_primary=is_primary,
         is_final=is_final,
+        breaks=breaks,
     )
     return Segment(encode_segment(header, dated, keyring), header.number)
 
@@ -297,6 +301,7 @@ def _continued(previous: Segment | None, base: Base | None) -> Header:
         since_ns=old.until_ns,
         key_term=max(old.next_key_term, base.key_term),
         keyrings=None,
+        breaks=None,
         is_forced=False,
     )
 

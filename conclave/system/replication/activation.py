@@ -86,8 +86,9 @@ async def activate(replication: Replication, text: str, mode: Mode) -> Discarded
         _require_mode(view := vault.view(vault.serving_keys(), vault.store.reading()), mode)
         if mode is Mode.SECONDARY:
             followed = read_archives(view)[vault.role.archive].owner
-            if not await has_replayed(archive, head, read_progress(view), followed):
-                discarded = await save_diverged(vault, snapshots, archive, head, keyring)
+            if not await has_replayed(archive, head, progress := read_progress(view), followed):
+                is_same = (head.header.owner, head.header.generation) == (followed, progress.generation)
+                discarded = await save_diverged(vault, snapshots, archive, head, keyring, is_same_primary=is_same)
         await reload(vault, snapshots.spool_directory, archive, head, keyring, finish)
     return discarded
 

@@ -21,6 +21,7 @@ from conclave.storage.archive.catalog import Archive
 from conclave.storage.archive.segment import Header, Segment
 from conclave.storage.barrier.keyring import Keyring
 from conclave.storage.errors import Corrupt, StorageError
+from conclave.system.backup.archiving.history import lacks
 from conclave.system.backup.opening import StateCopy, copy_of
 from conclave.system.backup.setbacks.survey import find_setbacks
 from conclave.system.backup.snapshots import Snapshots
@@ -66,7 +67,11 @@ async def has_replayed(archive: Archive, head: Segment, progress: Progress, foll
         later = [(await archive.require(number)).header for number in head.header.claims if number > progress.claim]
         if not progress.checksum or not all(map(_follows_a_replay, later)):
             return False
-        if later[0].previous == progress.checksum if later else head.header.owner == followed:
+        if progress.generation and head.header.generation != progress.generation + len(later):
+            return False  # The archive has lost claims.
+        first = await archive.require(head.header.base.segment)
+        is_continued = head.header.owner == followed and not lacks(first.header, progress.digest)
+        if later[0].previous == progress.checksum if later else is_continued:
             return True  # without that segment, which retention may have deleted
         return (await archive.require(progress.number)).checksum == progress.checksum
     except Corrupt:
@@ -78,7 +83,7 @@ def _follows_a_replay(claim: Header) -> bool:
 
 
 async def save_diverged(
-    vault: Vault, snapshots: Snapshots, archive: Archive, head: Segment, keyring: Keyring
+    vault: Vault, snapshots: Snapshots, archive: Archive, head: Segment, keyring: Keyring, *, is_same_primary: bool
 ) -> Discarded:
     """If the state differs from the one that the primary has taken over, store it beside the archive's bases."""
 
@@ -89,7 +94,8 @@ async def save_diverged(
     try:
         claim = await archive.require(head.header.claims[-1])
         first = await archive.require(claim.header.number + 1) if claim.header.is_forced else claim  # with its state
-        copy, is_exact = await copy_at(first), _follows_a_replay(claim.header)
+        copy = await copy_at(head if is_same_primary else first)
+        is_exact = _follows_a_replay(claim.header) and not is_same_primary
     except StorageError:
         copy, is_exact = await copy_at(head), False
     try:

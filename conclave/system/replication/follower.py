@@ -5,6 +5,7 @@
     it is this cluster's claim               the promotion is completed, also by a later leader
     it is a claim without our keyring        this cluster is superseded, and stops
     it has keyrings, but not ours            this cluster is revoked, and stops
+    it is lost, and so are our last writes   this cluster is ahead of its primary, and loads nothing
 
 A demoted primary follows, too, so that it finds the next claim. All positions are in the log; nothing here has to survive.
 """
@@ -33,11 +34,13 @@ from conclave.storage.archive.segment import Header, Segment
 from conclave.storage.barrier.keyring import Keyring
 from conclave.storage.errors import Corrupt, ObjectStoreError, UnsupportedFormat, WrongKey
 from conclave.system.backup.archive_settings import ArchiveSettings, read_archives, store_archives
+from conclave.system.backup.archiving.history import lacks
 from conclave.system.backup.archiving.locations import open_archive
 from conclave.system.backup.archiving.ownership import has_generations
 from conclave.system.backup.schedule import failure_of
 from conclave.system.replication.loading import compare, fetched, reload
 from conclave.system.replication.records import (
+    AHEAD,
     PROGRESS_KEY,
     SUPERSEDED,
     UPSTREAM_KEY,
@@ -242,7 +245,7 @@ class Follower:
         elif upstream and header.number > upstream.segment and header.keyrings is not None and not sent:
             await self._stop(is_revoked=True)
         elif header.is_reset and upstream:
-            if not await self._skip_ahead():
+            if not await self._skip_ahead(is_linked=True):
                 raise Corrupt(f"the archive ends with an older base than segment {header.number} names")
         else:
             self._require_version(segment)
@@ -331,8 +334,12 @@ class Follower:
 
     # -- bases --
 
-    async def _skip_ahead(self) -> bool:
-        """Load the newest base if it lies beyond the next segment, or obey a later claim; return False without either."""
+    async def _skip_ahead(self, *, is_linked: bool = False) -> bool:
+        """Load the newest base if it lies beyond the next segment, or obey a later claim; return False without either.
+
+        Args:
+            is_linked: whether the next segment follows the applied one, so that the primary has seen it.
+        """
         archive, progress = self.archive, self.replayer.progress
         if (head := await archive.head()) is None:
             return False
@@ -345,6 +352,8 @@ class Follower:
         is_later = is_later_reset or base.first_segment > progress.number + 1
         if is_later and keyring and first.is_authentic(keyring):
             self._require_version(first)
+            if not is_linked and lacks(first.header, progress.digest):
+                raise Corrupt(AHEAD)
             await self._load(first, keyring, RELOADING)
         elif (claim := await self._foreign_claim(head)) is not None:
             self._authenticate(claim)

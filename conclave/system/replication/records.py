@@ -19,6 +19,10 @@ _PURPOSE: Final = b"conclave pairing key under root key"
 _PAIR_AGAIN: Final = "pair it with the primary, by sys/replication/dr/secondary/update-primary"
 SUPERSEDED: Final = f"another cluster has claimed the archive, so this one cannot be promoted; {_PAIR_AGAIN}"
 REVOKED: Final = f"the primary has revoked this secondary, or has disabled replication; {_PAIR_AGAIN}"
+AHEAD: Final = (
+    "this cluster has writes that the primary and the archive have lost; "
+    f"promote it with force=true to keep them, or to save and discard them, {_PAIR_AGAIN}"
+)
 DEMOTED: Final = f"this cluster was demoted; promote it again, or {_PAIR_AGAIN}"
 DEMOTING: Final = "this cluster was demoted, and its last writes are not archived yet"
 
@@ -50,6 +54,7 @@ class Progress(Struct, frozen=True, array_like=True):
         is_superseded: whether another cluster has claimed the archive.
         is_revoked: whether the primary has ended the pairing.
         is_diverged: whether the state differs from the archive, and has to be reloaded.
+        digest: of the position at the end of that segment.
     """
 
     number: int = 0
@@ -63,6 +68,7 @@ class Progress(Struct, frozen=True, array_like=True):
     is_diverged: bool = False
     generation: int = 0
     is_final: bool = False
+    digest: bytes = b""
 
     @staticmethod
     def after(segment: "Segment") -> "Progress":
@@ -77,6 +83,7 @@ class Progress(Struct, frozen=True, array_like=True):
             it.last.index,
             generation=it.generation,
             is_final=it.is_final,
+            digest=it.last.digest,
         )
 
 

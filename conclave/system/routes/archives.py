@@ -31,6 +31,7 @@ from conclave.system.backup.archive_settings import (
     store_archives,
 )
 from conclave.system.backup.archiving.service import Archives
+from conclave.system.routes.primaries import revoke_all_but
 
 ARCHIVES_MAX: Final = 8
 SETTINGS_BYTES_MAX: Final = 16 << 10
@@ -142,7 +143,8 @@ class ArchiveOperations:
     )
     async def write_archive(self, ctx: RequestContext, name: str, body: ArchiveWrite) -> Response:
         """Create or change an archive. Each member first tries its directory or bucket."""
-        from conclave.system.backup.archiving.locations import checked  # noqa: PLC0415  (on demand)
+        from conclave.system.backup.archiving.locations import checked, open_archive  # noqa: PLC0415  (on demand)
+        from conclave.system.backup.archiving.ownership import EMPTIED, revoked_pairings  # noqa: PLC0415  (on demand)
         from conclave.system.backup.archiving.trial import Trial  # noqa: PLC0415  (on demand)
 
         ctx.require(Feature.APPEND_ONLY_ARCHIVES if body.append_only else Feature.ARCHIVES)
@@ -151,7 +153,10 @@ class ArchiveOperations:
         vault, before = self.vault, read_archives(ctx.view).get(name)
         if body.take_over and vault.role.is_secondary:
             raise InvalidRequest("a DR secondary takes no archive over; use sys/replication/dr/secondary/promote")
-        trial = Trial(vault, ctx.require)
+        trial, revoked = Trial(vault, ctx.require), set[str]()
+        pairings = read_pairings(ctx.view) if name == vault.role.archive else {}
+        if before and self.archives.archiver and self.archives.archiver.is_behind(name):
+            before = structs.replace(before, is_behind=True)
         changed = _changed(before or ArchiveSettings(), body)
         try:
             settings = await checked(
@@ -163,12 +168,24 @@ class ArchiveOperations:
                 keeps_bases=body.keep_existing or (body.retain is None and not changed.url),
                 try_place=trial.run,
             )
+            if pairings and before and before.is_behind and not settings.is_behind:
+                revoked = await revoked_pairings(await open_archive(settings, self.archives.allowed_paths), pairings)
         except StorageError as error:
             raise InvalidRequest(str(error)) from error
         if body.keep_existing and settings.retain > changed.retain:
             ctx.warn(f"this place already has {settings.retain} bases, so that many are kept; lower retain for fewer")
-        response = await ctx.conclude(lambda step: _store(core_context(step), name, before, settings, trial.warnings))
-        if body.take_over and name == vault.role.archive:
+
+        def store(step: RequestContext) -> Response:
+            response = _store(step, name, before, settings, trial.warnings)
+            if revoked:
+                revoke_all_but(
+                    vault, step, {key: it for key, it in read_pairings(step.view).items() if key not in revoked}
+                )
+                step.warn(f"the archive lacks these secondaries, so they are revoked: {', '.join(sorted(revoked))}")
+            return response
+
+        response = await ctx.conclude(lambda step: store(core_context(step)))
+        if body.take_over and name == vault.role.archive and vault.role_gate.doubt == EMPTIED:
             vault.role_gate.confirm(vault.role_gate.check_count)
         if self.archives.archiver is not None:
             await self.archives.archiver.status(name)  # So a small state is archived when the client continues.
@@ -290,9 +307,8 @@ def _store(
         ctx.warn(
             "secondaries get these settings from the archive; keep the old credentials valid until they have caught up"
         )
-    if settings.generation > (before.generation if before else 1) and not (
-        before and before.location == settings.location
-    ):
+    is_claim = settings.generation > max(before.generation if before else 0, 1)
+    if is_claim and (before is None or before.location != settings.location):
         ctx.warn(f"after the next interval, retain={settings.retain} also deletes the previous owner's bases")
     for warning in warnings:
         ctx.warn(warning)

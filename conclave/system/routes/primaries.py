@@ -111,7 +111,7 @@ class PrimaryOperations:
         """End replication, revoke all secondaries, and add a key term. The archive continues as a backup."""
         _primary_role(ctx)
         store_role(ctx.view, Role())
-        self._revoke_all_but(ctx, {})
+        revoke_all_but(self.vault, ctx, {})
         return Response()
 
     @operation(
@@ -162,7 +162,7 @@ class PrimaryOperations:
         if len(others) >= SECONDARIES_MAX:
             raise InvalidRequest(f"a primary has at most {SECONDARIES_MAX} secondaries; revoke one first")
         if before:
-            self._revoke_all_but(ctx, others)
+            revoke_all_but(self.vault, ctx, others)
         store_pairings(ctx.view, others | {name: pairing})
         return pairing
 
@@ -173,16 +173,11 @@ class PrimaryOperations:
         others = read_pairings(ctx.view)
         if (body.id or not body.revoke_batch_tokens) and others.pop(body.id, None) is None:
             raise InvalidRequest(UNKNOWN_ID)
-        self._revoke_all_but(ctx, others)
+        revoke_all_but(self.vault, ctx, others)
         if body.revoke_batch_tokens:
             _, keyring = self.vault.serving_keys().open_keyring(ctx.view.transaction.get(KEYRING_KEY) or b"")
             revoke_batch_tokens(ctx.view.area(AREA_TOKENS), keyring.active)
         return Response()
-
-    def _revoke_all_but(self, ctx: RequestContext, kept: dict[str, Pairing]) -> None:
-        store_pairings(ctx.view, kept)
-        retire_earlier_root_keys(ctx.view)
-        rotation.rotate(ctx.view, self.vault.serving_keys())
 
     @operation("replication/dr/primary/resume", update=True, sudo=True, works=Works.ON_SECONDARY)
     def resume_primary(self, ctx: RequestContext) -> Response:
@@ -243,6 +238,13 @@ class PrimaryOperations:
         if writer.status.pause:
             raise InvalidRequest(f"the archive {name!r} is paused: {writer.status.pause}")
         return writer
+
+
+def revoke_all_but(vault: Vault, ctx: RequestContext, kept: dict[str, Pairing]) -> None:
+    """End the other pairings, and add a key term that their secondaries never get."""
+    store_pairings(ctx.view, kept)
+    retire_earlier_root_keys(ctx.view)
+    rotation.rotate(ctx.view, vault.serving_keys())
 
 
 def _primary_role(ctx: RequestContext) -> Role:

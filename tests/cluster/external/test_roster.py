@@ -8,6 +8,7 @@ from conclave.cluster.errors import NoQuorum, NotLeader
 from conclave.cluster.external import records
 from conclave.cluster.external.records import Registration
 from conclave.cluster.external.timing import StoreTiming
+from conclave.cluster.replica import SnapshotStatus
 from conclave.cluster.transport.certificates import new_private_key
 from conclave.cluster.transport.frames import Announce
 from conclave.cluster.transport.tls import listen
@@ -30,6 +31,18 @@ async def test_a_dead_node_leaves_the_roster_and_a_sealed_one_stays():
     await asyncio.sleep(60)
 
     assert names(leader) == names(sealed) == [leader.name, sealed.name]
+
+
+@on_loop
+async def test_a_registration_does_not_vouch_for_a_primary():
+    cluster = StoreCluster()
+    (leader,) = await cluster.found()
+    leader.node.announce_snapshots(SnapshotStatus(downloaded_seconds=1, is_confirmed_primary=True))
+
+    sealed = await cluster.start()
+    await until(lambda: any(peer.snapshots.downloaded_seconds for peer in sealed.node.peers()))
+
+    assert not any(peer.snapshots.is_confirmed_primary for peer in sealed.node.peers())
 
 
 @pytest.mark.parametrize(

@@ -8,7 +8,8 @@ import pytest
 
 from tests.e2e.backup.test_chaos import SEED, say
 from tests.e2e.replication.chaos import STEPS, Run, race
-from tests.e2e.replication.regions import become_primary, dr, follow, paired, region, start_secondary
+from tests.e2e.replication.regions import become_primary, dr, follow, paired, region, start_secondary, wait_status
+from tests.e2e.backup import archives
 from tests.support.database_servers import running
 from tests.support.harness import STATIC_SEAL, Authority
 from tests.support.stores.etcd import etcd_cluster
@@ -64,6 +65,29 @@ def test_each_disaster_leaves_a_prefix_and_failback_reports_the_rest(run):
         assert report["snapshot"] or not lost_seconds
 
     run.check_all_folders()
+
+
+def test_the_commands_switch_over_promote_and_fail_back(run, tmp_path):
+    east, west = run.primary, run.secondary
+
+    def command(cluster, *arguments):
+        reach = {"VAULT_ADDR": cluster.standbys()[0].address, "VAULT_CACERT": str(tmp_path / "ca.pem")}
+        done = archives.run(tmp_path, *arguments, VAULT_TOKEN=east.token, **reach, **run.bucket.variables)
+        assert done.returncode == 0, done.stdout + done.stderr
+        return done.stdout
+
+    command(east, "backup", "enable", run.bucket.url(), "-keep=7d")
+    settings = east.get(east.leader(), archives.CONFIG)
+    assert "no write was lost" in command(east, "operator", "replication", "switchover", west.nodes[0].address)
+    assert west.get(west.leader(), archives.CONFIG) == settings
+    west.stop()
+    command(east, "operator", "replication", "promote")
+    west.start_nodes()
+    west.unseal(*west.nodes)
+    wait_status(west, mode="secondary")
+    command(east, "operator", "replication", "pair", west.leader().address)
+
+    assert "running" in command(east, "backup", "status")
 
 
 @contextlib.contextmanager

@@ -17,13 +17,15 @@ _LOGIN_GUARD: Final = Harmless(
 _OWNERSHIP: Final = Harmless(
     "An older leader drops it, and decides by the numbers of claims, which are still stored. Newer nodes then do the same."
 )
-_BEHIND: Final = Harmless("An older leader does not notice that it is behind its archive, with or without it.")
+_BEHIND: Final = Harmless("An older leader does not notice that a primary's state has gone back, with or without it.")
 _SWITCHOVER: Final = Harmless("Without it, a promotion counts as unplanned, and ends the open approvals.")
 
 CHANGES: Final[dict[str, Change]] = {
     "cluster.replica:SnapshotStatus.is_confirmed_primary": Harmless("Without it, an election counts as a start."),
     "storage.archive.segment:Header.stored_generation": _OWNERSHIP,
     "storage.archive.segment:Header.is_primary": Harmless("A segment without a generation is judged by its keyrings."),
+    "storage.archive.segment:Header.breaks": _BEHIND,
+    "system.replication.records:Progress.digest": _BEHIND,
     "storage.archive.segment:Header.is_final": _SWITCHOVER,
     "system.backup.archive_settings:ArchiveSettings.generation": _OWNERSHIP,
     "system.backup.archive_settings:ArchiveSettings.is_behind": _BEHIND,

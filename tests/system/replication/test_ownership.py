@@ -9,16 +9,15 @@ import pytest
 from conclave.cluster.health import Check
 from conclave.core.node.role_gate import CLAIM_SECONDS_MAX
 from conclave.sdk.errors import InvalidRequest, Unavailable
+from conclave.storage.archive.segment import Position, next_segment
 from conclave.system.backup.archiving.chain import BEHIND
-from conclave.system.backup.archiving.ownership import PRIMARY_HEARTBEAT_SECONDS
-from conclave.system.backup.archiving.writer import EMPTIED
+from conclave.system.backup.archiving.ownership import EMPTIED, PRIMARY_HEARTBEAT_SECONDS
 from tests.simulator.accounts import Accounts
 from tests.support.approvals import guarded_rule
 from tests.support.fakes import on_loop, started_vault, until
 from tests.support.replication import ARCHIVE_STATUS, CONFIG, Site, paired, switch_over
-from tests.system.backup.archiving.archived import Archived
-from tests.system.backup.archiving.test_writer import append_as_a_copy, stall
-from tests.system.replication.test_primary import archive_of, outage
+from tests.system.backup.archiving.test_writer import stall
+from tests.system.replication.test_primary import archive_of, keyring_of, outage
 from tests.system.snapshot_files import PATH, restore, saved
 
 SLOW = {"sync_interval": "200ms"}
@@ -30,7 +29,7 @@ def _usual_pauses(monkeypatch):
     monkeypatch.setattr("tests.support.replication.PAUSES", [])
 
 
-class Database(set):
+class Database(set[str]):
     async def order(self, kind, name):
         (self.add if kind == "create" else self.discard)(name)
 
@@ -168,8 +167,7 @@ async def test_the_promoted_cluster_replaces_a_stale_one_that_has_refilled_the_a
 async def test_a_primary_that_is_behind_its_archive_pauses_and_yields_to_its_secondary(tmp_path, is_read_late):
     async with with_account(tmp_path) as (old, new, database):
         await stop(old)
-        lost_ns = old.fake.overlay.now_ns + 1000
-        await append_as_a_copy(Archived(new.fake, tmp_path), digest=lost_ns.to_bytes(8))
+        await append_lost_write(old, keyring_of(new))
         head = await archive_of(old).head()
         if is_read_late:
             with outage(old):
@@ -191,6 +189,68 @@ async def test_a_primary_that_is_behind_its_archive_pauses_and_yields_to_its_sec
         await new.dr("secondary/promote")
         await old.status(mode="secondary")
         assert database
+
+
+@on_loop
+async def test_a_running_primary_yields_to_a_claim_with_a_lower_number(tmp_path):
+    async with paired(tmp_path, sync_interval="1h") as (old, new):
+        for _ in range(10):
+            await old.archived()
+        empty(old)
+        await new.dr("secondary/promote", force=True)
+        await new.archived()
+        await old.fake.node.archives.flush()
+
+        for _ in range(30):
+            new.fake.clock.advance(0.5)
+            await asyncio.sleep(0.5)
+
+        await old.status(mode="secondary")
+        assert (await archive_of(new).head()).header.generation == 2
+
+
+async def append_lost_write(site, keyring, **more):
+    """Add a segment with this cluster's id, and an entry that its log lacks."""
+    head = await archive_of(site).head()
+    last = Position(head.header.last.index, 1, (site.fake.overlay.now_ns + 1000).to_bytes(8))
+    fields = {"owner": head.header.owner, "version": 6, "until_ns": 0, "last": last, "is_primary": True}
+    assert await archive_of(site).append(next_segment(head, [], keyring, **fields, **more))
+    return head.header.number + 1
+
+
+@on_loop
+async def test_a_secondary_keeps_writes_that_its_primary_and_the_archive_have_lost(tmp_path):
+    async with paired(tmp_path, **SLOW) as (old, new):
+        await stop(old)
+        await new.status(last_remote_wal=await append_lost_write(old, keyring_of(new)))
+        empty(old)
+        await start(old)
+        await old.put("later")
+        await old.dr("primary/resume")
+        await old.status(lambda it: it["last_dr_wal"])
+
+        new.fake.clock.advance(60)
+
+        await new.status(lambda it: "promote it with force" in it["reason"])
+        assert (await new.follow(old))["snapshot"]
+
+
+@on_loop
+async def test_a_cluster_that_is_behind_takes_over_neither_from_a_working_twin_nor_for_a_revoked_secondary(tmp_path):
+    async with paired(tmp_path, **SLOW) as (old, new):
+        await stop(old)
+        await append_lost_write(old, keyring_of(new), keyrings={})
+        await start(old)
+        await old.status(lambda it: BEHIND in it["reason"])
+        request = asyncio.create_task(old.write(CONFIG, {"take_over": True}))
+        await asyncio.sleep(2)
+        await append_lost_write(old, keyring_of(new))
+
+        with pytest.raises(InvalidRequest, match="force=true"):
+            await request
+        await old.write(CONFIG, {"take_over": True})
+
+        await old.status(known_secondaries=[], reason="")
 
 
 @contextlib.asynccontextmanager

@@ -12,6 +12,7 @@ from typing import Final
 
 from msgspec import structs
 
+from conclave.cluster.errors import ClusterError
 from conclave.cluster.health import Check
 from conclave.cluster.replica import ArchiveStatus
 from conclave.core.levels import Level
@@ -20,6 +21,7 @@ from conclave.core.scope import ENDED
 from conclave.core.state.role import Role, read_role
 from conclave.core.state.view import StateView
 from conclave.formats.durations import NANOSECONDS
+from conclave.sdk.errors import Unavailable
 from conclave.storage.archive.catalog import Archive
 from conclave.storage.archive.keyrings import encrypt_keyrings
 from conclave.storage.barrier.keyring import Keyring
@@ -64,6 +66,7 @@ class Archiver:
         self.writers: dict[str, Writer] = {}
         self.demoter: Demoter | None = None
         self._buffering = ENDED
+        self._stored_breaks: dict[int, int] = {}
         self._last_uploads: set[asyncio.Task[str]] = set()
         self._follow_metrics()
 
@@ -135,6 +138,10 @@ class Archiver:
         )
         self.writers[name].start()
 
+    def is_behind(self, name: str) -> bool:
+        """Tell whether an archive has writes that this cluster lacks, even if that is not stored yet."""
+        return name in self.writers and self.writers[name].status.pause == BEHIND
+
     def look_again(self) -> None:
         """Replace a primary's demoter, whose last or running look for a claim may be outdated."""
         if (demoter := self.demoter) and not demoter.writer.is_final:
@@ -185,18 +192,28 @@ class Archiver:
         while True:
             await asyncio.sleep(LOOK_SECONDS)
             self._report()
-            if self._has_findings and not self._vault.store.is_frozen:
-                commit = self._vault.commit(self._vault.scope(Level.ACTIVE), self._store_findings)
-                await failure_of(commit, "cannot update the settings of archives")
+            if self._has_findings:
+                await failure_of(self._commit_findings(), "cannot update the settings of archives")
 
     @property
     def _has_findings(self) -> bool:
-        return self._is_unread or any(self._updated(it.status) != it.status.settings for it in self.writers.values())
+        return self._has_new_breaks or any(
+            self._updated(it.status) != it.status.settings for it in self.writers.values()
+        )
 
     @property
-    def _is_unread(self) -> bool:
-        """Whether a writer has not compared its archive with the log yet."""
-        return any(it.writes_segments and it.status.head is None for it in self.writers.values())
+    def _has_new_breaks(self) -> bool:
+        """They matter for secondaries, and while an archive has not been compared with the log."""
+        are_needed = any(
+            it.writes_segments and (it.is_replicated or not it.status.head) for it in self.writers.values()
+        )
+        return are_needed and self.buffer.breaks != self._stored_breaks
+
+    async def _commit_findings(self) -> None:
+        breaks = self.buffer.breaks
+        with contextlib.suppress(ClusterError, Unavailable):  # The next report repeats it.
+            if await self._vault.commit(self._vault.scope(Level.ACTIVE), self._store_findings):
+                self._stored_breaks = breaks
 
     def _store_findings(self, view: StateView) -> None:
         """Store what the writers know and a later leader could not find out."""
@@ -204,8 +221,7 @@ class Archiver:
         statuses = {name: it.status for name, it in self.writers.items() if it.status.settings == stored.get(name)}
         if (updated := stored | {name: self._updated(it) for name, it in statuses.items()}) != stored:
             store_archives(view, updated)
-        if self._is_unread:
-            store_breaks(self.buffer, view)
+        store_breaks(self.buffer, view)
 
     def _updated(self, status: Status) -> ArchiveSettings:
         settings = status.settings

@@ -19,9 +19,9 @@ TAKEN_OVER: Final = (
     "another cluster has taken the archive over; unless it is a promoted secondary, stop it, then write take_over=true"
 )
 BEHIND: Final = (
-    "the archive has writes that this cluster lacks: its state has gone back, or a copy of its disk is running. "
-    "Promote a secondary, or restore the archive's newest time and then write take_over=true. "
-    "Without a restore, take_over=true gives those writes up, also on the secondaries"
+    "the archive has writes that this cluster lacks. If its state has gone back, promote a secondary, or restore "
+    "the archive's newest time and then write take_over=true. If a copy of its disk wrote them, stop the copy; "
+    "take_over=true then gives them up, also on the secondaries"
 )
 
 
@@ -47,7 +47,7 @@ class Chain:
         self.unsent: deque[Segment] = deque()
         self.is_broken = False
         self._settings = settings
-        self._is_current = self._has_written = False
+        self._is_current = self._has_written = self._is_forgotten = False
         self._is_ahead = is_ahead
 
     @property
@@ -66,11 +66,15 @@ class Chain:
             last = await self.archive.head()
             self._is_current = last is None or last.header.owner == self._settings.owner
 
+    def forget_end(self) -> None:
+        """Make `refresh` due, also if an upload or a check is about to succeed."""
+        self._is_forgotten = True
+
     async def refresh(self, *, is_forced: bool = False) -> None:
         """Find the last segment, unless it is known."""
-        if self._is_current and not is_forced:
+        if self._is_current and not (is_forced or self._is_forgotten):
             return
-        self._is_current = False
+        self._is_current = self._is_forgotten = False
         try:
             self._adopt(await self.archive.head())
         except Corrupt as error:

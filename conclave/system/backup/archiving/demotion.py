@@ -19,8 +19,8 @@ from conclave.storage.archive.catalog import Archive
 from conclave.storage.archive.segment import Header
 from conclave.system.backup.archive_settings import store_pairings
 from conclave.system.backup.archiving.chain import BEHIND
-from conclave.system.backup.archiving.ownership import is_superseded
-from conclave.system.backup.archiving.writer import CHECK_SECONDS, EMPTIED, Writer
+from conclave.system.backup.archiving.ownership import EMPTIED, is_superseded
+from conclave.system.backup.archiving.writer import CHECK_SECONDS, Writer
 from conclave.system.backup.schedule import failure_of
 
 log = logging.getLogger(__name__)
@@ -86,6 +86,12 @@ class Demoter:
         # Without an owner, it was promoted without the right to claim, and has left the archive.
         last = await self._last_header() if settings.owner else None
         if last is not None and is_superseded(settings, last):
+            return True
+        if (
+            (it := writer.status.highest)
+            and it.owner != settings.owner
+            and it.stored_generation > settings.generation > 0
+        ):
             return True
         if settings.is_behind or (last is not None and writer.is_ahead(last)):
             gate.raise_doubt(BEHIND)

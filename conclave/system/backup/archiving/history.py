@@ -1,7 +1,8 @@
 """Finds segments with this cluster's id whose entries its log lacks, as after `raft recover` or a start from an old disk.
 
-The buffer proves that for the times that it covers. A restart loses it, and the archive may be unreachable until then. So a
-node that has not read its archives stores the *breaks* of the log: the times without entries around each change of the term.
+The buffer proves that for the times that it covers. A restart loses it, and the archive may be unreachable until then. So the
+leader stores the *breaks* of the log: the times without entries around each change of the term. A primary also sends them
+with each base, because the archive may have lost the same entries, and then only a secondary has them.
 """
 
 from typing import Final
@@ -9,7 +10,7 @@ from typing import Final
 from conclave.core.node.vault import Vault
 from conclave.core.state.local_records import read_fixed, replication_key, store_fixed
 from conclave.core.state.view import StateView
-from conclave.storage.archive.segment import Header
+from conclave.storage.archive.segment import Header, Position
 from conclave.system.backup.archive_settings import ArchiveSettings
 from conclave.system.backup.archiving.buffer import BREAKS_MAX, Buffer, time_of
 
@@ -17,21 +18,32 @@ BREAKS_KEY: Final = replication_key("breaks of the log")
 
 
 def is_ahead(vault: Vault, buffer: Buffer, settings: ArchiveSettings, header: Header) -> bool:
-    """Tell whether a segment of the settings' owner ends with an entry that is not in this node's log."""
+    """Tell whether a segment of this cluster ends with an entry that is not in this node's log."""
     time_ns = time_of(header.last)
-    if header.owner != settings.owner or time_ns <= settings.abandoned_ns or buffer.continues(header.last):
+    if header.owner != vault.membership.cluster_id or time_ns <= settings.abandoned_ns or buffer.continues(header.last):
         return False
     if header.last.index >= buffer.first_index or time_ns > buffer.first_time_ns:
         return True
-    breaks = _stored(vault.view(vault.serving_keys(), vault.store.reading())) | buffer.breaks
+    return is_in_break(time_ns, stored_breaks(vault) | buffer.breaks)
+
+
+def lacks(header: Header, digest: bytes) -> bool:
+    """Tell whether the owner of a segment with a new base has lost its earlier entry with this `Position.digest`."""
+    time_ns = time_of(Position(0, 0, digest))
+    return time_ns > time_of(header.last) or is_in_break(time_ns, header.breaks or {})
+
+
+def stored_breaks(vault: Vault) -> dict[int, int]:
+    return _stored(vault.view(vault.serving_keys(), vault.store.reading()))
+
+
+def is_in_break(time_ns: int, breaks: dict[int, int]) -> bool:
     return any(since_ns < time_ns < until_ns for since_ns, until_ns in breaks.items())
 
 
 def store_breaks(buffer: Buffer, view: StateView) -> None:
     """Add the buffer's breaks to the stored ones."""
-    stored = _stored(view)
-    breaks = dict(sorted((stored | buffer.breaks).items())[-BREAKS_MAX:])
-    if breaks != stored:
+    if (breaks := dict(sorted((_stored(view) | buffer.breaks).items())[-BREAKS_MAX:])) != _stored(view):
         store_fixed(view, BREAKS_KEY, breaks)
 
 

@@ -6,6 +6,7 @@
 """
 
 import asyncio
+import contextlib
 from typing import Final
 
 from msgspec import structs
@@ -13,9 +14,12 @@ from msgspec import structs
 from conclave.cluster.features import Feature
 from conclave.core.node.vault import Vault
 from conclave.sdk.errors import InvalidRequest
+from conclave.storage.archive.bundle import download
 from conclave.storage.archive.catalog import Archive
+from conclave.storage.archive.keyrings import has_keyring
 from conclave.storage.archive.segment import Header
-from conclave.system.backup.archive_settings import ArchiveSettings
+from conclave.storage.errors import Corrupt
+from conclave.system.backup.archive_settings import ArchiveSettings, Pairing
 from conclave.system.backup.archiving.buffer import time_of
 
 HEARTBEAT_SECONDS: Final = 60.0
@@ -32,10 +36,14 @@ RECENT_SEGMENTS: Final = 16
 OTHER_OWNER: Final = (
     "the archive belongs to another cluster; choose another path_prefix, or claim it with take_over=true"
 )
+EMPTIED: Final = (
+    "the archive lost this primary's segments while it was away, so a secondary may have been promoted; "
+    "if none was, write to sys/replication/dr/primary/resume"
+)
 MAY_BE_A_COPY: Final = "this node has pause_jobs, so it may be a copy, which must not claim the archive"
 WORKING_PRIMARY: Final = (
-    "a DR primary is still writing to this archive. A take-over demotes it and stops its secondaries, so none of them "
-    "would serve clients. If you want that, stop the primary first, or add force=true"
+    "a DR primary seems to be writing to this archive. A take-over demotes it or ends its backups, and stops its "
+    "secondaries or replaces their data. If you want that, stop the primary first, or add force=true"
 )
 
 
@@ -74,17 +82,30 @@ async def owned(
             raise InvalidRequest(OTHER_OWNER)
         return None
     generation = max(settings.generation, head.generation if head else 0)
+    needs_consent = takes_over and (settings.is_behind or not is_own) and not is_forced
+    if head and needs_consent and await _has_working_primary(vault, archive, settings, head):
+        raise InvalidRequest(WORKING_PRIMARY)
     if not is_own:
-        if head and not is_forced and await _has_working_primary(vault, archive, settings, head):
-            raise InvalidRequest(WORKING_PRIMARY)
         replaced_claim = head.claims[-1] if head and not has_generations(vault) else 0
         settings = structs.replace(settings, generation=max(generation, 1) + 1, replaced_claim=replaced_claim)
     elif has_generations(vault) and not settings.replaced_claim:
         settings = structs.replace(settings, generation=max(generation, 1))
-    if takes_over or not is_known:
+    if settings.is_behind and (takes_over or not is_known):
         abandoned_ns = time_of(head.last) if head and takes_over and head.owner == cluster_id else 0
         settings = structs.replace(settings, is_behind=False, abandoned_ns=abandoned_ns)
     return structs.replace(settings, owner=cluster_id, ignores_pause=is_paused)
+
+
+async def revoked_pairings(archive: Archive, pairings: dict[str, Pairing]) -> set[str]:
+    """Return the ids that the archive's newest keyrings lack. A cluster that is behind may have lost their revocation."""
+    with contextlib.suppress(Corrupt):
+        if head := await archive.head():
+            numbers = range(head.header.number, head.header.base.segment - 1, -1)
+            async with contextlib.aclosing(download(archive, numbers)) as segments:
+                async for segment in segments:
+                    if segment.header.keyrings is not None:
+                        return {name for name, it in pairings.items() if not has_keyring(segment.header, it.secret)}
+    return set(pairings)
 
 
 async def _has_working_primary(vault: Vault, archive: Archive, settings: ArchiveSettings, head: Header) -> bool:

@@ -23,6 +23,7 @@ class Status(Struct):
         pause: why nothing is written; empty while the writer runs.
         faults: the present failure of each kind of work; empty if it succeeds.
         head: the last stored segment.
+        highest: a segment of the highest generation at the last survey. After a loss, it can lie before `head`.
         periods: the whole ones at the last survey; None before the first.
         written: the periods that have grown since then, by the names of their bases.
         lost_base: the newest base at that survey, if its period was not whole.
@@ -35,6 +36,7 @@ class Status(Struct):
     faults: dict[str, str] = {}
     consecutive_errors: int = 0
     head: Header | None = None
+    highest: Header | None = None
     periods: list[Period] | None = None
     written: dict[str, Period] = {}
     lost_base: Base | None = None

@@ -114,6 +114,7 @@ class Upkeep:
         elif head.base != self._whole_base and not self.is_damaged(head.base):
             self._failed_resets.add()
         self._inspected, self.is_listed = head, self.is_listed or is_due
+        status.highest = max(survey.ends, key=lambda end: end.stored_generation, default=None)
         status.lost_base = None if is_whole else head.base
         status.note_survey(periods, survey.lost_since_ns if self.is_listed else 0, written)
         self._log_new_gaps()
@@ -123,6 +124,7 @@ class Upkeep:
         if self.is_damaged(head.base):
             await self._start_again(head)
         elif (tip := self._chain.tip) and survey.ends[-1].number > tip.header.number:
+            self._chain.forget_end()
             await self._flush()  # The writer then finds out whose segment that is.
 
     def _log_new_gaps(self) -> None:

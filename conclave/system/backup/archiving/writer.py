@@ -29,8 +29,8 @@ from conclave.storage.errors import Corrupt, ObjectStoreError, SnapshotMismatch,
 from conclave.system.backup.archiving.bases import Bases
 from conclave.system.backup.archiving.buffer import Buffer, position_of
 from conclave.system.backup.archiving.chain import Chain, TakenOver
-from conclave.system.backup.archiving.history import is_ahead
-from conclave.system.backup.archiving.ownership import HEARTBEAT_SECONDS, PRIMARY_HEARTBEAT_SECONDS
+from conclave.system.backup.archiving.history import is_ahead, stored_breaks
+from conclave.system.backup.archiving.ownership import EMPTIED, HEARTBEAT_SECONDS, PRIMARY_HEARTBEAT_SECONDS
 from conclave.system.backup.archiving.status import Status
 from conclave.system.backup.archiving.upkeep import Upkeep
 from conclave.system.backup.schedule import LOOK_SECONDS, RETRY_SECONDS, Timer, failure_of
@@ -46,10 +46,6 @@ SEGMENT_RETRY_SECONDS: Final = 3.0
 """The longest pause after a failed segment."""
 CLOCK_STEP_NS_MAX: Final = 60 * NANOSECONDS
 """If the wall clock goes back further, a reset lets the archive's dates go back, too."""
-EMPTIED: Final = (
-    "the archive lost this primary's segments while it was away, so a secondary may have been promoted; "
-    "if none was, write to sys/replication/dr/primary/resume"
-)
 SLOW: Final = f"the newest writes are not archived, because an upload takes more than {SLOW_SECONDS:.0f} seconds"
 
 
@@ -250,6 +246,7 @@ class Writer:
             self._bases = Bases(self._vault, self._snapshots.spool_directory, archive, self.status)
             clock = self._vault.store.monotonic_seconds
             self._upkeep = Upkeep(self._chain, self._bases, self.status, clock, self.flush, self._has_readers)
+            self._breaks = stored_breaks(self._vault)
             self._is_open = True
         now_seconds = self._vault.store.monotonic_seconds()
         if self.is_replicated and now_seconds - self._checked_seconds >= CHECK_SECONDS:
@@ -367,6 +364,7 @@ class Writer:
                 generation=self._settings.generation,
                 is_primary=self.is_replicated and not self.is_final,
                 is_final=self.is_final and last.index >= self._start_index,
+                breaks=self._breaks | self._buffer.breaks if base and self.keyrings else None,
             )
         except WrongKey:
             self._chain.is_broken = True

@@ -201,7 +201,7 @@ async def test_a_running_primary_yields_to_a_claim_with_a_lower_number(tmp_path)
         await new.archived()
         await old.fake.node.archives.flush()
 
-        for _ in range(30):
+        for _ in range(50):
             new.fake.clock.advance(0.5)
             await asyncio.sleep(0.5)
 

@@ -21,7 +21,8 @@ SUPERSEDED: Final = f"another cluster has claimed the archive, so this one canno
 REVOKED: Final = f"the primary has revoked this secondary, or has disabled replication; {_PAIR_AGAIN}"
 AHEAD: Final = (
     "this cluster has writes that the primary and the archive have lost; "
-    f"promote it with force=true to keep them, or to save and discard them, {_PAIR_AGAIN}"
+    "unless the primary has restored them, promote it with force=true to keep them instead of the primary's later "
+    f"writes; or to save and discard them, {_PAIR_AGAIN}"
 )
 DEMOTED: Final = f"this cluster was demoted; promote it again, or {_PAIR_AGAIN}"
 DEMOTING: Final = "this cluster was demoted, and its last writes are not archived yet"

@@ -38,7 +38,12 @@ def first_retained(periods: list[Period], settings: ArchiveSettings, verified_na
     if settings.is_append_only or not bases or periods[-1].last.owner != settings.owner:
         return None
     counted = [base for base in bases if not (base.is_reset and settings.sync_interval_seconds)]
-    return _oldest_kept(counted, settings) if len(counted) >= settings.retain else 0
+    if len(counted) < settings.retain or not (first := _oldest_kept(counted, settings)):
+        return 0
+    # After a loss, a younger period can have lower numbers. One that is dated in the future must not stop the retention.
+    since_ns = min(it.base.since_ns for it in periods if it.base.segment >= first)
+    younger = (it.base.segment for it in periods if since_ns < it.last.until_ns <= periods[-1].last.until_ns)
+    return min([first, *younger])
 
 
 def _oldest_kept(counted: list[Base], settings: ArchiveSettings) -> int:
@@ -59,10 +64,13 @@ async def delete_old(archive: Archive, survey: Survey, first: int) -> None:
     if kept[-1].base.name not in bases:  # The same numbers may belong to a new history by now.
         return
     first_needed = min(end.base.first_segment for end in kept) if first else 0
+    # The number in a base's name can lie in the period before its own. So that period's successor must be known.
+    starts = {end.base.segment for end in survey.ends}
+    closed = [it for it in survey.periods if it.last.number + 1 in starts or it.last == kept[-1]]
 
     def is_unneeded(number: int) -> bool:
         # Interrupted uploads leave bases within a period that does not name them. A newer one may be in progress.
-        is_within = (it.base.first_segment <= number <= it.last.number for it in survey.periods)
+        is_within = (it.base.first_segment <= number <= it.last.number for it in closed)
         return number < first_needed or (number <= kept[-1].base.first_segment and any(is_within))
 
     unnamed = bases.keys() - {end.base.name for end in kept}

@@ -14,6 +14,7 @@ from conclave.formats.timestamps import rfc3339
 from conclave.storage.archive.objects import PAGE_NAMES_MAX
 from conclave.storage.archive.segment import Base, Header
 from conclave.storage.archive.survey import Survey
+from conclave.storage.archive.times import Times
 from conclave.storage.errors import ObjectStoreError
 from conclave.system.backup.archiving.bases import Bases, Failures
 from conclave.system.backup.archiving.chain import Chain
@@ -33,6 +34,7 @@ INSPECTION_SECONDS_MIN: Final = 20.0
 INSPECTION_SECONDS_MAX: Final = 50.0
 SECONDS_PER_PAGE: Final = 5.0
 """A longer listing is repeated less often, so an idle cluster lists less than 0.3 pages a second."""
+OLDER_LOST: Final = "older objects of the archive are lost or damaged; the gaps show which times cannot be restored"
 IN_VAIN: Final = (
     "several new bases were lost or failed their verification; check the storage. "
     "The next base follows within an hour, or when you write the settings again"
@@ -48,6 +50,7 @@ class Upkeep:
 
     Attributes:
         is_listed: whether the status describes the whole archive.
+        wants_base: whether a regular base is due early, after a loss.
     """
 
     def __init__(
@@ -60,7 +63,7 @@ class Upkeep:
         has_readers: Callable[[], bool],
     ) -> None:
         self._survey = Survey(chain.archive)
-        self.is_listed = False
+        self.is_listed = self.wants_base = False
         self._chain, self._bases, self._status = chain, bases, status
         self._now_seconds, self._flush, self._has_readers = monotonic_seconds, flush, has_readers
         self._failed_resets = Failures(status.settings, monotonic_seconds)
@@ -68,7 +71,7 @@ class Upkeep:
         self._whole_base: Base | None = None  # the last one that was the newest, and whole
         self._damaged_base: Base | None = None
         self._retained_base: Base | None = None  # the newest one at the last retention
-        self._due_seconds = self._retry_seconds = -math.inf
+        self._due_seconds = self._retry_seconds = self._alarm_seconds = -math.inf
         self._older_after = 0
         self._logged_gaps: set[tuple[int, int]] = set()
 
@@ -116,7 +119,9 @@ class Upkeep:
         self._inspected, self.is_listed = head, self.is_listed or is_due
         status.highest = max(survey.ends, key=lambda end: end.stored_generation, default=None)
         status.lost_base = None if is_whole else head.base
+        offered = Times(status.periods or [])
         status.note_survey(periods, survey.lost_since_ns if self.is_listed else 0, written)
+        self._report_older_losses(offered if is_whole else Times([]))
         self._log_new_gaps()
         if is_due:
             pause_seconds = INSPECTION_SECONDS_MIN + len(survey.listing) // PAGE_NAMES_MAX * SECONDS_PER_PAGE
@@ -126,6 +131,17 @@ class Upkeep:
         elif (tip := self._chain.tip) and survey.ends[-1].number > tip.header.number:
             self._chain.forget_end()
             await self._flush()  # The writer then finds out whose segment that is.
+
+    def _report_older_losses(self, offered: Times) -> None:
+        """Fail for one interval after offered times have become a gap. A new base then verifies the newest times."""
+        status, gaps = self._status, self._status.gaps
+        is_lost = any(max(since, first) < min(until, last) for since, until in gaps for first, last in offered.ranges)
+        if is_lost and not status.faults.get("verification"):  # That fault has had its own base.
+            self.wants_base |= not status.faults.get("history")
+            status.faults["history"] = OLDER_LOST
+            self._alarm_seconds = self._now_seconds() + status.settings.interval_seconds
+        elif not gaps or self._now_seconds() >= self._alarm_seconds:
+            status.faults["history"] = ""
 
     def _log_new_gaps(self) -> None:
         gaps, url = set(self._status.gaps), self._status.settings.url

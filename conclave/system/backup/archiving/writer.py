@@ -411,9 +411,9 @@ class Writer:
         if head is None or self._chain.is_broken or not self.keeps_up or self._upkeep.is_damaged(head.base):
             return
         try:
-            if self._is_base_due():
+            if self._is_base_due() or self._upkeep.wants_base:
                 await self._add_base(head)
-                faults["verification"] = ""
+                faults["verification"], self._upkeep.wants_base = "", False
             elif head.base.is_reset and head.base.name != self._bases.verified_name:
                 await self._bases.verify(head.base)
             elif head.base.is_reset and head.base.name != self._bases.matched_name:

@@ -10,12 +10,14 @@ from conclave.storage.archive.bundle import fetch
 from conclave.storage.archive.catalog import Archive
 from conclave.storage.archive.objects import one_piece
 from conclave.storage.archive.segment import claim_after, next_segment
+from conclave.storage.archive.survey import base_number
 from conclave.storage.errors import ObjectStoreError
 from conclave.system.backup.archiving import archiver, bases, upkeep
 from conclave.system.backup.archiving.status import LOST
 from tests.storage.archive.histories import SECOND, MemoryStore
 from tests.support.fakes import on_loop
 from tests.system.backup.archiving.archived import HOUR, archived
+from tests.system.backup.archiving.test_writer import stall
 
 
 class Bucket(MemoryStore):
@@ -161,7 +163,7 @@ async def test_the_loss_of_all_times_is_a_gap_before_the_oldest_time(start, suff
 
 @pytest.mark.parametrize("index", [0, 1])
 @on_loop
-async def test_an_older_base_that_is_cut_short_is_a_gap_and_causes_no_base(start, index):
+async def test_an_older_base_that_is_cut_short_is_a_gap_and_a_fault_for_one_interval(start, index):
     async with start() as (node, bucket):
         starts = [(await it())["last_snapshot_start"] for it in (node.status, node.next_base, node.next_base)]
 
@@ -169,7 +171,9 @@ async def test_an_older_base_that_is_cut_short_is_a_gap_and_causes_no_base(start
 
         status = await wait(node)
         assert status["gaps"] == [{"from": starts[index], "until": starts[index + 1]}]
-        assert (status["state"], len(bucket.names("snap"))) == ("running", 3)
+        assert (status["state"], len(bucket.names("snap"))) == ("failing", 4)
+        await node.next_base()
+        await node.status(state="running")
         assert (await next_leaders_status(node))["gaps"] == status["gaps"]
 
 
@@ -231,6 +235,7 @@ async def test_the_older_segments_of_a_large_archive_take_turns(start, monkeypat
         await node.status()
         bucket.requests.clear()
 
+        stall(monkeypatch, "upload_base")  # These bases have no content, so a new one could not be verified.
         bucket.lose(bucket.names("seg")[30:3000:1000])
 
         assert [len((await wait(node, 35))["gaps"]) for _ in range(3)] == [1, 2, 3]
@@ -310,6 +315,27 @@ async def test_retention_deletes_an_interrupted_upload_but_not_a_base_that_has_l
         await wait(node)
 
         assert (first in bucket.objects, unnamed.name in bucket.objects) == (True, False)
+
+
+@on_loop
+async def test_retention_keeps_a_base_without_segments_whose_number_lies_in_the_period_before(start, monkeypatch):
+    async with start() as (node, bucket):
+        reached, released = stall(monkeypatch, "upload_base")
+        node.fake.clock.advance(HOUR)
+        await reached.wait()
+        before = await write(node, 2)
+        released.set()
+        await node.status(lambda it: it["last_snapshot_url"] != before["last_snapshot_url"])
+        await node.next_base()
+        first, second, _ = await node.archive.periods()
+        assert base_number(second.base.name) <= first.last.number
+
+        bucket.lose(map(node.archive.segment_name, range(second.base.segment, second.last.number + 1)))
+        await wait(node)
+        await node.next_base()
+        await wait(node)
+
+        assert second.base.name in bucket.objects
 
 
 @on_loop

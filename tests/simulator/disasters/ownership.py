@@ -17,8 +17,8 @@ if TYPE_CHECKING:
 
 NOTICE_SECONDS_MAX: Final = 3.0
 """How long a running primary may overlook a claim."""
-SEARCH_SECONDS_MAX: Final = 15.0
-"""The same once objects were lost. Then a claim can have any number, so only a listing finds it."""
+SEARCH_SECONDS_MAX: Final = 25.0
+"""The same once objects were lost. Then a claim can have any number, so only the next survey finds it."""
 
 
 class Stored(NamedTuple):

@@ -7,6 +7,7 @@ from conclave.cluster.node import housekeeping
 from conclave.core.request.outcomes import Outcome as Reply
 from conclave.sdk.engine import Operation
 from conclave.system.backup.archiving.archiver import INHERITED
+from conclave.system.backup.archiving.upkeep import OLDER_LOST
 from tests.simulator.clusters.checkers import ErrorWatch
 from tests.simulator.clusters.commands import ARCHIVE, CONFIG, make_primary, mount_engines, try_to_pair
 from tests.simulator.disasters import commands, disturbances, offers, writes
@@ -125,7 +126,9 @@ async def _repair_primary(world: DisasterWorld) -> str:
             await commands.demote(world, site, force=True)
     if others:
         return "there are several primaries"
-    if status.get("state") != "running" and "new base" not in advice:
+    # The alarm about a loss lasts for an interval, while the archive works.
+    is_alarm = world.loss_seconds and ("new base" in advice or OLDER_LOST in advice)
+    if status.get("state") != "running" and not is_alarm:
         return f"the archive of {primary.name} does not run: {status.get('reason')}"
     return ""
 

@@ -209,6 +209,25 @@ async def test_a_running_primary_yields_to_a_claim_with_a_lower_number(tmp_path)
         assert (await archive_of(new).head()).header.generation == 2
 
 
+@on_loop
+async def test_a_returning_primary_finds_a_claim_below_old_objects_that_were_copied_back(tmp_path):
+    async with with_account(tmp_path) as (old, new, database):
+        for _ in range(10):
+            await old.archived()
+        await stop(old)
+        copy = shutil.copytree(old.path, tmp_path / "copy", ignore=shutil.ignore_patterns("00000000000?.seg"))
+        empty(old)
+        await new.dr("secondary/promote", force=True)
+        await new.archived()
+        await stop(new)
+        shutil.copytree(copy, old.path, dirs_exist_ok=True)
+
+        await start(old)
+
+        await old.status(mode="secondary")
+        assert database
+
+
 async def append_lost_write(site, keyring, **more):
     """Add a segment with this cluster's id, and an entry that its log lacks."""
     head = await archive_of(site).head()

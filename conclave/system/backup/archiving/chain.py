@@ -13,7 +13,7 @@ from conclave.storage.archive.catalog import Archive
 from conclave.storage.archive.segment import Header, Segment
 from conclave.storage.errors import Corrupt, ObjectStoreError
 from conclave.system.backup.archive_settings import ArchiveSettings
-from conclave.system.backup.archiving.ownership import is_superseded
+from conclave.system.backup.archiving.ownership import is_superseded, newest_header
 
 TAKEN_OVER: Final = (
     "another cluster has taken the archive over; unless it is a promoted secondary, stop it, then write take_over=true"
@@ -76,7 +76,10 @@ class Chain:
             return
         self._is_current = self._is_forgotten = False
         try:
-            self._adopt(await self.archive.head())
+            found = await self.archive.head()
+            if found and self.head is None:
+                self._require_ownership(await newest_header(self.archive, found.header))
+            self._adopt(found)
         except Corrupt as error:
             raise ObjectStoreError(f"{error}; delete that segment, or choose another path_prefix") from error
         if self.head is not None and self.head.header.base.name not in await self.archive.bases():
@@ -88,11 +91,15 @@ class Chain:
             self._advance()
         elif (found and found.checksum) != (self.head and self.head.checksum):
             self.unsent.clear()
-            if found and is_superseded(self._settings, found.header):
-                raise TakenOver(TAKEN_OVER)
-            if found and self._is_ahead(found.header):
-                raise TakenOver(BEHIND)
+            if found:
+                self._require_ownership(found.header)
             self.head, self.is_broken = found, self.is_broken or self._has_written
+
+    def _require_ownership(self, header: Header) -> None:
+        if is_superseded(self._settings, header):
+            raise TakenOver(TAKEN_OVER)
+        if self._is_ahead(header):
+            raise TakenOver(BEHIND)
 
     async def send(self) -> bool:
         """Upload the unsent segments; return False if another segment was first, after which `refresh` is due."""

@@ -18,6 +18,7 @@ from conclave.storage.archive.bundle import download
 from conclave.storage.archive.catalog import Archive
 from conclave.storage.archive.keyrings import has_keyring
 from conclave.storage.archive.segment import Header
+from conclave.storage.archive.survey import READS_AT_ONCE, Survey
 from conclave.storage.errors import Corrupt
 from conclave.system.backup.archive_settings import ArchiveSettings, Pairing
 from conclave.system.backup.archiving.buffer import time_of
@@ -54,6 +55,30 @@ def is_superseded(settings: ArchiveSettings, header: Header) -> bool:
     return bool(header.stored_generation) or settings.replaced_claim not in header.claims[-1:]
 
 
+async def newest_header(archive: Archive, head: Header) -> Header:
+    """Return the last segment, unless one of a later generation or time lies before it.
+
+    An emptied archive starts again at 1. If its old objects are copied back, the newer history has the lowest numbers.
+    """
+    if not head.stored_generation:
+        return head
+    async with contextlib.aclosing(archive.segment_pages(0)) as pages:
+        listed = await anext(pages, None) or {}
+    ends = (it for it in listed if it + 1 not in listed and it < head.number and it not in head.claims)
+    samples = [it.header for it in await archive.intact([1, *ends][:READS_AT_ONCE]) if it]
+    if _newest(head, samples) is head:
+        return head
+    survey = Survey(archive)
+    await survey.list_segments()
+    await survey.find_periods()
+    return _newest(head, samples + survey.ends)
+
+
+def _newest(head: Header, others: list[Header]) -> Header:
+    rivals = (it for it in others if it.stored_generation > head.generation or it.owner == head.owner)
+    return max([head, *rivals], key=lambda it: (it.stored_generation, time_of(it.last)))
+
+
 def has_generations(vault: Vault) -> bool:
     """Tell whether all members know generations. Until then, `replaced_claim` is stored, too."""
     return vault.membership.cluster_version() >= Feature.ARCHIVE_GENERATIONS.version
@@ -81,7 +106,9 @@ async def owned(
         if not (is_known or (vault.role.is_secondary and head and head.owner == settings.owner)):  # by another endpoint
             raise InvalidRequest(OTHER_OWNER)
         return None
-    generation = max(settings.generation, head.generation if head else 0)
+    newest = await newest_header(archive, head) if head and takes_over else head
+    is_own = is_own and not (newest and is_superseded(settings, newest) and newest.owner != cluster_id)
+    generation = max(settings.generation, newest.generation if newest else 0)
     needs_consent = takes_over and (settings.is_behind or not is_own) and not is_forced
     if head and needs_consent and await _has_working_primary(vault, archive, settings, head):
         raise InvalidRequest(WORKING_PRIMARY)
@@ -91,7 +118,7 @@ async def owned(
     elif has_generations(vault) and not settings.replaced_claim:
         settings = structs.replace(settings, generation=max(generation, 1))
     if settings.is_behind and (takes_over or not is_known):
-        abandoned_ns = time_of(head.last) if head and takes_over and head.owner == cluster_id else 0
+        abandoned_ns = time_of(newest.last) if newest and takes_over and newest.owner == cluster_id else 0
         settings = structs.replace(settings, is_behind=False, abandoned_ns=abandoned_ns)
     return structs.replace(settings, owner=cluster_id, ignores_pause=is_paused)
 

@@ -91,7 +91,7 @@ async def restarted(old: FakeVault, key: Key | None, disabled: Key | None = None
         fake.overlay._state = old.overlay._state
         fake.store.state_replaced()
         fake.replica.index, fake.replica.term = old.store.applied
-        fake.made, fake.root = old.made, old.root
+        fake.made, fake.root, fake.replica.founded_id = old.made, old.root, old.replica.founded_id
         fake.replica.lead()
         yield fake
 

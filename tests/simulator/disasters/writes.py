@@ -46,7 +46,7 @@ async def check_secrets(world: DisasterWorld, site: Site) -> None:
 
 def judge_report(report: Response, lost: set[str], what: str) -> Iterator[str]:
     """The report of a step back names the lost secrets; of a long list, it counts the rest."""
-    text = f"{report.data} {report.warnings}"
+    text = f"{data_of(report)} {report.warnings}"
     unnamed, rest = sorted(name for name in lost if name not in text), re.search(r"secret/\w+ and (\d+) more", text)
     if len(unnamed) > (int(rest[1]) if rest else 0):
         yield f"{what} loses {unnamed}, and reports only: {text}"

@@ -16,6 +16,13 @@ KEYRING = Keyring(1, {1: DataKey(bytes(32), 0)}, bytes(32))
 BASE = Base("v-000000000001-0123456789abcdef.snap", 9, b"sum", 4, 1, 1)
 WRITE = WriteSet(30, [(b"k" * 32, b"\1\0\0\0\1value")], [b"d" * 32])
 GOLDEN = bytes.fromhex(
+    "434e434c5345470192dc001201a1639101c400069ad924762d3030303030303030303030312d303132333435363738396162636465662e73"
+    "6e617009c40373756d040101010a00c304930902c401680a280101c0c201c2c2c0919405021bc45601931e9192c4206b6b6b6b6b6b6b6b6b"
+    "6b6b6b6b6b6b6b6b6b6b6b6b6b6b6b6b6b6b6b6b6b6b6bc40a010000000176616c756591c420646464646464646464646464646464646464"
+    "6464646464646464646464646464900fffd7a4f3d25c450a01d031fcc5d66f11c96b0b4a5eb8e239f878e8fc32fd6aa88dc3b9e353f34591"
+    "00b35a5787bde67fa2c03838b722b52fbe3db656dc5d"
+)
+WITHOUT_GENERATION = bytes.fromhex(
     "434e434c53454701929e01a1639101c400069ad924762d3030303030303030303030312d303132333435363738396162636465662e736e61"
     "7009c40373756d040101010a00c304930902c401680a280101c0c2919405021bc45601931e9192c4206b6b6b6b6b6b6b6b6b6b6b6b6b6b6b"
     "6b6b6b6b6b6b6b6b6b6b6b6b6b6b6b6b6bc40a010000000176616c756591c420646464646464646464646464646464646464646464646464"
@@ -33,6 +40,13 @@ def test_the_bytes_of_a_segment_never_change():
     assert first([entry_of(5, 2, WRITE.encode(), 3)]).encoded == GOLDEN
     assert [(each.date_ns, WriteSet.decode(each.data)) for each in Segment(GOLDEN, 1).entries] == [(27, WRITE)]
     assert Segment(GOLDEN, 1).is_authentic(KEYRING)
+
+
+def test_a_segment_of_release_0_3_has_the_generation_of_its_claims():
+    segment = Segment(WITHOUT_GENERATION, 1)
+
+    assert (segment.header.generation, segment.entries) == (1, Segment(GOLDEN, 1).entries)
+    assert segment.is_authentic(KEYRING)
 
 
 def test_the_start_of_a_bundle_never_changes():

@@ -76,7 +76,7 @@ async def newest_header(archive: Archive, head: Header) -> Header:
 
 def _newest(head: Header, others: list[Header]) -> Header:
     rivals = (it for it in others if it.stored_generation > head.generation or it.owner == head.owner)
-    return max([head, *rivals], key=lambda it: (it.stored_generation, time_of(it.last)))
+    return max([head, *rivals], key=lambda it: (it.stored_generation, time_of(it.last), it.last.index, it.until_ns))
 
 
 def has_generations(vault: Vault) -> bool:

@@ -134,6 +134,30 @@ class Archive(Objects):
         number = await self.last_number()
         return await self.require(number) if number else None
 
+    async def newest(self, head: Header) -> Header:
+        """Return the last segment, unless one of a later generation or time lies before it.
+
+        An emptied archive starts again at 1. If its old objects are copied back, the newer history has the lowest numbers.
+        """
+        if not head.stored_generation:
+            return head
+        async with contextlib.aclosing(self.segment_pages(0)) as pages:
+            listed = await anext(pages, None) or {}
+        ends = (it for it in listed if it + 1 not in listed and it < head.number and it not in head.claims)
+        numbers = [1, *ends][:READS_AT_ONCE]
+        try:
+            found = await self.intact(numbers)
+        except ObjectStoreError:  # An old object can be in cold storage, or need a retired key. An outage fails again.
+            outcomes = await asyncio.gather(*map(self.segment, numbers), return_exceptions=True)
+            found = [*(it for it in outcomes if isinstance(it, Segment)), await self.segment(head.number)]
+        samples = [it.header for it in found if it]
+        if _newest(head, samples) is head:
+            return head
+        survey = Survey(self)
+        await survey.list_segments()
+        await survey.find_periods()
+        return _newest(head, samples + survey.ends)
+
     async def last_number(self) -> int:
         """Return the number of the last segment, or 0. Usually, this lists only the segments since the newest base."""
         newest = max(map(base_number, await self.bases()), default=0)
@@ -199,7 +223,10 @@ class Archive(Objects):
             raise NotArchived(f"the archive in {self.store.url()} has no segments")
         last, fault = None, None
         try:
-            last = (await self.require(number)).header if date_ns is None else await self._search(date_ns, number)
+            if date_ns is None:
+                last = await self.newest((await self.require(number)).header)
+            else:
+                last = await self._search(date_ns, number)
             if last:
                 await self._check_end(last)
                 return Plan(last, last.until_ns if date_ns is None else date_ns, last.last.index)
@@ -289,3 +316,8 @@ class Archive(Objects):
         end = "" if before is None else self.segment_name(before)
         names = await self.store.list(self.segment_directory, after=self.segment_name(after), before=end)
         return [int(found[1]) for name in names if (found := _SEGMENT_NAME.fullmatch(name))]
+
+
+def _newest(head: Header, others: list[Header]) -> Header:
+    rivals = (it for it in others if it.stored_generation > head.generation or it.owner == head.owner)
+    return max([head, *rivals], key=lambda it: (it.stored_generation, it.last.time_ns, it.last.index, it.until_ns))

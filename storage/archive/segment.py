@@ -51,6 +51,11 @@ class Position(Struct, frozen=True, array_like=True):
     term: _Count
     digest: bytes = b""
 
+    @property
+    def time_ns(self) -> int:
+        """The cluster's time, which a writer uses as the digest; 0 for a claim, which is in no log."""
+        return int.from_bytes(self.digest[:8], "big")
+
 
 class Base(Struct, frozen=True, array_like=True):
     """A snapshot file in an archive. `next_segment` sets the fields from `segment` on.

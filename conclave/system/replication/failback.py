@@ -70,7 +70,7 @@ async def has_replayed(archive: Archive, head: Segment, progress: Progress, foll
         if progress.generation and head.header.generation != progress.generation + len(later):
             return False  # The archive has lost claims.
         first = await archive.require(head.header.base.segment)
-        is_continued = head.header.owner == followed and not lacks(first.header, progress.digest)
+        is_continued = head.header.owner == followed and not lacks(first.header, progress.time_ns)
         if later[0].previous == progress.checksum if later else is_continued:
             return True  # without that segment, which retention may have deleted
         return (await archive.require(progress.number)).checksum == progress.checksum

@@ -352,7 +352,7 @@ class Follower:
         is_later = is_later_reset or base.first_segment > progress.number + 1
         if is_later and keyring and first.is_authentic(keyring):
             self._require_version(first)
-            if not is_linked and lacks(first.header, progress.digest):
+            if not is_linked and lacks(first.header, progress.time_ns):
                 raise Corrupt(AHEAD)
             await self._load(first, keyring, RELOADING)
         elif (claim := await self._foreign_claim(head)) is not None:

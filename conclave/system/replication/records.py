@@ -55,7 +55,7 @@ class Progress(Struct, frozen=True, array_like=True):
         is_superseded: whether another cluster has claimed the archive.
         is_revoked: whether the primary has ended the pairing.
         is_diverged: whether the state differs from the archive, and has to be reloaded.
-        digest: of the position at the end of that segment.
+        time_ns: the primary's cluster time at the end of that segment.
     """
 
     number: int = 0
@@ -69,7 +69,7 @@ class Progress(Struct, frozen=True, array_like=True):
     is_diverged: bool = False
     generation: int = 0
     is_final: bool = False
-    digest: bytes = b""
+    time_ns: int = 0
 
     @staticmethod
     def after(segment: "Segment") -> "Progress":
@@ -84,7 +84,7 @@ class Progress(Struct, frozen=True, array_like=True):
             it.last.index,
             generation=it.generation,
             is_final=it.is_final,
-            digest=it.last.digest,
+            time_ns=it.last.time_ns,
         )
 
 

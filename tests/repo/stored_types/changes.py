@@ -25,7 +25,7 @@ CHANGES: Final[dict[str, Change]] = {
     "storage.archive.segment:Header.stored_generation": _OWNERSHIP,
     "storage.archive.segment:Header.is_primary": Harmless("A segment without a generation is judged by its keyrings."),
     "storage.archive.segment:Header.breaks": _BEHIND,
-    "system.replication.records:Progress.digest": _BEHIND,
+    "system.replication.records:Progress.time_ns": _BEHIND,
     "storage.archive.segment:Header.is_final": _SWITCHOVER,
     "system.backup.archive_settings:ArchiveSettings.generation": _OWNERSHIP,
     "system.backup.archive_settings:ArchiveSettings.is_behind": _BEHIND,

@@ -96,8 +96,3 @@ def position_of(index: int, term: int, time_ns: int) -> Position:
     Unlike a hash of the entry, its time is known after a restart, and in a snapshot.
     """
     return Position(index, term, time_ns.to_bytes(8, "big"))
-
-
-def time_of(position: Position) -> int:
-    """Return the cluster's time at a position; 0 for that of a claim, which is in no log."""
-    return int.from_bytes(position.digest[:8], "big")

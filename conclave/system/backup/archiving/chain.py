@@ -13,7 +13,7 @@ from conclave.storage.archive.catalog import Archive
 from conclave.storage.archive.segment import Header, Segment
 from conclave.storage.errors import Corrupt, ObjectStoreError
 from conclave.system.backup.archive_settings import ArchiveSettings
-from conclave.system.backup.archiving.ownership import is_superseded, newest_header
+from conclave.system.backup.archiving.ownership import is_superseded
 
 TAKEN_OVER: Final = (
     "another cluster has taken the archive over; unless it is a promoted secondary, stop it, then write take_over=true"
@@ -78,7 +78,7 @@ class Chain:
         try:
             found = await self.archive.head()
             if found and self.head is None:
-                self._require_ownership(await newest_header(self.archive, found.header))
+                self._require_ownership(await self.archive.newest(found.header))
             self._adopt(found)
         except Corrupt as error:
             raise ObjectStoreError(f"{error}; delete that segment, or choose another path_prefix") from error

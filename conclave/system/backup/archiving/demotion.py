@@ -19,7 +19,7 @@ from conclave.storage.archive.catalog import Archive
 from conclave.storage.archive.segment import Header
 from conclave.system.backup.archive_settings import store_pairings
 from conclave.system.backup.archiving.chain import BEHIND
-from conclave.system.backup.archiving.ownership import EMPTIED, is_superseded, newest_header
+from conclave.system.backup.archiving.ownership import EMPTIED, is_superseded
 from conclave.system.backup.archiving.writer import CHECK_SECONDS, Writer
 from conclave.system.backup.schedule import failure_of
 
@@ -104,9 +104,9 @@ class Demoter:
     async def _last_header(self) -> Header | None:
         status, archive = self.writer.status, self._archive or await self._open_archive()
         last, self._archive = status.head, archive
-        if status.pause or self._vault.role_gate.doubt:
-            return await newest_header(archive, head.header) if (head := await archive.head()) else None
-        if last is None or not self.has_looked.is_set():
+        if (status.pause or self._vault.role_gate.doubt) and not status.settings.is_behind:
+            return await archive.newest(head.header) if (head := await archive.head()) else None
+        if last is None or status.pause or not self.has_looked.is_set():
             return head.header if (head := await archive.head()) else None
         # The writer's status can lag. If the archive has lost objects, `Chain.check` notices that.
         while last.owner == status.settings.owner and (found := await archive.segment(last.number + 1)):

@@ -10,16 +10,16 @@ from typing import Final
 from conclave.core.node.vault import Vault
 from conclave.core.state.local_records import read_fixed, replication_key, store_fixed
 from conclave.core.state.view import StateView
-from conclave.storage.archive.segment import Header, Position
+from conclave.storage.archive.segment import Header
 from conclave.system.backup.archive_settings import ArchiveSettings
-from conclave.system.backup.archiving.buffer import BREAKS_MAX, Buffer, time_of
+from conclave.system.backup.archiving.buffer import BREAKS_MAX, Buffer
 
 BREAKS_KEY: Final = replication_key("breaks of the log")
 
 
 def is_ahead(vault: Vault, buffer: Buffer, settings: ArchiveSettings, header: Header) -> bool:
     """Tell whether a segment of this cluster ends with an entry that is not in this node's log."""
-    time_ns = time_of(header.last)
+    time_ns = header.last.time_ns
     if header.owner != vault.membership.cluster_id or time_ns <= settings.abandoned_ns or buffer.continues(header.last):
         return False
     if header.last.index >= buffer.first_index or time_ns > buffer.first_time_ns:
@@ -27,10 +27,9 @@ def is_ahead(vault: Vault, buffer: Buffer, settings: ArchiveSettings, header: He
     return is_in_break(time_ns, stored_breaks(vault) | buffer.breaks)
 
 
-def lacks(header: Header, digest: bytes) -> bool:
-    """Tell whether the owner of a segment with a new base has lost its earlier entry with this `Position.digest`."""
-    time_ns = time_of(Position(0, 0, digest))
-    return time_ns > time_of(header.last) or is_in_break(time_ns, header.breaks or {})
+def lacks(header: Header, time_ns: int) -> bool:
+    """Tell whether the owner of a segment with a new base has lost its earlier entry with this time."""
+    return time_ns > header.last.time_ns or is_in_break(time_ns, header.breaks or {})
 
 
 def stored_breaks(vault: Vault) -> dict[int, int]:

@@ -18,10 +18,8 @@ from conclave.storage.archive.bundle import download
 from conclave.storage.archive.catalog import Archive
 from conclave.storage.archive.keyrings import has_keyring
 from conclave.storage.archive.segment import Header
-from conclave.storage.archive.survey import READS_AT_ONCE, Survey
 from conclave.storage.errors import Corrupt
 from conclave.system.backup.archive_settings import ArchiveSettings, Pairing
-from conclave.system.backup.archiving.buffer import time_of
 
 HEARTBEAT_SECONDS: Final = 60.0
 """The time between the segments of an idle cluster."""
@@ -55,30 +53,6 @@ def is_superseded(settings: ArchiveSettings, header: Header) -> bool:
     return bool(header.stored_generation) or settings.replaced_claim not in header.claims[-1:]
 
 
-async def newest_header(archive: Archive, head: Header) -> Header:
-    """Return the last segment, unless one of a later generation or time lies before it.
-
-    An emptied archive starts again at 1. If its old objects are copied back, the newer history has the lowest numbers.
-    """
-    if not head.stored_generation:
-        return head
-    async with contextlib.aclosing(archive.segment_pages(0)) as pages:
-        listed = await anext(pages, None) or {}
-    ends = (it for it in listed if it + 1 not in listed and it < head.number and it not in head.claims)
-    samples = [it.header for it in await archive.intact([1, *ends][:READS_AT_ONCE]) if it]
-    if _newest(head, samples) is head:
-        return head
-    survey = Survey(archive)
-    await survey.list_segments()
-    await survey.find_periods()
-    return _newest(head, samples + survey.ends)
-
-
-def _newest(head: Header, others: list[Header]) -> Header:
-    rivals = (it for it in others if it.stored_generation > head.generation or it.owner == head.owner)
-    return max([head, *rivals], key=lambda it: (it.stored_generation, time_of(it.last), it.last.index, it.until_ns))
-
-
 def has_generations(vault: Vault) -> bool:
     """Tell whether all members know generations. Until then, `replaced_claim` is stored, too."""
     return vault.membership.cluster_version() >= Feature.ARCHIVE_GENERATIONS.version
@@ -106,11 +80,11 @@ async def owned(
         if not (is_known or (vault.role.is_secondary and head and head.owner == settings.owner)):  # by another endpoint
             raise InvalidRequest(OTHER_OWNER)
         return None
-    newest = await newest_header(archive, head) if head and takes_over else head
+    newest = await archive.newest(head) if head and takes_over else head
     is_own = is_own and not (newest and is_superseded(settings, newest) and newest.owner != cluster_id)
     generation = max(settings.generation, newest.generation if newest else 0)
     needs_consent = takes_over and (settings.is_behind or not is_own) and not is_forced
-    if head and needs_consent and await _has_working_primary(vault, archive, settings, head):
+    if newest and needs_consent and await _has_working_primary(vault, archive, settings, newest):
         raise InvalidRequest(WORKING_PRIMARY)
     if not is_own:
         replaced_claim = head.claims[-1] if head and not has_generations(vault) else 0
@@ -118,7 +92,7 @@ async def owned(
     elif has_generations(vault) and not settings.replaced_claim:
         settings = structs.replace(settings, generation=max(generation, 1))
     if settings.is_behind and (takes_over or not is_known):
-        abandoned_ns = time_of(newest.last) if newest and takes_over and newest.owner == cluster_id else 0
+        abandoned_ns = newest.last.time_ns if newest and takes_over and newest.owner == cluster_id else 0
         settings = structs.replace(settings, is_behind=False, abandoned_ns=abandoned_ns)
     return structs.replace(settings, owner=cluster_id, ignores_pause=is_paused)
 
@@ -127,7 +101,8 @@ async def revoked_pairings(archive: Archive, pairings: dict[str, Pairing]) -> se
     """Return the ids that the archive's newest keyrings lack. A cluster that is behind may have lost their revocation."""
     with contextlib.suppress(Corrupt):
         if head := await archive.head():
-            numbers = range(head.header.number, head.header.base.segment - 1, -1)
+            newest = await archive.newest(head.header)
+            numbers = range(newest.number, newest.base.segment - 1, -1)
             async with contextlib.aclosing(download(archive, numbers)) as segments:
                 async for segment in segments:
                     if segment.header.keyrings is not None:
@@ -146,9 +121,10 @@ async def _has_working_primary(vault: Vault, archive: Archive, settings: Archive
         return False
     if due_seconds > PRIMARY_HEARTBEAT_SECONDS + LATE_SECONDS_MAX:
         return age_seconds < due_seconds
+    later = await archive.numbers(after=head.number)  # such as old objects that were copied back
     for _ in range(round(due_seconds)):
         await asyncio.sleep(1)
-        if await archive.numbers(after=head.number):
+        if await archive.numbers(after=head.number) != later:
             return True
     return False
 

@@ -10,6 +10,7 @@ import math
 from collections.abc import Awaitable, Callable
 from typing import Final
 
+from conclave.formats.durations import NANOSECONDS
 from conclave.formats.timestamps import rfc3339
 from conclave.storage.archive.objects import PAGE_NAMES_MAX
 from conclave.storage.archive.segment import Base, Header
@@ -34,6 +35,7 @@ INSPECTION_SECONDS_MIN: Final = 20.0
 INSPECTION_SECONDS_MAX: Final = 50.0
 SECONDS_PER_PAGE: Final = 5.0
 """A longer listing is repeated less often, so an idle cluster lists less than 0.3 pages a second."""
+DAY_NS: Final = 86_400 * NANOSECONDS
 OLDER_LOST: Final = "older objects of the archive are lost or damaged; the gaps show which times cannot be restored"
 IN_VAIN: Final = (
     "several new bases were lost or failed their verification; check the storage. "
@@ -73,6 +75,7 @@ class Upkeep:
         self._retained_base: Base | None = None  # the newest one at the last retention
         self._due_seconds = self._retry_seconds = self._alarm_seconds = -math.inf
         self._older_after = 0
+        self._lost: list[tuple[int, int]] = []  # the times that the fault `OLDER_LOST` is about
         self._logged_gaps: set[tuple[int, int]] = set()
 
     async def inspect(self) -> None:
@@ -135,13 +138,18 @@ class Upkeep:
     def _report_older_losses(self, offered: Times) -> None:
         """Fail for one interval after offered times have become a gap. A new base then verifies the newest times."""
         status, gaps = self._status, self._status.gaps
-        is_lost = any(max(since, first) < min(until, last) for since, until in gaps for first, last in offered.ranges)
-        if is_lost and not status.faults.get("verification"):  # That fault has had its own base.
+        if status.settings.is_append_only:  # A lifecycle expires whole days, late and in any order.
+            expiring_ns = min(status.oldest_ns + 2 * DAY_NS, status.newest_ns - DAY_NS)
+            gaps = [gap for gap in gaps if gap[1] > expiring_ns]
+        if (lost := _overlaps(gaps, offered.ranges)) and not status.faults.get(
+            "verification"
+        ):  # That fault has had its own base.
             self.wants_base |= not status.faults.get("history")
             status.faults["history"] = OLDER_LOST
+            self._lost += lost
             self._alarm_seconds = self._now_seconds() + status.settings.interval_seconds
-        elif not gaps or self._now_seconds() >= self._alarm_seconds:
-            status.faults["history"] = ""
+        elif not _overlaps(gaps, self._lost) or self._now_seconds() >= self._alarm_seconds:
+            status.faults["history"], self._lost = "", []
 
     def _log_new_gaps(self) -> None:
         gaps, url = set(self._status.gaps), self._status.settings.url
@@ -198,3 +206,8 @@ class Upkeep:
                 status.note_survey(await survey.find_periods(), 0, {})
                 raise
         self._retained_base = head.base
+
+
+def _overlaps(gaps: list[tuple[int, int]], ranges: list[tuple[int, int]]) -> list[tuple[int, int]]:
+    common = ((max(since, first), min(until, last)) for since, until in gaps for first, last in ranges)
+    return [(since, until) for since, until in common if since < until]

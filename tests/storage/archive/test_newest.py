@@ -1,0 +1,49 @@
+"""The newest history of an archive that was emptied, and got its old objects back."""
+
+import pytest
+
+from conclave.storage.archive.catalog import Archive
+from conclave.storage.archive.objects import one_piece
+from conclave.storage.archive.segment import Position, next_segment
+from conclave.storage.errors import ObjectStoreError
+from tests.storage.archive.histories import MemoryStore
+from tests.storage.archive.test_segment import KEYRING
+from tests.support.fakes import on_loop
+
+
+async def write(archive, count, time_ns):
+    """Write a history from segment 1 on, over the present objects."""
+    fields = {"owner": "c", "version": 7, "until_ns": time_ns}
+    base = await archive.upload_base(one_piece(b"base"), index=1, key_term=1, first_segment=1)
+    segment, first = None, {"base": base, "reset_ns": time_ns}
+    for number in range(1, count + 1):
+        last = Position(number, 1, (time_ns + number).to_bytes(8))
+        segment = next_segment(segment, [], KEYRING, last=last, **fields, **({} if segment else first))
+        archive.store.objects[archive.segment_name(number)] = segment.encoded
+    return segment.header
+
+
+@pytest.mark.parametrize("count", [3, 1010])
+@on_loop
+async def test_a_fetch_without_a_time_takes_the_newer_history(count):
+    archive = Archive(MemoryStore(), "v")
+    old = await write(archive, count + 20, 1)
+    new = await write(archive, count, 10_000)
+
+    assert (await archive.find()).last == new
+    await write(archive, 1, 1)
+    assert count < 1000 or await archive.newest(old) == new
+
+
+@on_loop
+async def test_an_old_claim_that_cannot_be_read_is_passed_over():
+    class ColdStore(MemoryStore):
+        async def read(self, name):
+            if name.endswith("01.seg"):
+                raise ObjectStoreError("status 403, InvalidObjectState")
+            return await super().read(name)
+
+    archive = Archive(ColdStore(), "v")
+    head = await write(archive, 3, 1)
+
+    assert await archive.newest(head) == head

@@ -18,6 +18,10 @@ log = logging.getLogger(__name__)
 
 SERVED_MAX: Final = 4096
 """Requests served at the same time; further ones are told to retry."""
+LONG_SECONDS_MIN: Final = 1800.0
+"""A request with such a time limit is a restore or an import, which can end its leader's term just before the response."""
+LATE_SECONDS_MAX: Final = 10.0
+"""So it waits this long after an election."""
 
 Respond = Callable[[ForwardReply], object]
 
@@ -34,6 +38,7 @@ class Rpcs:
         self._send = send
         self._next_id = first_id
         self._waiting: dict[int, tuple[int, asyncio.Future[bytes]]] = {}
+        self._long: dict[int, asyncio.Timeout] = {}
         self._serving: set[asyncio.Task[None]] = set()
 
     # -- calling --
@@ -52,12 +57,15 @@ class Rpcs:
         try:
             if not self._send(to, Forward(request_id, term, service, body)):
                 raise NotLeader("the leader is not connected")
-            async with asyncio.timeout(timeout_seconds):
+            async with asyncio.timeout(timeout_seconds) as limit:
+                if timeout_seconds >= LONG_SECONDS_MIN:
+                    self._long[request_id] = limit
                 return await future
         except TimeoutError:
             raise Unreachable("the leader did not respond in time") from None
         finally:
             del self._waiting[request_id]
+            self._long.pop(request_id, None)
 
     def response_received(self, peer: int, response: ForwardReply) -> None:
         """Handle a response; late ones are dropped."""
@@ -77,7 +85,13 @@ class Rpcs:
 
     def superseded(self, leader: int) -> None:
         """Give up the requests to all nodes but the new leader: earlier leaders can no longer commit anything."""
-        self._give_up(lambda to: to != leader, "another node has become the leader")
+        for request_id, (to, future) in self._waiting.items():
+            if to == leader or future.done():
+                continue
+            if limit := self._long.get(request_id):
+                limit.reschedule(asyncio.get_running_loop().time() + LATE_SECONDS_MAX)
+            else:
+                future.set_exception(Unreachable("another node has become the leader"))
 
     def give_up(self, text: str) -> None:
         """Give up all requests; their outcome stays unknown."""

@@ -8,6 +8,7 @@ import pytest
 from conclave.cluster.errors import NotLeader, Unreachable
 from conclave.cluster.transport.frames import Forward, ForwardReply, Frame, Outcome, Service
 from conclave.cluster.transport.rpc import Rpcs
+from conclave.core.node.uploads import END_SECONDS_MAX
 from tests.support.loops import run_on_loop
 
 LEADER, OTHER = 1, 2
@@ -66,6 +67,14 @@ def test_a_broken_connection_leaves_the_outcome_unknown() -> None:
 def test_a_new_leader_leaves_the_outcome_unknown() -> None:
     with pytest.raises(Unreachable, match="another node has become"):
         ask(lambda rpcs, _: rpcs.superseded(OTHER))
+
+
+def test_a_long_request_still_gets_a_response_that_follows_an_election() -> None:
+    def elect_and_respond(rpcs: Rpcs, number: int) -> None:
+        rpcs.superseded(OTHER)
+        rpcs.response_received(LEADER, ForwardReply(number, Outcome.OK, b"restored"))
+
+    assert ask(elect_and_respond, timeout_seconds=END_SECONDS_MAX) == b"restored"
 
 
 def test_no_response_in_time_leaves_the_outcome_unknown() -> None:

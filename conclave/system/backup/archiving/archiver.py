@@ -58,7 +58,8 @@ class Archiver:
     """
 
     def __init__(self, vault: Vault, snapshots: Snapshots, allowed_paths: Sequence[Path]) -> None:
-        self.buffer = Buffer(vault.store)
+        self._wake = asyncio.Event()  # A crash loses the findings that are not stored yet.
+        self.buffer = Buffer(vault.store, self._wake.set)
         self.readers: list[str] = []
         self._vault = vault
         self._snapshots = snapshots
@@ -137,6 +138,12 @@ class Archiver:
             is_final=is_final,
         )
         self.writers[name].start()
+        self._wake.set()
+        self.writers[name].scope.spawn(self._wake_when_known(self.writers[name]))
+
+    async def _wake_when_known(self, writer: Writer) -> None:
+        await writer.is_known.wait()
+        self._wake.set()
 
     def is_behind(self, name: str) -> bool:
         """Tell whether an archive has writes that this cluster lacks, even if that is not stored yet."""
@@ -190,7 +197,10 @@ class Archiver:
 
     async def _keep_reporting(self) -> None:
         while True:
-            await asyncio.sleep(LOOK_SECONDS)
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(LOOK_SECONDS):
+                    await self._wake.wait()
+            self._wake.clear()
             self._report()
             if self._has_findings:
                 await failure_of(self._commit_findings(), "cannot update the settings of archives")

@@ -1,6 +1,7 @@
 """The applied entries that are not archived yet. Every node keeps them, so that a new leader can continue an archive."""
 
 from collections import deque
+from collections.abc import Callable
 from itertools import islice
 from typing import Final
 
@@ -23,8 +24,8 @@ class Buffer:
         breaks: for recent changes of the term, the time of the last entry before it, with the next time in the log.
     """
 
-    def __init__(self, store: ReplicatedState) -> None:
-        self._store = store
+    def __init__(self, store: ReplicatedState, on_break: Callable[[], None]) -> None:
+        self._store, self._on_break = store, on_break
         self.breaks: dict[int, int] = {}
         self.clear()
 
@@ -46,6 +47,7 @@ class Buffer:
         if overlay.applied_term != self._timed_term and overlay.now_ns > (since_ns := self._entries[-1][1]):
             self._timed_term = overlay.applied_term
             self.breaks = dict([*self.breaks.items(), (since_ns, overlay.now_ns)][-BREAKS_MAX:])
+            self._on_break()
         self._entries.append((overlay.applied_term, overlay.now_ns, self._store.ahead_ns, data))
         self.last_index = index
         if len(data) > KEY_BYTES_MIN:

@@ -6,10 +6,10 @@ import sys
 
 import pytest
 
+from tests.e2e.backup import archives
 from tests.e2e.backup.test_chaos import SEED, say
 from tests.e2e.replication.chaos import STEPS, Run, race
 from tests.e2e.replication.regions import become_primary, dr, follow, paired, region, start_secondary, wait_status
-from tests.e2e.backup import archives
 from tests.support.database_servers import running
 from tests.support.harness import STATIC_SEAL, Authority
 from tests.support.stores.etcd import etcd_cluster
@@ -76,7 +76,7 @@ def test_the_commands_switch_over_promote_and_fail_back(run, tmp_path):
         assert done.returncode == 0, done.stdout + done.stderr
         return done.stdout
 
-    command(east, "backup", "enable", run.bucket.url(), "-keep=7d")
+    command(east, "backup", "enable", run.bucket.url(), "-keep=7d", "-interval=1h")
     settings = east.get(east.leader(), archives.CONFIG)
     assert "no write was lost" in command(east, "operator", "replication", "switchover", west.nodes[0].address)
     assert west.get(west.leader(), archives.CONFIG) == settings

@@ -7,6 +7,7 @@ from conclave.cluster.node import housekeeping
 from conclave.core.request.outcomes import Outcome as Reply
 from conclave.sdk.engine import Operation
 from conclave.system.backup.archiving.archiver import INHERITED
+from conclave.system.backup.archiving.ownership import EMPTIED
 from conclave.system.backup.archiving.upkeep import OLDER_LOST
 from tests.simulator.clusters.checkers import ErrorWatch
 from tests.simulator.clusters.commands import ARCHIVE, CONFIG, make_primary, mount_engines, try_to_pair
@@ -123,6 +124,13 @@ async def _repair_primary(world: DisasterWorld) -> str:
     for site in others:
         # A promotion with `ignore_claim`, or after a revocation, has left the archive, and has said so.
         if site.may_wait and (await world.read(site, offers.STATUS)).get("reason") == INHERITED:
+            await commands.demote(world, site, force=True)
+        # Of two promotions that know nothing of each other, the one without its segments leaves the choice to the operator.
+        elif (
+            EMPTIED in site.status["reason"]
+            and not world.ownership.is_superseded(site)
+            and world.now > site.connected_seconds + offers.LOSS_SECONDS_MAX
+        ):
             await commands.demote(world, site, force=True)
     if others:
         return "there are several primaries"

@@ -37,7 +37,7 @@ OTHER_OWNER: Final = (
 )
 EMPTIED: Final = (
     "the archive lost this primary's segments while it was away, so a secondary may have been promoted; "
-    "if none was, write to sys/replication/dr/primary/resume"
+    "if none was, write to sys/replication/dr/primary/resume; otherwise to primary/demote, with force=true"
 )
 MAY_BE_A_COPY: Final = "this node has pause_jobs, so it may be a copy, which must not claim the archive"
 WORKING_PRIMARY: Final = (

@@ -123,14 +123,10 @@ async def _repair_primary(world: DisasterWorld) -> str:
             await commands.resume(world, primary)
     for site in others:
         # A promotion with `ignore_claim`, or after a revocation, has left the archive, and has said so.
-        if site.may_wait and (await world.read(site, offers.STATUS)).get("reason") == INHERITED:
-            await commands.demote(world, site, force=True)
+        has_left = site.may_wait and (await world.read(site, offers.STATUS)).get("reason") == INHERITED
         # Of two promotions that know nothing of each other, the one without its segments leaves the choice to the operator.
-        elif (
-            EMPTIED in site.status["reason"]
-            and not world.ownership.is_superseded(site)
-            and world.now > site.connected_seconds + offers.LOSS_SECONDS_MAX
-        ):
+        is_undecided = EMPTIED in site.status["reason"] and not world.ownership.is_superseded(site)
+        if has_left or (is_undecided and world.now > site.connected_seconds + offers.LOSS_SECONDS_MAX):
             await commands.demote(world, site, force=True)
     if others:
         return "there are several primaries"

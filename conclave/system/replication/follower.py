@@ -203,7 +203,7 @@ class Follower:
         now_seconds, listed_seconds = self.vault.store.monotonic_seconds(), self._listed_seconds
         self._listed_seconds = float("-inf")  # after any failure
         if not progress.checksum:
-            await self.replayer.store(Progress.after(await archive.require(progress.number)))
+            await self.replayer.store(Progress.after(await self._final_segment(progress.number)))
         elif progress.is_diverged:
             await self._load(await self.last_segment(), self.keyring, DIVERGED)
         if now_seconds - listed_seconds < LIST_SECONDS:
@@ -223,6 +223,13 @@ class Follower:
                     return False
         self._listed_seconds = now_seconds
         return True
+
+    async def _final_segment(self, number: int) -> Segment:
+        """Return the one that completed this cluster's demotion. After a loss, another segment can have its number."""
+        header = (segment := await self.archive.require(number)).header
+        if header.owner != self._settings.owner or (header.stored_generation and not header.is_final):
+            raise Corrupt(f"segment {number} was replaced after this cluster had written it")
+        return segment
 
     async def last_segment(self) -> Segment:
         """Return the last applied segment; raise `Corrupt` if the archive has lost it."""

@@ -5,6 +5,7 @@ objects. It does not show a segment of another history that has taken a number, 
 
 * A regular base proves that its writer has replayed the period before it. That period is not read, as long as its objects
   were stored in order. An object that was overwritten or copied back is newer than its successors.
+* A writer recognises its own large segments by their sizes.
 * Each other segment is read once, and again when its stamp changes. So is a base that is newer than its first segment.
 
 Damage that changes no stamp is found only by a replay, which then calls `doubt`.
@@ -27,6 +28,8 @@ READS_MAX: Final = 4096
 READ_BYTES: Final = 256 << 10
 """This much of a download counts as one more read."""
 READS_AT_ONCE: Final = 16
+RECOGNISED_BYTES_MIN: Final = 32 << 10
+"""Smaller segments of two histories often have the same size."""
 
 
 class Objects(Protocol):
@@ -86,6 +89,15 @@ class Survey:
                     return after
         self.listing.replace(after + 1, NUMBER_MAX, {})
         return 0
+
+    def recognise(self, sizes: dict[int, int]) -> None:
+        """Spare a writer the download of its own large segments, if they are listed with the sizes that it has stored."""
+        listing = self.listing
+        large = ((number, size) for number, size in sizes.items() if size >= RECOGNISED_BYTES_MIN)
+        own = {number for number, size in large if (stamp := listing.stamp(number)) and stamp.size_bytes == size}
+        for number in own:
+            if number - 1 in own and listing.last_with(number, number, Link.UNREAD):
+                listing.mark(number, number, Link.GOOD)
 
     def doubt(self, last: Header) -> None:
         """Let the next pass read all objects of a replay that has failed."""

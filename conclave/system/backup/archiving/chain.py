@@ -15,6 +15,8 @@ from conclave.storage.errors import Corrupt, ObjectStoreError
 from conclave.system.backup.archive_settings import ArchiveSettings
 from conclave.system.backup.archiving.ownership import is_superseded
 
+WRITTEN_MAX: Final = 128
+"""More than the segments between two inspections, at the usual `sync_interval`."""
 TAKEN_OVER: Final = (
     "another cluster has taken the archive over; unless it is a promoted secondary, stop it, then write take_over=true"
 )
@@ -39,6 +41,7 @@ class Chain:
         head: the last stored segment.
         unsent: the segments after it.
         is_broken: whether objects are lost or damaged, so that only a new base helps.
+        written_sizes: the numbers and sizes of the last consecutive segments that it has stored.
     """
 
     def __init__(self, archive: Archive, settings: ArchiveSettings, is_ahead: Callable[[Header], bool]) -> None:
@@ -46,6 +49,7 @@ class Chain:
         self.head: Segment | None = None
         self.unsent: deque[Segment] = deque()
         self.is_broken = False
+        self.written_sizes: deque[tuple[int, int]] = deque(maxlen=WRITTEN_MAX)
         self._settings = settings
         self._is_current = self._has_written = self._is_forgotten = False
         self._is_ahead = is_ahead
@@ -93,6 +97,7 @@ class Chain:
             self.unsent.clear()
             if found:
                 self._require_ownership(found.header)
+            self.written_sizes.clear()
             self.head, self.is_broken = found, self.is_broken or self._has_written
 
     def _require_ownership(self, header: Header) -> None:
@@ -114,5 +119,6 @@ class Chain:
 
     def _advance(self) -> None:
         self.head, self._has_written = self.unsent.popleft(), True
+        self.written_sizes.append((self.head.header.number, len(self.head.encoded)))
         if self.head.header.is_reset:
             self.is_broken = False

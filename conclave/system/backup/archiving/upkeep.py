@@ -21,7 +21,7 @@ from conclave.system.backup.archiving.bases import Bases, Failures
 from conclave.system.backup.archiving.chain import Chain
 from conclave.system.backup.archiving.retention import delete_old, first_retained
 from conclave.system.backup.archiving.status import LOST, Status
-from conclave.system.backup.schedule import RETRY_SECONDS, failure_of
+from conclave.system.backup.schedule import LOOK_SECONDS, RETRY_SECONDS, failure_of
 
 log = logging.getLogger(__name__)
 
@@ -75,6 +75,7 @@ class Upkeep:
         self._retained_base: Base | None = None  # the newest one at the last retention
         self._due_seconds = self._retry_seconds = self._alarm_seconds = -math.inf
         self._older_after = 0
+        self._pause_seconds = 0.0  # after a failed retention
         self._lost: list[tuple[int, int]] = []  # the times that the fault `OLDER_LOST` is about
         self._logged_gaps: set[tuple[int, int]] = set()
 
@@ -113,6 +114,7 @@ class Upkeep:
         status, survey, began_seconds = self._status, self._survey, self._now_seconds()
         written = dict(status.written)
         await self._list(head, is_due=is_due)
+        survey.recognise(dict(self._chain.written_sizes))
         periods = await survey.find_periods()
         is_whole = any(base == head.base and (last == head or last.number > head.number) for base, last in periods)
         if is_whole:
@@ -202,10 +204,11 @@ class Upkeep:
             try:
                 await delete_old(self._chain.archive, survey, first)
             except ObjectStoreError:
-                self._retry_seconds = self._now_seconds() + RETRY_SECONDS
+                self._pause_seconds = min(2 * self._pause_seconds or LOOK_SECONDS, RETRY_SECONDS)
+                self._retry_seconds = self._now_seconds() + self._pause_seconds
                 status.note_survey(await survey.find_periods(), 0, {})
                 raise
-        self._retained_base = head.base
+        self._retained_base, self._pause_seconds = head.base, 0.0
 
 
 def _overlaps(gaps: list[tuple[int, int]], ranges: list[tuple[int, int]]) -> list[tuple[int, int]]:

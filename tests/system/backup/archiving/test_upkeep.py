@@ -339,6 +339,34 @@ async def test_retention_keeps_a_base_without_segments_whose_number_lies_in_the_
 
 
 @on_loop
+async def test_a_writer_reads_its_large_segments_only_if_they_change(start):
+    async with start(sync_interval="1h") as (node, bucket):
+        for _ in range(8):
+            await node.write("x" * 40_000)
+            await node.archives.flush()
+        bucket.requests.clear()
+
+        assert (await wait(node))["state"] == "running"
+
+        assert bucket.requests.count("read") < 8
+        name = bucket.names("seg")[-4]
+        bucket.objects[name] = bytes(len(bucket.objects[name]))
+        assert (await wait(node))["gaps"]
+
+
+@on_loop
+async def test_a_retention_is_soon_repeated_after_a_brief_outage(start):
+    async with start(retain=1) as (node, bucket):
+        bucket.denied.add("delete")
+        await node.next_base()
+        await node.status(state="failing")
+
+        bucket.denied.clear()
+
+        assert (await wait(node, 5))["state"] == "running"
+
+
+@on_loop
 async def test_an_emptied_bucket_that_takes_no_writes_offers_no_time(start):
     async with start() as (node, bucket):
         bucket.denied = {"create", "upload"}

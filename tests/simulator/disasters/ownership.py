@@ -117,11 +117,19 @@ class Ownership:
             yield f"{site.name} is a primary without a promotion"
         elif mode == "primary" and self.must_know(site) and not self.is_behind(site):
             yield f"{generation.name} stays a primary beside a newer claim"
-        elif mode == "secondary" and site.is_primary and site.status["state"] == "idle":
+        elif (
+            mode == "secondary" and site.is_primary and site.status["state"] == "idle" and not self._is_promoting(site)
+        ):
             site.is_primary = False
             rivals = {each.generation for each in self.stored.values()} - generation.lineage
             if not (site.may_step_down or rivals):
                 yield f"{generation.name} has demoted itself for an older generation"
+
+    def _is_promoting(self, site: Site) -> bool:
+        """Tell whether a demoted primary has stored its claim, and has yet to read it after an interruption."""
+        last = site.status["last_dr_wal"]
+        numbers = [each.header.number for each in self.stored.values() if each.generation is site.generation]
+        return last > 0 and numbers == [last + 1]
 
     def judge_call(self, site: Site, what: str) -> Iterator[str]:
         """Judge a call to the external system."""

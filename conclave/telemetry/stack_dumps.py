@@ -26,6 +26,7 @@ FRAMES_MAX: Final = 50
 _Place = tuple[str, int, str]  # file, line, function
 _SUSPENDED: Final = (("cr_frame", "cr_await"), ("gi_frame", "gi_yieldfrom"), ("ag_frame", "ag_await"))
 """The attributes of coroutines, generators and asynchronous generators with their frame and the object they wait for."""
+_dumping: Final = threading.Lock()
 
 
 def log_stacks(running: FrameType | None) -> None:
@@ -34,8 +35,14 @@ def log_stacks(running: FrameType | None) -> None:
     Args:
         running: the frame at which a signal interrupted this thread.
     """
-    for who, stack in stacks(running):
-        logs.say(log, who, stack=" > ".join(f"{file}:{line} {function}" for file, line, function in stack))
+    # The next signal can interrupt this handler. Nested dumps would end in a `RecursionError` in the interrupted code.
+    if not _dumping.acquire(blocking=False):
+        return
+    try:
+        for who, stack in stacks(running):
+            logs.say(log, who, stack=" > ".join(f"{file}:{line} {function}" for file, line, function in stack))
+    finally:
+        _dumping.release()
 
 
 def stacks(running: FrameType | None) -> Iterator[tuple[str, Iterable[_Place]]]:

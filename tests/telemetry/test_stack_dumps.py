@@ -4,7 +4,7 @@ import asyncio
 import sys
 import threading
 
-from conclave.telemetry.stack_dumps import stacks
+from conclave.telemetry.stack_dumps import log_stacks, stacks
 from tests.support.fakes import on_loop, on_real_loop
 
 SECRET = "hvs.this-must-not-be-shown"
@@ -46,3 +46,18 @@ async def test_every_thread_is_shown_by_its_name() -> None:
 
     assert shown["thread waits"][-1] == "Condition.wait"
     assert shown[f"thread {threading.current_thread().name}"][-1].startswith("test_every_thread")
+
+
+@on_loop
+async def test_a_signal_during_a_dump_starts_no_second_one(monkeypatch) -> None:
+    shown = []
+
+    def interrupted(_logger, who, **_fields):
+        shown.append(who)
+        log_stacks(None)
+
+    monkeypatch.setattr("conclave.telemetry.logs.say", interrupted)
+    log_stacks(None)
+    log_stacks(None)
+
+    assert shown.count("thread MainThread") == 2

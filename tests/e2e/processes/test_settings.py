@@ -28,11 +28,12 @@ def test_the_log_can_be_watched_from_afar(single: Cluster, tmp_path: Path) -> No
 
     def sees() -> bool:
         node.send(signal.SIGUSR2)  # which makes it log
+        node.request("GET", "sys/health")  # Signals without a pause would leave it no time for the monitor.
         return "thread MainThread" in shown.read_text()
 
     with shown.open("w") as output, subprocess.Popen(conclave("monitor"), stdout=output, env=variables) as monitor:
         try:
-            wait_until(sees, "a line is shown")
+            wait_until(sees, "a line is shown", poll_seconds=0.1)
         finally:
             monitor.terminate()
 

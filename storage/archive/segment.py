@@ -158,14 +158,17 @@ _decode_outline = msgpack.Decoder(_Outline).decode
 class Segment:
     """The segment with these bytes, which was found under this number.
 
+    Args:
+        sha256: of all its bytes, from the writer that has just hashed them. Hashing is most of what an archive costs.
+
     Raises:
         Corrupt: it is damaged, has another number, or a newer version wrote it.
     """
 
-    def __init__(self, encoded: bytes, number: int) -> None:
-        self.encoded, self.checksum = encoded, encoded[-_HASH_BYTES:]
+    def __init__(self, encoded: bytes, number: int, sha256: str = "") -> None:
+        self.encoded, self.checksum, self.sha256 = encoded, encoded[-_HASH_BYTES:], sha256
         content = memoryview(encoded)[:-_HASH_BYTES]
-        if not encoded.startswith(_MAGIC[:-1]) or hashlib.sha256(content).digest() != self.checksum:
+        if not (sha256 or (encoded.startswith(_MAGIC[:-1]) and hashlib.sha256(content).digest() == self.checksum)):
             raise Corrupt(f"segment {number} is damaged: its checksum is wrong")
         if not encoded.startswith(_MAGIC):
             raise UnsupportedFormat(f"segment {number} was written by a newer version of Conclave")
@@ -265,7 +268,7 @@ def next_segment(
         is_final=is_final,
         breaks=breaks,
     )
-    return Segment(encode_segment(header, dated, keyring), header.number)
+    return encode_segment(header, dated, keyring)
 
 
 def claim_after(
@@ -287,7 +290,7 @@ def claim_after(
         is_primary=True,
         is_final=False,
     )
-    return Segment(encode_segment(header, [], keyring), header.number)
+    return encode_segment(header, [], keyring)
 
 
 def _continued(previous: Segment | None, base: Base | None) -> Header:
@@ -343,8 +346,8 @@ def _last_key_term(entries: Sequence[Entry]) -> int:
     return 0
 
 
-def encode_segment(header: Header, entries: Sequence[Entry], keyring: Keyring) -> bytes:
-    """Return the bytes of a segment; raises like `next_segment`."""
+def encode_segment(header: Header, entries: Sequence[Entry], keyring: Keyring) -> Segment:
+    """Return a segment with its tag and checksum; raises like `next_segment`."""
     if header.key_term not in keyring.terms:
         raise WrongKey(f"segment {header.number} needs key term {header.key_term}, which this cluster lacks")
     body = msgpack.encode((header, entries))
@@ -354,7 +357,8 @@ def encode_segment(header: Header, entries: Sequence[Entry], keyring: Keyring) -
     digest.update(tag)
     encoded = b"".join((_MAGIC, body, tag, digest.digest()))
     assert len(encoded) <= SEGMENT_BYTES_MAX, "a reader must accept each segment"
-    return encoded
+    digest.update(encoded[-_HASH_BYTES:])
+    return Segment(encoded, header.number, digest.hexdigest())
 
 
 def _tag(key: bytes, digest: bytes) -> bytes:

@@ -96,7 +96,7 @@ def test_a_key_from_before_the_base_makes_no_valid_tag(key_term, tmp_path):
     history.rotate()
     history.grow(1).sync(base=history.save())
     header = structs.replace(history.head.header, key_term=key_term)
-    history.store.objects[history.archive.segment_name(3)] = encode_segment(header, [], old)
+    history.store.objects[history.archive.segment_name(3)] = encode_segment(header, [], old).encoded
 
     with pytest.raises(SnapshotMismatch, match="wrong tag"):
         replayed(history.fetch(), tmp_path)

@@ -212,7 +212,9 @@ async def test_a_bad_segment_stops_the_replay_until_it_is_repaired(tmp_path, fie
         keyring = primary.fake.vault.keys.barrier.keyring if has_keys else Keyring.generate(0).rotate(0)
         with secondary.down():
             segment, file = await next_file(primary, secondary)
-            file.write_bytes(encode_segment(structs.replace(segment.header, **fields), segment.entries, keyring))
+            file.write_bytes(
+                encode_segment(structs.replace(segment.header, **fields), segment.entries, keyring).encoded
+            )
 
         status = await secondary.status(lambda it: reason in it["reason"])
 

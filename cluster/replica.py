@@ -50,6 +50,7 @@ class SnapshotStatus(Struct, array_like=True, frozen=True):
     archived_index: int = 0  # no archive needs the entries up to this one any more
     archives: tuple[ArchiveStatus, ...] = ()
     is_confirmed_primary: bool = False  # it leads a DR primary, and has found that no other cluster was promoted
+    is_cut_off: bool = False  # it has not been able to check that again for a while
 
 
 class Peer(Struct, frozen=True):

@@ -4,7 +4,7 @@
 * An unreachable system is tried again with one job at a time, within seconds. Its other jobs wait, without writes.
 * If a system rejects a job, that job is retried after 1, 2, 4 … seconds, at most ten minutes.
 * The entry that removes a job also records its result. If that entry is lost, the job is run again.
-* With `pause_jobs`, and on a primary in doubt, the jobs of engines that call external systems wait, without writes.
+* With `pause_jobs`, and on a primary in doubt or cut off, jobs that call external systems wait, without writes.
 
 The runner knows when the first job of each queue is due, initially from the state, then from the feed. It stops when this
 node loses leadership; the next leader continues from the state, and rolls back pending leases.
@@ -116,14 +116,16 @@ class _Queue:
         due_ns: when the first job that is not running is due; may be too early.
         failures: number of consecutive failures to reach its system.
         closed_until_ns: no job starts before this time.
+        is_requested: whether it has a single job, for which a client waits.
         ready: paths of due jobs, read in advance.
         running: number of running jobs.
     """
 
-    __slots__ = ("closed_until_ns", "due_ns", "failures", "ready", "running")
+    __slots__ = ("closed_until_ns", "due_ns", "failures", "is_requested", "ready", "running")
 
-    def __init__(self, due_ns: int) -> None:
+    def __init__(self, due_ns: int, *, is_requested: bool = False) -> None:
         self.due_ns = due_ns
+        self.is_requested = is_requested
         self.failures = 0
         self.closed_until_ns = 0
         self.ready: deque[str] = deque()
@@ -150,10 +152,10 @@ class JobRunner:
     """Runs the jobs of one node."""
 
     def __init__(
-        self, node: LocalNode, flush_archives: Callable[[], Awaitable[None]], doubt: Callable[[], str]
+        self, node: LocalNode, flush_archives: Callable[[], Awaitable[None]], reason_to_wait: Callable[[bool], str]
     ) -> None:
         self.is_paused = False  # the key `pause_jobs`
-        self._doubt = doubt
+        self._reason_to_wait = reason_to_wait
         self.flush_archives = flush_archives
         self.confirm = node.confirm
         self._node = node
@@ -224,11 +226,11 @@ class JobRunner:
 
     # -- for engines --
 
-    def require_unpaused(self) -> None:
+    def require_unpaused(self, *, is_requested: bool = True) -> None:
         """Raise `Paused` or `InDoubt` if this node must leave external systems alone; before any change."""
         if self.is_paused:
             raise Paused(PAUSED)
-        if reason := self._doubt():
+        if reason := self._reason_to_wait(is_requested):
             raise InDoubt(reason)
 
     def expect(self, lease_id: str, seconds_max: float) -> None:
@@ -425,11 +427,14 @@ class JobRunner:
     async def finish(self, job: Job) -> str:
         """Run a job now, regardless of its system's pause; return the reason of a failure, or an empty string."""
         running = self._running.get(job.path)
+        if running is not None and self._reason_to_wait(False):  # That attempt is probably about to give up.
+            await asyncio.wait([running])
+            running = self._running.get(job.path)
         if running is None:
             found = Jobs(self._view()).at(job.path)
             if found is None:
                 return ""
-            running = self._begin(found, _Queue(0))
+            running = self._begin(found, _Queue(0, is_requested=True))
         return await asyncio.shield(running)
 
     async def finish_below(self, namespace_id: str, prefix: str, until_ns: int) -> tuple[list[tuple[str, str]], int]:
@@ -457,7 +462,7 @@ class JobRunner:
         """Run a job; return the reason of a failure, or an empty string."""
         try:
             async with time_limit(REQUEST_SECONDS_MAX, partial(self.confirm, scope)):
-                await self._attempt(job, scope)
+                await self._attempt(job, queue, scope)
         except SystemExit:
             return await self._failed(job, scope, EXIT_CALLED)
         except ClusterError as error:  # it is done again: by the next leader, or when less is in flight
@@ -486,7 +491,7 @@ class JobRunner:
         queue.reached()
         return ""
 
-    async def _attempt(self, job: Job, scope: Scope) -> None:
+    async def _attempt(self, job: Job, queue: _Queue, scope: Scope) -> None:
         await self.load_engine(job.mount_uuid, view_of_mount(self._view(), job.mount_uuid))
         view = self._node.writing(scope)
         context = self._context(job, view)
@@ -496,7 +501,7 @@ class JobRunner:
             return
         name_job(f"{'task' if job.kind is JobKind.TASK else 'revocation'} in {context.mount.path}")
         if context.engine.calls_outside:
-            self.require_unpaused()
+            self.require_unpaused(is_requested=queue.is_requested)
         work = self._work(job, context)
         if work is None:  # an ordinary function: its changes share the job's entry
             self._conclude(job, view)

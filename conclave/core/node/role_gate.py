@@ -4,9 +4,11 @@
     a secondary                 `Works.ON_SECONDARY`       none    only local records, from the proposal of a demotion on
     a primary, newly active     writes wait                wait    only local records, until it has checked for a claim
     a primary in doubt          none calls an external system      all
+    a primary that is cut off   all                        none calls an external system
 
 A primary is *in doubt* from a start or a long stall until it has read its archive. An ordinary election raises no doubt, and
 hardly waits for the check. After any stall, new writes wait for another check. After a long one, jobs wait, too.
+A primary with secondaries is *cut off* if it then cannot read the archive for a while.
 Jobs are all that the active node writes or sends by itself: the work of `Level.JOBS`.
 """
 
@@ -35,6 +37,8 @@ ELECTION_SECONDS_MAX: Final = 0.2
 """The same after an ordinary election: enough for a nearby bucket, and less than clients notice."""
 CONFIRMED_SECONDS_MAX: Final = 15.0
 """An election is ordinary if the cluster had a leader without doubt at most this long ago, and no stall since."""
+CUT_OFF_SECONDS: Final = 30.0
+"""Longer than a hiccup of a bucket, and shorter than people need to decide on a promotion."""
 TICK_SECONDS: Final = 0.25
 STALL_SECONDS: Final = 1.0
 """A primary whose event loop has stood still for this long checks for a claim before it starts another write."""
@@ -45,6 +49,10 @@ RESTARTS_MAX: Final = 3
 UNREAD: Final = (
     "this primary has not read its archive since it started or stood still, so another cluster may have been promoted; "
     "if none was, write to sys/replication/dr/primary/resume"
+)
+CUT_OFF: Final = (
+    "background revocations and rotations in external systems wait: this primary cannot read its archive, so another "
+    "cluster may have been promoted; if none was, write to sys/replication/dr/primary/resume"
 )
 
 
@@ -58,6 +66,8 @@ class RoleGate:
 
     Attributes:
         doubt: why calls to external systems wait; empty if they do not. Clients without a token can read it.
+        has_secondaries: whether another cluster could be promoted; the archiver sets it.
+        is_cut_off: whether background jobs must leave external systems alone.
         check_count: rises whenever earlier reads of the archive become outdated.
     """
 
@@ -70,7 +80,9 @@ class RoleGate:
     ) -> None:
         self.allows_jobs = False
         self.doubt = ""
+        self.has_secondaries = self.is_cut_off = False
         self.check_count = 0
+        self._read_seconds = -math.inf  # the last read of the archive; infinite after `resume`
         self._confirmed_seconds = self._stalled_seconds = self._long_stalled_seconds = -math.inf
         self._node = node
         self._check_for_claim = check_for_claim
@@ -113,6 +125,7 @@ class RoleGate:
             if not role.is_primary:
                 self._set_doubt("")
                 self._confirmed_seconds = -math.inf
+            self._read_seconds = self._steady_seconds()
             self._note_confirmation()
             node.publish(Event.ROLE_CHANGED)
             self._consider_jobs()
@@ -162,6 +175,15 @@ class RoleGate:
                 is_other_leader = peer.is_leader and peer.node_id != self._node.node_id
                 if is_other_leader and peer.snapshots.is_confirmed_primary and peer.last_contact_seconds is not None:
                     self._confirmed_seconds = now_seconds - peer.last_contact_seconds
+                    self._read_seconds = -math.inf if peer.snapshots.is_cut_off else self._confirmed_seconds
+        self._consider_cut_off()
+
+    def _consider_cut_off(self) -> None:
+        is_overdue = self._steady_seconds() - self._read_seconds > CUT_OFF_SECONDS
+        is_cut_off = is_overdue and self.is_confirmed and self.has_secondaries
+        if is_cut_off != self.is_cut_off:
+            self.is_cut_off = is_cut_off
+            self._report_doubt()
 
     @property
     def is_confirmed(self) -> bool:
@@ -172,8 +194,15 @@ class RoleGate:
         """End the doubt, after a read of the archive that began at this `check_count`."""
         self.notice_stall()
         if check_count == self.check_count:
+            self._read_seconds = self._steady_seconds()
             self._set_doubt("")
             self._note_confirmation()
+
+    def resume(self, check_count: int) -> None:
+        """Like `confirm`, on an operator's word. This node does not count as cut off before it has read the archive again."""
+        self.confirm(check_count)
+        self._read_seconds = math.inf
+        self._consider_cut_off()
 
     def raise_doubt(self, reason: str) -> None:
         """Let calls to external systems wait until `confirm`."""
@@ -196,8 +225,14 @@ class RoleGate:
 
     @property
     def waiting_reason(self) -> str:
-        """The doubt with its effect, for operators and clients."""
-        return self.doubt and f"calls to external systems wait: {self.doubt}"
+        """What waits and why, for operators and clients."""
+        if self.doubt:
+            return f"calls to external systems wait: {self.doubt}"
+        return CUT_OFF if self.is_cut_off else ""
+
+    def reason_to_wait(self, is_requested: bool) -> str:
+        """Return why a call to an external system must wait, if it must. `is_requested`: a client waits for it."""
+        return "" if is_requested and not self.doubt else self.waiting_reason
 
     def notice_stall(self, seconds_min: float = STALL_SECONDS) -> None:
         """Start a check after a stall. Each write calls this, because the event loop may read sockets before timers run."""
@@ -232,6 +267,7 @@ class RoleGate:
         self._consider_jobs()
 
     def _consider_jobs(self) -> None:
+        self._consider_cut_off()
         self.allows_jobs = self._active.is_open and not (
             self._node.role.is_secondary or self._holds_jobs or self._is_demoted()
         )

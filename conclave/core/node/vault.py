@@ -156,7 +156,7 @@ class Vault(LocalNode, Owner):
         self.role_gate = RoleGate(self, services.check_for_claim, self._update_level, steady_seconds)
         self.background = Background(self)
         self.staged_records = StagedRecords(self)
-        self.jobs = JobRunner(self, services.flush_archives, lambda: self.role_gate.waiting_reason)
+        self.jobs = JobRunner(self, services.flush_archives, self.role_gate.reason_to_wait)
         self.comparison = Comparison(self)
         self.search_indexes = Indexes(self)
         self.runner = Runner(self, self.audit_broker, threads)

@@ -122,7 +122,7 @@ class Replication:
             "known_secondaries": sorted(read_pairings(view)),
             "last_dr_wal": head.number if head else 0,
             "lag_seconds": _age_seconds(view, head.until_ns if head else 0),
-            "external_calls_wait": bool(self.vault.role_gate.doubt),
+            "external_calls_wait": bool(self.vault.role_gate.waiting_reason),
             "generation": head.generation if head else status.settings.generation if status else 0,
             "reason": self.vault.role_gate.waiting_reason or fault or ("" if head else END_UNKNOWN),
         }

@@ -187,9 +187,9 @@ class PrimaryOperations:
         gate = self.vault.role_gate
         if read_archives(ctx.view)[_primary_role(ctx).archive].is_behind or gate.doubt == BEHIND:
             raise InvalidRequest(BEHIND)
-        if not gate.doubt:
+        if not gate.waiting_reason:
             ctx.warn("nothing was waiting")
-        asyncio.get_running_loop().call_soon(gate.confirm, gate.check_count)  # Jobs must not start within this step.
+        asyncio.get_running_loop().call_soon(gate.resume, gate.check_count)  # Jobs must not start within this step.
         return Response()
 
     @operation(

@@ -22,6 +22,7 @@ _SWITCHOVER: Final = Harmless("Without it, a promotion counts as unplanned, and 
 
 CHANGES: Final[dict[str, Change]] = {
     "cluster.replica:SnapshotStatus.is_confirmed_primary": Harmless("Without it, an election counts as a start."),
+    "cluster.replica:SnapshotStatus.is_cut_off": Harmless("It only qualifies `is_confirmed_primary`."),
     "storage.archive.segment:Header.stored_generation": _OWNERSHIP,
     "storage.archive.segment:Header.is_primary": Harmless("A segment without a generation is judged by its keyrings."),
     "storage.archive.segment:Header.breaks": _BEHIND,

@@ -7,7 +7,7 @@ import shutil
 import pytest
 
 from conclave.cluster.health import Check
-from conclave.core.node.role_gate import CLAIM_SECONDS_MAX
+from conclave.core.node.role_gate import CLAIM_SECONDS_MAX, CUT_OFF, CUT_OFF_SECONDS
 from conclave.sdk.errors import InvalidRequest, Unavailable
 from conclave.storage.archive.segment import Position, next_segment
 from conclave.system.backup.archiving.chain import BEHIND
@@ -95,6 +95,62 @@ async def test_waiting_jobs_run_once_the_archive_is_read_or_an_operator_says_so(
                 await until(lambda: not database)
 
         await until(lambda: not (database or site.fake.vault.health.message(Check.OWNERSHIP)))
+
+
+async def run_for(site, seconds):
+    """Move both clocks, in steps that are no stall."""
+    for _ in range(round(seconds / 0.9)):
+        site.fake.clock.advance(0.9)
+        await asyncio.sleep(0.9)
+
+
+@on_loop
+async def test_a_running_primary_without_its_bucket_drops_accounts_only_on_request(tmp_path):
+    async with with_account(tmp_path) as (site, _, database):
+        expiring = set(database)
+        with outage(site):
+            await run_for(site, 65)
+            await site.status(external_calls_wait=True, reason=CUT_OFF)
+            assert site.fake.vault.health.message(Check.OWNERSHIP) == CUT_OFF
+
+            created = await site.fake.write("accounts/creds", {})
+            assert len(database) == 2
+            await site.write("sys/leases/revoke", {"lease_id": created.lease.lease_id, "sync": True})
+            assert database == expiring
+
+        await run_for(site, 10)
+        assert (database, site.fake.vault.health.message(Check.OWNERSHIP)) == (set(), "")
+
+
+@pytest.mark.parametrize("path", ["primary/resume", "primary/revoke-secondary"])
+@on_loop
+async def test_jobs_need_no_bucket_if_no_other_cluster_can_be_the_primary(tmp_path, path):
+    async with with_account(tmp_path) as (site, other, database):
+        if path != "primary/resume":
+            await site.dr(path, id=other.name)
+        with outage(site):
+            if path == "primary/resume":
+                await run_for(site, CUT_OFF_SECONDS + 1)
+                await site.dr(path)
+            await run_for(site, 65)
+
+            assert not database
+
+
+@pytest.mark.parametrize("is_cut_off", [False, True])
+@on_loop
+async def test_an_election_does_not_change_whether_a_primary_is_cut_off(tmp_path, is_cut_off):
+    async with paired(tmp_path, **SLOW) as (site, _), site.standby() as standby:
+        await run_for(site, 2 if is_cut_off else CUT_OFF_SECONDS)
+        with outage(site):
+            await run_for(site, CUT_OFF_SECONDS + 3 if is_cut_off else 3)
+
+            site.fake.replica.follow()
+            standby.fake.replica.term = site.fake.replica.term
+            standby.fake.replica.lead()
+
+            await asyncio.wait_for(standby.put("a"), 0.3)
+            assert standby.fake.vault.role_gate.waiting_reason == (CUT_OFF if is_cut_off else "")
 
 
 @on_loop

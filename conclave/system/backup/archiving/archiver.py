@@ -95,6 +95,7 @@ class Archiver:
         for name, writer in self.writers.items():
             writer.keyrings = keyrings if name == role.archive else {}
             writer.is_replicated = name == role.archive
+        vault.role_gate.has_secondaries = bool(keyrings)
         self._watch(self.writers.get(role.archive))
         asyncio.get_running_loop().call_soon(self._report)  # Consensus may be calling, and reacts to a node's health.
 
@@ -251,8 +252,9 @@ class Archiver:
         needed = (writer.needed_index for writer in self.writers.values() if writer.writes_segments)
         leads = bool(archives) or (self._vault.leads and self._vault.role.is_secondary)
         index = min(needed, default=self.buffer.last_index) if leads else 0
+        gate = self._vault.role_gate
         self._snapshots.report(
-            archives=archives, archived_index=index, is_confirmed_primary=self._vault.role_gate.is_confirmed
+            archives=archives, archived_index=index, is_confirmed_primary=gate.is_confirmed, is_cut_off=gate.is_cut_off
         )
         state = min((each.state for each in archives if each.state != "running"), default="")
         self._vault.health.report(

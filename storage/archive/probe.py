@@ -39,7 +39,7 @@ async def probed(archive: Archive, *, is_append_only: bool = False) -> AsyncIter
     try:
         _require(store, base in await store.list() and b"".join([each async for each in store.stream(base)]) == SAMPLE)
         yield Findings(await _try_segment(archive, segment), warnings, base)
-    except Exception:
+    except Exception:  # Any failure of the caller leaves the samples, too. A cancellation must not wait for the store.
         if not is_append_only:
             with contextlib.suppress(ObjectStoreError):  # The first error names the cause.
                 await store.delete([base, segment])

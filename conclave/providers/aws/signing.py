@@ -103,7 +103,7 @@ class NodeCredentials:
             return f"botocore reports {type(error).__name__}"
 
     def _session(self) -> Any:
-        import botocore.session  # noqa: PLC0415
+        import botocore.session  # noqa: PLC0415  # an optional extra, and slow to import
 
         session = botocore.session.Session()
         if self._region and not session.get_config_variable("region"):

@@ -10,6 +10,7 @@ import math
 from collections.abc import Awaitable, Callable
 from typing import Final
 
+from conclave.formats.backoff import backoff_seconds
 from conclave.formats.durations import NANOSECONDS
 from conclave.formats.timestamps import rfc3339
 from conclave.storage.archive.objects import PAGE_NAMES_MAX
@@ -75,7 +76,7 @@ class Upkeep:
         self._retained_base: Base | None = None  # the newest one at the last retention
         self._due_seconds = self._retry_seconds = self._alarm_seconds = -math.inf
         self._older_after = 0
-        self._pause_seconds = 0.0  # after a failed retention
+        self._failed_retentions = 0
         self._lost: list[tuple[int, int]] = []  # the times that the fault `OLDER_LOST` is about
         self._logged_gaps: set[tuple[int, int]] = set()
 
@@ -204,11 +205,12 @@ class Upkeep:
             try:
                 await delete_old(self._chain.archive, survey, first)
             except ObjectStoreError:
-                self._pause_seconds = min(2 * self._pause_seconds or LOOK_SECONDS, RETRY_SECONDS)
-                self._retry_seconds = self._now_seconds() + self._pause_seconds
+                self._failed_retentions += 1
+                pause_seconds = backoff_seconds(self._failed_retentions, LOOK_SECONDS, RETRY_SECONDS, jitter=0)
+                self._retry_seconds = self._now_seconds() + pause_seconds
                 status.note_survey(await survey.find_periods(), 0, {})
                 raise
-        self._retained_base, self._pause_seconds = head.base, 0.0
+        self._retained_base, self._failed_retentions = head.base, 0
 
 
 def _overlaps(gaps: list[tuple[int, int]], ranges: list[tuple[int, int]]) -> list[tuple[int, int]]:

@@ -84,5 +84,9 @@ class ConditionUnsupported(ObjectStoreError):
     """A bucket rejects conditional writes."""
 
 
+class InColdStorage(ObjectStoreError):
+    """An object cannot be read until the bucket's provider has restored it."""
+
+
 class NotArchived(StorageError):
     """An archive does not have the state of the requested time."""

@@ -23,7 +23,7 @@ from conclave.storage.archive.objects import ObjectStore, Stamp, one_piece
 from conclave.storage.archive.segment import BASE_NAME, FILE_PREFIX, Base, Header, Segment
 from conclave.storage.archive.survey import READS_AT_ONCE, Objects, Survey, base_number
 from conclave.storage.archive.times import Period, Times
-from conclave.storage.errors import Corrupt, NotArchived, ObjectStoreError
+from conclave.storage.errors import Corrupt, InColdStorage, NotArchived, ObjectStoreError
 
 _SEGMENT_NAME: Final = re.compile(r"[^/]+/([0-9]{12})\.seg")
 PASSES_MAX: Final = 4
@@ -200,7 +200,12 @@ class Archive(Objects):
     # -- searching --
 
     async def periods(self, failed: Header | None = None) -> list[Period]:
-        """Survey all objects, and return the whole periods. `failed` is the last segment of a replay that has failed."""
+        """Return the restorable periods of a `survey`."""
+        survey = await self.survey(failed)
+        return survey.restorable(survey.periods)
+
+    async def survey(self, failed: Header | None = None) -> Survey:
+        """Survey all objects. `failed` is the last segment of a replay that has failed."""
         survey = Survey(self)
         if failed:
             survey.doubt(failed)
@@ -209,7 +214,7 @@ class Archive(Objects):
             await survey.find_periods()
             if survey.is_finished:
                 break
-        return survey.periods
+        return survey
 
     async def find(self, date_ns: int | None = None) -> Plan:
         """Plan the replay to a date, or to the end. If the wall clock has passed a date twice, the later state counts.
@@ -230,17 +235,19 @@ class Archive(Objects):
             if last:
                 await self._check_end(last)
                 return Plan(last, last.until_ns if date_ns is None else date_ns, last.last.index)
-        except Corrupt as error:
+        except (Corrupt, InColdStorage) as error:
             fault = error
-        periods = await self.periods(last)
+        survey = await self.survey(last)
+        periods = survey.restorable(survey.periods)
         for period in reversed(periods):
             if date_ns is not None and period.covers(date_ns):
                 last = await self._bisect(period.last, lambda header: header.until_ns >= date_ns)
                 return Plan(last, date_ns, last.last.index)
         times = Times(periods)
+        advice = "; ".join([times.explain(date_ns), *survey.warnings])
         if fault is None or (date_ns is not None and date_ns < times.oldest_ns and last is None):
-            raise NotArchived(times.explain(date_ns))
-        raise type(fault)(f"{fault}; {times.explain(date_ns)}") from fault
+            raise NotArchived(advice)
+        raise type(fault)(f"{fault}; {advice}") from fault
 
     async def find_index(self, period: Period, index: int) -> Plan:
         """Plan the replay of a period up to an entry; raises like `find`."""

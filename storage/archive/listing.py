@@ -1,6 +1,6 @@
 """The listed segments of an archive, and what is known of the links between them. Pure.
 
-A busy week has 600,000 segments. So they are kept in arrays, at 25 bytes each, and Python loops only over one page at a time.
+A busy week has 600,000 segments. So they are kept in arrays, at 26 bytes each, and Python loops only over one page at a time.
 """
 
 import enum
@@ -28,7 +28,7 @@ class Listing:
 
     def __init__(self) -> None:
         self._numbers, self._sizes, self._stored = array("q"), array("q"), array("q")
-        self._links = bytearray()
+        self._links, self._cold = bytearray(), bytearray()
 
     def __len__(self) -> int:
         return len(self._numbers)
@@ -37,25 +37,30 @@ class Listing:
         """Note that a range has exactly these segments, given in order."""
         span, numbers = self._span(first, last), array("q", stamps)
         sizes, stored = (array("q", [stamp[part] for stamp in stamps.values()]) for part in range(2))
+        self._cold[span] = bytes(stamp.is_cold for stamp in stamps.values())
         if (numbers, sizes, stored) == (self._numbers[span], self._sizes[span], self._stored[span]):
             return
         if span.start == len(self):  # All are new, as in a first listing.
             self._links += bytes([Link.UNREAD]) * len(stamps)
         else:
             for number, stamp in stamps.items():
-                if self.stamp(number) != stamp:
+                if self.stamp(number) != stamp._replace(is_cold=False):
                     self.mark(number, number + 1, Link.CHANGED)
             self._links[span] = b"".join(self._links[self._span(it, it)] or bytes([Link.UNREAD]) for it in stamps)
         self._numbers[span], self._sizes[span], self._stored[span] = numbers, sizes, stored
 
     def stamp(self, number: int) -> Stamp | None:
+        """Return it without `is_cold`, because a move to cold storage changes no content."""
         span = self._span(number, number)
         return Stamp(self._sizes[span.start], self._stored[span.start]) if span.start < span.stop else None
 
     def before(self, number: int) -> int:
-        """Return the next lower number, or 0."""
-        index = bisect_left(self._numbers, number)
-        return self._numbers[index - 1] if index else 0
+        """Return the next lower number that is not cold, or 0."""
+        index = self._cold.rfind(0, 0, bisect_left(self._numbers, number))
+        return self._numbers[index] if index >= 0 else 0
+
+    def has_cold(self, first: int, last: int) -> bool:
+        return 1 in self._cold[self._span(first, last)]
 
     def run_start(self, number: int) -> int:
         """Return the lowest number from which none is missing up to this listed one."""

@@ -22,6 +22,7 @@ class Stamp(NamedTuple):
 
     size_bytes: int
     stored_ns: int
+    is_cold: bool = False  # A read may raise `InColdStorage`.
 
 
 class ObjectStore(Protocol):

@@ -53,13 +53,17 @@ def fetch_file(
         raise Unusable(str(error)) from error
 
 
-def list_times(url: str, *, file_prefix: str, open_bucket: OpenBucket) -> Times:
+def list_times(url: str, *, file_prefix: str, open_bucket: OpenBucket, warn: Callable[[str], None]) -> Times:
     """Return the dates that an archive can restore; raises `Unusable`, also if there is none."""
 
     async def survey() -> Times:
         archive = await _open(url, file_prefix, open_bucket)
-        if not (periods := await archive.periods()):
-            raise Unusable(f"the archive in {archive.store.url()} cannot restore any time: no base has its segments")
+        found = await archive.survey()
+        if not (periods := found.restorable(found.periods)):
+            reason = "; ".join(found.warnings) or "no base has its segments"
+            raise Unusable(f"the archive in {archive.store.url()} cannot restore any time: {reason}")
+        for warning in found.warnings:
+            warn(warning)
         return Times(periods)
 
     try:

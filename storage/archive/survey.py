@@ -9,6 +9,9 @@ objects. It does not show a segment of another history that has taken a number, 
 * Each other segment is read once, and again when its stamp changes. So is a base that is newer than its first segment.
 
 Damage that changes no stamp is found only by a replay, which then calls `doubt`.
+
+Objects in cold storage are not read. Their period stays whole, but is not *restorable*. A period whose segments are
+all cold is unknown.
 """
 
 import asyncio
@@ -30,6 +33,10 @@ READ_BYTES: Final = 256 << 10
 READS_AT_ONCE: Final = 16
 RECOGNISED_BYTES_MIN: Final = 32 << 10
 """Smaller segments of two histories often have the same size."""
+COLD: Final = (
+    "some times are not shown, because their objects are in cold storage, or may be after 90 days of Intelligent-Tiering; "
+    "restore cold objects with the provider's tools before you fetch them"
+)
 
 
 class Objects(Protocol):
@@ -104,7 +111,7 @@ class Survey:
         self._doubted.append(last)
 
     async def find_periods(self) -> list[Period]:
-        """Make a pass through the listed segments, from the newest down."""
+        """Make a pass through the listed segments, from the newest down; return the restorable periods."""
         await self._begin_pass()
         periods: list[Period] = []
         chains: list[tuple[int, Header]] = []
@@ -122,7 +129,22 @@ class Survey:
             number = self.listing.before(max(start, end.base.segment))
         self.periods, self.ends = periods[::-1], [end for _, end in reversed(chains)]
         self.lost_since_ns = _lost_since_ns(chains, periods[-1].base.first_segment if periods else NUMBER_MAX)
-        return self.periods
+        return self.restorable(self.periods)
+
+    def restorable(self, periods: list[Period]) -> list[Period]:
+        """Leave out the periods that need a cold object."""
+        names, has_cold = self.cold_bases, self.listing.has_cold
+        return [it for it in periods if not (it.base.name in names or has_cold(it.base.first_segment, it.last.number))]
+
+    @property
+    def cold_bases(self) -> dict[str, Stamp]:
+        return {name: stamp for name, stamp in self._bases.items() if stamp.is_cold}
+
+    @property
+    def warnings(self) -> list[str]:
+        """About the last pass. A cold claim before the first base costs no time."""
+        first = min(self._base_numbers, default=NUMBER_MAX)
+        return [COLD] if self.cold_bases or self.listing.has_cold(first, NUMBER_MAX) else []
 
     async def _begin_pass(self) -> None:
         self._bases, self._reads_left = await self._objects.base_stamps(), READS_MAX
@@ -148,7 +170,7 @@ class Survey:
         """Return how far down to its base a segment is linked. `later` is the base of the next chain, if that is complete."""
         listing, last = self.listing, end.number
         first = max(end.base.first_segment, listing.run_start(last))
-        is_trusted = self._was_replayed(end, later)
+        is_trusted = self._was_replayed(end, later) or listing.has_cold(first, last)
         while True:
             first = listing.last_with(first + 1, last, Link.BROKEN) or first
             last = listing.last_with(first + 1, last, Link.UNREAD, Link.CHANGED)
@@ -193,6 +215,8 @@ class Survey:
         stamp, naming = self._bases.get(base.name), self.listing.stamp(base.segment)
         if stamp is None or naming is None or stamp.size_bytes != base.size_bytes:
             return False
+        if stamp.is_cold:
+            return True
         presumed = stamp if stamp.stored_ns <= naming.stored_ns else None
         if self._read_bases.setdefault(base.name, (presumed, True))[0] != stamp and self._reads_left > 0:
             self._read_bases[base.name] = stamp, await self._objects.is_base_intact(base)

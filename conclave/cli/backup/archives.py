@@ -78,4 +78,5 @@ def describe(name: str, settings: dict[str, Any], status: dict[str, Any]) -> lis
         ["Restores", times if settings["sync_interval"] else f"{times} (bases only)"],
         *(["Gap", f"{gap['from']} to {gap['until']}"] for gap in status["gaps"]),
         ["Verified", status["last_verified_time"] or "not yet"],
+        *(["Warning", warning] for warning in status.get("warnings", ())),
     ]

@@ -64,14 +64,17 @@ class Source(NamedTuple):
         origin = origin_of_file(Path(file.name))
         return {"Time": rfc3339(plan.date_ns), "Base": plan.base.name, "Segments": len(plan.numbers), ORIGIN: origin}
 
-    def ranges(self) -> list[tuple[str, str]]:
+    def ranges(self, call: Call) -> list[tuple[str, str]]:
         """Return the first and the last time of each range that can be fetched, oldest first."""
         from conclave.providers.aws.s3.store import open_bucket
         from conclave.storage.archive.offline import Unusable, list_times
 
         try:
             times = list_times(
-                self.url, file_prefix=self.file_prefix, open_bucket=partial(open_bucket, self.environment)
+                self.url,
+                file_prefix=self.file_prefix,
+                open_bucket=partial(open_bucket, self.environment),
+                warn=lambda text: call.warn(f"WARNING! In this list, {text}."),
             )
         except Unusable as error:
             raise ServerError(f"Error listing the archive: {error}") from error

@@ -83,7 +83,7 @@ def fetch(call: Call) -> int:
     if len(call.arguments) == 1:
         if date_ns is not None:
             raise UsageError("-time needs FILE")
-        ranges = source.ranges()
+        ranges = source.ranges(call)
         if not show_document(call, [{"From": since, "Until": until} for since, until in ranges]):
             call.out(table(["From", "Until"], ranges))
         return EXIT_OK

@@ -14,6 +14,7 @@ from conclave.storage.archive.segment import Position, entry_of, next_segment
 from conclave.storage.barrier.cipher import Barrier
 from conclave.storage.barrier.keyring import DataKey, Keyring
 from conclave.storage.barrier.seal import KEYRING_KEY
+from conclave.storage.errors import InColdStorage
 from conclave.storage.snapshot.archive import SEAL_LOCATION, write_file
 from conclave.storage.state.memory import MemoryState
 from conclave.storage.state.store import Applied
@@ -46,11 +47,20 @@ class MemoryStore:
     async def upload(self, name, pieces):
         self.objects[name] = b"".join([piece async for piece in pieces])
 
+    def move(self, names, *, is_cold=True):
+        self.objects.stamps |= {name: self.objects.stamps[name]._replace(is_cold=is_cold) for name in names}
+
+    def require_readable(self, name):
+        if name in self.objects and self.objects.stamps[name].is_cold:
+            raise InColdStorage("it is in cold storage")
+
     async def read(self, name):
         self.reads += 1
+        self.require_readable(name)
         return self.objects.get(name)
 
     async def stream(self, name):
+        self.require_readable(name)
         yield self.objects[name]
 
     async def list(self, directory="", *, after="", before=""):

@@ -11,7 +11,7 @@ from conclave.providers.aws.s3.store import PART_BYTES, VERSIONED, S3Store
 from conclave.storage.archive.catalog import Archive
 from conclave.storage.archive.objects import one_piece
 from conclave.storage.archive.probe import probed
-from conclave.storage.errors import ObjectStoreError
+from conclave.storage.errors import InColdStorage, ObjectStoreError
 from tests.storage.archive.histories import SECOND, START, History, replayed
 from tests.support import bucket_deviations as like
 from tests.support.buckets import GOOGLE_KEY
@@ -155,3 +155,35 @@ def test_a_completion_can_fail_with_the_status_200(bucket, response):
 def test_google_takes_no_key_of_amazon(bucket):
     with pytest.raises(ObjectStoreError, match="has no aws_s3_enable_kms"):
         opened(bucket, like.google, aws_s3_enable_kms=True)
+
+
+@pytest.mark.parametrize(
+    ("storage_class", "year", "restore", "is_cold"),
+    [
+        ("GLACIER", 2020, "", True),
+        ("GLACIER", 2020, None, True),
+        ("DEEP_ARCHIVE", 2020, "<IsRestoreInProgress>true</IsRestoreInProgress>", True),
+        ("GLACIER", 2020, "<RestoreExpiryDate>2200-01-01T00:00:00Z</RestoreExpiryDate>", False),
+        ("GLACIER_IR", 2020, "", False),
+        ("INTELLIGENT_TIERING", 2020, "", True),
+        ("INTELLIGENT_TIERING", 2200, "", False),
+    ],
+)
+def test_a_listing_shows_which_objects_are_cold(bucket, storage_class, year, restore, is_cold):
+    def listing(_bucket, call, _forward):
+        fields = {"Key": "vault/a", "Size": 1 << 20, "LastModified": f"{year}-01-01", "StorageClass": storage_class}
+        if call["headers"].get("x-amz-optional-object-attributes") == "RestoreStatus":
+            fields["RestoreStatus"] = restore
+        found = "".join(f"<{tag}>{text}</{tag}>" for tag, text in fields.items())
+        page = f"<ListBucketResult><Contents>{found}</Contents></ListBucketResult>"
+        return like.error(501, "NotImplemented") if None in fields.values() else (200, page)
+
+    async def listed():
+        return [page["a"].is_cold async for page in opened(bucket, listing).pages()]
+
+    assert run(listed()) == [is_cold]
+
+
+def test_the_read_of_a_cold_object_says_what_to_do(bucket):
+    with pytest.raises(InColdStorage, match="restore-object"):
+        run(opened(bucket, lambda *_: like.error(403, "InvalidObjectState")).read("a"))

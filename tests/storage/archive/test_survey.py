@@ -11,7 +11,7 @@ from conclave.storage.archive.directory import DirectoryStore
 from conclave.storage.archive.offline import Unusable, list_times
 from conclave.storage.archive.survey import Survey
 from conclave.storage.archive.times import Times
-from conclave.storage.errors import Corrupt, NotArchived
+from conclave.storage.errors import Corrupt, NotArchived, StorageError
 from tests.storage.archive.histories import SECOND, START, History
 
 
@@ -140,8 +140,26 @@ def test_the_times_are_listed_without_a_server(tmp_path):
     history = three_periods(store=DirectoryStore(tmp_path))
     (tmp_path / history.archive.segment_name(3)).unlink()
 
-    times = list_times(tmp_path.as_uri(), file_prefix="", open_bucket=pytest.fail)
+    times = list_times(tmp_path.as_uri(), file_prefix="", open_bucket=pytest.fail, warn=pytest.fail)
 
     assert times.gaps == [(START + 2 * SECOND, START + 8 * SECOND)]
     with pytest.raises(Unusable, match="cannot restore any time"):
-        list_times(tmp_path.as_uri(), file_prefix="other", open_bucket=pytest.fail)
+        list_times(tmp_path.as_uri(), file_prefix="other", open_bucket=pytest.fail, warn=pytest.fail)
+
+
+@pytest.mark.parametrize("numbers", [[], [7], range(6, 11)], ids=["the base", "a segment", "all segments"])
+def test_a_cold_period_is_left_out_with_a_warning_until_it_is_restored(numbers):
+    history, warnings = three_periods(), []
+    running, names = Survey(history.archive), [*map(history.archive.segment_name, numbers)] or [base_name(history, 1)]
+    seconds_of(running)
+
+    history.store.move(names)
+
+    assert seconds_of(running) == seconds_of(Survey(history.archive)) == [(0, 8), (16, 24)]
+    times = list_times("s3://a", file_prefix="", open_bucket=lambda *_: history.store, warn=warnings.append)
+    assert (len(times.gaps), warnings) == (1, [surveying.COLD])
+    assert all(can_fetch(history, seconds) for seconds in (0, 3, 8, 16, 24))
+    with pytest.raises(StorageError, match="cold storage"):
+        history.fetch(START + 13 * SECOND)
+    history.store.move(names, is_cold=False)
+    assert (seconds_of(running), running.warnings) == ([(0, 24)], [])

@@ -16,6 +16,10 @@ from conclave.storage.archive.objects import Stamp
 _NAMESPACE: Final = "http://s3.amazonaws.com/doc/2006-03-01/"
 _NOT_IN_XML: Final = re.compile(r"[\x00-\x08\x0b-\x1f\ufffe\uffff]|&#(?:x0*1?[0-9a-fA-F]|0*(?:[12]?\d|3[01]));")
 """Control characters, which a server sends if it ignores `encoding-type`."""
+_COLD_CLASSES: Final = frozenset({"DEEP_ARCHIVE", "GLACIER"})
+TIERED_SECONDS_MIN: Final = 90 * 86_400
+TIERED_BYTES_MIN: Final = 128 << 10
+"""From this age and size, Intelligent-Tiering can move an object to an archive tier. No listing shows whether it has."""
 
 
 class Page(NamedTuple):
@@ -41,13 +45,13 @@ def parse(body: bytes, tag: str) -> ET.Element:
     return root
 
 
-def parse_page(body: bytes) -> Page:
+def parse_page(body: bytes, now_seconds: float) -> Page:
     """Return a page of a listing, or raise `NotS3`."""
     root = parse(body, "List")
     decoded = unquote_plus if root.findtext("{*}EncodingType") == "url" else str
     found = root.iterfind("{*}Contents")
     try:
-        stamps = {decoded(each.findtext("{*}Key", "")): _stamp(each) for each in found}
+        stamps = {decoded(each.findtext("{*}Key", "")): _stamp(each, now_seconds) for each in found}
     except ValueError:
         raise NotS3 from None
     token, truncated = root.findtext("{*}NextContinuationToken", ""), root.findtext("{*}IsTruncated")
@@ -56,9 +60,14 @@ def parse_page(body: bytes) -> Page:
     return Page(stamps, "" if truncated == "false" else token)
 
 
-def _stamp(found: ET.Element) -> Stamp:
-    modified = datetime.fromisoformat(found.findtext("{*}LastModified") or "1970-01-01T00:00:00Z")
-    return Stamp(int(found.findtext("{*}Size", "")), max(0, round(modified.timestamp() * 1000)) * 1_000_000)
+def _stamp(found: ET.Element, now_seconds: float) -> Stamp:
+    modified = datetime.fromisoformat(found.findtext("{*}LastModified") or "1970-01-01T00:00:00Z").timestamp()
+    size_bytes, storage_class = int(found.findtext("{*}Size", "")), found.findtext("{*}StorageClass")
+    if storage_class == "INTELLIGENT_TIERING":
+        is_cold = size_bytes >= TIERED_BYTES_MIN and now_seconds - modified >= TIERED_SECONDS_MIN
+    else:
+        is_cold = storage_class in _COLD_CLASSES and not found.findtext("{*}RestoreStatus/{*}RestoreExpiryDate")
+    return Stamp(size_bytes, max(0, round(modified * 1000)) * 1_000_000, is_cold)
 
 
 def error_codes(body: bytes) -> list[str]:

@@ -11,18 +11,19 @@ import asyncio
 import contextlib
 import os
 import re
+import time
 from collections.abc import AsyncGenerator, AsyncIterable, Iterator, Mapping, Sequence
 from typing import Final
 
 from typing_extensions import override
 
 from conclave.providers.aws.s3.client import NOT_S3, Call, S3Client, is_unsupported, joined
-from conclave.providers.aws.s3.documents import NotS3, completion, deletion, error_codes, parse, parse_page
+from conclave.providers.aws.s3.documents import NotS3, Page, completion, deletion, error_codes, parse, parse_page
 from conclave.providers.aws.s3.settings import S3Settings, is_google, validate
 from conclave.providers.aws.s3.signatures import GOOGLE
 from conclave.sdk.connectors.http_client import Reply
 from conclave.storage.archive.objects import DELETE_DENIED, PIECE_BYTES, ObjectStore, Stamp, one_piece
-from conclave.storage.errors import ConditionUnsupported, ObjectStoreError
+from conclave.storage.errors import ConditionUnsupported, InColdStorage, ObjectStoreError
 
 PART_BYTES: Final = 8 << 20
 """S3 takes 10,000 parts, so a base can have 78 GiB."""
@@ -39,6 +40,8 @@ VERSIONED: Final = (
 NO_RANGES: Final = (
     f"the server ignores the header Range, so a base of more than {PART_BYTES >> 20} MiB cannot be read from it"
 )
+RESTORE_FIRST: Final = "it is in cold storage; restore it with the provider's tools, such as `aws s3api restore-object`"
+_WITH_RESTORES: Final = {"x-amz-optional-object-attributes": "RestoreStatus"}
 IF_FREE: Final = {"if-none-match": "*"}
 _XML: Final = {"content-type": "application/xml"}
 
@@ -65,6 +68,7 @@ class S3Store(ObjectStore):
         if self._is_google and settings.aws_s3_enable_kms:
             raise ObjectStoreError("Google Cloud Storage has no aws_s3_enable_kms; give the bucket a default key")
         self._encryption = _encryption_headers(settings)
+        self._listing_headers: Mapping[str, str] | None = None  # None until a listing has had a cold object
 
     @override
     def url(self, name: str = "") -> str:
@@ -189,6 +193,8 @@ class S3Store(ObjectStore):
 
     async def _get(self, call: Call) -> Reply | None:
         reply = await self._client.send(call)
+        if not reply.is_success and "InvalidObjectState" in error_codes(reply.body):
+            raise InColdStorage(f"{call.failure}: {RESTORE_FIRST}")
         if reply.status == 403:
             if await self._size(call, reply) is None:
                 return None
@@ -229,9 +235,8 @@ class S3Store(ObjectStore):
         tokens: set[str] = set()
         while True:
             call = Call(failure, "GET", query={name: value for name, value in (fields | position).items() if value})
-            body = (await self._client.require(call)).body
             with _expecting_s3(call):
-                page = await asyncio.to_thread(parse_page, body)
+                page = await self._page(call)
                 if page.token in tokens:
                     raise NotS3
             found = {folder + key.rpartition("/")[2]: it for key, it in page.stamps.items() if key.count("/") == depth}
@@ -240,6 +245,20 @@ class S3Store(ObjectStore):
                 return
             tokens.add(page.token)
             position = {"continuation-token": page.token}
+
+    async def _page(self, call: Call) -> Page:
+        """A restored object keeps its cold class. Few servers know the header that shows it, so it is sent only at need."""
+        headers = self._listing_headers
+        reply = await self._client.send(call._replace(headers=headers or {}))
+        if headers and is_unsupported(reply):
+            reply, self._listing_headers = await self._client.require(call), {}
+        if not reply.is_success:
+            raise ObjectStoreError(call.rejection(reply))
+        page = await asyncio.to_thread(parse_page, reply.body, time.time())
+        if headers is None and any(stamp.is_cold for stamp in page.stamps.values()):
+            self._listing_headers = _WITH_RESTORES
+            return await self._page(call)
+        return page
 
     # -- deleting --
 

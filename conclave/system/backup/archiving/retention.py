@@ -64,6 +64,10 @@ async def delete_old(archive: Archive, survey: Survey, first: int) -> None:
     if kept[-1].base.name not in bases:  # The same numbers may belong to a new history by now.
         return
     first_needed = min(end.base.first_segment for end in kept) if first else 0
+    # A cold period can be unknown. After a loss, it can also be younger than those with higher numbers.
+    since_ns = min(end.base.since_ns for end in kept)
+    younger = {name for name, stamp in survey.cold_bases.items() if stamp.stored_ns > since_ns}
+    first_needed = min([first_needed, *map(base_number, younger - {it.base.name for it in survey.periods})])
     # The number in a base's name can lie in the period before its own. So that period's successor must be known.
     starts = {end.base.segment for end in survey.ends}
     closed = [it for it in survey.periods if it.last.number + 1 in starts or it.last == kept[-1]]

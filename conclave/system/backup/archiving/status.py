@@ -24,11 +24,12 @@ class Status(Struct):
         faults: the present failure of each kind of work; empty if it succeeds.
         head: the last stored segment.
         highest: a segment of the highest generation at the last survey. After a loss, it can lie before `head`.
-        periods: the whole ones at the last survey; None before the first.
+        periods: the restorable ones at the last survey; None before the first.
         written: the periods that have grown since then, by the names of their bases.
         lost_base: the newest base at that survey, if its period was not whole.
         lost_since_ns: the start of lost times before the oldest one.
         last_save_ns: the start and the end of this writer's last upload of a base.
+        warnings: of the last survey.
     """
 
     settings: ArchiveSettings
@@ -44,6 +45,7 @@ class Status(Struct):
     saving_since_ns: int = 0
     last_save_ns: tuple[int, int] | None = None
     verified_ns: int = 0
+    warnings: list[str] = []
 
     @property
     def fault(self) -> str:
@@ -130,6 +132,7 @@ class Status(Struct):
             "snapshot_url": url,
             "state": self.state,
             "url": settings.url,
+            "warnings": self.warnings,
         }
 
 

@@ -125,7 +125,8 @@ class Upkeep:
         self._inspected, self.is_listed = head, self.is_listed or is_due
         status.highest = max(survey.ends, key=lambda end: end.stored_generation, default=None)
         status.lost_base = None if is_whole else head.base
-        offered = Times(status.periods or [])
+        status.warnings = survey.warnings
+        offered = Times(survey.restorable(status.periods or []))  # A move to cold storage is no loss.
         status.note_survey(periods, survey.lost_since_ns if self.is_listed else 0, written)
         self._report_older_losses(offered if is_whole else Times([]))
         self._log_new_gaps()
@@ -199,9 +200,8 @@ class Upkeep:
         status, survey = self._status, self._survey
         first = first_retained(survey.periods, status.settings, self._bases.verified_name)
         if first is not None and survey.ends[-1].base == head.base:
-            status.note_survey(
-                [it for it in survey.periods if it.base.segment >= first], 0 if first else survey.lost_since_ns, {}
-            )
+            kept = [it for it in survey.restorable(survey.periods) if it.base.segment >= first]
+            status.note_survey(kept, 0 if first else survey.lost_since_ns, {})
             try:
                 await delete_old(self._chain.archive, survey, first)
             except ObjectStoreError:

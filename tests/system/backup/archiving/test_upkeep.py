@@ -10,7 +10,7 @@ from conclave.storage.archive.bundle import fetch
 from conclave.storage.archive.catalog import Archive
 from conclave.storage.archive.objects import one_piece
 from conclave.storage.archive.segment import claim_after, next_segment
-from conclave.storage.archive.survey import base_number
+from conclave.storage.archive.survey import COLD, base_number
 from conclave.storage.errors import ObjectStoreError
 from conclave.system.backup.archiving import archiver, bases, upkeep
 from conclave.system.backup.archiving.status import LOST
@@ -45,6 +45,7 @@ class Bucket(MemoryStore):
 
     async def stream(self, name):
         self._request("stream")
+        self.require_readable(name)
         yield self.objects.get(name, b"")
 
     async def pages(self, directory="", *, after=""):
@@ -388,3 +389,54 @@ async def test_an_idle_writer_notices_a_claim_and_then_offers_no_time(start, syn
 
         status = await wait(node, 25)
         assert (status["state"], status["newest_time"]) == ("paused", None)
+
+
+@pytest.mark.parametrize("suffix", ["", "snap", "seg"])
+@pytest.mark.parametrize("index", [0, 1])
+@on_loop
+async def test_an_old_cold_period_is_not_offered_and_is_neither_replaced_nor_deleted_early(start, suffix, index):
+    async with start(retain=4) as (node, bucket):
+        await node.next_base()
+        await node.next_base()
+        base, last = (await node.archive.periods())[index]
+        names = {base.name, *map(node.archive.segment_name, range(base.segment, last.number))}
+
+        bucket.move(names & set(bucket.names(suffix)))
+
+        for status in (await wait(node), await next_leaders_status(node)):
+            assert (status["state"], status["warnings"], len(status["gaps"])) == ("running", [COLD], index)
+            assert index or parse_rfc3339(status["oldest_time"]) >= last.until_ns
+        await node.next_base()
+        await wait(node)
+        assert (len(bucket.names("snap")), names <= set(bucket.names())) == (4, True)
+        await node.next_base()
+        await node.next_base()
+        assert ((await wait(node))["warnings"], len(bucket.names("snap"))) == ([], 4)
+
+
+@on_loop
+async def test_a_cold_newest_base_is_replaced_once(start):
+    async with start() as (node, bucket):
+        await write(node, 2)
+
+        bucket.move(bucket.names("snap"))
+
+        status = await wait(node, 300)
+        assert (status["state"], status["warnings"], len(bucket.names("snap"))) == ("failing", [COLD], 2)
+        await fetch_offered_times(node)
+
+
+@on_loop
+async def test_retention_keeps_a_cold_base_with_a_low_number_that_was_stored_in_the_retained_time(start):
+    async with start(retain=2) as (node, bucket):
+        [name] = bucket.names("snap")
+        await node.next_base()
+        bucket.move(bucket.names("seg")[: (await node.archive.periods())[0].last.number])
+        stamps = bucket.objects.stamps
+        stamps[name] = stamps[name]._replace(is_cold=True, stored_ns=node.fake.store.wall_ns() + 60 * SECOND)
+        await wait(node)
+
+        await node.next_base()
+        await wait(node)
+
+        assert name in bucket.objects

@@ -33,6 +33,7 @@ READ_BYTES: Final = 256 << 10
 READS_AT_ONCE: Final = 16
 RECOGNISED_BYTES_MIN: Final = 32 << 10
 """Smaller segments of two histories often have the same size."""
+UNCHECKED: Final = "some older objects have not been checked, so the older times may be wrong"
 COLD: Final = (
     "some times are not shown, because their objects are in cold storage, or may be after 90 days of Intelligent-Tiering; "
     "restore cold objects with the provider's tools before you fetch them"
@@ -144,7 +145,8 @@ class Survey:
     def warnings(self) -> list[str]:
         """About the last pass. A cold claim before the first base costs no time."""
         first = min(self._base_numbers, default=NUMBER_MAX)
-        return [COLD] if self.cold_bases or self.listing.has_cold(first, NUMBER_MAX) else []
+        found = {COLD: self.cold_bases or self.listing.has_cold(first, NUMBER_MAX), UNCHECKED: not self.is_finished}
+        return [warning for warning, applies in found.items() if applies]
 
     async def _begin_pass(self) -> None:
         self._bases, self._reads_left = await self._objects.base_stamps(), READS_MAX

@@ -219,11 +219,12 @@ class ArchiveOperations:
 
         settings, role = _existing(ctx, name), read_role(ctx.view)
         if name == role.archive and role.is_secondary and not role.is_demoting:
-            return Response(Status(settings, pause=FOLLOWED).document())
+            return Response(Status(settings, pause=FOLLOWED).document(self.vault.store.monotonic_seconds()))
         status = await self.archives.archiver.status(name) if self.archives.archiver else None
         if status is None:
             raise Unavailable(NO_LEADER)
-        return Response(status.document())
+        status.is_requested = True
+        return Response(status.document(self.vault.store.monotonic_seconds()))
 
 
 def _existing(ctx: RequestContext, name: str) -> ArchiveSettings:

@@ -163,3 +163,9 @@ def test_a_cold_period_is_left_out_with_a_warning_until_it_is_restored(numbers):
         history.fetch(START + 13 * SECOND)
     history.store.move(names, is_cold=False)
     assert (seconds_of(running), running.warnings) == ([(0, 24)], [])
+
+
+def test_a_survey_that_has_not_read_enough_says_so(monkeypatch):
+    monkeypatch.setattr(surveying, "READS_MAX", 1)
+
+    assert asyncio.run(History().grow(80).archive.survey()).warnings == [surveying.UNCHECKED]

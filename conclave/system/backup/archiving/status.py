@@ -14,6 +14,11 @@ from conclave.system.backup.archive_settings import ArchiveSettings
 log = logging.getLogger(__name__)
 
 LOST: Final = "objects of the archive are lost, so it starts again with a new base; earlier times may be gone"
+KNOWN_SECONDS_MAX: Final = 60.0
+"""A status with an older listing says so."""
+OUTDATED: Final = (
+    "some objects were last listed {:.0f} seconds ago, so a gap may be missing; read the status again later"
+)
 
 
 class Status(Struct):
@@ -30,6 +35,8 @@ class Status(Struct):
         lost_since_ns: the start of lost times before the oldest one.
         last_save_ns: the start and the end of this writer's last upload of a base.
         warnings: of the last survey.
+        listed_seconds: each object was listed at this monotonic time, or later; None before the first full listing.
+        is_requested: whether a client has read the status during this round of listings, which speeds that up.
     """
 
     settings: ArchiveSettings
@@ -46,6 +53,8 @@ class Status(Struct):
     last_save_ns: tuple[int, int] | None = None
     verified_ns: int = 0
     warnings: list[str] = []
+    listed_seconds: float | None = None
+    is_requested: bool = False
 
     @property
     def fault(self) -> str:
@@ -108,8 +117,13 @@ class Status(Struct):
         """A paused writer no longer looks at the objects, so it promises nothing."""
         return [] if self.pause or self.periods is None else [*self.periods, *self.written.values()]
 
-    def document(self) -> dict[str, Any]:
-        """Return it as the API shows it."""
+    def _warnings(self, now_seconds: float) -> list[str]:
+        age_seconds = 0 if self.listed_seconds is None else now_seconds - self.listed_seconds
+        outdated = [OUTDATED.format(age_seconds)] if age_seconds > KNOWN_SECONDS_MAX else []
+        return [] if self.pause else self.warnings + outdated
+
+    def document(self, now_seconds: float) -> dict[str, Any]:
+        """Return it as the API shows it at a monotonic time."""
         head, settings = self.head, self.settings
         base_ns = head.base.since_ns if head else 0
         start_ns, end_ns = self.last_save_ns or (base_ns, base_ns)
@@ -132,7 +146,7 @@ class Status(Struct):
             "snapshot_url": url,
             "state": self.state,
             "url": settings.url,
-            "warnings": self.warnings,
+            "warnings": self._warnings(now_seconds),
         }
 
 

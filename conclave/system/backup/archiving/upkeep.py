@@ -2,7 +2,8 @@
 
     due, or a new base ▸ list ▸ survey ▸ publish the periods ▸ ask for a reset if the newest is lost ▸ retention
 
-Each inspection lists all bases and the newest segments. Older segments take turns if they exceed `PAGES_MAX`.
+Each inspection lists all bases, the newest segments, and the oldest of a bucket, which a lifecycle expires. The others take
+turns if they exceed `PAGES_MAX`; the status then tells the age of the oldest turn.
 """
 
 import logging
@@ -13,9 +14,10 @@ from typing import Final
 from conclave.formats.backoff import backoff_seconds
 from conclave.formats.durations import NANOSECONDS
 from conclave.formats.timestamps import rfc3339
+from conclave.storage.archive.listing import NUMBER_MAX
 from conclave.storage.archive.objects import PAGE_NAMES_MAX
 from conclave.storage.archive.segment import Base, Header
-from conclave.storage.archive.survey import Survey
+from conclave.storage.archive.survey import UNCHECKED, Survey
 from conclave.storage.archive.times import Times
 from conclave.storage.errors import ObjectStoreError
 from conclave.system.backup.archiving.bases import Bases, Failures
@@ -29,7 +31,7 @@ log = logging.getLogger(__name__)
 PAGES_MAX: Final = 12
 """Of one inspection while the cluster is idle; enough for a week with a heartbeat each minute."""
 BUSY_PAGES_MAX: Final = 60
-"""Each new segment allows one more page, up to this."""
+"""Each new segment allows one more page, up to this. A request for the status allows all of them until the round ends."""
 HEARTBEATS_MAX: Final = 3
 """This many new segments do not make a cluster busy."""
 INSPECTION_SECONDS_MIN: Final = 20.0
@@ -76,6 +78,8 @@ class Upkeep:
         self._retained_base: Base | None = None  # the newest one at the last retention
         self._due_seconds = self._retry_seconds = self._alarm_seconds = -math.inf
         self._older_after = 0
+        self._turns: dict[int, float] = {}  # when each began, by its last number
+        self._can_hurry = False  # whether the last turn was shorter than it may be
         self._failed_retentions = 0
         self._lost: list[tuple[int, int]] = []  # the times that the fault `OLDER_LOST` is about
         self._logged_gaps: set[tuple[int, int]] = set()
@@ -85,7 +89,7 @@ class Upkeep:
         status = self._status
         if status.head and self._inspected is None and status.head.number > PAGE_NAMES_MAX:
             await self._inspect(status.head, is_due=False)  # The newest times need not wait for a long listing.
-        is_due = self._now_seconds() >= self._due_seconds
+        is_due = self._now_seconds() >= self._due_seconds or (status.is_requested and self._can_hurry)
         head = status.head or self._inspected  # An emptied archive has none until its reset is stored.
         if head and (is_due or not self._has_inspected(head.base)):
             await self._inspect(head, is_due=is_due)
@@ -125,7 +129,8 @@ class Upkeep:
         self._inspected, self.is_listed = head, self.is_listed or is_due
         status.highest = max(survey.ends, key=lambda end: end.stored_generation, default=None)
         status.lost_base = None if is_whole else head.base
-        status.warnings = survey.warnings
+        status.warnings = survey.warnings if self.is_listed else [UNCHECKED]
+        status.listed_seconds = min(self._turns.values(), default=None)
         offered = Times(survey.restorable(status.periods or []))  # A move to cold storage is no loss.
         status.note_survey(periods, survey.lost_since_ns if self.is_listed else 0, written)
         self._report_older_losses(offered if is_whole else Times([]))
@@ -165,16 +170,31 @@ class Upkeep:
     async def _list(self, head: Header, *, is_due: bool) -> None:
         survey, known = self._survey, self._inspected or head
         pages_left = min(PAGES_MAX + max(0, head.number - known.number - HEARTBEATS_MAX), BUSY_PAGES_MAX)
+        if self._status.is_requested:
+            pages_left = BUSY_PAGES_MAX
         if is_due and (not self.is_listed or len(survey.listing) < pages_left * PAGE_NAMES_MAX):
-            await survey.list_segments()
+            self._can_hurry = False
+            await self._take_turn(0, math.inf)
             return
         first = min(head.base.first_segment, known.base.first_segment)
         if self.is_listed:
             first = max(first, min(head.number, known.number) - pages_left // 2 * PAGE_NAMES_MAX)
         await survey.list_segments(first - 1)
         if is_due:
+            self._can_hurry = pages_left < BUSY_PAGES_MAX
             pages_left -= 1 + (head.number - first) // PAGE_NAMES_MAX
-            self._older_after = await survey.list_segments(self._older_after, pages_left)
+            # In a directory, even one page reads all names.
+            if self._older_after and not self._chain.archive.store.url().startswith("file:"):
+                await survey.list_segments(0, 1)
+                pages_left -= 1
+            await self._take_turn(self._older_after, pages_left)
+
+    async def _take_turn(self, after: int, pages_max: float) -> None:
+        began_seconds = self._now_seconds()
+        self._older_after = await self._survey.list_segments(after, pages_max)
+        last = self._older_after or NUMBER_MAX
+        self._turns = {end: it for end, it in self._turns.items() if not after < end <= last} | {last: began_seconds}
+        self._status.is_requested &= bool(self._older_after)
 
     async def _start_again(self, head: Header) -> None:
         """Ask for a reset, unless the last ones were in vain. Meanwhile, segments continue for the secondaries."""

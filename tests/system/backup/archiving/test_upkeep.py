@@ -5,6 +5,7 @@ import contextlib
 
 import pytest
 
+from conclave.cli.backup.archives import describe
 from conclave.formats.timestamps import parse_rfc3339
 from conclave.storage.archive.bundle import fetch
 from conclave.storage.archive.catalog import Archive
@@ -15,8 +16,8 @@ from conclave.storage.errors import ObjectStoreError
 from conclave.system.backup.archiving import archiver, bases, upkeep
 from conclave.system.backup.archiving.status import LOST
 from tests.storage.archive.histories import SECOND, MemoryStore
-from tests.support.fakes import on_loop
-from tests.system.backup.archiving.archived import HOUR, archived
+from tests.support.fakes import data_of, on_loop
+from tests.system.backup.archiving.archived import CONFIG, HOUR, archived
 from tests.system.backup.archiving.test_writer import stall
 
 
@@ -240,7 +241,44 @@ async def test_the_older_segments_of_a_large_archive_take_turns(start, monkeypat
         bucket.lose(bucket.names("seg")[30:3000:1000])
 
         assert [len((await wait(node, 35))["gaps"]) for _ in range(3)] == [1, 2, 3]
-        assert bucket.requests.count("page") == 3 * 3
+        assert bucket.requests.count("page") == 3 + 4 + 4
+
+
+@contextlib.asynccontextmanager
+async def listed_in_turns(start, monkeypatch):
+    monkeypatch.setattr(upkeep, "PAGES_MAX", 2)
+    async with start(retain=1000) as (node, bucket):
+        async with election(node):
+            await add_idle_hours(node, 80)
+        await node.status()
+        stall(monkeypatch, "upload_base")
+        yield node, bucket
+
+
+@on_loop
+async def test_a_status_tells_that_its_listing_is_old_and_speeds_it_up(start, monkeypatch):
+    async with listed_in_turns(start, monkeypatch) as (node, bucket):
+        status = await wait(node, 400)
+        bucket.lose(bucket.names("seg")[30:4500:1000])
+
+        assert any(row[0] == "Warning" and "seconds ago" in row[1] for row in await rows_of(node, status))
+        status = await wait(node, 5)
+        assert (len(status["gaps"]), status["warnings"]) == (5, [])
+
+
+async def rows_of(node, status):
+    return describe("main", data_of(await node.fake.read(CONFIG)), status)
+
+
+@on_loop
+async def test_each_turn_sees_a_loss_of_the_oldest_segments(start, monkeypatch):
+    monkeypatch.setattr(upkeep, "BUSY_PAGES_MAX", 2)
+    async with listed_in_turns(start, monkeypatch) as (node, bucket):
+        before = await wait(node)
+
+        bucket.lose(bucket.names("seg")[:100])
+
+        assert (await wait(node))["oldest_time"] > before["oldest_time"]
 
 
 @on_loop

@@ -187,3 +187,10 @@ def test_a_listing_shows_which_objects_are_cold(bucket, storage_class, year, res
 def test_the_read_of_a_cold_object_says_what_to_do(bucket):
     with pytest.raises(InColdStorage, match="restore-object"):
         run(opened(bucket, lambda *_: like.error(403, "InvalidObjectState")).read("a"))
+
+
+def test_the_404_of_a_gateway_is_no_missing_object(bucket):
+    bucket.put("vault/a", b"content")
+
+    with pytest.raises(ObjectStoreError, match="status 404"):
+        run(opened(bucket, lambda *_: (404, "404 page not found")).read("a"))

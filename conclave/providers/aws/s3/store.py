@@ -193,15 +193,16 @@ class S3Store(ObjectStore):
 
     async def _get(self, call: Call) -> Reply | None:
         reply = await self._client.send(call)
-        if not reply.is_success and "InvalidObjectState" in error_codes(reply.body):
+        codes = [] if reply.is_success else error_codes(reply.body)
+        if "InvalidObjectState" in codes:
             raise InColdStorage(f"{call.failure}: {RESTORE_FIRST}")
-        if reply.status == 403:
+        if reply.status == 403 or (reply.status == 404 and "NoSuchKey" not in codes):  # A gateway has its own 404.
             if await self._size(call, reply) is None:
                 return None
             reply = await self._client.send(call)  # It may have been created just now.
         if reply.is_success or (reply.status == 416 and "range" in call.headers):
             return reply
-        if reply.status == 404 and "NoSuchBucket" not in error_codes(reply.body):
+        if reply.status == 404 and "NoSuchKey" in error_codes(reply.body):
             return None
         raise ObjectStoreError(call.rejection(reply))
 

@@ -54,10 +54,11 @@ from conclave.system.replication.replaying import Replayer
 from conclave.system.replication.settings import (
     ADOPTED_KEY,
     RECEIVED_KEY,
+    UNKNOWN_SETTINGS,
     adopt_settings,
     changed_settings,
+    lacks_settings,
     receive_settings,
-    received_settings,
     settings_after_promotion,
 )
 from conclave.system.unseal.root_key_rotation import retire_earlier_root_keys
@@ -74,6 +75,8 @@ LIST_SECONDS: Final = 15.0
 """How often the segments are listed. Only that tells a deleted segment from one that is not written yet."""
 RETRY_SECONDS_MAX: Final = 5.0
 """The longest pause after a failure."""
+FETCH_PAUSE_SECONDS: Final = 300.0
+"""Between attempts to fetch the primary's settings. Each downloads a base, while the replay waits."""
 UNREACHABLE: Final = (
     "cannot read the archive; the active node's log has the reason. "
     "If the bucket's credentials have changed, pair this cluster again, or write them to its snapshot-auto configuration"
@@ -96,17 +99,19 @@ class Follower:
     Attributes:
         fault: why it does not keep up. Clients without a token can read it, so it does not locate the archive.
         promoted_at: the last position, once it has promoted the cluster.
+        warnings: of that promotion.
     """
 
     def __init__(self, vault: Vault, scope: Scope, spool_directory: Path, allowed_paths: Sequence[Path]) -> None:
         self.vault, self.replayer, self.fault = vault, Replayer(vault, scope), ""
         self._scope = scope
         self.promoted_at: Progress | None = None
+        self.warnings: list[str] = []
         self._spool_directory, self._allowed_paths = spool_directory, allowed_paths
         self._settings = ArchiveSettings()
-        self._listed_seconds = self._tried_seconds = float("-inf")
+        self._listed_seconds = self._tried_seconds = self._fetch_due_seconds = float("-inf")
         self._idle_polls = 0
-        self._is_comparison_due = self._is_unreachable = self._has_fetched_settings = False
+        self._is_comparison_due = self._is_unreachable = False
         self._comparison: asyncio.Task[bool] | None = None
 
     async def run(self) -> None:
@@ -159,9 +164,9 @@ class Follower:
         view, now_seconds = self.replayer.view(), self.vault.store.monotonic_seconds()
         if not (self._is_following and read_upstream(view)):
             return
-        if not (received_settings(view) or self._has_fetched_settings or self._is_unreachable):
-            self._has_fetched_settings = True
+        if lacks_settings(view) and now_seconds >= self._fetch_due_seconds and not (is_urgent or self._is_unreachable):
             await failure_of(self._fetch_settings(), "cannot read the primary's settings of the archive")
+            self._fetch_due_seconds = self.vault.store.monotonic_seconds() + FETCH_PAUSE_SECONDS
         if (changed := changed_settings(self.replayer.view())) is None:
             return
         works = changed.aws == self._settings.aws
@@ -335,6 +340,7 @@ class Follower:
             retire_earlier_root_keys(view)
             rotate(view, self.vault.serving_keys())
 
+        self.warnings = [UNKNOWN_SETTINGS] * lacks_settings(self.replayer.view())
         log.info("promoting this cluster", extra={"last_segment": progress.number})
         await self.replayer.commit(change)
         self.promoted_at = progress

@@ -86,8 +86,8 @@ class Replication:
         finally:
             self._adapt()
 
-    async def promote(self, *, is_forced: bool, ignores_claim: bool) -> tuple[Progress, str]:
-        """Promote this cluster; return its last position, and the warning of `promotion.promote`."""
+    async def promote(self, *, is_forced: bool, ignores_claim: bool) -> tuple[Progress, list[str]]:
+        """Promote this cluster; return its last position, and warnings, which can be empty."""
         from conclave.system.replication.promotion import promote  # noqa: PLC0415  (on demand)
 
         async with self.paused():
@@ -98,7 +98,7 @@ class Replication:
             follower = self._new_follower()
             warning = await promote(follower, is_forced=is_forced, ignores_claim=ignores_claim)
             assert follower.promoted_at is not None, "any other outcome is an error"
-            return follower.promoted_at, warning
+            return follower.promoted_at, [warning, *follower.warnings]
 
     async def status(self) -> dict[str, Any]:
         """Describe the replication, on the active node. Clients without a token can read this."""

@@ -12,11 +12,16 @@ from conclave.core.state.local_records import ARCHIVES_KEY, read_fixed, replicat
 from conclave.core.state.role import read_role
 from conclave.core.state.view import StateView
 from conclave.storage.barrier.cipher import Barrier
-from conclave.system.backup.archive_settings import ArchiveSettings, read_archives, store_archives
+from conclave.system.backup.archive_settings import RETAIN_MAX, ArchiveSettings, read_archives, store_archives
+from conclave.system.replication.records import read_upstream
 
 RECEIVED_KEY: Final = replication_key("archives of the primary")
 ADOPTED_KEY: Final = replication_key("adopted settings")
 """The primary's settings when their changes were last copied. A secondary that release 0.3.0 has paired lacks it."""
+UNKNOWN_SETTINGS: Final = (
+    f"the primary's settings of the archive have not been read, so a promotion sets retain={RETAIN_MAX}; "
+    "check the settings afterwards"
+)
 
 _FIELDS: Final = {
     "interval_seconds": "interval",
@@ -37,6 +42,11 @@ def receive_settings(view: StateView, barrier: Barrier, record: bytes) -> None:
 def received_settings(view: StateView) -> dict[str, ArchiveSettings]:
     """Return the primary's archives by name; empty if they are unknown."""
     return read_fixed(view, RECEIVED_KEY, dict[str, ArchiveSettings]) or {}
+
+
+def lacks_settings(view: StateView) -> bool:
+    """Tell whether this cluster has a primary whose settings are unknown. Release 0.3.0 has skipped them."""
+    return read_upstream(view) is not None and not received_settings(view)
 
 
 def changed_settings(view: StateView) -> ArchiveSettings | None:
@@ -71,6 +81,8 @@ def settings_after_promotion(view: StateView) -> ArchiveSettings:
     adopt_settings(view, with_access=False)
     name = read_role(view).archive
     own = read_archives(view)[name]
+    if lacks_settings(view):
+        return structs.replace(own, retain=RETAIN_MAX)
     theirs = received_settings(view).get(name, own)
     return structs.replace(
         own, retain=max(own.retain, theirs.retain), is_append_only=own.is_append_only or theirs.is_append_only
@@ -79,6 +91,8 @@ def settings_after_promotion(view: StateView) -> ArchiveSettings:
 
 def differences(view: StateView) -> list[str]:
     """Describe how this cluster's archives differ from the primary's. Clients without a token can read this."""
+    if lacks_settings(view):
+        return [UNKNOWN_SETTINGS]
     name, own, theirs = read_role(view).archive, read_archives(view), received_settings(view)
     found = [
         f"only the primary writes the archive {other!r}; after a promotion, nothing does"

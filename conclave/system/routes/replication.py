@@ -63,7 +63,7 @@ class ReplicationOperations:
         """Replay the archive to its end, claim it, and start to serve as the primary."""
         from conclave.system.backup.setbacks.risks import find_risks  # noqa: PLC0415  (on demand)
 
-        progress, warning = await self.replication.promote(is_forced=body.force, ignores_claim=body.ignore_claim)
+        progress, warnings = await self.replication.promote(is_forced=body.force, ignores_claim=body.ignore_claim)
         assert ctx.attempt is not None, "the leader executes writes"
         ctx.attempt.is_concluded = True  # A further step would need the token, which can end with the promotion.
         data, risks = position_of(progress), await find_risks(self.replication.vault, is_lossless=progress.is_final)
@@ -72,5 +72,5 @@ class ReplicationOperations:
         )
         return Response(
             data | {"writes_may_be_lost": not progress.is_final, "at_risk": risks.describe()["setbacks"]},
-            warnings=[str(it) for it in (*ctx.warnings, warning, lost, *risks.warnings()) if it],
+            warnings=[str(it) for it in (*ctx.warnings, *warnings, lost, *risks.warnings()) if it],
         )

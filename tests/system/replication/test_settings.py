@@ -1,5 +1,6 @@
 """The settings of the archive follow the primary."""
 
+import asyncio
 import contextlib
 
 import pytest
@@ -9,9 +10,10 @@ from conclave.core.state.local_records import store_fixed
 from conclave.storage.archive.directory import DirectoryStore
 from conclave.storage.errors import ObjectStoreError
 from conclave.system.backup.archiving import locations
+from conclave.system.replication import loading
 from conclave.system.replication.settings import ADOPTED_KEY, RECEIVED_KEY
 from tests.support.fakes import on_loop
-from tests.support.replication import CONFIG, paired, switch_over
+from tests.support.replication import CONFIG, DR, paired, switch_over
 
 BUCKET = {"storage_type": "aws-s3", "aws_s3_bucket": "bucket", "path_prefix": ""}
 
@@ -22,7 +24,7 @@ def key(name):
 
 @pytest.fixture
 def revoked(monkeypatch, tmp_path):
-    """Replace the bucket by a directory that rejects the keys and endpoints in this set."""
+    """Replace the bucket by a directory that rejects the keys and endpoints in this set; `reader` cannot write."""
     names = set()
 
     class Store(DirectoryStore):
@@ -34,6 +36,11 @@ def revoked(monkeypatch, tmp_path):
             if self.names & names:
                 raise ObjectStoreError("access denied")
             return await super()._run(*arguments, **named)
+
+        async def create(self, name, data):
+            if "reader" in self.names:
+                raise ObjectStoreError("access denied")
+            return await super().create(name, data)
 
     monkeypatch.setattr(locations, "S3Store", Store)
     return names
@@ -55,17 +62,52 @@ async def test_a_switchover_keeps_a_retention_that_was_raised_after_the_pairing(
         assert bases < set(old.path.glob("*.snap"))
 
 
-@on_loop
-async def test_a_secondary_of_an_older_release_fetches_the_settings_that_it_has_skipped(tmp_path):
-    async with paired(tmp_path, retain=1000) as (_, secondary):
-        vault = secondary.fake.vault
-        await secondary.write(CONFIG, {"retain": 2})
+async def forget_settings(secondary):
+    """Leave it as release 0.3.0 does, if that has paired it with retain=1."""
+    vault = secondary.fake.vault
+    await secondary.write(CONFIG, {"retain": 1})
+    await vault.commit(
+        vault.scope(Level.ACTIVE), lambda view: [store_fixed(view, it, None) for it in (RECEIVED_KEY, ADOPTED_KEY)]
+    )
 
-        await vault.commit(
-            vault.scope(Level.ACTIVE), lambda view: [store_fixed(view, it, None) for it in (RECEIVED_KEY, ADOPTED_KEY)]
-        )
+
+@contextlib.contextmanager
+def failing_downloads():
+    def fail(*_):
+        raise ObjectStoreError("slow down")
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(loading, "fetch", fail)
+        yield
+
+
+@on_loop
+async def test_a_secondary_of_an_older_release_keeps_fetching_the_settings_that_it_has_skipped(tmp_path):
+    async with paired(tmp_path, retain=1000) as (_, secondary):
+        with failing_downloads():
+            await forget_settings(secondary)
+            await asyncio.sleep(1)
+            before = await secondary.status()
+
+        secondary.fake.clock.advance(600)
 
         await secondary._wait(CONFIG, lambda it: it["retain"] == 1000)
+        assert (len(before["differences"]), (await secondary.status())["differences"]) == (1, [])
+
+
+@on_loop
+async def test_a_promotion_without_the_settings_of_the_primary_deletes_no_backup(tmp_path):
+    async with paired(tmp_path, retain=1000) as (old, new):
+        bases = set(old.path.glob("*.snap"))
+        with failing_downloads():
+            await forget_settings(new)
+            promoted = await new.fake.write(DR + "secondary/promote")
+
+        await new.next_base()
+        await asyncio.sleep(2)
+
+        assert bases < set(old.path.glob("*.snap"))
+        assert any("retain" in it for it in promoted.warnings)
 
 
 @on_loop

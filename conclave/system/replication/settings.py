@@ -68,10 +68,12 @@ def adopt_settings(view: StateView, *, with_access: bool) -> None:
     name, archives = read_role(view).archive, read_archives(view)
     if (changed := changed_settings(view)) is None:
         return
-    if with_access:
-        store_fixed(view, ADOPTED_KEY, received_settings(view)[name])
-    else:
+    adopted, before = received_settings(view)[name], read_fixed(view, ADOPTED_KEY, ArchiveSettings)
+    if not with_access:
         changed = structs.replace(changed, aws=archives[name].aws)
+        adopted = structs.replace(adopted, aws=before.aws if before else {})
+    if adopted != before and (with_access or before):
+        store_fixed(view, ADOPTED_KEY, adopted)
     if changed != archives[name]:
         store_archives(view, archives | {name: changed})
 

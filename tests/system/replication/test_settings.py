@@ -11,6 +11,7 @@ from conclave.storage.archive.directory import DirectoryStore
 from conclave.storage.errors import ObjectStoreError
 from conclave.system.backup.archiving import locations
 from conclave.system.replication import loading
+from conclave.system.replication.follower import Follower
 from conclave.system.replication.settings import ADOPTED_KEY, RECEIVED_KEY
 from tests.support.fakes import on_loop
 from tests.support.replication import CONFIG, DR, paired, switch_over
@@ -108,6 +109,21 @@ async def test_a_promotion_without_the_settings_of_the_primary_deletes_no_backup
 
         assert bases < set(old.path.glob("*.snap"))
         assert any("retain" in it for it in promoted.warnings)
+
+
+@on_loop
+async def test_a_change_is_taken_back_while_the_new_way_to_the_bucket_fails(tmp_path, revoked, monkeypatch):
+    async def fail(*_):
+        raise ObjectStoreError("no route")
+
+    monkeypatch.setattr(Follower, "_try", fail)
+    async with paired(tmp_path, **BUCKET, **key("old")) as (primary, secondary):
+        await primary.write(CONFIG, {"aws_s3_endpoint": "http://127.0.0.1:1", "interval": "1m"})
+        await secondary._wait(CONFIG, lambda it: it["interval"] == 60)
+
+        await primary.write(CONFIG, {"interval": "1h"})
+
+        await secondary._wait(CONFIG, lambda it: it["interval"] == 3600)
 
 
 @on_loop

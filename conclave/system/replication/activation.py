@@ -9,6 +9,8 @@ import contextlib
 import os
 from typing import Final
 
+from msgspec import structs
+
 from conclave.core.node.vault import Vault
 from conclave.core.state.local_records import (
     CONSENSUS_KEY,
@@ -42,7 +44,7 @@ from conclave.system.replication.records import (
     wrap_private_key,
 )
 from conclave.system.replication.service import NOT_A_SECONDARY, Replication
-from conclave.system.replication.settings import ADOPTED_KEY
+from conclave.system.replication.settings import ADOPTED_KEY, different_fields
 
 NEW_PRIVATE_KEY: Final = replication_key("new private key")
 """For the next token. The present pairing keeps its own copy."""
@@ -56,6 +58,7 @@ WRONG_MODE: Final = {
 UNRELATED: Final = "the token is from an unrelated cluster; only a newly initialized cluster can become its secondary"
 FROM_ITSELF: Final = "the token is from this cluster itself"
 NOT_THE_ARCHIVE: Final = "{url} lacks the primary's segments; both clusters must reach the same bucket or directory"
+REPLACED: Final = "The primary's settings of the archive have replaced those of this cluster: {fields}"
 OUTDATED: Final = (
     "the token was revoked or replaced, or the primary has changed; get a new one from the present primary"
 )
@@ -84,12 +87,15 @@ async def activate(replication: Replication, text: str, mode: Mode) -> Discarded
     async with replication.paused():
         head, keyring = await _find_end(archive, token, private_key)
         _require_mode(view := vault.view(vault.serving_keys(), vault.store.reading()), mode)
+        own = read_archives(view).get(vault.role.archive, token.settings)
         if mode is Mode.SECONDARY:
-            followed = read_archives(view)[vault.role.archive].owner
+            followed = own.owner
             if not await has_replayed(archive, head, progress := read_progress(view), followed):
                 is_same = (head.header.owner, head.header.generation) == (followed, progress.generation)
                 discarded = await save_diverged(vault, snapshots, archive, head, keyring, is_same_primary=is_same)
         await reload(vault, snapshots.spool_directory, archive, head, keyring, finish)
+    if fields := ", ".join(different_fields(own, token.settings)):
+        return structs.replace(discarded, warnings=[*discarded.warnings, REPLACED.format(fields=fields)])
     return discarded
 
 

@@ -100,9 +100,12 @@ def differences(view: StateView) -> list[str]:
         f"only the primary writes the archive {other!r}; after a promotion, nothing does"
         for other in sorted(theirs.keys() - own.keys())
     ]
-    if name in theirs and name in own:
-        fields = [shown for it, shown in _FIELDS.items() if getattr(own[name], it) != getattr(theirs[name], it)]
-        fields += [key for key, value in theirs[name].aws.items() if own[name].aws.get(key) != value]
-        if fields:
-            found.append(f"these settings of the archive {name!r} differ from the primary's: {', '.join(fields)}")
+    if name in theirs and name in own and (fields := different_fields(own[name], theirs[name])):
+        found.append(f"these settings of the archive {name!r} differ from the primary's: {', '.join(fields)}")
     return found
+
+
+def different_fields(own: ArchiveSettings, theirs: ArchiveSettings) -> list[str]:
+    """Return the API's names of the replicated settings that differ."""
+    fields = [shown for it, shown in _FIELDS.items() if getattr(own, it) != getattr(theirs, it)]
+    return fields + [key for key, value in theirs.aws.items() if own.aws.get(key) != value]

@@ -112,6 +112,18 @@ async def test_a_promotion_without_the_settings_of_the_primary_deletes_no_backup
 
 
 @on_loop
+async def test_a_pairing_names_the_settings_that_it_replaces(tmp_path):
+    async with paired(tmp_path) as (primary, secondary):
+        await secondary.write(CONFIG, {"retain": 1000})
+
+        done = await secondary.fake.write(
+            DR + "secondary/update-primary", {"token": await primary.token_for(secondary)}
+        )
+
+        assert [it.rpartition(": ")[2] for it in done.warnings] == ["retain"]
+
+
+@on_loop
 async def test_a_change_is_taken_back_while_the_new_way_to_the_bucket_fails(tmp_path, revoked, monkeypatch):
     async def fail(*_):
         raise ObjectStoreError("no route")

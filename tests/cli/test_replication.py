@@ -321,6 +321,25 @@ async def test_pair_repairs_a_secondary_whose_credentials_were_revoked(run, tmp_
 
 
 @on_real_loop
+async def test_pair_repairs_a_secondary_that_has_missed_the_end_of_its_pairing(run, tmp_path):
+    async with paired(tmp_path) as both:
+        primary, secondary = both
+        public_key = await secondary.public_key()
+        with secondary.down():
+            await primary.dr("primary/secondary-token", id="west", secondary_public_key=public_key)
+            await primary.archived()
+            missed = list(primary.path.rglob("*.seg"))
+            await primary.next_base()
+            for path in sorted(missed)[1:-1]:
+                path.unlink()
+        await secondary.status(lambda it: "no keyring" in it["reason"])
+
+        done = await run(both, f"pair -timeout=2s {WEST}")
+
+        assert done.code == 0, done
+
+
+@on_real_loop
 async def test_the_clusters_are_paired_through_a_new_bucket_after_the_old_one_is_lost(run, tmp_path, monkeypatch):
     monkeypatch.setattr("conclave.system.replication.promotion.RETRY_SECONDS_MAX", 0)
     async with paired(tmp_path) as (old, new):

@@ -29,6 +29,7 @@ class Status(NamedTuple):
     known_secondaries: tuple[str, ...] = ()
     secondary_id: str = ""
     superseded: bool = False
+    pairing_may_help: bool = False
     last_dr_wal: int = 0
     last_remote_wal: int = 0
     last_remote_time: str = ""

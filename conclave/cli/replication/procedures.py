@@ -18,8 +18,6 @@ POLL_SECONDS: Final = 0.1
 RETRY_SECONDS: Final = 1.0
 RETRIES_MAX: Final = 30
 """Of requests without a response. A cluster that responds may be loading a base, so it gets the whole -timeout."""
-_PAIRING_HELPS: Final = ("cannot read the archive", "this cluster has writes that")
-"""The faults of a secondary that new credentials, or a new copy of the data, can end."""
 _SWITCHOVER_ROUTES: Final = (
     "primary/demote",
     "secondary/promote",
@@ -108,7 +106,7 @@ def pair(run: Run, primary: Cluster, secondary: Cluster, archive: str, name: str
         )
     if archive and source.archive not in ("", archive):
         raise UsageError(f"{primary.address} already replicates through the archive {source.archive!r}")
-    if not target.follows(source) or target.reason.startswith(_PAIRING_HELPS) or name not in ("", target.secondary_id):
+    if not target.follows(source) or target.pairing_may_help or name not in ("", target.secondary_id):
         archive = archive or source.archive or primary.only_archive()
         _, ready = _compare(primary, secondary)
         problems = _problems(run, secondary, ready) + _faults(primary, source)

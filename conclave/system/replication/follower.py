@@ -32,7 +32,7 @@ from conclave.storage.archive.catalog import Archive
 from conclave.storage.archive.keyrings import keyring_in
 from conclave.storage.archive.segment import Header, Segment
 from conclave.storage.barrier.keyring import Keyring
-from conclave.storage.errors import Corrupt, ObjectStoreError, UnsupportedFormat, WrongKey
+from conclave.storage.errors import Corrupt, ObjectStoreError, StorageError, UnsupportedFormat, WrongKey
 from conclave.system.backup.archive_settings import ArchiveSettings, read_archives, store_archives
 from conclave.system.backup.archiving.history import lacks
 from conclave.system.backup.archiving.locations import open_archive
@@ -89,6 +89,10 @@ class Unpaired(WrongKey):
     """This cluster has no part in the archive any more, so even a forced promotion must not claim it."""
 
 
+class Ahead(Corrupt):
+    """This cluster has writes that its primary and the archive have lost."""
+
+
 class UnverifiedClaim(Corrupt):
     """A claim has a tag that this cluster cannot check: it is of a forced promotion, or forged."""
 
@@ -98,6 +102,7 @@ class Follower:
 
     Attributes:
         fault: why it does not keep up. Clients without a token can read it, so it does not locate the archive.
+        pairing_may_help: whether new credentials, keys or a new copy of the data can end that fault.
         promoted_at: the last position, once it has promoted the cluster.
         warnings: of that promotion.
     """
@@ -105,13 +110,15 @@ class Follower:
     def __init__(self, vault: Vault, scope: Scope, spool_directory: Path, allowed_paths: Sequence[Path]) -> None:
         self.vault, self.replayer, self.fault = vault, Replayer(vault, scope), ""
         self._scope = scope
+        self.pairing_may_help = False
         self.promoted_at: Progress | None = None
         self.warnings: list[str] = []
         self._spool_directory, self._allowed_paths = spool_directory, allowed_paths
         self._settings = ArchiveSettings()
         self._listed_seconds = self._tried_seconds = self._fetch_due_seconds = float("-inf")
         self._idle_polls = 0
-        self._is_comparison_due = self._is_unreachable = False
+        self._is_comparison_due = False
+        self._error: StorageError | None = None  # of the present poll
         self._comparison: asyncio.Task[bool] | None = None
 
     async def run(self) -> None:
@@ -122,7 +129,8 @@ class Follower:
                 failure = await failure_of(self._poll(), "replication failed", failure)
                 if failure:
                     self._report(
-                        UNREACHABLE if self._is_unreachable else failure.partition(f": {self._settings.url}/")[0]
+                        UNREACHABLE if self._is_unreachable else failure.partition(f": {self._settings.url}/")[0],
+                        pairing_may_help=isinstance(self._error, (ObjectStoreError, Ahead, Unpaired, UnverifiedClaim)),
                     )
                     pause_seconds = min(2 * pause_seconds, RETRY_SECONDS_MAX)
                 else:
@@ -136,21 +144,26 @@ class Follower:
             self._report("")
 
     async def _poll(self) -> None:
-        self._is_unreachable = False
+        self._error = None
         try:
             await self.catch_up()
-        except ObjectStoreError:
-            self._is_unreachable = True
-            await self.follow_settings()  # The last segments may have brought new credentials.
+        except StorageError as error:
+            self._error = error
+            if self._is_unreachable:
+                await self.follow_settings()  # The last segments may have brought new credentials.
             raise
         await self.follow_settings()
         await self.replayer.commit()
         self._report(idle_reason(self.replayer.view()))
         await failure_of(self._compare(), "cannot compare the state with the archive")
 
-    def _report(self, fault: str) -> None:
-        self.fault = fault
+    def _report(self, fault: str, *, pairing_may_help: bool = False) -> None:
+        self.fault, self.pairing_may_help = fault, pairing_may_help
         self.vault.health.report(Check.REPLICATION, fault)
+
+    @property
+    def _is_unreachable(self) -> bool:
+        return isinstance(self._error, ObjectStoreError)
 
     @property
     def _is_following(self) -> bool:
@@ -366,7 +379,7 @@ class Follower:
         if is_later and keyring and first.is_authentic(keyring):
             self._require_version(first)
             if not is_linked and lacks(first.header, progress.time_ns):
-                raise Corrupt(AHEAD)
+                raise Ahead(AHEAD)
             await self._load(first, keyring, RELOADING)
         elif (claim := await self._foreign_claim(head)) is not None:
             self._authenticate(claim)

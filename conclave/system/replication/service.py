@@ -138,6 +138,7 @@ class Replication:
             "known_secondaries": [],
             "last_dr_wal": self.vault.role.last_segment,
             "lag_seconds": _age_seconds(view, progress.until_ns),
+            "pairing_may_help": bool(idle or (self._follower and self._follower.pairing_may_help)),
             "superseded": progress.is_superseded,
             "generation": progress.generation,
             "differences": differences(view),

@@ -42,7 +42,8 @@ def is_in_break(time_ns: int, breaks: dict[int, int]) -> bool:
 
 def store_breaks(buffer: Buffer, view: StateView) -> None:
     """Add the buffer's breaks to the stored ones."""
-    if (breaks := dict(sorted((_stored(view) | buffer.breaks).items())[-BREAKS_MAX:])) != _stored(view):
+    stored = _stored(view)
+    if (breaks := dict(sorted((stored | buffer.breaks).items())[-BREAKS_MAX:])) != stored:
         store_fixed(view, BREAKS_KEY, breaks)
 
 

@@ -2,7 +2,7 @@
 
 import asyncio
 import json
-from urllib.parse import urlsplit
+from urllib.parse import parse_qsl, urlsplit
 
 import pytest
 
@@ -47,9 +47,11 @@ class Terminal:
         name, path = url.hostname.removesuffix(".invalid"), url.path.removeprefix("/v1/")
         if name not in self._sites:
             raise NoResponse(sent.method, sent.url, "connection refused")
-        operation = Operation.LIST if url.query else Operation.READ if sent.method == "GET" else Operation.UPDATE
+        query = dict(parse_qsl(url.query))
+        is_list = bool(query.pop("list", ""))
+        operation = Operation.LIST if is_list else Operation.READ if sent.method == "GET" else Operation.UPDATE
         fields, token, route = json.loads(sent.body or "null"), sent.headers.get("X-Vault-Token", ""), path[len(DR) :]
-        asked = self._sites[name].fake.ask(operation, path + "/" * bool(url.query), fields, token=token)
+        asked = self._sites[name].fake.ask(operation, path + "/" * is_list, fields, token=token, query=query)
         outcome = asyncio.run_coroutine_threadsafe(asked, self._loop).result()
         self.changes += [route] * (route in PAIRING + SWITCHOVER)
         if route in self.failures:
@@ -337,6 +339,18 @@ async def test_pair_repairs_a_secondary_that_has_missed_the_end_of_its_pairing(r
         done = await run(both, f"pair -timeout=2s {WEST}")
 
         assert done.code == 0, done
+
+
+@pytest.mark.usefixtures("revoked")
+@on_real_loop
+async def test_the_checks_find_a_secondary_that_can_only_read_the_archive(run, tmp_path):
+    async with paired(tmp_path, **BUCKET, **key("old")) as both:
+        await both[1].write(CONFIG, key("reader"))
+
+        drill, switchover = await run(both[::-1], "promote -dry-run"), await run(both, f"switchover -timeout=1s {WEST}")
+
+        assert run.changes == [], (drill, switchover)
+        assert all("cannot write to the archive" in it.err for it in (drill, switchover))
 
 
 @on_real_loop

@@ -70,10 +70,11 @@ class Cluster:
             **{name: value for name, value in self.status_fields().items() if name in Status._fields and value}
         )
 
-    def readiness(self, requirements: object = None) -> Any:
+    def readiness(self, requirements: object = None, *, tries_archive: bool = False) -> Any:
         """Check this cluster against its own data, or against the requirements of another cluster's."""
+        method, params = "POST" if requirements else "GET", {"try_archive": "true"} if tries_archive else None
         with doing(f"Error checking {self.address}"):
-            return self._client.fetch("POST" if requirements else "GET", ROUTES + "readiness", requirements)["data"]
+            return self._client.fetch(method, ROUTES + "readiness", requirements, params)["data"]
 
     def write(self, route: str, *, is_quiet: bool = False, **fields: object) -> dict[str, Any]:
         """Write to a route, print its warnings unless `is_quiet`, and return its data."""

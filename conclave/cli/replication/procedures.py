@@ -165,6 +165,8 @@ def _check_switchover(run: Run, old: Cluster, new: Cluster, source: Status, targ
         run.catch_up(new, source.last_dr_wal)  # Clients should not wait for that.
     own, ready = _compare(old, new)
     problems += _problems(run, new, ready)
+    if not target.reason:
+        problems += [it for it in _problems(run, new, new.readiness(tries_archive=True)) if it not in problems]
     problems += [f"the token lacks the capabilities for {path}" for path in old.forbidden(*_SWITCHOVER_ROUTES)]
     if own["cluster_version"] < ready["cluster_version"]:
         problems.append(f"{old.address} could not follow the newer version of {new.address}; upgrade it first")
@@ -214,7 +216,8 @@ def _check_promotion(run: Run, cluster: Cluster, status: Status, *, is_forced: b
     if status.secondary_id and status.reason and not is_forced:
         problems.append(f"{cluster.address}: {status.reason} (wait if that can pass; -force is for a lost archive)")
     try:
-        problems += _problems(run, cluster, cluster.readiness())
+        tries_archive = run.is_dry and not (is_forced or problems)  # A real promotion tries its claim instead.
+        problems += _problems(run, cluster, cluster.readiness(tries_archive=tries_archive))
     except Rejected as error:
         if error.status != HTTPStatus.FORBIDDEN:
             problems.append(f"{cluster.address} cannot be checked: {error.cause}")

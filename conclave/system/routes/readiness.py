@@ -27,6 +27,9 @@ from conclave.core.state.view import AREA_AUDIT, StateView
 from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine import Response, Works, operation
 from conclave.sdk.errors import InvalidRequest, RequestError
+from conclave.storage.errors import ObjectStoreError
+from conclave.system.backup.archive_settings import ArchiveSettings, read_archives
+from conclave.system.backup.archiving.service import Archives
 from conclave.system.routes.plugins import AT_ONCE, KINDS
 from conclave.system.routes.provided import Provided
 
@@ -43,16 +46,22 @@ class Requirements(Struct):
     audit_blocks: Annotated[list[str], Meta(description="The paths of the devices from the configuration.")] = []
 
 
+class ReadinessQuery(Struct):
+    try_archive: Annotated[bool, Meta(description="Also write small test objects to the archive.")] = False
+
+
 @dataclass
 class ReadinessOperations:
     """The part of `sys/` that checks a cluster before it changes its role."""
 
     vault: Vault
     provided: Provided
+    archives: Archives
 
-    @operation("replication/dr/readiness", read=True, writes=True, sudo=True, works=Works.ON_SECONDARY)
-    async def read_readiness(self, ctx: RequestContext) -> Response:
+    @operation("replication/dr/readiness", read=ReadinessQuery, writes=True, sudo=True, works=Works.ON_SECONDARY)
+    async def read_readiness(self, ctx: RequestContext, body: ReadinessQuery) -> Response:
         """Show the `requirements` of this cluster's data, and the `problems` that it would have as the primary."""
+        settings = read_archives(ctx.view).get(self.vault.role.archive)
         devices = AuditTable(ctx.view.area(AREA_AUDIT)).all()
         from_api = [device for device in devices if not device.is_declared]
         own = Requirements(
@@ -61,7 +70,10 @@ class ReadinessOperations:
             audit_files=[destination("file", device.options) for device in from_api if device.type == "file"],
             audit_blocks=[device.path for device in devices if device.is_declared],
         )
-        return Response(await self._readiness(ctx.view, own) | {"requirements": structs.asdict(own)})
+        found = await self._readiness(ctx.view, own)
+        if body.try_archive and settings and not self.vault.jobs.is_paused:  # A copy leaves the archive alone.
+            found["problems"] += await self._archive_problems(settings)
+        return Response(found | {"requirements": structs.asdict(own)})
 
     @operation("replication/dr/readiness", update=Requirements, sudo=True, works=Works.ON_SECONDARY)
     async def check_readiness(self, ctx: RequestContext, body: Requirements) -> Response:
@@ -96,6 +108,18 @@ class ReadinessOperations:
             yield f"the cluster version is {version}, but the data needs {needed.cluster_version}; upgrade all nodes"
         if vault.jobs.is_paused:
             yield "the active node has pause_jobs, so it would neither revoke leases nor write the archive"
+
+    async def _archive_problems(self, settings: ArchiveSettings) -> list[str]:
+        """A secondary only reads, so a read-only role or mount would first show at its claim."""
+        from conclave.storage.archive.probe import probed  # noqa: PLC0415  (on demand)
+        from conclave.system.backup.archiving.locations import open_archive  # noqa: PLC0415  (on demand)
+
+        try:
+            archive = await open_archive(settings, self.archives.allowed_paths)
+            async with probed(archive, is_append_only=settings.is_append_only):
+                return []
+        except ObjectStoreError as error:
+            return [f"the active node cannot write to the archive: {error}"]
 
     async def _audit_problems(self, view: StateView, needed: Requirements) -> list[str]:
         """A secondary opens no device. Its promotion opens those from the API, and those of its own configuration."""

@@ -123,8 +123,9 @@ async def test_a_pairing_names_the_settings_that_it_replaces(tmp_path):
         assert [it.rpartition(": ")[2] for it in done.warnings] == ["retain"]
 
 
+@pytest.mark.usefixtures("revoked")
 @on_loop
-async def test_a_change_is_taken_back_while_the_new_way_to_the_bucket_fails(tmp_path, revoked, monkeypatch):
+async def test_a_change_is_taken_back_while_the_new_way_to_the_bucket_fails(tmp_path, monkeypatch):
     async def fail(*_):
         raise ObjectStoreError("no route")
 

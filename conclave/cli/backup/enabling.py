@@ -1,13 +1,14 @@
 """`backup enable`: turns a URL and a time to keep into the settings of an archive.
 
 An existing archive keeps each setting that no flag names. Moving it, or deleting more of it, needs a confirmation.
+All settings go into one write, so an interruption leaves all of them or none.
 """
 
 from pathlib import Path
 from typing import Any, Final
 from urllib.parse import unquote
 
-from conclave.cli.backup.archives import CONFIG, all_settings, keep_seconds_of, settings_of, url_of
+from conclave.cli.backup.archives import CONFIG, all_settings, keep_seconds_of, url_of
 from conclave.cli.command import Call, doing
 from conclave.cli.output import show_warnings
 from conclave.client.errors import UsageError
@@ -36,7 +37,6 @@ class Enabling:
         )
         self._keep_seconds, self._interval_seconds = _seconds(call, "keep"), _seconds(call, "interval")
         self._is_confirmed = flags.boolean("yes")
-        self._shown: set[str] = set()
         self._more = dict[str, Any](flags.pairs("set"))
         if own := sorted(self._more.keys() & _OWN_FIELDS):
             raise UsageError(f"-set cannot change {own[0]}; the URL or another flag does that")
@@ -63,30 +63,12 @@ class Enabling:
                 self._call.confirm(effects, "-yes")
             elif effects:
                 self._call.warn("\n".join(effects))
-            self._write(name, fields)
         else:
-            self._create(name, fields)
-        return name
-
-    def _create(self, name: str, fields: dict[str, Any]) -> None:
-        """Without `retain`, the server keeps the bases that earlier settings have left in the place. So that comes second."""
-        retain = fields.pop("retain")
-        self._write(name, fields)
-        with doing("The archive is enabled, but -keep is not set yet; run the command again"):
-            found = settings_of(self._call, name)["retain"]
-            if found <= retain:
-                self._write(name, {"retain": retain} | self._more)  # Without `take_over`, it would be withdrawn.
-                return
-        self._call.warn(
-            f"This place already has {found} bases, so it keeps that many. For fewer, run the command again."
-        )
-
-    def _write(self, name: str, fields: dict[str, Any]) -> None:
+            fields.setdefault("keep_existing", True)  # Earlier settings may have left more bases in the place.
         with doing("Error enabling backups"):
             response = self._call.client.needing_results().replaced(wrap_ttl="").write(f"{CONFIG}/{name}", fields)
-        warnings = (response.warnings if response else None) or []
-        show_warnings(self._call, [each for each in warnings if each not in self._shown])
-        self._shown.update(warnings)
+        show_warnings(self._call, response.warnings if response else None)
+        return name
 
     def _schedule(self, before: dict[str, Any]) -> dict[str, int]:
         keep_seconds = self._keep_seconds or (keep_seconds_of(before) if before else 0) or KEEP_SECONDS

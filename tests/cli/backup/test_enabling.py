@@ -76,6 +76,14 @@ def test_the_bases_of_deleted_settings_are_kept(backup, shell, place, settings):
     assert settings()["retain"] > 2
 
 
+def test_the_first_write_has_the_whole_retention(shell, server):
+    shell("backup", "enable", "/a", "-keep=7d")
+
+    assert [(each.body.get("retain"), each.body.get("keep_existing")) for each in server.seen if each.body] == [
+        (169, True)
+    ]
+
+
 def test_only_a_new_bucket_takes_the_variables(backup, shell, bucket, settings):
     shell.set(**bucket.variables)
     run = backup("enable", bucket.url(), "-keep=7d")

@@ -4,7 +4,7 @@ import httpx
 import pytest
 
 from tests.e2e.importing.moves import Move
-from tests.e2e.seals.drill import drilled
+from tests.e2e.seals.drill import Drill, drilled
 from tests.support.harness import ONE_SHARE, Cluster, wait_until
 from tests.support.state_damage import plant_record, records_of
 from tests.support.stores.etcd import etcd_cluster
@@ -110,6 +110,35 @@ def test_saved_and_scheduled_snapshots_restore_on_all_nodes(tmp_path, block):
         site.restart_nodes()
         site.unseal(*site.nodes)
         assert [site.get(node, "secret/a") for node in site.nodes] == [{"v": 1}] * 2
+
+
+@pytest.mark.parametrize("is_through_standby", [False, True])
+def test_all_nodes_take_a_forced_snapshot_with_their_seal(tmp_path, block, is_through_standby):
+    (tmp_path / "new").mkdir()
+    with (
+        drilled("static", tmp_path, names="a") as old,
+        Drill(tmp_path / "new", old.service, 0, "abc", block) as new,
+        httpx.Client(trust_env=False, timeout=60) as client,
+    ):
+        old.must("POST", "secret/kept", {"v": "old"})
+        url = f"{old.leader().address}/v1/sys/storage/raft/snapshot"
+        saved = client.get(url, headers={"X-Vault-Token": old.token}).raise_for_status().content
+        old.stop()
+        new.begin()
+        url = (
+            f"{(new.standbys()[0] if is_through_standby else new.leader()).address}/v1/sys/storage/raft/snapshot-force"
+        )
+
+        response = client.post(url, content=saved, headers={"X-Vault-Token": new.token})
+
+        assert response.is_success, response.text
+        new.token = old.token
+        assert [new.get(node, "secret/kept") for node in new.nodes] == [{"v": "old"}] * 3
+        new.restart([new.leader()])
+        for node in new.nodes:
+            new.insist(node, "POST", "secret/kept", {"v": node.name})
+        new.restart(new.nodes)
+        assert [new.get(node, "secret/kept") for node in new.nodes] == [{"v": "c"}] * 3
 
 
 def test_the_data_of_openbao_is_imported(tmp_path, block):

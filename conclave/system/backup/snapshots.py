@@ -219,7 +219,7 @@ class Snapshots:
         """Replace this cluster's state by that of an uploaded file, and return what that sets back; on the leader.
 
         Args:
-            is_forced: accept a snapshot with other keys, after which this node is sealed.
+            is_forced: accept a snapshot with other keys, after which this node is sealed, or with failing audit devices.
             is_dry: check and compare, and change nothing.
 
         Raises:
@@ -229,6 +229,8 @@ class Snapshots:
             Unavailable: another restore is in progress, or leadership was lost; the message tells the outcome.
             NotLeader: this node does not lead; nothing has changed.
         """
+        from conclave.system.backup.setbacks.audit import require_working_device  # noqa: PLC0415  (on demand)
+
         vault, directory = self._vault, self.spool_directory
         async with self._spooled(upload) as spool:
             with rejecting(takes_other_keys=is_forced), replaying(vault, spool, directory) as replay:
@@ -243,6 +245,8 @@ class Snapshots:
                     with contextlib.closing(await copy_of(vault, replay, keyring, directory)) as copy:
                         await vault.store.in_thread(spool.close)
                         require_space(directory, 2 * copy.scratch.size_bytes)  # in the log, and beside the live state
+                        if not (is_dry or is_forced):
+                            await require_working_device(vault.audit_broker, copy.view())
                         setbacks = await (self._compare(copy) if is_dry else self._bring_in(copy, keys))
                 if not is_dry:
                     fields = {"records": replay.result().count, "other_keys": keyring is None}

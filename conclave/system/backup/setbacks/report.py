@@ -33,6 +33,8 @@ class Kind(StrEnum):
     DROPPED_LEASES = "dropped_leases"
     UNREVOKED_LEASES = "unrevoked_leases"
     RENEWED_LEASES = "renewed_leases"
+    AUDIT_DEVICES = "audit_devices"
+    DISABLED_AUDIT_DEVICES = "disabled_audit_devices"
     ARCHIVES = "archives"
     NOT_COMPARED = "not_compared"
 
@@ -58,6 +60,8 @@ CERTAIN: Final[Mapping[Kind | Loss, str]] = {
     Kind.DROPPED_LEASES: "Newer leases are dropped, and revoked in their external systems",
     Kind.UNREVOKED_LEASES: "Newer leases are dropped without a revocation; their secrets may stay valid",
     Kind.RENEWED_LEASES: "Renewed leases get their earlier expiry back, and are revoked then",
+    Kind.AUDIT_DEVICES: "Newer audit devices stop recording; enable them again",
+    Kind.DISABLED_AUDIT_DEVICES: "Disabled audit devices come back; check their files or collectors on each node",
     Kind.ARCHIVES: "The settings of archives become the snapshot's, so backups may stop; configure them again",
     Kind.NOT_COMPARED: "These parts cannot be compared with the snapshot, and their newer leases may not be revoked",
 }

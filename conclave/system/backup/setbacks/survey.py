@@ -33,6 +33,7 @@ from conclave.storage.state.scratch import no_space
 from conclave.system.backup.archive_settings import read_archives
 from conclave.system.backup.dropped_leases import DroppedLeases, paths_below, with_key
 from conclave.system.backup.opening import StateCopy
+from conclave.system.backup.setbacks.audit import compare_devices
 from conclave.system.backup.setbacks.differences import Differences
 from conclave.system.backup.setbacks.records import RecordSurvey
 from conclave.system.backup.setbacks.report import CERTAIN, Kind, Setbacks
@@ -106,6 +107,7 @@ class _Survey:
     def steps(self) -> Steps:
         live, restored = self._live, self._restored
         if restored is not None:
+            yield from self._tolerating("sys/audit/", compare_devices(live, restored, self._setbacks))
             for namespace in all_namespaces(restored):
                 yield from self._tolerating(f"{namespace.path}auth/token/", self._tokens(with_key(restored, namespace)))
         for namespace in all_namespaces(live):

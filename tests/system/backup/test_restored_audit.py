@@ -1,0 +1,80 @@
+"""A restore names the audit devices that it changes, and does not leave the cluster with only failing ones."""
+
+import socket
+
+import pytest
+
+from conclave.core.audit.broker import AuditDevice
+from conclave.sdk.errors import InvalidRequest
+from conclave.system.backup.setbacks.audit import _open_any, devices_after
+from tests.clients import client
+from tests.support.fakes import data_of
+from tests.system.snapshot_files import FORCE, names_in, reported, restore, saved
+
+
+@pytest.fixture
+def vault():
+    with client() as vault:
+        yield vault
+
+
+def enable(vault, file):
+    data_of(vault.write(f"sys/audit/{file.name}", {"type": "file", "options": {"file_path": str(file)}}))
+
+
+def saved_with_lost_device(vault, file):
+    enable(vault, file)
+    content = vault.run(saved(vault.fake))
+    vault.delete(f"sys/audit/{file.name}")
+    file.unlink()
+    file.mkdir()
+    return content
+
+
+def test_changed_devices_are_named_also_to_a_script(vault, tmp_path):
+    enable(vault, tmp_path / "old")
+    content = vault.run(saved(vault.fake))
+    vault.delete("sys/audit/old")
+    enable(vault, tmp_path / "new")
+
+    report = vault.run(reported(vault.fake, content))
+
+    assert names_in(report) == {"audit_devices": ["new/"], "disabled_audit_devices": ["old/"]}
+    assert "stop recording" in report.warnings[0]
+
+
+def test_a_snapshot_whose_devices_all_fail_needs_force(vault, tmp_path):
+    content = saved_with_lost_device(vault, tmp_path / "old")
+
+    outcome = vault.run(restore(vault.fake, content))
+
+    assert isinstance(outcome, InvalidRequest)
+    assert str(tmp_path / "old") in str(outcome)
+    assert not data_of(vault.read("sys/audit"))
+    vault.run(restore(vault.fake, content, FORCE))
+    assert [each.path for each in vault.fake.vault.audit_broker.devices] == ["old/"]
+
+
+def test_one_device_that_stays_is_enough(vault, tmp_path):
+    enable(vault, tmp_path / "kept")
+    content = saved_with_lost_device(vault, tmp_path / "old")
+
+    assert names_in(vault.run(reported(vault.fake, content))) == {"disabled_audit_devices": ["old/"]}
+
+
+def test_the_present_blocks_apply_unless_the_snapshot_takes_their_path():
+    kept, displaced, removed = (AuditDevice(path, "file", "", {}, b"", is_declared=True) for path in ("a/", "b/", "c/"))
+    created = AuditDevice("b/", "socket", "", {}, b"")
+
+    assert devices_after([kept, displaced], [created, removed]) == [created, kept]
+
+
+def test_a_collector_counts_only_if_it_listens():
+    with socket.socket() as collector:
+        collector.bind(("127.0.0.1", 0))
+        device = AuditDevice("a/", "socket", "", {"address": f"127.0.0.1:{collector.getsockname()[1]}"}, b"")
+
+        with pytest.raises(InvalidRequest, match="a/: cannot connect"):
+            _open_any([device], [])
+        collector.listen()
+        _open_any([device], [])

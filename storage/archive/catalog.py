@@ -82,7 +82,7 @@ class Archive(Objects):
             is_conditional: the result of `probe`. Without the condition, two simultaneous writers can both succeed.
         """
         name = self.segment_name(segment.header.number)
-        if is_conditional and await self.store.create(name, segment.encoded):
+        if is_conditional and await self.store.create(name, segment.encoded, segment.sha256):
             return True
         if (stored := await self.store.read(name)) is not None:
             return stored == segment.encoded

@@ -51,7 +51,7 @@ class DirectoryStore(ObjectStore):
         return (self._path / name).as_uri()
 
     @override
-    async def create(self, name: str, data: bytes) -> bool:
+    async def create(self, name: str, data: bytes, sha256: str = "") -> bool:
         return await self._run("write", name, partial(self._create, name, data), len(data))
 
     def _create(self, name: str, data: bytes) -> bool:

@@ -34,8 +34,8 @@ class ObjectStore(Protocol):
     def url(self, name: str = "") -> str:
         """Return the URL of an object, or of the store."""
 
-    async def create(self, name: str, data: bytes) -> bool:
-        """Store an object durably; return False if its name is taken."""
+    async def create(self, name: str, data: bytes, sha256: str = "") -> bool:
+        """Store an object durably; return False if its name is taken. A known `sha256` spares a bucket's client the hashing."""
 
     async def upload(self, name: str, pieces: AsyncIterable[bytes]) -> None:
         """Store an object of any size durably. Its name must be new: a store may reject an existing one, or overwrite it."""

@@ -95,7 +95,7 @@ class Bucket(ObjectStore):
         return f"s3://bucket/{name}".rstrip("/")
 
     @override
-    async def create(self, name: str, data: bytes) -> bool:
+    async def create(self, name: str, data: bytes, sha256: str = "") -> bool:
         return await self._call(partial(self._create, name, data))
 
     @override

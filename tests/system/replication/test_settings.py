@@ -38,7 +38,7 @@ def revoked(monkeypatch, tmp_path):
                 raise ObjectStoreError("access denied")
             return await super()._run(*arguments, **named)
 
-        async def create(self, name, data):
+        async def create(self, name, data, sha256=""):
             if "reader" in self.names:
                 raise ObjectStoreError("access denied")
             return await super().create(name, data)

@@ -57,6 +57,7 @@ class Call(NamedTuple):
         failure: begins the message of its errors.
         work_bytes: it gets the time of a body that is this much longer.
         withholds_body: only its headers are sent.
+        sha256: of the body, if it is known.
     """
 
     failure: str
@@ -68,6 +69,7 @@ class Call(NamedTuple):
     dialect: Dialect = AMAZON
     work_bytes: int = 0
     withholds_body: bool = False
+    sha256: str = ""
 
     def rejection(self, reply: Reply) -> str:
         """Return the message for a response that reports an error."""
@@ -106,7 +108,7 @@ class S3Client:
     async def send(self, call: Call) -> Reply:
         """Return the last response, cut short if it is longer than any segment; raise `ObjectStoreError` without one."""
         async with deadline(call.failure, len(call.body) + call.work_bytes) as timeout:
-            sums = await asyncio.to_thread(_sums, call.body) if len(call.body) > PIECE_BYTES else _sums(call.body)
+            sums = await asyncio.to_thread(_sums, call) if len(call.body) > PIECE_BYTES else _sums(call)
             try:
                 reply = await self._repeated(call, sums, timeout)
             except RequestError as error:
@@ -233,9 +235,9 @@ def _first_pause_seconds(call: Call, reply: Reply) -> float:
     return FIRST_PAUSE_SECONDS if is_transient else 0
 
 
-def _sums(body: bytes) -> tuple[str, str]:
-    md5 = hashlib.md5(body, usedforsecurity=False).digest()
-    return base64.b64encode(md5).decode(), hashlib.sha256(body).hexdigest()
+def _sums(call: Call) -> tuple[str, str]:
+    md5 = hashlib.md5(call.body, usedforsecurity=False).digest()
+    return base64.b64encode(md5).decode(), call.sha256 or hashlib.sha256(call.body).hexdigest()
 
 
 def _authorities(environment: Mapping[str, str]) -> str:

@@ -80,8 +80,8 @@ class S3Store(ObjectStore):
     # -- writing --
 
     @override
-    async def create(self, name: str, data: bytes) -> bool:
-        call = self._call("create", "PUT", name)._replace(body=data, headers=self._encryption | IF_FREE)
+    async def create(self, name: str, data: bytes, sha256: str = "") -> bool:
+        call = self._call("create", "PUT", name)._replace(body=data, sha256=sha256, headers=self._encryption | IF_FREE)
         if self._is_google:  # It ignores If-None-Match, and always encrypts.
             call = call._replace(headers={"x-goog-if-generation-match": "0"}, dialect=GOOGLE)
         reply = await self._client.send(call)

@@ -143,7 +143,7 @@ class _LimitedDirectory(DirectoryStore):
         await self.check()
 
     @override
-    async def create(self, name: str, data: bytes) -> bool:
+    async def create(self, name: str, data: bytes, sha256: str = "") -> bool:
         await self.check(len(data))
         if self._stored_bytes is not None:
             self._stored_bytes += len(data)

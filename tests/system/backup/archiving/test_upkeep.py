@@ -31,7 +31,7 @@ class Bucket(MemoryStore):
         if kind in self.denied:
             raise ObjectStoreError("status 403, AccessDenied")
 
-    async def create(self, name, data):
+    async def create(self, name, data, sha256=""):
         self._request("create")
         return await super().create(name, data)
 

@@ -238,8 +238,10 @@ class Server:
             await self.listeners.reload(listener_settings(config, self._node_id))
 
         async def audit(config: ServerConfig) -> None:
-            self.node.declared_audit.declare(declared_devices(config))
-            await self.vault.audit_broker.reopen()
+            try:
+                self.node.declared_audit.declare(declared_devices(config))
+            finally:  # A rejected block must not stop the rotation of logs.
+                await self.vault.audit_broker.reopen()
 
         async def settings(config: ServerConfig) -> None:
             self._use_settings(config)

@@ -98,6 +98,10 @@ def test_an_audit_block_makes_a_device_that_goes_with_it_at_sighup(node: Node, t
     assert node.request("POST", "sys/config/reload/audit", token=token)[0] == 204
     assert '"path":"sys/config/reload/audit"' in log.read_text()
     assert "these can: audit, listener, log" in str(node.request("POST", "sys/config/reload/license", token=token))
+    log.unlink()
+    node.config.write_text(f'{without}\naudit "file" "declared" {{\n  options {{ mode = "0600" }}\n}}\n')
+    assert node.request("POST", "sys/config/reload/audit", token=token)[0] == 400
+    assert log.exists()
     node.config.write_text(without)
     node.send(signal.SIGHUP)
     wait_until(lambda: not node.request("GET", "sys/audit", token=token)[1]["data"], "it is gone")

@@ -65,7 +65,7 @@ def main() -> None:
     parser = results.new_parser("bench.archiving", __doc__)
     parser.add_argument("--writes", type=int, default=1_000_000, help="to replay (1000000)")
     parser.add_argument(
-        "--rounds", type=int, default=20, help="of a second, with each cluster as the archiving one (20)"
+        "--rounds", type=int, default=150, help="of a second, with each cluster as the archiving one (150)"
     )
     arguments = parser.parse_args()
     if arguments.writes < 1000 or arguments.rounds < 1:

@@ -43,6 +43,8 @@ IN_USE: Final = (
     "disable replication first"
 )
 FOLLOWED: Final = "this cluster is a DR secondary; it writes to this archive only after a promotion"
+USUAL_SURPLUS_BASES: Final = 2
+"""Beyond `retain`, an archive often has the base of a reset, and one that awaits its verification."""
 _SECRETS: Final = ("aws_secret_access_key", "aws_session_token")
 
 
@@ -165,14 +167,14 @@ class ArchiveOperations:
                 vault=vault,
                 takes_over=body.take_over,
                 is_forced=body.force,
-                keeps_bases=body.keep_existing or (body.retain is None and not changed.url),
+                surplus_bases_max=_surplus_bases_max(body, changed),
                 try_place=trial.run,
             )
             if pairings and before and before.is_behind and not settings.is_behind:
                 revoked = await revoked_pairings(await open_archive(settings, self.archives.allowed_paths), pairings)
         except StorageError as error:
             raise InvalidRequest(str(error)) from error
-        if body.keep_existing and settings.retain > changed.retain:
+        if (body.keep_existing or body.take_over) and settings.retain > changed.retain:
             ctx.warn(f"this place already has {settings.retain} bases, so that many are kept; lower retain for fewer")
 
         def store(step: RequestContext) -> Response:
@@ -225,6 +227,13 @@ class ArchiveOperations:
             raise Unavailable(NO_LEADER)
         status.is_requested = True
         return Response(status.document(self.vault.store.monotonic_seconds()))
+
+
+def _surplus_bases_max(body: ArchiveWrite, settings: ArchiveSettings) -> int | None:
+    """A default `retain` must not delete backups. Neither must one that a later owner of the archive has raised."""
+    if body.keep_existing or (body.retain is None and not settings.url):
+        return 0
+    return USUAL_SURPLUS_BASES if body.take_over and body.retain is None and not settings.is_append_only else None
 
 
 def _existing(ctx: RequestContext, name: str) -> ArchiveSettings:

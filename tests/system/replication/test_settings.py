@@ -179,3 +179,20 @@ async def test_a_secondary_keeps_its_way_to_the_bucket_if_the_new_one_fails_ther
 
         await secondary.archived()
         assert (await secondary.read(CONFIG))["retain"] == 50
+
+
+@on_loop
+async def test_a_take_over_with_an_outdated_retention_keeps_the_successors_backups(tmp_path):
+    async with paired(tmp_path, retain=1) as (old, new):
+        await old.dr("primary/demote")
+        await new.dr("secondary/promote")
+        await new.configure_archive(retain=1000)
+        await old.dr("secondary/promote", ignore_claim=True)
+        for number in range(4):
+            (old.path / f"{archive_of(old).file_prefix}-{1:012d}-{number:016d}.snap").touch()
+        count = len(await archive_of(old).bases())
+
+        taken = await old.fake.write(CONFIG, {"take_over": True, "force": True})
+
+        assert "so that many are kept" in str(taken.warnings)
+        assert (await old.read(CONFIG))["retain"] >= count

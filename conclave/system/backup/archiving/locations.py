@@ -54,13 +54,13 @@ async def checked(
     vault: Vault,
     takes_over: bool,
     is_forced: bool,
-    keeps_bases: bool,
+    surplus_bases_max: int | None,
     try_place: Callable[[Archive, ArchiveSettings], Awaitable[bool]],
 ) -> ArchiveSettings:
     """Try the place of changed settings, and return them with the findings. Another cluster's archive is only read.
 
     Args:
-        keeps_bases: whether `retain` grows to the number of bases in the place.
+        surplus_bases_max: if the bases in the place exceed `retain` by more than this, it grows to their number.
         try_place: `Trial.run`.
 
     Raises:
@@ -69,9 +69,8 @@ async def checked(
     archive = await open_archive(structs.replace(settings, local_max_space=0), allowed_paths, may_create=True)
     if own := await owned(vault, archive, settings, takes_over=takes_over, is_forced=is_forced):
         settings = structs.replace(own, is_conditional=await try_place(archive, own))
-    if keeps_bases:
-        base_count = min(len(await archive.bases()), RETAIN_MAX)
-        settings = structs.replace(settings, retain=max(settings.retain, base_count))
+    if surplus_bases_max is not None and (count := len(await archive.bases())) > settings.retain + surplus_bases_max:
+        settings = structs.replace(settings, retain=min(count, RETAIN_MAX))
     if settings.sync_interval_seconds and not settings.is_conditional:
         raise InvalidRequest(NO_CONDITIONS)
     return structs.replace(settings, url=archive.store.url())

@@ -21,7 +21,7 @@ from typing_extensions import override
 
 from conclave.storage.archive.objects import ObjectStore, Stamp, one_piece
 from conclave.storage.archive.segment import BASE_NAME, FILE_PREFIX, Base, Header, Segment
-from conclave.storage.archive.survey import READS_AT_ONCE, Objects, Survey, base_number
+from conclave.storage.archive.survey import READS_AT_ONCE, Objects, Survey, base_number, precedes_bases
 from conclave.storage.archive.times import Period, Times
 from conclave.storage.errors import Corrupt, InColdStorage, NotArchived, ObjectStoreError
 
@@ -287,10 +287,12 @@ class Archive(Objects):
     async def _period_ends(self, number: int) -> AsyncGenerator[Header, None]:
         """Yield the last intact segment of each base, from this number down."""
         listed: list[int] | None = None
+        claims: tuple[int, ...] = ()
         while number:
-            if header := await self._header(number):
+            is_unneeded = number in claims and precedes_bases(number, await self.bases())
+            if not is_unneeded and (header := await self._header(number)):
                 yield header
-                number = header.base.segment - 1
+                number, claims = header.base.segment - 1, header.claims
                 continue
             listed = await self.numbers(before=number) if listed is None else listed
             while listed and listed[-1] >= number:

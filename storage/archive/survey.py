@@ -18,7 +18,7 @@ import asyncio
 import contextlib
 import math
 from bisect import bisect_right
-from collections.abc import AsyncGenerator, Sequence
+from collections.abc import AsyncGenerator, Iterable, Sequence
 from typing import Final, NamedTuple, Protocol
 
 from conclave.storage.archive.listing import NUMBER_MAX, Link, Listing
@@ -119,6 +119,9 @@ class Survey:
         number, later = self.listing.before(NUMBER_MAX), None
         while number:
             await asyncio.sleep(0)  # Most periods need no request.
+            if chains and number in chains[0][1].claims and precedes_bases(number, self._bases):
+                number = self.listing.before(number)
+                continue
             if (end := await self._header(number)) is None:
                 number = self.listing.before(number if self._reads_left > 0 else self.listing.run_start(number))
                 continue
@@ -229,6 +232,11 @@ class Survey:
 def base_number(name: str) -> int:
     """Return the number in the name of a base."""
     return int(name.split("-")[-2])
+
+
+def precedes_bases(claim: int, base_names: Iterable[str]) -> bool:
+    """Tell whether no base needs a claim. It is then not read: it stays for good, and the bucket's key for it may not."""
+    return claim < min(map(base_number, base_names), default=0)
 
 
 def _lost_since_ns(chains: list[tuple[int, Header]], first_needed: int) -> int:

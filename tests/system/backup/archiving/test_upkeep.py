@@ -12,7 +12,7 @@ from conclave.storage.archive.catalog import Archive
 from conclave.storage.archive.objects import one_piece
 from conclave.storage.archive.segment import claim_after, next_segment
 from conclave.storage.archive.survey import COLD, base_number
-from conclave.storage.errors import ObjectStoreError
+from conclave.storage.errors import NotArchived, ObjectStoreError
 from conclave.system.backup.archiving import archiver, bases, upkeep
 from conclave.system.backup.archiving.status import LOST
 from tests.storage.archive.histories import SECOND, MemoryStore
@@ -33,7 +33,7 @@ class Bucket(MemoryStore):
 
     async def create(self, name, data, sha256=""):
         self._request("create")
-        return await super().create(name, data)
+        return await super().create(name, data, sha256)
 
     async def upload(self, name, pieces):
         self._request("upload")
@@ -42,6 +42,8 @@ class Bucket(MemoryStore):
 
     async def read(self, name):
         self._request("read")
+        if name in self.denied:
+            raise ObjectStoreError("status 400, KMS.DisabledException")
         return await super().read(name)
 
     async def stream(self, name):
@@ -450,6 +452,35 @@ async def test_an_old_cold_period_is_not_offered_and_is_neither_replaced_nor_del
         await node.next_base()
         await node.next_base()
         assert ((await wait(node))["warnings"], len(bucket.names("snap"))) == ([], 4)
+
+
+@on_loop
+async def test_the_key_of_expired_backups_can_be_disabled_although_their_claim_stays(start):
+    async with start(retain=2) as (node, bucket):
+        for _ in range(2):
+            await node.next_base()
+        await wait(node)
+        oldest = bucket.names("snap")[0]
+
+        bucket.denied.add(node.archive.segment_name(1))
+
+        status = await next_leaders_status(node)
+        assert (status["state"], status["warnings"], status["gaps"]) == ("running", [], [])
+        with pytest.raises(NotArchived, match="before the archive's oldest time"):
+            await node.archive.find(SECOND)
+        await node.next_base()
+        await wait(node)
+        assert (oldest in bucket.objects, len(await node.archive.periods())) == (False, 2)
+
+
+@on_loop
+async def test_an_unreadable_claim_that_a_base_needs_is_a_fault(start):
+    async with start() as (node, bucket):
+        await write(node, 2)
+
+        bucket.denied.add(node.archive.segment_name(1))
+
+        assert "KMS.DisabledException" in (await next_leaders_status(node))["reason"]
 
 
 @on_loop

@@ -103,7 +103,12 @@ def test_one_of_several_archives_must_be_chosen(fetch, history, file):
     assert replayed(file.read_bytes(), file.parent) == other.state
 
 
-@pytest.mark.parametrize("url", ["/a", "file://a/b", "s3://", "file:///a%00"])
+def test_a_directory_can_be_given_as_a_path(shell, history, file, tmp_path):
+    assert shell(*SNAPSHOT, "fetch", str(tmp_path / "my archive"), str(file)).code == 0
+    assert replayed(file.read_bytes(), file.parent) == history.state
+
+
+@pytest.mark.parametrize("url", ["gs://a", "file://a/b", "s3://", "file:///a%00"])
 def test_a_wrong_url_is_explained(shell, file, url):
     assert_fails(shell(*SNAPSHOT, "fetch", url, str(file)), file, "file:///DIRECTORY or s3://BUCKET/PREFIX")
 

@@ -134,13 +134,20 @@ def _promise(call: Call, name: str) -> tuple[int, str]:
     return parse_rfc3339(status["newest_time"]) if status["newest_time"] else 0, ""
 
 
+def given_source(call: Call) -> Source:
+    """Return the archive whose URL or directory is the first argument."""
+    url = call.argument(0)
+    if url and "://" not in url:
+        url = Path(url).expanduser().resolve().as_uri()
+    return Source(url, call.flags.text("file-prefix"), call.environment)
+
+
 def _source(call: Call) -> Source:
-    name, file_prefix, url = call.flags.text("name"), call.flags.text("file-prefix"), call.argument(0)
-    if name if call.arguments else file_prefix:
+    name = call.flags.text("name")
+    if name if call.arguments else call.flags.text("file-prefix"):
         raise UsageError("Give either URL or -name; -file-prefix needs URL")
     if call.arguments:
-        is_path = url and "://" not in url
-        return Source(Path(url).expanduser().resolve().as_uri() if is_path else url, file_prefix, call.environment)
+        return given_source(call)
     try:
         archives = {name: settings_of(call, name)} if name else all_settings(call)
     except ServerError as error:

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import IO, Any, Final
 
 from conclave.cli.backup import restoring
-from conclave.cli.backup.fetching import FILE_PREFIX, ORIGIN, TIME, Source, wanted_time
+from conclave.cli.backup.fetching import FILE_PREFIX, ORIGIN, TIME, given_source, wanted_time
 from conclave.cli.command import FORMAT, Call, command, doing
 from conclave.cli.flags import Flag, Kind
 from conclave.cli.output import record, show_document, show_rows, show_warnings
@@ -69,7 +69,7 @@ def _download(call: Call, file: IO[bytes], query: dict[str, str]) -> None:
 def fetch(call: Call) -> int:
     """Fetch the state of any time from an archive, without a server or keys.
 
-    URL is file:///DIRECTORY or s3://BUCKET/PREFIX. S3 uses AWS's usual credentials (variables, a profile or a role),
+    URL is s3://BUCKET/PREFIX or a directory. S3 uses AWS's usual credentials (variables, a profile or a role),
     AWS_REGION, AWS_ENDPOINT_URL and AWS_CA_BUNDLE. Every command that takes a snapshot takes FILE. "-" is standard output.
 
     Without FILE, it lists the times that can be fetched. Check the newest: an archive that has lost its last segments only
@@ -78,7 +78,7 @@ def fetch(call: Call) -> int:
         $ conclave operator raft snapshot fetch s3://backups/vault
         $ conclave operator raft snapshot fetch -time=2027-03-01T14:30:00Z s3://backups/vault backup.snap
     """
-    source = Source(call.argument(0), call.flags.text("file-prefix"), call.environment)
+    source = given_source(call)
     date_ns, target = wanted_time(call), call.argument(1)
     if len(call.arguments) == 1:
         if date_ns is not None:

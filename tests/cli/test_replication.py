@@ -336,7 +336,7 @@ async def test_pair_repairs_a_secondary_that_has_missed_the_end_of_its_pairing(r
                 path.unlink()
         await secondary.status(lambda it: "no keyring" in it["reason"])
 
-        done = await run(both, f"pair -timeout=2s {WEST}")
+        done = await run(both, f"pair -ignore-checks -timeout=2s {WEST}")  # The primary may report the gap.
 
         assert done.code == 0, done
 
@@ -367,3 +367,20 @@ async def test_the_clusters_are_paired_through_a_new_bucket_after_the_old_one_is
         done = await run((new, old), f"pair {EAST}")
 
         assert (done.code, "discarded" in done.err) == (0, True), done
+
+
+@on_real_loop
+async def test_a_failed_repair_keeps_the_pairing(run, tmp_path, revoked):  # noqa: F811  (a fixture)
+    async with paired(tmp_path, **BUCKET, **key("old")) as both:
+        primary, secondary = both
+        await secondary.write(CONFIG, key("own"))
+        revoked.add("own")
+        await secondary.status(pairing_may_help=True)
+        run.edits["east", "primary/secondary-token"] = {"token": "damaged"}
+
+        done = await run(both, f"pair {WEST}")
+        revoked.clear()
+
+        assert (done.code, "is revoked" in done.err) == (2, False), done
+        await primary.put("later")
+        await secondary.catch_up(primary)

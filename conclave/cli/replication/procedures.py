@@ -118,6 +118,8 @@ def pair(run: Run, primary: Cluster, secondary: Cluster, archive: str, name: str
             run.say(f"Pairing replaces all data and tokens of {secondary.address}. Its seal and key shares stay.")
             problems += [f"{secondary.address} has mounts or namespaces, which would be lost"] * ready["has_data"]
         run.begin(problems)
+        if target.follows(source):
+            run.advice = f"{secondary.address} may not follow the primary until this command succeeds; run it again."
         if source.mode == "disabled":
             primary.write("primary/enable", archive=archive)
         _connect(primary, secondary, name)
@@ -269,7 +271,9 @@ def _connect(primary: Cluster, secondary: Cluster, name: str) -> None:
     """Create a pairing. The default name is the same in each attempt, so an unused pairing is replaced."""
     status = secondary.status()
     name = name or status.secondary_id or f"cluster-{secondary.readiness()['consensus_id'][:8]}"
-    key = secondary.write("secondary/generate-public-key")["secondary_public_key"]
+    # A new key revokes the pairing, even if the secondary then cannot load the archive. Release 0.3.0 ignores `reuse`.
+    is_repair = name == status.secondary_id and status.follows(primary.status())
+    key = secondary.write("secondary/generate-public-key", is_quiet=True, reuse=is_repair)["secondary_public_key"]
     token = primary.write("primary/secondary-token", id=name, secondary_public_key=key)["token"]
     if name != status.secondary_id and status.follows(primary.status()):  # Its old key must get no more keyrings.
         primary.write("primary/revoke-secondary", id=status.secondary_id)

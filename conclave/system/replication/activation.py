@@ -64,8 +64,11 @@ OUTDATED: Final = (
 )
 
 
-def generate_key(vault: Vault, view: StateView) -> str:
-    """Store a new private key, and return its public key."""
+def generate_key(vault: Vault, view: StateView, *, may_reuse: bool) -> str:
+    """Store a new private key, unless the last one is reused; return its public key."""
+    if may_reuse:
+        with contextlib.suppress(WrongKey):
+            return public_key_text(_newest_key(vault, view))
     private_key = os.urandom(KEY_BYTES)
     store_fixed(view, NEW_PRIVATE_KEY, wrap_private_key(vault.serving_keys().root_key, private_key))
     return public_key_text(private_key)
@@ -104,7 +107,7 @@ def _accept(vault: Vault, text: str, mode: Mode) -> tuple[PairingToken, bytes]:
     keys = vault.serving_keys()
     _require_mode(view := vault.view(keys, vault.store.reading()), mode)
     try:
-        private_key = unwrap_private_key(keys.root_key, read_fixed(view, NEW_PRIVATE_KEY, bytes) or b"")
+        private_key = _newest_key(vault, view)
     except WrongKey:  # also after a change of the root key
         raise InvalidRequest(NO_KEY) from None
     token = PairingToken.decrypt(text, private_key)
@@ -117,6 +120,10 @@ def _accept(vault: Vault, text: str, mode: Mode) -> tuple[PairingToken, bytes]:
     elif token.keyring.name_key != keys.barrier.keyring.name_key:
         raise InvalidRequest(UNRELATED)
     return token, private_key
+
+
+def _newest_key(vault: Vault, view: StateView) -> bytes:
+    return unwrap_private_key(vault.serving_keys().root_key, read_fixed(view, NEW_PRIVATE_KEY, bytes) or b"")
 
 
 def _require_mode(view: StateView, mode: Mode) -> None:

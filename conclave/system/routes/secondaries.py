@@ -27,7 +27,11 @@ OWN_ARCHIVES: Final = (
     "This cluster had archives: {names}. One with the name or place of the primary's archive is replaced. "
     "The others continue with the primary's data, and their retention deletes the earlier backups."
 )
-NOT_LOADED: Final = "cannot load the primary's archive, and nothing has changed: {error}"
+NOT_LOADED: Final = "cannot load the primary's archive, and nothing has changed in this cluster: {error}"
+
+
+class KeyRequest(Struct):
+    reuse: Annotated[bool, Meta(description="Return the last key, if any. A token for it keeps its pairing.")] = False
 
 
 class Activation(Struct):
@@ -40,15 +44,15 @@ class SecondaryOperations:
 
     replication: Replication
 
-    @operation("replication/dr/secondary/generate-public-key", update=True, sudo=True, works=Works.ON_SECONDARY)
-    def generate_secondary_key(self, ctx: RequestContext) -> Response:
+    @operation("replication/dr/secondary/generate-public-key", update=KeyRequest, sudo=True, works=Works.ON_SECONDARY)
+    def generate_secondary_key(self, ctx: RequestContext, body: KeyRequest) -> Response:
         """Create the key for which the primary encrypts this cluster's next token."""
         from conclave.system.replication.activation import generate_key
 
         ctx.require(Feature.REPLICATION)
         if self.replication.is_changing:  # A token for a new key would revoke the pairing that is being loaded.
             raise Unavailable("an earlier pairing or promotion of this cluster is still in progress")
-        return Response({"secondary_public_key": generate_key(self.replication.vault, ctx.view)})
+        return Response({"secondary_public_key": generate_key(self.replication.vault, ctx.view, may_reuse=body.reuse)})
 
     @operation(
         "replication/dr/secondary/enable", update=Activation, sudo=True, calls_outside=True, works=Works.ON_SECONDARY

@@ -500,7 +500,7 @@ class JobRunner:
             await self._commit(scope, view)
             return
         name_job(f"{'task' if job.kind is JobKind.TASK else 'revocation'} in {context.mount.path}")
-        if context.engine.calls_outside:
+        if context.engine.calls_outside and (self.is_paused or not context.engine.only_reads_outside):
             self.require_unpaused(is_requested=queue.is_requested)
         work = self._work(job, context)
         if work is None:  # an ordinary function: its changes share the job's entry

@@ -52,7 +52,9 @@ class Plan(Struct, frozen=True):
     @property
     def may_change_outside(self) -> bool:
         """Whether its coroutine may change an external system. Logins only ask one."""
-        return self.writes and self.is_authenticated and self.engine is not None and self.engine.calls_outside
+        if self.engine is None or self.engine.only_reads_outside:
+            return False
+        return self.writes and self.is_authenticated and self.engine.calls_outside
 
     def outside_seconds(self, request: Request) -> float:
         """Return how long a request may wait for external systems; 0 if its operation calls none."""

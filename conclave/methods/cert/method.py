@@ -102,6 +102,7 @@ class Cert(RevocationListOperations):
     reported = (roles_in("cert/", area="certs/", is_lower_case=True),)
     importer = "conclave.methods.cert.importing:CertImporter"
     calls_outside = True
+    only_reads_outside = True
     reads_certificates = True
     has_roles = True
 

@@ -59,6 +59,8 @@ class Engine:
     calls_outside: ClassVar[bool] = False
     """Whether it works with external systems. Its coroutines then end by the request's deadline. If a mount with
     pending work in such a system is disabled, its records are kept until that is done."""
+    only_reads_outside: ClassVar[bool] = False
+    """With `calls_outside`: whether it changes nothing there, so that it also works on a primary that may be replaced."""
     has_roles: ClassVar[bool] = False
     """Whether its logins have roles, which quotas can name. It then implements `login_role` and sets `Login.role`."""
     reads_certificates: ClassVar[bool] = False

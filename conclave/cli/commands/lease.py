@@ -4,7 +4,7 @@ from typing import Any
 
 from conclave.cli.command import FORMAT, Call, command, doing
 from conclave.cli.flags import Flag, Kind
-from conclave.cli.output import show_written
+from conclave.cli.output import change, show_written
 from conclave.client.errors import EXIT_OK, UsageError
 from conclave.formats.durations import NANOSECONDS
 
@@ -57,7 +57,7 @@ def revoke(call: Call) -> int:
         raise UsageError("-force needs -prefix")
     path, body, done = revocation(lease_id, force=force, prefix=prefix, sync=sync)
     with doing(f"Error revoking {'leases with prefix' if prefix else 'lease'} {lease_id}"):
-        call.client.request("PUT", path, body=body)
+        change(call, "PUT", path, body)
     call.out(done)
     return EXIT_OK
 

@@ -5,7 +5,7 @@ from typing import Any, Final
 from conclave.cli.command import FORMAT, OUTPUT_FLAGS, Call, command, doing
 from conclave.cli.commands.operator import PGP_KEYS
 from conclave.cli.flags import Flag, Kind
-from conclave.cli.output import show_document, show_names, show_rows, show_written
+from conclave.cli.output import show_document, show_names, show_rows, show_warnings, show_written
 from conclave.cli.public_keys import public_keys
 from conclave.cli.reading import document
 from conclave.cli.table import table
@@ -143,7 +143,8 @@ def _delete(call: Call, suffix: str, query: dict[str, str] | None = None) -> int
     path = call.path_argument()
     with doing("Error deleting namespace"):
         secret = call.client.delete(f"sys/namespaces/{path}{suffix}", query)
-    if _data(secret):
+    if secret is not None and _data(secret):
+        show_warnings(call, secret.warnings)
         call.out(f"Success! Namespace deletion scheduled: {path}/")
     else:
         call.warn("Requested namespace does not exist")

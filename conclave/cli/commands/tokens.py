@@ -4,7 +4,7 @@ from typing import Any, Final
 
 from conclave.cli.command import FORMAT, OUTPUT_FLAGS, Call, command, doing
 from conclave.cli.flags import Flag, Kind
-from conclave.cli.output import show_document, show_secret
+from conclave.cli.output import change, show_document, show_secret
 from conclave.client.errors import EXIT_LOCAL, EXIT_OK, ServerError, UsageError
 from conclave.client.responses import Secret
 from conclave.formats.durations import NANOSECONDS, format_duration_ns
@@ -148,7 +148,7 @@ def revoke(call: Call) -> int:
         raise UsageError("Not enough arguments (expected 1 without -self, got 0)")
     with doing("Error revoking token"):
         path, body = _revocation(token, mode, is_accessor=is_accessor, is_self=is_self)
-        call.client.request("PUT", path, body=body)
+        change(call, "PUT", path, body)
     call.out("Success! Revoked token (if it existed)")
     return EXIT_OK
 

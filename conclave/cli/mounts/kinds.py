@@ -60,7 +60,7 @@ class MountKind(NamedTuple):
         """Unmount the given path."""
         path = call.path_argument()
         with doing(f"Error disabling {self.noun} at {path}/"):
-            call.client.request("DELETE", f"{self.api_path}/{path}")
+            change(call, "DELETE", f"{self.api_path}/{path}")
         call.out(f"Success! Disabled the {self.noun} (if it existed) at: {path}/")
         return EXIT_OK
 

@@ -5,6 +5,7 @@ from collections.abc import Callable
 from typing import Final
 
 from conclave.cli.command import Call, doing
+from conclave.cli.output import show_warnings
 from conclave.client.errors import EXIT_OK, ServerError
 
 POLL_SECONDS: Final = 0.5
@@ -22,6 +23,7 @@ def move_mount(call: Call, kind: str, source: str, target: str, *, pause: Callab
         migration = str((response.get("data") or response).get("migration_id") or "")
         if not migration:
             raise ServerError("the server returned no migration ID")
+    show_warnings(call, (response.get("warnings") or [])[1:])  # The first only announces the move.
     about = f"{kind} {source}/ to {target}/, with migration ID {migration}"
     call.out(f"Started moving {about}")
     is_waiting = False

@@ -51,7 +51,7 @@ from conclave.sdk.engine import (
 )
 from conclave.sdk.engine.feature_gates import FeatureGates
 from conclave.sdk.engine.reports import Stored
-from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.errors import InvalidRequest, Unavailable
 from conclave.sdk.jwt import PublicKey
 from conclave.storage.errors import NotWritable
 
@@ -69,8 +69,8 @@ WRITE_OUTSIDE_STEP: Final = (
 class LeaderServices(Protocol):
     """The leader's resources for engines that call external systems."""
 
-    def require_unpaused(self) -> None:
-        """Raise `InvalidRequest` if `pause_jobs` is set."""
+    def require_unpaused(self, *, is_requested: bool = True) -> None:
+        """See `JobRunner.require_unpaused`."""
 
     def expect(self, lease_id: str, seconds_max: float) -> None:
         """Register a pending lease, until its request reports whether the client got it."""
@@ -284,6 +284,13 @@ class RequestContext(FeatureGates, MountContext):
     @override
     def advise(self, text: str) -> None:
         self.warnings.append(Advice(text))
+
+    def advise_if_jobs_wait(self) -> None:
+        """Warn if the revocations that this request leaves to jobs cannot run now."""
+        try:
+            self.runtime.leader_services.require_unpaused(is_requested=False)
+        except (InvalidRequest, Unavailable) as error:
+            self.advise(f"accounts of the revoked leases stay valid for now, because {', '.join(error.messages)}")
 
     @override
     def emit(self, event_type: str, path: str, /, **metadata: str | int) -> None:

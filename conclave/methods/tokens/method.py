@@ -251,13 +251,13 @@ class TokenMethod(Engine):
             raise InvalidRequest("missing token ID")
         record = tokens_of(ctx.view).find(ctx.view.area(AREA_TOKENS), body.token)
         if record is not None:
-            revoke_token(ctx.view, _revocable(record))
+            _revoke(ctx, _revocable(record))
         return Response()
 
     @operation("revoke-self", update=True)
     def revoke_self(self, ctx: RequestContext) -> Response:
         """Revoke the client's own token, and its children."""
-        revoke_token(ctx.view, _revocable(_used(ctx)))
+        _revoke(ctx, _revocable(_used(ctx)))
         return Response()
 
     @operation("revoke-accessor", update=WhichAccessor)
@@ -268,7 +268,7 @@ class TokenMethod(Engine):
         record = tokens_of(ctx.view).lookup_accessor(ctx.view.area(AREA_TOKENS), body.accessor, ctx.now_ns)
         if record is None:
             return Response(warnings=["No token found with this accessor"])
-        revoke_token(ctx.view, record)
+        _revoke(ctx, record)
         return Response()
 
     @operation("revoke-orphan", update=Which, sudo=True)
@@ -280,7 +280,7 @@ class TokenMethod(Engine):
         record = tokens_of(ctx.view).lookup(ctx.view.area(AREA_TOKENS), body.token, ctx.now_ns)
         if record is None:
             raise InvalidRequest("token to revoke not found")
-        release_token(ctx.view, _revocable(record))
+        _revoke(ctx, _revocable(record), spares_children=True)
         return Response()
 
     @operation("accessors", list=Page, sudo=True)
@@ -358,6 +358,12 @@ def _by_accessor(ctx: RequestContext, accessor: str) -> TokenRecord:
     if record is None:
         raise InvalidRequest("1 error occurred:\n\t* invalid accessor\n\n")
     return record
+
+
+def _revoke(ctx: RequestContext, record: TokenRecord, *, spares_children: bool = False) -> None:
+    (release_token if spares_children else revoke_token)(ctx.view, record)
+    if is_clearing_token(ctx.view, record.name):  # It has leases or children.
+        ctx.advise_if_jobs_wait()
 
 
 def _revocable(record: TokenRecord) -> TokenRecord:

@@ -19,7 +19,7 @@ from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct
 
-from conclave.core.background.job_runner import NOT_WRITTEN, LacksPlugin
+from conclave.core.background.job_runner import NOT_WRITTEN, LacksPlugin, Paused
 from conclave.core.context.request_context import RequestContext
 from conclave.core.context.targets import target_at
 from conclave.core.leases import secret_leases
@@ -145,6 +145,7 @@ class LeaseOperations:
         if lease.kind is LeaseKind.SECRET and is_awaited:
             return self._revoke_now(ctx, lease)
         revoke_lease(ctx.view, lease)
+        ctx.advise_if_jobs_wait()
         return Response(status=202 if lease.kind is LeaseKind.SECRET else 0)
 
     async def _revoke_now(self, ctx: RequestContext, lease: LeaseRecord) -> Response:
@@ -170,6 +171,7 @@ class LeaseOperations:
         if has_secrets and body.sync:
             return self._revoke_all_now(ctx, prefixes, min(PREFIX_SECONDS_MAX, ctx.request.seconds_max / 2))
         _revoke_below(prefixes, ctx)
+        ctx.advise_if_jobs_wait()
         return Response(status=202 if has_secrets else 0)
 
     async def _revoke_all_now(self, ctx: RequestContext, prefixes: set[str], seconds: float) -> Response:
@@ -179,6 +181,7 @@ class LeaseOperations:
             async with asyncio.timeout(seconds):
                 results = [await jobs.finish_below(ctx.view.namespace.id, each, ctx.now_ns) for each in prefixes]
         except TimeoutError:
+            ctx.advise_if_jobs_wait()
             return Response(status=202, warnings=["There are many leases; their revocation goes on."])
         for failed, count in results:
             if failed:
@@ -195,9 +198,12 @@ class LeaseOperations:
         prefixes = _spellings(ctx, prefix)
         if _has_secrets(ctx, prefixes):
             return self._try_then_force(ctx, prefixes)
+        ctx.advise_if_jobs_wait()  # Tokens can have leases.
         return _revoke_below(prefixes, ctx, is_forced=True)
 
     async def _try_then_force(self, ctx: RequestContext, prefixes: set[str]) -> Response:
+        with contextlib.suppress(Paused):  # A primary in doubt would forget the accounts without any attempt.
+            self.vault.jobs.require_unpaused()
         with contextlib.suppress(InvalidRequest, NotLoaded):
             await self._revoke_all_now(ctx, prefixes, FORCE_SECONDS_MAX)
         return await ctx.atomically(partial(_revoke_below, prefixes, is_forced=True))

@@ -41,7 +41,7 @@ class MemoryStore:
     def url(self, name=""):
         return f"memory:///{name}"
 
-    async def create(self, name, data, sha256=""):
+    async def create(self, name, data, _sha256=""):
         return self.objects.setdefault(name, data) is data
 
     async def upload(self, name, pieces):

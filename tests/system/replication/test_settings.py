@@ -15,6 +15,7 @@ from conclave.system.replication.follower import Follower
 from conclave.system.replication.settings import ADOPTED_KEY, RECEIVED_KEY
 from tests.support.fakes import on_loop
 from tests.support.replication import CONFIG, DR, paired, switch_over
+from tests.system.replication.test_primary import archive_of
 
 BUCKET = {"storage_type": "aws-s3", "aws_s3_bucket": "bucket", "path_prefix": ""}
 
@@ -38,7 +39,7 @@ def revoked(monkeypatch, tmp_path):
                 raise ObjectStoreError("access denied")
             return await super()._run(*arguments, **named)
 
-        async def create(self, name, data, sha256=""):
+        async def create(self, name, data, _sha256=""):
             if "reader" in self.names:
                 raise ObjectStoreError("access denied")
             return await super().create(name, data)

@@ -235,6 +235,11 @@ class AuditBroker:
         return None if self._is_list_unknown else [opened.record for opened in self._open.values()]
 
     @property
+    def failing(self) -> list[AuditDevice]:
+        """The devices in use that cannot write."""
+        return [opened.record for opened in self._open.values() if opened.monitor.is_failing]
+
+    @property
     def styles(self) -> dict[str, Style]:
         """The formats of the devices in use, by their paths."""
         return {path: opened.style for path, opened in self._open.items()}

@@ -219,7 +219,8 @@ class Snapshots:
         """Replace this cluster's state by that of an uploaded file, and return what that sets back; on the leader.
 
         Args:
-            is_forced: accept a snapshot with other keys, after which this node is sealed, or with failing audit devices.
+            is_forced: accept a snapshot with other keys, after which this node is sealed. A corrupt state cannot take
+                another audit block, so there it also accepts failing audit devices.
             is_dry: check and compare, and change nothing.
 
         Raises:
@@ -229,8 +230,6 @@ class Snapshots:
             Unavailable: another restore is in progress, or leadership was lost; the message tells the outcome.
             NotLeader: this node does not lead; nothing has changed.
         """
-        from conclave.system.backup.setbacks.audit import require_working_device  # noqa: PLC0415  (on demand)
-
         vault, directory = self._vault, self.spool_directory
         async with self._spooled(upload) as spool:
             with rejecting(takes_other_keys=is_forced), replaying(vault, spool, directory) as replay:
@@ -245,8 +244,8 @@ class Snapshots:
                     with contextlib.closing(await copy_of(vault, replay, keyring, directory)) as copy:
                         await vault.store.in_thread(spool.close)
                         require_space(directory, 2 * copy.scratch.size_bytes)  # in the log, and beside the live state
-                        if not (is_dry or is_forced):
-                            await require_working_device(vault.audit_broker, copy.view())
+                        if not (is_dry or (is_forced and vault.store.gate.fault)):
+                            await self._require_audit(copy)
                         setbacks = await (self._compare(copy) if is_dry else self._bring_in(copy, keys))
                 if not is_dry:
                     fields = {"records": replay.result().count, "other_keys": keyring is None}
@@ -350,6 +349,8 @@ class Snapshots:
             require_space(self.spool_directory, 2 * copy.scratch.size_bytes)
             if is_dry:
                 return await self._compare(None)
+            if not store.gate.fault:
+                await self._require_audit(copy)
             with replacing_state(vault, changes_keys=True) as staging:
                 await staging.settle()
                 self._require_keys(keys)
@@ -375,6 +376,11 @@ class Snapshots:
         from conclave.system.backup.setbacks.survey import find_setbacks  # noqa: PLC0415  (on demand)
 
         return await find_setbacks(self._vault, copy)
+
+    async def _require_audit(self, copy: StateCopy) -> None:
+        from conclave.system.backup.setbacks.audit import require_working_device  # noqa: PLC0415  (on demand)
+
+        await require_working_device(self._vault.audit_broker, copy.view())
 
     def _require_keys(self, keys: Keys) -> None:
         if self._vault.serving_keys() is not keys:  # the results of the check may be outdated

@@ -1,15 +1,17 @@
 """A restore names the audit devices that it changes, and does not leave the cluster with only failing ones."""
 
+import math
 import socket
 
 import pytest
 
 from conclave.core.audit.broker import AuditDevice
+from conclave.core.audit.devices import DeviceFailed
 from conclave.sdk.errors import InvalidRequest
 from conclave.system.backup.setbacks.audit import _open_any, devices_after
 from tests.clients import client
 from tests.support.fakes import data_of
-from tests.system.snapshot_files import FORCE, names_in, reported, restore, saved
+from tests.system.snapshot_files import FORCE, PATH, names_in, reported, restore, saved
 
 
 @pytest.fixture
@@ -43,16 +45,28 @@ def test_changed_devices_are_named_also_to_a_script(vault, tmp_path):
     assert "stop recording" in report.warnings[0]
 
 
-def test_a_snapshot_whose_devices_all_fail_needs_force(vault, tmp_path):
+@pytest.mark.parametrize("path", [PATH, FORCE])
+def test_a_snapshot_whose_devices_all_fail_is_rejected(vault, tmp_path, path):
     content = saved_with_lost_device(vault, tmp_path / "old")
 
-    outcome = vault.run(restore(vault.fake, content))
+    outcome = vault.run(restore(vault.fake, content, path))
 
     assert isinstance(outcome, InvalidRequest)
     assert str(tmp_path / "old") in str(outcome)
     assert not data_of(vault.read("sys/audit"))
-    vault.run(restore(vault.fake, content, FORCE))
-    assert [each.path for each in vault.fake.vault.audit_broker.devices] == ["old/"]
+
+
+def test_a_device_that_stays_does_not_count_while_it_fails(vault, tmp_path):
+    enable(vault, tmp_path / "old")
+    content, broker = vault.run(saved(vault.fake)), vault.fake.vault.audit_broker
+    enable(vault, tmp_path / "new")
+    broker._open["old/"].monitor.failed(DeviceFailed("it opens, but accepts no record"), math.inf)
+
+    outcome = vault.run(restore(vault.fake, content))
+
+    assert isinstance(outcome, InvalidRequest)
+    assert "old/: it is failing" in str(outcome)
+    assert "new/" in data_of(vault.read("sys/audit"))
 
 
 def test_one_device_that_stays_is_enough(vault, tmp_path):
@@ -75,6 +89,6 @@ def test_a_collector_counts_only_if_it_listens():
         device = AuditDevice("a/", "socket", "", {"address": f"127.0.0.1:{collector.getsockname()[1]}"}, b"")
 
         with pytest.raises(InvalidRequest, match="a/: cannot connect"):
-            _open_any([device], [])
+            _open_any([device], [], [])
         collector.listen()
-        _open_any([device], [])
+        _open_any([device], [], [])

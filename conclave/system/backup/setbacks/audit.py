@@ -42,16 +42,19 @@ def compare_devices(live: StateView, restored: StateView, setbacks: Setbacks) ->
 
 
 async def require_working_device(broker: AuditBroker, restored: StateView) -> None:
-    """Raise `InvalidRequest` if a restore would leave only devices that this node cannot open."""
-    present = broker.devices or []
+    """Raise `InvalidRequest` if a restore would leave only devices that fail on this node."""
+    present, failing = broker.devices or [], broker.failing
     after = devices_after(present, _stored(restored))
-    if after and not any(_is_among(each, present) for each in after):
-        await asyncio.to_thread(_open_any, after, broker.forbidden)
+    if after and not any(_is_among(each, present) and not _is_among(each, failing) for each in after):
+        await asyncio.to_thread(_open_any, after, failing, broker.forbidden)
 
 
-def _open_any(devices: Sequence[AuditDevice], forbidden: Sequence[Path]) -> None:
+def _open_any(devices: Sequence[AuditDevice], failing: Sequence[AuditDevice], forbidden: Sequence[Path]) -> None:
     causes = []
     for each in devices:
+        if _is_among(each, failing):  # It may still open: a stalled collector accepts connections.
+            causes.append(f"{each.path}: it is failing; the node's log has the reason")
+            continue
         try:
             with contextlib.closing(open_device(each.type, each.options, forbidden)) as device:
                 _check(device)

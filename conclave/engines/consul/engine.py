@@ -37,6 +37,7 @@ from conclave.sdk import (
 from conclave.sdk.crypto import new_uuid
 from conclave.sdk.engine.recoverable import Recoverable
 from conclave.sdk.engine.reports import roles_in
+from conclave.sdk.engine.restores import Compared, Loss
 from conclave.sdk.fields.stored_fields import KeepStored, with_stored
 from conclave.sdk.formats import clean_value, shown_address
 
@@ -115,6 +116,7 @@ class Consul(Engine):
     type = "consul"
     recoverable = (Recoverable("roles/{name}"),)
     reported = (REPORTED_ROLES,)
+    compared = (Compared(Loss.ROOT_CREDENTIALS, "config/access", Config, lambda config: [config.access.token]),)
     importer = "conclave.engines.consul.importing:ConsulImporter"
     feature = Feature.PROVIDERS
     calls_outside = True

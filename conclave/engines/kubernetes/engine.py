@@ -44,6 +44,7 @@ from conclave.sdk.connectors.kubernetes_objects import stored_selector
 from conclave.sdk.connectors.usernames import account_text
 from conclave.sdk.engine.recoverable import Recoverable
 from conclave.sdk.engine.reports import Checked, roles_in
+from conclave.sdk.engine.restores import Compared, Loss
 from conclave.sdk.formats import NANOSECONDS, Seconds, format_duration
 
 NAME_TEMPLATE: Final = (
@@ -115,6 +116,7 @@ class Kubernetes(Engine):
     recoverable = (Recoverable("roles/{name}"),)
     spellings = (Spelling("creds/{name}", str.lower),)
     reported = (REPORTED_ROLES, Checked(REPORTED_ROLES, Role, check_role))
+    compared = (Compared(Loss.ROOT_CREDENTIALS, "config", Config, lambda config: [config.token]),)
     importer = "conclave.engines.kubernetes.importing:KubernetesImporter"
     calls_outside = True
     swept = "created/"

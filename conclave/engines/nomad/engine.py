@@ -39,6 +39,7 @@ from conclave.sdk import (
 )
 from conclave.sdk.engine.recoverable import Recoverable
 from conclave.sdk.engine.reports import roles_in
+from conclave.sdk.engine.restores import Compared, Loss
 from conclave.sdk.formats import NANOSECONDS, Seconds, clean_value, shown_address
 from conclave.sdk.messages import REQUEST_SECONDS_MAX
 
@@ -131,6 +132,7 @@ class Nomad(Engine):
     type = "nomad"
     recoverable = (Recoverable("role/{name}"),)
     reported = (REPORTED_ROLES,)
+    compared = (Compared(Loss.ROOT_CREDENTIALS, "config/access", Config, lambda config: [config.access.token]),)
     importer = "conclave.engines.nomad.importing:NomadImporter"
     feature = Feature.PROVIDERS
     calls_outside = True

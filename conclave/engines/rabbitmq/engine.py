@@ -46,6 +46,7 @@ from conclave.sdk.connectors.usernames import account_text
 from conclave.sdk.crypto import hash_text
 from conclave.sdk.engine.recoverable import Recoverable
 from conclave.sdk.engine.reports import roles_in
+from conclave.sdk.engine.restores import Compared, Loss
 from conclave.sdk.fields.root_rotation import RootRotation, reject_schedule
 from conclave.sdk.formats import NANOSECONDS, Seconds
 
@@ -172,6 +173,7 @@ class RabbitMq(Engine):
     type = "rabbitmq"
     recoverable = (Recoverable("roles/{name}"),)
     reported = (REPORTED_ROLES,)
+    compared = (Compared(Loss.ROOT_CREDENTIALS, "config/connection", Connection, lambda config: [config.password]),)
     importer = "conclave.engines.rabbitmq.importing:RabbitMqImporter"
     calls_outside = True
     swept = "draft/"

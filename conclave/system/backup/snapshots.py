@@ -214,7 +214,7 @@ class Snapshots:
     # -- restoring --
 
     async def restore(
-        self, upload: AsyncIterator[bytes], *, is_forced: bool = False, is_dry: bool = False
+        self, upload: AsyncIterator[bytes], *, is_forced: bool = False, is_dry: bool = False, token: str = ""
     ) -> "Setbacks":
         """Replace this cluster's state by that of an uploaded file, and return what that sets back; on the leader.
 
@@ -222,6 +222,7 @@ class Snapshots:
             is_forced: accept a snapshot with other keys, after which this node is sealed. A corrupt state cannot take
                 another audit block, so there it also accepts failing audit devices.
             is_dry: check and compare, and change nothing.
+            token: that of the client; a dry run says if it would stop working.
 
         Raises:
             InvalidRequest: it is not a snapshot, it is corrupt, or it has other keys and was not forced or other members
@@ -246,7 +247,7 @@ class Snapshots:
                         require_space(directory, 2 * copy.scratch.size_bytes)  # in the log, and beside the live state
                         if not (is_dry or (is_forced and vault.store.gate.fault)):
                             await self._require_audit(copy)
-                        setbacks = await (self._compare(copy) if is_dry else self._bring_in(copy, keys))
+                        setbacks = await (self._compare(copy, token) if is_dry else self._bring_in(copy, keys))
                 if not is_dry:
                     fields = {"records": replay.result().count, "other_keys": keyring is None}
                     log.info("restored a snapshot", extra=fields | setbacks.counts)
@@ -372,10 +373,10 @@ class Snapshots:
         if self._vault.admitting or self._members().keys() - known.keys():
             raise Unavailable(JOINING)
 
-    async def _compare(self, copy: StateCopy | None) -> "Setbacks":
+    async def _compare(self, copy: StateCopy | None, token: str = "") -> "Setbacks":
         from conclave.system.backup.setbacks.survey import find_setbacks  # noqa: PLC0415  (on demand)
 
-        return await find_setbacks(self._vault, copy)
+        return await find_setbacks(self._vault, copy, token=token)
 
     async def _require_audit(self, copy: StateCopy) -> None:
         from conclave.system.backup.setbacks.audit import require_working_device  # noqa: PLC0415  (on demand)

@@ -128,7 +128,7 @@ class SnapshotOperations:
             raise InvalidRequest(NOT_WRAPPED)
 
         async def restore(upload: AsyncIterator[bytes]) -> Response:
-            setbacks = await self.snapshots.restore(upload, is_forced=is_forced, is_dry=is_dry)
+            setbacks = await self.snapshots.restore(upload, is_forced=is_forced, is_dry=is_dry, token=ctx.request.token)
             warnings = setbacks.warnings(has_differences=has_differences)
             return Response(setbacks.describe(), warnings=warnings) if is_reported else Response()
 

@@ -7,11 +7,16 @@ from conclave.core.leases.revocation import revoke_token, tokens_of
 from conclave.core.state.view import AREA_TOKENS
 from conclave.engines.aws import config as aws
 from conclave.engines.aws import static_roles
+from conclave.engines.consul import engine as consul
 from conclave.engines.gcp import records as gcp
+from conclave.engines.kubernetes import engine as kubernetes
 from conclave.engines.ldap import accounts
 from conclave.engines.ldap import config as ldap
+from conclave.engines.nomad import engine as nomad
+from conclave.engines.rabbitmq import engine as rabbitmq
 from conclave.methods.aws import settings as aws_auth
 from conclave.methods.ldap import settings as ldap_auth
+from conclave.providers import acl_client
 from conclave.providers.aws.settings import Key
 from conclave.providers.azure.account import Account
 from conclave.providers.google.api import Access
@@ -164,6 +169,48 @@ def test_credentials_that_work_again_are_named_without_their_values(teams, prefi
     assert not [each for each in (otp, secret["secret_id"], "the role id", "the old", "$2b$") if each in shown]
 
 
+def test_access_that_was_taken_away_is_named_also_to_a_script(vault):
+    entity = data_of(vault.write("identity/entity/name/ann"))["id"]
+    group = data_of(vault.write("identity/group/name/admins", {"member_entity_ids": [entity]}))["id"]
+    method = data_of(vault.write("identity/mfa/method/totp", {"issuer": "a"}))["method_id"]
+    phone = {"entity_id": entity, "method_id": method}
+    role = {"role_type": "jwt", "user_claim": "sub", "bound_subject": "ci"}
+    write_all(vault, "", {"sys/auth/jwt": {"type": "jwt"}, "auth/jwt/role/ci": role, "auth/jwt/role/kept": role})
+    data_of(vault.write("identity/mfa/method/totp/admin-generate", phone))
+    content = save(vault)
+    vault.delete("auth/jwt/role/ci")
+    write_all(
+        vault,
+        "identity/",
+        {
+            "group/name/admins": {"member_entity_ids": []},
+            "group/name/newer": {"member_entity_ids": [entity]},
+            "mfa/method/totp/admin-destroy": phone,
+            "mfa/login-enforcement/all": {"mfa_method_ids": [method], "auth_method_types": ["jwt"]},
+        },
+    )
+
+    report = vault.run(reported(vault.fake, content))
+
+    assert names_in(report) == {
+        "old_logins": ["auth/jwt/role/ci"],
+        "memberships": [f"identity/group/id/{group} ({entity})"],
+        "authenticators": [f"identity/entity/id/{entity}"],
+        "enforcements": ["identity/mfa/login-enforcement/all"],
+    }
+    assert len(report.warnings) == 5
+
+
+def test_a_dry_run_says_that_the_token_of_its_client_is_newer(vault):
+    content = save(vault)
+    vault.fake.root = auth_of(vault.write("auth/token/create", {"display_name": "ann"})).client_token
+
+    report = dry_run(vault, content)
+
+    assert names_in(report) == {"own_token": ["token-ann"]}
+    assert not vault.run(reported(vault.fake, content)).warnings
+
+
 def test_secret_ids_that_cannot_work_again_are_not_named(vault):
     write_all(vault, "", {"sys/auth/apps": {"type": "approle"}})
     write_all(vault, "auth/apps/role/", {"a": {}, "a/secret-id": {"ttl": "1m"}, "gone": {}, "gone/secret-id": {}})
@@ -314,6 +361,10 @@ def test_a_report_is_bounded(teams, monkeypatch):
         ("ldap", "config", ldap.Config(bindpass="new"), ROOT, "config"),
         ("ldap", "account/1", accounts.Account("u", "library/a", loan=accounts.Loan("1", "")), STATIC, "library/a (u)"),
         ("auth/ldap", "config", ldap_auth.Config(bindpass="new"), ROOT, "config"),
+        ("consul", "config/access", consul.Config("", "", acl_client.Access("", "new")), ROOT, "config/access"),
+        ("nomad", "config/access", nomad.Config("", acl_client.Access("", "new")), ROOT, "config/access"),
+        ("rabbitmq", "config/connection", rabbitmq.Connection("", "", "new"), ROOT, "config/connection"),
+        ("kubernetes", "config", kubernetes.Config(token="new"), ROOT, "config"),
         ("transit", "key/a", b"\x01", "not_compared", ""),
     ],
 )

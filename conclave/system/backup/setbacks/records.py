@@ -9,12 +9,15 @@ from typing import Final
 from urllib.parse import unquote
 
 from conclave.core.identity.entities import Entity
+from conclave.core.identity.mfa import MfaRecords
 from conclave.core.request.activity import AREA_ACTIVITY
 from conclave.core.routing.mounts import FIXED_PATHS, Mount
 from conclave.core.routing.namespaces import Namespace
 from conclave.core.state import view as areas
 from conclave.core.state.mount_index import view_of_mount
 from conclave.core.state.view import StateView
+from conclave.sdk.auth.named_roles import RoleMethod
+from conclave.sdk.engine import Engine
 from conclave.sdk.engine.restores import Compared, Loss
 from conclave.sdk.records import Records
 from conclave.system.backup.dropped_leases import with_key
@@ -122,6 +125,8 @@ class RecordSurvey:
                 self._setbacks.add(Kind.POLICIES, now.namespace.path + unquote(path))
             elif path and area == areas.AREA_IDENTITY:
                 yield from namer.compare([_ENTITIES], path)
+                for kind, name in _regained_access(now.area(area), then.area(area), path):
+                    self._setbacks.add(kind, prefix + name)
             yield None
 
     def _mount(self, mount: Mount, prefix: str, paths: Iterator[str | None]) -> Steps:
@@ -139,7 +144,7 @@ class RecordSurvey:
                     yield mount
                     engine = self._live.engines_of(mount).require(mount.engine_key)
                 namer.compare_secret(engine.searchable.directories if engine.searchable else (), path)
-                yield from namer.compare(engine.compared, path)
+                yield from namer.compare(_compared_in(engine), path)
             yield None
 
 
@@ -180,6 +185,30 @@ class _Namer:
                 return
             path = compared.path + owner
         self._setbacks.add(compared.loss, self._prefix + compared.name_of(path, record))
+
+
+def _compared_in(engine: Engine) -> Sequence[Compared]:
+    """A role that trusts an external identity has no credential: it admits clients as soon as it exists again."""
+    if isinstance(engine, RoleMethod):
+        return (*engine.compared, Compared(Loss.OLD_LOGINS, "role/", engine.role_type, lambda _: [True]))
+    return engine.compared
+
+
+def _regained_access(now: Records, then: Records, path: str) -> Iterator[tuple[Kind, str]]:
+    """Name the memberships and second factors that a differing record of the identities sets back."""
+    new, old = MfaRecords(now), MfaRecords(then)
+    match path.split("/"):
+        case ["member" | "parent", member_id, group_id] if then.exists(path) and not now.exists(path):
+            yield Kind.MEMBERSHIPS, f"group/id/{group_id} ({member_id})"
+        case ["mfa", "secrets", entity_id]:
+            kept = {each.key for each in new.authenticators(entity_id).values()}
+            if any(each.key not in kept for each in old.authenticators(entity_id).values()):
+                yield Kind.AUTHENTICATORS, f"entity/id/{entity_id}"
+        case ["mfa", "enforcements"]:
+            past = old.enforcements()
+            for name, enforcement in new.enforcements().items():
+                if enforcement != past.get(name):
+                    yield Kind.ENFORCEMENTS, f"mfa/login-enforcement/{name}"
 
 
 def _home(root: StateView, mount: Mount) -> StateView | None:

@@ -22,9 +22,13 @@ OTHER: Final = "other"
 class Kind(StrEnum):
     """The setbacks that the core finds itself."""
 
+    OWN_TOKEN = "own_token"  # noqa: S105  (a kind)
     SECRETS = "secrets"
     POLICIES = "policies"
     REVOKED_TOKENS = "revoked_tokens"
+    MEMBERSHIPS = "memberships"
+    AUTHENTICATORS = "authenticators"
+    ENFORCEMENTS = "enforcements"
     MOUNTS = "mounts"
     DISABLED_MOUNTS = "disabled_mounts"
     NAMESPACES = "namespaces"
@@ -41,11 +45,15 @@ class Kind(StrEnum):
 
 # The audit log hashes the names after " accessors: ".
 CERTAIN: Final[Mapping[Kind | Loss, str]] = {
+    Kind.OWN_TOKEN: "Your token stops working, so you need a token or a login of the snapshot's time; its name",
     Kind.SECRETS: "Changes of these secrets are lost",
     Kind.REVOKED_TOKENS: "Revoked tokens become valid again; revoke them by these accessors",
     Loss.REVOKED_CERTIFICATES: "Revoked certificates become valid again until they expire; repeat their revocation",
-    Loss.OLD_LOGINS: "Old passwords, role ids or client certificates work again; change or delete them",
+    Loss.OLD_LOGINS: "Old passwords, roles or client certificates work again; change or delete them",
     Loss.DISABLED_ENTITIES: "Disabled or deleted entities work again; disable or delete them",
+    Kind.MEMBERSHIPS: "Removed members return to these groups; remove them again",
+    Kind.AUTHENTICATORS: "Removed MFA authenticators of these entities work again; destroy them",
+    Kind.ENFORCEMENTS: "Newer or changed MFA enforcements are lost; write them again",
     Loss.USED_SECRET_IDS: "Used or destroyed secret ids work again; destroy them by these accessors",
     Loss.USED_PASSWORDS: "Used or revoked one-time passwords work again; revoke their leases",
     Loss.RETIRED_KEYS: "Retired key versions or deleted keys work again; retire or delete them",

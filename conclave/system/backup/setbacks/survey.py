@@ -16,6 +16,7 @@ from msgspec import structs
 
 from conclave.core.leases.disabled_mounts import mount_of
 from conclave.core.leases.jobs import AREA_JOBS, FAILING, JobKind, Jobs
+from conclave.core.leases.revocation import tokens_of
 from conclave.core.leases.secret_leases import AREA_PENDING_LEASES, opened, pending_in
 from conclave.core.leases.store import LeaseKind, LeaseRecord, leases_of
 from conclave.core.node.vault import Vault
@@ -43,12 +44,15 @@ STEP_TOKENS: Final = 64
 ADVICE: Final = "To get back a secret or a mount without setting back anything else, use `conclave recover`."
 
 
-async def find_setbacks(vault: Vault, copy: StateCopy | None, *, is_failback: bool = False) -> Setbacks:
+async def find_setbacks(
+    vault: Vault, copy: StateCopy | None, *, is_failback: bool = False, token: str = ""
+) -> Setbacks:
     """Compare the committed state with a snapshot, and add the revocations of dropped leases to the copy.
 
     Args:
         copy: None if the snapshot has other keys, so that nothing of the live state stays.
         is_failback: plan no revocations, because a secondary runs none.
+        token: that of the client, in the root namespace.
 
     Raises:
         Sealed: this node was sealed meanwhile.
@@ -65,11 +69,20 @@ async def find_setbacks(vault: Vault, copy: StateCopy | None, *, is_failback: bo
     if vault.store.gate.fault:
         setbacks.add(Kind.NOT_COMPARED, "the whole state (corrupt)")
         return setbacks
+    if token and restored is not None:
+        await walk(vault, tolerating(setbacks, "your token", _own_token(live, restored, token, setbacks)))
     await _compare_records(vault, live, copy, setbacks)  # first, because revocations change the copy
     steps = _Survey(live, restored, setbacks, is_failback=is_failback).steps()
     with no_space():
         await walk(vault, tolerating(setbacks, "the list of namespaces", steps), copy.scratch.settle if copy else None)
     return setbacks
+
+
+def _own_token(live: StateView, restored: StateView, token: str, setbacks: Setbacks) -> Steps:
+    now, then = (tokens_of(each).lookup(each.area(AREA_TOKENS), token, live.now_ns) for each in (live, restored))
+    if now and not then:
+        setbacks.add(Kind.OWN_TOKEN, now.display_name)
+    yield None
 
 
 async def _compare_records(vault: Vault, live: StateView, copy: StateCopy | None, setbacks: Setbacks) -> None:

@@ -5,6 +5,7 @@ from cryptography import x509
 
 from conclave.core.leases.revocation import revoke_token, tokens_of
 from conclave.core.state.view import AREA_TOKENS
+from conclave.core.tokens.store import revoke_batch_tokens
 from conclave.engines.aws import config as aws
 from conclave.engines.aws import static_roles
 from conclave.engines.consul import engine as consul
@@ -299,6 +300,14 @@ def test_expired_and_newer_tokens_are_no_setback(vault):
     vault.pass_time(61)
 
     assert not names_in(dry_run(vault, content))
+
+
+def test_a_lost_revocation_of_all_batch_tokens_is_named(vault):
+    content, view = save(vault), vault.fake.view()
+    revoke_batch_tokens(view.area(AREA_TOKENS), 2)
+    vault.commit(view)
+
+    assert names_in(vault.run(reported(vault.fake, content))) == {"batch_tokens": ["auth/token/"]}
 
 
 def test_the_children_of_a_token_count_before_their_records_are_deleted(vault):

@@ -134,6 +134,8 @@ class _Survey:
     def _tokens(self, restored: StateView) -> Iterator[None]:
         live, then = self._live.within(restored.namespace), restored.area(AREA_TOKENS)
         now, cursor = live.area(AREA_TOKENS), b""
+        if (now.get(BATCH_TERM_MIN) or b"") > (then.get(BATCH_TERM_MIN) or b""):
+            self._setbacks.add(Kind.BATCH_TOKENS, "auth/token/")
         # Until a revocation is cleared, the tokens below it have unchanged records.
         lineage = filter(None, map(live.of, (*live.namespace.ancestors, live.namespace.id)))
         is_clearing = any(

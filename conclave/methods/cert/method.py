@@ -9,7 +9,7 @@ from msgspec import Meta, Struct, structs
 
 from conclave.methods.cert import chains
 from conclave.methods.cert.responders import CacheSettings, Responders, Unverifiable
-from conclave.methods.cert.revocation_lists import RevocationListOperations, is_revoked
+from conclave.methods.cert.revocation_lists import RevocationList, RevocationListOperations, is_revoked
 from conclave.methods.cert.roles import Role, WriteRole, changed, is_strict
 from conclave.sdk import (
     Collection,
@@ -97,6 +97,7 @@ class Cert(RevocationListOperations):
     recoverable = (Recoverable("certs/{name}"),)
     compared = (
         Compared(Loss.OLD_LOGINS, "cert/", Role, lambda role: [role.certificate], lambda name, _: f"certs/{name}"),
+        Compared(Loss.REVOKED_CERTIFICATES, "crls/", RevocationList, lambda crl: crl.serials.split()),
     )
     spellings = (Spelling("crls/{name}", str.lower),)
     reported = (roles_in("cert/", area="certs/", is_lower_case=True),)

@@ -16,6 +16,7 @@ from conclave.engines.ldap import config as ldap
 from conclave.engines.nomad import engine as nomad
 from conclave.engines.rabbitmq import engine as rabbitmq
 from conclave.methods.aws import settings as aws_auth
+from conclave.methods.cert.revocation_lists import RevocationList
 from conclave.methods.ldap import settings as ldap_auth
 from conclave.providers import acl_client
 from conclave.providers.aws.settings import Key
@@ -374,6 +375,7 @@ def test_a_report_is_bounded(teams, monkeypatch):
         ("nomad", "config/access", nomad.Config("", acl_client.Access("", "new")), ROOT, "config/access"),
         ("rabbitmq", "config/connection", rabbitmq.Connection("", "", "new"), ROOT, "config/connection"),
         ("kubernetes", "config", kubernetes.Config(token="new"), ROOT, "config"),
+        ("auth/cert", "crls/a", RevocationList(" 7 ", "", 0, 0), "revoked_certificates", "crls/a"),
         ("transit", "key/a", b"\x01", "not_compared", ""),
     ],
 )

@@ -240,6 +240,15 @@ def test_new_changed_and_deleted_secrets_are_counted_but_a_plain_restore_has_no_
     assert (done.data, done.warnings) == (report.data, [])
 
 
+def test_a_scripted_restore_is_not_silent_about_rights_that_return(vault):
+    user = "auth/userpass/users/a"
+    write_all(vault, "", {"sys/auth/userpass": {"type": "userpass"}, user: {"password": "p", "policies": "admin"}})
+    content = save(vault)
+    write_all(vault, user, {"/policies": {"policies": "default"}})
+
+    assert "auth/userpass/ (1)" in str(vault.run(reported(vault.fake, content)).warnings)
+
+
 def test_equal_states_have_an_empty_report_also_after_a_restore(teams):
     vault, empty = teams.vault, Response({"setbacks": [], "differences": []}, warnings=[], mount_type="system")
     vault.catch_up()

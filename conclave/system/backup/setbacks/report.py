@@ -1,5 +1,6 @@
 """The findings of a step back, as data and as warnings. A report has names and numbers, but no secret value. Pure."""
 
+import re
 from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
 from enum import StrEnum
@@ -85,6 +86,7 @@ POSSIBLE: Final[Mapping[Kind | Loss, str]] = {
     Kind.SEALED_NAMESPACES: "These namespaces are sealed; unseal them with their own key shares",
     Kind.NOT_COMPARED: "These parts could not be examined",
 }
+_ACCESS_PATH: Final = re.compile(r"(^|/)(auth/(?!token/$)|identity/$)")
 DIFFERING: Final = "Records that differ, and are set back"
 
 
@@ -136,6 +138,7 @@ class Setbacks:
 
         Args:
             has_differences: include the changed secrets and the numbers of records, which nearly every restore has.
+                The numbers are always included if auth mounts or identities differ, because any such record can grant access.
         """
         sentences = []
         for kind, names in self._found():
@@ -143,7 +146,8 @@ class Setbacks:
                 shown = names[:WARNED_NAMES_MAX]
                 more = f" and {self.counts[kind] - len(shown)} more" if self.counts[kind] > len(shown) else ""
                 sentences.append(f"{self._sentences[kind]}: {', '.join(shown)}{more}")
-        if has_differences and (differences := self._differences(WARNED_NAMES_MAX)):
+        has_counts = has_differences or any(map(_ACCESS_PATH.search, self._records))
+        if has_counts and (differences := self._differences(WARNED_NAMES_MAX)):
             sentences.append(f"{DIFFERING}: {', '.join(f'{path} ({count})' for path, count in differences)}")
         return sentences and [*sentences, *self._advice]
 

@@ -35,7 +35,7 @@ class ObjectStore(Protocol):
         """Return the URL of an object, or of the store."""
 
     async def create(self, name: str, data: bytes, sha256: str = "") -> bool:
-        """Store an object durably; return False if its name is taken. A known `sha256` spares a bucket's client the hashing."""
+        """Store an object durably; return False if its name is taken. A known `sha256` spares S3 the hashing."""
 
     async def upload(self, name: str, pieces: AsyncIterable[bytes]) -> None:
         """Store an object of any size durably. Its name must be new: a store may reject an existing one, or overwrite it."""

@@ -37,7 +37,7 @@ ELECTION_SECONDS_MAX: Final = 0.2
 """The same after an ordinary election: enough for a nearby bucket, and less than clients notice."""
 CONFIRMED_SECONDS_MAX: Final = 15.0
 """An election is ordinary if the cluster had a leader without doubt at most this long ago, and no stall since."""
-CUT_OFF_SECONDS: Final = 30.0
+CUT_OFF_SECONDS: Final = 120.0
 """Longer than a hiccup of a bucket, and shorter than people need to decide on a promotion."""
 TICK_SECONDS: Final = 0.25
 STALL_SECONDS: Final = 1.0

@@ -7,7 +7,7 @@ import shutil
 import pytest
 
 from conclave.cluster.health import Check
-from conclave.core.node.role_gate import CLAIM_SECONDS_MAX, CUT_OFF, CUT_OFF_SECONDS
+from conclave.core.node.role_gate import CLAIM_SECONDS_MAX, CUT_OFF
 from conclave.sdk.errors import InvalidRequest, Unavailable
 from conclave.storage.archive.segment import Position, next_segment
 from conclave.system.backup.archiving.chain import BEHIND
@@ -21,12 +21,14 @@ from tests.system.replication.test_primary import archive_of, keyring_of, outage
 from tests.system.snapshot_files import PATH, restore, saved
 
 SLOW = {"sync_interval": "200ms"}
+CUT_OFF_SECONDS = 10
 
 
 @pytest.fixture(autouse=True)
 def _usual_pauses(monkeypatch):
     """These tests let many seconds pass, which short pauses would fill with polling."""
     monkeypatch.setattr("tests.support.replication.PAUSES", [])
+    monkeypatch.setattr("conclave.core.node.role_gate.CUT_OFF_SECONDS", CUT_OFF_SECONDS)
 
 
 class Database(set[str]):

@@ -6,12 +6,13 @@ from functools import partial
 import pytest
 
 from conclave.api.protocol.envelope import respond
-from conclave.core.node.role_gate import CUT_OFF, CUT_OFF_SECONDS
+from conclave.core.node.role_gate import CUT_OFF
 from conclave.methods.cert import revocation_lists
 from conclave.sdk.engine import Operation
 from conclave.sdk.errors import Unavailable
 from tests.support.fakes import on_loop, request_for
 from tests.system.replication.test_ownership import (
+    CUT_OFF_SECONDS,
     _usual_pauses,  # noqa: F401  (a fixture)
     run_for,
     start,

@@ -2,9 +2,10 @@
 
 import pytest
 
+from conclave.core.node.role_gate import CUT_OFF
 from tests.engines import test_azure
 from tests.engines.test_azure import lose_leadership_after
-from tests.support.providers.azure import CLIENT, SECRET, pass_time_until
+from tests.support.providers.azure import CLIENT, SECRET, pass_time, pass_time_until
 
 pytestmark = pytest.mark.usefixtures("loopback_only")
 azure, vault = test_azure.azure, test_azure.vault
@@ -19,3 +20,16 @@ def test_the_lost_password_of_a_rotation_is_removed(vault, azure):
     pass_time_until(vault, lambda: len(azure.passwords) == 1)
 
     assert azure.accepts(CLIENT, SECRET)
+
+
+@pytest.mark.parametrize(("path", "fields"), [("rotate-root", {}), ("roles/app", {"persist_app": False})])
+def test_a_primary_that_is_cut_off_says_that_old_passwords_stay(vault, azure, path, fields):
+    vault.write("azure/roles/app", test_azure.ROLE | {"persist_app": True})
+    issued = vault.read("azure/creds/app")
+    vault.fake.vault.role_gate.is_cut_off = True
+
+    response = vault.write(f"azure/{path}", fields)
+    pass_time(vault, 300)
+
+    assert (azure.accepts(CLIENT, SECRET), test_azure.works(azure, issued)) == (True, True)
+    assert CUT_OFF in "".join(response.warnings)

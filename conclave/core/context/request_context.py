@@ -285,12 +285,12 @@ class RequestContext(FeatureGates, MountContext):
     def advise(self, text: str) -> None:
         self.warnings.append(Advice(text))
 
-    def advise_if_jobs_wait(self) -> None:
-        """Warn if the revocations that this request leaves to jobs cannot run now."""
+    @override
+    def advise_if_jobs_wait(self, effect: str = "accounts of the revoked leases stay valid") -> None:
         try:
             self.runtime.leader_services.require_unpaused(is_requested=False)
         except (InvalidRequest, Unavailable) as error:
-            self.advise(f"accounts of the revoked leases stay valid for now, because {', '.join(error.messages)}")
+            self.advise(f"{effect} for now, because {', '.join(error.messages)}")
 
     @override
     def emit(self, event_type: str, path: str, /, **metadata: str | int) -> None:

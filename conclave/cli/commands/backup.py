@@ -15,6 +15,11 @@ from conclave.formats.retention import format_days
 
 _YES: Final = Flag("yes", "Do not ask for a confirmation.", Kind.BOOLEAN)
 _NO_COUNTS: Final = "WARNING! This server is too old to count the changes that are lost, so its report is incomplete."
+_API_DEVICES: Final = (
+    "These audit devices were enabled through the API, and were not tested: {}\n"
+    "A restored node needs their directories or servers, or an audit block with another path. Without a working device, "
+    "it rejects every request."
+)
 
 
 @command(
@@ -139,6 +144,8 @@ def _show_drill(call: Call, report: dict[str, Any]) -> None:
         call.out("\n" + table(["Mount", "Type", "Records", "Secrets"], rows))
     if sealed := ", ".join(report["sealed_namespaces"]):
         call.warn(f"These namespaces need key shares of their own, and were not opened: {sealed}")
+    if devices := ", ".join(map("{path} ({type} {destination})".format_map, report["api_audit_devices"])):
+        call.warn(_API_DEVICES.format(devices))
     if not report["fault"]:
         call.out("\nSuccess! The backup was restored and unsealed, and all its records are intact.")
 

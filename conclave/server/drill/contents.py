@@ -1,14 +1,16 @@
-"""Counts what a restored state has. It names namespaces and mounts, but no secret."""
+"""Counts what a restored state has. It names namespaces, mounts and audit devices, but no secret."""
 
 from collections.abc import Iterator
 from typing import Final
 
 from msgspec import Struct
 
+from conclave.core.audit.broker import AuditTable
+from conclave.core.audit.options import destination
 from conclave.core.policy.policies import PolicyStore
 from conclave.core.routing.mounts import FIXED_PATHS, Mount
 from conclave.core.routing.namespaces import ROOT_NAMESPACE
-from conclave.core.state.view import AREA_POLICIES, StateView
+from conclave.core.state.view import AREA_AUDIT, AREA_POLICIES, StateView
 from conclave.sdk.cooperative import cooperatively
 from conclave.system.backup.dropped_leases import paths_below
 from conclave.system.lifecycle import cluster_info_of
@@ -26,6 +28,14 @@ class MountContents(Struct, frozen=True):
     secrets: int | None
 
 
+class ApiAuditDevice(Struct, frozen=True):
+    """A device without an `audit` block. A restored node uses it, whatever its configuration says."""
+
+    path: str
+    type: str
+    destination: str
+
+
 class Contents(Struct):
     """A whole state. Of a namespace with its own seal, only the records are counted."""
 
@@ -34,12 +44,18 @@ class Contents(Struct):
     policies: int = 0
     mounts: list[MountContents] = []
     sealed_namespaces: list[str] = []
+    api_audit_devices: list[ApiAuditDevice] = []
 
 
 async def contents_of(root: StateView, record_count: int) -> Contents:
     """Walk all namespaces of a state that does not change."""
     info = cluster_info_of(root)
     found = Contents(info.name if info else "", record_count)
+    found.api_audit_devices = [
+        ApiAuditDevice(each.path, each.type, destination(each.type, each.options))
+        for each in AuditTable(root.area(AREA_AUDIT)).all()
+        if not each.is_declared
+    ]
     for namespace in (ROOT_NAMESPACE, *root.namespaces.descendants(ROOT_NAMESPACE)):
         view = root.within(namespace)
         if view.is_sealed:

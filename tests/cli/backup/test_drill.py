@@ -63,6 +63,7 @@ def test_a_drill_uses_no_socket_audit_file_or_archive(backup, cluster, keys, pla
         run = backup("drill", place, keys, f"-time={time}")
 
     assert (run.code, used, audit.exists(), set(place.rglob("*.snap"))) == (0, [], False, before)
+    assert f"file/ (file {audit})" in run.err
 
 
 @pytest.mark.usefixtures("keys")

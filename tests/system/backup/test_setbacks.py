@@ -1,10 +1,14 @@
 """What a restore and its dry run say, and the CRL numbers afterwards."""
 
+import contextlib
+import io
+
 import pytest
 from cryptography import x509
 
 from conclave.core.leases.revocation import revoke_token, tokens_of
 from conclave.core.state.view import AREA_TOKENS
+from conclave.core.tokens.imported import BATCH_KEYS, BatchKeys
 from conclave.core.tokens.store import revoke_batch_tokens
 from conclave.engines.aws import config as aws
 from conclave.engines.aws import static_roles
@@ -26,12 +30,13 @@ from conclave.providers.google.credentials import Credentials
 from conclave.sdk.engine import Response
 from conclave.sdk.errors import PermissionDenied
 from conclave.storage.errors import Full
-from conclave.system.backup.opening import FOREIGN
+from conclave.system.backup.opening import FOREIGN, open_copy
 from conclave.system.backup.setbacks import report as setbacks
+from conclave.system.backup.setbacks.survey import find_setbacks
 from tests.clients import auth_of, client, rejection
 from tests.support.fakes import data_of
 from tests.support.teams import SEAL, token_for
-from tests.system.snapshot_files import DRY_RUN, FORCE, names_in, reported, restore, restoring, saved
+from tests.system.snapshot_files import DRY_RUN, FORCE, PATH, names_in, reported, restore, restoring, saved
 
 ROOT, STATIC = "root_credentials", "static_credentials"
 CA = {"common_name": "ca", "key_type": "ec", "ttl": "100h"}
@@ -200,7 +205,7 @@ def test_access_that_was_taken_away_is_named_also_to_a_script(vault):
         "authenticators": [f"identity/entity/id/{entity}"],
         "enforcements": ["identity/mfa/login-enforcement/all"],
     }
-    assert len(report.warnings) == 5
+    assert len(report.warnings) == 6
 
 
 def test_a_dry_run_says_that_the_token_of_its_client_is_newer(vault):
@@ -312,12 +317,51 @@ def test_expired_and_newer_tokens_are_no_setback(vault):
     assert not names_in(dry_run(vault, content))
 
 
-def test_a_lost_revocation_of_all_batch_tokens_is_named(vault):
-    content, view = save(vault), vault.fake.view()
-    revoke_batch_tokens(view.area(AREA_TOKENS), 2)
+def end_batch_tokens(vault):
+    vault.write("sys/rotate")
+    view = vault.fake.view()
+    revoke_batch_tokens(view.area(AREA_TOKENS), view.barrier.keyring.active)
     vault.commit(view)
 
-    assert names_in(vault.run(reported(vault.fake, content))) == {"batch_tokens": ["auth/token/"]}
+
+def import_batch_keys(vault):
+    view = vault.fake.view()
+    view.area(AREA_TOKENS).put(BATCH_KEYS, BatchKeys([], view.now_ns, view.now_ns + 60 * 10**9))
+    vault.commit(view)
+
+
+def test_restores_keep_the_revocation_of_all_batch_tokens(vault):
+    import_batch_keys(vault)
+    old, content = vault.new_token(type="batch", policies=["default"]), save(vault)
+    end_batch_tokens(vault)
+
+    reports = [vault.run(reported(vault.fake, content, path)) for path in (DRY_RUN, PATH, PATH)]
+
+    new = vault.new_token(type="batch", policies=["default"])
+    assert isinstance(vault.read("auth/token/lookup-self", token=old.client_token), PermissionDenied)
+    assert data_of(vault.read("auth/token/lookup-self", token=new.client_token))
+    assert not vault.fake.view().area(AREA_TOKENS).exists(BATCH_KEYS)
+    assert not any(map(names_in, reports))
+
+
+def test_a_failback_names_a_lost_revocation_of_all_batch_tokens(vault, tmp_path):
+    content = save(vault)
+    end_batch_tokens(vault)
+
+    with contextlib.closing(vault.run(open_copy(vault.fake.vault, io.BytesIO(content), tmp_path))) as copy:
+        found = vault.run(find_setbacks(vault.fake.vault, copy, is_failback=True))
+
+    assert found.counts == {"batch_tokens": 1}
+
+
+@pytest.mark.parametrize(("seconds", "names"), [(0, {"batch_tokens": ["delete auth/token/imported-keys"]}), (61, {})])
+def test_deleted_keys_of_an_import_are_named_until_they_expire(vault, seconds, names):
+    import_batch_keys(vault)
+    content = save(vault)
+    vault.delete("auth/token/imported-keys")
+    vault.pass_time(seconds)
+
+    assert names_in(vault.run(reported(vault.fake, content))) == names
 
 
 def test_the_children_of_a_token_count_before_their_records_are_deleted(vault):

@@ -50,7 +50,7 @@ CERTAIN: Final[Mapping[Kind | Loss, str]] = {
     Kind.OWN_TOKEN: "Your token stops working, so you need a token or a login of the snapshot's time; its name",
     Kind.SECRETS: "Changes of these secrets are lost",
     Kind.REVOKED_TOKENS: "Revoked tokens become valid again; revoke them by these accessors",
-    Kind.BATCH_TOKENS: "A revoked secondary can forge batch tokens again; repeat revoke_batch_tokens. This affects",
+    Kind.BATCH_TOKENS: "Revoked batch tokens work again, and their keys can forge more; repeat these requests",
     Loss.REVOKED_CERTIFICATES: "Revoked certificates become valid again until they expire; repeat their revocation",
     Loss.OLD_LOGINS: "Old passwords, roles or client certificates work again; change or delete them",
     Loss.DISABLED_ENTITIES: "Disabled or deleted entities work again; disable or delete them",

@@ -26,8 +26,8 @@ from conclave.core.state.local_records import AUTOPILOT_RULES, LocalKeys
 from conclave.core.state.mount_index import view_of_mount
 from conclave.core.state.role import ROLE_KEY
 from conclave.core.state.view import AREA_CLUSTER, AREA_LEASES, AREA_TOKENS, StateView
-from conclave.core.tokens.imported import BATCH_KEYS
-from conclave.core.tokens.store import BATCH_TERM_MIN, REVOKED_PREFIXES, TokenRecord, is_valid
+from conclave.core.tokens.imported import BATCH_KEYS, BatchKeys
+from conclave.core.tokens.store import BATCH_TERM_MIN, REVOKED_PREFIXES, TokenRecord, is_valid, revoke_batch_tokens
 from conclave.storage.errors import Corrupt, StorageError
 from conclave.storage.state.event_rows import EVENT_TABLE
 from conclave.storage.state.scratch import no_space
@@ -47,7 +47,7 @@ ADVICE: Final = "To get back a secret or a mount without setting back anything e
 async def find_setbacks(
     vault: Vault, copy: StateCopy | None, *, is_failback: bool = False, token: str = ""
 ) -> Setbacks:
-    """Compare the committed state with a snapshot, and add the revocations of dropped leases to the copy.
+    """Compare the committed state with a snapshot, and revoke dropped leases and ended batch tokens in the copy.
 
     Args:
         copy: None if the snapshot has other keys, so that nothing of the live state stays.
@@ -66,6 +66,10 @@ async def find_setbacks(
                 setbacks.add(Kind.ARCHIVES, name)
     except Corrupt:
         setbacks.add(Kind.ARCHIVES, "all (corrupt)")
+    if restored is not None and not is_failback:
+        with no_space(), contextlib.suppress(Corrupt):  # A damaged record is named below.
+            if (term := _batch_term_min(live)) > _batch_term_min(restored):
+                revoke_batch_tokens(restored.area(AREA_TOKENS), term)  # The key term that a restore adds is higher.
     if vault.store.gate.fault:
         setbacks.add(Kind.NOT_COMPARED, "the whole state (corrupt)")
         return setbacks
@@ -76,6 +80,10 @@ async def find_setbacks(
     with no_space():
         await walk(vault, tolerating(setbacks, "the list of namespaces", steps), copy.scratch.settle if copy else None)
     return setbacks
+
+
+def _batch_term_min(view: StateView) -> int:
+    return int.from_bytes(view.area(AREA_TOKENS).get(BATCH_TERM_MIN) or b"")
 
 
 def _own_token(live: StateView, restored: StateView, token: str, setbacks: Setbacks) -> Steps:
@@ -134,8 +142,11 @@ class _Survey:
     def _tokens(self, restored: StateView) -> Iterator[None]:
         live, then = self._live.within(restored.namespace), restored.area(AREA_TOKENS)
         now, cursor = live.area(AREA_TOKENS), b""
-        if (now.get(BATCH_TERM_MIN) or b"") > (then.get(BATCH_TERM_MIN) or b""):
-            self._setbacks.add(Kind.BATCH_TOKENS, "auth/token/")
+        if _batch_term_min(live) > _batch_term_min(restored):  # only in a failback
+            self._setbacks.add(Kind.BATCH_TOKENS, "revoke-secondary with revoke_batch_tokens")
+        imported = then.get(BATCH_KEYS, BatchKeys)
+        if imported and imported.expires_ns > restored.now_ns and not now.exists(BATCH_KEYS):
+            self._setbacks.add(Kind.BATCH_TOKENS, f"delete auth/token/{BATCH_KEYS}")
         # Until a revocation is cleared, the tokens below it have unchanged records.
         lineage = filter(None, map(live.of, (*live.namespace.ancestors, live.namespace.id)))
         is_clearing = any(

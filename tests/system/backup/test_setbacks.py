@@ -317,6 +317,25 @@ def test_expired_and_newer_tokens_are_no_setback(vault):
     assert not names_in(dry_run(vault, content))
 
 
+def test_a_lost_lock_of_a_namespace_is_named(vault):
+    write_all(vault, "sys/namespaces/", {"early": {}, "late": {}, "api-lock/lock/early": {}})
+    content = save(vault)
+    vault.write("sys/namespaces/api-lock/lock/late")
+
+    assert names_in(vault.run(reported(vault.fake, content))) == {"locks": ["late/"]}
+
+
+@pytest.mark.parametrize(("roles", "field"), [("auth/token/roles/", "orphan"), ("pki/roles/", "allow_any_name")])
+def test_deleted_and_changed_roles_are_named(vault, roles, field):
+    vault.write("sys/mounts/pki", {"type": "pki"})
+    write_all(vault, roles, {name: {field: True} for name in ("changed", "deleted", "same")})
+    content = save(vault)
+    write_all(vault, roles, {"changed": {field: False}, "same": {field: True}, "newer": {field: True}})
+    vault.delete(f"{roles}deleted")
+
+    assert names_in(vault.run(reported(vault.fake, content))) == {"roles": [f"{roles}changed", f"{roles}deleted"]}
+
+
 def end_batch_tokens(vault):
     vault.write("sys/rotate")
     view = vault.fake.view()

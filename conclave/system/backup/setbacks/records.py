@@ -18,6 +18,7 @@ from conclave.core.state.mount_index import view_of_mount
 from conclave.core.state.view import StateView
 from conclave.sdk.auth.named_roles import RoleMethod
 from conclave.sdk.engine import Engine
+from conclave.sdk.engine.reports import Stored
 from conclave.sdk.engine.restores import Compared, Loss
 from conclave.sdk.records import Records
 from conclave.system.backup.dropped_leases import with_key
@@ -94,6 +95,8 @@ class RecordSurvey:
         namespace = views[0].namespace
         if namespace.id and len(views) == 1 and not namespace.is_deleting:
             self._setbacks.add(Kind.NAMESPACES if now else Kind.DELETED_NAMESPACES, namespace.path)
+        if namespace.lock and then and not then.namespace.lock:
+            self._setbacks.add(Kind.LOCKS, namespace.path)
         for area, path in (_NAMESPACE_PATHS if namespace.id else _ROOT_PATHS).items():
             prefix = namespace.path + path
             paths = self._attributed(prefix, views[0].area(area))
@@ -144,6 +147,7 @@ class RecordSurvey:
                     yield mount
                     engine = self._live.engines_of(mount).require(mount.engine_key)
                 namer.compare_secret(engine.searchable.directories if engine.searchable else (), path)
+                namer.compare_role(engine, path)
                 yield from namer.compare(_compared_in(engine), path)
             yield None
 
@@ -163,6 +167,15 @@ class _Namer:
         for directory in filter(path.startswith, directories):
             if self._now and self._then and self._now.get(path) != self._then.get(path):
                 self._setbacks.add(Kind.SECRETS, self._prefix + path.removeprefix(directory))
+
+    def compare_role(self, engine: Engine, path: str) -> None:
+        """Name a deleted or changed role, unless its credentials are compared: each rotation changes a static role."""
+        if not (self._now and self._then) or any(each.covers(path) for each in _compared_in(engine)):
+            return
+        for roles in (each for each in engine.reported if isinstance(each, Stored) and each.is_role):
+            for directory in filter(path.startswith, roles.directories):
+                if self._then.get(path) not in (None, self._now.get(path)):
+                    self._setbacks.add(Kind.ROLES, self._prefix + roles.area + path.removeprefix(directory))
 
     def compare(self, declared: Sequence[Compared], path: str) -> Iterator[None]:
         for compared in declared:

@@ -31,6 +31,8 @@ class Kind(StrEnum):
     MEMBERSHIPS = "memberships"
     AUTHENTICATORS = "authenticators"
     ENFORCEMENTS = "enforcements"
+    ROLES = "roles"
+    LOCKS = "locks"
     MOUNTS = "mounts"
     DISABLED_MOUNTS = "disabled_mounts"
     NAMESPACES = "namespaces"
@@ -57,6 +59,8 @@ CERTAIN: Final[Mapping[Kind | Loss, str]] = {
     Kind.MEMBERSHIPS: "Removed members return to these groups; remove them again",
     Kind.AUTHENTICATORS: "Removed MFA authenticators of these entities work again; destroy them",
     Kind.ENFORCEMENTS: "Newer or changed MFA enforcements are lost; write them again",
+    Kind.ROLES: "Deleted or changed roles return with their old settings; delete or change them again",
+    Kind.LOCKS: "Locked namespaces are unlocked; lock them again",
     Loss.USED_SECRET_IDS: "Used or destroyed secret ids work again; destroy them by these accessors",
     Loss.USED_PASSWORDS: "Used or revoked one-time passwords work again; revoke their leases",
     Loss.RETIRED_KEYS: "Retired key versions or deleted keys work again; retire or delete them",

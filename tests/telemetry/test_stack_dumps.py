@@ -49,7 +49,7 @@ async def test_every_thread_is_shown_by_its_name() -> None:
 
 
 @on_loop
-async def test_a_signal_during_a_dump_starts_no_second_one(monkeypatch) -> None:
+async def test_a_signal_during_a_dump_starts_no_second_one(monkeypatch):
     shown = []
 
     def interrupted(_logger, who, **_fields):

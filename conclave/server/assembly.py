@@ -239,7 +239,7 @@ class Server:
 
         async def audit(config: ServerConfig) -> None:
             try:
-                self.node.declared_audit.declare(declared_devices(config))
+                await self.node.declared_audit.reload(declared_devices(config))
             finally:  # A rejected block must not stop the rotation of logs.
                 await self.vault.audit_broker.reopen()
 

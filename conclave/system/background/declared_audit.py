@@ -17,6 +17,7 @@ from msgspec import Struct, structs
 from conclave.cluster.errors import ClusterError
 from conclave.core.audit.broker import DEVICES_MAX, KEY_BYTES, AuditDevice, AuditTable
 from conclave.core.audit.options import check_options
+from conclave.core.audit.trial import devices_after, why_all_fail
 from conclave.core.local_node import Event
 from conclave.core.scope import ENDED, Scope
 from conclave.core.state.state_machine import ProposalResult
@@ -111,6 +112,14 @@ class DeclaredAudit:
     def compare_restored(self, scope: Scope) -> None:
         """On a standby, compare the configuration with each new state."""
         self._vault.subscribe(scope, Event.STATE_REPLACED, lambda: None if self._vault.leads else self.reconcile())
+
+    async def reload(self, declared: Sequence[AuditDevice]) -> None:
+        """Like `declare`; also raise `ValueError` if changed blocks would leave a serving node only failing devices."""
+        vault, broker = self._vault, self._vault.audit_broker
+        needs_trial = list(declared) != list(self._declared) and not (vault.is_sealed or vault.role.is_secondary)
+        if needs_trial and (causes := await why_all_fail(broker, devices_after(declared, broker.devices or []))):
+            raise ValueError(f"no audit device would work, so the previous audit blocks stay: {causes}")
+        self.declare(declared)
 
     def declare(self, declared: Sequence[AuditDevice]) -> None:
         """Replace the declared devices by those of a new configuration.

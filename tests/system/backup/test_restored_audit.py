@@ -7,8 +7,8 @@ import pytest
 
 from conclave.core.audit.broker import AuditDevice
 from conclave.core.audit.devices import DeviceFailed
+from conclave.core.audit.trial import _open_any, devices_after
 from conclave.sdk.errors import InvalidRequest
-from conclave.system.backup.setbacks.audit import _open_any, devices_after
 from tests.clients import client
 from tests.support.fakes import data_of
 from tests.system.snapshot_files import FORCE, PATH, names_in, reported, restore, saved
@@ -88,7 +88,6 @@ def test_a_collector_counts_only_if_it_listens():
         collector.bind(("127.0.0.1", 0))
         device = AuditDevice("a/", "socket", "", {"address": f"127.0.0.1:{collector.getsockname()[1]}"}, b"")
 
-        with pytest.raises(InvalidRequest, match="a/: cannot connect"):
-            _open_any([device], [], [])
+        assert "a/: cannot connect" in _open_any([device], [], [])
         collector.listen()
-        _open_any([device], [], [])
+        assert _open_any([device], [], []) == ""

@@ -1,0 +1,59 @@
+"""Tries a new list of devices. If only failing ones remained, the node would reject every request."""
+
+import asyncio
+import contextlib
+import time
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final
+
+from conclave.core.audit.broker import PROBE_SECONDS_MAX, AuditBroker, AuditDevice, open_device
+from conclave.core.audit.devices import Device, DeviceBusy, DeviceFailed
+from conclave.sdk.errors import InvalidRequest
+
+POLL_SECONDS: Final = 0.02
+
+
+def devices_after(configured: Sequence[AuditDevice], stored: Sequence[AuditDevice]) -> list[AuditDevice]:
+    """Return the stored devices once the leader has applied the `audit` blocks among the configured ones."""
+    created = {each.path: each for each in stored if not each.is_declared}
+    return [*created.values(), *(each for each in configured if each.is_declared and each.path not in created)]
+
+
+def is_among(device: AuditDevice, others: Sequence[AuditDevice]) -> bool:
+    return any((each.type, each.options) == (device.type, device.options) for each in others)
+
+
+async def why_all_fail(broker: AuditBroker, devices: Sequence[AuditDevice]) -> str:
+    """Return the cause for each device; an empty string if one works on this node, or if there is none."""
+    present, failing = broker.devices or [], broker.failing
+    if not devices or any(is_among(each, present) and not is_among(each, failing) for each in devices):
+        return ""
+    return await asyncio.to_thread(_open_any, devices, failing, broker.forbidden)
+
+
+def _open_any(devices: Sequence[AuditDevice], failing: Sequence[AuditDevice], forbidden: Sequence[Path]) -> str:
+    causes = []
+    for each in devices:
+        if is_among(each, failing):  # It may still open: a stalled collector accepts connections.
+            causes.append(f"{each.path}: it is failing; the node's log has the reason")
+            continue
+        try:
+            with contextlib.closing(open_device(each.type, each.options, forbidden)) as device:
+                _check(device)
+        except (DeviceFailed, InvalidRequest) as error:
+            causes.append(f"{each.path}: {error}")
+        else:
+            return ""
+    return "; ".join(causes)
+
+
+def _check(device: Device) -> None:
+    """Wait while a socket connects. A test record would break the chain of a log."""
+    until = time.monotonic() + PROBE_SECONDS_MAX
+    while time.monotonic() < until:
+        with contextlib.suppress(DeviceBusy):
+            device.check(has_failed=False)
+            return
+        time.sleep(POLL_SECONDS)
+    device.check(has_failed=False)

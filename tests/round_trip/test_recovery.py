@@ -5,6 +5,7 @@ from typing import Any
 import pytest
 
 from conclave.sdk.engine import Response
+from conclave.sdk.errors import NotFound
 from tests.clients import client, rejection
 from tests.round_trip.records.everything import RECORDS
 from tests.round_trip.test_round_trip import MOUNTS, READS, WRITES, batches, confined, outside  # noqa: F401  (fixtures)
@@ -60,3 +61,18 @@ def test_a_recovered_record_reads_as_before(name: str, outside: str) -> None:  #
             vault.fake.node.recovery.loaded.unload(past.id)
 
     assert faults.keys() == REJECTED.get(name, set()), str(faults)
+
+
+@pytest.mark.usefixtures("confined")
+@pytest.mark.parametrize("name", sorted(name for name in KINDS.keys() & RECORDS.keys() if not KINDS[name].obstacle))
+def test_a_record_that_the_snapshot_lacks_is_not_overwritten(name: str, outside: str) -> None:  # noqa: F811  (the fixture)
+    with client() as vault:
+        trial = Trial(vault, name.partition(":")[0], RECORDS[name], outside)
+        past = vault.run(loaded(vault.fake))
+        data_of(trial._write({}))
+        before = settings(trial)
+
+        outcome = vault.run(past.recover(trial._read_path()))
+
+        assert settings(trial) == before
+        assert isinstance(outcome, NotFound)

@@ -176,6 +176,8 @@ def _shown(ctx: RequestContext, route: Route) -> dict[str, Any] | None:
     except NotFound:
         return None
     assert isinstance(response, Response), "a recoverable route is read at once"
+    if not response.data:  # As in Vault, some routes have no 404.
+        return None
     shown = json.decode(json.encode(response.data))
     if route.kind.fields is not None:
         shown = route.kind.fields(ctx, route.name, shown)

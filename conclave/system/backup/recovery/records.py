@@ -27,7 +27,7 @@ _BY_HAND: Final = "read it in the snapshot, and write it yourself"
 _OLD_ROLE_ID: Final = "The role id of the snapshot works again. If it was replaced later, replace it again."
 _OTHER_METHOD: Final = (
     "This is another auth method than in the snapshot. Its logins do not get the old method's entities or second factors, "
-    "so a user who was disabled there is not disabled here."
+    "so a user who was disabled there is not disabled here. Neither does it get that method's revocation lists."
 )
 
 

@@ -55,5 +55,5 @@ def _check(device: Device) -> None:
         with contextlib.suppress(DeviceBusy):
             device.check(has_failed=False)
             return
-        time.sleep(POLL_SECONDS)
+        time.sleep(POLL_SECONDS)  # This runs in a thread, so no request waits.
     device.check(has_failed=False)

@@ -22,14 +22,14 @@ def test_the_lost_password_of_a_rotation_is_removed(vault, azure):
     assert azure.accepts(CLIENT, SECRET)
 
 
-@pytest.mark.parametrize(("path", "fields"), [("rotate-root", {}), ("roles/app", {"persist_app": False})])
-def test_a_primary_that_is_cut_off_says_that_old_passwords_stay(vault, azure, path, fields):
+def test_a_primary_that_is_cut_off_removes_an_application_and_says_that_a_rotation_waits(vault, azure):
     vault.write("azure/roles/app", test_azure.ROLE | {"persist_app": True})
     issued = vault.read("azure/creds/app")
     vault.fake.vault.role_gate.is_cut_off = True
 
-    response = vault.write(f"azure/{path}", fields)
+    response = vault.write("azure/rotate-root")
+    vault.write("azure/roles/app", {"persist_app": False})
     pass_time(vault, 300)
 
-    assert (azure.accepts(CLIENT, SECRET), test_azure.works(azure, issued)) == (True, True)
+    assert (azure.accepts(CLIENT, SECRET), test_azure.works(azure, issued)) == (True, False)
     assert CUT_OFF in "".join(response.warnings)

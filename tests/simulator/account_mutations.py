@@ -108,11 +108,11 @@ def the_job_goes_before_the_work() -> AbstractContextManager[None]:
     """A revocation is written down as done before it is."""
     attempt = JobRunner._attempt
 
-    async def hasty(self: Any, job: Job, queue: Any, scope: Scope) -> None:
+    async def hasty(self: Any, job: Job, scope: Scope) -> None:
         view = self._node.writing(scope)
         Jobs(view).remove(job)
         await self._commit(scope, view)
-        await attempt(self, job, queue, scope)
+        await attempt(self, job, scope)
 
     return replaced(JobRunner, "_attempt", hasty)
 

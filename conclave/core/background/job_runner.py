@@ -4,7 +4,8 @@
 * An unreachable system is tried again with one job at a time, within seconds. Its other jobs wait, without writes.
 * If a system rejects a job, that job is retried after 1, 2, 4 … seconds, at most ten minutes.
 * The entry that removes a job also records its result. If that entry is lost, the job is run again.
-* With `pause_jobs`, and on a primary in doubt or cut off, jobs that call external systems wait, without writes.
+* With `pause_jobs`, and on a primary in doubt, jobs that call external systems wait, without writes.
+* On a primary that is cut off, such tasks fail, except cleanups. That moves them behind the revocations in their queue.
 
 The runner knows when the first job of each queue is due, initially from the state, then from the feed. It stops when this
 node loses leadership; the next leader continues from the state, and rolls back pending leases.
@@ -116,16 +117,14 @@ class _Queue:
         due_ns: when the first job that is not running is due; may be too early.
         failures: number of consecutive failures to reach its system.
         closed_until_ns: no job starts before this time.
-        is_requested: whether it has a single job, for which a client waits.
         ready: paths of due jobs, read in advance.
         running: number of running jobs.
     """
 
-    __slots__ = ("closed_until_ns", "due_ns", "failures", "is_requested", "ready", "running")
+    __slots__ = ("closed_until_ns", "due_ns", "failures", "ready", "running")
 
-    def __init__(self, due_ns: int, *, is_requested: bool = False) -> None:
+    def __init__(self, due_ns: int) -> None:
         self.due_ns = due_ns
-        self.is_requested = is_requested
         self.failures = 0
         self.closed_until_ns = 0
         self.ready: deque[str] = deque()
@@ -427,14 +426,11 @@ class JobRunner:
     async def finish(self, job: Job) -> str:
         """Run a job now, regardless of its system's pause; return the reason of a failure, or an empty string."""
         running = self._running.get(job.path)
-        if running is not None and self._reason_to_wait(False):  # That attempt is probably about to give up.
-            await asyncio.wait([running])
-            running = self._running.get(job.path)
         if running is None:
             found = Jobs(self._view()).at(job.path)
             if found is None:
                 return ""
-            running = self._begin(found, _Queue(0, is_requested=True))
+            running = self._begin(found, _Queue(0))
         return await asyncio.shield(running)
 
     async def finish_below(self, namespace_id: str, prefix: str, until_ns: int) -> tuple[list[tuple[str, str]], int]:
@@ -462,7 +458,7 @@ class JobRunner:
         """Run a job; return the reason of a failure, or an empty string."""
         try:
             async with time_limit(REQUEST_SECONDS_MAX, partial(self.confirm, scope)):
-                await self._attempt(job, queue, scope)
+                await self._attempt(job, scope)
         except SystemExit:
             return await self._failed(job, scope, EXIT_CALLED)
         except ClusterError as error:  # it is done again: by the next leader, or when less is in flight
@@ -491,7 +487,7 @@ class JobRunner:
         queue.reached()
         return ""
 
-    async def _attempt(self, job: Job, queue: _Queue, scope: Scope) -> None:
+    async def _attempt(self, job: Job, scope: Scope) -> None:
         await self.load_engine(job.mount_uuid, view_of_mount(self._view(), job.mount_uuid))
         view = self._node.writing(scope)
         context = self._context(job, view)
@@ -501,7 +497,9 @@ class JobRunner:
             return
         name_job(f"{'task' if job.kind is JobKind.TASK else 'revocation'} in {context.mount.path}")
         if context.engine.calls_outside and (self.is_paused or not context.engine.only_reads_outside):
-            self.require_unpaused(is_requested=queue.is_requested)
+            self.require_unpaused()
+            if reason := self._reason_to_wait(job.kind is not JobKind.TASK or job.is_cleanup):
+                raise InvalidRequest(reason)
         work = self._work(job, context)
         if work is None:  # an ordinary function: its changes share the job's entry
             self._conclude(job, view)

@@ -13,7 +13,7 @@ Each piece of work is a limited step with an entry of its own, so requests are s
 the old one stopped, because the state contains the remaining work. `core/leases/revocation.py` and
 `core/seal/rotation.py` define the steps; this module schedules them. They pause during the restore of a snapshot.
 
-There is no polling: the task sleeps until the next lease expires, and the feed wakes it for earlier work.
+The task sleeps until the next lease expires, and the feed wakes it for earlier work.
 """
 
 import asyncio
@@ -41,6 +41,8 @@ from conclave.core.leases.revocation import (
     disabled_mounts_step,
     empty_step,
     expire_due,
+    expire_spared,
+    has_spared,
     next_clearing_ns,
 )
 from conclave.core.leases.store import COUNTED_MAX, leases_of
@@ -73,7 +75,7 @@ log = logging.getLogger(__name__)
 SLEEP_SECONDS_MAX: Final = 60.0
 """The longest sleep, because the clock may have been set, and key usage must be checked."""
 RETRY_SECONDS: Final = 1.0
-"""Pause after a step that could not be committed."""
+"""Pause after a step that could not be committed, or has to wait."""
 SKIPPED_MAX: Final = 256
 """Failed items that a cleanup step skips before it pauses; each is tried again in the next round."""
 _TIME_BYTES: Final = slice(16, 24)  # of the key in an ordered table
@@ -119,10 +121,11 @@ class _CleanupStep:
 
 
 class Background:
-    """The background work of one node."""
+    """The background work of one node. For `is_cut_off`, see `core/node/role_gate.py`."""
 
-    def __init__(self, node: LocalNode) -> None:
+    def __init__(self, node: LocalNode, is_cut_off: Callable[[], bool]) -> None:
         self._node = node
+        self._is_cut_off = is_cut_off
         self._wake = asyncio.Event()
         self._sleeps_until_ns = 0
         self._throttle = Throttle(node.pacer)
@@ -140,6 +143,7 @@ class Background:
             _CleanupStep(self._trim, TRIMMED_MAX),  # first, because the others can add events for a long time
             _CleanupStep(self._expire, EXPIRED_MAX),
             _CleanupStep(_clear, CLEARED_MAX),
+            _CleanupStep(self._expire_spared, EXPIRED_MAX),
             _CleanupStep(_count_leases, COUNTED_MAX),
             _CleanupStep(_finish_disabled_mounts, DISABLED_MOUNTS_MAX),
             _CleanupStep(_empty, EMPTIED_MAX),
@@ -272,10 +276,15 @@ class Background:
         return await result_of(partial(node.propose, scope, view)) is ProposalResult.COMMITTED
 
     def _expire(self, view: StateView, _keys: Keys, size: int, skip: int) -> int:
-        count = expire_due(view, self._throttle.share(size, view.now_ns), skip)
+        # An older leader would never revoke the spared leases.
+        spares = self._is_cut_off() and self._node.membership.cluster_version() >= Feature.ARCHIVE_GENERATIONS.version
+        count = expire_due(view, self._throttle.share(size, view.now_ns), skip, spares_secrets=spares)
         if count:
             self._node.pipeline.metrics.lease_expiration.add(count)
         return count
+
+    def _expire_spared(self, view: StateView, _keys: Keys, size: int, skip: int) -> int:
+        return 0 if self._is_cut_off() else expire_spared(view, size, skip)
 
     def _trim(self, view: StateView, _keys: Keys, size: int, skip: int) -> int:
         return 0 if skip else self._trimming.step(view, size)
@@ -307,7 +316,7 @@ class Background:
         now_ns = node.store.now_ns()
         # The steps see all proposals. Work that one of those has done must not count as due.
         view = node.pipeline.view(node.store.writing(may_share=True), keys.barrier, now_ns)
-        latest_ns = now_ns + int(SLEEP_SECONDS_MAX * NANOSECONDS)
+        latest_ns = now_ns + int((RETRY_SECONDS if has_spared(view) else SLEEP_SECONDS_MAX) * NANOSECONDS)
         due_ns = (
             leases_of(view).next_expiry_ns(),
             next_clearing_ns(view),

@@ -286,9 +286,16 @@ class RequestContext(FeatureGates, MountContext):
         self.warnings.append(Advice(text))
 
     @override
-    def advise_if_jobs_wait(self, effect: str = "accounts of the revoked leases stay valid") -> None:
+    def advise_if_tasks_wait(self, effect: str) -> None:
+        self._advise_if_paused(effect, is_requested=False)
+
+    def advise_if_revocations_wait(self) -> None:
+        """Warn on a node with `pause_jobs`, and on a primary in doubt."""
+        self._advise_if_paused("accounts of the revoked leases stay valid", is_requested=True)
+
+    def _advise_if_paused(self, effect: str, *, is_requested: bool) -> None:
         try:
-            self.runtime.leader_services.require_unpaused(is_requested=False)
+            self.runtime.leader_services.require_unpaused(is_requested=is_requested)
         except (InvalidRequest, Unavailable) as error:
             self.advise(f"{effect} for now, because {', '.join(error.messages)}")
 

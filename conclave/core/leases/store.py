@@ -138,8 +138,8 @@ class Leases:
     def _delete_row(self, lease: LeaseRecord) -> bool:
         if not lease.expires_ns or lease.is_revoking:
             return False
-        if namespace_id_in(lease.id) and not self._expiry.has(lease.expires_ns, lease.id.encode()):
-            return False  # it has expired while its namespace was sealed
+        if not (self.quotas.is_empty or self._expiry.has(lease.expires_ns, lease.id.encode())):
+            return False  # Its revocation was postponed, and no quota counts it any more.
         self._expiry.delete(lease.expires_ns, lease.id.encode())
         return True
 

@@ -4,7 +4,7 @@
     a secondary                 `Works.ON_SECONDARY`       none    only local records, from the proposal of a demotion on
     a primary, newly active     writes wait                wait    only local records, until it has checked for a claim
     a primary in doubt          none calls an external system      all
-    a primary that is cut off   all                        none calls an external system
+    a primary that is cut off   all                        no expiry or rotation in an external system
 
 A primary is *in doubt* from a start or a long stall until it has read its archive. An ordinary election raises no doubt, and
 hardly waits for the check. After any stall, new writes wait for another check. After a long one, jobs wait, too.
@@ -37,7 +37,7 @@ ELECTION_SECONDS_MAX: Final = 0.2
 """The same after an ordinary election: enough for a nearby bucket, and less than clients notice."""
 CONFIRMED_SECONDS_MAX: Final = 15.0
 """An election is ordinary if the cluster had a leader without doubt at most this long ago, and no stall since."""
-CUT_OFF_SECONDS: Final = 120.0
+CUT_OFF_SECONDS: Final = 30.0
 """Longer than a hiccup of a bucket, and shorter than people need to decide on a promotion."""
 TICK_SECONDS: Final = 0.25
 STALL_SECONDS: Final = 1.0
@@ -51,7 +51,7 @@ UNREAD: Final = (
     "if none was, write to sys/replication/dr/primary/resume"
 )
 CUT_OFF: Final = (
-    "background revocations and rotations in external systems wait: this primary cannot read its archive, so another "
+    "expiry and scheduled rotations in external systems wait: this primary cannot read its archive, so another "
     "cluster may have been promoted; if none was, write to sys/replication/dr/primary/resume"
 )
 
@@ -67,7 +67,7 @@ class RoleGate:
     Attributes:
         doubt: why calls to external systems wait; empty if they do not. Clients without a token can read it.
         has_secondaries: whether another cluster could be promoted; the archiver sets it.
-        is_cut_off: whether background jobs must leave external systems alone.
+        is_cut_off: whether expiry and scheduled tasks must leave external systems alone.
         check_count: rises whenever earlier reads of the archive become outdated.
     """
 
@@ -231,7 +231,7 @@ class RoleGate:
         return CUT_OFF if self.is_cut_off else ""
 
     def reason_to_wait(self, is_requested: bool) -> str:
-        """Return why a call to an external system must wait, if it must. `is_requested`: a client waits for it."""
+        """Return why a call to an external system must wait, if it must. `is_requested`: a client has caused it."""
         return "" if is_requested and not self.doubt else self.waiting_reason
 
     def notice_stall(self, seconds_min: float = STALL_SECONDS) -> None:

@@ -136,7 +136,6 @@ class Azure(Engine):
                 step.storage.put(ROLES.path(name), role)
                 if before.application and not role.application:
                     step.schedule(APPLICATIONS + before.application, step.now_ns, is_cleanup=True)
-                    step.advise_if_jobs_wait("the passwords of the role's application stay valid")
                 return Response()
 
             return await ctx.atomically(store)

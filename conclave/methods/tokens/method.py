@@ -363,7 +363,7 @@ def _by_accessor(ctx: RequestContext, accessor: str) -> TokenRecord:
 def _revoke(ctx: RequestContext, record: TokenRecord, *, spares_children: bool = False) -> None:
     (release_token if spares_children else revoke_token)(ctx.view, record)
     if is_clearing_token(ctx.view, record.name):  # It has leases or children.
-        ctx.advise_if_jobs_wait()
+        ctx.advise_if_revocations_wait()
 
 
 def _revocable(record: TokenRecord) -> TokenRecord:

@@ -84,7 +84,7 @@ async def rotate_root(ctx: MountContext) -> Response:
         if not (ctx.storage.get(ACCOUNT_PATH, Account) or Account()).client_secret:
             raise InvalidRequest("rotate-root needs client_id and client_secret in the mount's config")
         _ALL.emit_on_failure(ctx)
-        ctx.advise_if_jobs_wait("the old password stays valid")
+        ctx.advise_if_tasks_wait("the old password stays valid")
         if running := await ctx.atomically(lambda step: _running(step, azure.account)):
             if running.secret == azure.account.client_secret:
                 ctx.warn("the last rotation has not removed its old password yet; no further password was added")

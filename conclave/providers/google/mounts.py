@@ -90,7 +90,6 @@ async def access_change(ctx: MountContext, sent: AccessFields, services: Collect
         if sent.credentials is not None and credentials != access.credentials:
             if access.is_generated and access.credentials:
                 retire(step, _key_of(access.credentials))  # Its private half is lost now.
-                step.advise_if_jobs_wait("the old key stays valid")
             access = Access(credentials, access.endpoints)
         merged = {name: address for name, address in (access.endpoints | endpoints).items() if address}
         step.storage.put(ACCESS, structs.replace(access, endpoints=merged))

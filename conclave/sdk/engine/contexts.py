@@ -242,7 +242,7 @@ class MountContext(Context, Protocol):
         and the mount's storage stays until they succeed. Such a task must not schedule itself forever.
         """
 
-    def advise_if_jobs_wait(self, effect: str) -> None:
+    def advise_if_tasks_wait(self, effect: str) -> None:
         """Warn if what this request leaves to a task cannot run now. `effect` is like "the old key stays valid"."""
 
     def unschedule(self, task: str) -> None:

@@ -145,7 +145,7 @@ class LeaseOperations:
         if lease.kind is LeaseKind.SECRET and is_awaited:
             return self._revoke_now(ctx, lease)
         revoke_lease(ctx.view, lease)
-        ctx.advise_if_jobs_wait()
+        ctx.advise_if_revocations_wait()
         return Response(status=202 if lease.kind is LeaseKind.SECRET else 0)
 
     async def _revoke_now(self, ctx: RequestContext, lease: LeaseRecord) -> Response:
@@ -171,7 +171,7 @@ class LeaseOperations:
         if has_secrets and body.sync:
             return self._revoke_all_now(ctx, prefixes, min(PREFIX_SECONDS_MAX, ctx.request.seconds_max / 2))
         _revoke_below(prefixes, ctx)
-        ctx.advise_if_jobs_wait()
+        ctx.advise_if_revocations_wait()
         return Response(status=202 if has_secrets else 0)
 
     async def _revoke_all_now(self, ctx: RequestContext, prefixes: set[str], seconds: float) -> Response:
@@ -181,7 +181,7 @@ class LeaseOperations:
             async with asyncio.timeout(seconds):
                 results = [await jobs.finish_below(ctx.view.namespace.id, each, ctx.now_ns) for each in prefixes]
         except TimeoutError:
-            ctx.advise_if_jobs_wait()
+            ctx.advise_if_revocations_wait()
             return Response(status=202, warnings=["There are many leases; their revocation goes on."])
         for failed, count in results:
             if failed:
@@ -198,7 +198,7 @@ class LeaseOperations:
         prefixes = _spellings(ctx, prefix)
         if _has_secrets(ctx, prefixes):
             return self._try_then_force(ctx, prefixes)
-        ctx.advise_if_jobs_wait()  # Tokens can have leases.
+        ctx.advise_if_revocations_wait()  # Tokens can have leases.
         return _revoke_below(prefixes, ctx, is_forced=True)
 
     async def _try_then_force(self, ctx: RequestContext, prefixes: set[str]) -> Response:

@@ -410,7 +410,7 @@ def _disable(ctx: RequestContext, path: str) -> Response:
     if mount is not None:
         emit_mount(ctx.view, "auth/disable" if mount.is_auth else "mount/disable", mount)
         revoke_mount(ctx.view, mount)
-        ctx.advise_if_jobs_wait()
+        ctx.advise_if_revocations_wait()
         RateLimitTable(ctx.view.root.area(AREA_QUOTAS)).remove_mount(ctx.view.namespace.path + path)
         leases_of(ctx.view).quotas.remove_mount(ctx.view.namespace.path + path)
         if mount.is_auth:
@@ -423,7 +423,7 @@ def _disable(ctx: RequestContext, path: str) -> Response:
 
 def _remount(ctx: RequestContext, source: str, target: str) -> Response:
     _move(ctx, source, target)
-    ctx.advise_if_jobs_wait()
+    ctx.advise_if_revocations_wait()
     move = Migration(new_uuid(ctx.random), source, target)
     before = ctx.storage.get(_MIGRATIONS, Migrations) or Migrations()
     ctx.storage.put(_MIGRATIONS, Migrations([*before.moves, move][-MIGRATIONS_MAX:]))

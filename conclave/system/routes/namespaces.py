@@ -152,7 +152,7 @@ class NamespaceOperations:
             if view.namespaces.has_children(namespace):
                 raise InvalidRequest("unable to delete namespace containing child namespaces")
             namespace_lifecycle.begin_deletion(view)
-        ctx.advise_if_jobs_wait()
+        ctx.advise_if_revocations_wait()
         return Response({"status": IN_PROGRESS})
 
 

@@ -6,7 +6,7 @@ from functools import partial
 import pytest
 
 from conclave.api.protocol.envelope import respond
-from conclave.core.node.role_gate import CUT_OFF
+from conclave.core.node.role_gate import UNREAD
 from conclave.methods.cert import revocation_lists
 from conclave.sdk.engine import Operation
 from conclave.sdk.errors import Unavailable
@@ -34,28 +34,69 @@ async def without_bucket(tmp_path, *, is_in_doubt=False):
             yield site, database
 
 
-@on_loop
-async def test_each_revocation_that_leaves_an_account_says_so_with_its_usual_status(tmp_path):
-    async with without_bucket(tmp_path) as (site, database):
-        write = site.fake.write
-        token = (await write("auth/token/create", {})).auth.client_token
-        lease_id = (await write("accounts/creds", {}, token=token)).lease.lease_id
+async def account_of_a_child(site, **fields):
+    """Return a token, and the response with an account of its child."""
+    write = site.fake.write
+    parent = (await write("auth/token/create", fields)).auth.client_token
+    child = (await write("auth/token/create", {"ttl": "1h"}, token=parent)).auth.client_token
+    return parent, await write("accounts/creds", {"ttl": 3600}, token=child)
 
-        outcomes = [
-            await write("auth/token/revoke", {"token": token}),
-            await write("sys/leases/revoke", {"lease_id": lease_id, "sync": False}),
-            await write("sys/leases/revoke-prefix/accounts", {"sync": False}),
-            await write("sys/remount", {"from": "accounts", "to": "moved"}),
-            await site.fake.delete("sys/mounts/moved"),
-        ]
+
+def revocations(fake, token, lease_id):
+    return [
+        partial(fake.write, "auth/token/revoke", {"token": token}),
+        partial(fake.write, "sys/leases/revoke", {"lease_id": lease_id, "sync": False}),
+        partial(fake.write, "sys/leases/revoke-prefix/accounts", {"sync": False}),
+        partial(fake.write, "sys/remount", {"from": "accounts", "to": "moved"}),
+    ]
+
+
+@pytest.mark.parametrize("way", range(4))
+@on_loop
+async def test_a_primary_that_is_cut_off_removes_the_accounts_that_a_client_revokes(tmp_path, way):
+    async with without_bucket(tmp_path) as (site, database):
+        token, issued = await account_of_a_child(site)
+
+        response = await revocations(site.fake, token, issued.lease.lease_id)[way]()
         await run_for(site, 3)
 
-        assert len(database) == 2
+        assert issued.data["username"] not in database
+        assert "stay valid" not in str(response.warnings)
+
+
+@on_loop
+async def test_accounts_of_expired_tokens_stay_until_the_bucket_returns_and_fill_no_quota(tmp_path):
+    quota = "sys/quotas/lease-count/tokens"
+    async with with_account(tmp_path) as (site, _, database):
+        await site.write(quota, {"path": "auth/token/", "max_leases": 3})
+        await site.write("auth/token/create", {"ttl": "1h"})
+        _, issued = await account_of_a_child(site, ttl=CUT_OFF_SECONDS + 3)
+        with outage(site):
+            await run_for(site, CUT_OFF_SECONDS + 6)
+
+            assert issued.data["username"] in database
+            assert (await site.read(quota))["counter"] == 2
+
+        await run_for(site, 5)
+        assert issued.data["username"] not in database
+        assert (await site.read(quota))["counter"] == 1
+
+
+@on_loop
+async def test_each_revocation_on_a_primary_in_doubt_warns_with_its_usual_status(tmp_path):
+    async with with_account(tmp_path) as (site, _, database):
+        token, issued = await account_of_a_child(site)
+        await stop(site)
+        with outage(site):
+            await start(site)
+            outcomes = [await revoke() for revoke in revocations(site.fake, token, issued.lease.lease_id)]
+            outcomes.append(await site.fake.delete("sys/mounts/moved"))
+            await run_for(site, 3)
+
+            assert len(database) == 2
         responses = list(map(partial(respond, request_for(Operation.UPDATE, "any")), outcomes))
         assert [it.status for it in responses] == [204, 202, 202, 200, 204]
-        assert [CUT_OFF in f"{it.headers}{it.body}" for it in responses] == [True] * 5
-        await site.write("sys/leases/revoke-prefix/accounts", {"sync": True})
-        assert not database
+        assert [UNREAD in f"{it.headers}{it.body}" for it in responses] == [True] * 5
 
 
 @on_loop

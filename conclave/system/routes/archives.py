@@ -43,8 +43,6 @@ IN_USE: Final = (
     "disable replication first"
 )
 FOLLOWED: Final = "this cluster is a DR secondary; it writes to this archive only after a promotion"
-USUAL_SURPLUS_BASES: Final = 2
-"""Beyond `retain`, an archive often has the base of a reset, and one that awaits its verification."""
 _SECRETS: Final = ("aws_secret_access_key", "aws_session_token")
 
 
@@ -167,7 +165,7 @@ class ArchiveOperations:
                 vault=vault,
                 takes_over=body.take_over,
                 is_forced=body.force,
-                surplus_bases_max=_surplus_bases_max(body, changed),
+                keeps_bases=_keeps_bases(body, changed),
                 try_place=trial.run,
             )
             if pairings and before and before.is_behind and not settings.is_behind:
@@ -229,11 +227,10 @@ class ArchiveOperations:
         return Response(status.document(self.vault.store.monotonic_seconds()))
 
 
-def _surplus_bases_max(body: ArchiveWrite, settings: ArchiveSettings) -> int | None:
+def _keeps_bases(body: ArchiveWrite, settings: ArchiveSettings) -> bool:
     """A default `retain` must not delete backups. Neither must one that a later owner of the archive has raised."""
-    if body.keep_existing or (body.retain is None and not settings.url):
-        return 0
-    return USUAL_SURPLUS_BASES if body.take_over and body.retain is None and not settings.is_append_only else None
+    may_be_too_low = not settings.url or (body.take_over and not settings.is_append_only)
+    return body.keep_existing or (body.retain is None and may_be_too_low)
 
 
 def _existing(ctx: RequestContext, name: str) -> ArchiveSettings:
@@ -318,7 +315,7 @@ def _store(
             "secondaries get these settings from the archive; keep the old credentials valid until they have caught up"
         )
     is_claim = settings.generation > max(before.generation if before else 0, 1)
-    if is_claim and (before is None or before.location != settings.location):
+    if is_claim and not settings.is_append_only:  # The previous owner's `retain` is unknown, and may be higher.
         ctx.warn(f"after the next interval, retain={settings.retain} also deletes the previous owner's bases")
     for warning in warnings:
         ctx.warn(warning)

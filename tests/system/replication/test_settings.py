@@ -197,3 +197,22 @@ async def test_a_take_over_with_an_outdated_retention_keeps_the_successors_backu
 
         assert "so that many are kept" in str(taken.warnings)
         assert (await old.read(CONFIG))["retain"] >= count
+
+
+@on_loop
+async def test_a_take_over_keeps_the_bases_of_a_slightly_higher_retention(tmp_path):
+    async with paired(tmp_path, retain=1) as (old, new):
+        await old.dr("primary/demote")
+        await new.dr("secondary/promote")
+        await new.configure_archive(retain=3)
+        await new.next_base()
+        bases = await archive_of(old).bases()
+        old.fake.clock.advance(3600)
+        await old.dr("secondary/promote", ignore_claim=True)
+
+        taken = await old.fake.write(CONFIG, {"take_over": True, "force": True})
+        await old.next_base()
+        await asyncio.sleep(1)
+
+        assert bases.keys() <= (await archive_of(old).bases()).keys()
+        assert "retain=3 also deletes the previous owner's bases" in str(taken.warnings)

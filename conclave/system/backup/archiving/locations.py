@@ -54,13 +54,13 @@ async def checked(
     vault: Vault,
     takes_over: bool,
     is_forced: bool,
-    surplus_bases_max: int | None,
+    keeps_bases: bool,
     try_place: Callable[[Archive, ArchiveSettings], Awaitable[bool]],
 ) -> ArchiveSettings:
     """Try the place of changed settings, and return them with the findings. Another cluster's archive is only read.
 
     Args:
-        surplus_bases_max: if the bases in the place exceed `retain` by more than this, it grows to their number.
+        keeps_bases: whether `retain` grows to the number of bases in the place.
         try_place: `Trial.run`.
 
     Raises:
@@ -69,7 +69,7 @@ async def checked(
     archive = await open_archive(structs.replace(settings, local_max_space=0), allowed_paths, may_create=True)
     if own := await owned(vault, archive, settings, takes_over=takes_over, is_forced=is_forced):
         settings = structs.replace(own, is_conditional=await try_place(archive, own))
-    if surplus_bases_max is not None and (count := len(await archive.bases())) > settings.retain + surplus_bases_max:
+    if keeps_bases and (count := len(await archive.bases())) > settings.retain:
         settings = structs.replace(settings, retain=min(count, RETAIN_MAX))
     if settings.sync_interval_seconds and not settings.is_conditional:
         raise InvalidRequest(NO_CONDITIONS)

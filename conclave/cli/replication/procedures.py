@@ -191,7 +191,7 @@ def promote(run: Run, cluster: Cluster, *, is_forced: bool, ignores_claim: bool)
             f"Another cluster has been promoted; pair {cluster.address} with it. If it is lost, use -ignore-claim."
         )
     if status.superseded:
-        run.say("All writes since the other cluster's promotion are lost.")
+        run.say(f"{cluster.address} keeps its own data. The writes that only the other cluster has are lost.")
     reached = {}
     if status.mode == "secondary":
         if not run.advice:

@@ -27,7 +27,10 @@ CLAIM_IGNORED: Final = (
     "promoted despite another cluster's claim, and without its writes; the archive is paused: "
     "make sure that the other cluster has stopped, then write take_over=true to the archive's configuration"
 )
-UNCLAIMED: Final = "promoted without the archive ({}); later writes are lost, and the old primary may still be serving"
+UNCLAIMED: Final = (
+    "promoted without the archive ({}); later writes are lost, and the old primary may still be serving. "
+    "If another cluster was promoted, too, its claim can demote this one, even if that cluster is lost"
+)
 
 
 class _Superseded(Exception):
@@ -45,7 +48,7 @@ async def promote(follower: Follower, *, is_forced: bool, ignores_claim: bool) -
         await _keep_claiming(follower)
     except (_Superseded, UnverifiedClaim) as error:
         if not ignores_claim:
-            raise InvalidRequest(f"{error}. If the other cluster is lost, use ignore_claim=true") from error
+            raise InvalidRequest(str(error)) from error
         await follower.become_primary(owns_archive=False)
         return CLAIM_IGNORED
     except StorageError as error:

@@ -17,7 +17,10 @@ PROGRESS_KEY: Final = replication_key("progress")
 _PURPOSE: Final = b"conclave pairing key under root key"
 
 _PAIR_AGAIN: Final = "pair it with the primary, by sys/replication/dr/secondary/update-primary"
-SUPERSEDED: Final = f"another cluster has claimed the archive, so this one cannot be promoted; {_PAIR_AGAIN}"
+SUPERSEDED: Final = (
+    f"another cluster has claimed the archive; this one keeps its data until you {_PAIR_AGAIN}. "
+    "Only if the other cluster is lost, promote this one with ignore_claim=true, or the flag -ignore-claim"
+)
 REVOKED: Final = f"the primary has revoked this secondary, or has disabled replication; {_PAIR_AGAIN}"
 AHEAD: Final = (
     "this cluster has writes that the primary and the archive have lost; "

@@ -10,8 +10,9 @@ from conclave.storage.errors import ObjectStoreError
 from conclave.system.replication.failback import INEXACT
 from tests.support.accounts import Accounts, Outside
 from tests.support.fakes import data_of, on_loop
-from tests.support.replication import DR, paired, sites, switch_over
+from tests.support.replication import CONFIG, DR, paired, sites, switch_over
 from tests.system.loaded_snapshots import loaded
+from tests.system.replication.test_primary import outage
 from tests.system.snapshot_files import FORCE, restore
 
 NOTHING = {"discarded_writes": 0, "snapshot": "", "time": None}
@@ -188,3 +189,26 @@ async def test_writes_in_segments_that_the_archive_has_lost_are_saved(tmp_path):
         await east.follow(west)
 
         assert (await warnings_of(east))[1].endswith(": secret/lost")
+
+
+@on_loop
+async def test_a_forced_promotion_that_yields_to_a_lost_cluster_keeps_its_writes_and_names_the_way_back(tmp_path):
+    async with paired(tmp_path, secondaries=2) as (east, lost, forced):
+        with east.down(), forced.down():
+            await lost.dr("secondary/promote")
+            await lost.put("reported")
+            await lost.archived()
+        with lost.down():
+            with outage(forced):
+                await forced.dr("secondary/promote", force=True)
+                await forced.put("kept")
+            status = await forced.status(superseded=True)
+
+            await forced.dr("secondary/promote", ignore_claim=True)
+            await forced.write(CONFIG, {"take_over": True})
+            await forced.archived()
+
+        await lost.status(superseded=True)
+        assert await forced.get("kept")
+        assert (await lost.follow(forced))["snapshot"]
+        assert "ignore_claim=true" in status["reason"]

@@ -384,3 +384,17 @@ async def test_a_failed_repair_keeps_the_pairing(run, tmp_path, revoked):  # noq
         assert (done.code, "is revoked" in done.err) == (2, False), done
         await primary.put("later")
         await secondary.catch_up(primary)
+
+
+@pytest.mark.parametrize("route", PAIRING[1:3])
+@on_real_loop
+async def test_a_repair_keeps_the_pairing_after_an_interrupted_change_of_its_name(run, tmp_path, route):
+    async with paired(tmp_path) as both:
+        run.failures[route] = KeyboardInterrupt()
+        await run(both, f"pair -id=other {WEST}")
+        run.edits["west", "status"] = {"pairing_may_help": True}
+
+        done = await run(both, f"pair {WEST}")
+
+        assert (done.code, "is revoked" in done.err) == (0, False), done
+        assert (await both[1].catch_up(both[0]))["secondary_id"] == "west"

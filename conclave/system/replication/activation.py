@@ -40,6 +40,7 @@ from conclave.system.replication.records import (
     Progress,
     Upstream,
     read_progress,
+    read_upstream,
     unwrap_private_key,
     wrap_private_key,
 )
@@ -65,12 +66,12 @@ OUTDATED: Final = (
 
 
 def generate_key(vault: Vault, view: StateView, *, may_reuse: bool) -> str:
-    """Store a new private key, unless the last one is reused; return its public key."""
-    if may_reuse:
+    """Store the private key for the next token, a new one or the present pairing's; return its public key."""
+    root_key, private_key = vault.serving_keys().root_key, os.urandom(KEY_BYTES)
+    if may_reuse and (upstream := read_upstream(view)):
         with contextlib.suppress(WrongKey):
-            return public_key_text(_newest_key(vault, view))
-    private_key = os.urandom(KEY_BYTES)
-    store_fixed(view, NEW_PRIVATE_KEY, wrap_private_key(vault.serving_keys().root_key, private_key))
+            private_key = unwrap_private_key(root_key, upstream.wrapped_key)
+    store_fixed(view, NEW_PRIVATE_KEY, wrap_private_key(root_key, private_key))
     return public_key_text(private_key)
 
 
@@ -107,7 +108,7 @@ def _accept(vault: Vault, text: str, mode: Mode) -> tuple[PairingToken, bytes]:
     keys = vault.serving_keys()
     _require_mode(view := vault.view(keys, vault.store.reading()), mode)
     try:
-        private_key = _newest_key(vault, view)
+        private_key = unwrap_private_key(keys.root_key, read_fixed(view, NEW_PRIVATE_KEY, bytes) or b"")
     except WrongKey:  # also after a change of the root key
         raise InvalidRequest(NO_KEY) from None
     token = PairingToken.decrypt(text, private_key)
@@ -120,10 +121,6 @@ def _accept(vault: Vault, text: str, mode: Mode) -> tuple[PairingToken, bytes]:
     elif token.keyring.name_key != keys.barrier.keyring.name_key:
         raise InvalidRequest(UNRELATED)
     return token, private_key
-
-
-def _newest_key(vault: Vault, view: StateView) -> bytes:
-    return unwrap_private_key(vault.serving_keys().root_key, read_fixed(view, NEW_PRIVATE_KEY, bytes) or b"")
 
 
 def _require_mode(view: StateView, mode: Mode) -> None:

@@ -31,7 +31,7 @@ NOT_LOADED: Final = "cannot load the primary's archive, and nothing has changed 
 
 
 class KeyRequest(Struct):
-    reuse: Annotated[bool, Meta(description="Return the last key, if any. A token for it keeps its pairing.")] = False
+    reuse: Annotated[bool, Meta(description="Return the key of the present pairing, so that a token keeps it.")] = False
 
 
 class Activation(Struct):

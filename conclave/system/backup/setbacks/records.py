@@ -147,8 +147,10 @@ class RecordSurvey:
                     yield mount
                     engine = self._live.engines_of(mount).require(mount.engine_key)
                 namer.compare_secret(engine.searchable.directories if engine.searchable else (), path)
-                namer.compare_role(engine, path)
-                yield from namer.compare(_compared_in(engine), path)
+                if covering := [each for each in _compared_in(engine) if each.covers(path)]:
+                    yield from namer.compare(covering, path)
+                else:  # Each rotation changes a static role, so only its credentials are compared.
+                    namer.compare_role(engine, path)
             yield None
 
 
@@ -169,8 +171,8 @@ class _Namer:
                 self._setbacks.add(Kind.SECRETS, self._prefix + path.removeprefix(directory))
 
     def compare_role(self, engine: Engine, path: str) -> None:
-        """Name a deleted or changed role, unless its credentials are compared: each rotation changes a static role."""
-        if not (self._now and self._then) or any(each.covers(path) for each in _compared_in(engine)):
+        """Name a deleted or changed role."""
+        if not (self._now and self._then):
             return
         for roles in (each for each in engine.reported if isinstance(each, Stored) and each.is_role):
             for directory in filter(path.startswith, roles.directories):

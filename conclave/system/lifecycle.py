@@ -23,6 +23,7 @@ from msgspec import Struct, structs
 import conclave
 from conclave.cluster.errors import ClusterError, JoinRejected, NoQuorum, NotAlone, NotLeader
 from conclave.cluster.replica import AutopilotRules, JoinTicket, NewMember, NodeState
+from conclave.core.audit.monitor import ALL_FAIL
 from conclave.core.background.job_runner import PAUSED
 from conclave.core.levels import Level
 from conclave.core.local_node import Event
@@ -311,6 +312,8 @@ class Lifecycle:
         warning = NOT_FOUNDED if self._is_half_founded else self._unsealer.warning
         status |= {"storage_type": self.node.storage_type, "removed_from_cluster": self.condition == "removed"}
         warnings = list(filter(None, (self.vault.membership.store_fault, warning)))
+        if self.vault.audit_broker.has_outage:  # The health report comes too late for the response to an unseal.
+            warnings.append(ALL_FAIL)
         if self.vault.jobs.is_paused:
             status["pause_jobs"] = True
             warnings.append(PAUSED)

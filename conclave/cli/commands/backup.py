@@ -17,7 +17,7 @@ _YES: Final = Flag("yes", "Do not ask for a confirmation.", Kind.BOOLEAN)
 _NO_COUNTS: Final = "WARNING! This server is too old to count the changes that are lost, so its report is incomplete."
 _API_DEVICES: Final = (
     "These audit devices were enabled through the API, and were not tested: {}\n"
-    "A restored node needs their directories or servers, or an audit block with another path. Without a working device, "
+    "A restored node needs their directories or servers, or an audit block with a new name. Without a working device, "
     "it rejects every request."
 )
 

@@ -27,7 +27,7 @@ from conclave.core.audit.devices import Chain, Device, DeviceBusy, DeviceFailed,
 from conclave.core.audit.file_device import DISCARD, FileDevice, check_content
 from conclave.core.audit.hashing import hasher
 from conclave.core.audit.large_records import HashedRequests
-from conclave.core.audit.monitor import ORDINARY_BYTES_MAX, DeviceMonitor, outage_start, report
+from conclave.core.audit.monitor import ORDINARY_BYTES_MAX, RESCUE, DeviceMonitor, outage_start, report
 from conclave.core.audit.options import destination, file_mode, is_jsonx, is_switched_on, write_seconds_max
 from conclave.core.audit.records import Style, Subject, request_record, response_record
 from conclave.core.audit.shared_file import SharedFile, Slots
@@ -55,6 +55,7 @@ PROBE_SECONDS_MAX: Final = 5.0
 """Time limit for the first connection to a new device."""
 TEST_PATH: Final = "sys/audit/test"
 NOT_RECORDED: Final = "no audit device has recorded this request, so it was rejected"
+OUTAGE: Final = f"{NOT_RECORDED}; the node's log has the reason. {RESCUE}"
 UNKNOWN_DEVICES: Final = "this node cannot read the list of audit devices, so it rejects requests that it cannot record"
 
 
@@ -238,6 +239,11 @@ class AuditBroker:
     def failing(self) -> list[AuditDevice]:
         """The devices in use that cannot write."""
         return [opened.record for opened in self._open.values() if opened.monitor.is_failing]
+
+    @property
+    def has_outage(self) -> bool:
+        """Whether there are devices, and all of them fail."""
+        return outage_start(self._monitors()) is not None
 
     @property
     def styles(self) -> dict[str, Style]:
@@ -505,7 +511,7 @@ class AuditBroker:
             raise InternalError(NOT_RECORDED)
         if not _serves_unrecorded(subject):
             is_recent = since_seconds is None or self._seconds() - since_seconds < HAND_OVER_SECONDS
-            raise (NotRecordedYet if is_recent else InternalError)(NOT_RECORDED)
+            raise (NotRecordedYet if is_recent else InternalError)(NOT_RECORDED if since_seconds is None else OUTAGE)
 
 
 def _line_at(lines: BatchLines, position: int, path: str, _style: Style) -> bytes:

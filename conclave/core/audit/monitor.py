@@ -21,10 +21,11 @@ LOG_SECONDS: Final = 10.0
 HOLD_SECONDS_MIN: Final = 1.0
 HOLD_SECONDS_MAX: Final = 16.0
 """A failure counts for at least some time, which doubles if the device fails again within this time after it resumed."""
-ALL_FAIL: Final = (
-    "no audit device can write, so this node rejects requests; its log has the reason. Repair a device, or add an audit "
-    "block with another path to the configuration of each node, and send SIGHUP"
+RESCUE: Final = (
+    'Repair a device, or add an audit block with a new name, such as `audit "file" "rescue"`, to the configuration of '
+    "each node, and send SIGHUP"
 )
+ALL_FAIL: Final = f"no audit device can write, so this node rejects requests; its log has the reason. {RESCUE}"
 SOME_FAIL: Final = "an audit device cannot write, and misses records; this node's log has the reason"
 
 

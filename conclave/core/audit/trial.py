@@ -9,6 +9,8 @@ from typing import Final
 
 from conclave.core.audit.broker import PROBE_SECONDS_MAX, AuditBroker, AuditDevice, open_device
 from conclave.core.audit.devices import Device, DeviceBusy, DeviceFailed
+from conclave.core.audit.file_device import check_file
+from conclave.core.audit.options import destination
 from conclave.sdk.errors import InvalidRequest
 
 POLL_SECONDS: Final = 0.02
@@ -24,15 +26,20 @@ def is_among(device: AuditDevice, others: Sequence[AuditDevice]) -> bool:
     return any((each.type, each.options) == (device.type, device.options) for each in others)
 
 
-async def why_all_fail(broker: AuditBroker, devices: Sequence[AuditDevice]) -> str:
-    """Return the cause for each device; an empty string if one works on this node, or if there is none."""
+async def why_all_fail(broker: AuditBroker, devices: Sequence[AuditDevice], *, is_dry: bool = False) -> str:
+    """Return the cause for each device; an empty string if one works on this node, or if there is none.
+
+    It writes no record. With `is_dry`, it creates no file either, and so cannot notice a full disk.
+    """
     present, failing = broker.devices or [], broker.failing
     if not devices or any(is_among(each, present) and not is_among(each, failing) for each in devices):
         return ""
-    return await asyncio.to_thread(_open_any, devices, failing, broker.forbidden)
+    return await asyncio.to_thread(_open_any, devices, failing, broker.forbidden, is_dry=is_dry)
 
 
-def _open_any(devices: Sequence[AuditDevice], failing: Sequence[AuditDevice], forbidden: Sequence[Path]) -> str:
+def _open_any(
+    devices: Sequence[AuditDevice], failing: Sequence[AuditDevice], forbidden: Sequence[Path], *, is_dry: bool = False
+) -> str:
     causes = []
     for each in devices:
         if is_among(each, failing):  # It may still open: a stalled collector accepts connections.
@@ -40,7 +47,10 @@ def _open_any(devices: Sequence[AuditDevice], failing: Sequence[AuditDevice], fo
             continue
         try:
             with contextlib.closing(open_device(each.type, each.options, forbidden)) as device:
-                _check(device)
+                if is_dry and each.type == "file":
+                    check_file(destination(each.type, each.options), forbidden)
+                else:
+                    _check(device)
         except (DeviceFailed, InvalidRequest) as error:
             causes.append(f"{each.path}: {error}")
         else:

@@ -118,6 +118,10 @@ class DeclaredAudit:
         vault, broker = self._vault, self._vault.audit_broker
         needs_trial = list(declared) != list(self._declared) and not (vault.is_sealed or vault.role.is_secondary)
         if needs_trial and (causes := await why_all_fail(broker, devices_after(declared, broker.devices or []))):
+            for path in changes(broker.devices or [], declared).rejected:
+                causes += (
+                    f"; give the block {path} another name: a device that was created through the API has this one"
+                )
             raise ValueError(f"no audit device would work, so the previous audit blocks stay: {causes}")
         self.declare(declared)
 

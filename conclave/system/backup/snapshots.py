@@ -245,8 +245,8 @@ class Snapshots:
                     with contextlib.closing(await copy_of(vault, replay, keyring, directory)) as copy:
                         await vault.store.in_thread(spool.close)
                         require_space(directory, 2 * copy.scratch.size_bytes)  # in the log, and beside the live state
-                        if not (is_dry or (is_forced and vault.store.gate.fault)):
-                            await self._require_audit(copy)
+                        if not (is_forced and vault.store.gate.fault):
+                            await self._require_audit(copy, is_dry=is_dry)
                         setbacks = await (self._compare(copy, token) if is_dry else self._bring_in(copy, keys))
                 if not is_dry:
                     fields = {"records": replay.result().count, "other_keys": keyring is None}
@@ -348,10 +348,10 @@ class Snapshots:
         keyring = keyring.rotate(store.now_ns(), after=keys.barrier.keyring.active)
         with contextlib.closing(await copy_of(vault, replay, keyring, self.spool_directory)) as copy:
             require_space(self.spool_directory, 2 * copy.scratch.size_bytes)
+            if not store.gate.fault:
+                await self._require_audit(copy, is_dry=is_dry)
             if is_dry:
                 return await self._compare(None)
-            if not store.gate.fault:
-                await self._require_audit(copy)
             with replacing_state(vault, changes_keys=True) as staging:
                 await staging.settle()
                 self._require_keys(keys)
@@ -378,10 +378,10 @@ class Snapshots:
 
         return await find_setbacks(self._vault, copy, token=token)
 
-    async def _require_audit(self, copy: StateCopy) -> None:
+    async def _require_audit(self, copy: StateCopy, *, is_dry: bool) -> None:
         from conclave.system.backup.setbacks.audit import require_working_device  # noqa: PLC0415  (on demand)
 
-        await require_working_device(self._vault.audit_broker, copy.view())
+        await require_working_device(self._vault.audit_broker, copy.view(), is_dry=is_dry)
 
     def _require_keys(self, keys: Keys) -> None:
         if self._vault.serving_keys() is not keys:  # the results of the check may be outdated

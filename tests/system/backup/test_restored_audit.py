@@ -11,7 +11,7 @@ from conclave.core.audit.trial import _open_any, devices_after
 from conclave.sdk.errors import InvalidRequest
 from tests.clients import client
 from tests.support.fakes import data_of
-from tests.system.snapshot_files import FORCE, PATH, names_in, reported, restore, saved
+from tests.system.snapshot_files import DRY_RUN, FORCE, PATH, names_in, reported, restore, saved
 
 
 @pytest.fixture
@@ -45,7 +45,7 @@ def test_changed_devices_are_named_also_to_a_script(vault, tmp_path):
     assert "stop recording" in report.warnings[0]
 
 
-@pytest.mark.parametrize("path", [PATH, FORCE])
+@pytest.mark.parametrize("path", [PATH, FORCE, DRY_RUN])
 def test_a_snapshot_whose_devices_all_fail_is_rejected(vault, tmp_path, path):
     content = saved_with_lost_device(vault, tmp_path / "old")
 
@@ -91,3 +91,22 @@ def test_a_collector_counts_only_if_it_listens():
         assert "a/: cannot connect" in _open_any([device], [], [])
         collector.listen()
         assert _open_any([device], [], []) == ""
+
+
+def test_a_dry_run_creates_no_audit_file(vault, tmp_path):
+    content = saved_with_lost_device(vault, tmp_path / "old")
+    (tmp_path / "old").rmdir()
+
+    vault.run(reported(vault.fake, content, DRY_RUN))
+
+    assert not (tmp_path / "old").exists()
+
+
+def test_the_error_and_the_seal_status_name_the_rescue(vault, tmp_path):
+    async def use_lost_device():
+        vault.fake.vault.audit_broker.use([AuditDevice("a/", "file", "", {"file_path": str(tmp_path)}, b"")])
+
+    vault.run(use_lost_device())
+
+    assert "SIGHUP" in str(vault.read("sys/mounts"))
+    assert "SIGHUP" in data_of(vault.read("sys/seal-status"))["warnings"][0]

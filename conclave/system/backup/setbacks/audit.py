@@ -1,13 +1,14 @@
 """The audit devices that a restore changes.
 
 If only failing devices remain, the cluster rejects every request, even the one that would undo the restore. So the leader
-opens them first. A dry run only names them, because opening a file creates it.
+tries them first, also in a dry run.
 """
 
 from collections.abc import Iterator
 from typing import Final
 
 from conclave.core.audit.broker import AuditBroker, AuditDevice, AuditTable
+from conclave.core.audit.monitor import RESCUE
 from conclave.core.audit.trial import devices_after, is_among, why_all_fail
 from conclave.core.state.view import AREA_AUDIT, StateView
 from conclave.sdk.errors import InvalidRequest
@@ -15,7 +16,7 @@ from conclave.system.backup.setbacks.report import Kind, Setbacks
 
 ALL_FAIL: Final = (
     "no audit device of the snapshot works, so the restored cluster would reject every request; nothing has changed. "
-    "Repair one, or add an audit block with another path to the configuration of each node. The causes: {}"
+    f"{RESCUE}. The causes: {{}}"
 )
 
 
@@ -30,9 +31,9 @@ def compare_devices(live: StateView, restored: StateView, setbacks: Setbacks) ->
     yield None
 
 
-async def require_working_device(broker: AuditBroker, restored: StateView) -> None:
+async def require_working_device(broker: AuditBroker, restored: StateView, *, is_dry: bool) -> None:
     """Raise `InvalidRequest` if a restore would leave only devices that fail on this node."""
-    if causes := await why_all_fail(broker, devices_after(broker.devices or [], _stored(restored))):
+    if causes := await why_all_fail(broker, devices_after(broker.devices or [], _stored(restored)), is_dry=is_dry):
         raise InvalidRequest(ALL_FAIL.format(causes))
 
 

@@ -117,6 +117,14 @@ class DirectoryStore(ObjectStore):
         return await self._run("read", name, content)
 
     @override
+    async def check_readable(self, name: str) -> None:
+        def read_byte() -> None:
+            with contextlib.suppress(FileNotFoundError):
+                _read(self._path / name, 0, 1)
+
+        await self._run("read", name, read_byte)
+
+    @override
     async def stream(self, name: str) -> AsyncGenerator[bytes, None]:
         offset = 0
         while piece := await self._run("read", name, partial(_read, self._path / name, offset, PIECE_BYTES)):

@@ -48,6 +48,9 @@ class ObjectStore(Protocol):
     async def read(self, name: str) -> bytes | None:
         """Return an object, cut short if it is longer than any segment; None if it does not exist."""
 
+    async def check_readable(self, name: str) -> None:
+        """Read the first byte of an object, if it exists."""
+
     def stream(self, name: str) -> AsyncGenerator[bytes, None]:
         """Yield an object of any size in pieces."""
 

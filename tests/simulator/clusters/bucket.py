@@ -107,6 +107,10 @@ class Bucket(ObjectStore):
         return await self._call(lambda: self.objects.get(name))
 
     @override
+    async def check_readable(self, name: str) -> None:
+        await self.read(name)
+
+    @override
     async def stream(self, name: str) -> AsyncGenerator[bytes, None]:
         if (content := await self.read(name)) is None:
             raise ObjectStoreError(f"{self.url(name)} does not exist")

@@ -59,6 +59,9 @@ class MemoryStore:
         self.require_readable(name)
         return self.objects.get(name)
 
+    async def check_readable(self, name):
+        self.require_readable(name)
+
     async def stream(self, name):
         self.require_readable(name)
         yield self.objects[name]

@@ -311,3 +311,11 @@ def test_only_the_credentials_of_the_node_need_the_extra(monkeypatch):
     S3Store(S3Settings(**LOCAL), "")
     with pytest.raises(ObjectStoreError, match="extra 's3'"):
         S3Store(S3Settings(aws_s3_bucket="b", aws_s3_endpoint="127.0.0.1"), "")
+
+
+@pytest.mark.parametrize("name", ["full", "empty", "absent"])
+def test_an_empty_or_missing_object_does_not_count_as_unreadable(store, name):
+    run(store.create("full", b"xy"))
+    run(store.create("empty", b""))
+
+    run(store.check_readable(name))

@@ -176,6 +176,10 @@ class S3Store(ObjectStore):
         return None if reply is None else reply.body
 
     @override
+    async def check_readable(self, name: str) -> None:
+        await self._get(self._call("read", "GET", name)._replace(headers={"range": "bytes=0-0"}))
+
+    @override
     async def stream(self, name: str) -> AsyncGenerator[bytes, None]:
         call, offset, size_bytes = self._call("read", "GET", name), 0, 1
         while offset < size_bytes:  # In ranges, so that a broken connection repeats only one of them.

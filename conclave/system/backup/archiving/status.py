@@ -31,6 +31,7 @@ class Status(Struct):
         highest: a segment of the highest generation at the last survey. After a loss, it can lie before `head`.
         periods: the restorable ones at the last survey; None before the first.
         written: the periods that have grown since then, by the names of their bases.
+        unreadable: the errors of the bases that cannot be read, by their names.
         lost_base: the newest base at that survey, if its period was not whole.
         lost_since_ns: the start of lost times before the oldest one.
         last_save_ns: the start and the end of this writer's last upload of a base.
@@ -47,6 +48,7 @@ class Status(Struct):
     highest: Header | None = None
     periods: list[Period] | None = None
     written: dict[str, Period] = {}
+    unreadable: dict[str, str] = {}
     lost_base: Base | None = None
     lost_since_ns: int = 0
     saving_since_ns: int = 0
@@ -113,9 +115,17 @@ class Status(Struct):
         leading = [(first_ns, times.oldest_ns)] if first_ns < times.oldest_ns else []
         return leading + times.gaps if self.settings.sync_interval_seconds else []
 
+    @property
+    def whole_periods(self) -> list[Period]:
+        """The periods whose objects exist, readable or not."""
+        return [] if self.periods is None else [*self.periods, *self.written.values()]
+
+    def readable(self, periods: list[Period]) -> list[Period]:
+        return [it for it in periods if it.base.name not in self.unreadable]
+
     def _offered(self) -> list[Period]:
         """A paused writer no longer looks at the objects, so it promises nothing."""
-        return [] if self.pause or self.periods is None else [*self.periods, *self.written.values()]
+        return [] if self.pause else self.readable(self.whole_periods)
 
     def _warnings(self, now_seconds: float) -> list[str]:
         age_seconds = 0 if self.listed_seconds is None else now_seconds - self.listed_seconds

@@ -1,6 +1,6 @@
 """Keeps the status of an archive true to its objects, and deletes the old ones.
 
-    due, or a new base ▸ list ▸ survey ▸ publish the periods ▸ ask for a reset if the newest is lost ▸ retention
+    due, or a new base ▸ list ▸ sample ▸ survey ▸ publish the periods ▸ ask for a reset if the newest is lost ▸ retention
 
 Each inspection lists all bases, the newest segments, and the oldest of a bucket, which a lifecycle expires. The others take
 turns if they exceed `PAGES_MAX`; the status then tells the age of the oldest turn.
@@ -23,6 +23,7 @@ from conclave.storage.errors import ObjectStoreError
 from conclave.system.backup.archiving.bases import Bases, Failures
 from conclave.system.backup.archiving.chain import Chain
 from conclave.system.backup.archiving.retention import delete_old, first_retained
+from conclave.system.backup.archiving.sampling import Sampler
 from conclave.system.backup.archiving.status import LOST, Status
 from conclave.system.backup.schedule import LOOK_SECONDS, RETRY_SECONDS, failure_of
 
@@ -67,7 +68,7 @@ class Upkeep:
         flush: Callable[[], Awaitable[None]],
         has_readers: Callable[[], bool],
     ) -> None:
-        self._survey = Survey(chain.archive)
+        self._survey, self._sampler = Survey(chain.archive), Sampler(status)
         self.is_listed = self.wants_base = False
         self._chain, self._bases, self._status = chain, bases, status
         self._now_seconds, self._flush, self._has_readers = monotonic_seconds, flush, has_readers
@@ -119,6 +120,7 @@ class Upkeep:
         status, survey, began_seconds = self._status, self._survey, self._now_seconds()
         written = dict(status.written)
         await self._list(head, is_due=is_due)
+        await self._sampler.sample(self._chain.archive.store, began_seconds)  # The survey raises if it cannot read.
         survey.recognise(dict(self._chain.written_sizes))
         periods = await survey.find_periods()
         is_whole = any(base == head.base and (last == head or last.number > head.number) for base, last in periods)
@@ -131,7 +133,7 @@ class Upkeep:
         status.lost_base = None if is_whole else head.base
         status.warnings = survey.warnings if self.is_listed else [UNCHECKED]
         status.listed_seconds = min(self._turns.values(), default=None)
-        offered = Times(survey.restorable(status.periods or []))  # A move to cold storage is no loss.
+        offered = Times(status.readable(survey.restorable(status.periods or [])))  # Cold or unreadable is not lost.
         status.note_survey(periods, survey.lost_since_ns if self.is_listed else 0, written)
         self._report_older_losses(offered if is_whole else Times([]))
         self._log_new_gaps()

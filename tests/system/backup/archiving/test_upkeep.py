@@ -26,10 +26,12 @@ class Bucket(MemoryStore):
         super().__init__()
         self.requests, self.denied, self.spoil = [], set(), lambda content: content
 
-    def _request(self, kind):
+    def _request(self, kind, name=""):
         self.requests.append(kind)
         if kind in self.denied:
             raise ObjectStoreError("status 403, AccessDenied")
+        if name in self.denied:
+            raise ObjectStoreError("status 400, KMS.DisabledException")
 
     async def create(self, name, data, sha256=""):
         self._request("create")
@@ -41,10 +43,12 @@ class Bucket(MemoryStore):
         self.objects[name] = self.spoil(b"".join([piece async for piece in pieces]))
 
     async def read(self, name):
-        self._request("read")
-        if name in self.denied:
-            raise ObjectStoreError("status 400, KMS.DisabledException")
+        self._request("read", name)
         return await super().read(name)
+
+    async def check_readable(self, name):
+        self._request("sample", name)
+        await super().check_readable(name)
 
     async def stream(self, name):
         self._request("stream")
@@ -509,3 +513,43 @@ async def test_retention_keeps_a_cold_base_with_a_low_number_that_was_stored_in_
         await wait(node)
 
         assert name in bucket.objects
+
+
+@on_loop
+async def test_a_running_leader_offers_no_time_of_a_base_while_it_is_unreadable(start):
+    async with start() as (node, bucket):
+        for _ in range(2):
+            await node.next_base()
+        names = bucket.names("snap")
+
+        bucket.denied.add(names[1])
+
+        status = await wait(node, 200, 20)
+        assert (status["state"], len(status["gaps"])) == ("failing", 1)
+        assert "KMS.DisabledException" in status["reason"]
+        bucket.denied.clear()
+        status = await wait(node, 80, 20)
+        assert (status["state"], status["gaps"], bucket.names("snap")) == ("running", [], names)
+
+
+@on_loop
+async def test_no_time_is_offered_without_the_right_to_read(start):
+    async with start() as (node, bucket):
+        for _ in range(3):
+            await node.next_base()
+
+        bucket.denied |= {"read", "stream", "sample"}
+
+        status = await wait(node, 100, 20)
+        assert (status["state"], status["oldest_time"], status["newest_time"]) == ("failing", None, None)
+
+
+@on_loop
+async def test_readable_bases_cost_one_request_a_minute(start):
+    async with start() as (node, bucket):
+        await node.next_base()
+        bucket.requests.clear()
+
+        await wait(node, 300, 20)
+
+        assert 0 < bucket.requests.count("sample") <= 6

@@ -1,0 +1,56 @@
+"""Reads one byte of each offered base in turn. A listing shows neither a disabled KMS key nor a lost right to read."""
+
+import asyncio
+import contextlib
+import logging
+import math
+from typing import Final
+
+from conclave.storage.archive.objects import ObjectStore
+from conclave.storage.archive.survey import READS_AT_ONCE
+from conclave.storage.errors import InColdStorage, ObjectStoreError
+from conclave.system.backup.archiving.status import Status
+
+log = logging.getLogger(__name__)
+
+SAMPLE_SECONDS: Final = 60.0
+"""The pause between two reads while all bases are readable; a bucket charges for each."""
+UNREADABLE: Final = "some times are not shown, because their bases cannot be read: {}"
+
+
+class Sampler:
+    """Keeps `Status.unreadable` up to date."""
+
+    def __init__(self, status: Status) -> None:
+        self._status = status
+        self._read_seconds: dict[str, float] = {}  # when each base last had its turn
+        self._due_seconds = -math.inf
+        self._has_changed = False
+
+    async def sample(self, store: ObjectStore, now_seconds: float) -> None:
+        """Try the next readable base and the next unreadable one. After a change, try more: most causes affect many."""
+        status = self._status
+        names = (it.base.name for it in status.whole_periods)
+        self._read_seconds = {name: self._read_seconds.get(name, now_seconds) for name in names}
+        status.unreadable = {name: it for name, it in status.unreadable.items() if name in self._read_seconds}
+        if self._has_changed or now_seconds >= self._due_seconds:
+            self._due_seconds, before = now_seconds + SAMPLE_SECONDS, set(status.unreadable)
+            turns = sorted(self._read_seconds, key=self._read_seconds.__getitem__)
+            count = READS_AT_ONCE if self._has_changed else 1
+            chosen = [it for it in turns if it in before][:count] + [it for it in turns if it not in before][:count]
+            self._read_seconds |= dict.fromkeys(chosen, now_seconds)
+            await asyncio.gather(*(self._read(store, name) for name in chosen))
+            self._has_changed = before != set(status.unreadable)
+        fault = next(map(UNREADABLE.format, status.unreadable.values()), "")
+        if fault and not status.faults.get("sampling"):
+            log.error("archiving failed", extra={"reason": fault})
+        status.faults["sampling"] = fault
+
+    async def _read(self, store: ObjectStore, name: str) -> None:
+        try:
+            with contextlib.suppress(InColdStorage):  # The survey reports it.
+                await store.check_readable(name)
+        except ObjectStoreError as error:
+            self._status.unreadable[name] = str(error)
+        else:
+            self._status.unreadable.pop(name, None)

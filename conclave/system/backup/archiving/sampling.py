@@ -1,4 +1,8 @@
-"""Reads one byte of each offered base in turn. A listing shows neither a disabled KMS key nor a lost right to read."""
+"""Reads one byte of each offered base in turn. A listing shows neither a disabled KMS key nor a lost right to read.
+
+A round takes hours. So each sample includes the oldest base, which a retired key affects first, and the newest, which a
+disaster needs. A new writer reads all bases before it offers them.
+"""
 
 import asyncio
 import contextlib
@@ -8,13 +12,14 @@ from typing import Final
 
 from conclave.storage.archive.objects import ObjectStore
 from conclave.storage.archive.survey import READS_AT_ONCE
+from conclave.storage.archive.times import Period
 from conclave.storage.errors import InColdStorage, ObjectStoreError
 from conclave.system.backup.archiving.status import Status
 
 log = logging.getLogger(__name__)
 
 SAMPLE_SECONDS: Final = 60.0
-"""The pause between two reads while all bases are readable; a bucket charges for each."""
+"""The pause between two samples while all bases are readable; a bucket charges for each read."""
 UNREADABLE: Final = "some times are not shown, because their bases cannot be read: {}"
 
 
@@ -30,7 +35,7 @@ class Sampler:
     async def sample(self, store: ObjectStore, now_seconds: float) -> None:
         """Try the next readable base and the next unreadable one. After a change, try more: most causes affect many."""
         status = self._status
-        names = (it.base.name for it in status.whole_periods)
+        names = [it.base.name for it in status.whole_periods]
         self._read_seconds = {name: self._read_seconds.get(name, now_seconds) for name in names}
         status.unreadable = {name: it for name, it in status.unreadable.items() if name in self._read_seconds}
         if self._has_changed or now_seconds >= self._due_seconds:
@@ -38,9 +43,26 @@ class Sampler:
             turns = sorted(self._read_seconds, key=self._read_seconds.__getitem__)
             count = READS_AT_ONCE if self._has_changed else 1
             chosen = [it for it in turns if it in before][:count] + [it for it in turns if it not in before][:count]
-            self._read_seconds |= dict.fromkeys(chosen, now_seconds)
-            await asyncio.gather(*(self._read(store, name) for name in chosen))
-            self._has_changed = before != set(status.unreadable)
+            await self._read_all(store, chosen + names[:1] + names[-1:], now_seconds)
+        self._report()
+
+    async def sample_new(self, store: ObjectStore, periods: list[Period], now_seconds: float) -> None:
+        """Try the bases that are not offered yet, newest first. A fault leaves the rest to `sample`: it may be a stall."""
+        names = [it.base.name for it in reversed(periods) if it.base.name not in self._read_seconds]
+        self._read_seconds |= dict.fromkeys(names, -math.inf)
+        while names and not self._has_changed:
+            await self._read_all(store, names[:READS_AT_ONCE], now_seconds)
+            del names[:READS_AT_ONCE]
+        self._report()
+
+    async def _read_all(self, store: ObjectStore, names: list[str], now_seconds: float) -> None:
+        before, turns = set(self._status.unreadable), dict.fromkeys(names, now_seconds)
+        self._read_seconds |= turns
+        await asyncio.gather(*(self._read(store, name) for name in turns))
+        self._has_changed = before != set(self._status.unreadable)
+
+    def _report(self) -> None:
+        status = self._status
         fault = next(map(UNREADABLE.format, status.unreadable.values()), "")
         if fault and not status.faults.get("sampling"):
             log.error("archiving failed", extra={"reason": fault})

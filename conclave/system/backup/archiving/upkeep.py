@@ -123,6 +123,7 @@ class Upkeep:
         await self._sampler.sample(self._chain.archive.store, began_seconds)  # The survey raises if it cannot read.
         survey.recognise(dict(self._chain.written_sizes))
         periods = await survey.find_periods()
+        await self._sampler.sample_new(self._chain.archive.store, periods, began_seconds)
         is_whole = any(base == head.base and (last == head or last.number > head.number) for base, last in periods)
         if is_whole:
             self._whole_base = head.base

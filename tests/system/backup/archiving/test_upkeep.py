@@ -544,12 +544,39 @@ async def test_no_time_is_offered_without_the_right_to_read(start):
         assert (status["state"], status["oldest_time"], status["newest_time"]) == ("failing", None, None)
 
 
+@contextlib.asynccontextmanager
+async def many_bases(start):
+    async with start(retain=1000) as (node, bucket):
+        async with election(node):
+            await add_idle_hours(node, 20)
+        await wait(node, 200, 20)
+        yield node, bucket
+
+
+@pytest.mark.parametrize("index", [0, -1])
 @on_loop
-async def test_readable_bases_cost_one_request_a_minute(start):
-    async with start() as (node, bucket):
-        await node.next_base()
+async def test_the_oldest_and_the_newest_base_do_not_wait_for_their_turn(start, index):
+    async with many_bases(start) as (node, bucket):
+        bucket.denied.add(bucket.names("snap")[index])
+
+        assert "KMS.DisabledException" in (await wait(node, 100, 20))["reason"]
+
+
+@on_loop
+async def test_a_new_leader_offers_no_time_of_an_unreadable_base(start):
+    async with many_bases(start) as (node, bucket):
+        bucket.denied.add(bucket.names("snap")[2])
+
+        status = await next_leaders_status(node)
+
+        assert (status["state"], len(status["gaps"])) == ("failing", 1)
+
+
+@on_loop
+async def test_readable_bases_cost_three_requests_a_minute(start):
+    async with many_bases(start) as (node, bucket):
         bucket.requests.clear()
 
         await wait(node, 300, 20)
 
-        assert 0 < bucket.requests.count("sample") <= 6
+        assert 0 < bucket.requests.count("sample") <= 15

@@ -9,6 +9,7 @@
 A primary is *in doubt* from a start or a long stall until it has read its archive. An ordinary election raises no doubt, and
 hardly waits for the check. After any stall, new writes wait for another check. After a long one, jobs wait, too.
 A primary with secondaries is *cut off* if it then cannot read the archive for a while.
+After an outage, the first reads end neither state: a cluster that was promoted meanwhile has yet to store its claim.
 Jobs are all that the active node writes or sends by itself: the work of `Level.JOBS`.
 """
 
@@ -39,6 +40,8 @@ CONFIRMED_SECONDS_MAX: Final = 15.0
 """An election is ordinary if the cluster had a leader without doubt at most this long ago, and no stall since."""
 CUT_OFF_SECONDS: Final = 30.0
 """Longer than a hiccup of a bucket, and shorter than people need to decide on a promotion."""
+GRACE_SECONDS: Final = 15.0
+"""For a forced promotion to store its claim once the bucket is back: a call that hangs, a pause, and another call."""
 TICK_SECONDS: Final = 0.25
 STALL_SECONDS: Final = 1.0
 """A primary whose event loop has stood still for this long checks for a claim before it starts another write."""
@@ -82,7 +85,8 @@ class RoleGate:
         self.doubt = ""
         self.has_secondaries = self.is_cut_off = False
         self.check_count = 0
-        self._read_seconds = -math.inf  # the last read of the archive; infinite after `resume`
+        self._read_seconds = -math.inf  # the last read of the archive that counted; infinite after `resume`
+        self._reachable_since_seconds = self._reached_seconds = -math.inf
         self._confirmed_seconds = self._stalled_seconds = self._long_stalled_seconds = -math.inf
         self._node = node
         self._check_for_claim = check_for_claim
@@ -191,8 +195,17 @@ class RoleGate:
         return self._active.is_open and self._node.role.is_primary and not self.doubt
 
     def confirm(self, check_count: int) -> None:
-        """End the doubt, after a read of the archive that began at this `check_count`."""
+        """End the doubt, after a read of the archive that began at this `check_count`; not just after an outage."""
         self.notice_stall()
+        now_seconds = self._steady_seconds()
+        if now_seconds - self._reached_seconds > CUT_OFF_SECONDS:
+            self._reachable_since_seconds = now_seconds
+        self._reached_seconds = now_seconds
+        had_outage = self.is_cut_off or (self.has_secondaries and self.doubt == UNREAD and not self._holds_jobs)
+        if not had_outage or now_seconds - self._reachable_since_seconds >= GRACE_SECONDS:
+            self._end_doubt(check_count)
+
+    def _end_doubt(self, check_count: int) -> None:
         if check_count == self.check_count:
             self._read_seconds = self._steady_seconds()
             self._set_doubt("")
@@ -200,7 +213,8 @@ class RoleGate:
 
     def resume(self, check_count: int) -> None:
         """Like `confirm`, on an operator's word. This node does not count as cut off before it has read the archive again."""
-        self.confirm(check_count)
+        self.notice_stall()
+        self._end_doubt(check_count)
         self._read_seconds = math.inf
         self._consider_cut_off()
 

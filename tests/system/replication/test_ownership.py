@@ -7,7 +7,7 @@ import shutil
 import pytest
 
 from conclave.cluster.health import Check
-from conclave.core.node.role_gate import CLAIM_SECONDS_MAX, CUT_OFF
+from conclave.core.node.role_gate import CLAIM_SECONDS_MAX, CUT_OFF, GRACE_SECONDS
 from conclave.sdk.errors import InvalidRequest, Unavailable
 from conclave.storage.archive.segment import Position, next_segment
 from conclave.system.backup.archiving.chain import BEHIND
@@ -96,6 +96,7 @@ async def test_waiting_jobs_run_once_the_archive_is_read_or_an_operator_says_so(
                 await site.dr("primary/resume")
                 await until(lambda: not database)
 
+        await run_for(site, GRACE_SECONDS + 3)
         await until(lambda: not (database or site.fake.vault.health.message(Check.OWNERSHIP)))
 
 
@@ -120,8 +121,29 @@ async def test_a_running_primary_without_its_bucket_drops_accounts_only_on_reque
             await site.write("sys/leases/revoke", {"lease_id": created.lease.lease_id, "sync": True})
             assert database == expiring
 
-        await run_for(site, 10)
+        await run_for(site, GRACE_SECONDS + 5)
         assert (database, site.fake.vault.health.message(Check.OWNERSHIP)) == (set(), "")
+
+
+@pytest.mark.parametrize("is_restarted", [False, True])
+@on_loop
+async def test_a_primary_that_reaches_the_bucket_before_its_forced_successor_drops_no_account(tmp_path, is_restarted):
+    async with with_account(tmp_path) as (old, new, database):
+        await old.write("accounts/creds", {"ttl": CUT_OFF_SECONDS + 3})
+        with outage(old):
+            await new.dr("secondary/promote", force=True)
+            await stop(new)
+            if is_restarted:
+                await stop(old)
+                await start(old)
+            await run_for(old, CUT_OFF_SECONDS + 5)
+        await run_for(old, 10)
+
+        new.fake.replica.lead()
+        await new.fake.unseal()
+
+        await old.status(mode="secondary")
+        assert len(database) == 2
 
 
 @pytest.mark.parametrize("path", ["primary/resume", "primary/revoke-secondary"])

@@ -6,7 +6,7 @@ from functools import partial
 import pytest
 
 from conclave.api.protocol.envelope import respond
-from conclave.core.node.role_gate import UNREAD
+from conclave.core.node.role_gate import GRACE_SECONDS, UNREAD
 from conclave.methods.cert import revocation_lists
 from conclave.sdk.engine import Operation
 from conclave.sdk.errors import Unavailable
@@ -77,7 +77,7 @@ async def test_accounts_of_expired_tokens_stay_until_the_bucket_returns_and_fill
             assert issued.data["username"] in database
             assert (await site.read(quota))["counter"] == 2
 
-        await run_for(site, 5)
+        await run_for(site, GRACE_SECONDS + 5)
         assert issued.data["username"] not in database
         assert (await site.read(quota))["counter"] == 1
 

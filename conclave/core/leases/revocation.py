@@ -325,12 +325,12 @@ def is_clearing_token(view: StateView, name: str) -> bool:
 def expire_due(view: StateView, limit: int = EXPIRED_MAX, skip: int = 0, *, spares_secrets: bool = False) -> int:
     """Revoke expired leases.
 
-    With `spares_secrets`, those on which a secret may depend are left to `expire_spared`. They count for no quota.
+    With `spares_secrets`, those on which an external secret may depend are left to `expire_spared`. They count for no quota.
     """
     expired, looked_at = leases_of(view).due(view.now_ns, limit, skip)
     for lease in expired:
         owner = view.above(namespace_id_in(lease.id))
-        if spares_secrets and (lease.kind is LeaseKind.SECRET or _has_dependents(owner, lease.token)):
+        if spares_secrets and (owner.is_sealed or _may_reach_outside(owner, lease)):
             leases_of(owner).unschedule(lease)
             view.area(AREA_SPARED).put(secret_leases.last_part(lease.id), lease.id.encode())
         elif owner.is_sealed:
@@ -341,8 +341,12 @@ def expire_due(view: StateView, limit: int = EXPIRED_MAX, skip: int = 0, *, spar
     return looked_at
 
 
-def _has_dependents(view: StateView, token: str) -> bool:
-    return secret_leases.holds_leases(view, token) or view.area(AREA_TOKENS).exists(f"child/{token}/")
+def _may_reach_outside(view: StateView, lease: LeaseRecord) -> bool:
+    if lease.kind is LeaseKind.TOKEN:
+        return secret_leases.holds_leases(view, lease.token) or view.area(AREA_TOKENS).exists(f"child/{lease.token}/")
+    mount = view.router.by_uuid.get(lease.mount_uuid)
+    engine = None if mount is None else view.engine_of(mount)
+    return engine is None or (engine.calls_outside and not engine.only_reads_outside)
 
 
 def has_spared(view: StateView) -> bool:

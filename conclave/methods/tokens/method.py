@@ -265,7 +265,8 @@ class TokenMethod(Engine):
         """Revoke a token by its accessor, and its children."""
         if not body.accessor:
             raise InvalidRequest(_NO_ACCESSOR)
-        record = tokens_of(ctx.view).lookup_accessor(ctx.view.area(AREA_TOKENS), body.accessor, ctx.now_ns)
+        # Find an expired token, too: on a primary that is cut off, it still has its accounts.
+        record = tokens_of(ctx.view).lookup_accessor(ctx.view.area(AREA_TOKENS), body.accessor, now_ns=0)
         if record is None:
             return Response(warnings=["No token found with this accessor"])
         _revoke(ctx, record)

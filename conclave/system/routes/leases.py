@@ -139,7 +139,7 @@ class LeaseOperations:
         return self._revoke(ctx, _named(url_lease_id, body), is_awaited=body.sync)
 
     def _revoke(self, ctx: RequestContext, lease_id: str, *, is_awaited: bool) -> Response | Later:
-        lease = lookup_lease(ctx.view, lease_id)
+        lease = leases_of(ctx.view).lookup(lease_id)  # also that of an expired token, which may still have accounts
         if lease is None:
             return Response()
         if lease.kind is LeaseKind.SECRET and is_awaited:

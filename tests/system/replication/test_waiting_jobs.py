@@ -82,6 +82,35 @@ async def test_accounts_of_expired_tokens_stay_until_the_bucket_returns_and_fill
         assert (await site.read(quota))["counter"] == 1
 
 
+@pytest.mark.parametrize("is_by_accessor", [False, True])
+@on_loop
+async def test_the_revocation_of_an_expired_token_removes_its_spared_account(tmp_path, is_by_accessor):
+    async with without_bucket(tmp_path) as (site, database):
+        auth = (await site.fake.write("auth/token/create-orphan", {"ttl": 1})).auth
+        issued = await site.write("accounts/creds", token=auth.client_token)
+        (name,) = (await site.fake.list("sys/leases/lookup/auth/token/create-orphan")).data["keys"]
+        await run_for(site, 3)
+
+        if is_by_accessor:
+            await site.write("auth/token/revoke-accessor", {"accessor": auth.accessor})
+        else:
+            await site.write(f"sys/leases/revoke/auth/token/create-orphan/{name}")
+        await run_for(site, 2)
+
+        assert issued["username"] not in database
+
+
+@on_loop
+async def test_secrets_in_no_external_system_still_expire(tmp_path, monkeypatch):
+    async with without_bucket(tmp_path) as (site, database):
+        issued = await site.write("accounts/creds", {"ttl": 1})
+        monkeypatch.setattr("tests.simulator.accounts.Accounts.calls_outside", False)
+
+        await run_for(site, 3)
+
+        assert issued["username"] not in database
+
+
 @on_loop
 async def test_each_revocation_on_a_primary_in_doubt_warns_with_its_usual_status(tmp_path):
     async with with_account(tmp_path) as (site, _, database):

@@ -14,7 +14,8 @@ leadership. Once it has stopped leading, it appends only committed entries, with
 import asyncio
 import contextlib
 import logging
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from functools import partial
 from typing import Final
 
 from msgspec import Struct, structs
@@ -24,6 +25,7 @@ from conclave.core.node.vault import Vault
 from conclave.core.scope import Scope
 from conclave.formats.durations import NANOSECONDS
 from conclave.storage.archive.catalog import Archive
+from conclave.storage.archive.objects import PIECE_BYTES
 from conclave.storage.archive.segment import Base, Entry, Header, Position, Segment, claim_after, next_segment
 from conclave.storage.errors import Corrupt, ObjectStoreError, SnapshotMismatch, WrongKey
 from conclave.system.backup.archiving.bases import Bases
@@ -301,8 +303,11 @@ class Writer:
             # A heartbeat follows the last write, so that the moment after it can be restored.
             self._wants_heartbeat = self._buffer.changed_index > tip.last.index
             self._appended_seconds = self._vault.store.monotonic_seconds()
-            reached_index = self._append_entries(tip, until_ns)
-            if await self._send() and reached_index >= wanted_index:
+            entries, last = self._buffer.read(tip.last.index)
+            with self._appending(entries, last, until_ns, self._next_base) as encode:
+                is_large = sum(len(it.data) for it in entries) > PIECE_BYTES  # Hashing it would hold up requests.
+                self._chain.unsent.append(await asyncio.to_thread(encode) if is_large else encode())
+            if await self._send() and last.index >= wanted_index:
                 return
 
     def _is_segment_due(self, tip: Header) -> bool:
@@ -332,45 +337,45 @@ class Writer:
         """Turn all buffered entries into segments, and return the last; None if they do not continue the archive."""
         try:
             while (tip := self._continued_tip()) and tip.last.index < self._buffer.last_index:
-                self._append_entries(tip, self._buffer.last_date_ns)
+                entries, last = self._buffer.read(tip.last.index)
+                with self._appending(entries, last, self._buffer.last_date_ns, self._next_base) as encode:
+                    self._chain.unsent.append(encode())
         except Exception:  # This runs while the log is applied, which an archive must not stop.
             log.exception("archiving failed")
             return None
         return tip
 
-    def _append_entries(self, tip: Header, until_ns: int) -> int:
-        entries, last = self._buffer.read(tip.last.index)
-        base, self._next_base = self._next_base, None
-        self._append(entries, last, until_ns if last.index == self._buffer.last_index else 0, base)
-        return last.index
-
-    def _append(
+    @contextlib.contextmanager
+    def _appending(
         self, entries: Sequence[Entry], last: Position, until_ns: int, base: Base | None, *, is_reset: bool = False
-    ) -> None:
-        tip = self._chain.tip
-        has_keyrings = base or not tip or self._appended != (tip.checksum, self.keyrings)
+    ) -> Iterator[Callable[[], Segment]]:
+        """Yield a pure function for the next segment, which the caller adds to the chain. A cancellation changes nothing."""
+        tip, keyrings = self._chain.tip, self.keyrings
+        has_keyrings = base or not tip or self._appended != (tip.checksum, keyrings)
         try:
-            segment = next_segment(
+            yield partial(
+                next_segment,
                 tip,
                 entries,
                 self._barrier.keyring,
                 owner=self._settings.owner,
                 version=self._vault.membership.cluster_version(),
-                until_ns=until_ns,
+                until_ns=until_ns if is_reset or last.index == self._buffer.last_index else 0,
                 last=last,
                 base=base,
                 reset_ns=until_ns if is_reset else None,
-                keyrings=self.keyrings if has_keyrings else None,
+                keyrings=keyrings if has_keyrings else None,
                 generation=self._settings.generation,
                 is_primary=self.is_replicated and not self.is_final,
                 is_final=self.is_final and last.index >= self._start_index,
-                breaks=self._breaks | self._buffer.breaks if base and self.keyrings else None,
+                breaks=self._breaks | self._buffer.breaks if base and keyrings else None,
             )
         except WrongKey:
             self._chain.is_broken = True
             raise
-        self._chain.unsent.append(segment)
-        self._appended = segment.checksum, self.keyrings
+        self._appended = self._chain.unsent[-1].checksum, keyrings
+        if base is self._next_base:
+            self._next_base = None
 
     # -- bases --
 
@@ -396,7 +401,8 @@ class Writer:
             await self._confirmed_date_ns()
             if not (self._chain.head and self.status.periods):  # No other object may tell when the lost times began.
                 base = structs.replace(base, gap_since_ns=self.status.first_promised_ns)
-            self._append([], last, date_ns, base, is_reset=True)
+            with self._appending([], last, date_ns, base, is_reset=True) as encode:
+                self._chain.unsent.append(encode())
             if await self._send():
                 break
         self._timer.restart()

@@ -179,6 +179,31 @@ async def test_the_last_writes_are_archived_when_a_node_stops_leading(tmp_path, 
     assert await node.restores(moment)
 
 
+@pytest.mark.parametrize("is_deposed", [False, True])
+@on_loop
+async def test_writes_continue_while_a_large_segment_is_hashed(tmp_path, monkeypatch, is_deposed):
+    reached, released, to_thread = asyncio.Event(), asyncio.Event(), asyncio.to_thread
+
+    async def held(*arguments, **named):
+        reached.set()
+        await released.wait()
+        return await to_thread(*arguments, **named)
+
+    async with archived(tmp_path) as node:
+        monkeypatch.setattr(asyncio, "to_thread", held)
+        large = await node.write("a" * writer.PIECE_BYTES)
+        await reached.wait()
+        later = await node.write("b")
+        if is_deposed:
+            node.fake.replica.follow()
+            node.fake.replica.lead()
+        released.set()
+
+        assert (await node.caught_up())["gaps"] == []
+        assert len(node.files("snap")) == 1
+        assert await node.restores(large, later)
+
+
 @on_loop
 async def test_a_restore_keeps_the_settings_and_the_earlier_history(tmp_path):
     async with started_vault() as fake:

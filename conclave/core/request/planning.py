@@ -18,7 +18,7 @@ from conclave.core.context.targets import match_of, normal_of, router_at
 from conclave.core.request import namespace_routing
 from conclave.core.routing.locations import Location
 from conclave.core.routing.mounts import SYSTEM_PATH
-from conclave.core.routing.places import Places
+from conclave.core.routing.places import Places, places_of
 from conclave.core.routing.router import no_handler
 from conclave.core.state.doorkeeper import Doorkeeper
 from conclave.core.state.role import DEMOTED, PATH_DISABLED
@@ -54,7 +54,7 @@ class Planner:
     """
 
     def __init__(self, caches: Caches, metrics: Metrics) -> None:
-        self.places = Places(Engine)
+        self.places = places_of(Engine)
         self.open_paths: frozenset[str] = frozenset()
         self.unaudited_paths: frozenset[str] = frozenset()
         self.is_secondary = False
@@ -211,7 +211,7 @@ class Planner:
 
     def add_system(self, system: Engine) -> None:
         """Learn where the operations of `sys/` work, and which of them need no keys."""
-        self.places = Places(type(system))
+        self.places = places_of(type(system))
         self.unaudited_paths = self.places.paths(Works.WITHOUT_AUDIT)
         self.open(self._opened)
         declarations = list(system.declarations())

@@ -5,6 +5,7 @@ routes of the nearest folder work. So a secondary answers `sys/replication/unkno
 """
 
 from collections.abc import Iterable
+from functools import cache
 from typing import Final
 
 from conclave.core.routing.mounts import SYSTEM_PATH
@@ -55,6 +56,12 @@ class Places:
         while (end := path.find("/", end) + 1) and path[:end] in self._common:
             nearest = self._common[path[:end]]
         return nearest | self._common.get(path, nearest)
+
+
+@cache
+def places_of(system: type[Engine]) -> Places:
+    """Return the places of an engine, which all its users in a process share."""
+    return Places(system)
 
 
 def _common_by_folder(declarations: Iterable[Declaration]) -> dict[str, Works]:

@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from conclave.core.routing.places import Places
+from conclave.core.routing.places import places_of
 from conclave.system.events.operations import EventOperations
 from conclave.system.reports.operations import ReportOperations
 from conclave.system.routes.absent import AbsentOperations
@@ -108,5 +108,5 @@ class System(Topics):
     same_routes = SAME_ROUTES
 
 
-PLACES: Final = Places(System)
+PLACES: Final = places_of(System)
 """For the HTTP layer, which decides about a request before the core has planned it."""

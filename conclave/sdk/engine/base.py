@@ -31,6 +31,8 @@ from conclave.sdk.jwt import PublicKey
 from conclave.sdk.messages import Lease, Operation
 from conclave.sdk.search import Searchable, Summary
 
+_Route = tuple[str, str, dict[Operation, Declaration]]
+
 
 class Engine:
     """A secrets engine or auth method; all its state is in `ctx.storage`."""
@@ -94,8 +96,10 @@ class Engine:
     same_route_starts: ClassVar[tuple[str, ...]] = ()
     _same_routes: ClassVar[list[tuple[str, str, tuple[str, ...]]]]
     """The literal start of each such pattern, the pattern, and its group."""
-    _routes: ClassVar[list[tuple[str, str, dict[Operation, Declaration]]]] = []
+    _routes: ClassVar[list[_Route]] = []
     """The literal start of each pattern, the pattern, and its operations. It is compiled when a path first has that start."""
+    _routes_by_initial: ClassVar[dict[str, list[_Route]]] = {"": []}
+    """The routes that can match a path, by its first character; those without a literal start are in every list."""
 
     def __init_subclass__(cls) -> None:
         """Collect the declared operations, in the order of the source; the first matching pattern applies."""
@@ -116,6 +120,10 @@ class Engine:
         cls.same_route_starts = tuple(start for start, _, _ in cls._same_routes)
         patterns = sorted(routes, key=generality) if cls.prefers_specific_patterns else routes
         cls._routes = [(pattern.partition("{")[0], pattern, routes[pattern]) for pattern in patterns]
+        cls._routes_by_initial = {
+            initial: [route for route in cls._routes if route[0][:1] in {"", initial}]
+            for initial in {"", *(start[:1] for start, _, _ in cls._routes)}
+        }
 
     @classmethod
     def handler_classes(cls) -> Sequence[builtins.type]:
@@ -141,7 +149,7 @@ class Engine:
     def declarations_of(cls, path: str) -> list[Declaration]:
         """Return the declarations for a path relative to the mount, one per operation; the first matching pattern applies."""
         found: dict[Operation, Declaration] = {}
-        for start, pattern, by_operation in cls._routes:
+        for start, pattern, by_operation in cls._routes_by_initial.get(path[:1]) or cls._routes_by_initial[""]:
             if path.startswith(start) and compile_pattern(pattern).fullmatch(path):
                 found = {**by_operation, **found}
         return list(found.values())
@@ -156,7 +164,7 @@ class Engine:
             UnsupportedOperation: the path does not support it.
         """
         found = False
-        for start, pattern, by_operation in cls._routes:
+        for start, pattern, by_operation in cls._routes_by_initial.get(path[:1]) or cls._routes_by_initial[""]:
             fits = compile_pattern(pattern).fullmatch(path) if path.startswith(start) else None
             if fits is None:
                 continue

@@ -79,7 +79,7 @@ class Levels:
         self.current = Level.CREATED
         self._wanted = wanted
         self._on_failure = on_failure
-        self._table: list[Work] = []
+        self._table: list[list[Work]] = [[] for _ in Level]  # by level
         self._open = [_Open(Scope(Level.CREATED.name), {})]  # by level
         self._is_ending = self._is_starting = False
 
@@ -98,12 +98,13 @@ class Levels:
 
     def add(self, table: Iterable[Work]) -> None:
         """Add rows. Those of one level start in this order, and end in the reverse order."""
-        self._table += table
+        for work in table:
+            self._table[work.level].append(work)
         self.update()
 
     def remove(self, name: str) -> None:
         """End a row, and never start it again."""
-        self._table = [work for work in self._table if work.name != name]
+        self._table = [[work for work in rows if work.name != name] for rows in self._table]
         for each in self._open:
             for work in [work for work in each.started if work.name == name]:
                 each.started.pop(work).end()
@@ -147,8 +148,8 @@ class Levels:
     def _start_next(self) -> bool:
         """Start one row of the lowest level that lacks one, or else open a level; return False if nothing is left."""
         for level, each in enumerate(self._open):
-            for work in self._table:
-                if work.level == level and work not in each.started and each.scope.is_open:
+            for work in self._table[level]:
+                if work not in each.started and each.scope.is_open:
                     each.started[work] = scope = each.scope.child(work.name)
                     self._start(work, scope)
                     return True

@@ -202,6 +202,7 @@ class VirtualLoop(asyncio.SelectorEventLoop):
         if process.is_frozen or process.is_dead:
             process.held.append(lambda: self._resume(process, cell, callback, args, context))
         else:
+            cell.clear()  # The handle refers to its cell, and only the garbage collector would free that cycle.
             callback(*args)
 
     def _resume(

@@ -16,7 +16,7 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server]:
         yield running
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")  # Idle for a whole run, it would cost more CPU than these starts.
 def peer(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server]:
     """Yield a real OpenBao with TLS and a certificate authority."""
     with dev_server([BAO], tmp_path_factory.mktemp("peer"), has_tls=True) as running:

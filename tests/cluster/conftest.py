@@ -23,8 +23,9 @@ def postgresql_server() -> Iterator[PostgresStore]:
     server.remove()
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def etcd_server() -> Iterator[EtcdCluster]:
+    """A start costs less CPU than ten idle seconds, so it does not stay for the session."""
     with etcd_cluster() as cluster:
         yield cluster
 

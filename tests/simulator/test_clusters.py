@@ -24,7 +24,7 @@ def test_a_seed_with_two_clusters_can_be_replayed():
 @pytest.mark.parametrize(
     ("name", "seed", "symptom"),
     [
-        ("time_not_steered_at_an_election", 3, "s ahead"),
+        ("time_not_steered_at_an_election", 10, "s ahead"),
         ("stall_not_noticed", 4, "stood still during a promotion"),
     ],
 )

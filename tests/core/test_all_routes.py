@@ -7,10 +7,12 @@ listed here by hand: opening another path means changing this list.
 import json
 import re
 from collections.abc import Iterator
+from functools import cache
 from pathlib import Path
 from typing import Any, Final
 
 import pytest
+from cryptography.hazmat.primitives.asymmetric import rsa
 
 from conclave.engines import REGISTRY as ENGINES
 from conclave.methods import REGISTRY as METHODS
@@ -208,7 +210,10 @@ def test_a_path_that_needs_sudo_is_rejected_without_it(mount: str) -> None:
 
 
 @pytest.mark.parametrize("mount", MOUNTS)
-def test_every_request_and_every_response_is_recorded(mount: str, tmp_path: Path) -> None:
+def test_every_request_and_every_response_is_recorded(
+    mount: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(rsa, "generate_private_key", cache(rsa.generate_private_key))  # A key can take seconds.
     log = tmp_path / "audit.log"
     asked: dict[str, Any] = {}
     with client() as vault:

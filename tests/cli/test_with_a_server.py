@@ -17,7 +17,7 @@ def single(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     """Yield a node with a versioned and an unversioned key/value engine."""
     directory = tmp_path_factory.mktemp("single")
     cluster = Cluster(directory)
-    cluster.nodes = [Node(directory, "a")]
+    cluster.nodes = [Node(directory, "a", is_forked=True)]
     try:
         cluster.nodes[0].start()
         cluster.initialize()

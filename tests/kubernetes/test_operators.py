@@ -45,7 +45,7 @@ class Session:
 
 @pytest.fixture(scope="module")
 def root(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Session]:
-    cluster = Cluster(tmp_path_factory.mktemp("operators"))
+    cluster = Cluster(tmp_path_factory.mktemp("operators"), is_forked=True)
     address = f"{cluster.nodes[0].address}/v1/"
     with contextlib.ExitStack() as stack:
         api = stack.enter_context(api_server())

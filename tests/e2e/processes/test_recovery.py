@@ -16,7 +16,7 @@ AUTO = "sys/storage/raft/snapshot-auto"
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     directory = tmp_path_factory.mktemp("cluster")
     with started(
-        directory, more_config=f'snapshots {{ allowed_paths = ["{directory}/archive"] }}', workers=1
+        directory, more_config=f'snapshots {{ allowed_paths = ["{directory}/archive"] }}', workers=1, is_forked=True
     ) as running:
         yield running
 

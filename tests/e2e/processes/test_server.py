@@ -17,7 +17,8 @@ from tests.support.harness import Cluster, Node, conclave, environment, free_por
 
 @pytest.fixture
 def node(tmp_path: Path) -> Iterator[Node]:
-    made = Node(tmp_path, "a")
+    """Tests of how the process itself starts and ends turn `is_forked` off."""
+    made = Node(tmp_path, "a", is_forked=True)
     yield made
     made.end()
 
@@ -33,6 +34,7 @@ def rejected(*arguments: str) -> str:
 
 
 def test_it_says_how_it_is_configured_before_its_first_log_line(node: Node) -> None:
+    node.is_forked = False
     node.start()
 
     shown = node.log.read_text()
@@ -43,6 +45,7 @@ def test_it_says_how_it_is_configured_before_its_first_log_line(node: Node) -> N
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
 def test_it_ends_cleanly_when_it_is_told_to(node: Node, number: signal.Signals) -> None:
+    node.is_forked = False
     node.start()
 
     code = node.end(number)
@@ -52,6 +55,7 @@ def test_it_ends_cleanly_when_it_is_told_to(node: Node, number: signal.Signals) 
 
 
 def test_it_ends_cleanly_while_a_client_stays_connected(node: Node) -> None:
+    node.is_forked = False
     node.start()
 
     with socket.create_connection(("127.0.0.1", node.api_port)):
@@ -99,7 +103,7 @@ def test_a_cluster_address_that_was_taken_meanwhile_is_told_and_can_be_had_later
 
 def test_a_node_that_could_not_listen_when_it_was_to_join_joins_later(tmp_path: Path) -> None:
     with contextlib.ExitStack() as stack:
-        cluster = Cluster(tmp_path, "ab")
+        cluster = Cluster(tmp_path, "ab", is_forked=True)
         first, second = cluster.nodes
         for each in cluster.nodes:
             stack.callback(each.end)
@@ -195,6 +199,7 @@ def test_a_corrupt_log_is_rejected_with_what_to_do(node: Node) -> None:
 
 
 def test_the_pid_file_lives_as_long_as_the_process(node: Node, tmp_path: Path) -> None:
+    node.is_forked = False
     file = tmp_path / "pid"
     node.configure(more_config=f'pid_file = "{file}"\n')
 
@@ -207,6 +212,7 @@ def test_the_pid_file_lives_as_long_as_the_process(node: Node, tmp_path: Path) -
 
 
 def test_a_restarted_node_knows_who_it_is(node: Node) -> None:
+    node.is_forked = False
     node.start()
     key = node.request("PUT", "sys/init", {"secret_shares": 1, "secret_threshold": 1})[1]["keys"][0]
     node.end(signal.SIGKILL)

@@ -15,7 +15,8 @@ OPERATORS = (signal.SIGHUP, signal.SIGUSR1, signal.SIGUSR2)
 
 @pytest.fixture
 def node(tmp_path: Path) -> Iterator[Node]:
-    made = Node(tmp_path, "a")
+    """Tests of how the process itself starts and ends turn `is_forked` off."""
+    made = Node(tmp_path, "a", is_forked=True)
     yield made
     made.end()
 
@@ -35,6 +36,7 @@ def test_signals_that_come_while_it_starts_are_obeyed_once_it_serves(node: Node)
 
 
 def test_a_node_shows_what_it_does_and_goes_on_serving(node: Node) -> None:
+    node.is_forked = False
     node.start()
 
     node.send(signal.SIGUSR2)
@@ -47,6 +49,7 @@ def test_a_node_shows_what_it_does_and_goes_on_serving(node: Node) -> None:
 
 
 def test_systemd_hears_when_it_serves_reloads_and_stops(node: Node, tmp_path: Path) -> None:
+    node.is_forked = False
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
         manager.bind(str(tmp_path / "notify"))
         manager.settimeout(30)
@@ -132,6 +135,7 @@ def test_lifetimes_and_lockouts_change_without_a_restart(node: Node) -> None:
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT, signal.SIGHUP])
 def test_further_signals_do_not_kill_a_node_that_stops(node: Node, number: signal.Signals) -> None:
+    node.is_forked = False
     node.start()
     wait_until(lambda: "server started" in node.log.read_text(), "it has started")
 

@@ -111,7 +111,7 @@ class Rescue:
     def __init__(self, directory: Path, lost: Cluster) -> None:
         self.directory = directory
         self.file = directory / "lost.snap"
-        self.cluster = Cluster(directory)
+        self.cluster = Cluster(directory, is_forked=True)
         self.cluster.nodes = self.cluster.nodes[:2]
         self.cluster.key, self.cluster.token = lost.key, lost.token
         self.first, self.second = self.cluster.nodes

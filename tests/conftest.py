@@ -43,12 +43,15 @@ def pytest_collection():
 
 @pytest.hookimpl(wrapper=True)
 def pytest_make_collect_report(collector):
-    """Let the processes of a run take turns at each module: the first compiles it, and the others read its bytecode."""
+    """Let one process of a run compile each module. The others wait, and read its bytecode."""
     if not isinstance(collector, pytest.Module):
         return (yield)
     with collector.path.open("rb") as source:
-        with suppress(OSError):  # NFS locks only files that are open for writing.
-            fcntl.flock(source, fcntl.LOCK_EX)
+        try:
+            fcntl.flock(source, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except OSError:
+            with suppress(OSError):  # Some file systems have no locks.
+                fcntl.flock(source, fcntl.LOCK_SH)
         return (yield)
 
 

@@ -205,6 +205,10 @@ class RoleGate:
         if not had_outage or now_seconds - self._reachable_since_seconds >= GRACE_SECONDS:
             self._end_doubt(check_count)
 
+    def note_failed_read(self) -> None:
+        """Let `GRACE_SECONDS` start again: a successor may not have reached the bucket either."""
+        self._reached_seconds = -math.inf
+
     def _end_doubt(self, check_count: int) -> None:
         if check_count == self.check_count:
             self._read_seconds = self._steady_seconds()

@@ -151,3 +151,18 @@ async def test_revocation_lists_are_still_fetched(tmp_path, monkeypatch, is_in_d
         await run_for(site, revocation_lists.REFRESH_SECONDS_MIN + 5)
 
         assert "2" in (await site.read("auth/cert/crls/root"))["serials"]
+
+
+@on_loop
+async def test_a_bucket_that_fails_again_restarts_the_time_for_a_successors_claim(tmp_path):
+    async with with_account(tmp_path) as (site, other, database):
+        await stop(other)
+        await site.write("accounts/creds", {"ttl": CUT_OFF_SECONDS + 3})
+        for seconds in (CUT_OFF_SECONDS + 5, CUT_OFF_SECONDS - 2):
+            with outage(site):
+                await run_for(site, seconds)
+            await run_for(site, 5)
+        assert len(database) == 2
+
+        await run_for(site, GRACE_SECONDS)
+        assert len(database) < 2

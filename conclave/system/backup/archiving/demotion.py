@@ -53,6 +53,8 @@ class Demoter:
         status, gate, fault = self.writer.status, self._vault.role_gate, ""
         for attempt in count():
             fault = await failure_of(self._step(), "cannot check whether this cluster is still the primary", fault)
+            if fault:
+                gate.note_failed_read()
             pause_seconds = (
                 CHECK_SECONDS if status.pause else min(2 * status.settings.sync_interval_seconds, POLL_SECONDS_MAX)
             )

@@ -211,7 +211,7 @@ class Planner:
 
     def add_system(self, system: Engine) -> None:
         """Learn where the operations of `sys/` work, and which of them need no keys."""
-        self.places = places_of(type(system))
+        self.places = places_of(type(system))  # type: ignore[arg-type]  # mypy takes the class for unhashable
         self.unaudited_paths = self.places.paths(Works.WITHOUT_AUDIT)
         self.open(self._opened)
         declarations = list(system.declarations())

@@ -4,7 +4,7 @@ A request without a route is rejected in any case, but the place decides with wh
 routes of the nearest folder work. So a secondary answers `sys/replication/unknown` with 404, and rejects `sys/unknown`.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from functools import cache
 from typing import Final
 
@@ -58,8 +58,10 @@ class Places:
         return nearest | self._common.get(path, nearest)
 
 
-places_of: Final[Callable[[type[Engine]], Places]] = cache(Places)
-"""Returns the places of an engine, which all its users in a process share."""
+@cache
+def places_of(system: type[Engine]) -> Places:
+    """Return the places of an engine, which all its users in a process share."""
+    return Places(system)
 
 
 def _common_by_folder(declarations: Iterable[Declaration]) -> dict[str, Works]:

@@ -40,7 +40,7 @@ CONFIRMED_SECONDS_MAX: Final = 15.0
 """An election is ordinary if the cluster had a leader without doubt at most this long ago, and no stall since."""
 CUT_OFF_SECONDS: Final = 30.0
 """Longer than a hiccup of a bucket, and shorter than people need to decide on a promotion."""
-GRACE_SECONDS: Final = 15.0
+GRACE_SECONDS: Final = 20.0
 """For a forced promotion to store its claim once the bucket is back: a call that hangs, a pause, and another call."""
 TICK_SECONDS: Final = 0.25
 STALL_SECONDS: Final = 1.0

@@ -134,7 +134,7 @@ async def _repair_primary(world: DisasterWorld) -> str:
     is_alarm = world.loss_seconds and ("new base" in advice or OLDER_LOST in advice)
     if status.get("state") != "running" and not is_alarm:
         return f"the archive of {primary.name} does not run: {status.get('reason')}"
-    return ""
+    return f"the external calls of {primary.name} wait" if primary.status.get("external_calls_wait") else ""
 
 
 async def _repair_secondaries(world: DisasterWorld) -> str:

@@ -161,7 +161,7 @@ async def test_a_bucket_that_fails_again_restarts_the_time_for_a_successors_clai
         for seconds in (CUT_OFF_SECONDS + 5, CUT_OFF_SECONDS - 2):
             with outage(site):
                 await run_for(site, seconds)
-            await run_for(site, 5)
+            await run_for(site, GRACE_SECONDS / 2 - 2)
         assert len(database) == 2
 
         await run_for(site, GRACE_SECONDS)

@@ -18,7 +18,7 @@ from conclave.core.state.view import StateView
 from conclave.storage.archive.catalog import Archive
 from conclave.storage.archive.segment import Header
 from conclave.system.backup.archive_settings import store_pairings
-from conclave.system.backup.archiving.chain import BEHIND
+from conclave.system.backup.archiving.chain import BEHIND, TAKEN_OVER
 from conclave.system.backup.archiving.ownership import EMPTIED, is_superseded
 from conclave.system.backup.archiving.writer import CHECK_SECONDS, Writer
 from conclave.system.backup.schedule import failure_of
@@ -58,7 +58,7 @@ class Demoter:
             pause_seconds = (
                 CHECK_SECONDS if status.pause else min(2 * status.settings.sync_interval_seconds, POLL_SECONDS_MAX)
             )
-            if self._has_found_claim or (fault and not attempt):
+            if self._has_found_claim or status.pause == TAKEN_OVER or (fault and not attempt):
                 pause_seconds = RETRY_SECONDS
             elif fault and gate.doubt:
                 pause_seconds = min(attempt * RETRY_SECONDS, POLL_SECONDS_MAX)
@@ -74,7 +74,7 @@ class Demoter:
             await self._demote(final.header.number)
         elif self._has_found_claim:
             await self._demote(0)
-        elif await self._is_superseded():
+        elif self.writer.status.pause == TAKEN_OVER or await self._is_superseded():  # The bucket may be gone by now.
             log.warning("another cluster has claimed the archive; demoting this one")
             self._has_found_claim = True
             await self._demote(0)

@@ -131,7 +131,12 @@ def handling(numbers: Iterable[int], handler: Callable[[int], object]) -> Iterat
         yield
     finally:
         for number, old in before.items():
-            signal.signal(number, old)
+            if number == signal.SIGCHLD and not callable(old):
+                # Another thread may be receiving it. Python would print a traceback if it then found no handler.
+                signal.signal(number, lambda *_: None)
+                signal.siginterrupt(number, False)
+            else:
+                signal.signal(number, old)
 
 
 def _started(start: Callable[[list[str]], Any], command: Sequence[str]) -> Any:

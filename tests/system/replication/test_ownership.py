@@ -10,7 +10,9 @@ from conclave.cluster.health import Check
 from conclave.core.node.role_gate import CLAIM_SECONDS_MAX, CUT_OFF, GRACE_SECONDS
 from conclave.sdk.errors import InvalidRequest, Unavailable
 from conclave.storage.archive.segment import Position, next_segment
+from conclave.storage.errors import ObjectStoreError
 from conclave.system.backup.archiving.chain import BEHIND
+from conclave.system.backup.archiving.demotion import Demoter
 from conclave.system.backup.archiving.ownership import EMPTIED, PRIMARY_HEARTBEAT_SECONDS
 from tests.simulator.accounts import Accounts
 from tests.support.approvals import guarded_rule
@@ -413,3 +415,17 @@ async def test_approvals_survive_only_a_planned_switchover(tmp_path, is_planned)
 
         with contextlib.nullcontext() if is_planned else pytest.raises(InvalidRequest):
             assert await new.write("sys/control-group/request", {"accessor": held.wrap_info.accessor})
+
+
+@on_loop
+async def test_a_claim_that_only_the_writer_has_seen_demotes_a_primary(tmp_path, monkeypatch):
+    async def unreachable(_demoter):
+        raise ObjectStoreError("no response")
+
+    async with paired(tmp_path, **SLOW) as (old, new):
+        monkeypatch.setattr(Demoter, "_last_header", unreachable)
+        await new.dr("secondary/promote")
+        with contextlib.suppress(Unavailable):
+            await old.put("late")
+
+        assert (await old.status(mode="secondary"))["superseded"]

@@ -44,19 +44,20 @@ class OrderedTable:
         assert key.startswith(self.id), "the row belongs to another table"
         self._view.delete(key)
 
-    def due(self, until_ns: int, limit: int, skip: int = 0) -> list[tuple[int, bytes, bytes]]:
+    def due(self, until_ns: int, limit: int, skip: int = 0, cursor: bytes = b"") -> list[tuple[int, bytes, bytes]]:
         """Return rows whose time is `until_ns` or earlier, earliest first, as (time, storage key, value).
 
         Args:
             until_ns: see above.
             limit: how many at most.
             skip: how many rows to skip without decrypting them, so that a corrupt row does not hold up the others.
+            cursor: the storage key to start at.
 
         Raises:
             Corrupt: a row does not decrypt.
         """
         rows: list[tuple[int, bytes, bytes]] = []
-        for key in self._view.keys(self.id, limit=skip + limit)[skip:]:
+        for key in self._view.keys(self.id, cursor, skip + limit)[skip:]:
             time_ns = _time_of(key)
             if time_ns > until_ns:
                 break

@@ -5,7 +5,7 @@
 * If a system rejects a job, that job is retried after 1, 2, 4 … seconds, at most ten minutes.
 * The entry that removes a job also records its result. If that entry is lost, the job is run again.
 * With `pause_jobs`, and on a primary in doubt, jobs that call external systems wait, without writes.
-* On a primary that is cut off, such tasks fail, except cleanups. That moves them behind the revocations in their queue.
+* On a primary that may have a successor, such tasks fail, except cleanups. That moves them behind the revocations.
 
 The runner knows when the first job of each queue is due, initially from the state, then from the feed. It stops when this
 node loses leadership; the next leader continues from the state, and rolls back pending leases.

@@ -41,10 +41,9 @@ from conclave.core.leases.revocation import (
     disabled_mounts_step,
     empty_step,
     expire_due,
-    expire_spared,
-    has_spared,
     next_clearing_ns,
 )
+from conclave.core.leases.spared import expire_or_spare, expire_spared, walk_step
 from conclave.core.leases.store import COUNTED_MAX, leases_of
 from conclave.core.local_node import LocalNode
 from conclave.core.quotas.lease_counts import RULES
@@ -121,11 +120,11 @@ class _CleanupStep:
 
 
 class Background:
-    """The background work of one node. For `is_cut_off`, see `core/node/role_gate.py`."""
+    """The background work of one node. For `may_have_successor`, see `core/node/role_gate.py`."""
 
-    def __init__(self, node: LocalNode, is_cut_off: Callable[[], bool]) -> None:
+    def __init__(self, node: LocalNode, may_have_successor: Callable[[], bool]) -> None:
         self._node = node
-        self._is_cut_off = is_cut_off
+        self._may_have_successor = may_have_successor
         self._wake = asyncio.Event()
         self._sleeps_until_ns = 0
         self._throttle = Throttle(node.pacer)
@@ -144,6 +143,7 @@ class Background:
             _CleanupStep(self._expire, EXPIRED_MAX),
             _CleanupStep(_clear, CLEARED_MAX),
             _CleanupStep(self._expire_spared, EXPIRED_MAX),
+            _CleanupStep(_walk_spared, EXPIRED_MAX),
             _CleanupStep(_count_leases, COUNTED_MAX),
             _CleanupStep(_finish_disabled_mounts, DISABLED_MOUNTS_MAX),
             _CleanupStep(_empty, EMPTIED_MAX),
@@ -276,15 +276,18 @@ class Background:
         return await result_of(partial(node.propose, scope, view)) is ProposalResult.COMMITTED
 
     def _expire(self, view: StateView, _keys: Keys, size: int, skip: int) -> int:
-        # An older leader would never revoke the spared leases.
-        spares = self._is_cut_off() and self._node.membership.cluster_version() >= Feature.ARCHIVE_GENERATIONS.version
-        count = expire_due(view, self._throttle.share(size, view.now_ns), skip, spares_secrets=spares)
+        size = self._throttle.share(size, view.now_ns)
+        if self._may_have_successor():
+            is_mixed = self._node.membership.cluster_version() < Feature.ARCHIVE_GENERATIONS.version
+            count = expire_or_spare(view, size, skip, keeps_rows=is_mixed)
+        else:
+            count = expire_due(view, size, skip)
         if count:
             self._node.pipeline.metrics.lease_expiration.add(count)
         return count
 
     def _expire_spared(self, view: StateView, _keys: Keys, size: int, skip: int) -> int:
-        return 0 if self._is_cut_off() else expire_spared(view, size, skip)
+        return 0 if self._may_have_successor() else expire_spared(view, size, skip)
 
     def _trim(self, view: StateView, _keys: Keys, size: int, skip: int) -> int:
         return 0 if skip else self._trimming.step(view, size)
@@ -311,12 +314,12 @@ class Background:
         keys = node.keys
         if keys is None:
             return SLEEP_SECONDS_MAX
-        if node.store.is_frozen:  # due work has to wait
+        if node.store.is_frozen or self._may_have_successor():  # due work has to wait
             return RETRY_SECONDS
         now_ns = node.store.now_ns()
         # The steps see all proposals. Work that one of those has done must not count as due.
         view = node.pipeline.view(node.store.writing(may_share=True), keys.barrier, now_ns)
-        latest_ns = now_ns + int((RETRY_SECONDS if has_spared(view) else SLEEP_SECONDS_MAX) * NANOSECONDS)
+        latest_ns = now_ns + int(SLEEP_SECONDS_MAX * NANOSECONDS)
         due_ns = (
             leases_of(view).next_expiry_ns(),
             next_clearing_ns(view),
@@ -330,6 +333,10 @@ class Background:
 
 def _clear(view: StateView, _keys: Keys, size: int, skip: int) -> int:
     return clear_step(view, size, skip)
+
+
+def _walk_spared(view: StateView, _keys: Keys, size: int, skip: int) -> int:
+    return walk_step(view, size, skip)
 
 
 def _count_leases(view: StateView, _keys: Keys, size: int, skip: int) -> int:

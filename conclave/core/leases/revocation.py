@@ -49,8 +49,6 @@ MOVE_PAUSE_NS: Final = 10**9
 
 AREA_MOVED: Final = "moved-mounts"
 """Has the `_Origins` of mounts, by their ids."""
-AREA_SPARED: Final = "spared-leases"
-"""Has the ids of expired leases, of all namespaces, that a successor of this cluster may have renewed."""
 
 _CUBBYHOLE: Final = "cubbyhole-"
 
@@ -322,51 +320,17 @@ def is_clearing_token(view: StateView, name: str) -> bool:
 # cannot be opened, or that are too large for one step.
 
 
-def expire_due(view: StateView, limit: int = EXPIRED_MAX, skip: int = 0, *, spares_secrets: bool = False) -> int:
-    """Revoke expired leases.
-
-    With `spares_secrets`, those on which an external secret may depend are left to `expire_spared`. They count for no quota.
-    """
+def expire_due(view: StateView, limit: int = EXPIRED_MAX, skip: int = 0) -> int:
+    """Revoke expired leases."""
     expired, looked_at = leases_of(view).due(view.now_ns, limit, skip)
     for lease in expired:
         owner = view.above(namespace_id_in(lease.id))
-        if spares_secrets and (owner.is_sealed or _may_reach_outside(owner, lease)):
-            leases_of(owner).unschedule(lease)
-            view.area(AREA_SPARED).put(secret_leases.last_part(lease.id), lease.id.encode())
-        elif owner.is_sealed:
+        if owner.is_sealed:
             leases_of(owner).unschedule(lease)
             postpone(owner, lease.id)
         else:
             revoke_lease(owner, lease)
     return looked_at
-
-
-def _may_reach_outside(view: StateView, lease: LeaseRecord) -> bool:
-    if lease.kind is LeaseKind.TOKEN:
-        return secret_leases.holds_leases(view, lease.token) or view.area(AREA_TOKENS).exists(f"child/{lease.token}/")
-    mount = view.router.by_uuid.get(lease.mount_uuid)
-    engine = None if mount is None else view.engine_of(mount)
-    return engine is None or (engine.calls_outside and not engine.only_reads_outside)
-
-
-def has_spared(view: StateView) -> bool:
-    """Tell whether `expire_spared` has work."""
-    return bool(view.area(AREA_SPARED).directory.list_piece(limit=1)[0])
-
-
-def expire_spared(view: StateView, limit: int, skip: int) -> int:
-    """Revoke the leases that `expire_due` has spared."""
-    spared = view.area(AREA_SPARED)
-    names = spared.directory.list_piece(limit=skip + limit)[0][skip:]
-    for name in names:
-        lease_id = (spared.get(name) or b"").decode()
-        owner = view.view_of_id(lease_id)
-        if owner is not None and owner.is_sealed:
-            postpone(owner, lease_id)
-        elif owner is not None and (lease := leases_of(owner).lookup(lease_id)) is not None:
-            revoke_lease(owner, lease)
-        spared.delete(name)
-    return len(names)
 
 
 def overdue_step(view: StateView, limit: int) -> int:

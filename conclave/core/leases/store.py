@@ -231,15 +231,16 @@ class Leases:
             found += [lease for lease in leases if lease is not None and lease.is_secret(until_ns)]
         return found[:limit]
 
-    def due(self, now_ns: int, limit: int, skip: int = 0) -> tuple[list[LeaseRecord], int]:
+    def due(self, now_ns: int, limit: int, skip: int = 0, cursor: bytes = b"") -> tuple[list[LeaseRecord], int]:
         """Return expired leases of all namespaces, oldest first, and the number of examined rows of the table.
 
         Args:
             limit: of the examined rows.
             skip: number of the oldest rows to skip.
+            cursor: the storage key to start at.
         """
         expired: list[LeaseRecord] = []
-        rows = self._expiry.due(now_ns, limit, skip)
+        rows = self._expiry.due(now_ns, limit, skip, cursor)
         for time_ns, key, row in rows:
             found = self._of_row(time_ns, row)
             if found is None:

@@ -10,6 +10,7 @@ A primary is *in doubt* from a start or a long stall until it has read its archi
 hardly waits for the check. After any stall, new writes wait for another check. After a long one, jobs wait, too.
 A primary with secondaries is *cut off* if it then cannot read the archive for a while.
 After an outage, the first reads end neither state: a cluster that was promoted meanwhile has yet to store its claim.
+A primary that starts cannot know of an outage. It serves all requests at once, but expiry and rotations wait for as long.
 Jobs are all that the active node writes or sends by itself: the work of `Level.JOBS`.
 """
 
@@ -57,6 +58,9 @@ CUT_OFF: Final = (
     "expiry and scheduled rotations in external systems wait: this primary cannot read its archive, so another "
     "cluster may have been promoted; if none was, write to sys/replication/dr/primary/resume"
 )
+JUST_STARTED: Final = (
+    f"scheduled changes in external systems wait for {GRACE_SECONDS:.0f} seconds after a primary's start"
+)
 
 
 class RoleGate:
@@ -70,7 +74,7 @@ class RoleGate:
     Attributes:
         doubt: why calls to external systems wait; empty if they do not. Clients without a token can read it.
         has_secondaries: whether another cluster could be promoted; the archiver sets it.
-        is_cut_off: whether expiry and scheduled tasks must leave external systems alone.
+        is_cut_off: whether it has secondaries, and has not read its archive for a while.
         check_count: rises whenever earlier reads of the archive become outdated.
     """
 
@@ -88,6 +92,7 @@ class RoleGate:
         self._read_seconds = -math.inf  # the last read of the archive that counted; infinite after `resume`
         self._reachable_since_seconds = self._reached_seconds = -math.inf
         self._confirmed_seconds = self._stalled_seconds = self._long_stalled_seconds = -math.inf
+        self._grace_until_seconds = -math.inf  # after a start; only a read from then on ends the grace
         self._node = node
         self._check_for_claim = check_for_claim
         self._on_changed = on_changed
@@ -178,6 +183,8 @@ class RoleGate:
             for peer in self._node.membership.peers():
                 is_other_leader = peer.is_leader and peer.node_id != self._node.node_id
                 if is_other_leader and peer.snapshots.is_confirmed_primary and peer.last_contact_seconds is not None:
+                    if self._confirmed_seconds == -math.inf:  # The leader may have started together with this node.
+                        self._grace_until_seconds = now_seconds + GRACE_SECONDS
                     self._confirmed_seconds = now_seconds - peer.last_contact_seconds
                     self._read_seconds = -math.inf if peer.snapshots.is_cut_off else self._confirmed_seconds
         self._consider_cut_off()
@@ -202,6 +209,8 @@ class RoleGate:
             self._reachable_since_seconds = now_seconds
         self._reached_seconds = now_seconds
         had_outage = self.is_cut_off or (self.has_secondaries and self.doubt == UNREAD and not self._holds_jobs)
+        if self.doubt and self.has_secondaries and not had_outage:
+            self._grace_until_seconds = now_seconds + GRACE_SECONDS
         if not had_outage or now_seconds - self._reachable_since_seconds >= GRACE_SECONDS:
             self._end_doubt(check_count)
 
@@ -219,7 +228,7 @@ class RoleGate:
         """Like `confirm`, on an operator's word. This node does not count as cut off before it has read the archive again."""
         self.notice_stall()
         self._end_doubt(check_count)
-        self._read_seconds = math.inf
+        self._read_seconds, self._grace_until_seconds = math.inf, -math.inf
         self._consider_cut_off()
 
     def raise_doubt(self, reason: str) -> None:
@@ -250,7 +259,14 @@ class RoleGate:
 
     def reason_to_wait(self, is_requested: bool) -> str:
         """Return why a call to an external system must wait, if it must. `is_requested`: a client has caused it."""
-        return "" if is_requested and not self.doubt else self.waiting_reason
+        if is_requested and not self.doubt:
+            return ""
+        return self.waiting_reason or (JUST_STARTED if self.may_have_successor() else "")
+
+    def may_have_successor(self) -> bool:
+        """Tell whether expiry and scheduled tasks must leave external systems alone."""
+        is_unproven = bool(self.doubt) or self._read_seconds < self._grace_until_seconds
+        return self.is_cut_off or (self.has_secondaries and is_unproven)
 
     def notice_stall(self, seconds_min: float = STALL_SECONDS) -> None:
         """Start a check after a stall. Each write calls this, because the event loop may read sockets before timers run."""

@@ -6,10 +6,12 @@ from functools import partial
 import pytest
 
 from conclave.api.protocol.envelope import respond
+from conclave.cluster.features import Feature
+from conclave.core.leases.revocation import EXPIRED_MAX
 from conclave.core.node.role_gate import GRACE_SECONDS, UNREAD
 from conclave.methods.cert import revocation_lists
 from conclave.sdk.engine import Operation
-from conclave.sdk.errors import Unavailable
+from conclave.sdk.errors import InvalidRequest, Unavailable
 from tests.support.fakes import on_loop, request_for
 from tests.system.replication.test_ownership import (
     CUT_OFF_SECONDS,
@@ -166,3 +168,70 @@ async def test_a_bucket_that_fails_again_restarts_the_time_for_a_successors_clai
 
         await run_for(site, GRACE_SECONDS)
         assert len(database) < 2
+
+
+def add_older_member(site):
+    site.fake.replica.cluster_version = lambda: Feature.ARCHIVE_GENERATIONS.version - 1
+
+
+@pytest.mark.parametrize("is_mixed", [False, True])
+@on_loop
+async def test_an_expired_token_keeps_its_accounts_but_loses_its_one_time_passwords(tmp_path, is_mixed):
+    async with without_bucket(tmp_path) as (site, database):
+        await site.write("sys/namespaces/team")
+        await site.write("team/sys/mounts/ssh", {"type": "ssh"})
+        await site.write("team/ssh/roles/r", {"key_type": "otp", "default_user": "u", "cidr_list": "10.0.0.0/8"})
+        parent, _ = await account_of_a_child(site, ttl=2)
+        child = (await site.fake.write("auth/token/create", {"ttl": "1h"}, token=parent)).auth.client_token
+        passwords = []
+        for token in [parent] + [child] * (EXPIRED_MAX + 1):
+            await site.write("accounts/creds", {"ttl": 1})
+            passwords.append((await site.write("team/ssh/creds/r", {"ip": "10.0.0.1"}, token=token))["key"])
+        unrelated = await site.write("team/ssh/creds/r", {"ip": "10.0.0.1"})
+        accounts = set(database)
+        if is_mixed:
+            add_older_member(site)
+
+        await run_for(site, 5)
+
+        assert database == accounts
+        assert await site.write("team/ssh/verify", {"otp": unrelated["key"]})
+        for password in passwords:
+            with pytest.raises(InvalidRequest, match="OTP not found"):
+                await site.write("team/ssh/verify", {"otp": password})
+
+
+@on_loop
+async def test_a_leader_that_knows_no_spared_leases_still_finds_those_of_a_mixed_cluster(tmp_path, monkeypatch):
+    async with without_bucket(tmp_path) as (site, database):
+        add_older_member(site)
+        _, issued = await account_of_a_child(site, ttl=1)
+        await run_for(site, 3)
+        assert issued.data["username"] in database
+
+        monkeypatch.setattr("conclave.core.background.scheduler.expire_spared", lambda *_: 0)
+        await site.dr("primary/resume")
+        await run_for(site, 3)
+
+        assert issued.data["username"] not in database
+
+
+@pytest.mark.parametrize("was_in_doubt", [False, True])
+@on_loop
+async def test_a_primary_that_starts_as_the_bucket_returns_serves_but_leaves_time_for_a_claim(tmp_path, was_in_doubt):
+    async with with_account(tmp_path) as (site, other, database):
+        (expired,) = database
+        await stop(other)
+        await stop(site)
+        if was_in_doubt:
+            with outage(site):
+                await start(site)
+                await run_for(site, 8)
+                await stop(site)
+
+        await start(site)
+        await run_for(site, GRACE_SECONDS - 2)
+
+        assert database >= {expired, (await site.write("accounts/creds"))["username"]}
+        await run_for(site, 5)
+        assert expired not in database

@@ -1,0 +1,136 @@
+"""Expiry on a primary that may have a successor (`core/node/role_gate.py`), which may have renewed its leases.
+
+An expired lease is *spared* if a secret in an external system may depend on it. A spared token is invalid, but keeps its
+children and leases, so that a client can still revoke them. A walk through them revokes the secrets in no external system.
+
+Area `spared-leases`: `<last part of a lease id>` that id.
+Area `spared-walk`: `due.<namespace id>/<visit>:<name>` what is left of the walks; `row` where `expire_or_spare` continues.
+All namespaces share both. The steps are like those of `revocation.py`.
+"""
+
+from enum import StrEnum
+from typing import Final
+
+from conclave.core.leases.revocation import revoke_lease
+from conclave.core.leases.secret_leases import holds_leases, last_part
+from conclave.core.leases.store import LeaseKind, LeaseRecord, leases_of, postpone
+from conclave.core.routing.namespaces import namespace_id_in, qualified
+from conclave.core.state.view import AREA_HELD, AREA_TOKENS, StateView
+from conclave.core.tokens.store import TokenRecord, is_valid
+
+AREA_SPARED: Final = "spared-leases"
+AREA_WALK: Final = "spared-walk"
+_ROW: Final = "row"
+
+
+class _Visit(StrEnum):
+    LEASE = "lease"  # The record has its id.
+    HELD = "held"  # The leases of a token; the record has a cursor.
+    CHILDREN = "children"  # Its children, likewise.
+
+
+def expire_or_spare(view: StateView, limit: int, skip: int, *, keeps_rows: bool) -> int:
+    """Revoke or spare expired leases.
+
+    Spared ones count for no quota, except with `keeps_rows`: a leader of release 0.3.0 finds them only in the expiry table.
+    """
+    walk = view.area(AREA_WALK)
+    expired, looked_at = leases_of(view).due(view.now_ns, limit, skip, walk.get(_ROW) or b"")
+    for lease in expired:
+        owner = view.above(namespace_id_in(lease.id))
+        if not (owner.is_sealed or _may_reach_outside(owner, lease)):
+            revoke_lease(owner, lease)
+            continue
+        view.area(AREA_SPARED).put(last_part(lease.id), lease.id.encode())
+        _plan_lease(view, lease.id)
+        if keeps_rows:
+            walk.put(_ROW, view.expiry.key_of(lease.expires_ns, lease.id.encode()) + b"\0")
+        else:
+            leases_of(owner).unschedule(lease)
+    return looked_at
+
+
+def _may_reach_outside(view: StateView, lease: LeaseRecord) -> bool:
+    if lease.kind is LeaseKind.TOKEN:
+        return holds_leases(view, lease.token) or view.area(AREA_TOKENS).exists(f"child/{lease.token}/")
+    mount = view.router.by_uuid.get(lease.mount_uuid)
+    engine = None if mount is None else view.engine_of(mount)
+    return engine is None or (engine.calls_outside and not engine.only_reads_outside)
+
+
+def expire_spared(view: StateView, limit: int, skip: int) -> int:
+    """Revoke the spared leases."""
+    spared = view.area(AREA_SPARED)
+    names = spared.directory.list_piece(limit=skip + limit)[0][skip:]
+    for name in names:
+        lease_id = (spared.get(name) or b"").decode()
+        owner = view.view_of_id(lease_id)
+        if owner is not None and owner.is_sealed:
+            postpone(owner, lease_id)
+        elif owner is not None:
+            lease = leases_of(owner).lookup(lease_id)
+            if lease is not None and 0 < lease.expires_ns <= view.now_ns:  # A chosen token can exist a second time.
+                revoke_lease(owner, lease)
+        spared.delete(name)
+    if names:
+        view.area(AREA_WALK).delete(_ROW)
+    return len(names)
+
+
+def walk_step(view: StateView, limit: int, skip: int) -> int:
+    """Revoke the secrets below spared leases that are in no external system. Sealed namespaces wait."""
+    walk = view.area(AREA_WALK)
+    directories, cursor = walk.directory.list_piece(limit=limit)
+    while directories:
+        directory = directories.pop()
+        owner = view.view_of_id(directory.rstrip("/"))
+        if directory != _ROW and not (owner and owner.is_sealed):
+            names = walk.directory.list_piece(directory, limit=skip + limit)[0][skip:]
+            for name in names:
+                data = walk.get(directory + name) or b""
+                walk.delete(directory + name)
+                if owner is not None:
+                    _visit(owner, name, data, limit)
+            if names:
+                return len(names)
+        if cursor and not directories:
+            directories, cursor = walk.directory.list_piece("", cursor, limit=limit)
+    return 0
+
+
+def _visit(view: StateView, name: str, data: bytes, limit: int) -> None:
+    visit, _, subject = name.partition(":")
+    if visit != _Visit.LEASE:
+        _visit_token(view, _Visit(visit), subject, data, limit)
+    elif (lease := leases_of(view).lookup(data.decode())) is not None:
+        if lease.kind is LeaseKind.TOKEN:
+            _plan(view, _Visit.HELD, lease.token)
+        elif not _may_reach_outside(view, lease):
+            revoke_lease(view, lease)
+
+
+def _visit_token(view: StateView, visit: _Visit, token: str, cursor: bytes, limit: int) -> None:
+    tokens, held = view.area(AREA_TOKENS), view.area(AREA_HELD)
+    record = tokens.get(token, TokenRecord)
+    if record is None or is_valid(tokens, record, view.now_ns):
+        return
+    if visit is _Visit.HELD:
+        names, cursor = held.directory.list_piece(token, cursor, limit=limit)
+        for name in names:
+            _plan_lease(view, (held.get(f"{token}/{name}") or b"").decode())
+    else:
+        names, cursor = tokens.directory.list_piece(f"child/{token}", cursor, limit=limit)
+        for name in names:
+            _plan(view, _Visit.HELD, name)
+    if cursor:
+        _plan(view, visit, token, cursor)
+    elif visit is _Visit.HELD:
+        _plan(view, _Visit.CHILDREN, token)
+
+
+def _plan_lease(view: StateView, lease_id: str) -> None:
+    _plan(view, _Visit.LEASE, last_part(lease_id), lease_id.encode())
+
+
+def _plan(view: StateView, visit: _Visit, name: str, data: bytes = b"") -> None:
+    view.root.area(AREA_WALK).put(f"{qualified('due', namespace_id_in(name))}/{visit}:{name}", data)

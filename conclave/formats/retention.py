@@ -36,6 +36,12 @@ def bases_for(keep_seconds: int, interval_seconds: int) -> int:
     return -(-keep_seconds // interval_seconds) + 1
 
 
+def matching_retain(interval_seconds: int, other_interval_seconds: int, other_retain: int) -> int:
+    """Return the `retain` that keeps as many bases and as much time as other settings, up to `RETAIN_MAX`."""
+    needed = bases_for(kept_seconds(other_interval_seconds, other_retain), interval_seconds)
+    return min(max(needed, other_retain), RETAIN_MAX)
+
+
 def kept_seconds(interval_seconds: int, retain: int) -> int:
     """Return the time that these settings always keep."""
     return interval_seconds * (retain - 1)

@@ -103,6 +103,7 @@ class Header(Struct, frozen=True, array_like=True):
         is_primary: whether its owner is a DR primary, which a claim would demote.
         is_final: whether it completes a demotion, so that its owner has no later writes.
         breaks: with a primary's new base, pairs of cluster times between which its log has no entry.
+        retention: its owner's `interval` in seconds, and `retain`. A claim without a base repeats the previous ones.
     """
 
     number: _Count
@@ -123,6 +124,7 @@ class Header(Struct, frozen=True, array_like=True):
     is_primary: bool = False
     is_final: bool = False
     breaks: dict[int, int] | None = None
+    retention: tuple[_Count, _Count] | None = None
 
     @property
     def generation(self) -> int:
@@ -234,6 +236,7 @@ def next_segment(
     is_primary: bool = False,
     is_final: bool = False,
     breaks: dict[int, int] | None = None,
+    retention: tuple[int, int] | None = None,
 ) -> Segment:
     """Return the segment that follows `previous`. Without entries it is a heartbeat, and with another owner a claim.
 
@@ -267,6 +270,7 @@ def next_segment(
         is_primary=is_primary,
         is_final=is_final,
         breaks=breaks,
+        retention=retention,
     )
     return encode_segment(header, dated, keyring)
 

@@ -14,6 +14,7 @@ from conclave.core.node.vault import Vault
 from conclave.core.state.role import read_role
 from conclave.formats.duration_fields import Seconds
 from conclave.formats.durations import NANOSECONDS, parse_duration_ns
+from conclave.formats.retention import format_days, kept_seconds
 from conclave.formats.text import clean_value
 from conclave.sdk.engine import Feature, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest, NotFound, Unavailable
@@ -173,7 +174,7 @@ class ArchiveOperations:
         except StorageError as error:
             raise InvalidRequest(str(error)) from error
         if (body.keep_existing or body.take_over) and settings.retain > changed.retain:
-            ctx.warn(f"this place already has {settings.retain} bases, so that many are kept; lower retain for fewer")
+            ctx.warn(_raised_retention(settings, takes_over=body.take_over))
 
         def store(step: RequestContext) -> Response:
             response = _store(step, name, before, settings, trial.warnings)
@@ -231,6 +232,16 @@ def _keeps_bases(body: ArchiveWrite, settings: ArchiveSettings) -> bool:
     """A default `retain` must not delete backups. Neither must one that a later owner of the archive has raised."""
     may_be_too_low = not settings.url or (body.take_over and not settings.is_append_only)
     return body.keep_existing or (body.retain is None and may_be_too_low)
+
+
+def _raised_retention(settings: ArchiveSettings, *, takes_over: bool) -> str:
+    if not takes_over:
+        return f"this place already has {settings.retain} bases, so that many are kept; lower retain for fewer"
+    span = format_days(kept_seconds(settings.interval_seconds, settings.retain))
+    raised = f"the previous owner kept more backups, so retain is now {settings.retain}, which keeps {span}"
+    if settings.retain == RETAIN_MAX:
+        return f"{raised}; that is the limit, so raise interval or set append_only if it kept them longer"
+    return f"{raised}; lower retain for fewer"
 
 
 def _existing(ctx: RequestContext, name: str) -> ArchiveSettings:
@@ -315,7 +326,7 @@ def _store(
             "secondaries get these settings from the archive; keep the old credentials valid until they have caught up"
         )
     is_claim = settings.generation > max(before.generation if before else 0, 1)
-    if is_claim and not settings.is_append_only:  # The previous owner's `retain` is unknown, and may be higher.
+    if is_claim and not settings.is_append_only:  # The previous owner's `retain` may be higher.
         ctx.warn(f"after the next interval, retain={settings.retain} also deletes the previous owner's bases")
     for warning in warnings:
         ctx.warn(warning)

@@ -26,6 +26,7 @@ CHANGES: Final[dict[str, Change]] = {
     "storage.archive.segment:Header.stored_generation": _OWNERSHIP,
     "storage.archive.segment:Header.is_primary": Harmless("A segment without a generation is judged by its keyrings."),
     "storage.archive.segment:Header.breaks": _BEHIND,
+    "storage.archive.segment:Header.retention": Harmless("Without it, a take-over keeps as many bases as it finds."),
     "system.replication.records:Progress.time_ns": _BEHIND,
     "storage.archive.segment:Header.is_final": _SWITCHOVER,
     "system.backup.archive_settings:ArchiveSettings.generation": _OWNERSHIP,

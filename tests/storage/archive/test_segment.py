@@ -16,11 +16,11 @@ KEYRING = Keyring(1, {1: DataKey(bytes(32), 0)}, bytes(32))
 BASE = Base("v-000000000001-0123456789abcdef.snap", 9, b"sum", 4, 1, 1)
 WRITE = WriteSet(30, [(b"k" * 32, b"\1\0\0\0\1value")], [b"d" * 32])
 GOLDEN = bytes.fromhex(
-    "434e434c5345470192dc001201a1639101c400069ad924762d3030303030303030303030312d303132333435363738396162636465662e73"
-    "6e617009c40373756d040101010a00c304930902c401680a280101c0c201c2c2c0919405021bc45601931e9192c4206b6b6b6b6b6b6b6b6b"
-    "6b6b6b6b6b6b6b6b6b6b6b6b6b6b6b6b6b6b6b6b6b6b6bc40a010000000176616c756591c420646464646464646464646464646464646464"
-    "6464646464646464646464646464900fffd7a4f3d25c450a01d031fcc5d66f11c96b0b4a5eb8e239f878e8fc32fd6aa88dc3b9e353f34591"
-    "00b35a5787bde67fa2c03838b722b52fbe3db656dc5d"
+    "434e434c5345470192dc001301a1639101c400069ad924762d3030303030303030303030312d303132333435363738396162636465662e73"
+    "6e617009c40373756d040101010a00c304930902c401680a280101c0c201c2c2c0923c03919405021bc45601931e9192c4206b6b6b6b6b6b"
+    "6b6b6b6b6b6b6b6b6b6b6b6b6b6b6b6b6b6b6b6b6b6b6b6b6b6bc40a010000000176616c756591c420646464646464646464646464646464"
+    "646464646464646464646464646464646474a25001eb32bc56c465c1423b84cefd017948e90a37ff4e2989f28c2a7aca7723fb5fe991f048"
+    "fec028de15543388091beac802db29cc157538cc232d77a3f2"
 )
 WITHOUT_GENERATION = bytes.fromhex(
     "434e434c53454701929e01a1639101c400069ad924762d3030303030303030303030312d303132333435363738396162636465662e736e61"
@@ -33,7 +33,9 @@ WITHOUT_GENERATION = bytes.fromhex(
 
 def first(entries):
     last = Position(9, 2, b"h")
-    return next_segment(None, entries, KEYRING, owner="c", version=6, until_ns=40, last=last, base=BASE, reset_ns=10)
+    return next_segment(
+        None, entries, KEYRING, owner="c", version=6, until_ns=40, last=last, base=BASE, reset_ns=10, retention=(60, 3)
+    )
 
 
 def test_the_bytes_of_a_segment_never_change():
@@ -46,6 +48,7 @@ def test_a_segment_of_release_0_3_has_the_generation_of_its_claims():
     segment = Segment(WITHOUT_GENERATION, 1)
 
     assert (segment.header.generation, segment.entries) == (1, Segment(GOLDEN, 1).entries)
+    assert segment.header.retention is None
     assert segment.is_authentic(KEYRING)
 
 

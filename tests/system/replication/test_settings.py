@@ -64,6 +64,16 @@ async def test_a_switchover_keeps_a_retention_that_was_raised_after_the_pairing(
         assert bases < set(old.path.glob("*.snap"))
 
 
+@on_loop
+async def test_a_promotion_with_a_shorter_interval_keeps_as_much_time_as_the_primary(tmp_path):
+    async with paired(tmp_path, interval="1h", retain=9) as (old, new):
+        await new.write(CONFIG, {"interval": "30m"})
+
+        await switch_over(old, new)
+
+        assert (await new.read(CONFIG))["retain"] == 17
+
+
 async def forget_settings(secondary):
     """Leave it as release 0.3.0 does, if that has paired it with retain=1."""
     vault = secondary.fake.vault
@@ -195,7 +205,7 @@ async def test_a_take_over_with_an_outdated_retention_keeps_the_successors_backu
 
         taken = await old.fake.write(CONFIG, {"take_over": True, "force": True})
 
-        assert "so that many are kept" in str(taken.warnings)
+        assert "retain is now" in str(taken.warnings)
         assert (await old.read(CONFIG))["retain"] >= count
 
 

@@ -11,6 +11,7 @@ from msgspec import convert, structs
 from typing_extensions import override
 
 from conclave.core.node.vault import Vault
+from conclave.formats.retention import matching_retain
 from conclave.providers.aws.s3.settings import S3Settings
 from conclave.providers.aws.s3.store import S3Store
 from conclave.sdk.errors import InvalidRequest
@@ -60,7 +61,7 @@ async def checked(
     """Try the place of changed settings, and return them with the findings. Another cluster's archive is only read.
 
     Args:
-        keeps_bases: whether `retain` grows to the number of bases in the place.
+        keeps_bases: whether `retain` grows to the number of bases in the place, and in a take-over to its last retention.
         try_place: `Trial.run`.
 
     Raises:
@@ -71,6 +72,10 @@ async def checked(
         settings = structs.replace(own, is_conditional=await try_place(archive, own))
     if keeps_bases and (count := len(await archive.bases())) > settings.retain:
         settings = structs.replace(settings, retain=min(count, RETAIN_MAX))
+    head = await archive.head() if keeps_bases and takes_over else None
+    if head and (retention := (await archive.newest(head.header)).retention):
+        retain = matching_retain(settings.interval_seconds, *retention)
+        settings = structs.replace(settings, retain=max(settings.retain, retain))
     if settings.sync_interval_seconds and not settings.is_conditional:
         raise InvalidRequest(NO_CONDITIONS)
     return structs.replace(settings, url=archive.store.url())

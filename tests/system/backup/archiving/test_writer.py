@@ -395,8 +395,37 @@ async def test_a_claim_warns_of_retention_and_deletes_nothing(tmp_path):
         assert (await new.status())["oldest_time"] == oldest
 
 
+@pytest.mark.parametrize(
+    ("raised", "sent", "retain", "warning"),
+    [
+        ({"retain": 25}, {}, 25, "keeps 1d"),
+        ({"interval": "24h"}, {}, 193, "keeps 8d"),
+        ({"interval": "30m"}, {}, 9, "keeps 8h"),
+        ({"interval": "24h", "retain": 1000}, {}, 10_000, "raise interval"),
+        ({"append_only": True}, {}, 10_000, "append_only"),
+        ({"retain": 25}, {"retain": 2}, 2, "also deletes"),
+    ],
+)
 @on_loop
-async def test_a_claim_without_retain_keeps_as_many_bases_as_it_finds(tmp_path):
+async def test_a_claim_keeps_the_previous_retention_unless_it_states_one(tmp_path, raised, sent, retain, warning):
+    async with archived(tmp_path) as old, started_vault() as fake:
+        await old.configure(**raised)
+        await old.caught_up()
+        fields = Archived(fake, tmp_path).fields | {"take_over": True}
+        del fields["retain"]
+
+        outcome = await fake.write(CONFIG, fields | sent)
+
+        assert read_archives(fake.view())["main"].retain == retain
+        assert warning in str(outcome.warnings)
+
+
+@on_loop
+async def test_a_claim_that_knows_no_retention_keeps_as_many_bases_as_it_finds(tmp_path, monkeypatch):
+    monkeypatch.setattr(
+        "conclave.system.backup.archiving.writer.next_segment",
+        lambda *arguments, **named: next_segment(*arguments, **named | {"retention": None}),
+    )
     async with archived(tmp_path) as old, started_vault() as fake:
         await old.next_base()
         fields = Archived(fake, tmp_path).fields | {"take_over": True}

@@ -88,5 +88,9 @@ class InColdStorage(ObjectStoreError):
     """An object cannot be read until the bucket's provider has restored it."""
 
 
+class ReadDenied(ObjectStoreError):
+    """A bucket responds and has an object, but denies access to it, or lacks its KMS key."""
+
+
 class NotArchived(StorageError):
     """An archive does not have the state of the requested time."""

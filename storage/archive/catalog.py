@@ -23,9 +23,13 @@ from conclave.storage.archive.objects import ObjectStore, Stamp, one_piece
 from conclave.storage.archive.segment import BASE_NAME, FILE_PREFIX, Base, Header, Segment
 from conclave.storage.archive.survey import READS_AT_ONCE, Objects, Survey, base_number, precedes_bases
 from conclave.storage.archive.times import Period, Times
-from conclave.storage.errors import Corrupt, InColdStorage, NotArchived, ObjectStoreError
+from conclave.storage.errors import Corrupt, InColdStorage, NotArchived, ObjectStoreError, ReadDenied
 
 _SEGMENT_NAME: Final = re.compile(r"[^/]+/([0-9]{12})\.seg")
+OWNER_UNKNOWN: Final = (
+    "without this newest segment, the archive's owner is unknown. Restore the access to it; "
+    "if its KMS key is gone for good, choose another path_prefix"
+)
 PASSES_MAX: Final = 4
 """Of a single survey. An archive that was copied in any order would otherwise be downloaded in full."""
 
@@ -132,7 +136,10 @@ class Archive(Objects):
     async def head(self) -> Segment | None:
         """Return the last segment, or None if there is none; raises `Corrupt`."""
         number = await self.last_number()
-        return await self.require(number) if number else None
+        try:
+            return await self.require(number) if number else None
+        except ReadDenied as error:
+            raise ReadDenied(f"{error}; {OWNER_UNKNOWN}") from error
 
     async def newest(self, head: Header) -> Header:
         """Return the last segment, unless one of a later generation or time lies before it.
@@ -156,6 +163,8 @@ class Archive(Objects):
         survey = Survey(self)
         await survey.list_segments()
         await survey.find_periods()
+        if survey.denials:  # The newer history may end with a claim.
+            raise ReadDenied(survey.denial)
         return _newest(head, samples + survey.ends)
 
     async def last_number(self) -> int:
@@ -204,7 +213,7 @@ class Archive(Objects):
         survey = await self.survey(failed)
         return survey.restorable(survey.periods)
 
-    async def survey(self, failed: Header | None = None) -> Survey:
+    async def survey(self, failed: Header | None = None, *, tries_bases: bool = False) -> Survey:
         """Survey all objects. `failed` is the last segment of a replay that has failed."""
         survey = Survey(self)
         if failed:
@@ -214,7 +223,18 @@ class Archive(Objects):
             await survey.find_periods()
             if survey.is_finished:
                 break
+        if tries_bases or survey.denials:
+            await self._drop_denied_bases(survey)
         return survey
+
+    async def _drop_denied_bases(self, survey: Survey) -> None:
+        """A period in which the bucket's key was changed has a readable end, which is all that a survey may read."""
+        for period in survey.restorable(survey.periods):
+            try:
+                await self.store.check_readable(period.base.name)
+            except ReadDenied as error:
+                survey.periods.remove(period)
+                survey.denials[period.last.number] = str(error)
 
     async def find(self, date_ns: int | None = None) -> Plan:
         """Plan the replay to a date, or to the end. If the wall clock has passed a date twice, the later state counts.
@@ -235,9 +255,9 @@ class Archive(Objects):
             if last:
                 await self._check_end(last)
                 return Plan(last, last.until_ns if date_ns is None else date_ns, last.last.index)
-        except (Corrupt, InColdStorage) as error:
+        except (Corrupt, InColdStorage, ReadDenied) as error:
             fault = error
-        survey = await self.survey(last)
+        survey = await self.survey(last, tries_bases=isinstance(fault, ReadDenied))
         periods = survey.restorable(survey.periods)
         for period in reversed(periods):
             if date_ns is not None and period.covers(date_ns):

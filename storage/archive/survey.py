@@ -12,6 +12,9 @@ Damage that changes no stamp is found only by a replay, which then calls `doubt`
 
 Objects in cold storage are not read. Their period stays whole, but is not *restorable*. A period whose segments are
 all cold is unknown.
+
+A period with a denied object, as after the loss of a KMS key, is not whole. Each pass tries it again. If the newest segment
+is denied, too, the pass fails: that may be an outage, or hide a claim.
 """
 
 import asyncio
@@ -25,6 +28,7 @@ from conclave.storage.archive.listing import NUMBER_MAX, Link, Listing
 from conclave.storage.archive.objects import PAGE_NAMES_MAX, Stamp
 from conclave.storage.archive.segment import Base, Header, Segment
 from conclave.storage.archive.times import Period
+from conclave.storage.errors import ReadDenied
 
 READS_MAX: Final = 4096
 """The links that one pass checks, newest first: a busy hour's. The others count as good until a later pass reads them."""
@@ -34,6 +38,7 @@ READS_AT_ONCE: Final = 16
 RECOGNISED_BYTES_MIN: Final = 32 << 10
 """Smaller segments of two histories often have the same size."""
 UNCHECKED: Final = "some older objects have not been checked, so the older times may be wrong"
+DENIED: Final = "some times are not shown, because their objects cannot be read: {}"
 COLD: Final = (
     "some times are not shown, because their objects are in cold storage, or may be after 90 days of Intelligent-Tiering; "
     "restore cold objects with the provider's tools before you fetch them"
@@ -71,6 +76,7 @@ class Survey:
         periods: the whole ones at the last pass, in the order of their segments.
         ends: the last segment of each chain, whole or not, in the same order.
         lost_since_ns: the start of lost periods before the first whole one, if segments of them are left; otherwise 0.
+        denials: the errors of the last pass, by the last segment that each has cost.
     """
 
     def __init__(self, objects: Objects) -> None:
@@ -78,6 +84,7 @@ class Survey:
         self.periods: list[Period] = []
         self.ends: list[Header] = []
         self.lost_since_ns = 0
+        self.denials: dict[int, str] = {}
         self._objects = objects
         self._bases: dict[str, Stamp] = {}
         self._base_numbers: list[int] = []
@@ -122,15 +129,29 @@ class Survey:
             if chains and number in chains[0][1].claims and precedes_bases(number, self._bases):
                 number = self.listing.before(number)
                 continue
-            if (end := await self._header(number)) is None:
+            try:
+                end = await self._header(number)
+            except ReadDenied as error:
+                if not chains:
+                    raise
+                self.denials[number] = str(error)
+                number = self.listing.before(max((it for it in self._base_numbers if it <= number), default=0))
+                continue
+            if end is None:
                 number = self.listing.before(number if self._reads_left > 0 else self.listing.run_start(number))
                 continue
-            start = await self._chain_start(end, later)
+            try:
+                start = await self._chain_start(end, later)
+                later = end.base if start == end.base.first_segment else None
+                if later and await self._has_base(later):
+                    periods.append(Period(later, end))
+            except ReadDenied as error:
+                self.denials[number] = str(error)
+                start, later = max(end.base.first_segment, self.listing.run_start(number)), None
             chains.append((start, end))
-            later = end.base if start == end.base.first_segment else None
-            if later and await self._has_base(later):
-                periods.append(Period(later, end))
             number = self.listing.before(max(start, end.base.segment))
+        if self.denials:  # An outage may have begun since the newest segment was read.
+            await self._objects.intact([chains[0][1].number])
         self.periods, self.ends = periods[::-1], [end for _, end in reversed(chains)]
         self.lost_since_ns = _lost_since_ns(chains, periods[-1].base.first_segment if periods else NUMBER_MAX)
         return self.restorable(self.periods)
@@ -149,10 +170,21 @@ class Survey:
         """About the last pass. A cold claim before the first base costs no time."""
         first = min(self._base_numbers, default=NUMBER_MAX)
         found = {COLD: self.cold_bases or self.listing.has_cold(first, NUMBER_MAX), UNCHECKED: not self.is_finished}
-        return [warning for warning, applies in found.items() if applies]
+        return [warning for warning, applies in found.items() if applies] + ([self.denial] if self.denials else [])
+
+    @property
+    def denial(self) -> str:
+        """The message about `denials`; empty without any."""
+        return next(map(DENIED.format, self.denials.values()), "")
+
+    def has_younger_denial(self, first: int) -> bool:
+        """Tell whether a denied segment lies before this one, but was stored later. A loss can cause that order."""
+        kept, denied = self.listing.stamp(first), (self.listing.stamp(it) for it in self.denials if it < first)
+        return any(it and kept and it.stored_ns > kept.stored_ns for it in denied)
 
     async def _begin_pass(self) -> None:
         self._bases, self._reads_left = await self._objects.base_stamps(), READS_MAX
+        self.denials = {}
         self._base_numbers = sorted(map(base_number, self._bases))
         self._read_bases = {name: known for name, known in self._read_bases.items() if name in self._bases}
         ends = {end.number for end in self.ends}

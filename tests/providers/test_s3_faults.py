@@ -11,7 +11,7 @@ from conclave.providers.aws.s3.client import S3Client
 from conclave.providers.aws.s3.store import PART_BYTES, open_bucket
 from conclave.sdk.connectors.http_client import Reply
 from conclave.storage.archive.objects import BYTES_PER_SECOND_MIN, one_piece
-from conclave.storage.errors import ConditionUnsupported, ObjectStoreError
+from conclave.storage.errors import ConditionUnsupported, ObjectStoreError, ReadDenied
 from tests.support.bucket_deviations import error
 from tests.support.fakes import on_loop
 from tests.support.providers.aws_front import Front
@@ -146,3 +146,25 @@ async def test_parts_can_share_the_slowest_link(monkeypatch):
     await store.upload("a", one_piece(bytes(2 * PART_BYTES)))
 
     assert sizes.count(PART_BYTES) == 2
+
+
+@pytest.mark.parametrize(
+    ("status", "code", "expected"),
+    [
+        (400, "KMS.NotFoundException", ReadDenied),
+        (403, "AccessDenied", ReadDenied),
+        (400, "KMS.ThrottlingException", ObjectStoreError),
+        (400, "ExpiredToken", ObjectStoreError),
+        (500, "KMS.KMSInternalException", ObjectStoreError),
+    ],
+)
+def test_a_denied_read_differs_from_an_outage(server, monkeypatch, status, code, expected):
+    monkeypatch.setattr("conclave.providers.aws.s3.client.RETRIES_MAX", 0)
+    listed = "<Contents><Key>a</Key><Size>1</Size><LastModified>2026-01-01T00:00:00Z</LastModified></Contents>"
+    page = f"<ListBucketResult><IsTruncated>false</IsTruncated>{listed}</ListBucketResult>"
+    store = opened(server, lambda it: (200, page) if "list-type" in it.path else error(status, code))
+
+    with pytest.raises(ObjectStoreError, match=code) as raised:
+        run(store.read("a"))
+
+    assert raised.type is expected

@@ -23,7 +23,7 @@ from conclave.providers.aws.s3.settings import S3Settings, is_google, validate
 from conclave.providers.aws.s3.signatures import GOOGLE
 from conclave.sdk.connectors.http_client import Reply
 from conclave.storage.archive.objects import DELETE_DENIED, PIECE_BYTES, ObjectStore, Stamp, one_piece
-from conclave.storage.errors import ConditionUnsupported, InColdStorage, ObjectStoreError
+from conclave.storage.errors import ConditionUnsupported, InColdStorage, ObjectStoreError, ReadDenied
 
 PART_BYTES: Final = 8 << 20
 """S3 takes 10,000 parts, so a base can have 78 GiB."""
@@ -208,7 +208,7 @@ class S3Store(ObjectStore):
             return reply
         if reply.status == 404 and "NoSuchKey" in error_codes(reply.body):
             return None
-        raise ObjectStoreError(call.rejection(reply))
+        raise (ReadDenied if _is_denial(reply) else ObjectStoreError)(call.rejection(reply))
 
     async def _size(self, rejected: Call, reply: Reply) -> int | None:
         """Return the listed size of a call's object, or None if it is missing. Without a listing, the rejection stands."""
@@ -286,6 +286,11 @@ class S3Store(ObjectStore):
                 if isinstance(reply, BaseException):
                     raise reply
                 _check_deleted(call, reply)
+
+
+def _is_denial(reply: Reply) -> bool:
+    lacks_key = any(it.startswith("KMS.") and "Throttling" not in it for it in error_codes(reply.body))
+    return reply.status == 403 or (reply.status == 400 and lacks_key)
 
 
 def _check_deleted(call: Call, reply: Reply) -> None:

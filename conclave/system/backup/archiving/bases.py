@@ -25,7 +25,7 @@ from conclave.storage.archive.catalog import Archive
 from conclave.storage.archive.replay import Replay
 from conclave.storage.archive.segment import Base, Header
 from conclave.storage.archive.times import Period
-from conclave.storage.errors import ObjectStoreError, SnapshotMismatch, StorageError
+from conclave.storage.errors import Corrupt, ObjectStoreError, ReadDenied, SnapshotMismatch, StorageError
 from conclave.system.backup.archive_settings import ArchiveSettings
 from conclave.system.backup.archiving.status import Status
 from conclave.system.backup.opening import paced, receive, replaying
@@ -139,7 +139,11 @@ class Bases:
         """
         digest = await self.digest(self._download(base))
         if head is not None:
-            await self.compare(head, base.index, digest)
+            try:
+                await self.compare(head, base.index, digest)
+            except ReadDenied as error:
+                await self._archive.store.check_readable(base.name)  # In an outage, a reset would not help.
+                raise Corrupt(str(error)) from error
         self.verified_name, self._status.verified_ns = base.name, self._vault.store.wall_ns()
 
     async def compare(self, head: Header, index: int, digest: bytes) -> None:

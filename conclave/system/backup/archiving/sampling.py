@@ -13,7 +13,7 @@ from typing import Final
 from conclave.storage.archive.objects import ObjectStore
 from conclave.storage.archive.survey import READS_AT_ONCE
 from conclave.storage.archive.times import Period
-from conclave.storage.errors import InColdStorage, ObjectStoreError
+from conclave.storage.errors import InColdStorage, ObjectStoreError, ReadDenied
 from conclave.system.backup.archiving.status import Status
 
 log = logging.getLogger(__name__)
@@ -24,9 +24,14 @@ UNREADABLE: Final = "some times are not shown, because their bases cannot be rea
 
 
 class Sampler:
-    """Keeps `Status.unreadable` up to date."""
+    """Keeps `Status.unreadable` up to date.
+
+    Attributes:
+        denied: the names of the bases whose reads were denied since the last `sample` began.
+    """
 
     def __init__(self, status: Status) -> None:
+        self.denied: set[str] = set()
         self._status = status
         self._read_seconds: dict[str, float] = {}  # when each base last had its turn
         self._due_seconds = -math.inf
@@ -35,6 +40,7 @@ class Sampler:
     async def sample(self, store: ObjectStore, now_seconds: float) -> None:
         """Try the next readable base and the next unreadable one. After a change, try more: most causes affect many."""
         status = self._status
+        self.denied.clear()
         names = [it.base.name for it in status.whole_periods]
         self._read_seconds = {name: self._read_seconds.get(name, now_seconds) for name in names}
         status.unreadable = {name: it for name, it in status.unreadable.items() if name in self._read_seconds}
@@ -74,5 +80,7 @@ class Sampler:
                 await store.check_readable(name)
         except ObjectStoreError as error:
             self._status.unreadable[name] = str(error)
+            if isinstance(error, ReadDenied):
+                self.denied.add(name)
         else:
             self._status.unreadable.pop(name, None)

@@ -121,13 +121,18 @@ class Upkeep:
         written = dict(status.written)
         await self._list(head, is_due=is_due)
         await self._sampler.sample(self._chain.archive.store, began_seconds)  # The survey raises if it cannot read.
+        if head.base.name in self._sampler.denied:
+            survey.doubt(head)
         survey.recognise(dict(self._chain.written_sizes))
         periods = await survey.find_periods()
         await self._sampler.sample_new(self._chain.archive.store, periods, began_seconds)
+        if survey.denials and not status.faults.get("survey"):
+            log.error("archiving failed", extra={"reason": survey.denial})
+        status.faults["survey"] = survey.denial
         is_whole = any(base == head.base and (last == head or last.number > head.number) for base, last in periods)
         if is_whole:
             self._whole_base = head.base
-        elif head.base != self._whole_base and not self.is_damaged(head.base):
+        elif (head.base != self._whole_base or survey.denials) and not self.is_damaged(head.base):
             self._failed_resets.add()
         self._inspected, self.is_listed = head, self.is_listed or is_due
         status.highest = max(survey.ends, key=lambda end: end.stored_generation, default=None)
@@ -136,7 +141,7 @@ class Upkeep:
         status.listed_seconds = min(self._turns.values(), default=None)
         offered = Times(status.readable(survey.restorable(status.periods or [])))  # Cold or unreadable is not lost.
         status.note_survey(periods, survey.lost_since_ns if self.is_listed else 0, written)
-        self._report_older_losses(offered if is_whole else Times([]))
+        self._report_older_losses(offered if is_whole and not survey.denials else Times([]))
         self._log_new_gaps()
         if is_due:
             pause_seconds = INSPECTION_SECONDS_MIN + len(survey.listing) // PAGE_NAMES_MAX * SECONDS_PER_PAGE
@@ -222,7 +227,7 @@ class Upkeep:
     async def _apply_retention(self, head: Header) -> None:
         status, survey = self._status, self._survey
         first = first_retained(survey.periods, status.settings, self._bases.verified_name)
-        if first is not None and survey.ends[-1].base == head.base:
+        if first is not None and survey.ends[-1].base == head.base and not survey.has_younger_denial(first):
             kept = [it for it in survey.restorable(survey.periods) if it.base.segment >= first]
             status.note_survey(kept, 0 if first else survey.lost_since_ns, {})
             try:

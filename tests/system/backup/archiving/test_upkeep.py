@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import io
 
 import pytest
 
@@ -10,9 +11,10 @@ from conclave.formats.timestamps import parse_rfc3339
 from conclave.storage.archive.bundle import fetch
 from conclave.storage.archive.catalog import Archive
 from conclave.storage.archive.objects import one_piece
+from conclave.storage.archive.offline import fetch_file, list_times
 from conclave.storage.archive.segment import claim_after, next_segment
 from conclave.storage.archive.survey import COLD, base_number
-from conclave.storage.errors import NotArchived, ObjectStoreError
+from conclave.storage.errors import NotArchived, ObjectStoreError, ReadDenied
 from conclave.system.backup.archiving import archiver, bases, upkeep
 from conclave.system.backup.archiving.status import LOST
 from tests.storage.archive.histories import SECOND, MemoryStore
@@ -31,7 +33,7 @@ class Bucket(MemoryStore):
         if kind in self.denied:
             raise ObjectStoreError("status 403, AccessDenied")
         if name in self.denied:
-            raise ObjectStoreError("status 400, KMS.DisabledException")
+            raise ReadDenied("status 400, KMS.DisabledException")
 
     async def create(self, name, data, sha256=""):
         self._request("create")
@@ -51,7 +53,7 @@ class Bucket(MemoryStore):
         await super().check_readable(name)
 
     async def stream(self, name):
-        self._request("stream")
+        self._request("stream", name)
         self.require_readable(name)
         yield self.objects.get(name, b"")
 
@@ -580,3 +582,127 @@ async def test_readable_bases_cost_three_requests_a_minute(start):
         await wait(node, 300, 20)
 
         assert 0 < bucket.requests.count("sample") <= 15
+
+
+async def change_key(node, bucket):
+    """Return the objects of the earlier key."""
+    await node.next_base()
+    await write(node, 2)
+    old = set(bucket.names())
+    await write(node, 2)
+    await wait(node)
+    return old
+
+
+@pytest.mark.parametrize("append_only", [False, True])
+@pytest.mark.parametrize("has_election", [False, True])
+@on_loop
+async def test_a_lost_key_causes_one_reset_and_its_times_can_return(start, has_election, append_only):
+    async with start(append_only=append_only) as (node, bucket):
+        old, before = await change_key(node, bucket), await node.status()
+
+        async with election(node) if has_election else contextlib.nullcontext():
+            bucket.denied |= old
+
+        status = await wait(node, 200, 20)
+        assert parse_rfc3339(status["oldest_time"]) >= parse_rfc3339(before["newest_time"])
+        assert (await next_leaders_status(node))["oldest_time"] == status["oldest_time"]
+        assert (status["state"], len(bucket.names("snap"))) == ("failing", 3)
+        moment = await node.write("b")
+        await node.archives.flush()
+        assert await node.restores(moment, (None, moment[1]))
+        with pytest.raises(NotArchived, match=r"oldest time.*KMS"):
+            await node.archive.find(parse_rfc3339(before["oldest_time"]))
+        await node.next_base()
+        await wait(node)
+        bucket.denied.clear()
+        status = await wait(node, 100, 20)
+        assert (status["state"], status["oldest_time"]) == ("running", before["oldest_time"])
+        assert old <= bucket.objects.keys()
+
+
+@on_loop
+async def test_the_objects_of_a_lost_key_expire_as_usual(start):
+    async with start(retain=2) as (node, bucket):
+        bucket.denied |= await change_key(node, bucket)
+        await wait(node, 100, 20)
+
+        for _ in range(2):
+            await node.next_base()
+
+        assert ((await wait(node))["state"], len(bucket.names("snap"))) == ("running", 2)
+
+
+@on_loop
+async def test_a_survey_omits_the_period_in_which_a_lost_key_was_replaced(start):
+    async with start() as (node, bucket):
+        old = await change_key(node, bucket)
+        await node.next_base()
+
+        bucket.denied |= old
+
+        assert [it.base.name for it in await node.archive.periods()] == bucket.names("snap")[-1:]
+
+
+@on_loop
+async def test_a_denied_segment_that_only_a_replay_reads_causes_a_reset(start):
+    async with start() as (node, bucket):
+        await write(node, 4)
+        await wait(node)
+        bucket.denied.add(bucket.names("seg")[2])
+
+        await node.next_base()
+
+        assert (await node.archive.find()).base.is_reset
+
+
+@on_loop
+async def test_a_key_that_is_disabled_for_a_while_changes_no_base(start):
+    async with start(retain=1) as (node, bucket):
+        await wait(node)
+        names = bucket.names("snap")
+        bucket.denied |= {"create", "upload", *bucket.names()}
+        await wait(node, 300, 20)
+
+        bucket.denied.clear()
+
+        status = await wait(node, 100, 20)
+        assert (status["state"], status["gaps"], bucket.names("snap")) == ("running", [], names)
+
+
+@pytest.mark.parametrize("has_election", [False, True])
+@on_loop
+async def test_a_denied_claim_is_not_buried_and_another_prefix_helps(start, has_election, monkeypatch):
+    open_archive = archiver.open_archive
+    async with start() as (node, bucket):
+        keyring = node.fake.vault.keys.barrier.keyring
+        async with election(node) if has_election else contextlib.nullcontext():
+            await node.archive.append(claim_after(await node.archive.head(), keyring, owner="another"))
+            bucket.denied |= set(bucket.names())
+
+        assert "another path_prefix" in (await wait(node, 200, 20))["reason"]
+
+        assert set(bucket.names()) == bucket.denied
+        monkeypatch.setattr(archiver, "open_archive", open_archive)
+        await node.configure(path_prefix=str(node.path.with_name("other")))
+        await node.status(lambda it: it["last_verified_time"], state="running")
+
+
+def test_the_times_after_a_lost_key_need_no_server(start):
+    found, warnings = [], []
+
+    @on_loop
+    async def lose_key():
+        async with start() as (node, bucket):
+            bucket.denied |= await change_key(node, bucket)
+            found.extend([bucket, await wait(node, 100, 20)])
+
+    lose_key()
+    bucket, status = found
+    place = {"url": "s3://backups/vault", "file_prefix": "", "open_bucket": lambda *_: bucket}
+
+    times = list_times(**place, warn=warnings.append)
+
+    assert (times.oldest_ns, "KMS" in warnings[0]) == (parse_rfc3339(status["oldest_time"]), True)
+    for date_ns in (None, times.oldest_ns):
+        assert fetch_file(**place, file=io.BytesIO(), date_ns=date_ns, progress=lambda *_: None).base.is_reset

@@ -183,7 +183,7 @@ class RoleGate:
             for peer in self._node.membership.peers():
                 is_other_leader = peer.is_leader and peer.node_id != self._node.node_id
                 if is_other_leader and peer.snapshots.is_confirmed_primary and peer.last_contact_seconds is not None:
-                    if self._confirmed_seconds == -math.inf:  # The leader may have started together with this node.
+                    if now_seconds - self._confirmed_seconds > CONFIRMED_SECONDS_MAX:  # It may have just started.
                         self._grace_until_seconds = now_seconds + GRACE_SECONDS
                     self._confirmed_seconds = now_seconds - peer.last_contact_seconds
                     self._read_seconds = -math.inf if peer.snapshots.is_cut_off else self._confirmed_seconds
@@ -211,6 +211,8 @@ class RoleGate:
         had_outage = self.is_cut_off or (self.has_secondaries and self.doubt == UNREAD and not self._holds_jobs)
         if self.doubt and self.has_secondaries and not had_outage:
             self._grace_until_seconds = now_seconds + GRACE_SECONDS
+        elif self.may_have_successor() and self._reachable_since_seconds > self._read_seconds:
+            had_outage = True  # within the grace after a start
         if not had_outage or now_seconds - self._reachable_since_seconds >= GRACE_SECONDS:
             self._end_doubt(check_count)
 

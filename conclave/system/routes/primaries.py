@@ -187,7 +187,7 @@ class PrimaryOperations:
         gate = self.vault.role_gate
         if read_archives(ctx.view)[_primary_role(ctx).archive].is_behind or gate.doubt == BEHIND:
             raise InvalidRequest(BEHIND)
-        if not gate.waiting_reason:
+        if not gate.reason_to_wait(is_requested=False):
             ctx.warn("nothing was waiting; if the archive cannot be read now, this outage will hold no job")
         asyncio.get_running_loop().call_soon(gate.resume, gate.check_count)  # Jobs must not start within this step.
         return Response()

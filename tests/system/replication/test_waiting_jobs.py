@@ -1,5 +1,6 @@
 """A primary without its bucket leaves no credential valid in silence."""
 
+import asyncio
 import contextlib
 from functools import partial
 
@@ -8,7 +9,7 @@ import pytest
 from conclave.api.protocol.envelope import respond
 from conclave.cluster.features import Feature
 from conclave.core.leases.revocation import EXPIRED_MAX
-from conclave.core.node.role_gate import GRACE_SECONDS, UNREAD
+from conclave.core.node.role_gate import CONFIRMED_SECONDS_MAX, GRACE_SECONDS, UNREAD
 from conclave.methods.cert import revocation_lists
 from conclave.sdk.engine import Operation
 from conclave.sdk.errors import InvalidRequest, Unavailable
@@ -235,3 +236,62 @@ async def test_a_primary_that_starts_as_the_bucket_returns_serves_but_leaves_tim
         assert database >= {expired, (await site.write("accounts/creds"))["username"]}
         await run_for(site, 5)
         assert expired not in database
+
+
+@contextlib.asynccontextmanager
+async def just_started(tmp_path):
+    """Yield a primary that has read its archive, and a database with an expired account."""
+    async with with_account(tmp_path) as (site, other, database):
+        await stop(other)
+        await stop(site)
+        await start(site)
+        await run_for(site, 2)
+        yield site, database
+
+
+@on_loop
+async def test_a_bucket_that_fails_after_a_start_restarts_the_time_for_a_claim(tmp_path, monkeypatch):
+    monkeypatch.setattr("conclave.core.node.role_gate.CUT_OFF_SECONDS", GRACE_SECONDS + 10)
+    async with just_started(tmp_path) as (site, database):
+        with outage(site):
+            await run_for(site, GRACE_SECONDS)
+
+        await run_for(site, GRACE_SECONDS - 2)
+        assert database
+        assert (await site.status())["external_calls_wait"]
+
+        await run_for(site, 6)
+        assert not database
+
+
+@on_loop
+async def test_a_resume_after_a_start_does_not_say_that_nothing_was_waiting(tmp_path):
+    async with just_started(tmp_path) as (site, database):
+        response = await site.fake.write("sys/replication/dr/primary/resume", {})
+        await run_for(site, 2)
+
+        assert not database
+        assert not response.warnings
+
+
+@on_loop
+async def test_a_standby_that_has_outlasted_its_leaders_absence_also_leaves_time_for_a_claim(tmp_path):
+    async with with_account(tmp_path) as (site, other, _), site.standby() as standby:
+
+        async def run_both(seconds):
+            await asyncio.gather(run_for(site, seconds), run_for(standby, seconds))
+
+        await stop(other)
+        await run_both(GRACE_SECONDS + 3)
+        site.fake.replica.follow()
+        await run_both(CONFIRMED_SECONDS_MAX + 3)
+        site.fake.replica.lead()
+        await run_both(3)
+        assert site.fake.vault.role_gate.may_have_successor()
+
+        site.fake.replica.follow()
+        standby.fake.replica.term = site.fake.replica.term
+        standby.fake.replica.lead()
+        await standby.put("a")
+
+        assert standby.fake.vault.role_gate.may_have_successor()

@@ -5,7 +5,7 @@ import pytest
 from conclave.storage.archive.catalog import Archive
 from conclave.storage.archive.objects import one_piece
 from conclave.storage.archive.segment import Position, next_segment
-from conclave.storage.errors import ObjectStoreError
+from conclave.storage.errors import ObjectStoreError, ReadDenied
 from tests.storage.archive.histories import MemoryStore
 from tests.storage.archive.test_segment import KEYRING
 from tests.support.fakes import on_loop
@@ -47,3 +47,41 @@ async def test_an_old_claim_that_cannot_be_read_is_passed_over():
     head = await write(archive, 3, 1)
 
     assert await archive.newest(head) == head
+
+
+class DenyingStore(MemoryStore):
+    def __init__(self, suffix, error=ReadDenied):
+        super().__init__()
+        self.suffix, self.error = suffix, error
+
+    def require_readable(self, name):
+        if name.endswith(self.suffix):
+            raise self.error("no access")
+
+
+@on_loop
+async def test_a_newer_history_with_a_denied_end_is_not_passed_over():
+    archive = Archive(DenyingStore("03.seg"), "v")
+    old = await write(archive, 40, 1)
+    new = await write(archive, 3, 10_000)
+
+    with pytest.raises(ReadDenied):
+        await archive.newest(old)
+    with pytest.raises(ReadDenied):
+        await archive.find()
+    archive.store.suffix = ()
+    assert await archive.newest(old) == new
+
+
+@pytest.mark.parametrize(("count", "is_younger"), [(1, False), (3, True)])
+@on_loop
+async def test_a_denied_segment_is_younger_if_it_was_stored_after_a_higher_number(count, is_younger):
+    archive = Archive(DenyingStore("03.seg"), "v")
+    await write(archive, 9, 1000)
+    await archive.store.delete([archive.segment_name(4)])
+    await write(archive, count, 10_000)
+
+    survey = await archive.survey()
+
+    assert list(survey.denials) == [3]
+    assert (survey.has_younger_denial(5), survey.has_younger_denial(2)) == (is_younger, False)

@@ -27,7 +27,7 @@ from conclave.storage.errors import Corrupt, InColdStorage, NotArchived, ObjectS
 
 _SEGMENT_NAME: Final = re.compile(r"[^/]+/([0-9]{12})\.seg")
 OWNER_UNKNOWN: Final = (
-    "without this newest segment, the archive's owner is unknown. Restore the access to it; "
+    "without this object, the archive's owner is unknown. Restore the access to it; "
     "if its KMS key is gone for good, choose another path_prefix"
 )
 PASSES_MAX: Final = 4
@@ -157,6 +157,10 @@ class Archive(Objects):
         except ObjectStoreError:  # An old object can be in cold storage, or need a retired key. An outage fails again.
             outcomes = await asyncio.gather(*map(self.segment, numbers), return_exceptions=True)
             found = [*(it for it in outcomes if isinstance(it, Segment)), await self.segment(head.number)]
+            for number, outcome in zip(numbers, outcomes, strict=True):
+                is_younger = number in listed and listed[number].stored_ns > head.until_ns
+                if is_younger and isinstance(outcome, ObjectStoreError):
+                    raise type(outcome)(f"{outcome}; {OWNER_UNKNOWN}") from outcome
         samples = [it.header for it in found if it]
         if _newest(head, samples) is head:
             return head
@@ -164,7 +168,7 @@ class Archive(Objects):
         await survey.list_segments()
         await survey.find_periods()
         if survey.denials:  # The newer history may end with a claim.
-            raise ReadDenied(survey.denial)
+            raise ReadDenied(f"{survey.denials[min(survey.denials)]}; {OWNER_UNKNOWN}")
         return _newest(head, samples + survey.ends)
 
     async def last_number(self) -> int:
@@ -232,7 +236,8 @@ class Archive(Objects):
         for period in survey.restorable(survey.periods):
             try:
                 await self.store.check_readable(period.base.name)
-            except ReadDenied as error:
+            except ObjectStoreError as error:  # also a file without read permission, or a base that has become cold
+                await self.segment(survey.ends[-1].number)  # An outage fails again.
                 survey.periods.remove(period)
                 survey.denials[period.last.number] = str(error)
 

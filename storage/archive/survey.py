@@ -180,7 +180,9 @@ class Survey:
     def has_younger_denial(self, first: int) -> bool:
         """Tell whether a denied segment lies before this one, but was stored later. A loss can cause that order."""
         kept, denied = self.listing.stamp(first), (self.listing.stamp(it) for it in self.denials if it < first)
-        return any(it and kept and it.stored_ns > kept.stored_ns for it in denied)
+        # An object that was copied back has a new stamp, so the dates of the kept periods count, too.
+        dates = [it.base.since_ns for it in self.periods if it.base.segment >= first]
+        return any(it and kept and it.stored_ns > min([kept.stored_ns, *dates]) for it in denied)
 
     async def _begin_pass(self) -> None:
         self._bases, self._reads_left = await self._objects.base_stamps(), READS_MAX

@@ -93,6 +93,8 @@ async def _repair(world: DisasterWorld) -> None:
         disturbances.reconnect(world, site)
         if not site.is_running:
             await disturbances.revive(world, site)
+            if site.is_primary:  # Expiry waits after a start, so only a request shows whether it would call.
+                await writes.lease_account(world, site)
     deadline, pause_seconds = world.now + REPAIR_SECONDS_MAX, 1.0
     while fault := await _repair_primary(world) or await _repair_secondaries(world):
         if world.now > deadline:

@@ -36,10 +36,10 @@ def bases_for(keep_seconds: int, interval_seconds: int) -> int:
     return -(-keep_seconds // interval_seconds) + 1
 
 
-def matching_retain(interval_seconds: int, other_interval_seconds: int, other_retain: int) -> int:
-    """Return the `retain` that keeps as many bases and as much time as other settings, up to `RETAIN_MAX`."""
-    needed = bases_for(kept_seconds(other_interval_seconds, other_retain), interval_seconds)
-    return min(max(needed, other_retain), RETAIN_MAX)
+def matching_schedule(interval_seconds: int, other_interval_seconds: int, other_retain: int) -> tuple[int, int]:
+    """Return an `interval` and a `retain` that keep as many bases and as much time as others; this interval if it can."""
+    needed = max(bases_for(kept_seconds(other_interval_seconds, other_retain), interval_seconds), other_retain)
+    return (interval_seconds, needed) if needed <= RETAIN_MAX else (other_interval_seconds, other_retain)
 
 
 def kept_seconds(interval_seconds: int, retain: int) -> int:

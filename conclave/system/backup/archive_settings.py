@@ -6,10 +6,11 @@ The settings are one encrypted record with a fixed storage key. So a sealed node
 import re
 from typing import Final
 
-from msgspec import Struct
+from msgspec import Struct, structs
 
 from conclave.core.state.local_records import ARCHIVES_KEY, read_fixed, replication_key, store_fixed
 from conclave.core.state.view import StateView
+from conclave.formats.retention import matching_schedule
 
 PAIRINGS_KEY: Final = replication_key("pairings")
 NAME: Final = re.compile(r"\w[\w.-]{0,127}", re.ASCII)
@@ -32,6 +33,7 @@ class ArchiveSettings(Struct, frozen=True, array_like=True):
         generation: of the owner's claim (`archiving/ownership.py`); 0 if unknown.
         is_behind: whether the archive has writes of the owner that its state lacks.
         abandoned_ns: the cluster's time up to which `take_over` has given such writes up.
+        inherits_retention: whether the previous owner may have raised its retention in writes that a promotion has lost.
     """
 
     storage_type: str = ""
@@ -52,6 +54,7 @@ class ArchiveSettings(Struct, frozen=True, array_like=True):
     generation: int = 0
     is_behind: bool = False
     abandoned_ns: int = 0
+    inherits_retention: bool = False
 
     def __repr__(self) -> str:
         return f"ArchiveSettings(url={self.url!r})"
@@ -60,6 +63,11 @@ class ArchiveSettings(Struct, frozen=True, array_like=True):
     def location(self) -> tuple[object, ...]:
         """What distinguishes its objects from those of other archives."""
         return self.aws.get("aws_s3_endpoint", ""), self.url, self.file_prefix
+
+    def keeping(self, interval_seconds: int, retain: int) -> "ArchiveSettings":
+        """Return settings that also keep all that another owner's `interval` and `retain` keep."""
+        interval_seconds, retain = matching_schedule(self.interval_seconds, interval_seconds, retain)
+        return structs.replace(self, interval_seconds=interval_seconds, retain=max(self.retain, retain))
 
 
 class Pairing(Struct, frozen=True, array_like=True):

@@ -343,6 +343,7 @@ class Follower:
                 ignores_pause=False,
                 is_behind=False,
                 abandoned_ns=0,
+                inherits_retention=claim is None and not role.is_demoting,
             )
             store_archives(view, read_archives(view) | {role.archive: settings})
             store_role(view, Role(Mode.PRIMARY, role.archive, role.cluster_id))

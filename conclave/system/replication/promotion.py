@@ -10,11 +10,9 @@
 import asyncio
 from typing import Final
 
-from conclave.formats.retention import format_days, kept_seconds
 from conclave.sdk.errors import InvalidRequest, Unavailable
 from conclave.storage.archive.segment import claim_after
 from conclave.storage.errors import ObjectStoreError, StorageError
-from conclave.system.backup.archive_settings import read_archives
 from conclave.system.backup.archiving.ownership import MAY_BE_A_COPY
 from conclave.system.replication.follower import Follower, Unpaired, UnverifiedClaim
 from conclave.system.replication.records import DEMOTING, REVOKED, SUPERSEDED
@@ -32,10 +30,6 @@ CLAIM_IGNORED: Final = (
 UNCLAIMED: Final = (
     "promoted without the archive ({}); later writes are lost, and the old primary may still be serving. "
     "If another cluster was promoted, too, its claim can demote this one, even if that cluster is lost"
-)
-LAST_RETENTION: Final = (
-    "the archive has retain={retain}, which keeps {span}. If the old primary has since raised its retention or set "
-    "append_only, write that here now; otherwise its older backups are deleted one interval after the archive returns"
 )
 
 
@@ -62,17 +56,8 @@ async def promote(follower: Follower, *, is_forced: bool, ignores_claim: bool) -
             kind = Unavailable if isinstance(error, ObjectStoreError) else InvalidRequest
             raise kind(f"cannot promote: {error}; force=true proceeds without the archive") from error
         await follower.become_primary(owns_archive=not (isinstance(error, Unpaired) or follower.vault.jobs.is_paused))
-        _warn_of_retention(follower)
         return UNCLAIMED.format(error)
     return ""
-
-
-def _warn_of_retention(follower: Follower) -> None:
-    """The lost writes can include a longer retention. Without an owner, a take-over follows, which reads it."""
-    settings = read_archives(follower.replayer.view())[follower.vault.role.archive]
-    if settings.owner and not settings.is_append_only:
-        span = format_days(kept_seconds(settings.interval_seconds, settings.retain))
-        follower.warnings.append(LAST_RETENTION.format(retain=settings.retain, span=span))
 
 
 async def _keep_claiming(follower: Follower) -> None:

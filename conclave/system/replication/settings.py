@@ -11,7 +11,6 @@ from msgspec import msgpack, structs
 from conclave.core.state.local_records import ARCHIVES_KEY, read_fixed, replication_key, store_fixed
 from conclave.core.state.role import read_role
 from conclave.core.state.view import StateView
-from conclave.formats.retention import matching_retain
 from conclave.storage.barrier.cipher import Barrier
 from conclave.system.backup.archive_settings import RETAIN_MAX, ArchiveSettings, read_archives, store_archives
 from conclave.system.replication.records import read_upstream
@@ -87,10 +86,8 @@ def settings_after_promotion(view: StateView) -> ArchiveSettings:
     if lacks_settings(view):
         return structs.replace(own, retain=RETAIN_MAX)
     theirs = received_settings(view).get(name, own)
-    retain = matching_retain(own.interval_seconds, theirs.interval_seconds, theirs.retain)
-    return structs.replace(
-        own, retain=max(own.retain, retain), is_append_only=own.is_append_only or theirs.is_append_only
-    )
+    own = own.keeping(theirs.interval_seconds, theirs.retain)
+    return structs.replace(own, is_append_only=own.is_append_only or theirs.is_append_only)
 
 
 def differences(view: StateView) -> list[str]:

@@ -159,6 +159,8 @@ class ArchiveOperations:
         if before and self.archives.archiver and self.archives.archiver.is_behind(name):
             before = structs.replace(before, is_behind=True)
         changed = _changed(before or ArchiveSettings(), body)
+        if body.retain is not None or body.interval is not None:
+            changed = structs.replace(changed, inherits_retention=False)
         try:
             settings = await checked(
                 changed,
@@ -173,7 +175,8 @@ class ArchiveOperations:
                 revoked = await revoked_pairings(await open_archive(settings, self.archives.allowed_paths), pairings)
         except StorageError as error:
             raise InvalidRequest(str(error)) from error
-        if (body.keep_existing or body.take_over) and settings.retain > changed.retain:
+        is_raised = (settings.interval_seconds, settings.retain) != (changed.interval_seconds, changed.retain)
+        if is_raised and (body.keep_existing or body.take_over):
             ctx.warn(_raised_retention(settings, takes_over=body.take_over))
 
         def store(step: RequestContext) -> Response:
@@ -238,9 +241,12 @@ def _raised_retention(settings: ArchiveSettings, *, takes_over: bool) -> str:
     if not takes_over:
         return f"this place already has {settings.retain} bases, so that many are kept; lower retain for fewer"
     span = format_days(kept_seconds(settings.interval_seconds, settings.retain))
-    raised = f"the previous owner kept more backups, so retain is now {settings.retain}, which keeps {span}"
+    raised = (
+        f"the previous owner kept more backups, so retain is now {settings.retain}, which keeps {span} "
+        f"at an interval of {format_days(settings.interval_seconds)}"
+    )
     if settings.retain == RETAIN_MAX:
-        return f"{raised}; that is the limit, so raise interval or set append_only if it kept them longer"
+        return f"{raised}; that is the limit, so set append_only if it kept them all"
     return f"{raised}; lower retain for fewer"
 
 

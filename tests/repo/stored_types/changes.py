@@ -32,6 +32,9 @@ CHANGES: Final[dict[str, Change]] = {
     "system.backup.archive_settings:ArchiveSettings.generation": _OWNERSHIP,
     "system.backup.archive_settings:ArchiveSettings.is_behind": _BEHIND,
     "system.backup.archive_settings:ArchiveSettings.abandoned_ns": _BEHIND,
+    "system.backup.archive_settings:ArchiveSettings.inherits_retention": Harmless(
+        "An older leader applies the retention of its own settings, as it did before."
+    ),
     "system.replication.records:Progress.generation": _OWNERSHIP,
     "system.replication.records:Progress.is_final": _SWITCHOVER,
     "core.policy.control_groups:ControlGroup.remarks": Harmless("They only become warnings for the policy's writer."),

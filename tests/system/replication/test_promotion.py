@@ -179,7 +179,6 @@ async def test_only_force_proceeds_without_the_archive_and_claims_it_later(tmp_p
             response = await secondary.fake.write(DR + PROMOTE, {"force": True})
 
             assert "promoted without the archive" in response.warnings[0]
-            assert "retain=9, which keeps 8h" in response.warnings[1]
             await secondary.put("a")
             moved.rename(primary.path)
             await secondary.archived()

@@ -13,9 +13,9 @@ from conclave.system.backup.archiving import locations
 from conclave.system.replication import loading
 from conclave.system.replication.follower import Follower
 from conclave.system.replication.settings import ADOPTED_KEY, RECEIVED_KEY
-from tests.support.fakes import on_loop
+from tests.support.fakes import on_loop, until
 from tests.support.replication import CONFIG, DR, paired, switch_over
-from tests.system.replication.test_primary import archive_of
+from tests.system.replication.test_primary import archive_of, outage
 
 BUCKET = {"storage_type": "aws-s3", "aws_s3_bucket": "bucket", "path_prefix": ""}
 
@@ -72,6 +72,41 @@ async def test_a_promotion_with_a_shorter_interval_keeps_as_much_time_as_the_pri
         await switch_over(old, new)
 
         assert (await new.read(CONFIG))["retain"] == 17
+
+
+@on_loop
+async def test_a_promotion_takes_the_primarys_interval_if_its_own_cannot_keep_as_much(tmp_path):
+    async with paired(tmp_path, interval="24h", retain=1000) as (old, new):
+        await new.write(CONFIG, {"interval": "1h"})
+
+        await switch_over(old, new)
+
+        assert (await new.read(CONFIG)).items() >= {"interval": 86400, "retain": 1000}.items()
+
+
+@pytest.mark.parametrize(("change", "retain"), [({"retain": 1000}, 1000), ({"append_only": True}, 10_000)])
+@on_loop
+async def test_a_forced_promotion_keeps_a_retention_that_it_has_missed(tmp_path, change, retain):
+    async with paired(tmp_path, retain=1) as (old, new):
+        with contextlib.ExitStack() as failures:
+            with new.down():
+                await old.write(CONFIG, change)
+                for _ in range(3):
+                    await old.next_base()
+                bases = set(old.path.glob("*.snap"))
+                await old.fake.lifecycle.seal()
+                await old.fake.node.archives.stop()
+                failures.enter_context(outage(old))
+            await new.dr("secondary/promote", force=True)
+
+        await new._wait(CONFIG, lambda it: it["retain"] == retain)
+        await new.next_base()
+        await asyncio.sleep(2)
+        assert bases < set(old.path.glob("*.snap"))
+
+        await new.write(CONFIG, {"retain": 1})
+        await new.next_base()
+        await until(lambda: not bases & set(old.path.glob("*.snap")))
 
 
 async def forget_settings(secondary):

@@ -236,6 +236,8 @@ class Archiver:
 
     def _updated(self, status: Status) -> ArchiveSettings:
         settings = status.settings
+        if status.inherited_retention:
+            settings = settings.keeping(*status.inherited_retention)
         if not self._vault.jobs.is_paused:  # It runs its jobs now, so a later node with `pause_jobs` may be its copy.
             settings = structs.replace(settings, ignores_pause=False)
         if status.head and has_generations(self._vault):  # The right to replace a claim ends with its use.

@@ -11,7 +11,6 @@ from msgspec import convert, structs
 from typing_extensions import override
 
 from conclave.core.node.vault import Vault
-from conclave.formats.retention import matching_retain
 from conclave.providers.aws.s3.settings import S3Settings
 from conclave.providers.aws.s3.store import S3Store
 from conclave.sdk.errors import InvalidRequest
@@ -74,8 +73,7 @@ async def checked(
         settings = structs.replace(settings, retain=min(count, RETAIN_MAX))
     head = await archive.head() if keeps_bases and takes_over else None
     if head and (retention := (await archive.newest(head.header)).retention):
-        retain = matching_retain(settings.interval_seconds, *retention)
-        settings = structs.replace(settings, retain=max(settings.retain, retain))
+        settings = settings.keeping(*retention)
     if settings.sync_interval_seconds and not settings.is_conditional:
         raise InvalidRequest(NO_CONDITIONS)
     return structs.replace(settings, url=archive.store.url())

@@ -12,7 +12,7 @@ from typing import Final
 from conclave.formats.durations import NANOSECONDS
 from conclave.formats.retention import kept_seconds, retains_by_time
 from conclave.storage.archive.catalog import Archive
-from conclave.storage.archive.segment import Base
+from conclave.storage.archive.segment import Base, Header
 from conclave.storage.archive.survey import Survey, base_number
 from conclave.storage.archive.times import Period
 from conclave.storage.errors import ObjectStoreError
@@ -22,6 +22,14 @@ ADVICE: Final = (
     "old backups are not deleted; if a policy or Object Lock forbids that, "
     "write append_only=true, and let the bucket's lifecycle expire them"
 )
+
+
+def inherited_retention(ends: list[Header], settings: ArchiveSettings) -> tuple[int, int] | None:
+    """Return the previous owner's last `interval` and `retain`, if the settings have yet to keep as much."""
+    earlier = (it for it in ends if it.generation < settings.generation or (it.is_claim and not it.is_reset))
+    last = max(earlier, key=lambda it: (it.generation, it.until_ns, it.number), default=None)
+    retention = last.retention if last and settings.inherits_retention else None
+    return retention if retention and settings.keeping(*retention) != settings else None
 
 
 def first_retained(periods: list[Period], settings: ArchiveSettings, verified_name: str) -> int | None:

@@ -38,6 +38,7 @@ class Status(Struct):
         warnings: of the last survey.
         listed_seconds: each object was listed at this monotonic time, or later; None before the first full listing.
         is_requested: whether a client has read the status during this round of listings, which speeds that up.
+        inherited_retention: the result of `retention.inherited_retention`.
     """
 
     settings: ArchiveSettings
@@ -57,6 +58,7 @@ class Status(Struct):
     warnings: list[str] = []
     listed_seconds: float | None = None
     is_requested: bool = False
+    inherited_retention: tuple[int, int] | None = None
 
     @property
     def fault(self) -> str:

@@ -22,7 +22,7 @@ from conclave.storage.archive.times import Times
 from conclave.storage.errors import ObjectStoreError
 from conclave.system.backup.archiving.bases import Bases, Failures
 from conclave.system.backup.archiving.chain import Chain
-from conclave.system.backup.archiving.retention import delete_old, first_retained
+from conclave.system.backup.archiving.retention import delete_old, first_retained, inherited_retention
 from conclave.system.backup.archiving.sampling import Sampler
 from conclave.system.backup.archiving.status import LOST, Status
 from conclave.system.backup.schedule import LOOK_SECONDS, RETRY_SECONDS, failure_of
@@ -226,6 +226,9 @@ class Upkeep:
 
     async def _apply_retention(self, head: Header) -> None:
         status, survey = self._status, self._survey
+        status.inherited_retention = inherited_retention(survey.ends, status.settings)
+        if status.inherited_retention:  # The archiver stores it, which starts a new writer.
+            return
         first = first_retained(survey.periods, status.settings, self._bases.verified_name)
         if first is not None and survey.ends[-1].base == head.base and not survey.has_younger_denial(first):
             kept = [it for it in survey.restorable(survey.periods) if it.base.segment >= first]

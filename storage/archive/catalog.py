@@ -133,9 +133,9 @@ class Archive(Objects):
             raise Corrupt(f"segment {number} is missing: {self.store.url(self.segment_name(number))}")
         return segment
 
-    async def head(self) -> Segment | None:
-        """Return the last segment, or None if there is none; raises `Corrupt`."""
-        number = await self.last_number()
+    async def head(self, on_reached: Callable[[], None] = lambda: None) -> Segment | None:
+        """Return the last segment, or None if there is none; raises `Corrupt`. `on_reached` follows the first response."""
+        number = await self.last_number(on_reached)
         try:
             return await self.require(number) if number else None
         except ReadDenied as error:
@@ -171,9 +171,10 @@ class Archive(Objects):
             raise ReadDenied(f"{survey.denials[min(survey.denials)]}; {OWNER_UNKNOWN}")
         return _newest(head, samples + survey.ends)
 
-    async def last_number(self) -> int:
+    async def last_number(self, on_reached: Callable[[], None] = lambda: None) -> int:
         """Return the number of the last segment, or 0. Usually, this lists only the segments since the newest base."""
         newest = max(map(base_number, await self.bases()), default=0)
+        on_reached()
         return max(await self.numbers(after=max(0, newest - 2)) or await self.numbers(), default=0)
 
     async def bases(self) -> dict[str, int]:

@@ -35,8 +35,10 @@ log = logging.getLogger(__name__)
 
 CLAIM_SECONDS_MAX: Final = 5.0
 """How long a primary's new active node waits for its archive. Cut off from it, the cluster must still serve."""
+SLOW_CLAIM_SECONDS_MAX: Final = 60.0
+"""The same once the archive has responded: it is only slow, and a claim there would make the writes lost."""
 ELECTION_SECONDS_MAX: Final = 0.2
-"""The same after an ordinary election: enough for a nearby bucket, and less than clients notice."""
+"""The wait after an ordinary election: enough for a nearby bucket, and less than clients notice."""
 CONFIRMED_SECONDS_MAX: Final = 15.0
 """An election is ordinary if the cluster had a leader without doubt at most this long ago, and no stall since."""
 CUT_OFF_SECONDS: Final = 30.0
@@ -50,6 +52,8 @@ LONG_STALL_SECONDS: Final = 10.0
 """Then jobs wait, too. That cancels running requests and resets lockouts, which an overload must not cause."""
 RESTARTS_MAX: Final = 3
 """How often short stalls restart a running check. An overload must not hold the writes for ever."""
+FAILED_READS_MAX: Final = 1
+"""After more, an archive that responds counts as unreadable instead of slow."""
 UNREAD: Final = (
     "this primary has not read its archive since it started or stood still, so another cluster may have been promoted; "
     "if none was, write to sys/replication/dr/primary/resume"
@@ -100,6 +104,8 @@ class RoleGate:
         self._active = self._checking = ENDED
         self._holds_jobs = False
         self._restarts = 0  # of the running check
+        self._is_responding = False  # the archive, in the running check
+        self._failed_reads = 0  # in the running check
         self._ticker: asyncio.TimerHandle | None = None  # on a primary's nodes
         self._awake_seconds = 0.0
 
@@ -159,7 +165,7 @@ class RoleGate:
             is_ordinary = not self.doubt and self._stalled_seconds < recent_seconds
             self._node.store.gate.hold_writes(is_held=True)
             self._checking = self._active.child()
-            self._checking.spawn(self._check(ELECTION_SECONDS_MAX if is_ordinary else CLAIM_SECONDS_MAX))
+            self._checking.spawn(self._check(is_ordinary=is_ordinary))
         self._consider_jobs()
 
     def _schedule_tick(self) -> None:
@@ -218,7 +224,12 @@ class RoleGate:
 
     def note_failed_read(self) -> None:
         """Let `GRACE_SECONDS` start again: a successor may not have reached the bucket either."""
-        self._reached_seconds = -math.inf
+        self._reached_seconds, self._failed_reads = -math.inf, self._failed_reads + 1
+
+    def note_response(self) -> None:
+        """Let a running check wait for a slow archive, until its reads keep failing."""
+        if not self._is_responding:
+            self._is_responding, self._failed_reads = True, 0
 
     def _end_doubt(self, check_count: int) -> None:
         if check_count == self.check_count:
@@ -285,17 +296,32 @@ class RoleGate:
             if self._active.is_open and (is_long or self._restarts <= RESTARTS_MAX):
                 self._begin_check(holds_jobs=is_long or self._holds_jobs)
 
-    async def _check(self, seconds_max: float) -> None:
+    async def _check(self, *, is_ordinary: bool) -> None:
+        self._is_responding, limit = False, asyncio.timeout(ELECTION_SECONDS_MAX if is_ordinary else None)
+        timer = None if is_ordinary else self._checking.spawn(self._expire(limit))
         try:
-            async with asyncio.timeout(seconds_max):
+            async with limit:
                 await self._check_for_claim()
         except Exception as error:  # noqa: BLE001  # the edge of a task: no failure may hold the writes for ever
-            if seconds_max > ELECTION_SECONDS_MAX:
+            if not is_ordinary:
                 log.warning(
                     "serving without a look for another cluster's claim", extra={"reason": str(error) or "timeout"}
                 )
+        if timer is not None:
+            timer.cancel()
         self._report_doubt()
         self._release()
+
+    async def _expire(self, limit: asyncio.Timeout) -> None:
+        """End a check whose archive is silent, unreadable or far too slow."""
+        loop = asyncio.get_running_loop()
+        end_seconds = loop.time() + SLOW_CLAIM_SECONDS_MAX
+        await asyncio.sleep(CLAIM_SECONDS_MAX)
+        while loop.time() < end_seconds:
+            if not self._is_responding or self._failed_reads > FAILED_READS_MAX:
+                break
+            await asyncio.sleep(TICK_SECONDS)
+        limit.reschedule(loop.time())
 
     def _release(self) -> None:
         self._holds_jobs, self._restarts = False, 0

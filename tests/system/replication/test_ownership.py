@@ -8,7 +8,8 @@ import pytest
 
 from conclave.cluster.health import Check
 from conclave.core.node.role_gate import CLAIM_SECONDS_MAX, CUT_OFF, GRACE_SECONDS
-from conclave.sdk.errors import InvalidRequest, Unavailable
+from conclave.sdk.errors import InvalidRequest, RequestError, Unavailable
+from conclave.storage.archive.directory import DirectoryStore
 from conclave.storage.archive.segment import Position, next_segment
 from conclave.storage.errors import ObjectStoreError
 from conclave.system.backup.archiving.chain import BEHIND
@@ -82,6 +83,57 @@ async def test_a_replaced_primary_that_returns_before_its_network_drops_no_accou
 
         await old.status(mode="secondary")
         assert len(database) == 1
+
+
+def delay_listings(monkeypatch, seconds):
+    usual = DirectoryStore.list
+
+    async def slow(*arguments, **named):
+        await asyncio.sleep(seconds)
+        return await usual(*arguments, **named)
+
+    monkeypatch.setattr(DirectoryStore, "list", slow)
+
+
+@on_loop
+async def test_a_replaced_primary_accepts_no_write_while_a_slow_bucket_responds(tmp_path, monkeypatch):
+    async with paired(tmp_path, **SLOW) as (old, new):
+        await stop(old)
+        await new.dr("secondary/promote")
+        await new.archived()
+        delay_listings(monkeypatch, CLAIM_SECONDS_MAX - 1)
+
+        await start(old)
+
+        with pytest.raises(RequestError, match="secondary"):
+            await old.put("lost")
+
+
+@on_loop
+async def test_a_bucket_that_only_lists_holds_writes_no_longer_than_a_silent_one(tmp_path, monkeypatch):
+    async def deny(*_):
+        raise ObjectStoreError("access denied")
+
+    async with paired(tmp_path, **SLOW) as (site, _):
+        await stop(site)
+        monkeypatch.setattr(DirectoryStore, "read", deny)
+        await start(site)
+
+        await asyncio.sleep(CLAIM_SECONDS_MAX + 1)
+
+        assert not site.fake.store.gate.holds_writes
+
+
+@on_loop
+async def test_a_claim_that_the_writer_finds_demotes_without_another_read(tmp_path, monkeypatch):
+    async with paired(tmp_path, **SLOW) as (old, new):
+        monkeypatch.setattr(Demoter, "_last_header", lambda _: asyncio.Event().wait())
+        await asyncio.sleep(3)
+        await new.dr("secondary/promote")
+
+        await old.put("lost")
+
+        await old.status(mode="secondary")
 
 
 @pytest.mark.parametrize("is_resumed", [False, True])

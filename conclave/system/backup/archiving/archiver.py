@@ -136,6 +136,7 @@ class Archiver:
             status,
             partial(self._open, settings),
             lambda: name in self.readers,
+            self.look_again,
             is_final=is_final,
         )
         self.writers[name].start()

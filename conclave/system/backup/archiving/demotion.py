@@ -106,10 +106,12 @@ class Demoter:
     async def _last_header(self) -> Header | None:
         status, archive = self.writer.status, self._archive or await self._open_archive()
         last, self._archive = status.head, archive
-        if (status.pause or self._vault.role_gate.doubt) and not status.settings.is_behind:
-            return await archive.newest(head.header) if (head := await archive.head()) else None
-        if last is None or status.pause or not self.has_looked.is_set():
-            return head.header if (head := await archive.head()) else None
+        gate = self._vault.role_gate
+        needs_newest = (status.pause or gate.doubt) and not status.settings.is_behind
+        if needs_newest or last is None or status.pause or not self.has_looked.is_set():
+            if (head := await archive.head(gate.note_response)) is None:
+                return None
+            return await archive.newest(head.header) if needs_newest else head.header
         # The writer's status can lag. If the archive has lost objects, `Chain.check` notices that.
         while last.owner == status.settings.owner and (found := await archive.segment(last.number + 1)):
             last = found.header

@@ -65,6 +65,7 @@ class Writer:
     Args:
         open_archive: repeated until it succeeds.
         has_readers: tells whether retention has to wait.
+        on_paused: called once it has found another owner or history in the archive.
         is_final: whether it ends once the archive has all entries, for a demotion.
 
     Attributes:
@@ -84,6 +85,7 @@ class Writer:
         status: Status,
         open_archive: Callable[[], Awaitable[Archive]],
         has_readers: Callable[[], bool],
+        on_paused: Callable[[], None],
         *,
         is_final: bool,
     ) -> None:
@@ -97,7 +99,7 @@ class Writer:
         self.needed_index = 0
         self.is_known = asyncio.Event()
         self._vault, self._snapshots, self._buffer = vault, snapshots, buffer
-        self._open_archive, self._has_readers = open_archive, has_readers
+        self._open_archive, self._has_readers, self._on_paused = open_archive, has_readers, on_paused
         self._settings = status.settings
         self._barrier = vault.serving_keys().barrier  # The node drops its keys before the last segment is made.
         self._timer = Timer(self._settings.interval_seconds, vault.store.monotonic_seconds)
@@ -231,6 +233,7 @@ class Writer:
         except TakenOver as error:
             await self._confirmed_date_ns()
             self.status.pause = str(error)
+            self._on_paused()
             raise
         finally:
             slow.cancel()

@@ -12,6 +12,7 @@ from contextlib import closing
 import pytest
 
 from tests.support.harness import Cluster, Node, wait_until
+from tests.support.own_process import run_pytest
 from tests.support.source import ROOT
 
 EXAMPLE = ROOT / "examples" / "plugin"
@@ -54,14 +55,7 @@ def test_its_own_tests_and_those_of_the_guide_pass(installed, tmp_path):
     (tmp_path / "tests/test_guide.py").write_text(with_pytest + without)
     environment = installed | {"PATH": os.environ["PATH"], "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
 
-    done = subprocess.run(
-        [sys.executable, "-m", "pytest", "-q"],
-        cwd=tmp_path,
-        env=environment,
-        capture_output=True,
-        text=True,
-        check=False,
-    )
+    done = run_pytest([], tmp_path, environment)
 
     assert done.returncode == 0, done.stdout + done.stderr
 

@@ -334,16 +334,16 @@ class Follower:
         generation = claim.generation if claim else max(followed, 1) + (not self.vault.role.is_demoting)
 
         def change(view: StateView) -> None:
-            role = read_role(view)
+            role, settings = read_role(view), settings_after_promotion(view)
             settings = structs.replace(
-                settings_after_promotion(view),
+                settings,
                 owner=self.vault.membership.cluster_id if owns_archive else "",
                 generation=generation,
                 replaced_claim=0 if claim or (followed and has_generations(self.vault)) else progress.claim,
                 ignores_pause=False,
                 is_behind=False,
                 abandoned_ns=0,
-                inherits_retention=claim is None and not role.is_demoting,
+                inherits_retention=settings.inherits_retention if role.is_demoting else claim is None,
             )
             store_archives(view, read_archives(view) | {role.archive: settings})
             store_role(view, Role(Mode.PRIMARY, role.archive, role.cluster_id))

@@ -159,7 +159,7 @@ class ArchiveOperations:
         if before and self.archives.archiver and self.archives.archiver.is_behind(name):
             before = structs.replace(before, is_behind=True)
         changed = _changed(before or ArchiveSettings(), body)
-        if body.retain is not None or body.interval is not None:
+        if before and changed.keeping(before.interval_seconds, before.retain) != changed:  # It asks to keep less.
             changed = structs.replace(changed, inherits_retention=False)
         try:
             settings = await checked(

@@ -97,7 +97,12 @@ async def test_a_forced_promotion_keeps_a_retention_that_it_has_missed(tmp_path,
                 await old.fake.lifecycle.seal()
                 await old.fake.node.archives.stop()
                 failures.enter_context(outage(old))
+            response = await new.fake.write(DR + "secondary/promote", {"force": True})
+            assert "release 0.3.0" in response.warnings[1]
+            await new.fake.write(DR + "primary/demote", {})  # It cannot finish, and is taken back.
             await new.dr("secondary/promote", force=True)
+            await asyncio.sleep(3)
+        await new.write(CONFIG, {"interval": "1h", "retain": 1})  # `backup enable` repeats the present values.
 
         await new._wait(CONFIG, lambda it: it["retain"] == retain)
         await new.next_base()

@@ -36,7 +36,7 @@ log = logging.getLogger(__name__)
 CLAIM_SECONDS_MAX: Final = 5.0
 """How long a primary's new active node waits for its archive. Cut off from it, the cluster must still serve."""
 SLOW_CLAIM_SECONDS_MAX: Final = 60.0
-"""The same once the archive has responded: it is only slow, and a claim there would make the writes lost."""
+"""The same for a primary in doubt whose archive has responded. It is only slow, and may hold a claim."""
 ELECTION_SECONDS_MAX: Final = 0.2
 """The wait after an ordinary election: enough for a nearby bucket, and less than clients notice."""
 CONFIRMED_SECONDS_MAX: Final = 15.0
@@ -317,7 +317,7 @@ class RoleGate:
         loop = asyncio.get_running_loop()
         end_seconds = loop.time() + SLOW_CLAIM_SECONDS_MAX
         await asyncio.sleep(CLAIM_SECONDS_MAX)
-        while loop.time() < end_seconds:
+        while self.doubt and loop.time() < end_seconds:
             if not self._is_responding or self._failed_reads > FAILED_READS_MAX:
                 break
             await asyncio.sleep(TICK_SECONDS)

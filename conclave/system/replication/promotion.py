@@ -31,10 +31,6 @@ UNCLAIMED: Final = (
     "promoted without the archive ({}); later writes are lost, and the old primary may still be serving. "
     "If another cluster was promoted, too, its claim can demote this one, even if that cluster is lost"
 )
-UNKNOWN_RETENTION: Final = (
-    "if the old primary ran release 0.3.0 and its lost writes raised retain or interval, write that here now; "
-    "otherwise its older backups are deleted one interval after the archive returns"
-)
 
 
 class _Superseded(Exception):
@@ -60,7 +56,6 @@ async def promote(follower: Follower, *, is_forced: bool, ignores_claim: bool) -
             kind = Unavailable if isinstance(error, ObjectStoreError) else InvalidRequest
             raise kind(f"cannot promote: {error}; force=true proceeds without the archive") from error
         await follower.become_primary(owns_archive=not (isinstance(error, Unpaired) or follower.vault.jobs.is_paused))
-        follower.warnings.append(UNKNOWN_RETENTION)
         return UNCLAIMED.format(error)
     return ""
 

@@ -159,7 +159,7 @@ class ArchiveOperations:
         if before and self.archives.archiver and self.archives.archiver.is_behind(name):
             before = structs.replace(before, is_behind=True)
         changed = _changed(before or ArchiveSettings(), body)
-        if before and changed.keeping(before.interval_seconds, before.retain) != changed:  # It asks to keep less.
+        if before and _kept_seconds(changed) < _kept_seconds(before):
             changed = structs.replace(changed, inherits_retention=False)
         try:
             settings = await checked(
@@ -237,10 +237,14 @@ def _keeps_bases(body: ArchiveWrite, settings: ArchiveSettings) -> bool:
     return body.keep_existing or (body.retain is None and may_be_too_low)
 
 
+def _kept_seconds(settings: ArchiveSettings) -> int:
+    return kept_seconds(settings.interval_seconds, settings.retain)
+
+
 def _raised_retention(settings: ArchiveSettings, *, takes_over: bool) -> str:
     if not takes_over:
         return f"this place already has {settings.retain} bases, so that many are kept; lower retain for fewer"
-    span = format_days(kept_seconds(settings.interval_seconds, settings.retain))
+    span = format_days(_kept_seconds(settings))
     raised = (
         f"the previous owner kept more backups, so retain is now {settings.retain}, which keeps {span} "
         f"at an interval of {format_days(settings.interval_seconds)}"

@@ -97,8 +97,7 @@ async def test_a_forced_promotion_keeps_a_retention_that_it_has_missed(tmp_path,
                 await old.fake.lifecycle.seal()
                 await old.fake.node.archives.stop()
                 failures.enter_context(outage(old))
-            response = await new.fake.write(DR + "secondary/promote", {"force": True})
-            assert "release 0.3.0" in response.warnings[1]
+            await new.dr("secondary/promote", force=True)
             await new.fake.write(DR + "primary/demote", {})  # It cannot finish, and is taken back.
             await new.dr("secondary/promote", force=True)
             await asyncio.sleep(3)
@@ -112,6 +111,16 @@ async def test_a_forced_promotion_keeps_a_retention_that_it_has_missed(tmp_path,
         await new.write(CONFIG, {"retain": 1})
         await new.next_base()
         await until(lambda: not bases & set(old.path.glob("*.snap")))
+
+
+@on_loop
+async def test_a_forced_promotion_keeps_all_backups_of_a_primary_that_names_no_retention(tmp_path, monkeypatch):
+    monkeypatch.setattr("conclave.system.backup.archiving.writer.announced_retention", lambda *_: None)
+    async with paired(tmp_path, retain=1) as (old, new):
+        with outage(old):
+            await new.dr("secondary/promote", force=True)
+
+        await new._wait(CONFIG, lambda it: it["retain"] == 10_000)
 
 
 async def forget_settings(secondary):

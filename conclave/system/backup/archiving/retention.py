@@ -10,7 +10,7 @@ Bases can be closer together than `interval`, as after that was raised. Then mor
 from typing import Final
 
 from conclave.formats.durations import NANOSECONDS
-from conclave.formats.retention import kept_seconds, retains_by_time
+from conclave.formats.retention import RETAIN_MAX, kept_seconds, retains_by_time
 from conclave.storage.archive.catalog import Archive
 from conclave.storage.archive.segment import Base, Header
 from conclave.storage.archive.survey import Survey, base_number
@@ -28,8 +28,21 @@ def inherited_retention(ends: list[Header], settings: ArchiveSettings) -> tuple[
     """Return the previous owner's last `interval` and `retain`, if the settings have yet to keep as much."""
     earlier = (it for it in ends if it.generation < settings.generation or (it.is_claim and not it.is_reset))
     last = max(earlier, key=lambda it: (it.generation, it.until_ns, it.number), default=None)
-    retention = last.retention if last and settings.inherits_retention else None
-    return retention if retention and settings.keeping(*retention) != settings else None
+    if last is None or (raised := _following(settings, last)) == settings:
+        return None
+    return raised.interval_seconds, raised.retain
+
+
+def announced_retention(settings: ArchiveSettings, last: Header | None) -> tuple[int, int]:
+    """Return `Header.retention` for the next segment. An inherited one counts before it is stored."""
+    settings = _following(settings, last) if last else settings
+    return settings.interval_seconds, RETAIN_MAX if settings.is_append_only else settings.retain
+
+
+def _following(settings: ArchiveSettings, last: Header) -> ArchiveSettings:
+    """A segment of release 0.3.0 names no retention, so everything is kept."""
+    retention = last.retention or (settings.interval_seconds, RETAIN_MAX)
+    return settings.keeping(*retention) if settings.inherits_retention else settings
 
 
 def first_retained(periods: list[Period], settings: ArchiveSettings, verified_name: str) -> int | None:

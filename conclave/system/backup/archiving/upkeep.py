@@ -228,6 +228,9 @@ class Upkeep:
         status, survey = self._status, self._survey
         status.inherited_retention = inherited_retention(survey.ends, status.settings)
         if status.inherited_retention:  # The archiver stores it, which starts a new writer.
+            log.warning(
+                "keeping the previous primary's backups; check retain", extra={"retain": status.inherited_retention[1]}
+            )
             return
         first = first_retained(survey.periods, status.settings, self._bases.verified_name)
         if first is not None and survey.ends[-1].base == head.base and not survey.has_younger_denial(first):

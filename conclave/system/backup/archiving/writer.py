@@ -28,12 +28,12 @@ from conclave.storage.archive.catalog import Archive
 from conclave.storage.archive.objects import PIECE_BYTES
 from conclave.storage.archive.segment import Base, Entry, Header, Position, Segment, claim_after, next_segment
 from conclave.storage.errors import Corrupt, ObjectStoreError, SnapshotMismatch, WrongKey
-from conclave.system.backup.archive_settings import RETAIN_MAX
 from conclave.system.backup.archiving.bases import Bases
 from conclave.system.backup.archiving.buffer import Buffer, position_of
 from conclave.system.backup.archiving.chain import Chain, TakenOver
 from conclave.system.backup.archiving.history import is_ahead, stored_breaks
 from conclave.system.backup.archiving.ownership import EMPTIED, HEARTBEAT_SECONDS, PRIMARY_HEARTBEAT_SECONDS
+from conclave.system.backup.archiving.retention import announced_retention
 from conclave.system.backup.archiving.status import Status
 from conclave.system.backup.archiving.upkeep import Upkeep
 from conclave.system.backup.schedule import LOOK_SECONDS, RETRY_SECONDS, Timer, failure_of
@@ -356,7 +356,6 @@ class Writer:
         """Yield a pure function for the next segment, which the caller adds to the chain. A cancellation changes nothing."""
         tip, keyrings = self._chain.tip, self.keyrings
         has_keyrings = base or not tip or self._appended != (tip.checksum, keyrings)
-        retain = RETAIN_MAX if self._settings.is_append_only else self._settings.retain
         try:
             yield partial(
                 next_segment,
@@ -374,7 +373,7 @@ class Writer:
                 is_primary=self.is_replicated and not self.is_final,
                 is_final=self.is_final and last.index >= self._start_index,
                 breaks=self._breaks | self._buffer.breaks if base and keyrings else None,
-                retention=(self._settings.interval_seconds, retain),
+                retention=announced_retention(self._settings, tip.header if tip else None),
             )
         except WrongKey:
             self._chain.is_broken = True

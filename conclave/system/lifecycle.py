@@ -25,6 +25,7 @@ from conclave.cluster.errors import ClusterError, JoinRejected, NoQuorum, NotAlo
 from conclave.cluster.replica import AutopilotRules, JoinTicket, NewMember, NodeState
 from conclave.core.audit.monitor import ALL_FAIL
 from conclave.core.background.job_runner import PAUSED
+from conclave.core.context.request_context import RequestContext
 from conclave.core.levels import Level
 from conclave.core.local_node import Event
 from conclave.core.node.vault import REMOVED, Vault
@@ -40,7 +41,7 @@ from conclave.core.state.clock import note_restore
 from conclave.core.state.local_records import AUTHORITY_KEY, CLUSTER_INFO, JOIN_KEY
 from conclave.core.state.state_machine import RESTORING, ProposalResult, result_of
 from conclave.core.state.view import AREA_CLUSTER, AREA_MOUNTS, AREA_POLICIES, StateView, area_id
-from conclave.sdk.engine import Works
+from conclave.sdk.engine import Response, Works
 from conclave.sdk.errors import InternalError, InvalidRequest, RequestError, Unavailable
 from conclave.storage.barrier.cipher import Barrier
 from conclave.storage.barrier.keyring import KEY_BYTES, Keyring, wrap_keyring
@@ -535,6 +536,18 @@ class Lifecycle:
         return is_committed
 
     # -- ceremonies --
+
+    async def replace_root_key(self, ctx: RequestContext, *, is_full: bool = False) -> None:
+        """Replace the root key, and keep the shares; see `RootKeyRotation.change`."""
+        self.seal_manager.require_no_migration()
+        config = self.seal_config()
+        write = await self.seal_manager.prepare() if config and config.is_automatic else self.store_root_key
+
+        def step(inner: RequestContext, root_key: bytes) -> Response:
+            write(inner.view, root_key)
+            return Response()
+
+        await self.root_key_rotation.change(ctx, step, is_full=is_full)
 
     def store_root_key(self, view: StateView, root_key: bytes) -> None:
         """Replace the root key, and keep the unseal key (a `root_key_rotation.RootKeyWriter`).

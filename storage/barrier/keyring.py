@@ -2,7 +2,7 @@
 
 Three layers, as in Vault: Shamir shares restore the unseal key, which unwraps the root key, which unwraps the keyring,
 whose newest term encrypts records. Rotation adds a term and keeps the old ones, so nothing has to be encrypted again.
-The name key never rotates: it decides where every record lies.
+The name key never rotates: it decides where every record lies. For epochs, see docs/internals/adr/0047-key-epochs.md.
 
 A keyring is an immutable value; `core` stores the newest one. No repr shows a key.
 """
@@ -40,6 +40,25 @@ class DataKey(msgspec.Struct, frozen=True, array_like=True):
         return f"DataKey(install_time_ns={self.install_time_ns})"
 
 
+class Epoch(msgspec.Struct, frozen=True, array_like=True):
+    """The time from a rotation that shuts out the holders of earlier keyrings.
+
+    Attributes:
+        key: 32 bytes, from which other keys are derived.
+        term: its first key term.
+        install_time_ns: as in `DataKey`.
+        is_full: whether all older keys are to be replaced.
+    """
+
+    key: bytes
+    term: int
+    install_time_ns: int
+    is_full: bool
+
+    def __repr__(self) -> str:
+        return f"Epoch(term={self.term})"
+
+
 class Keyring(msgspec.Struct, frozen=True, array_like=True):
     """All keys of the barrier.
 
@@ -47,11 +66,13 @@ class Keyring(msgspec.Struct, frozen=True, array_like=True):
         active: the key term that encrypts new records; the highest of `terms`.
         terms: key terms (1 to 2**32 - 1) and their keys.
         name_key: 32 bytes; hashes names.
+        epochs: the oldest first.
     """
 
     active: int
     terms: dict[int, DataKey]
     name_key: bytes
+    epochs: tuple[Epoch, ...] = ()
 
     def __repr__(self) -> str:
         return f"Keyring(active={self.active})"
@@ -69,12 +90,29 @@ class Keyring(msgspec.Struct, frozen=True, array_like=True):
             after: the new key term is higher than this one, too.
         """
         active = max(self.active, after) + 1
-        return Keyring(active, {**self.terms, active: DataKey(os.urandom(KEY_BYTES), now_ns)}, self.name_key)
+        terms = {**self.terms, active: DataKey(os.urandom(KEY_BYTES), now_ns)}
+        return msgspec.structs.replace(self, active=active, terms=terms)
+
+    def with_epoch(self, *, is_full: bool) -> "Keyring":
+        """Return this keyring with a new epoch, which starts at the active key term."""
+        epoch = Epoch(os.urandom(KEY_BYTES), self.active, self.terms[self.active].install_time_ns, is_full)
+        return msgspec.structs.replace(self, epochs=(*self.epochs, epoch))
+
+    def restored_over(self, live: "Keyring", now_ns: int) -> "Keyring":
+        """Return a backup's keyring for its restore into the same cluster: with a new key term, and the live epochs last."""
+        epochs = (*(each for each in self.epochs if each not in live.epochs), *live.epochs)
+        return msgspec.structs.replace(self.rotate(now_ns, after=live.active), epochs=epochs)
+
+    @property
+    def full_term(self) -> int:
+        """The first key term of the last full epoch, or 0. Every key from before it is due for replacement."""
+        return max((each.term for each in self.epochs if each.is_full), default=0)
 
     def encode(self) -> bytes:
         """Return a version byte and a msgpack array. The keys are in clear: wrap the result at once."""
         in_order = msgspec.structs.replace(self, terms=dict(sorted(self.terms.items())))
-        return bytes([VERSION]) + msgspec.msgpack.encode(in_order)
+        fields = msgspec.structs.astuple(in_order)
+        return bytes([VERSION]) + msgspec.msgpack.encode(fields if self.epochs else fields[:3])
 
     @staticmethod
     def decode(encoded: bytes) -> "Keyring":
@@ -91,7 +129,7 @@ class Keyring(msgspec.Struct, frozen=True, array_like=True):
             keyring = msgspec.msgpack.decode(memoryview(encoded)[1:], type=Keyring)
         except msgspec.DecodeError as error:
             raise Corrupt("the keyring does not decode") from error
-        keys = [keyring.name_key, *(data_key.key for data_key in keyring.terms.values())]
+        keys = [keyring.name_key, *(it.key for it in keyring.terms.values()), *(it.key for it in keyring.epochs)]
         if keyring.active not in keyring.terms or any(len(key) != KEY_BYTES for key in keys):
             raise Corrupt("the keyring lacks its active key, or a key has a wrong length")
         return keyring

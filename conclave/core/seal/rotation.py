@@ -10,10 +10,12 @@ before that: it stores its count from time to time, and the margin covers the pa
 Source: Vault's pages "Key rotation" and "sys/rotate/config".
 """
 
+from enum import Enum, auto
 from typing import Final
 
 from msgspec import Struct
 
+from conclave.cluster.features import Feature
 from conclave.core.events.emitting import emit
 from conclave.core.seal.keys import Keys
 from conclave.core.seal.rekey_results import forget_result
@@ -34,6 +36,19 @@ COUNT_STEP: Final = 1 << 20
 
 _CONFIG: Final = "rotation"
 ENCRYPTION_COUNT: Final = "encryptions"
+
+
+class Depth(Enum):
+    """What a rotation starts. See docs/internals/adr/0047-key-epochs.md."""
+
+    TERM = auto()
+    EPOCH = auto()
+    FULL_EPOCH = auto()
+
+    @staticmethod
+    def epoch_at(cluster_version: int) -> "Depth":
+        """Return `EPOCH`, unless a member would drop it from the keyring."""
+        return Depth.EPOCH if cluster_version >= Feature.KEY_EPOCHS.version else Depth.TERM
 
 
 class RotationConfig(Struct, array_like=True, frozen=True):
@@ -61,7 +76,7 @@ def write_config(view: StateView, config: RotationConfig) -> None:
     _cluster(view).put(_CONFIG, config)
 
 
-def rotate(view: StateView, keys: Keys, new_root_key: bytes | None = None) -> bytes:
+def rotate(view: StateView, keys: Keys, new_root_key: bytes | None = None, *, depth: Depth = Depth.TERM) -> bytes:
     """Store a keyring with a new key term, and return the root key that wrapped the previous one.
 
     Args:
@@ -74,6 +89,8 @@ def rotate(view: StateView, keys: Keys, new_root_key: bytes | None = None) -> by
     assert wrapped is not None, "an unsealed node has a keyring"
     root_key, keyring = keys.open_keyring(wrapped)
     keyring = keyring.rotate(view.now_ns)
+    if depth is not Depth.TERM:
+        keyring = keyring.with_epoch(is_full=depth is Depth.FULL_EPOCH)
     view.transaction.put(KEYRING_KEY, wrap_keyring(new_root_key or root_key, keyring))
     if new_root_key is not None:
         keys.use(new_root_key, keyring)

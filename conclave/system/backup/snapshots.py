@@ -315,7 +315,7 @@ class Snapshots:
         with replacing_state(vault) as staging:
             await staging.settle()
             self._require_keys(keys)
-            keyring = copy.barrier.keyring.rotate(store.now_ns(), after=keys.barrier.keyring.active)
+            keyring = copy.barrier.keyring.restored_over(keys.barrier.keyring, store.now_ns())
             copy.barrier.replace_keyring(keyring)
             own = own_records(vault, store.writing(), keyring)
             setbacks = await self._compare(copy)

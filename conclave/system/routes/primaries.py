@@ -244,7 +244,7 @@ def revoke_all_but(vault: Vault, ctx: RequestContext, kept: dict[str, Pairing]) 
     """End the other pairings, and add a key term that their secondaries never get."""
     store_pairings(ctx.view, kept)
     retire_earlier_root_keys(ctx.view)
-    rotation.rotate(ctx.view, vault.serving_keys())
+    rotation.rotate(ctx.view, vault.serving_keys(), depth=rotation.Depth.epoch_at(vault.membership.cluster_version()))
 
 
 def _primary_role(ctx: RequestContext) -> Role:

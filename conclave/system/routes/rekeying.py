@@ -47,15 +47,7 @@ class RekeyOperations(QuorumOperations):
     @operation("rotate/root", update=True, sudo=True)
     async def rotate_root_key(self, ctx: RequestContext) -> Response:
         """Replace the root key and the encryption key; the key shares stay as they are."""
-        lifecycle = self.lifecycle
-        lifecycle.seal_manager.require_no_migration()
-        write = await lifecycle.seal_manager.prepare() if self._seal_config.is_automatic else lifecycle.store_root_key
-
-        def step(inner: RequestContext, root_key: bytes) -> Response:
-            write(inner.view, root_key)
-            return Response()
-
-        await lifecycle.root_key_rotation.change(ctx, step)
+        await self.lifecycle.replace_root_key(ctx)
         return Response()
 
     # -- OpenBao's paths --

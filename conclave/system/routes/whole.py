@@ -15,6 +15,7 @@ from conclave.system.routes.clock import ClockOperations
 from conclave.system.routes.configuration import ConfigurationOperations
 from conclave.system.routes.control_groups import ControlGroupOperations
 from conclave.system.routes.explanations import ExplainOperations
+from conclave.system.routes.full_rotation import FullRotationOperations
 from conclave.system.routes.health import HealthOperations
 from conclave.system.routes.imports import ImportOperations
 from conclave.system.routes.inspection import InspectionOperations
@@ -67,6 +68,7 @@ TOPICS: Final = (
     ImportOperations,
     InspectionOperations,
     KeyringOperations,
+    FullRotationOperations,
     LeaseOperations,
     LoadedSnapshotOperations,
     MfaOperations,

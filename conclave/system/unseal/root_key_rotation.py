@@ -38,6 +38,7 @@ from conclave.core.context.request_context import RequestContext, core_context
 from conclave.core.scope import Scope
 from conclave.core.seal import rotation
 from conclave.core.seal.keys import Keys
+from conclave.core.seal.rotation import Depth
 from conclave.core.state.local_records import ROOT_KEYS
 from conclave.core.state.view import AREA_CLUSTER, StateView
 from conclave.sdk.engine import Response
@@ -200,10 +201,10 @@ class RootKeyRotation:
         if outdated:
             raise InvalidRequest(OUTDATED.format(names=", ".join(outdated)))
 
-    async def change(self, ctx: RequestContext, step: RootKeyStep) -> Response:
+    async def change(self, ctx: RequestContext, step: RootKeyStep, *, is_full: bool = False) -> Response:
         """Put a new root key and a new key term into effect; return the response of `step` after the commit.
 
-        The entry also contains the response, for the node that has forwarded the request.
+        The entry also contains the response, for the node that has forwarded the request. `is_full`: see `Epoch`.
 
         Raises:
             InvalidRequest: a member does not support it.
@@ -213,7 +214,7 @@ class RootKeyRotation:
         async with self._changing() as root_key:
 
             def replace(inner: RequestContext) -> Response:
-                self._replace(inner.view, root_key)
+                self._replace(inner.view, root_key, is_full=is_full)
                 return step(inner, root_key)
 
             return await ctx.conclude(lambda inner: replace(core_context(inner)))
@@ -285,10 +286,11 @@ class RootKeyRotation:
         if late and not any(reply is not None and reply.verdict is Verdict.DONE for reply in replies):
             raise Unavailable(NOT_ACCEPTED)
 
-    def _replace(self, view: StateView, root_key: bytes) -> None:
+    def _replace(self, view: StateView, root_key: bytes, *, is_full: bool = False) -> None:
         keys = self._vault.serving_keys()
         known = _known(view)
-        before = rotation.rotate(view, keys, root_key)
+        depth = Depth.FULL_EPOCH if is_full else Depth.epoch_at(self._vault.membership.cluster_version())
+        before = rotation.rotate(view, keys, root_key, depth=depth)
         unsealed = tuple(
             (peer.raft_id, peer.unsealing) for peer in self._vault.membership.peers() if peer.is_sealed is False
         )

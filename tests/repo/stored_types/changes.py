@@ -21,6 +21,7 @@ _BEHIND: Final = Harmless("An older leader does not notice that a primary's stat
 _SWITCHOVER: Final = Harmless("Without it, a promotion counts as unplanned, and ends the open approvals.")
 
 CHANGES: Final[dict[str, Change]] = {
+    "storage.barrier.keyring:Keyring.epochs": Gated(Feature.KEY_EPOCHS, "core.seal.rotation"),
     "cluster.replica:SnapshotStatus.is_confirmed_primary": Harmless("Without it, an election counts as a start."),
     "cluster.replica:SnapshotStatus.is_cut_off": Harmless("It only qualifies `is_confirmed_primary`."),
     "storage.archive.segment:Header.stored_generation": _OWNERSHIP,

@@ -44,6 +44,7 @@ from conclave.system.backup.archiving.service import TRIAL_PREFIX, Archives
 from conclave.system.backup.recovery.service import Recovery
 from conclave.system.backup.schedule import Schedule, ScheduledSnapshots
 from conclave.system.backup.snapshots import Snapshots
+from conclave.system.keys.members import wrap_member_secrets
 from conclave.system.lifecycle import Lifecycle, NodeInfo, UnsafeOptions
 from conclave.system.replication.service import Replication
 from conclave.system.reports.service import Reporting
@@ -199,6 +200,7 @@ class VaultNode(Services):
             Work(Level.ACTIVE, "gap in time", steer, survives_restore=True),
             Work(Level.ACTIVE, "missing namespace keys", lambda _: vault.namespace_keys.fetch()),
             Work(Level.ACTIVE, "staged records", vault.staged_records.drop),
+            Work(Level.ACTIVE, "member secrets", lambda scope: wrap_member_secrets(vault, scope)),
             Work(Level.ACTIVE, "authority", lifecycle.keep_authority, survives_restore=True),
             Work(Level.ACTIVE, "seal", seals.keep_up, survives_restore=True),
             Work(Level.ACTIVE, "archives", self.archives.write, survives_restore=True),

@@ -22,6 +22,7 @@ from msgspec import Struct, structs
 
 import conclave
 from conclave.cluster.errors import ClusterError, JoinRejected, NoQuorum, NotAlone, NotLeader
+from conclave.cluster.features import Feature
 from conclave.cluster.replica import AutopilotRules, JoinTicket, NewMember, NodeState
 from conclave.core.audit.monitor import ALL_FAIL
 from conclave.core.background.job_runner import PAUSED
@@ -33,9 +34,11 @@ from conclave.core.policy.policies import PolicyStore
 from conclave.core.routing.mounts import MountTable
 from conclave.core.scope import Scope
 from conclave.core.seal import join_proofs
+from conclave.core.seal.keys import Keys
+from conclave.core.seal.member_secrets import read_secret, root_key_of, store_secret, wraps_secrets
 from conclave.core.seal.rotation import rotate
 from conclave.core.seal.shares import encode_share
-from conclave.core.seal.unseal_public_key import current_public_key
+from conclave.core.seal.unseal_public_key import current_public_key, store_public_key
 from conclave.core.state.autopilot_rules import read_rules
 from conclave.core.state.clock import note_restore
 from conclave.core.state.local_records import AUTHORITY_KEY, CLUSTER_INFO, JOIN_KEY
@@ -87,7 +90,7 @@ NOT_FOUNDED: Final = (
     "an initialization, restore or migration was interrupted, and this node has no data; "
     "stop it, wipe its data directory, and do that again"
 )
-
+TOO_OLD: Final = "invalid answer given: this node has an older version than the cluster; upgrade it, then join again"
 NO_PUBLIC_KEY: Final = (
     "the root key cannot be replaced separately yet: "
     "seal the active node and unseal it with the current key shares, or create new ones"
@@ -422,7 +425,7 @@ class Lifecycle:
         cluster.put(
             CLUSTER_INFO, ClusterInfo(self.node.cluster_name or f"vault-cluster-{os.urandom(4).hex()}", cluster_id)
         )
-        cluster.put(AUTHORITY_KEY, secrets["authority_key"])
+        store_secret(view, Keys(root_key, view.barrier), AUTHORITY_KEY, secrets["authority_key"])
         put_seal(view, config, unseal_key, root_key)
         MountTable(view.area(AREA_MOUNTS)).create_defaults(view.random, view.now_ns)
         PolicyStore(view.area(AREA_POLICIES)).create_defaults(view.now_ns)
@@ -494,8 +497,8 @@ class Lifecycle:
 
     def authority_key(self) -> bytes | None:
         """Return the key of the cluster's authority; None while this node is sealed."""
-        view = self._reading()
-        return None if view is None else view.area(AREA_CLUSTER).get(AUTHORITY_KEY)
+        view, keys = self._reading(), self.vault.keys
+        return None if view is None or keys is None else read_secret(view, keys, AUTHORITY_KEY)
 
     async def _keep_authority(self, scope: Scope) -> None:
         """Ensure that the state holds the key of this node's own authority.
@@ -526,7 +529,7 @@ class Lifecycle:
             return True
 
         def store(view: StateView) -> None:
-            view.area(AREA_CLUSTER).put(AUTHORITY_KEY, own)
+            store_secret(view, vault.serving_keys(), AUTHORITY_KEY, own)
             if not vault.role.is_secondary:  # Its promotion adds the key term.
                 rotate(view, vault.serving_keys())
                 note_restore(view)
@@ -555,7 +558,9 @@ class Lifecycle:
         Raises:
             InvalidRequest: the current key shares were never entered at an active node.
         """
-        public_key = current_public_key(view, self.vault.serving_keys().public_key)
+        keys = self.vault.serving_keys()
+        store_public_key(view, keys)  # Every later leader needs it for challenges.
+        public_key = current_public_key(view, keys)
         if public_key is None:
             raise InvalidRequest(NO_PUBLIC_KEY)
         view.transaction.put(ROOT_KEY_KEY, wrap_root_key_for(public_key, root_key))
@@ -619,7 +624,7 @@ class Lifecycle:
     def create_challenge(self, node_id: str, now_ns: int) -> bytes:
         """Return a challenge that only a holder of the unseal key can open; on the leader."""
         return join_proofs.create_challenge(
-            self._secret(JOIN_KEY), node_id, now_seconds=now_ns // 1_000_000_000, random=os.urandom
+            self._join_keys(), node_id, now_seconds=now_ns // 1_000_000_000, random=os.urandom
         )
 
     async def admit(self, new: NewMember, proof: bytes, now_ns: int) -> JoinTicket:
@@ -630,7 +635,10 @@ class Lifecycle:
         """
         claims = join_proofs.JoinClaims(new.cluster_address, new.request_pem, new.incarnation, new.is_voter)
         now_seconds = now_ns // 1_000_000_000
-        if not join_proofs.is_proof(self._secret(JOIN_KEY), new.node_id, proof, claims, now_seconds=now_seconds):
+        join_keys = self._join_keys()
+        if not join_proofs.is_proof(join_keys, new.node_id, proof, claims, now_seconds=now_seconds):
+            if join_keys.public_key is not None and new.protocol < Feature.KEY_EPOCHS.version:
+                raise InvalidRequest(TOO_OLD)
             raise InvalidRequest("invalid answer given: this node does not hold the cluster's unseal key")
         if self._authorizing is not None:
             await asyncio.wait([self._authorizing], timeout=AUTHORITY_SECONDS_MAX)
@@ -646,10 +654,18 @@ class Lifecycle:
         finally:
             self.vault.admitting -= 1
 
-    def _secret(self, name: str) -> bytes:
-        view = self._reading()
-        if view is None:
+    def _join_keys(self) -> join_proofs.JoinKeys:
+        view, keys = self._unsealed()
+        public_key = current_public_key(view, keys) if wraps_secrets(view) else None
+        return join_proofs.JoinKeys(self._secret(JOIN_KEY), root_key_of(view, keys), public_key)
+
+    def _unsealed(self) -> tuple[StateView, Keys]:
+        view, keys = self._reading(), self.vault.keys
+        if view is None or keys is None:
             raise NotLeader
-        secret = view.area(AREA_CLUSTER).get(name)
+        return view, keys
+
+    def _secret(self, name: str) -> bytes:
+        secret = read_secret(*self._unsealed(), name)
         assert secret is not None, "written when the cluster was founded"
         return secret

@@ -186,12 +186,12 @@ def unwrap_root_key(unseal_key: bytes, wrapped: bytes) -> bytes:
         return unwrap(unseal_key, ROOT_KEY_PURPOSE, wrapped)
     if len(unseal_key) != KEY_BYTES or len(wrapped) != _PUBLIC_KEY_WRAPPED_BYTES:
         raise WrongKey("the key or the wrapped key has a wrong length")
-    return unwrap_with(_private_key(unseal_key), ROOT_KEY_PURPOSE, wrapped[1:])
+    return unwrap_with(unseal_private_key_of(unseal_key), ROOT_KEY_PURPOSE, wrapped[1:])
 
 
 def unseal_public_key_of(unseal_key: bytes) -> bytes:
     """Return the public key that is derived from an unseal key (32 bytes each)."""
-    return _private_key(unseal_key).public_key().public_bytes_raw()
+    return unseal_private_key_of(unseal_key).public_key().public_bytes_raw()
 
 
 def wrap_root_key_for(unseal_public_key: bytes, root_key: bytes) -> bytes:
@@ -225,7 +225,7 @@ def unwrap_with(private_key: X25519PrivateKey, purpose: bytes, wrapped: bytes, s
     return unwrap(_wrapping_key(shared, public, private_key.public_key().public_bytes_raw(), secret), purpose, inner)
 
 
-def _private_key(unseal_key: bytes) -> X25519PrivateKey:
+def unseal_private_key_of(unseal_key: bytes) -> X25519PrivateKey:
     """Derive the private half from the unseal key. It is never stored."""
     derived = HKDF(algorithm=SHA256(), length=PUBLIC_KEY_BYTES, salt=None, info=b"conclave unseal lock v1").derive(
         unseal_key

@@ -348,7 +348,7 @@ class FakeLeader:
         if not self.is_reachable or self.is_down(target):
             raise JoinFailed("cannot reach it")
         assert target == TARGET
-        key = join_proofs.join_key(self.unseal_key)
+        key = join_proofs.JoinKeys(join_proofs.join_key(self.unseal_key), b"", None)
         sealed = join_proofs.create_challenge(key, node_id, now_seconds=0, random=bytes)
         return Challenge(sealed, SealConfig(1, 1))
 
@@ -511,7 +511,7 @@ async def test_a_leader_admits_whoever_has_opened_its_challenge() -> None:
         assert fake.made is not None
         asked = data_of(await fake.write("sys/storage/raft/bootstrap/challenge", {"server_id": "n2"}, token=""))
         sealed = base64.b64decode(asked["challenge"])
-        response = join_proofs.open_challenge(join_proofs.join_key(fake.made.shares[0]), "n2", sealed)
+        response = join_proofs.open_challenge(fake.made.shares[0], "n2", sealed)
         assert response is not None
         proof = join_proofs.prove(response, join_proofs.JoinClaims("127.0.0.1:8211", b"", b"", is_voter=True))
         fields = {"server_id": "n2", "cluster_addr": "127.0.0.1:8211", "answer": base64.b64encode(proof).decode()}
@@ -553,7 +553,5 @@ async def test_the_proof_after_new_shares_is_by_the_new_key() -> None:
         asked = data_of(await fake.write("sys/storage/raft/bootstrap/challenge", {"server_id": "n2"}, token=""))
         sealed = base64.b64decode(asked["challenge"])
 
-        assert join_proofs.open_challenge(join_proofs.join_key(fake.made.shares[0]), "n2", sealed) is None
-        assert (
-            join_proofs.open_challenge(join_proofs.join_key(bytes.fromhex(made["keys"][0])), "n2", sealed) is not None
-        )
+        assert join_proofs.open_challenge(fake.made.shares[0], "n2", sealed) is None
+        assert join_proofs.open_challenge(bytes.fromhex(made["keys"][0]), "n2", sealed) is not None

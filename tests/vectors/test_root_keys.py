@@ -3,8 +3,8 @@
 import msgspec
 import pytest
 
+from conclave.core.seal.keys import UnsealPublicKey
 from conclave.core.seal.rekey_results import RekeyResult
-from conclave.core.seal.unseal_public_key import UnsealPublicKey
 from conclave.storage.barrier.seal import unseal_public_key_of, unwrap_root_key
 from conclave.system.unseal.root_key_rotation import Kind, Message, Reply, RootKeys, Verdict
 
@@ -31,7 +31,7 @@ def test_the_lock_of_an_unseal_key_stays_the_same() -> None:
 @pytest.mark.parametrize(
     ("record", "written"),
     [
-        (RootKeys((b"a", b"b"), ((1, 2),), (((3, 4),),)), "93" + "92c40161c40162" + "91920102" + "9191920304"),
+        (RootKeys((b"a", b"b"), ((1, 2),), (((3, 4),),)), "94" + "92c40161c40162" + "91920102" + "9191920304" + "00"),
         (UnsealPublicKey(b"l", b"h"), "92" + "c4016c" + "c40168"),
         (RekeyResult(b"p", b"{}", 5), "94" + "c40170" + "c4027b7d" + "05" + "c400"),
         (Message(1, Kind.FETCH, b"s", b"n", 7), "95" + "01" + "01" + "c40173" + "c4016e" + "07"),

@@ -1,9 +1,13 @@
 """The challenge by which a joining node proves that it has the unseal key. Pure; `system/join/joiner.py` sends the proof.
 
-The join key is derived from the unseal key (HKDF, RFC 5869) and stored in the encrypted state, so every leader can create a
-challenge that only a holder of the unseal key can read. The challenge contains a keyed hash of the node id and the time slot,
-so the leader stores nothing for it. This secret is never sent back: it is the key of a hash of all of the node's claims, so
-someone who overhears a proof can only repeat the same claims.
+The challenge contains a hash of the node id and the time slot, keyed by the root key, so the leader stores nothing for it.
+This secret is never sent back: it is the key of a hash of all of the node's claims, so someone who overhears a proof can only
+repeat the same claims. It is encrypted twice:
+
+* for the unseal public key, so that no key of an earlier state opens it;
+* then by the join key, which is derived from the unseal key (HKDF, RFC 5869). So the node recognises its cluster.
+
+While older programs may join, the inner encryption is left out, and the join key also keys the hash.
 """
 
 import hmac
@@ -17,10 +21,24 @@ from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 from msgspec import Struct
 
+from conclave.storage.barrier.seal import unseal_private_key_of, unwrap_with, wrap_for
+from conclave.storage.errors import WrongKey
+
 CHALLENGE_SLOT_SECONDS: Final = 300
 """A proof is valid in the time slot of its challenge and in the next one: 5 to 10 minutes."""
 
 _NONCE_BYTES: Final = 12
+_RESPONSE_BYTES: Final = 32
+_PURPOSE: Final = b"conclave join challenge v2"
+
+
+class JoinKeys:
+    """A leader's keys for challenges. Without the unseal public key, these have the form for older programs."""
+
+    def __init__(self, join_key: bytes, root_key: bytes, public_key: bytes | None) -> None:
+        self.join_key = join_key
+        self.public_key = public_key
+        self.response_key = join_key if public_key is None else hmac.digest(root_key, _PURPOSE, "sha256")
 
 
 class JoinClaims(Struct, frozen=True, array_like=True):
@@ -44,18 +62,24 @@ def expected_response(key: bytes, node_id: str, slot: int) -> bytes:
     )
 
 
-def create_challenge(key: bytes, node_id: str, *, now_seconds: int, random: Callable[[int], bytes]) -> bytes:
+def create_challenge(keys: JoinKeys, node_id: str, *, now_seconds: int, random: Callable[[int], bytes]) -> bytes:
     """Return a challenge that only a holder of the unseal key can open."""
     nonce = random(_NONCE_BYTES)
-    response = expected_response(key, node_id, now_seconds // CHALLENGE_SLOT_SECONDS)
-    return nonce + AESGCM(key).encrypt(nonce, response, node_id.encode())
+    response = expected_response(keys.response_key, node_id, now_seconds // CHALLENGE_SLOT_SECONDS)
+    if keys.public_key is not None:
+        response = wrap_for(keys.public_key, _PURPOSE, response)
+    return nonce + AESGCM(keys.join_key).encrypt(nonce, response, node_id.encode())
 
 
-def open_challenge(key: bytes, node_id: str, challenge: bytes) -> bytes | None:
+def open_challenge(unseal_key: bytes, node_id: str, challenge: bytes) -> bytes | None:
     """Return the secret in a challenge; None if the key belongs to another cluster."""
+    cipher = AESGCM(join_key(unseal_key))
     try:
-        return AESGCM(key).decrypt(challenge[:_NONCE_BYTES], challenge[_NONCE_BYTES:], node_id.encode())
-    except (InvalidTag, ValueError):
+        inner = cipher.decrypt(challenge[:_NONCE_BYTES], challenge[_NONCE_BYTES:], node_id.encode())
+        if len(inner) == _RESPONSE_BYTES:
+            return inner
+        return unwrap_with(unseal_private_key_of(unseal_key), _PURPOSE, inner)
+    except (InvalidTag, ValueError, WrongKey):
         return None
 
 
@@ -64,8 +88,8 @@ def prove(response: bytes, claims: JoinClaims) -> bytes:
     return hmac.digest(response, b"conclave join proof v1\0" + msgspec.msgpack.encode(claims), "sha256")
 
 
-def is_proof(key: bytes, node_id: str, proof: bytes, claims: JoinClaims, *, now_seconds: int) -> bool:
+def is_proof(keys: JoinKeys, node_id: str, proof: bytes, claims: JoinClaims, *, now_seconds: int) -> bool:
     """Whether a proof is valid for these claims, in the current time slot or the previous one."""
     slot = now_seconds // CHALLENGE_SLOT_SECONDS
-    responses = (expected_response(key, node_id, each) for each in (slot, slot - 1))
+    responses = (expected_response(keys.response_key, node_id, each) for each in (slot, slot - 1))
     return any(hmac.compare_digest(proof, prove(response, claims)) for response in responses)

@@ -5,7 +5,8 @@ import logging
 from collections.abc import Callable
 from typing import Final, Protocol
 
-from conclave.core.seal.unseal_public_key import UnsealPublicKey
+from msgspec import Struct
+
 from conclave.storage.barrier.cipher import Barrier
 from conclave.storage.barrier.keyring import Keyring, unwrap_keyring
 from conclave.storage.barrier.seal import KEYRING_KEY
@@ -18,6 +19,13 @@ ROOT_KEYS_MAX: Final = 16
 """Limit of root keys in memory: the current one, and offered or replaced ones while entries are in transit. Changes of the
 root key are rare, so a few are sufficient."""
 _OUTCOME_PERSON: Final = b"conclave-outcome"
+
+
+class UnsealPublicKey(Struct, array_like=True, frozen=True):
+    """A public key, and the identifier of its unseal key. New fields go last, with defaults."""
+
+    public_key: bytes
+    join_key_hash: bytes
 
 
 class HasOverlay(Protocol):
@@ -37,24 +45,28 @@ class Keys:
         public_key: that of the unseal key which unsealed this node; None if unknown.
     """
 
-    __slots__ = ("_others", "barrier", "on_changed", "public_key", "root_key")
+    __slots__ = ("_ended", "_full_term", "_known", "barrier", "on_changed", "public_key", "root_key")
 
     def __init__(self, root_key: bytes, barrier: Barrier, public_key: UnsealPublicKey | None = None) -> None:
         self.root_key = root_key
         self.barrier = barrier
         self.public_key = public_key
         self.on_changed: Callable[[], None] = lambda: None  # the barrier has another keyring
-        self._others: list[bytes] = []
+        self._known = [root_key]  # in the order of their arrival
+        self._ended: list[bytes] = []  # by a full epoch; they only open the keyrings of earlier states
+        self._full_term = barrier.keyring.full_term
 
     def offer(self, root_key: bytes) -> None:
         """Store another root key, for a future keyring."""
-        if root_key not in (self.root_key, *self._others):
-            self._others = [*self._others, root_key][-ROOT_KEYS_MAX:]
+        if root_key not in (*self._known, *self._ended):
+            self._known.append(root_key)
+            if len(others := self.root_keys[1:]) > ROOT_KEYS_MAX:
+                self._known.remove(others[0])
 
     @property
     def root_keys(self) -> tuple[bytes, ...]:
-        """All root keys that this node has, the current one first."""
-        return (self.root_key, *self._others)
+        """The root keys that this node trusts, the current one first."""
+        return (self.root_key, *(each for each in self._known if each != self.root_key))
 
     def open_keyring(self, wrapped: bytes) -> tuple[bytes, Keyring]:
         """Return the root key of a wrapped keyring, and the keyring.
@@ -63,7 +75,7 @@ class Keys:
             WrongKey: this node does not have its root key.
             Corrupt: it opens, but does not contain a keyring that this program supports.
         """
-        for root_key in self.root_keys:
+        for root_key in (*self.root_keys, *self._ended):
             try:
                 return root_key, unwrap_keyring(root_key, wrapped)
             except WrongKey:
@@ -72,10 +84,8 @@ class Keys:
 
     def use(self, root_key: bytes, keyring: Keyring) -> None:
         """Use this keyring, wrapped by this root key, for encryption from now on."""
-        if root_key != self.root_key:
-            self.offer(root_key)
-            before, self.root_key = self.root_key, root_key
-            self._others = [before if each == root_key else each for each in self._others]
+        self.offer(root_key)
+        self.root_key = root_key
         self.barrier.replace_keyring(keyring)
         self.on_changed()
 
@@ -98,6 +108,13 @@ class Keys:
         if keyring.name_key != self.barrier.keyring.name_key:
             log.error("the keyring in the state belongs to another cluster")
             return False
+        if root_key in self._ended:
+            log.error("the keyring in the state is wrapped by a root key that was replaced")
+            return False
+        if keyring.full_term > self._full_term and wrapped == store.overlay.get(KEYRING_KEY, uncommitted=False):
+            at = self._known.index(root_key)
+            self._ended = [*self._ended, *self._known[:at]][-ROOT_KEYS_MAX:]
+            self._known, self._full_term = self._known[at:], keyring.full_term
         if keyring.active != self.barrier.keyring.active:
             log.info("keyring rotated", extra={"key_term": keyring.active})
         self.use(root_key, keyring)

@@ -4,8 +4,8 @@ New key shares take effect with the commit of their entry, and are returned in a
 leader or a connection, nobody could unseal the cluster any more. So the sender can enter the same share again with the same
 nonce, at any node, and gets the same response. Other shares reveal nothing.
 
-It is part of the state, and the leader deletes it after some minutes. Only that share decrypts it, because archives keep the
-record, and secondaries have the keyring.
+It is part of the state, and the leader deletes it after some minutes. Decrypting it takes both that share and the root key,
+because archives keep the record, secondaries have the keyring, and the share may have leaked.
 """
 
 import hmac
@@ -14,6 +14,8 @@ from typing import Any, Final
 import msgspec
 from msgspec import Struct
 
+from conclave.core.seal.keys import Keys
+from conclave.core.seal.member_secrets import read_secret, store_secret
 from conclave.core.state.local_records import JOIN_KEY, REKEY_RESULT
 from conclave.core.state.view import AREA_CLUSTER, StateView
 from conclave.formats.durations import NANOSECONDS
@@ -40,48 +42,56 @@ class RekeyResult(Struct, array_like=True, frozen=True):
     join_key: bytes = b""
 
 
-def store_result(view: StateView, nonce: str, share: bytes, response: dict[str, Any], *, is_wrapped: bool) -> None:
+def store_result(
+    view: StateView, keys: Keys, nonce: str, share: bytes, response: dict[str, Any], *, is_wrapped: bool
+) -> None:
     """Store the response to a share, in the same entry as the change that it reports."""
     until_ns = view.now_ns + RESULT_SECONDS * NANOSECONDS
     text = msgspec.json.encode(response)
-    kept = RekeyResult(_proof(view, nonce, share), wrap(_key(share), _PURPOSE, text) if is_wrapped else text, until_ns)
-    view.area(AREA_CLUSTER).put(REKEY_RESULT, kept)
+    kept = RekeyResult(
+        _proof(view, keys, nonce, share), wrap(_key(share), _PURPOSE, text) if is_wrapped else text, until_ns
+    )
+    store_secret(view, keys, REKEY_RESULT, msgspec.msgpack.encode(kept))
 
 
-def stored_result(view: StateView, nonce: str, share: bytes) -> dict[str, Any] | None:
+def stored_result(view: StateView, keys: Keys, nonce: str, share: bytes) -> dict[str, Any] | None:
     """Return the stored response for this share and nonce; None if there is none, or if it has expired."""
-    kept = view.area(AREA_CLUSTER).get(REKEY_RESULT, RekeyResult)
+    kept = _kept(view, keys)
     if kept is None or view.now_ns >= kept.until_ns:
         return None
-    if not hmac.compare_digest(kept.proof, _proof(view, nonce, share, kept.join_key)):
+    if not hmac.compare_digest(kept.proof, _proof(view, keys, nonce, share, kept.join_key)):
         return None
     text = kept.response if kept.response.startswith(b"{") else unwrap(_key(share), _PURPOSE, kept.response)
     return msgspec.json.decode(text, type=dict[str, Any])
 
 
-def carry_result(view: StateView) -> None:
+def carry_result(view: StateView, keys: Keys) -> None:
     """Keep the response valid; call this before an automatic seal replaces its unseal key."""
-    cluster = view.area(AREA_CLUSTER)
-    kept = cluster.get(REKEY_RESULT, RekeyResult)
+    kept = _kept(view, keys)
     if kept is not None and not kept.join_key:
-        cluster.put(REKEY_RESULT, msgspec.structs.replace(kept, join_key=cluster.get(JOIN_KEY) or b""))
+        kept = msgspec.structs.replace(kept, join_key=read_secret(view, keys, JOIN_KEY) or b"")
+        store_secret(view, keys, REKEY_RESULT, msgspec.msgpack.encode(kept))
 
 
-def forget_result(view: StateView) -> int:
+def forget_result(view: StateView, keys: Keys) -> int:
     """Delete an expired result; return whether there was one (0 or 1). A background step."""
-    cluster = view.area(AREA_CLUSTER)
-    kept = cluster.get(REKEY_RESULT, RekeyResult)
+    kept = _kept(view, keys)
     if kept is None or view.now_ns < kept.until_ns:
         return 0
-    cluster.delete(REKEY_RESULT)
+    view.area(AREA_CLUSTER).delete(REKEY_RESULT)
     return 1
+
+
+def _kept(view: StateView, keys: Keys) -> RekeyResult | None:
+    encoded = read_secret(view, keys, REKEY_RESULT)
+    return None if encoded is None else msgspec.msgpack.decode(encoded, type=RekeyResult)
 
 
 def _key(share: bytes) -> bytes:
     return hmac.digest(share, _PURPOSE, "sha256")
 
 
-def _proof(view: StateView, nonce: str, share: bytes, join_key: bytes = b"") -> bytes:
+def _proof(view: StateView, keys: Keys, nonce: str, share: bytes, join_key: bytes = b"") -> bytes:
     """Return a value that requires this share and nonce, and the current key shares."""
-    current = join_key or view.area(AREA_CLUSTER).get(JOIN_KEY) or b""
+    current = join_key or read_secret(view, keys, JOIN_KEY) or b""
     return hmac.digest(current, b"conclave last answer v1\0" + nonce.encode() + b"\0" + share, "sha256")

@@ -116,7 +116,7 @@ def rotation_step(view: StateView, keys: Keys) -> int:
     if config.enabled and (is_old or barrier.encryption_count >= config.max_operations):
         rotate(view, keys)
         return 1
-    if store_public_key(view, keys.public_key) or forget_result(view):
+    if store_public_key(view, keys) or forget_result(view, keys):
         return 1
     written = _cluster(view).get(ENCRYPTION_COUNT, EncryptionCount)
     known = written.count if written is not None and written.key_term == barrier.keyring.active else 0

@@ -28,7 +28,9 @@ ROOT_KEYS: Final = "root-keys"
 UNSEAL_KEYS_BACKUP: Final = "unseal-keys-backup"
 UNSEAL_PUBLIC_KEY: Final = "unseal-lock"
 
-OWN_RECORDS: Final = (JOIN_KEY, UNSEAL_PUBLIC_KEY, AUTHORITY_KEY, ROOT_KEYS, REKEY_RESULT, ACCEPTED, GAPS)
+MEMBER_SECRETS: Final = (JOIN_KEY, UNSEAL_PUBLIC_KEY, AUTHORITY_KEY, ROOT_KEYS, REKEY_RESULT)
+"""The root key wraps them: see `core/seal/member_secrets.py`."""
+OWN_RECORDS: Final = (*MEMBER_SECRETS, ACCEPTED, GAPS)
 """The cluster's own records, which a restore does not replace."""
 SHARE_BACKUPS: Final = (UNSEAL_KEYS_BACKUP, RECOVERY_KEYS_BACKUP)
 """They stay with the shares. One that the cluster lacks was deleted on purpose, so the snapshot's is left out."""

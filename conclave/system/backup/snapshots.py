@@ -49,10 +49,10 @@ from conclave.cluster.replica import SnapshotStatus
 from conclave.core.background.comparison import Match
 from conclave.core.levels import Level
 from conclave.core.seal.keys import Keys
+from conclave.core.seal.member_secrets import read_secret, store_secret
 from conclave.core.state.clock import note_restore
 from conclave.core.state.local_records import AUTHORITY_KEY, REPLICATION_DIRECTORY
 from conclave.core.state.state_machine import RESTORING, ReplicatedState
-from conclave.core.state.view import AREA_CLUSTER
 from conclave.formats.durations import NANOSECONDS
 from conclave.sdk.errors import InternalError, InvalidRequest, RequestError, Unavailable
 from conclave.storage.barrier.cipher import Barrier
@@ -355,9 +355,9 @@ class Snapshots:
             with replacing_state(vault, changes_keys=True) as staging:
                 await staging.settle()
                 self._require_keys(keys)
-                authority_key = vault.view(keys, store.reading()).area(AREA_CLUSTER).get(AUTHORITY_KEY)
+                authority_key = read_secret(vault.view(keys, store.reading()), keys, AUTHORITY_KEY)
                 assert authority_key is not None, "written when the cluster was founded"
-                copy.view().area(AREA_CLUSTER).put(AUTHORITY_KEY, authority_key)
+                store_secret(copy.view(), Keys(root_key, copy.barrier), AUTHORITY_KEY, authority_key)
                 note_restore(copy.view())
                 setbacks = await self._compare(None)
                 staging.before_swap = partial(self._require_no_new_member, members)

@@ -180,7 +180,7 @@ class Joiner:
         self, target: JoinTarget, unseal_key: bytes, *, is_voter: bool
     ) -> tuple[bytes, JoinTicket]:
         challenge = await requests.fetch_challenge(target, self._node_id)
-        response = join_proofs.open_challenge(join_proofs.join_key(unseal_key), self._node_id, challenge.challenge)
+        response = join_proofs.open_challenge(unseal_key, self._node_id, challenge.challenge)
         if response is None:
             raise InvalidRequest(WRONG_KEY)
         request = self._membership.join_request()

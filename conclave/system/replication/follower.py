@@ -351,7 +351,7 @@ class Follower:
                 store_fixed(view, key, None)
             if not progress.is_final:
                 note_restore(view)  # The old primary may have got further.
-            retire_earlier_root_keys(view)
+            retire_earlier_root_keys(view, self.vault.serving_keys())
             rotate(view, self.vault.serving_keys())
 
         self.warnings = [UNKNOWN_SETTINGS] * lacks_settings(self.replayer.view())

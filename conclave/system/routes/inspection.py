@@ -16,6 +16,7 @@ from msgspec import Meta, Struct
 from conclave.core.context.request_context import RequestContext
 from conclave.core.identity.groups import GENERATION
 from conclave.core.routing.mounts import Mount
+from conclave.core.state.local_records import MEMBER_SECRETS
 from conclave.core.state.view import (
     AREA_AUDIT,
     AREA_CLUSTER,
@@ -56,7 +57,7 @@ AREAS: Final = frozenset(
     }
 )
 """Directories of the core's own records; `logical/<uuid>` has those of a mount."""
-PROTECTED: Final = frozenset({f"{AREA_CLUSTER}/join-key", f"{AREA_CLUSTER}/authority-key"})
+PROTECTED: Final = frozenset(f"{AREA_CLUSTER}/{name}" for name in MEMBER_SECRETS)
 """Keys by which nodes become members and sign certificates."""
 _TAGS: Final = frozenset({"root", "accessor", "uuid", "storage"})
 _ENCODINGS: Final = frozenset({"", "base64"})

@@ -243,7 +243,7 @@ class PrimaryOperations:
 def revoke_all_but(vault: Vault, ctx: RequestContext, kept: dict[str, Pairing]) -> None:
     """End the other pairings, and add a key term that their secondaries never get."""
     store_pairings(ctx.view, kept)
-    retire_earlier_root_keys(ctx.view)
+    retire_earlier_root_keys(ctx.view, vault.serving_keys())
     rotation.rotate(ctx.view, vault.serving_keys(), depth=rotation.Depth.epoch_at(vault.membership.cluster_version()))
 
 

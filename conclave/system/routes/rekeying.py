@@ -10,6 +10,7 @@ from typing import Annotated, Any
 from msgspec import Meta, Struct, field, structs
 
 from conclave.core.context.request_context import RequestContext
+from conclave.core.seal.keys import Keys
 from conclave.core.seal.rekey_results import store_result, stored_result
 from conclave.core.seal.shares import encode_share, parse_share
 from conclave.formats.text import one_word
@@ -250,7 +251,7 @@ class RekeyOperations(QuorumOperations):
         self, ctx: RequestContext, body: GiveShare, status: Callable[[RequestContext], dict[str, Any]], *, is_bare: bool
     ) -> Response | Later:
         nonce = self._check_share(body)
-        response = _respond_again(ctx, body.key, nonce)
+        response = _respond_again(ctx, self.lifecycle.vault.serving_keys(), body.key, nonce)
         if response is not None:
             return Response(response, is_bare=is_bare)
         created = self._rekey(ctx).give(body.key, nonce, self._required, self.lifecycle.seal_manager.verify, ctx.random)
@@ -265,7 +266,7 @@ class RekeyOperations(QuorumOperations):
 
     def _verify(self, ctx: RequestContext, body: GiveShare, *, is_bare: bool) -> Response | Later:
         nonce = self._check_share(body)
-        response = _respond_again(ctx, body.key, nonce)
+        response = _respond_again(ctx, self.lifecycle.vault.serving_keys(), body.key, nonce)
         if response is not None:
             return Response(response, is_bare=is_bare)
         created = self._rekey(ctx).verify(body.key, nonce, ctx.random)
@@ -291,7 +292,8 @@ class RekeyOperations(QuorumOperations):
                 self.lifecycle.rekey.cancel()  # the old recovery keys may have authorised it
             if key:
                 is_wrapped = inner.supports(Feature.REPLICATION)
-                store_result(inner.view, nonce, parse_share(key), complete.data, is_wrapped=is_wrapped)
+                keys = self.lifecycle.vault.serving_keys()
+                store_result(inner.view, keys, nonce, parse_share(key), complete.data, is_wrapped=is_wrapped)
             return complete
 
         response = await self.lifecycle.root_key_rotation.change(ctx, step)
@@ -378,9 +380,9 @@ async def _prepared(ctx: RequestContext, body: StartRekey, numbers: SealConfig) 
     return structs.replace(created, encrypted=await encrypt_shares("pgp_keys", body.pgp_keys, created.shares))
 
 
-def _respond_again(ctx: RequestContext, key: str, nonce: str) -> dict[str, Any] | None:
+def _respond_again(ctx: RequestContext, keys: Keys, key: str, nonce: str) -> dict[str, Any] | None:
     """Return the stored response of a finished ceremony, if this is its last share again."""
     try:
-        return stored_result(ctx.view, nonce, parse_share(key))
+        return stored_result(ctx.view, keys, nonce, parse_share(key))
     except InvalidRequest:  # not a share: the current ceremony will report that
         return None

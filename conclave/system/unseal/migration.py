@@ -22,10 +22,12 @@ from msgspec import structs
 
 from conclave.core.node.vault import Vault
 from conclave.core.scope import ENDED, Scope
+from conclave.core.seal.keys import Keys
+from conclave.core.seal.member_secrets import read_secret
 from conclave.core.seal.rekey_results import carry_result
 from conclave.core.seal.unseal_public_key import put_unseal_key
 from conclave.core.state.local_records import JOIN_KEY
-from conclave.core.state.view import AREA_CLUSTER, StateView
+from conclave.core.state.view import StateView
 from conclave.sdk.engine import Feature
 from conclave.sdk.errors import InvalidRequest, Unavailable
 from conclave.sdk.seals import KeyService, SealFailed
@@ -56,7 +58,7 @@ def put_seal(view: StateView, config: SealConfig, unseal_key: bytes, root_key: b
     """Store a seal configuration, the wrapped root key, and the data derived from the unseal key."""
     view.transaction.put(SEAL_CONFIG_KEY, config.encode())
     view.transaction.put(ROOT_KEY_KEY, wrap_root_key(unseal_key, root_key))
-    put_unseal_key(view, unseal_key)
+    put_unseal_key(view, Keys(root_key, view.barrier), unseal_key)
 
 
 async def new_seal(service: KeyService, recovery: Recovery) -> tuple[SealConfig, bytes]:
@@ -210,12 +212,12 @@ class SealManager:
         if self._newest() != before:
             raise Unavailable(CHANGING)
         if before.is_automatic and config.is_automatic:
-            carry_result(view)
+            carry_result(view, self._vault.serving_keys())
         put_seal(view, _with_retired_key(before, config), unseal_key, root_key)
 
     def _recovery(self) -> Recovery:
-        vault = self._vault
-        join_key = vault.view(vault.serving_keys(), vault.store.writing()).area(AREA_CLUSTER).get(JOIN_KEY)
+        vault, keys = self._vault, self._vault.serving_keys()
+        join_key = read_secret(vault.view(keys, vault.store.writing()), keys, JOIN_KEY)
         assert join_key is not None, "written with each unseal key"
         return Recovery.read(self._newest(), join_key)
 

@@ -13,7 +13,9 @@ Rules it enforces:
   lost with the leader.
 * A member that requests the key later must prove that it has an earlier one, and that it has been unsealed without
   interruption since before the replacement. Otherwise, only the current key shares unseal it.
-* Earlier root keys remain in the state, encrypted, to open earlier snapshots of this cluster.
+* A full epoch assumes that the earlier root keys have leaked. So they prove nothing, and a member that has missed the
+  hand-over needs the key shares, or its automatic seal.
+* Earlier root keys remain in the state, wrapped by the current one, to open earlier snapshots of this cluster.
 * The root key cannot be changed while a member runs a version without this protocol.
 
 Source: Vault's pages "Key rotation" and "sys/rotate/root". See docs/internals/storage.md and
@@ -38,9 +40,10 @@ from conclave.core.context.request_context import RequestContext, core_context
 from conclave.core.scope import Scope
 from conclave.core.seal import rotation
 from conclave.core.seal.keys import Keys
+from conclave.core.seal.member_secrets import read_secret, root_key_of, store_secret, wrap_secrets, wraps_secrets
 from conclave.core.seal.rotation import Depth
 from conclave.core.state.local_records import ROOT_KEYS
-from conclave.core.state.view import AREA_CLUSTER, StateView
+from conclave.core.state.view import StateView
 from conclave.sdk.engine import Response
 from conclave.sdk.errors import InvalidRequest, Unavailable
 from conclave.storage.barrier.cipher import Barrier
@@ -85,16 +88,22 @@ class RootKeys(Struct, array_like=True, frozen=True):
         earlier: the previous ones, oldest first.
         unsealed: the members that were unsealed at the last change.
         unsealed_before: the same for the earlier changes, newest last.
+        changed_ns: the time of the last change; 0 if an older program has made it.
     """
 
     earlier: tuple[bytes, ...] = ()
     unsealed: UnsealedMembers = ()
     unsealed_before: tuple[UnsealedMembers, ...] = ()
+    changed_ns: int = 0
 
-    def replaced(self, root_key: bytes, unsealed: UnsealedMembers) -> "RootKeys":
+    def replaced(self, root_key: bytes, unsealed: UnsealedMembers, now_ns: int) -> "RootKeys":
         """Return a copy with one more replaced root key, and the members unsealed at that time."""
         before = (*self.unsealed_before, self.unsealed)[1 - CHANGES_MAX :]
-        return RootKeys((*self.earlier, root_key)[-EARLIER_MAX:], unsealed, before)
+        return RootKeys((*self.earlier, root_key)[-EARLIER_MAX:], unsealed, before, now_ns)
+
+    def retired(self) -> "RootKeys":
+        """Return a copy with which no earlier root key fetches a later one."""
+        return RootKeys(self.earlier, changed_ns=self.changed_ns)
 
     def unsealed_at(self, at: int) -> UnsealedMembers:
         """Return the members unsealed when the root key at this index of `earlier` was replaced; empty for old changes."""
@@ -157,19 +166,25 @@ RootKeyStep = Callable[[RequestContext, bytes], Response]
 """The same within a request; returns the response."""
 
 
-def earlier_root_keys(view: StateView) -> tuple[bytes, ...]:
+def earlier_root_keys(view: StateView, keys: Keys) -> tuple[bytes, ...]:
     """Return the previous root keys, oldest first."""
-    return _known(view).earlier
+    return _known(view, keys).earlier
 
 
-def retire_earlier_root_keys(view: StateView) -> None:
-    """Stop accepting them as a member's proof, because a former secondary has read them in the archive."""
-    if earlier := earlier_root_keys(view):
-        view.area(AREA_CLUSTER).put(ROOT_KEYS, RootKeys(earlier))
+def root_key_changed_ns(view: StateView, keys: Keys) -> int:
+    """Return when the root key, and with it the key of join proofs, was replaced; 0 if never, or by an older program."""
+    return _known(view, keys).changed_ns
 
 
-def _known(view: StateView) -> RootKeys:
-    return view.area(AREA_CLUSTER).get(ROOT_KEYS, RootKeys) or RootKeys()
+def retire_earlier_root_keys(view: StateView, keys: Keys) -> None:
+    """Stop accepting them as a member's proof, because a former secondary may have read them unwrapped."""
+    if (known := _known(view, keys)).earlier:
+        store_secret(view, keys, ROOT_KEYS, msgspec.msgpack.encode(known.retired()))
+
+
+def _known(view: StateView, keys: Keys) -> RootKeys:
+    encoded = read_secret(view, keys, ROOT_KEYS)
+    return RootKeys() if encoded is None else msgspec.msgpack.decode(encoded, type=RootKeys)
 
 
 class RootKeyRotation:
@@ -288,13 +303,16 @@ class RootKeyRotation:
 
     def _replace(self, view: StateView, root_key: bytes, *, is_full: bool = False) -> None:
         keys = self._vault.serving_keys()
-        known = _known(view)
+        known = _known(view, keys)
         depth = Depth.FULL_EPOCH if is_full else Depth.epoch_at(self._vault.membership.cluster_version())
         before = rotation.rotate(view, keys, root_key, depth=depth)
         unsealed = tuple(
             (peer.raft_id, peer.unsealing) for peer in self._vault.membership.peers() if peer.is_sealed is False
         )
-        view.area(AREA_CLUSTER).put(ROOT_KEYS, known.replaced(before, unsealed))
+        known = known.replaced(before, unsealed, view.now_ns)
+        if depth is not Depth.TERM or wraps_secrets(view):
+            wrap_secrets(view, keys, known.earlier)
+        store_secret(view, keys, ROOT_KEYS, msgspec.msgpack.encode(known.retired() if is_full else known))
 
     async def _call(self, peer: Peer, message: Message) -> Reply | None:
         """Return a member's reply; None if there is none."""
@@ -342,11 +360,12 @@ class RootKeyRotation:
         """Return the root keys after the requester's."""
         vault = self._vault
         try:
-            known = _known(vault.view(keys, vault.store.reading()))
+            view = vault.view(keys, vault.store.reading())
+            known = _known(view, keys)
+            chain = (*known.earlier, root_key_of(view, keys))
         except StorageError as error:
             vault.failure(error)
             return Reply(VERSION, Verdict.NOT_NOW)
-        chain = (*known.earlier, keys.root_key)
         behind = next((at for at, root_key in enumerate(chain[:-1]) if _name(root_key) == message.name), None)
         if behind is None:
             return Reply(VERSION, Verdict.NOT_NOW)
@@ -355,7 +374,7 @@ class RootKeyRotation:
             (peer.raft_id, message.unsealing) in unsealed for peer in self._others() if peer.node_id == requester
         ):
             log.warning(
-                "denied the root key to a member that has been sealed after the last change",
+                "denied the root key to a member that has been sealed, or whose root key is no longer trusted",
                 extra={"node_id": requester},
             )
             return Reply(VERSION, Verdict.REJECTED)
@@ -418,7 +437,7 @@ class RootKeyRotation:
             root_key, keyring = keys.open_keyring(wrapped or b"")
         except StorageError:
             return False
-        if not vault.is_sealed or keyring.name_key != keys.barrier.keyring.name_key:
+        if not vault.is_sealed or root_key not in keys.root_keys or keyring.name_key != keys.barrier.keyring.name_key:
             return False
         opened = Keys(root_key, Barrier(keyring), keys.public_key)
         _offer_all(opened, keys.root_keys)

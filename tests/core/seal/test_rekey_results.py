@@ -6,6 +6,7 @@ from conclave.cluster.features import PROTOCOL, Feature
 from conclave.core.state.local_records import REKEY_RESULT
 from conclave.core.state.view import AREA_CLUSTER
 from tests.support.fakes import data_of, on_loop, started_standby, started_vault
+from tests.support.forgeries.members import store_as_older_release
 
 
 @pytest.mark.parametrize(("protocol", "is_readable"), [(PROTOCOL, False), (Feature.REPLICATION.version - 1, True)])
@@ -14,6 +15,7 @@ async def test_the_keyring_opens_the_new_shares_only_beside_an_older_member(prot
     async with started_vault() as fake, started_standby(fake) as standby:
         assert fake.made is not None
         standby.replica.protocol = protocol
+        await store_as_older_release(fake)
         nonce = data_of(await fake.write("sys/rekey/init", {"secret_shares": 1, "secret_threshold": 1}))["nonce"]
         entered = {"key": fake.made.shares_hex[0], "nonce": nonce}
 

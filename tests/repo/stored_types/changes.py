@@ -58,4 +58,5 @@ CHANGES: Final[dict[str, Change]] = {
     "system.backup.archive_settings:ArchiveSettings.is_append_only": Gated(
         Feature.APPEND_ONLY_ARCHIVES, "system.routes.archives"
     ),
+    "system.unseal.root_key_rotation:RootKeys.changed_ns": Harmless("Without it, the age of the root key is unknown."),
 }

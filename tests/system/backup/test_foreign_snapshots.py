@@ -10,7 +10,6 @@ import pytest
 from conclave.cluster.features import PROTOCOL
 from conclave.cluster.replica import JoinTicket, NewMember, NodeState
 from conclave.core.seal import join_proofs
-from conclave.core.state.local_records import JOIN_KEY
 from conclave.core.state.state_machine import RESTORING
 from conclave.sdk.engine import Response
 from conclave.sdk.errors import InvalidRequest, PermissionDenied, Sealed, Unavailable
@@ -331,9 +330,8 @@ async def admit(fake: FakeVault) -> None:
     """Let a node join that has opened its challenge."""
     assert fake.made is not None
     now_ns = fake.store.now_ns()
-    key = fake.lifecycle._secret(JOIN_KEY)
-    opened = join_proofs.open_challenge(key, "n2", fake.lifecycle.create_challenge("n2", now_ns))
-    assert opened is not None
+    slot = now_ns // 10**9 // join_proofs.CHALLENGE_SLOT_SECONDS
+    opened = join_proofs.expected_response(fake.lifecycle._join_keys().response_key, "n2", slot)
     claims = join_proofs.JoinClaims("127.0.0.1:8202", b"request", bytes(16), is_voter=True)
     new = NewMember("n2", claims.cluster_address, claims.request_pem, claims.incarnation, PROTOCOL, is_voter=True)
     await fake.lifecycle.admit(new, join_proofs.prove(opened, claims), now_ns)

@@ -123,7 +123,7 @@ async def test_new_shares_come_with_one_new_key_term_and_the_earlier_root_key_st
         assert key_term(fake) == 2
         assert fake.store.applied[0] == index + 1
         assert fake.vault.keys.root_key != before
-        assert earlier_root_keys(fake.view()) == (before,)
+        assert earlier_root_keys(fake.view(), fake.vault.serving_keys()) == (before,)
 
 
 @on_loop
@@ -380,7 +380,7 @@ async def test_a_snapshot_from_before_new_shares_is_restored_without_force_and_t
         assert not await reopened(fake, shares_of(fake))
         assert await reopened(fake, made[:2])
         assert await value(fake) == "after"
-        assert len(earlier_root_keys(fake.view())) == 2
+        assert len(earlier_root_keys(fake.view(), fake.vault.serving_keys())) == 2
 
 
 @on_loop

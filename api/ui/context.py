@@ -3,6 +3,7 @@
 import math
 import re
 from collections.abc import Iterable
+from functools import partial
 from typing import Any, Final
 from urllib.parse import urlencode
 
@@ -19,6 +20,7 @@ from conclave.api.ui.mounts import Mount, Mounts
 from conclave.api.ui.submission import Fields
 from conclave.api.ui.tabs import Tab, tabs_of
 from conclave.formats.text import clean_value
+from conclave.storage.barrier.derived_keys import CookieKeys
 
 NOTICE_SECONDS_MAX: Final = 60
 NOTICE_CHARACTERS_MAX: Final = 150
@@ -68,7 +70,7 @@ class PageContext:
         self.path = ""
         self.namespace = clean_value(self.query.get("namespace", "")).strip("/")
         self.is_sealed = listener.rules.is_sealed
-        self.cookies = Cookies(request.cookies, listener.rules.cookie_key, is_secure=caller.has_tls)
+        self.cookies = Cookies(request.cookies, partial(_cookie_keys, listener), is_secure=caller.has_tls)
         self.origin = self._browser_origin(has_tls=caller.has_tls)
         self.cookies.is_secure |= self.origin.startswith("https:")
         self.session = self.cookies.get(session.COOKIE, session.Session)
@@ -190,6 +192,12 @@ class PageContext:
         if self.request.headers.get("x-requested-with") == "fetch":  # `fetch` would follow, and use up the notice
             return Response(status_code=204, headers={"x-location": address})
         return RedirectResponse(address, 303)
+
+
+def _cookie_keys(listener: ListenerContext) -> CookieKeys | None:
+    if listener.update_rules is not None:
+        listener.update_rules()
+    return listener.rules.cookie_keys
 
 
 def _shortened(text: str) -> str:

@@ -1,19 +1,18 @@
 """The cookies of one request and its response.
 
 All are `HttpOnly`, `SameSite=Lax` and limited to /ui, so neither scripts nor the API see them. Records are encrypted with
-AES-256-GCM under the cluster's cookie key: nonce (12 bytes), then ciphertext and tag of the expiry and the record. The
-cookie's name is the associated data.
+AES-256-GCM under the newest cookie key: nonce (12 bytes), then ciphertext and tag of the expiry and the record. The
+cookie's name is the associated data. The id of the key's epoch and a dot come first, if there is an epoch.
 
-Browsers send a host's cookies to all its ports. The names of records end in a fingerprint of the key, so that two clusters
-behind two ports of `localhost` do not replace each other's sessions.
+Browsers send a host's cookies to all its ports. The names of records end in a fingerprint of the cluster, so that two
+clusters behind two ports of `localhost` do not replace each other's sessions.
 """
 
 import base64
-import hashlib
 import os
 import re
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Final, TypeVar
 
 import msgspec
@@ -23,6 +22,7 @@ from msgspec import Raw, Struct
 from starlette.responses import Response
 
 from conclave.sdk.errors import TooLarge
+from conclave.storage.barrier.derived_keys import CookieKeys
 
 VALUE_CHARACTERS_MAX: Final = 4000
 """Browsers silently drop a cookie above 4,096 bytes."""
@@ -38,17 +38,30 @@ class Cookies:
 
     Args:
         received: the request's cookies.
-        key: `HttpRules.cookie_key`; without one, there are no records.
+        keys: returns `HttpRules.cookie_keys`, which may change during a request; without them, there are no records.
         is_secure: whether the browser uses HTTPS.
     """
 
-    def __init__(self, received: Mapping[str, str], key: bytes, *, is_secure: bool) -> None:
+    def __init__(self, received: Mapping[str, str], keys: Callable[[], CookieKeys | None], *, is_secure: bool) -> None:
         self._received = received
-        self._cipher = AESGCM(key) if key else None
-        self._suffix = "-" + hashlib.sha256(key).hexdigest()[:8]
+        self._present_keys = keys
+        self._first_keys = keys()
+        self._suffix = "-" + (self._first_keys.fingerprint if self._first_keys else "")
         self.is_secure = is_secure
         self._changes: dict[str, str | None] = {}
         self._lifetimes_seconds: dict[str, int] = {}
+
+    @property
+    def keys(self) -> CookieKeys | None:
+        """The node's present keys; None if it was sealed when the request began."""
+        return self._first_keys and (self._present_keys() or self._first_keys)
+
+    @property
+    def has_unknown_epoch(self) -> bool:
+        """Whether a record may come from a node that is ahead of this one."""
+        keys = self.keys
+        texts = (text for name, text in self._received.items() if name.endswith(self._suffix))
+        return keys is not None and any(text.rpartition(".")[0] not in keys.by_epoch for text in texts)
 
     def get_text(self, name: str) -> str:
         """Return a cookie that is not encrypted; empty if there is none."""
@@ -61,13 +74,14 @@ class Cookies:
             self._lifetimes_seconds[_PREFIX + name] = kept_seconds
 
     def get(self, name: str, as_type: type[S]) -> S | None:
-        """Return a record; None if it is missing, expired, changed, or from another cluster."""
-        text = self.get_text(name + self._suffix)
-        if not text or self._cipher is None:
+        """Return a record; None if it is missing, expired, changed, from another cluster, or has an ended key."""
+        epoch, _, text = self.get_text(name + self._suffix).rpartition(".")
+        key = keys.by_epoch.get(epoch) if text and (keys := self.keys) else None
+        if key is None:
             return None
         try:
             data = base64.urlsafe_b64decode(text + "==")
-            plaintext = self._cipher.decrypt(data[:_NONCE_BYTES], data[_NONCE_BYTES:], name.encode())
+            plaintext = AESGCM(key).decrypt(data[:_NONCE_BYTES], data[_NONCE_BYTES:], name.encode())
             expires_seconds, record = msgspec.msgpack.decode(plaintext, type=tuple[float, Raw])
             return msgspec.msgpack.decode(record, type=as_type) if time.time() < expires_seconds else None
         except (ValueError, InvalidTag):  # msgspec's and Base64's errors are ValueErrors
@@ -79,17 +93,18 @@ class Cookies:
         Raises:
             TooLarge: it does not fit into a cookie.
         """
-        if self._cipher is None:
+        if (keys := self.keys) is None:
             return
         nonce, plaintext = os.urandom(_NONCE_BYTES), msgspec.msgpack.encode((time.time() + seconds_max, record))
-        text = base64.urlsafe_b64encode(nonce + self._cipher.encrypt(nonce, plaintext, name.encode())).rstrip(b"=")
+        data = nonce + AESGCM(keys.newest).encrypt(nonce, plaintext, name.encode())
+        text = base64.urlsafe_b64encode(data).rstrip(b"=").decode()
         if len(text) > VALUE_CHARACTERS_MAX:
             raise TooLarge(f"the {name} is too large for a cookie of {VALUE_CHARACTERS_MAX} characters")
-        self.set_text(name + self._suffix, text.decode())
+        self.set_text(name + self._suffix, f"{keys.epoch}.{text}" if keys.epoch else text)
 
     def delete(self, name: str) -> None:
         """Remove a record. A sealed node does not know its fingerprint, and removes the records of all clusters."""
-        if self._cipher is None:
+        if self._first_keys is None:
             names = re.compile(rf"{_PREFIX}{re.escape(name)}-[0-9a-f]{{8}}")
             self._changes.update(dict.fromkeys(filter(names.fullmatch, self._received)))
         elif self.get_text(name + self._suffix):

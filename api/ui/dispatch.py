@@ -1,6 +1,7 @@
 """The way of a request to the web interface: checks, the session, its page, and the headers of every response."""
 
 import logging
+from contextlib import suppress
 from typing import Final
 
 from starlette.requests import ClientDisconnect
@@ -52,6 +53,10 @@ async def respond(listener: ListenerContext, request: HttpRequest) -> Response:
         response = RedirectResponse(assets.asset_address("logo.svg") if path == "/favicon.ico" else ROOT)
     else:
         ctx = PageContext(listener, request)
+        if ctx.cookies.has_unknown_epoch:
+            with suppress(RequestError):  # Some pages work without a leader.
+                await _catch_up(ctx)
+            ctx = PageContext(listener, request)
         response = await _page_or_failure(ctx)
         ctx.cookies.add_to(response)
         if ctx.path == LOGIN_PATH or ctx.path.startswith(VAULT_PREFIX):  # applications open these pages as pop-ups
@@ -59,6 +64,11 @@ async def respond(listener: ListenerContext, request: HttpRequest) -> Response:
     for header, value in HEADERS.items():
         response.headers.setdefault(header, value)
     return response
+
+
+async def _catch_up(ctx: PageContext) -> None:
+    """Wait until this node has every committed keyring, as any read of the state does."""
+    await ctx.api.using(token="", namespace="").read("sys/internal/ui/mounts")
 
 
 async def _page_or_failure(ctx: PageContext) -> Response:
@@ -118,6 +128,8 @@ async def _take_form(ctx: PageContext) -> None:
 
 async def _resume_session(ctx: PageContext) -> None:
     if ctx.session is None:
+        if ctx.cookies.has_unknown_epoch:
+            await _catch_up(ctx)  # A node that is cut off reports that, instead of ending the session.
         raise SignedOut
     if not ctx.session.reaches(ctx.namespace):
         raise PermissionDenied(f'your token works only in the namespace "{ctx.session.namespace}" and below it')
@@ -129,5 +141,7 @@ async def _resume_session(ctx: PageContext) -> None:
         raise PermissionDenied(
             "your token cannot be used from this address or in this namespace, or its entity is disabled"
         ) from None
+    if ctx.cookies.get(session.COOKIE, session.Session) is None:  # This node has only now learned of a full epoch.
+        raise SignedOut
     if not ctx.is_background:
         ctx.session = await session.keep_alive(ctx.session, ctx.api, ctx.cookies)

@@ -49,7 +49,8 @@ async def failure_page(ctx: PageContext, error: RequestError) -> Response:
         return _interrupted(ctx, UNSEAL_PATH, "This node is sealed", "Unseal it", 503)
     if isinstance(error, SignedOut) or session.is_invalid_token(error):
         has_ended = ctx.session is not None
-        ctx.cookies.delete(session.COOKIE)
+        if has_ended:  # Otherwise, another node may be able to read it.
+            ctx.cookies.delete(session.COOKIE)
         ctx.session, ctx.sidebar = None, {}
         return _interrupted(ctx, LOGIN_PATH, "Your session has ended", "Sign in", 403, has_ended=has_ended)
     if isinstance(error, Denied):

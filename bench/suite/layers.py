@@ -28,6 +28,7 @@ from conclave.core.request.outcomes import Outcome
 from conclave.core.state.view import AREA_TOKENS
 from conclave.sdk.engine import Operation, Request, Response
 from conclave.storage.barrier.cipher import Barrier
+from conclave.storage.barrier.derived_keys import cookie_keys
 from conclave.storage.barrier.keyring import Keyring
 from conclave.storage.barrier.tree import Directory
 from conclave.storage.state.overlay import Overlay
@@ -305,7 +306,7 @@ class _Wire(asyncio.Transport):
 def protocols(handler: Handler) -> Callable[[], Connection]:
     """Return the factory of connections for a server with this handler."""
     shared = ListenerContext(handler, Metrics())
-    shared.rules.cookie_key = bytes(32)  # Without one, the listener takes its node for sealed.
+    shared.rules.cookie_keys = cookie_keys(Keyring.generate(0))  # Otherwise, the listener takes its node for sealed.
     shared.set_date(b"Thu, 01 Jan 1970 00:00:00 GMT")
     return lambda: Connection(shared)
 

@@ -14,7 +14,7 @@ from conclave.cli.output import show_document
 from conclave.cli.table import table
 from conclave.client.errors import EXIT_OK, CommandError, ServerError, UsageError
 from conclave.core.audit.chain.files import LogFile
-from conclave.core.audit.chain.links import Checkpoint
+from conclave.core.audit.chain.links import CLAIM_BYTES, Checkpoint
 from conclave.core.audit.chain.scanning import scan
 from conclave.core.audit.chain.verdict import Finding, Scope, Verdict, judge
 from conclave.formats.text import TextError
@@ -33,30 +33,39 @@ def verify_files(call: Call) -> int:
     )
     try:
         with doing("Error verifying the audit log"):
-            checkpoints = _checkpoints(call)  # before the files, which must have everything that these confirm
+            checkpoints, ends_ns = _checkpoints(call)  # before the files, which must have all that these confirm
             _check_nodes(scope, checkpoints)
             by_run = {each.run: each for each in checkpoints}
-            scans = [scan(file, partial(_invalid, call), by_run) for file in _files(call)]
+            scans = [scan(file, partial(_epochs, call), by_run, ends_ns) for file in _files(call)]
     except TextError as error:
         raise CommandError(f"Error reading {error}") from None
-    verdict = judge(scans, checkpoints, scope)
+    verdict = judge(scans, checkpoints, scope, ends_ns)
     if not show_document(call, msgspec.to_builtins(verdict)):
         call.out("\n".join(_lines(verdict)))
     return EXIT_OK if verdict.valid else EXIT_FINDINGS
 
 
-def _checkpoints(call: Call) -> list[Checkpoint]:
-    listed = _member(call.client.fetch("GET", "sys/audit-chain"), "checkpoints", list[dict[str, Any]])
-    return _converted([[each.get(name) for name in Checkpoint.__struct_fields__] for each in listed], list[Checkpoint])
+def _checkpoints(call: Call) -> tuple[list[Checkpoint], dict[str, int]]:
+    """Return the checkpoints, and the ends of the earlier epochs. Older servers have no epochs."""
+    response = call.client.fetch("GET", "sys/audit-chain")
+    listed = [
+        {"epoch": "", "is_final": False} | each for each in _member(response, "checkpoints", list[dict[str, Any]])
+    ]
+    rows = [[each.get(name) for name in Checkpoint.__struct_fields__] for each in listed]
+    return _converted(rows, list[Checkpoint]), _member(response, "epoch_ends_ns", dict[str, int], {})
 
 
-def _invalid(call: Call, claims: bytes) -> list[int]:
+def _epochs(call: Call, claims: bytes) -> dict[int, str]:
     response = call.client.fetch("PUT", "sys/audit-chain/verify", {"claims": base64.b64encode(claims).decode()})
-    return _member(response, "invalid", list[int])
+    invalid = _member(response, "invalid", set[int])
+    named = {
+        at: epoch for epoch, valid in _member(response, "epochs", dict[str, list[int]], {}).items() for at in valid
+    }
+    return {at: named.get(at, "") for at in range(len(claims) // CLAIM_BYTES) if at not in invalid}
 
 
-def _member(response: dict[str, Any], name: str, kind: type[T]) -> T:
-    return _converted(_converted(response.get("data"), dict[str, Any]).get(name), kind)
+def _member(response: dict[str, Any], name: str, kind: type[T], default: object = None) -> T:
+    return _converted(_converted(response.get("data"), dict[str, Any]).get(name, default), kind)
 
 
 def _converted(value: Any, kind: type[T]) -> T:

@@ -48,9 +48,7 @@ _NONCE: Final = slice(_PREFIX.stop, HEADER_BYTES)
 _CIPHERTEXT: Final = slice(HEADER_BYTES, None)
 _BUCKET_END: Final = ID_BYTES + 2  # leaves 112 bits of the name's hash
 _PERSON_CHILD: Final = b"conclave.child"
-_PERSON_AUDIT_CHAIN: Final = b"conclave.audit"
 _PERSON_CLIENT: Final = b"conclave.client"
-_PERSON_COOKIE: Final = b"conclave.cookie"
 _PERSON_DIRECTORY: Final = b"conclave.dir"
 _PERSON_ROW: Final = b"conclave.row"
 
@@ -149,14 +147,6 @@ class Barrier:
         if record[_PREFIX] not in self._ciphers:
             return "a record is encrypted under a key term that the keyring lacks"
         return "a record was changed or moved"
-
-    def cookie_key(self) -> bytes:
-        """Return a 32-byte key for cookies. It is derived from the name key, so sessions outlast a rotation."""
-        return blake2b(digest_size=32, key=self._name_key, person=_PERSON_COOKIE).digest()
-
-    def audit_chain_key(self) -> bytes:
-        """Return the 32-byte key of chained audit logs. It is the same after a rotation, and in every snapshot."""
-        return blake2b(digest_size=32, key=self._name_key, person=_PERSON_AUDIT_CHAIN).digest()
 
     def client_id(self, token: str) -> str:
         """Return a hash of a token that may be shown. It is keyed, because a chosen token could be guessed."""

@@ -101,6 +101,8 @@ class Keyring(msgspec.Struct, frozen=True, array_like=True):
     def restored_over(self, live: "Keyring", now_ns: int) -> "Keyring":
         """Return a backup's keyring for its restore into the same cluster: with a new key term, and the live epochs last."""
         epochs = (*(each for each in self.epochs if each not in live.epochs), *live.epochs)
+        if set(live.epochs) <= set(self.epochs):  # The backup is ahead, so an ended live epoch must not come last.
+            epochs = self.epochs
         return msgspec.structs.replace(self.rotate(now_ns, after=live.active), epochs=epochs)
 
     @property

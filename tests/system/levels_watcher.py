@@ -173,7 +173,7 @@ class Watcher:
         """Look for keys among all objects. `gc.freeze` hides those of earlier tests, and makes this quick."""
         gc.collect()
         found = Counter(type(each).__name__ for each in gc.get_objects() if type(each) in (Keys, Barrier, Keyring))
-        if found or self._fake.pipeline.namespace_keys or self._fake.vault.http_rules.cookie_key:
+        if found or self._fake.pipeline.namespace_keys or self._fake.vault.http_rules.cookie_keys:
             self.faults.append(f"keys outlive a seal: {dict(found)}")
 
 

@@ -262,9 +262,9 @@ class AuditBroker:
         wanted = {device.path: device for device in devices}
         for path in [path for path, opened in self._open.items() if wanted.get(path) != opened.record]:
             closed = self._open.pop(path)
-            with closed.without_workers(is_final=True):
+            with closed.without_workers(is_final=True) as failure:
                 if closed.chain is not None:
-                    closed.chain.end_run()
+                    closed.chain.end_run(is_exact=failure is None)
             if closed.device is not None:
                 closed.device.close()
         for path, record in wanted.items():
@@ -294,8 +294,8 @@ class AuditBroker:
         self.write_waiting()
         for opened in self._open.values():
             if opened.chain is not None:
-                with opened.without_workers():
-                    opened.chain.end_run()
+                with opened.without_workers() as failure:
+                    opened.chain.end_run(is_exact=failure is None)
 
     def close(self) -> None:
         """Close every device."""

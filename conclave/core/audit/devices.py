@@ -50,14 +50,14 @@ class Chain(Protocol):
     def write(self, device: Device, lines: list[bytes], *, is_verification: bool) -> None:
         """Write records with their links; raises like `Device.write`. `is_verification`: they are about `audit verify`."""
 
-    def position(self) -> tuple[bytes, Tail] | None:
-        """Return the label and the tail of the present run, for a worker that continues it."""
+    def position(self) -> tuple[str, bytes, Tail] | None:
+        """Return the epoch, the label and the tail of the present run, for a worker that continues it."""
 
     def advance(self, tail: Tail) -> None:
         """Count the records that workers have added to the present run."""
 
-    def end_run(self) -> None:
-        """End the present series of records."""
+    def end_run(self, *, is_exact: bool = False) -> None:
+        """End the present series of records. `is_exact`: the device cannot have an uncounted one."""
 
 
 def joined(lines: list[bytes], prefix: bytes) -> bytes:

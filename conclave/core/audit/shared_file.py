@@ -17,6 +17,7 @@ import signal
 import struct
 import time
 from collections.abc import Collection
+from hashlib import blake2s
 from pathlib import Path
 from typing import Final
 
@@ -41,6 +42,11 @@ _GRANT: Final = struct.Struct("=16sQQ48p")  # the device's tag, the file's devic
 _TAIL: Final = struct.Struct("=Q32s")
 _STATE_AT: Final = _GRANT.size + _TAIL.size
 _FLOCK: Final = struct.Struct("hhqqi4x")  # fcntl(2)
+
+
+def tag_in_epoch(tag: bytes, epoch: str) -> bytes:
+    """Return the tag for the grants of a chained device. A worker with the key of another epoch finds no grant."""
+    return blake2s(tag + epoch.encode(), digest_size=len(tag)).digest() if epoch else tag
 
 
 class Slot:
@@ -172,8 +178,8 @@ class SharedFile:
         if file_id is not None and self._chain is None:
             slot.grant(self._tag, file_id, b"")
         elif file_id is not None and self._chain is not None and (position := self._chain.position()):
-            label, slot.tail = position
-            slot.grant(self._tag, file_id, label)
+            epoch, label, slot.tail = position
+            slot.grant(tag_in_epoch(self._tag, epoch), file_id, label)
         else:
             slot.revoke()
         slot.unlock()

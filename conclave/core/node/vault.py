@@ -56,8 +56,10 @@ from conclave.sdk.engine import Engine, Request
 from conclave.sdk.errors import InternalError, RequestError, Sealed, Unavailable
 from conclave.sdk.registry import Registry
 from conclave.storage.barrier.cipher import Barrier
+from conclave.storage.barrier.derived_keys import cookie_keys
 from conclave.storage.barrier.keyring import Keyring
-from conclave.storage.errors import NotWritable, TransactionClosed, is_corruption
+from conclave.storage.barrier.seal import KEYRING_KEY
+from conclave.storage.errors import NotWritable, StorageError, TransactionClosed, is_corruption
 from conclave.storage.state.transaction import Transaction
 from conclave.storage.state.writeset import WriteSet
 
@@ -108,6 +110,7 @@ class Vault(LocalNode, Owner):
 
     Attributes:
         handle: serves a request.
+        committed_keyring: for cookies and audit chains; that of `keys` may be a proposal, and get lost.
         active_time_ns: the date at which it reached `Level.ACTIVE`, for `sys/leader`; 0 below that level.
         admitting: the number of nodes that are being admitted.
     """
@@ -133,6 +136,7 @@ class Vault(LocalNode, Owner):
         self.peers: Peers = replica
         self.membership: Membership = replica
         self.keys: Keys | None = None
+        self.committed_keyring: Keyring | None = None
         self.role = Role()
         self.is_stopping = False
         self.active_time_ns = self.admitting = 0
@@ -255,11 +259,24 @@ class Vault(LocalNode, Owner):
         if self.keys is not None:
             self.seal()
         self.keys = keys
-        self.http_rules.cookie_key = keys.barrier.cookie_key()
+        self._derive_keys(keys.barrier.keyring)
         self.store.barrier = keys.barrier
-        keys.on_changed = partial(self.publish, Event.RULES_CHANGED)
+        keys.on_changed = self._keyring_changed
         log.info("unsealed")
         self._update_level()
+
+    def _keyring_changed(self) -> None:
+        if self.keys is not None:
+            with suppress(StorageError):  # The scrubber reports a damaged record.
+                wrapped = self.store.overlay.get(KEYRING_KEY, uncommitted=False)
+                self._derive_keys(self.keys.open_keyring(wrapped or b"")[1])
+        self.publish(Event.RULES_CHANGED)
+
+    def _derive_keys(self, keyring: Keyring | None) -> None:
+        before, self.committed_keyring = self.committed_keyring, keyring
+        self.http_rules.cookie_keys = None if keyring is None else cookie_keys(keyring)
+        if before is not None and keyring is not None and before.epochs != keyring.epochs:
+            self.audit_broker.end_runs()  # A run has one key.
 
     def seal(self) -> None:
         """Discard all keys before this returns; nothing more is read with them. A step that fails is only logged."""
@@ -270,7 +287,7 @@ class Vault(LocalNode, Owner):
         keys, self.keys = self.keys, None
         if keys is None:
             return
-        self.http_rules.cookie_key = b""
+        self._derive_keys(None)
         self.store.barrier = None
         keys.barrier.forget_plaintext()  # A waiting request may still refer to the barrier.
         self._update_level()

@@ -11,6 +11,7 @@ from typing import Final, NamedTuple
 from msgspec import Struct
 
 from conclave.sdk.engine import Request
+from conclave.storage.barrier.derived_keys import CookieKeys
 
 MFA_HEADER: Final = "x-vault-mfa"
 AUTHORIZATION_HEADER: Final = "authorization"
@@ -44,7 +45,7 @@ class HttpSettings(NamedTuple):
     passed_headers: Collection[str]
     ui_headers: Mapping[str, Sequence[str]]
     wants_certificates: bool
-    cookie_key: bytes
+    cookie_keys: CookieKeys | None
 
 
 class HttpRules:
@@ -56,7 +57,7 @@ class HttpRules:
         passed_headers: names in lower case of those that some mount passes to its engine.
         ui_headers: of responses below `/ui/`, with their values.
         wants_certificates: whether a mounted auth method reads client certificates.
-        cookie_key: encrypts the cookies of the web interface; the same on all nodes, and empty while this one is sealed.
+        cookie_keys: encrypt the cookies of the web interface; the same on all nodes, and None while this one is sealed.
         listeners: each returns its requests in flight; listeners add themselves.
         senders: each sends the responses that its listener has collected in this event loop iteration.
         poll_workers: updates the requests of worker processes among these; None without workers.
@@ -64,7 +65,7 @@ class HttpRules:
 
     __slots__ = (
         "audited_headers",
-        "cookie_key",
+        "cookie_keys",
         "cors",
         "listeners",
         "passed_headers",
@@ -80,7 +81,7 @@ class HttpRules:
         self.passed_headers: Collection[str] = ()
         self.ui_headers: Mapping[str, Sequence[str]] = {}
         self.wants_certificates = False
-        self.cookie_key = b""
+        self.cookie_keys: CookieKeys | None = None
         self.listeners: list[Callable[[], Iterable[InFlight]]] = []
         self.senders: list[Callable[[], None]] = []
         self.poll_workers: Callable[[], Awaitable[None]] | None = None
@@ -88,7 +89,7 @@ class HttpRules:
     @property
     def is_sealed(self) -> bool:
         """Whether the node is sealed. Then the settings are missing or outdated."""
-        return not self.cookie_key
+        return self.cookie_keys is None
 
     @property
     def settings(self) -> HttpSettings:

@@ -311,6 +311,8 @@ class Snapshots:
 
     async def _bring_in(self, copy: StateCopy, keys: Keys) -> "Setbacks":
         """Stage a state of this cluster on every node, then swap."""
+        from conclave.core.audit.chain.table import keep_checkpoints  # noqa: PLC0415  (an idle node lacks it)
+
         vault, store = self._vault, self._vault.store
         with replacing_state(vault) as staging:
             await staging.settle()
@@ -320,6 +322,7 @@ class Snapshots:
             own = own_records(vault, store.writing(), keyring)
             setbacks = await self._compare(copy)
             note_restore(copy.view())
+            keep_checkpoints(vault.view(keys, store.reading()), copy.view())
             staging.time_ns = lambda: copy.time_ns
             await staging.run(portions_of(_chunks_of(copy), own))
         return setbacks

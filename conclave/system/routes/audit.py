@@ -19,10 +19,11 @@ from conclave.core.audit.records import Subject
 from conclave.core.context.request_context import RequestContext, core_context
 from conclave.core.state.view import AREA_AUDIT
 from conclave.formats.timestamps import rfc3339
-from conclave.sdk.engine import Context, Feature, Operation, Request, Response, Step, Works, operation
+from conclave.sdk.engine import Context, Feature, Later, Operation, Request, Response, Step, Works, operation
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.marks import common, one_of
 from conclave.sdk.hints import hints
+from conclave.storage.barrier.derived_keys import NO_EPOCH, chain_keys, epoch_ends_ns
 from conclave.system.lifecycle import Lifecycle
 
 if TYPE_CHECKING:
@@ -115,6 +116,8 @@ class AuditOperations:
         forbidden = self.lifecycle.vault.audit_broker.forbidden
         write = run.write if run else None
         await asyncio.to_thread(broker.probe, device, subject, forbidden, ctx.wall_ns, write)  # a collector may be slow
+        if run is not None:
+            run.end(is_exact=True)
 
         def put(step: Context) -> Response:
             if ignored:
@@ -153,15 +156,17 @@ class AuditOperations:
     def read_checkpoints(self, ctx: RequestContext) -> Response:
         """Return the last confirmed record of each run of the chained audit devices, for `conclave audit verify`."""
         known = [*_checkpoints(ctx).all(), *self.lifecycle.vault.audit_chains.of_files()]
-        latest = {each.run: each for each in sorted(known, key=lambda each: (each.run, each.records))}
+        latest = {each.run: each for each in sorted(known, key=lambda each: (each.run, each.progress))}
         shown = [structs.asdict(each) | {"time": rfc3339(each.time_ns)} for each in latest.values()]
-        return Response({"checkpoints": shown})
+        ends_ns = epoch_ends_ns(self.lifecycle.vault.committed_keyring or ctx.view.barrier.keyring)
+        dates_ns = {epoch: ctx.to_wall(end_ns) for epoch, end_ns in ends_ns.items()}
+        return Response({"checkpoints": shown, "epoch_ends_ns": dates_ns})
 
     @operation("audit-chain/verify", update=VerifyClaims, writes=False, works=Works.WITHOUT_CHECKPOINT)
     @hints(title="Compare keyed hashes of audit records", belongs_to="")
-    def verify_claims(self, ctx: RequestContext, body: VerifyClaims) -> Response:
-        """Return the positions of the records whose keyed hash is wrong, from 0. It never returns a hash."""
-        from conclave.core.audit.chain.links import CLAIM_BYTES, CLAIMS_MAX, invalid_claims  # noqa: PLC0415
+    def verify_claims(self, ctx: RequestContext, body: VerifyClaims) -> Later:
+        """Return the positions of the records whose keyed hash is wrong, from 0, and the others by key epoch."""
+        from conclave.core.audit.chain.links import CLAIM_BYTES, CLAIMS_MAX  # noqa: PLC0415
 
         if len(body.claims) * 3 > CLAIMS_MAX * CLAIM_BYTES * 4:
             raise InvalidRequest(f"there can be at most {CLAIMS_MAX} claims in a request")
@@ -171,7 +176,23 @@ class AuditOperations:
             raise InvalidRequest("claims is not valid base64") from None
         if not claims or len(claims) % CLAIM_BYTES:
             raise InvalidRequest(f"claims must have {CLAIM_BYTES} bytes for each record")
-        return Response({"invalid": invalid_claims(ctx.view.barrier.audit_chain_key(), claims)})
+        return _compare(claims, chain_keys(ctx.view.barrier.keyring))
+
+
+async def _compare(claims: bytes, keys: dict[str, bytes]) -> Response:
+    from conclave.core.audit.chain.links import CLAIM_BYTES, valid_claims  # noqa: PLC0415  (as below)
+
+    invalid = set(range(len(claims) // CLAIM_BYTES))
+    epochs: dict[str, list[int]] = {}
+    for epoch, key in reversed(keys.items()):
+        valid = valid_claims(key, claims, sorted(invalid))
+        invalid.difference_update(valid)
+        if valid and epoch != NO_EPOCH:
+            epochs[epoch] = valid
+        if not invalid:
+            break
+        await asyncio.sleep(0)  # Each key may take a millisecond.
+    return Response({"invalid": sorted(invalid), **({"epochs": epochs} if epochs else {})})
 
 
 def _checkpoints(ctx: RequestContext) -> "CheckpointTable":

@@ -15,9 +15,10 @@ from conclave.core.audit.chain.links import Linker
 from conclave.core.audit.devices import joined
 from conclave.core.audit.file_device import OPEN_FLAGS, file_id_of, take_back
 from conclave.core.audit.options import destination
-from conclave.core.audit.shared_file import WRITING, WRITTEN, WRITTEN_SLOWLY, Slot, Slots
+from conclave.core.audit.shared_file import WRITING, WRITTEN, WRITTEN_SLOWLY, Slot, Slots, tag_in_epoch
 from conclave.core.audit.threaded_file import SLOW_SECONDS, Rate
 from conclave.storage.barrier.cipher import Barrier
+from conclave.storage.barrier.derived_keys import newest_chain_key
 
 LOCK_SECONDS_MAX: Final = 0.02
 """After this wait, the main process gets the records, and deals with the holder of the lock."""
@@ -36,7 +37,7 @@ class AuditFiles:
         for file in self._files.values():
             file.close()
         self._files = {
-            each.path: _File(each, barrier.audit_chain_key(), self._slots)
+            each.path: _File(each, *newest_chain_key(barrier.keyring), self._slots)
             for each in devices
             if each.type == "file" and barrier is not None
         }
@@ -55,9 +56,9 @@ class AuditFiles:
 
 
 class _File:
-    def __init__(self, device: AuditDevice, chain_key: bytes, slots: Slots) -> None:
+    def __init__(self, device: AuditDevice, epoch: str, chain_key: bytes, slots: Slots) -> None:
         self._slots = slots
-        self._tag = device.tag()
+        self._tag = tag_in_epoch(device.tag(), epoch) if device.is_chained else device.tag()
         self._path = destination(device.type, device.options)
         self._prefix = device.prefix
         self._linker = Linker(chain_key, self._prefix) if device.is_chained else None

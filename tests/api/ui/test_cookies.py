@@ -6,8 +6,10 @@ from starlette.responses import Response
 
 from conclave.api.ui.cookies import Cookies
 from conclave.sdk.errors import TooLarge
+from conclave.storage.barrier.derived_keys import cookie_keys
+from conclave.storage.barrier.keyring import Keyring
 
-KEY = bytes(range(32))
+KEY = cookie_keys(Keyring.generate(0))
 
 
 class Record(Struct):
@@ -16,14 +18,14 @@ class Record(Struct):
 
 def sent(text="confidential", seconds_max=60, *, is_secure=False):
     """Return the cookie that holds a record."""
-    cookies, response = Cookies({}, KEY, is_secure=is_secure), Response()
+    cookies, response = Cookies({}, lambda: KEY, is_secure=is_secure), Response()
     cookies.set("record", Record(text), seconds_max)
     cookies.add_to(response)
     return next(iter(SimpleCookie(response.headers["set-cookie"]).values()))
 
 
 def read(name, value, key=KEY, record="record"):
-    return Cookies({name: value}, key, is_secure=False).get(record, Record)
+    return Cookies({name: value}, lambda: key, is_secure=False).get(record, Record)
 
 
 def test_a_record_comes_back():
@@ -58,7 +60,7 @@ def test_a_value_works_only_under_its_own_name():
     assert read(cookie.key.replace("record", "other"), cookie.value, record="other") is None
 
 
-@pytest.mark.parametrize("key", [bytes(32), b""], ids=["another cluster", "a sealed node"])
+@pytest.mark.parametrize("key", [cookie_keys(Keyring.generate(0)), None], ids=["another cluster", "a sealed node"])
 def test_other_keys_find_no_record(key):
     cookie = sent()
 

@@ -121,6 +121,8 @@ def test_the_log_of_workers_outlasts_a_restore_and_a_rotation_of_keys(tmp_path):
         node.request("PUT", "sys/rotate", token=cluster.token)
         subprocess.run(conclave("operator", "raft", "snapshot", "restore", str(snapshot)), env=variables, check=True)
         with load(cluster) as served:
+            wait_until(lambda: served[node] >= 200, "the workers write under the first key")
+            node.request("PUT", "sys/rotate/root", token=cluster.token)
             wait_until(lambda: served[node] >= 600, "the log needs two requests for its verification")
 
         intact = verify(cluster, file)

@@ -38,6 +38,8 @@ CHANGES: Final[dict[str, Change]] = {
     ),
     "system.replication.records:Progress.generation": _OWNERSHIP,
     "system.replication.records:Progress.is_final": _SWITCHOVER,
+    "core.audit.chain.links:Checkpoint.epoch": Harmless("It is empty until the keyring has an epoch, which is gated."),
+    "core.audit.chain.links:Checkpoint.is_final": Harmless("Without it, a run is judged like that of a killed node."),
     "core.policy.control_groups:ControlGroup.remarks": Harmless("They only become warnings for the policy's writer."),
     "core.policy.control_groups:Factor.group_ids": Gated(Feature.CONTROL_GROUP_DEFAULTS, "system.routes.policies"),
     "core.quotas.lease_counts:_Rules.generation": Gated(Feature.RAISED_LIMITS, "system.routes.quotas"),

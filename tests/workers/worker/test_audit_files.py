@@ -97,6 +97,19 @@ def test_both_processes_continue_one_chain_without_a_message(worker, file, prefi
     assert worker.run(proof_of(worker.fake)).first(b"".join(lines[:-1]))[0] == "cut off"
 
 
+@pytest.mark.parametrize(("is_outdated", "messages"), [(False, []), (True, ["Record"])])
+def test_a_worker_continues_a_run_only_with_its_key(worker, file, monkeypatch, is_outdated, messages):
+    worker.run(enable(worker.fake, file))
+    worker.data(PATH)
+    if is_outdated:
+        monkeypatch.setattr(audit_files.AuditFiles, "use", lambda *_: None)
+
+    worker.main.write("sys/rotate/root")
+
+    assert messages_of_read(worker) == messages
+    assert finding(worker, file) is None
+
+
 def test_a_file_with_a_time_limit_is_written_by_the_main_process(worker, file, tmp_path):
     records = worker.audit(tmp_path / "shared")
     worker.main.write("sys/audit/strict", {"type": "file", "options": {"file_path": str(file), "write_timeout": "9s"}})

@@ -1,6 +1,5 @@
 """Compares two secrets or two folders, and copies a key from one secret to the other. No page here has a value."""
 
-import secrets
 from itertools import islice
 from typing import Any, Final
 
@@ -10,7 +9,7 @@ from conclave.api.ui import filters
 from conclave.api.ui.client import PAGE_NAMES
 from conclave.api.ui.context import PageContext
 from conclave.api.ui.pages.kv.draft import fingerprint
-from conclave.api.ui.pages.kv.form import fingerprint_key
+from conclave.api.ui.pages.kv.form import fingerprint_key, new_salt
 from conclave.api.ui.pages.kv.places import Place, place_at
 from conclave.api.ui.pages.kv.remote import with_remote
 from conclave.api.ui.pages.kv.store import (
@@ -77,7 +76,7 @@ def _row(found: Difference) -> dict[str, Any]:
 async def _secrets(ctx: PageContext, *places: Place) -> dict[str, Any]:
     both = [await each.store.secret(each.name) for each in places]
     states = [await each.comparable() for each in both]
-    after, salt = ctx.query.get("after"), secrets.token_urlsafe(12)
+    after, salt = ctx.query.get("after"), new_salt(ctx)
     rows = [row for row in compared_keys(states[0].data, states[1].data) if after is None or row.key > after]
     return {
         "sides": list(zip(both, states, strict=True)),

@@ -70,7 +70,7 @@ class Editor:
     def opened(cls, store: Store, secret: Secret | None, snapshot: Snapshot) -> "Editor":
         """Begin an edit."""
         _check_size(snapshot.data)
-        salt = secrets.token_urlsafe(12)
+        salt = new_salt(store.ctx)
         draft = Draft.of(fingerprint_key(store.ctx, salt), snapshot.data)
         is_large = len(draft.rows) > ROWS_MAX
         start = Start(secret is None, "closed" if is_large else "rows", snapshot.version, salt, {})
@@ -145,10 +145,20 @@ def start_in(ctx: PageContext) -> Start:
         raise InvalidRequest(DAMAGED) from None
 
 
+def new_salt(ctx: PageContext) -> str:
+    """Return the salt for a form. It names the key's epoch, so that the form outlasts a rotation."""
+    keys = ctx.cookies.keys
+    assert keys is not None, "the page is authenticated"
+    return f"{keys.epoch}.{secrets.token_urlsafe(12)}"
+
+
 def fingerprint_key(ctx: PageContext, salt: str) -> bytes:
     """Return a key for one edit of one secret. It does not depend on the token, so an edit outlasts a new login."""
     purpose = msgspec.json.encode(["kv fingerprints", ctx.namespace, ctx.path, salt])
-    return hmac.digest(ctx.listener.rules.cookie_key, purpose, "sha256")
+    keys = ctx.cookies.keys
+    assert keys is not None, "the page is authenticated"
+    # After a full epoch, no fingerprint matches, as if somebody else had changed every value.
+    return hmac.digest(keys.by_epoch.get(salt.rpartition(".")[0]) or keys.newest, purpose, "sha256")
 
 
 def _check_size(data: Mapping[str, Any]) -> None:

@@ -30,6 +30,8 @@ from conclave.core.state.role import Role
 from conclave.core.state.state_machine import ProposalResult, ReplicatedState, result_of
 from conclave.core.state.view import StateView
 from conclave.sdk.errors import RequestError
+from conclave.storage.barrier.derived_keys import NO_EPOCH, chain_keys, newest_chain_key
+from conclave.storage.barrier.keyring import Keyring
 from conclave.storage.errors import StorageError
 from conclave.storage.state.transaction import Transaction
 
@@ -54,6 +56,7 @@ class Node(Protocol):
     replica: Replica
     audit_broker: AuditBroker
     keys: Keys | None
+    committed_keyring: Keyring | None
     is_stopping: bool
     role: Role
 
@@ -91,9 +94,9 @@ class Checkpointer(Keeper):
         self._send = send
         self._running: dict[Run, AuditDevice] = {}
         self._ended: list[Checkpoint] = []  # oldest first
-        self._committed: dict[str, int] = {}  # numbers of records, by run
+        self._committed: dict[str, tuple[int, bool]] = {}  # `Checkpoint.progress`, by run
         self._last_start: Checkpoint | None = None
-        self._key_hash = b""  # of the chain key of its runs
+        self._key_hash = b""  # of the first chain key of its runs' cluster
         self._is_failing = False
 
     # -- runs --
@@ -109,11 +112,13 @@ class Checkpointer(Keeper):
 
     def new_run(self, device: AuditDevice) -> Run:
         """Return a run that follows this node's last one; the caller commits its checkpoints."""
-        node, keys = self._node, self._node.keys
+        node, keys, keyring = self._node, self._node.keys, self._node.committed_keyring
         assert keys is not None, "only an unsealed node has devices"
-        key, now_ns = keys.barrier.audit_chain_key(), node.store.wall_ns()
-        self._key_hash = sha256(key).digest()
-        name = log_id(key, device.path, device.type, destination(device.type, device.options))
+        assert keyring is not None, "it comes with the keys"
+        epoch, key = newest_chain_key(keyring)
+        first_key, now_ns = chain_keys(keyring)[NO_EPOCH], node.store.wall_ns()
+        self._key_hash = sha256(first_key).digest()
+        name = log_id(first_key, device.path, device.type, destination(device.type, device.options))
         known = [each for each in self._ended if each.log == name]
         with contextlib.suppress(StorageError):  # A corrupt checkpoint must not stop the audit log.
             stored = CheckpointTable(node.view(keys, node.store.reading())).latest(name, self._node_id)
@@ -122,14 +127,14 @@ class Checkpointer(Keeper):
         # A run whose first record has timed out has no checkpoint, but may be in the log.
         after = max(filter(None, (previous, self._last_start)), key=lambda each: each.run, default=None)
         start = self._last_start = Checkpoint(
-            name, device.path, self._node_id, run_id(now_ns, os.urandom(4), after), 0, "", now_ns
+            name, device.path, self._node_id, run_id(now_ns, os.urandom(4), after), 0, "", now_ns, epoch
         )
         return Run(key, start, previous, device.options.get("prefix", "").encode())
 
     @override
     def ended(self, run: Run) -> None:
         del self._running[run]
-        final = run.checkpoint(self._node.store.wall_ns(), is_final=True)
+        final = run.checkpoint(self._node.store.wall_ns())
         if final is not None:
             self._ended = [*self._ended, final][-ENDED_MAX:]
             if self.is_awake and not self._node.is_stopping:  # It must not wait for the end of the pause.
@@ -139,7 +144,7 @@ class Checkpointer(Keeper):
     def forget_foreign_runs(self) -> None:
         """Drop the ended runs if the state has another cluster's keys, which could never verify them."""
         keys = self._node.keys
-        if keys is not None and sha256(keys.barrier.audit_chain_key()).digest() != self._key_hash:
+        if keys is not None and sha256(chain_keys(keys.barrier.keyring)[NO_EPOCH]).digest() != self._key_hash:
             self._ended = []
 
     def of_files(self) -> list[Checkpoint]:
@@ -189,7 +194,7 @@ class Checkpointer(Keeper):
             self._propose(due, settled)
 
     def _note_committed(self, due: Sequence[Checkpoint]) -> None:
-        self._committed |= {each.run: each.records for each in due}
+        self._committed |= {each.run: each.progress for each in due}
         self._node.audit_broker.metrics.audit_checkpoint.add()
 
     def _due(self) -> list[Checkpoint]:
@@ -198,8 +203,8 @@ class Checkpointer(Keeper):
         self._node.audit_broker.follow_workers()
         now_ns = self._node.store.wall_ns()
         known = [*self._ended, *filter(None, (run.checkpoint(now_ns) for run in self._running))]
-        self._committed = {each.run: self._committed.get(each.run, 0) for each in known}
-        return [each for each in known if each.records > self._committed[each.run]]
+        self._committed = {each.run: self._committed.get(each.run, (0, False)) for each in known}
+        return [each for each in known if each.progress > self._committed[each.run]]
 
     async def _deliver(self, due: Sequence[Checkpoint]) -> bool:
         try:

@@ -4,7 +4,7 @@
 
     LOG       a device with its destination; starts with "s" if a syslog daemon adds headers, otherwise with "r"
     NODE      a hash of the node's id
-    RUN       an uninterrupted series of records; the ids of a node's runs ascend
+    RUN       an uninterrupted series of records under one key; the ids of a node's runs ascend
     NUMBER    the record's position in its run, from 1
     LENGTH    the bytes before the field, with the device's prefix
     PREVIOUS  the MAC of the previous record; in record 1, the node's previous run and its number of records
@@ -15,6 +15,7 @@ A verifier computes the digests, and the server compares the MACs. So the key an
 
 import hmac
 import re
+from collections.abc import Iterable
 from hashlib import blake2s, sha256
 from typing import Final, NamedTuple
 
@@ -45,6 +46,13 @@ class Checkpoint(Struct, array_like=True, frozen=True):
     records: int
     mac: str
     time_ns: int
+    epoch: str = ""  # of the run's key
+    is_final: bool = False  # the run has certainly no further record
+
+    @property
+    def progress(self) -> tuple[int, bool]:
+        """Orders the checkpoints of a run."""
+        return self.records, self.is_final
 
 
 class Link(NamedTuple):
@@ -52,7 +60,7 @@ class Link(NamedTuple):
 
     Attributes:
         start: the offset of the hashed text in the line.
-        claim: its digest and its MAC, for `invalid_claims`.
+        claim: its digest and its MAC, for `valid_claims`.
     """
 
     log: str
@@ -113,15 +121,15 @@ def link_of(line: bytes) -> Link | None:
     return Link(log, node, run, int(number), previous, mac, start, digest + bytes.fromhex(mac))
 
 
-def invalid_claims(key: bytes, claims: bytes) -> list[int]:
-    """Return the positions of the claims, `CLAIM_BYTES` each, whose MAC is not that of their digest."""
-    keyed, invalid = keyed_hash(key), []
-    for position, at in enumerate(range(0, len(claims), CLAIM_BYTES)):
-        mac = keyed.copy()
+def valid_claims(key: bytes, claims: bytes, positions: Iterable[int]) -> list[int]:
+    """Return those of the positions whose claim, of `CLAIM_BYTES`, has the MAC of its digest under this key."""
+    keyed, valid = keyed_hash(key), []
+    for position in positions:
+        at, mac = position * CLAIM_BYTES, keyed.copy()
         mac.update(claims[at : at + DIGEST_BYTES])
-        if not hmac.compare_digest(mac.digest(), claims[at + DIGEST_BYTES : at + CLAIM_BYTES]):
-            invalid.append(position)
-    return invalid
+        if hmac.compare_digest(mac.digest(), claims[at + DIGEST_BYTES : at + CLAIM_BYTES]):
+            valid.append(position)
+    return valid
 
 
 def keyed_hash(key: bytes) -> blake2s:

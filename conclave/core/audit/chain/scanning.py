@@ -9,13 +9,14 @@ import re
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from typing import Any, Final, NamedTuple, TypeAlias
 
+import msgspec
 from msgspec import Struct
 
 from conclave.core.audit.chain.files import LogFile
 from conclave.core.audit.chain.links import CLAIMS_MAX, Checkpoint, Link, link_of
 
-Check: TypeAlias = Callable[[bytes], Collection[int]]
-"""Returns the positions of the invalid ones among some claims, like `links.invalid_claims`."""
+Check: TypeAlias = Callable[[bytes], Mapping[int, str]]
+"""Returns the epoch of each valid one among some claims, by its position."""
 
 BATCH_BYTES_MAX: Final = 8 << 20
 """Limit of the lines that wait for the server's response."""
@@ -23,6 +24,7 @@ INTERRUPTIONS_MAX: Final = 1000
 """After this many faults and breaks, the rest of a file is not read."""
 _RECORD_START: Final = b'{"time":"'
 _TIME: Final = re.compile(rb'\{"time":"([0-9T:.Z-]{20,30})"')
+_ILLEGIBLE: Final = "illegible"  # sorts after every time
 _REQUEST_ID: Final = re.compile(rb'"request":\{.{0,4096}?"id":"([0-9A-Za-z-]{1,64})"')
 _PLAIN_ID: Final = re.compile(r"[0-9A-Za-z-]{1,64}")
 
@@ -36,12 +38,17 @@ class Place(NamedTuple):
 
 
 class Segment(Struct):
-    """Consecutive records of one run in one file; records of other nodes may lie between them."""
+    """Consecutive records of one run in one file; records of other nodes may lie between them.
+
+    Under a replaced key, a segment also ends at its run's checkpoint, and has the `latest_time` of its records.
+    """
 
     first: Link
     start: Place
     last: Link
     end: Place
+    epoch: str
+    latest_time: str = ""
 
 
 class Fault(Struct):
@@ -73,6 +80,10 @@ class Scan(Struct, eq=False):
     is_complete: bool = True
 
 
+class _Dated(Struct):
+    time: str
+
+
 class _Line(NamedTuple):
     number: int
     text: bytes
@@ -84,27 +95,28 @@ class _Line(NamedTuple):
         return Place(self.number, _request_id(self.text), time[1].decode() if time else "")
 
 
-def scan(file: LogFile, check: Check, checkpoints: Mapping[str, Checkpoint]) -> Scan:
-    """Read a file; `checkpoints` are by run.
+def scan(file: LogFile, check: Check, checkpoints: Mapping[str, Checkpoint], replaced: Collection[str]) -> Scan:
+    """Read a file; `checkpoints` are by run, and `replaced` has the earlier epochs.
 
     Raises:
         TextError: it cannot be read.
     """
-    scanner = _Scanner(Scan(file.name, file.conversions), checkpoints)
-    for line, is_authentic in _checked(file.lines(), check):
-        scanner.take(line, line.link if is_authentic else None)
+    scanner = _Scanner(Scan(file.name, file.conversions), checkpoints, replaced)
+    for line, epoch in _checked(file.lines(), check):
+        scanner.take(line, None if epoch is None else line.link, epoch or "")
         if scanner.interruptions >= INTERRUPTIONS_MAX:
             scanner.result.is_complete = False
             break
     return scanner.finish()
 
 
-def _checked(lines: Iterable[bytes], check: Check) -> Iterator[tuple[_Line, bool]]:
+def _checked(lines: Iterable[bytes], check: Check) -> Iterator[tuple[_Line, str | None]]:
     for batch in _batches(lines):
         linked = [(line.number, line.link.claim) for line in batch if line.link is not None]
-        invalid = {linked[at][0] for at in check(b"".join(claim for _, claim in linked))} if linked else set()
+        valid = check(b"".join(claim for _, claim in linked)) if linked else {}
+        epochs = {number: valid.get(at) for at, (number, _) in enumerate(linked)}
         for line in batch:
-            yield line, line.number not in invalid
+            yield line, epochs.get(line.number)
 
 
 def _batches(lines: Iterable[bytes]) -> Iterator[list[_Line]]:
@@ -120,15 +132,16 @@ def _batches(lines: Iterable[bytes]) -> Iterator[list[_Line]]:
 
 
 class _Scanner:
-    def __init__(self, result: Scan, checkpoints: Mapping[str, Checkpoint]) -> None:
+    def __init__(self, result: Scan, checkpoints: Mapping[str, Checkpoint], replaced: Collection[str]) -> None:
         self.result = result
         self.interruptions = 0
         self._checkpoints = checkpoints
+        self._replaced = replaced
         self._open: dict[tuple[str, str], tuple[Segment, _Line]] = {}  # with its last line, by log and node
         self._doubtful: _Line | None = None  # torn or a fault, depending on the next line
         self._last: _Line | None = None  # the last authentic one
 
-    def take(self, line: _Line, link: Link | None) -> None:
+    def take(self, line: _Line, link: Link | None, epoch: str) -> None:
         """Add the next line; `link` is None unless it is authentic."""
         doubtful, self._doubtful = self._doubtful, None
         if doubtful is not None:
@@ -143,7 +156,7 @@ class _Scanner:
                 self._add_fault(line, "text was put before the record")
                 return
             self._settle(line, is_torn=True)
-        self._add_record(line, link)
+        self._add_record(line, link, epoch)
 
     def finish(self) -> Scan:
         """Return the result after the last line."""
@@ -180,23 +193,44 @@ class _Scanner:
             result.faults.append(Fault(line.place(), line.link, problem))
             self.interruptions += 1
 
-    def _add_record(self, line: _Line, link: Link) -> None:
+    def _add_record(self, line: _Line, link: Link, epoch: str) -> None:
         self._last = line
         checkpoint = self._checkpoints.get(link.run)
         if checkpoint is not None and checkpoint.records == link.number and checkpoint.mac != link.mac:
             self.result.contradicted.append(line.place())
             self.interruptions += 1
         segment, last = self._open.get((link.log, link.node), (None, line))
-        if segment is not None and segment.last.mac == link.previous:
+        is_replaced = epoch in self._replaced
+        is_after_checkpoint = is_replaced and checkpoint is not None and link.number == checkpoint.records + 1
+        is_next = segment is not None and segment.epoch == epoch and _follows(link, segment.last)
+        if segment is not None and is_next and not is_after_checkpoint:
             segment.last = link
         else:
             if segment is not None:
                 segment.end = last.place()
-                self.interruptions += link.number != 1 or link.run <= segment.last.run
+                self.interruptions += not is_next and (link.number != 1 or link.run <= segment.last.run)
             place = line.place()
-            segment = Segment(link, place, link, place)
+            segment = Segment(link, place, link, place, epoch)
             self.result.segments.append(segment)
+        if is_replaced:
+            segment.latest_time = max(segment.latest_time, _time_of(line.text), key=lambda time: time.rstrip("Z"))
         self._open[link.log, link.node] = (segment, line)
+
+
+def _follows(link: Link, last: Link) -> bool:
+    return link.previous == last.mac and link.number == last.number + 1 and link.run == last.run
+
+
+def _time_of(text: bytes) -> str:
+    """Return a record's time in UTC, unless a reader of JSON would find another one."""
+    first = _TIME.search(text)
+    if first is None:
+        return _ILLEGIBLE
+    try:
+        time = msgspec.json.decode(text[first.start() :], type=_Dated).time
+    except (ValueError, RecursionError):
+        return _ILLEGIBLE
+    return time if time.encode() == first[1] and time.endswith("Z") else _ILLEGIBLE
 
 
 def _opening(line: _Line) -> bytes:

@@ -3,10 +3,12 @@
 Area `audit-chain`: `<log>-<node>-<run>`.
 """
 
+from contextlib import suppress
 from typing import Final
 
 from conclave.core.audit.chain.links import Checkpoint, node_tag
 from conclave.core.state.view import AREA_AUDIT_CHAIN, StateView
+from conclave.storage.errors import Corrupt
 
 RUNS_MAX: Final = 512
 """Limit of runs with a checkpoint, so that one response has them all. The least recent one is dropped."""
@@ -32,11 +34,26 @@ class CheckpointTable:
     def advance(self, checkpoint: Checkpoint) -> None:
         """Store a checkpoint, unless its run has a later one."""
         stored = self._records.get(_name(checkpoint), Checkpoint)
-        if stored is not None and stored.records >= checkpoint.records:
+        if stored is not None and stored.progress >= checkpoint.progress:
             return
         if stored is None and self._records.directory.count(limit=RUNS_MAX) >= RUNS_MAX:
             self._records.delete(_name(min(self.all(), key=lambda each: each.time_ns)))
         self._records.put(_name(checkpoint), checkpoint)
+
+    def merge(self, checkpoints: list[Checkpoint]) -> None:
+        """Store many checkpoints like `advance`, in one pass."""
+        latest = {_name(each): each for each in sorted([*self.all(), *checkpoints], key=lambda each: each.progress)}
+        names = sorted(latest, key=lambda name: latest[name].time_ns)
+        for name in names[:-RUNS_MAX]:
+            self._records.delete(name)
+        for name in names[-RUNS_MAX:]:
+            self._records.put(name, latest[name])
+
+
+def keep_checkpoints(live: StateView, restored: StateView) -> None:
+    """Add the live checkpoints to a state that is being restored. Without them, a replaced key could rewrite their runs."""
+    with suppress(Corrupt):  # A restore is the way out of a damaged state.
+        CheckpointTable(restored).merge(CheckpointTable(live).all())
 
 
 def _name(checkpoint: Checkpoint) -> str:

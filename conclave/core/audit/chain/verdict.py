@@ -13,6 +13,7 @@ from typing import Final, NamedTuple
 from msgspec import Struct
 
 from conclave.core.audit.chain.links import Checkpoint, node_tag, started_ns
+from conclave.core.audit.chain.replaced_keys import ReplacedKeys
 from conclave.core.audit.chain.scanning import Fault, Place, Scan, Segment
 from conclave.formats.timestamps import rfc3339
 
@@ -30,6 +31,7 @@ class Kind(StrEnum):
     CUT_OFF = "cut off"
     CONVERTED = "converted"
     FOREIGN = "foreign"
+    OLD_KEY = "old key"
 
 
 class Scope(Struct, frozen=True):
@@ -91,9 +93,14 @@ class _Gap(NamedTuple):
     after: _Part | None
 
 
-def judge(scans: Sequence[Scan], checkpoints: Sequence[Checkpoint], scope: Scope) -> Verdict:
-    """Return the verdict on these files. Only the devices whose records they contain are expected."""
-    return _Judge(sorted(scans, key=_age), checkpoints, scope).verdict()
+def judge(
+    scans: Sequence[Scan], checkpoints: Sequence[Checkpoint], scope: Scope, ends_ns: Mapping[str, int]
+) -> Verdict:
+    """Return the verdict on these files. Only the devices whose records they contain are expected.
+
+    `ends_ns`: see `ReplacedKeys`.
+    """
+    return _Judge(sorted(scans, key=_age), checkpoints, scope, ends_ns).verdict()
 
 
 def _age(scan: Scan) -> tuple[str, str, int]:
@@ -104,10 +111,14 @@ def _age(scan: Scan) -> tuple[str, str, int]:
 
 
 class _Judge:
-    def __init__(self, scans: Sequence[Scan], checkpoints: Sequence[Checkpoint], scope: Scope) -> None:
+    def __init__(
+        self, scans: Sequence[Scan], checkpoints: Sequence[Checkpoint], scope: Scope, ends_ns: Mapping[str, int]
+    ) -> None:
         self._scans = scans
         self._scope = scope
         self._checkpoints = checkpoints
+        self._ends_ns = ends_ns
+        self._unproven = 0  # records under replaced keys
         self._devices = {each.log: each.device for each in checkpoints}
         self._nodes = {node_tag(each.node_id): each.node_id for each in checkpoints}
         self._parts: dict[tuple[str, str], list[_Part]] = defaultdict(list)  # by log and node, as in the files
@@ -119,10 +130,11 @@ class _Judge:
     def verdict(self) -> Verdict:
         findings, nodes = list(self._absent_nodes()), []
         for (log, node), parts in self._parts.items():
-            counts = self._counts(log, node, parts)
+            own = {each.run: each for each in self._checkpoints if (each.log, node_tag(each.node_id)) == (log, node)}
+            counts = _counts(own, parts)
             ordered, duplicates = _without_duplicates(parts)
             findings += [_at(each, Kind.DUPLICATED, "the record occurs twice") for each in duplicates]
-            findings += [*_disorder(ordered), *_broken_links(ordered)]
+            findings += [*self._of_keys(ordered, own), *_disorder(ordered), *_broken_links(ordered)]
             findings += filter(None, (self._missing(gap, node) for gap in _gaps(ordered, counts)))
             nodes.append(self._summary(log, node, ordered, counts))
         for scan in self._scans:
@@ -134,14 +146,13 @@ class _Judge:
         records, unconfirmed = sum(each.records for each in nodes), sum(each.unconfirmed for each in nodes)
         return Verdict(not findings, records, unconfirmed, findings[:FINDINGS_MAX], nodes, list(self._notes()))
 
-    def _counts(self, log: str, node: str, parts: Sequence[_Part]) -> dict[str, int]:
-        """Return how many records each run had at least, according to its checkpoint and to the next run."""
-        counts = {
-            each.run: each.records for each in self._checkpoints if (each.log, node_tag(each.node_id)) == (log, node)
-        }
-        for run, records in filter(None, (part.segment.first.previous_run for part in parts)):
-            counts[run] = max(counts.get(run, 0), records)
-        return counts
+    def _of_keys(self, ordered: Sequence[_Part], checkpoints: Mapping[str, Checkpoint]) -> Iterator[Finding]:
+        keys = ReplacedKeys([part.segment for part in ordered], checkpoints, self._ends_ns)
+        for part in ordered:
+            if problem := keys.problem(part.segment):
+                yield _at(part, Kind.OLD_KEY, problem)
+            elif not keys.is_proven(part.segment):
+                self._unproven += part.segment.last.number - part.segment.first.number + 1
 
     def _missing(self, gap: _Gap, node: str) -> Finding | None:
         before, after = gap.before, gap.after
@@ -238,6 +249,8 @@ class _Judge:
         return NodeSummary(*names, records, unconfirmed, segments[0].start.time, segments[-1].end.time)
 
     def _notes(self) -> Iterator[str]:
+        if self._unproven:
+            yield f"{self._unproven} records have a replaced key and reach no checkpoint: its holder could have written them"
         for scan in self._scans:
             for line in scan.torn:
                 yield f"{scan.name}:{line}: an incomplete line, as a crash or a write in progress leaves it"
@@ -245,6 +258,14 @@ class _Judge:
                 yield f"{scan.name}: the first {scan.unchained} records have no chain field, and were not verified"
             if not scan.is_complete:
                 yield f"{scan.name}: too many findings; the rest of the file was not read"
+
+
+def _counts(checkpoints: Mapping[str, Checkpoint], parts: Sequence[_Part]) -> dict[str, int]:
+    """Return how many records each run had at least, according to its checkpoint and to the next run."""
+    counts = {run: each.records for run, each in checkpoints.items()}
+    for run, records in filter(None, (part.segment.first.previous_run for part in parts)):
+        counts[run] = max(counts.get(run, 0), records)
+    return counts
 
 
 def _finding(scan: Scan, place: Place, kind: Kind, detail: str) -> Finding:

@@ -27,6 +27,7 @@ class Run:
         self._start = start
         self._linker = Linker(key, prefix)
         self._prefix = prefix
+        self.epoch = start.epoch
         self.label = f"{start.log}.{node_tag(start.node_id)}.{start.run}".encode()
         self.tail = self._due = (0, link_to(previous))
 
@@ -46,10 +47,14 @@ class Run:
         if not is_verification:
             self._due = tail
 
-    def checkpoint(self, now_ns: int, *, is_final: bool = False) -> Checkpoint | None:
+    def checkpoint(self, now_ns: int) -> Checkpoint | None:
         """Return the checkpoint for the records so far; None if there are none."""
-        number, mac = self.tail if is_final else self._due
+        number, mac = self._due
         return structs.replace(self._start, records=number, mac=mac.decode(), time_ns=now_ns) if number else None
+
+    def end(self, *, is_exact: bool) -> None:
+        """Let the checkpoint cover all records; see `Chain.end_run`."""
+        self._due, self._start = self.tail, structs.replace(self._start, is_final=is_exact)
 
 
 class Keeper(Protocol):
@@ -61,7 +66,7 @@ class Keeper(Protocol):
         """Commit new checkpoints soon; unnecessary while `is_awake`."""
 
     def ended(self, run: Run) -> None:
-        """Commit the final checkpoint of a run."""
+        """Commit the last checkpoint of a run."""
 
 
 class Writer(Chain):
@@ -86,8 +91,8 @@ class Writer(Chain):
             self._keeper.wake()
 
     @override
-    def position(self) -> tuple[bytes, Tail] | None:
-        return None if self._run is None else (self._run.label, self._run.tail)
+    def position(self) -> tuple[str, bytes, Tail] | None:
+        return None if self._run is None else (self._run.epoch, self._run.label, self._run.tail)
 
     @override
     def advance(self, tail: Tail) -> None:
@@ -96,7 +101,8 @@ class Writer(Chain):
             self._keeper.wake()
 
     @override
-    def end_run(self) -> None:
+    def end_run(self, *, is_exact: bool = False) -> None:
         run, self._run = self._run, None
         if run is not None:
+            run.end(is_exact=is_exact)
             self._keeper.ended(run)

@@ -4,10 +4,11 @@ import base64
 import io
 
 from conclave.core.audit.chain.files import LogFile
-from conclave.core.audit.chain.links import Checkpoint, invalid_claims
+from conclave.core.audit.chain.links import CLAIM_BYTES, Checkpoint, valid_claims
 from conclave.core.audit.chain.scanning import scan
 from conclave.core.audit.chain.verdict import Scope, judge
 from conclave.sdk.engine import Response
+from conclave.storage.barrier.derived_keys import chain_keys
 from tests.support.fakes import data_of
 
 
@@ -35,15 +36,19 @@ async def invalid(fake, claims):
 class Proof:
     """What a server knows at one moment."""
 
-    def __init__(self, key, checkpoints):
-        self.key, self.checkpoints = key, checkpoints
+    def __init__(self, keys, checkpoints, ends_ns=None):
+        self.keys, self.checkpoints, self.ends_ns = keys, checkpoints, ends_ns or {}
+
+    def _epochs(self, claims):
+        positions = range(len(claims) // CLAIM_BYTES)
+        return {at: epoch for epoch, key in self.keys.items() for at in valid_claims(key, claims, positions)}
 
     def verify(self, *contents, **scope):
         """Return the verdict on files with the names 0, 1, …"""
         by_run = {each.run: each for each in self.checkpoints}
         files = [LogFile(str(number), io.BytesIO(content)) for number, content in enumerate(contents)]
-        scans = [scan(file, lambda claims: invalid_claims(self.key, claims), by_run) for file in files]
-        return judge(scans, self.checkpoints, Scope(**scope))
+        scans = [scan(file, self._epochs, by_run, self.ends_ns) for file in files]
+        return judge(scans, self.checkpoints, Scope(**scope), self.ends_ns)
 
     def first(self, *contents, **scope):
         """Return the kind, file and line of the first finding; None for an intact log."""
@@ -52,6 +57,6 @@ class Proof:
 
 
 async def proof_of(fake):
-    listed = data_of(await fake.read("sys/audit-chain"))["checkpoints"]
-    checkpoints = [Checkpoint(*(each[name] for name in Checkpoint.__struct_fields__)) for each in listed]
-    return Proof(fake.vault.keys.barrier.audit_chain_key(), checkpoints)
+    data = data_of(await fake.read("sys/audit-chain"))
+    checkpoints = [Checkpoint(*(each[name] for name in Checkpoint.__struct_fields__)) for each in data["checkpoints"]]
+    return Proof(chain_keys(fake.vault.keys.barrier.keyring), checkpoints, data["epoch_ends_ns"])

@@ -190,7 +190,7 @@ def test_the_header_of_a_syslog_daemon_is_not_hashed(tmp_path):
         run.write(device, [b'{"time":"2027-01-01T00:00:00Z"}'])
         device.close()
         line = b"host " + daemon.recv(4096) + b"\n"
-    proof = Proof(b"key", [run.checkpoint(0)])
+    proof = Proof({"": b"key"}, [run.checkpoint(0)])
 
     assert proof.first(line) is None
     assert proof.first(line.replace(b"@cee", b"@see")) == ("changed", "0", 1)

@@ -140,7 +140,7 @@ def test_a_torn_line_is_accepted_only_where_a_crash_leaves_it(log):
 def test_the_next_run_shows_a_removed_one_without_checkpoints(log):
     lines, proof = log
     _, _, second, third = starts(lines)
-    forgetful = type(proof)(proof.key, [])
+    forgetful = type(proof)(proof.keys, [])
 
     assert forgetful.verify(b"".join(lines)).unconfirmed == len(lines) - third
     assert forgetful.first(b"".join(lines[:second] + lines[third:])) == ("removed", "0", second + 1)
@@ -157,7 +157,7 @@ def test_records_from_before_the_chain_are_accepted_only_on_request(log):
 def test_the_log_of_another_cluster_is_called_foreign(log):
     lines, proof = log
 
-    assert type(proof)(bytes(32), []).first(b"".join(lines)) == ("foreign", "0", 1)
+    assert type(proof)({"": bytes(32)}, []).first(b"".join(lines)) == ("foreign", "0", 1)
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,82 @@
+"""Finds the records that the holder of a replaced key may have written. Pure.
+
+Such a key may have leaked, so a valid MAC is not enough:
+
+* A run has one key, that of its checkpoint.
+* The records up to a checkpoint are proven by its MAC. No record follows a final checkpoint.
+* All other records must be from before the rotation. A node may learn of a rotation late, but then its checkpoint or its next
+  run shows that.
+"""
+
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+from conclave.core.audit.chain.links import Checkpoint, started_ns
+from conclave.core.audit.chain.scanning import Segment
+from conclave.formats.timestamps import parse_rfc3339, rfc3339
+
+LAG_NS_MAX: Final = 10 * 10**9
+"""How long a run may have continued after its last checkpoint, if its node was killed during a rotation."""
+_ILLEGIBLE_NS: Final = 1 << 80
+
+
+class ReplacedKeys:
+    """Judges the segments of one device on one node.
+
+    Args:
+        checkpoints: those of this device and node, by run.
+        ends_ns: the date at which the key of each earlier epoch was replaced.
+    """
+
+    def __init__(
+        self, segments: Sequence[Segment], checkpoints: Mapping[str, Checkpoint], ends_ns: Mapping[str, int]
+    ) -> None:
+        self._checkpoints = checkpoints
+        self._ends_ns = ends_ns
+        self._epochs = {each.first.run: each.epoch for each in reversed(segments)}
+        self._epochs |= {run: each.epoch for run, each in checkpoints.items()}
+        self._tails = {(each.last.run, each.last.number, each.last.mac) for each in segments}
+        self._next_runs = {named[0]: (named[1], each) for each in segments if (named := each.first.previous_run)}
+
+    def is_proven(self, segment: Segment) -> bool:
+        """Tell whether no replaced key could have made these records, provided that their run has no gap."""
+        if segment.epoch not in self._ends_ns:
+            return True
+        end = self._checkpoints.get(segment.first.run)
+        return end is not None and segment.last.number <= end.records and (end.run, end.records, end.mac) in self._tails
+
+    def problem(self, segment: Segment) -> str:
+        """Return the rule that a segment breaks; empty if there is none."""
+        run = segment.first.run
+        if segment.epoch != self._epochs[run]:
+            return "the record has another key than its run"
+        if self.is_proven(segment):
+            return ""
+        checkpoint = self._checkpoints.get(run)
+        if checkpoint is not None and checkpoint.is_final and segment.last.number > checkpoint.records:
+            return "the record has a replaced key, and follows the end of its run"
+        if max(started_ns(run), _ns_of(segment.latest_time)) > self._deadline_ns(segment, checkpoint):
+            date = rfc3339(self._ends_ns[segment.epoch])
+            return (
+                f"the records from here to line {segment.end.line} have a key that was replaced at {date}, but go on after "
+                "that without a checkpoint; they are forged, or their node was cut off from the cluster"
+            )
+        return ""
+
+    def _deadline_ns(self, segment: Segment, checkpoint: Checkpoint | None) -> int:
+        dates_ns = [self._ends_ns[segment.epoch]]
+        if checkpoint is not None:
+            dates_ns.append(checkpoint.time_ns + LAG_NS_MAX)
+        records, following = self._next_runs.get(segment.first.run, (0, segment))
+        is_counted = records >= segment.last.number and records > (checkpoint.records if checkpoint else 0)
+        if is_counted and following.first.run > segment.first.run:
+            # Workers write in batches, so the times of two runs overlap. The next run is judged, too.
+            dates_ns.append(min(_ns_of(following.start.time) + LAG_NS_MAX, _ns_of(following.end.time)))
+        return max(dates_ns)
+
+
+def _ns_of(time: str) -> int:
+    try:
+        return parse_rfc3339(time)
+    except ValueError:
+        return _ILLEGIBLE_NS

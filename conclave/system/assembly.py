@@ -45,6 +45,7 @@ from conclave.system.backup.recovery.service import Recovery
 from conclave.system.backup.schedule import Schedule, ScheduledSnapshots
 from conclave.system.backup.snapshots import Snapshots
 from conclave.system.keys.members import wrap_member_secrets
+from conclave.system.keys.records import follow_ended_terms, reencrypt_records
 from conclave.system.lifecycle import Lifecycle, NodeInfo, UnsafeOptions
 from conclave.system.replication.service import Replication
 from conclave.system.reports.service import Reporting
@@ -205,6 +206,7 @@ class VaultNode(Services):
             Work(Level.ACTIVE, "seal", seals.keep_up, survives_restore=True),
             Work(Level.ACTIVE, "archives", self.archives.write, survives_restore=True),
             Work(Level.ACTIVE, "replication", self.replication.start, survives_restore=True),
+            Work(Level.ACTIVE, "ended key terms", lambda scope: follow_ended_terms(vault, self.archives, scope)),
             Work(Level.ACTIVE, "findings", reporting.count_findings),
             Work(Level.ACTIVE, "gauges", self.gauges.start, survives_restore=True),
             Work(Level.JOBS, "failed logins", vault.forget_failed_logins),
@@ -212,6 +214,7 @@ class VaultNode(Services):
             Work(Level.JOBS, "cleanup", vault.background.start),
             Work(Level.JOBS, "jobs of engines", vault.jobs.start),
             Work(Level.JOBS, "seal check", lambda _: seals.housekeeping.wake(), survives_restore=True),
+            Work(Level.JOBS, "old records", lambda scope: reencrypt_records(vault, self.archives, scope)),
             Work(Level.JOBS, "loaded snapshots", self.recovery.start),
             Work(Level.JOBS, "webhooks", self.webhooks.start),
         ]

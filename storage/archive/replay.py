@@ -119,7 +119,7 @@ class Replay:
         assert self._checked is not None, "the records come first"
         checking, last = self._checked[0], self._last
         try:
-            checking.check_keys(lambda sealed: Barrier(keyring).decrypt_record(SEAL_LOCATION, sealed))
+            checking.check_keys(lambda sealed: Barrier(keyring.for_backups()).decrypt_record(SEAL_LOCATION, sealed))
         except Corrupt as error:
             raise WrongKey("the snapshot's seal does not open") from error
         # A key that was retired before the base must not add to it.

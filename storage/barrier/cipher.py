@@ -21,7 +21,7 @@ from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from conclave.caching import Cache, Memo
-from conclave.storage.barrier.keyring import NONCE_BYTES, Keyring
+from conclave.storage.barrier.keyring import FIRST_TERM, NONCE_BYTES, Keyring
 from conclave.storage.barrier.nonces import next_nonce
 from conclave.storage.barrier.sorted_names import SortedNamesCache
 from conclave.storage.errors import Corrupt, KeyExhausted
@@ -85,7 +85,9 @@ class Barrier:
         self.keyring = keyring
         self.encryption_count = encryption_count
         self._name_key = keyring.name_key
-        self._ciphers = {_prefix_of(key_term): AESGCM(data_key.key) for key_term, data_key in keyring.terms.items()}
+        self._ciphers = {
+            _prefix_of(term): AESGCM(it.key) for term, it in keyring.terms.items() if term >= keyring.oldest_term
+        }
         prefix = _prefix_of(keyring.active)
         self._encrypt = _encryptor(self._ciphers[prefix], prefix)
 
@@ -132,7 +134,7 @@ class Barrier:
         """Return the plaintext that `encrypt_record` encrypted for this location.
 
         Raises:
-            Corrupt: the record was changed, moved, cut short, or encrypted under a key this keyring lacks.
+            Corrupt: the record was changed, moved, cut short, or encrypted under a key term that is unknown or has ended.
         """
         ciphertext = (record if len(record) <= COPIED_BYTES_MAX else memoryview(record))[_CIPHERTEXT]
         try:
@@ -140,10 +142,16 @@ class Barrier:
         except (KeyError, ValueError, InvalidTag) as error:  # no such key, too short a nonce, or a wrong tag
             raise Corrupt(self._fault_of(record)) from error
 
+    def has_ended(self, record: bytes) -> bool:
+        """Tell whether a record names a key term that opens only backups."""
+        return FIRST_TERM <= key_term_of(record) < self.keyring.oldest_term
+
     def _fault_of(self, record: bytes) -> str:
         """Return why a record does not decrypt."""
         if len(record) < RECORD_OVERHEAD_BYTES or record[0] != RECORD_VERSION:
             return "a record is cut short or of an unknown version"
+        if self.has_ended(record):
+            return "a record is encrypted under a key term that has ended"
         if record[_PREFIX] not in self._ciphers:
             return "a record is encrypted under a key term that the keyring lacks"
         return "a record was changed or moved"

@@ -1,7 +1,7 @@
 """The keys of the barrier: one data key for each key term, and the name key; wrapped by the root key.
 
 Three layers, as in Vault: Shamir shares restore the unseal key, which unwraps the root key, which unwraps the keyring,
-whose newest term encrypts records. Rotation adds a term and keeps the old ones, so nothing has to be encrypted again.
+whose newest term encrypts records. Rotation adds a term and keeps the old ones, for earlier records and for backups.
 The name key never rotates: it decides where every record lies. For epochs, see docs/internals/adr/0047-key-epochs.md.
 
 A keyring is an immutable value; `core` stores the newest one. No repr shows a key.
@@ -16,6 +16,7 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from conclave.storage.errors import Corrupt, UnsupportedFormat, WrongKey
 
+FIRST_TERM: Final = 1
 KEY_BYTES: Final = 32
 NONCE_BYTES: Final = 12
 VERSION: Final = 1
@@ -67,12 +68,14 @@ class Keyring(msgspec.Struct, frozen=True, array_like=True):
         terms: key terms (1 to 2**32 - 1) and their keys.
         name_key: 32 bytes; hashes names.
         epochs: the oldest first.
+        oldest_term: no record of its state has an earlier key term. Those have *ended*: a barrier rejects them.
     """
 
     active: int
     terms: dict[int, DataKey]
     name_key: bytes
     epochs: tuple[Epoch, ...] = ()
+    oldest_term: int = FIRST_TERM
 
     def __repr__(self) -> str:
         return f"Keyring(active={self.active})"
@@ -99,11 +102,32 @@ class Keyring(msgspec.Struct, frozen=True, array_like=True):
         return msgspec.structs.replace(self, epochs=(*self.epochs, epoch))
 
     def restored_over(self, live: "Keyring", now_ns: int) -> "Keyring":
-        """Return a backup's keyring for its restore into the same cluster: with a new key term, and the live epochs last."""
+        """Return a backup's keyring for its restore into the same cluster: with a new key term, and the live epochs last.
+
+        The key terms that the live cluster has ended, or is ending, have ended in it. Their records must be encrypted again.
+        """
         epochs = (*(each for each in self.epochs if each not in live.epochs), *live.epochs)
         if set(live.epochs) <= set(self.epochs):  # The backup is ahead, so an ended live epoch must not come last.
             epochs = self.epochs
-        return msgspec.structs.replace(self.rotate(now_ns, after=live.active), epochs=epochs)
+        rotated = self.rotate(now_ns, after=live.active)
+        # After a failover, a backup from before a full epoch can have key terms with higher numbers.
+        is_earlier = any(each.is_full and each not in self.epochs for each in live.epochs)
+        oldest_term = rotated.active if is_earlier else max(self.oldest_term, live.oldest_term, live.full_term)
+        return msgspec.structs.replace(rotated, epochs=epochs, oldest_term=oldest_term)
+
+    def with_oldest_term(self, term: int) -> "Keyring":
+        """Return this keyring for a state whose records have no earlier key term."""
+        assert term <= self.active, "the active key term never ends"
+        return msgspec.structs.replace(self, oldest_term=term)
+
+    def for_backups(self) -> "Keyring":
+        """Return this keyring for an earlier state, whose key terms may have ended since."""
+        return self.with_oldest_term(FIRST_TERM)
+
+    @property
+    def has_terms_to_end(self) -> bool:
+        """Whether key terms from before the last full epoch are still valid."""
+        return self.oldest_term < self.full_term
 
     @property
     def full_term(self) -> int:

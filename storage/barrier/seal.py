@@ -10,7 +10,7 @@ unseal key is not available; then the *unseal public key* wraps it. That is the 
 7748) that is derived from the unseal key: anyone can encrypt with it, and only the unseal key decrypts.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from hashlib import blake2b
 from typing import Final
 
@@ -169,6 +169,23 @@ def authenticate(barrier: Barrier, records: Iterable[tuple[bytes, bytes]]) -> No
     for key, encrypted in records:
         if key not in CLEAR_KEYS:
             barrier.decrypt_record(key, encrypted)
+
+
+def authenticate_earlier(
+    barrier: Barrier, records: Iterable[tuple[bytes, bytes]], get_current: Callable[[bytes], bytes | None]
+) -> None:
+    """Like `authenticate`, for an earlier state. A record that has been replaced since may have a key term that has ended."""
+    replaced = []
+    for key, encrypted in records:
+        try:
+            if key not in CLEAR_KEYS:
+                barrier.decrypt_record(key, encrypted)
+        except Corrupt:
+            if not barrier.has_ended(encrypted) or get_current(key) == encrypted:
+                raise
+            replaced.append((key, encrypted))
+    if replaced:
+        authenticate(Barrier(barrier.keyring.for_backups()), replaced)
 
 
 def wrap_root_key(unseal_key: bytes, root_key: bytes) -> bytes:

@@ -18,7 +18,7 @@ from typing import Final
 
 from conclave.core.local_node import LocalNode
 from conclave.core.scope import Scope
-from conclave.storage.barrier.seal import CLEAR_KEYS, KEYRING_KEY, authenticate, check_clear_records
+from conclave.storage.barrier.seal import CLEAR_KEYS, KEYRING_KEY, authenticate_earlier, check_clear_records
 from conclave.storage.errors import Corrupt, WrongKey
 from conclave.storage.state.ranges import check_count, check_order, first_records
 
@@ -166,5 +166,5 @@ class Scrubber:
             for key, value in records:
                 if reader.get(key) != value:
                     raise Corrupt("a lookup does not find a record")
-        authenticate(self._node.keys.barrier, records)
+        authenticate_earlier(self._node.keys.barrier, records, self._node.store.reading().get)
         return records[-1][0] if is_cut else b""

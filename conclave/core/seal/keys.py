@@ -126,8 +126,10 @@ class Keys:
 
     def decrypt_outcome(self, request_id: bytes, sealed: bytes) -> bytes | None:
         """Decrypt an outcome from the log; None if that fails (an unknown key term)."""
+        # A small state can end a key term while a request from before the rotation is still being repeated.
+        barrier = Barrier(self.barrier.keyring.for_backups()) if self.barrier.has_ended(sealed) else self.barrier
         try:
-            return self.barrier.decrypt_record(_outcome_location(request_id), sealed)
+            return barrier.decrypt_record(_outcome_location(request_id), sealed)
         except StorageError:
             log.exception("cannot open a recorded outcome")
             return None

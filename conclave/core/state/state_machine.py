@@ -37,7 +37,7 @@ from conclave.core.state_owner import Owner
 from conclave.core.threads.pool import NewExecutor, new_threads
 from conclave.sdk.errors import Unavailable
 from conclave.storage.barrier.cipher import Barrier
-from conclave.storage.barrier.seal import authenticate
+from conclave.storage.barrier.seal import authenticate_earlier
 from conclave.storage.errors import Corrupt, Full, StorageError
 from conclave.storage.state.event_rows import EVENT_TABLE, ROW_OVERHEAD_BYTES, end_of, row_key, time_of
 from conclave.storage.state.overlay import Overlay
@@ -202,7 +202,7 @@ class ReplicatedState(StateMachine):
     @override
     def check_records(self, index: int, records: Iterable[tuple[bytes, bytes]]) -> None:
         if self.barrier is not None and self.overlay.swapped_at <= index:
-            authenticate(self.barrier, records)
+            authenticate_earlier(self.barrier, records, partial(self.overlay.get, uncommitted=False))
 
     @override
     async def confirm_state(self, receiver: int | None = None, fallback: StateCheck | None = None) -> bool:

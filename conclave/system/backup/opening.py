@@ -21,6 +21,8 @@ from conclave.cluster.features import Feature
 from conclave.core.node.vault import Vault
 from conclave.core.routing.router import Router
 from conclave.core.seal.keys import Keys
+from conclave.core.seal.reencryption import REENCRYPTION_KEY, Reencryption, is_before, reencrypted
+from conclave.core.state.local_records import store_fixed
 from conclave.core.state.router_cache import new_router
 from conclave.core.state.state_machine import ReplicatedState
 from conclave.core.state.view import StateView
@@ -30,6 +32,7 @@ from conclave.storage.barrier.keyring import Keyring, unwrap_keyring
 from conclave.storage.barrier.seal import CLEAR_KEYS, KEYRING_KEY, authenticate, check_clear_records
 from conclave.storage.errors import Corrupt, Full, SnapshotMismatch, WrongKey
 from conclave.storage.snapshot.archive import META_VERSION, new_spool
+from conclave.storage.state.ranges import Pairs
 from conclave.storage.state.writeset import KEY_BYTES_MIN
 from conclave.system.unseal.root_key_rotation import earlier_root_keys
 
@@ -71,6 +74,7 @@ class StateCopy:
         self.barrier = Barrier(keyring)
         self.index, self.time_ns = replayed.index, replayed.time_ns
         self._vault = vault
+        self._oldest_term = keyring.oldest_term
         self._routers: dict[str, Router] = {}
 
     def view(self) -> StateView:
@@ -78,6 +82,18 @@ class StateCopy:
         view = self._vault.pipeline.view(self.scratch, self.barrier, self._vault.store.now_ns())
         view.router_of = self._router
         return view
+
+    def adopt(self, keyring: Keyring) -> None:
+        """Write with the keyring of a restore from now on. The key terms that it has ended still open the copy."""
+        self.barrier.replace_keyring(keyring.with_oldest_term(self.barrier.keyring.oldest_term))
+        self._oldest_term = keyring.oldest_term
+        if keyring.full_term:
+            store_fixed(self.view(), REENCRYPTION_KEY, Reencryption(keyring.oldest_term))
+
+    def without_ended_terms(self, pairs: Pairs) -> Pairs:
+        """Encrypt those records again that the adopted keyring would reject; raise `Corrupt` if one does not open."""
+        term, barrier = self._oldest_term, self.barrier
+        return [(key, reencrypted(barrier, key, it) if is_before(term, key, it) else it) for key, it in pairs]
 
     def _router(self, view: StateView) -> Router:
         if view.namespace.uuid not in self._routers:
@@ -183,7 +199,7 @@ async def verify(
     elif takes_other_keys:
         check_clear_records(clear)  # Otherwise, no shares could unseal the state.
     elif keys and vault.role.is_primary:
-        keyring = await _shared_keyring(vault.store, replay, keys.barrier.keyring)
+        keyring = await _shared_keyring(vault.store, replay, keys.barrier.keyring.for_backups())
     else:
         raise WrongKey("the snapshot's keyring belongs to another root key than those of this cluster")
     if replay.result().version > file_version(vault.membership.cluster_version()):

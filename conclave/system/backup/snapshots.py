@@ -318,7 +318,7 @@ class Snapshots:
             await staging.settle()
             self._require_keys(keys)
             keyring = copy.barrier.keyring.restored_over(keys.barrier.keyring, store.now_ns())
-            copy.barrier.replace_keyring(keyring)
+            copy.adopt(keyring)
             own = own_records(vault, store.writing(), keyring)
             setbacks = await self._compare(copy)
             note_restore(copy.view())
@@ -394,7 +394,7 @@ class Snapshots:
 async def _chunks_of(copy: StateCopy) -> AsyncIterator[Pairs]:
     records = copy.scratch.pairs()
     while chunk := next_chunk(records):
-        yield _restorable(chunk)
+        yield copy.without_ended_terms(_restorable(chunk))
         await asyncio.sleep(0)
 
 

@@ -89,7 +89,7 @@ async def save_diverged(
 
     async def copy_at(segment: Segment) -> StateCopy:
         async with fetched(vault, snapshots.spool_directory, archive, segment, keyring) as replay:
-            return await copy_of(vault, replay, keyring, snapshots.spool_directory)
+            return await copy_of(vault, replay, keyring.for_backups(), snapshots.spool_directory)
 
     try:
         claim = await archive.require(head.header.claims[-1])

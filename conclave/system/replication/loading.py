@@ -18,6 +18,7 @@ from msgspec import msgpack
 
 from conclave.core.node.vault import Vault
 from conclave.core.scope import Scope
+from conclave.core.seal.reencryption import REENCRYPTION_KEY, Reencryption
 from conclave.core.state.local_records import ARCHIVES_KEY, LocalKeys
 from conclave.core.state.state_machine import ReplicatedState
 from conclave.core.state.view import StateView
@@ -74,7 +75,8 @@ async def reload(
             await staging.settle()
             finish(view := vault.view(vault.serving_keys(), store.writing()))
             if ARCHIVES_KEY in found:
-                receive_settings(view, Barrier(keyring), found[ARCHIVES_KEY])
+                receive_settings(view, Barrier(keyring.for_backups()), found[ARCHIVES_KEY])
+            keyring = _keyring_for(keyring, found.get(REENCRYPTION_KEY))
             own = own_records(vault, view.transaction, keyring)
             staging.time_ns = lambda: replay.result().time_ns
             if is_first:
@@ -83,6 +85,15 @@ async def reload(
                 await staging.run(portions_of(unpaced(store, _replicated(replay.records(), local)), own))
         await flush_new_state(store)
         log.info("loaded the primary's state", extra={"segment": last.header.number, "records": replay.result().count})
+
+
+def _keyring_for(keyring: Keyring, reencryption: bytes | None) -> Keyring:
+    """Let a loaded state decide which key terms have ended, because the keyring can be a later one."""
+    keyring = keyring.for_backups()
+    if reencryption is None:
+        return keyring
+    plaintext = Barrier(keyring).decrypt_record(REENCRYPTION_KEY, reencryption)
+    return keyring.with_oldest_term(msgpack.decode(plaintext, type=Reencryption).oldest_term)
 
 
 async def compare(
@@ -111,7 +122,7 @@ async def fetched(
     keyring: Keyring,
     found: dict[bytes, bytes] | None = None,
 ) -> AsyncIterator[Replay]:
-    """Yield the authenticated state at the end of a segment. `found` gets its record `ARCHIVES_KEY`."""
+    """Yield the authenticated state at the end of a segment. `found` gets its `ARCHIVES_KEY` and `REENCRYPTION_KEY`."""
     store, header = vault.store, last.header
     if not last.is_authentic(keyring):  # The replay checks another download of it.
         raise Corrupt(f"segment {header.number} has a wrong tag: it was changed, or written with other keys")
@@ -121,7 +132,7 @@ async def fetched(
         with replaying(vault, file, directory) as replay:
             async for pairs in unpaced(store, replay.records()):
                 if found is not None:
-                    found.update(pair for pair in pairs if pair[0] == ARCHIVES_KEY)
+                    found.update(pair for pair in pairs if pair[0] in (ARCHIVES_KEY, REENCRYPTION_KEY))
             await store.in_thread(partial(replay.authenticate, keyring))
             if replay.result().version > vault.membership.cluster_version():
                 raise UnsupportedFormat(NEWER)

@@ -1,12 +1,14 @@
 """Writes a primary's changes to a secondary's own log. After each entry, the state is one that the primary has had."""
 
 from collections.abc import Callable, Iterable, Iterator
+from functools import partial
 from typing import Final
 
 from msgspec import structs
 
 from conclave.core.node.vault import Vault
 from conclave.core.scope import Scope
+from conclave.core.seal.keys import Keys
 from conclave.core.state.local_records import ARCHIVES_KEY, LocalKeys, store_fixed
 from conclave.core.state.view import StateView
 from conclave.storage.archive.segment import Entry, Segment
@@ -51,7 +53,7 @@ class Replayer:
         """Propose the rest of the next segment, and return whether that has records. A newer keyring is committed first."""
         keys, overlay, before = self._vault.serving_keys(), self._store.overlay, self.progress
         if keyring.active > keys.barrier.keyring.active:
-            await self.commit(lambda view: view.transaction.put(KEYRING_KEY, wrap_keyring(keys.root_key, keyring)))
+            await self.commit(partial(_store_keyring, keys, keyring))
         local = LocalKeys(keys.barrier)
         batches = list(_batches(entry for entry in segment.entries if entry.index > before.index))
         for batch in batches:
@@ -73,6 +75,12 @@ class Replayer:
             assert with_position is not None, "the position is a change"
             self._store.replay(with_position, lambda _: None)
         return any(len(entry.data) > KEY_BYTES_MIN for batch in batches for entry in batch)
+
+
+def _store_keyring(keys: Keys, keyring: Keyring, view: StateView) -> None:
+    """The primary's keyring can be ahead of the records, so this cluster ends key terms itself (`system/keys/records.py`)."""
+    root_key, own = keys.open_keyring(view.transaction.get(KEYRING_KEY) or b"")
+    view.transaction.put(KEYRING_KEY, wrap_keyring(root_key, keyring.with_oldest_term(own.oldest_term)))
 
 
 def _batches(entries: Iterable[Entry]) -> Iterator[list[Entry]]:

@@ -45,6 +45,7 @@ class KeyringOperations:
         active = barrier.keyring.active
         data: dict[str, Any] = {
             "term": active,
+            "oldest_term": barrier.keyring.oldest_term,
             "install_time": rfc3339(ctx.to_wall(barrier.keyring.terms[active].install_time_ns)),
             "encryptions": barrier.encryption_count,
         }

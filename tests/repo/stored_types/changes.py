@@ -22,6 +22,7 @@ _SWITCHOVER: Final = Harmless("Without it, a promotion counts as unplanned, and 
 
 CHANGES: Final[dict[str, Change]] = {
     "storage.barrier.keyring:Keyring.epochs": Gated(Feature.KEY_EPOCHS, "core.seal.rotation"),
+    "storage.barrier.keyring:Keyring.oldest_term": Gated(Feature.KEY_EPOCHS, "system.routes.full_rotation"),
     "cluster.replica:SnapshotStatus.is_confirmed_primary": Harmless("Without it, an election counts as a start."),
     "cluster.replica:SnapshotStatus.is_cut_off": Harmless("It only qualifies `is_confirmed_primary`."),
     "storage.archive.segment:Header.stored_generation": _OWNERSHIP,

@@ -36,7 +36,7 @@ class Buffer:
         self.changed_index = 0
         self._timed_term = overlay.applied_term  # of the last entry that has moved the time
         self._entries = deque([(overlay.applied_term, overlay.now_ns, self._store.ahead_ns, b"")])
-        self._size_bytes = _ENTRY_OVERHEAD_BYTES
+        self.size_bytes = _ENTRY_OVERHEAD_BYTES
 
     def add(self, index: int, data: bytes) -> None:
         """Keep the entry that has just been applied. This is all that a write pays for the archives."""
@@ -52,14 +52,14 @@ class Buffer:
         self.last_index = index
         if len(data) > KEY_BYTES_MIN:
             self.changed_index = index
-        self._size_bytes += len(data) + _ENTRY_OVERHEAD_BYTES
-        while self._size_bytes > BUFFER_BYTES_MAX and self.first_index < index:
+        self.size_bytes += len(data) + _ENTRY_OVERHEAD_BYTES
+        while self.size_bytes > BUFFER_BYTES_MAX and self.first_index < index:
             self.trim(self.first_index + 1)
 
     def trim(self, index: int) -> None:
         """Keep only what an archive needs that ends at this index."""
         for _ in range(min(index, self.last_index) - self.first_index):
-            self._size_bytes -= len(self._entries.popleft()[-1]) + _ENTRY_OVERHEAD_BYTES
+            self.size_bytes -= len(self._entries.popleft()[-1]) + _ENTRY_OVERHEAD_BYTES
             self.first_index += 1
 
     def continues(self, position: Position) -> bool:

@@ -3,7 +3,8 @@
 A first pass counts them by their storage keys, so it misses none. Keys are hashes, so a path is only found by a walk from the
 top of its tree. Walks end as soon as all counted records are found. Neither needs the key of a sealed namespace.
 
-A record that was written again differs even if its value is the same, because its nonce is new.
+A record that was written again differs even if its value is the same, because its nonce is new. But a full rotation writes
+all records again, so after one, the plaintexts are compared.
 """
 
 from collections.abc import Callable, Iterator
@@ -12,6 +13,7 @@ from typing import Final, TypeAlias
 
 from conclave.storage.barrier.cipher import ID_BYTES, Barrier
 from conclave.storage.barrier.tree import name_in, record_at
+from conclave.storage.errors import Corrupt
 from conclave.storage.state.store import StateReader
 from conclave.system.backup.opening import StateCopy
 
@@ -40,14 +42,15 @@ class Differences:
         self.count = 0
         self._found_count = self._step_bytes = 0
         self._live = live
-        self._barrier = barrier
+        self._barrier = Barrier(barrier.keyring.for_backups())  # A rotation may end the reader's key terms meanwhile.
+        self._has_full_epoch = bool(barrier.keyring.full_term or (copy and copy.barrier.keyring.full_term))
         self._copy = copy
         self._is_ignored = is_ignored
 
     def count_all(self) -> Iterator[None]:
         """Do the first pass."""
         copied = self._copy.scratch.pairs() if self._copy else iter(())
-        for key, record, is_equal in _merged(self._live.pairs(), copied):
+        for key, record, is_equal in _merged(self._live.pairs(), copied, self._is_reencrypted):
             self.count += not (is_equal or self._is_ignored(key))
             if self._ends_step(record):
                 yield None
@@ -55,7 +58,7 @@ class Differences:
     def below(self, directory_id: bytes, directory: str = "") -> Iterator[str | None]:
         """Yield the path of each differing record below a directory, and None between steps. Rows of tables have no name."""
         live = takewhile(lambda pair: pair[0].startswith(directory_id), self._live.pairs(directory_id))
-        for key, record, is_equal in _merged(live, self._copied(directory_id)):
+        for key, record, is_equal in _merged(live, self._copied(directory_id), self._is_reencrypted):
             if self._found_count == self.count:
                 return
             if self._ends_step(record):
@@ -69,6 +72,14 @@ class Differences:
             elif not is_equal:
                 self._found_count += 1
                 yield directory + name
+
+    def _is_reencrypted(self, key: bytes, live: bytes, copied: bytes) -> bool:
+        if self._copy is None or not self._has_full_epoch:
+            return False
+        try:
+            return self._barrier.decrypt_record(key, live) == self._copy.barrier.decrypt_record(key, copied)
+        except Corrupt:  # also the records for unsealing
+            return False
 
     def _ends_step(self, record: bytes) -> bool:
         steps, self._step_bytes = divmod(self._step_bytes + len(record), STEP_BYTES)
@@ -87,16 +98,20 @@ class Differences:
             start = keys[-1] + b"\0"
 
 
-def _merged(first: _Pairs, second: _Pairs) -> Iterator[tuple[bytes, bytes, bool]]:
+def _merged(
+    first: _Pairs, second: _Pairs, is_same: Callable[[bytes, bytes, bytes], bool]
+) -> Iterator[tuple[bytes, bytes, bool]]:
     """Yield each key, one of its records, and whether both states have that record."""
     other = next(second, None)
     for key, record in first:
         while other is not None and other[0] < key:
             yield *other, False
             other = next(second, None)
-        yield key, record, other == (key, record)
         if other is not None and other[0] == key:
+            yield key, record, record == other[1] or is_same(key, record, other[1])
             other = next(second, None)
+        else:
+            yield key, record, False
     while other is not None:
         yield *other, False
         other = next(second, None)

@@ -20,6 +20,7 @@ from conclave.core.leases.revocation import tokens_of
 from conclave.core.leases.secret_leases import AREA_PENDING_LEASES, opened, pending_in
 from conclave.core.leases.store import LeaseKind, LeaseRecord, leases_of
 from conclave.core.node.vault import Vault
+from conclave.core.seal.reencryption import REENCRYPTION_KEY
 from conclave.core.seal.rotation import ENCRYPTION_COUNT
 from conclave.core.state.clock import NOTIFIED, RESTORED
 from conclave.core.state.local_records import AUTOPILOT_RULES, LocalKeys
@@ -110,7 +111,7 @@ async def _compare_records(vault: Vault, live: StateView, copy: StateCopy | None
 def _ignored(live: StateView) -> Callable[[bytes], bool]:
     """Return a test for the records that do not go back, and for those that each step back changes itself."""
     local, key_of = LocalKeys(live.barrier), live.area(AREA_CLUSTER).directory.key_of
-    changed = set(map(key_of, (RESTORED, NOTIFIED, ENCRYPTION_COUNT)))
+    changed = set(map(key_of, (RESTORED, NOTIFIED, ENCRYPTION_COUNT))) | {REENCRYPTION_KEY}
     restored = None if live.transaction.get(ROLE_KEY) else key_of(AUTOPILOT_RULES)  # see `own_records`
     return lambda key: (key in local and key != restored) or key in changed or key.startswith(EVENT_TABLE)
 

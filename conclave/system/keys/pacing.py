@@ -1,0 +1,79 @@
+"""Paces a job that rewrites many records, so that clients keep their rate and no buffer overflows."""
+
+import asyncio
+from collections.abc import Callable
+from typing import Final, TypeVar
+
+from conclave.core.local_node import LocalNode
+from conclave.core.scope import Scope
+from conclave.core.state.view import StateView
+from conclave.storage.state.overlay import FLUSH_BYTES
+from conclave.system.backup.archiving.service import Archives
+
+T = TypeVar("T")
+
+IDLE_FACTOR: Final = 1
+BUSY_FACTOR: Final = 24
+"""A pause is this many times as long as its step. Logging, applying and flushing cost each member about another step."""
+PAUSE_SECONDS_MIN: Final = 0.001
+PAUSE_SECONDS_MAX: Final = 0.5
+BUSY_PER_SECOND: Final = 50
+"""A leader is busy with this rate of reads and of other entries."""
+LOOK_SECONDS: Final = 0.25
+"""How often to measure that rate, and to look whether an obstacle is gone."""
+UNARCHIVED_BYTES_MAX: Final = 16 << 20
+"""A quarter of the archives' buffer."""
+ARCHIVE_SECONDS_MAX: Final = 300.0
+"""After waiting this long, the job risks a gap in an archive: a failed bucket must not keep a leaked key valid."""
+NOT_COMMITTED: Final = "a step of the rotation was not committed"
+
+
+class Pace:
+    """Commits the steps of one job, one at a time. A step should take a few milliseconds."""
+
+    def __init__(self, node: LocalNode, scope: Scope, archives: Archives) -> None:
+        self._node, self._scope, self._archives = node, scope, archives
+        self._pause_seconds = self._waited_seconds = 0.0
+        self._factor = BUSY_FACTOR
+        self._counted, self._counted_seconds = self._count(), node.store.monotonic_seconds()
+
+    async def commit(self, step: Callable[[StateView], T]) -> T:
+        """Pause for the last step, run this one, and return its result once all that it has seen and changed is committed.
+
+        Raises:
+            Unavailable, ClusterError: it may not be committed.
+        """
+        store, results = self._node.store, list[T]()
+
+        def timed(view: StateView) -> None:
+            began_seconds = store.monotonic_seconds()
+            results.append(step(view))
+            self._pause_seconds = min(self._factor * (store.monotonic_seconds() - began_seconds), PAUSE_SECONDS_MAX)
+            self._counted += view.transaction.has_changes
+
+        await asyncio.sleep(max(self._pause_seconds, PAUSE_SECONDS_MIN))
+        await self._await_archives()
+        while store.is_frozen or store.overlay.pending_bytes > FLUSH_BYTES:  # noqa: ASYNC110  (neither has an event)
+            await asyncio.sleep(LOOK_SECONDS)
+        self._measure_load()
+        if not await self._node.commit(self._scope, timed):
+            raise self._node.unavailable(NOT_COMMITTED)
+        return results[0]
+
+    async def _await_archives(self) -> None:
+        while (archiver := self._archives.archiver) and archiver.buffer.size_bytes > UNARCHIVED_BYTES_MAX:
+            if self._waited_seconds >= ARCHIVE_SECONDS_MAX:
+                return
+            await archiver.flush()
+            await asyncio.sleep(LOOK_SECONDS)
+            self._waited_seconds += LOOK_SECONDS
+        self._waited_seconds = 0.0
+
+    def _measure_load(self) -> None:
+        now_seconds = self._node.store.monotonic_seconds()
+        if (seconds := now_seconds - self._counted_seconds) >= LOOK_SECONDS:
+            self._factor = BUSY_FACTOR if self._count() - self._counted >= BUSY_PER_SECOND * seconds else IDLE_FACTOR
+            self._counted, self._counted_seconds = self._count(), now_seconds
+
+    def _count(self) -> int:
+        return self._node.pacer.read_count + self._node.store.overlay.applied_index

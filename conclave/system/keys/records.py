@@ -1,0 +1,139 @@
+"""Encrypts all records from before the last full epoch again, and then ends their key terms.
+
+    walk with a stored cursor ▸ check every record's key term ▸ compare with a member ▸ raise `Keyring.oldest_term`
+
+* A missed record would be unreadable, so the cursor is not trusted: it may come from a damaged leader, or from a primary
+  with other local records. The check has no stored cursor, and rewrites what it finds.
+* A secondary gets the walk from its primary, and then takes the other steps itself.
+* A corrupt record stops the work until the state is repaired.
+"""
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable
+from contextlib import closing
+from functools import partial
+from typing import Final
+
+from msgspec import structs
+
+from conclave.core.local_node import LocalNode
+from conclave.core.scope import Scope
+from conclave.core.seal.reencryption import REENCRYPTION_KEY, Reencryption, is_before, read_reencryption, reencrypted
+from conclave.core.state.local_records import store_fixed
+from conclave.core.state.view import StateView
+from conclave.sdk.errors import Unavailable
+from conclave.storage.barrier.keyring import Keyring, wrap_keyring
+from conclave.storage.barrier.seal import KEYRING_KEY
+from conclave.storage.state.overlay import PREFIX_BYTES
+from conclave.storage.state.ranges import Pairs, first_records
+from conclave.system.backup.archiving.service import Archives
+from conclave.system.keys.pacing import Pace
+
+log = logging.getLogger(__name__)
+
+STEP_RECORDS: Final = 256
+CHECKED_RECORDS: Final = 2048
+"""The records in a step of the walk, and of the check: about two milliseconds each."""
+STEP_BYTES: Final = 256 << 10
+"""Or this many bytes. A larger record may fill an entry, so it gets one of its own."""
+UNCONFIRMED: Final = "the other members do not confirm this node's state"
+
+
+async def reencrypt_records(node: LocalNode, archives: Archives, scope: Scope) -> None:
+    """Do all steps after each full epoch; not on a secondary."""
+
+    async def work() -> None:
+        pace = Pace(node, scope, archives)
+        _, keyring = await pace.commit(partial(_stored_keyring, node))
+        if keyring.has_terms_to_end:
+            rewriter = _Rewriter(node, pace, keyring.full_term)
+            await rewriter.walk()
+            await rewriter.finish()
+
+    await _repeat(node, KEYRING_KEY, work)
+
+
+async def follow_ended_terms(node: LocalNode, archives: Archives, scope: Scope) -> None:
+    """End the key terms that this cluster's primary has ended."""
+
+    async def work() -> None:
+        view = node.view(node.serving_keys(), node.store.reading())
+        if view.barrier.keyring.oldest_term < (term := read_reencryption(view).oldest_term):
+            await _Rewriter(node, Pace(node, scope, archives), term).finish()
+
+    await _repeat(node, REENCRYPTION_KEY, work)
+
+
+async def _repeat(node: LocalNode, key: bytes, work: Callable[[], Awaitable[None]]) -> None:
+    """Work now and after each change of a record, if there are key terms to end."""
+    has_changed = asyncio.Event()
+    unsubscribe = node.store.overlay.subscribe(key[:PREFIX_BYTES], lambda *_: has_changed.set())
+    try:
+        while True:
+            has_changed.clear()
+            if node.serving_keys().barrier.keyring.has_terms_to_end:
+                await work()
+            await has_changed.wait()
+    finally:
+        unsubscribe()
+
+
+class _Rewriter:
+    """Makes a committed key term the oldest. No later write has an earlier one, so a flushed state has all such records."""
+
+    def __init__(self, node: LocalNode, pace: Pace, term: int) -> None:
+        self._node, self._store, self._pace, self._term = node, node.store, pace, term
+
+    async def walk(self) -> None:
+        """Rewrite the records behind the stored cursor."""
+        log.info("encrypting the records again", extra={"key_term": self._term})
+        await self._store.flush_up_to(self._store.overlay.applied_index)
+        while await self._pace.commit(self._walk_step):
+            pass
+
+    async def finish(self) -> None:
+        """Make sure that no record needs the earlier key terms, and end them."""
+        await self._store.flush_up_to(self._store.overlay.applied_index)
+        after = b""
+        while records := await self._pace.commit(partial(self._rewrite, after, CHECKED_RECORDS)):
+            after = records[-1][0]
+        if not await self._store.confirm_state():  # This node's disk may have lost a record that the others have.
+            raise Unavailable(UNCONFIRMED)
+        await self._pace.commit(self._end_terms)
+        log.info("ended the earlier key terms", extra={"key_term": self._term})
+
+    def _walk_step(self, view: StateView) -> bool:
+        walk = read_reencryption(view)
+        if walk.term != self._term:
+            with closing(self._store.overlay.open_reader()) as reader:
+                walk = Reencryption(walk.oldest_term, self._term, total=reader.count)
+        if not (records := self._rewrite(walk.after, STEP_RECORDS, view)):
+            return False
+        key, record = records[-1]
+        if len(record) <= STEP_BYTES or not view.transaction.has_changes:  # Otherwise, the next step passes it.
+            store_fixed(view, REENCRYPTION_KEY, structs.replace(walk, after=key, count=walk.count + len(records)))
+        return True
+
+    def _rewrite(self, after: bytes, count_max: int, view: StateView) -> Pairs:
+        """Return the next flushed records, and rewrite those that still have an earlier key term."""
+        with closing(self._store.overlay.open_reader()) as reader:
+            records, _ = first_records(reader.pairs(after), after, count_max, STEP_BYTES)
+        if len(records) > 1 and len(records[-1][1]) > STEP_BYTES:
+            records.pop()
+        term, transaction = self._term, view.transaction
+        for key, flushed in records:
+            if is_before(term, key, flushed) and (record := transaction.get(key)) and is_before(term, key, record):
+                transaction.put(key, reencrypted(view.barrier, key, record))
+        return records
+
+    def _end_terms(self, view: StateView) -> None:
+        root_key, keyring = _stored_keyring(self._node, view)
+        if keyring.oldest_term < self._term:
+            view.transaction.put(KEYRING_KEY, wrap_keyring(root_key, keyring.with_oldest_term(self._term)))
+        if read_reencryption(view).oldest_term < self._term:
+            store_fixed(view, REENCRYPTION_KEY, Reencryption(self._term))
+
+
+def _stored_keyring(node: LocalNode, view: StateView) -> tuple[bytes, Keyring]:
+    return node.serving_keys().open_keyring(view.transaction.get(KEYRING_KEY) or b"")

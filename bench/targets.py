@@ -97,6 +97,9 @@ BENCHMARKS: Final = {
     "commands": Benchmark("`run` beside `kv get`; the growth of `kv copy`", ["bench.comparisons.commands"], ()),
     "signer": Benchmark("Kubernetes' token requests with the signer", ["bench.signer"], ("wrk", "kube-apiserver")),
     "events": Benchmark("events, read times and the audit chain", ["bench.observing"], flags={"FIGURES": "--figures"}),
+    "rotation": Benchmark(
+        "fails if replacing all keys slows down the fleet, or grows too fast", ["bench.rotation"], ()
+    ),
     "integrity": Benchmark("fails if the checks of the state slow down writes", ["bench.integrity"]),
 }
 ALIASES: Final = {"goals": "headline", "floors": "barrier"}

@@ -61,6 +61,11 @@ def proportional_bytes(node: Node) -> int:
     return sum(_memory_bytes(pid, "Pss") for pid in node.pids())
 
 
+def anonymous_bytes(node: Node) -> int:
+    """Like `proportional_bytes`, without mapped files such as the state, whose pages the kernel can drop."""
+    return sum(_memory_bytes(pid, "Pss_Anon") for pid in node.pids())
+
+
 def _memory_bytes(pid: int, field: str) -> int:
     return int(Path(f"/proc/{pid}/smaps_rollup").read_text().partition(f"\n{field}:")[2].split()[0]) * 1024
 

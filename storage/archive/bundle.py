@@ -71,6 +71,8 @@ async def fetch(
     async with contextlib.aclosing(download(archive, plan.numbers)) as segments:
         async for segment in segments:
             chain.add(segment)
+            if segment.header.number == plan.last.number and segment.header != plan.last:
+                raise Corrupt(f"segment {plan.last.number} was replaced during the download")
             progress(done := done + SEGMENT_COST_BYTES, total)
             yield len(segment.encoded).to_bytes(_LENGTH_BYTES, "big") + segment.encoded
 
@@ -162,6 +164,8 @@ class _Chain:
             segment.check_link(self._previous)
             if header.is_reset or header.after_index != self._previous.header.last.index:
                 raise Corrupt(f"entries are missing before segment {header.number}")
+            if not self._previous.header.next_key_term <= header.key_term <= header.next_key_term:
+                raise Corrupt(f"segment {header.number} has a wrong tag: its key term had ended")
         self._previous = segment
         if header.number == contents.last_segment and not (
             header.base.first_segment == contents.first_segment

@@ -107,6 +107,11 @@ class Replay:
         assert self._checked is not None, "the records come first"
         return self._checked[1]
 
+    @property
+    def last_segment(self) -> Segment | None:
+        """The one whose tag covers a bundle, after a whole pass through `records`."""
+        return self._last
+
     def authenticate(self, keyring: Keyring) -> None:
         """Check that the holder of a keyring wrote the file, after a whole pass through `records`.
 

@@ -237,6 +237,7 @@ def next_segment(
     is_final: bool = False,
     breaks: dict[int, int] | None = None,
     retention: tuple[int, int] | None = None,
+    active_term: int = 0,
 ) -> Segment:
     """Return the segment that follows `previous`. Without entries it is a heartbeat, and with another owner a claim.
 
@@ -245,6 +246,7 @@ def next_segment(
         base: a new one. Without a reset, `previous` must have reached its index.
         reset_ns: the date of `base`, if the entries follow that instead of `previous`. Another owner needs it.
         generation: the owner's; raised to what `previous` requires.
+        active_term: the key term after the last entry, if it is known. No record may show it yet.
 
     Raises:
         WrongKey: the keyring lacks the key term for the tag.
@@ -258,7 +260,7 @@ def next_segment(
         if entry.data:
             date_ns = max(date_ns, entry.date_ns, header.since_ns + 1)
             dated.append(Entry(entry.index, entry.term, date_ns, entry.data))
-    next_key_term = max(header.key_term, _last_key_term(dated))
+    next_key_term = max(header.key_term, _last_key_term(dated), active_term)
     header = structs.replace(
         header,
         version=version,

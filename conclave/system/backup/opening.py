@@ -204,7 +204,34 @@ async def verify(
         raise WrongKey("the snapshot's keyring belongs to another root key than those of this cluster")
     if replay.result().version > file_version(vault.membership.cluster_version()):
         raise SnapshotMismatch(NEWER)
+    if keys and keyring and replay.last_segment and not takes_other_keys:
+        from conclave.storage.archive.epochs import check_date
+
+        date_ns = replay.result().date_ns + min(vault.store.ahead_ns, 0)  # Epochs have the cluster's time.
+        check_date(replay.last_segment, date_ns, keyring, keys.barrier.keyring.epochs)
     return keyring
+
+
+@contextlib.contextmanager
+def authenticating_at_unseal(vault: Vault, replay: "Replay") -> Iterator[None]:
+    """Bring in a file whose keys this node lacks. If it is a bundle, the next unseal checks its tag."""
+    from conclave.storage.archive.epochs import check_date
+
+    last, date_ns = replay.last_segment, replay.result().date_ns
+
+    def check(keyring: Keyring) -> None:
+        try:
+            if last is not None:
+                check_date(last, date_ns, keyring, keyring.epochs)
+        except SnapshotMismatch as error:
+            raise InvalidRequest(f"{error}, and restore it into a node with empty storage") from error
+
+    vault.check_restored = check
+    try:
+        yield
+    except BaseException:
+        vault.check_restored = None
+        raise
 
 
 async def clear_records(vault: Vault, replay: "Replay") -> dict[bytes, bytes]:

@@ -24,10 +24,11 @@ from conclave.core.state.view import StateView
 from conclave.sdk.errors import InvalidRequest
 from conclave.storage.archive.bundle import download
 from conclave.storage.archive.catalog import Archive
+from conclave.storage.archive.epochs import epoch_of, is_authentic_since
 from conclave.storage.archive.keyrings import keyring_in
 from conclave.storage.archive.segment import Segment
 from conclave.storage.barrier.keyring import KEY_BYTES, Keyring
-from conclave.storage.errors import WrongKey
+from conclave.storage.errors import Corrupt, WrongKey
 from conclave.system.backup.archive_settings import read_archives, store_archives
 from conclave.system.backup.archiving.locations import open_archive
 from conclave.system.backup.staging import require_alone
@@ -68,7 +69,7 @@ OUTDATED: Final = (
 def generate_key(vault: Vault, view: StateView, *, may_reuse: bool) -> str:
     """Store the private key for the next token, a new one or the present pairing's; return its public key."""
     root_key, private_key = vault.serving_keys().root_key, os.urandom(KEY_BYTES)
-    if may_reuse and (upstream := read_upstream(view)):
+    if may_reuse and (upstream := read_upstream(view)) and not read_progress(view).is_revoked:
         with contextlib.suppress(WrongKey):
             private_key = unwrap_private_key(root_key, upstream.wrapped_key)
     store_fixed(view, NEW_PRIVATE_KEY, wrap_private_key(root_key, private_key))
@@ -90,6 +91,8 @@ async def activate(replication: Replication, text: str, mode: Mode) -> Discarded
 
     async with replication.paused():
         head, keyring = await _find_end(archive, token, private_key)
+        if not is_authentic_since(head, keyring, epoch_of(token.keyring)):
+            raise Corrupt(f"segment {head.header.number} has a wrong tag: it was changed, or written with other keys")
         _require_mode(view := vault.view(vault.serving_keys(), vault.store.reading()), mode)
         own = read_archives(view).get(vault.role.archive, token.settings)
         if mode is Mode.SECONDARY:

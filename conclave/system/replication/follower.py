@@ -22,13 +22,14 @@ from msgspec import structs
 from conclave.cluster.health import Check
 from conclave.core.node.vault import Vault
 from conclave.core.scope import Scope
-from conclave.core.seal.rotation import rotate
+from conclave.core.seal.rotation import Depth, rotate
 from conclave.core.state.clock import note_restore
 from conclave.core.state.local_records import ARCHIVES_KEY, store_fixed
 from conclave.core.state.role import Mode, Role, read_role, store_role
 from conclave.core.state.view import StateView
 from conclave.storage.archive.bundle import download
 from conclave.storage.archive.catalog import Archive
+from conclave.storage.archive.epochs import epoch_of, is_authentic_since
 from conclave.storage.archive.keyrings import keyring_in
 from conclave.storage.archive.segment import Header, Segment
 from conclave.storage.barrier.keyring import Keyring
@@ -82,6 +83,10 @@ UNREACHABLE: Final = (
     "If the bucket's credentials have changed, pair this cluster again, or write them to its snapshot-auto configuration"
 )
 RELOADING: Final = "loading a base from the archive"
+ENDED_KEYS: Final = (
+    "the archive's newest base was written with replaced keys. If the primary's state has gone back, pair this cluster "
+    "again; otherwise the base is forged, so change the bucket's credentials"
+)
 DIVERGED: Final = "the state differs from the archive, and is loaded again"
 
 
@@ -91,6 +96,10 @@ class Unpaired(WrongKey):
 
 class Ahead(Corrupt):
     """This cluster has writes that its primary and the archive have lost."""
+
+
+class EndedKeys(Corrupt):
+    """A base is forged, or the primary has gone back to before an epoch. Only a new pairing tells which."""
 
 
 class UnverifiedClaim(Corrupt):
@@ -128,9 +137,10 @@ class Follower:
             while True:
                 failure = await failure_of(self._poll(), "replication failed", failure)
                 if failure:
+                    errors = (ObjectStoreError, Ahead, Unpaired, EndedKeys, UnverifiedClaim)
                     self._report(
                         UNREACHABLE if self._is_unreachable else failure.partition(f": {self._settings.url}/")[0],
-                        pairing_may_help=isinstance(self._error, (ObjectStoreError, Ahead, Unpaired, UnverifiedClaim)),
+                        pairing_may_help=isinstance(self._error, errors),
                     )
                     pause_seconds = min(2 * pause_seconds, RETRY_SECONDS_MAX)
                 else:
@@ -245,7 +255,12 @@ class Follower:
     async def _final_segment(self, number: int) -> Segment:
         """Return the one that completed this cluster's demotion. After a loss, another segment can have its number."""
         header = (segment := await self.archive.require(number)).header
-        if header.owner != self._settings.owner or (header.stored_generation and not header.is_final):
+        is_authentic = is_authentic_since(segment, self.keyring, epoch_of(self.keyring))
+        if (
+            not is_authentic
+            or header.owner != self._settings.owner
+            or (header.stored_generation and not header.is_final)
+        ):
             raise Corrupt(f"segment {number} was replaced after this cluster had written it")
         return segment
 
@@ -300,11 +315,15 @@ class Follower:
         header, sent = segment.header, self._sent_keyring(segment)
         # A key term that was retired must not add to the archive.
         is_retired = header.key_term < self.replayer.progress.next_key_term and not (sent and header.is_reset)
-        if not is_retired and segment.is_authentic(sent or self.keyring):
+        if not is_retired and self._is_authentic(segment, sent or self.keyring):
             return sent
         if header.is_claim:
             raise UnverifiedClaim(f"unless segment {header.number} is forged, {SUPERSEDED}")
         raise Corrupt(f"segment {header.number} has a wrong tag: it was changed, or written with other keys")
+
+    def _is_authentic(self, segment: Segment, keyring: Keyring) -> bool:
+        """Judge by the epoch at this cluster's position. Its keyring can be further."""
+        return is_authentic_since(segment, keyring, epoch_of(self.keyring, self.replayer.progress.next_key_term))
 
     def _require_version(self, segment: Segment) -> None:
         if segment.header.version > self.vault.membership.cluster_version():
@@ -352,7 +371,9 @@ class Follower:
             if not progress.is_final:
                 note_restore(view)  # The old primary may have got further.
             retire_earlier_root_keys(view, self.vault.serving_keys())
-            rotate(view, self.vault.serving_keys())
+            # Without a claim, the old primary may go on archiving. An epoch would make those backups look forged.
+            depth = Depth.epoch_at(self.vault.membership.cluster_version()) if claim else Depth.TERM
+            rotate(view, self.vault.serving_keys(), depth=depth)
 
         self.warnings = [UNKNOWN_SETTINGS] * lacks_settings(self.replayer.view())
         log.info("promoting this cluster", extra={"last_segment": progress.number})
@@ -381,6 +402,8 @@ class Follower:
             self._require_version(first)
             if not is_linked and lacks(first.header, progress.time_ns):
                 raise Ahead(AHEAD)
+            if not self._is_authentic(first, keyring):
+                raise EndedKeys(ENDED_KEYS)
             await self._load(first, keyring, RELOADING)
         elif (claim := await self._foreign_claim(head)) is not None:
             self._authenticate(claim)

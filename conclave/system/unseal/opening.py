@@ -142,6 +142,9 @@ class Opening:
         except WrongKey as error:
             self._vault.store.note_corruption(Corrupt("the keyring was changed"))
             raise InvalidRequest(WRONG_KEY) from error
+        if self._vault.check_restored is not None:
+            self._vault.check_restored(keyring)
+            self._vault.check_restored = None
         self._opens()
         self._vault.unseal_with(Keys(root_key, Barrier(keyring), public_key_for(unseal_key)))
 

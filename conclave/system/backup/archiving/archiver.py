@@ -73,7 +73,7 @@ class Archiver:
 
     def follow(self, *, has_archives: bool) -> None:
         """Adapt to the settings, and to this node's role."""
-        vault, (wanted, role, keyrings) = self._vault, self._wanted()
+        vault, (wanted, role, keyring, keyrings) = self._vault, self._wanted()
         final_name = role.archive if role.is_demoting else None
         for name, writer in list(self.writers.items()):
             if writer.status.settings == wanted.get(name) and writer.is_final == (name == final_name):
@@ -93,31 +93,33 @@ class Archiver:
         for name in wanted.keys() - self.writers.keys():
             self._start_writer(name, wanted[name], is_final=name == final_name)
         for name, writer in self.writers.items():
+            assert keyring is not None, "it comes with the settings"
+            writer.committed_keyring = keyring
             writer.keyrings = keyrings if name == role.archive else {}
             writer.is_replicated = name == role.archive
         vault.role_gate.has_secondaries = bool(keyrings)
         self._watch(self.writers.get(role.archive))
         asyncio.get_running_loop().call_soon(self._report)  # Consensus may be calling, and reacts to a node's health.
 
-    def _wanted(self) -> tuple[dict[str, ArchiveSettings], Role, dict[bytes, bytes]]:
-        """Return the archives to write, the role, and the keyrings for the secondaries.
+    def _wanted(self) -> tuple[dict[str, ArchiveSettings], Role, Keyring | None, dict[bytes, bytes]]:
+        """Return the archives to write, the role, the keyring, and its copies for the secondaries.
 
         All come from the committed state. The node's own keyring may have the key term of a proposed revocation.
         """
         vault = self._vault
         if vault.level < Level.ACTIVE:
-            return {}, Role(), {}
+            return {}, Role(), None, {}
         try:
             view = vault.view(vault.serving_keys(), vault.store.reading())
             archives, role = read_archives(view), read_role(view)
             pairings = [(it.public_key, it.secret) for it in read_pairings(view).values()]
-            keyrings = encrypt_keyrings(committed_keyring(vault), pairings) if pairings else {}
+            keyring = committed_keyring(vault)
         except StorageError as error:
             vault.failure(error)
-            return {}, Role(), {}
+            return {}, Role(), None, {}
         if role.is_secondary and not role.is_demoting:
             archives.pop(role.archive, None)
-        return archives, role, keyrings
+        return archives, role, keyring, encrypt_keyrings(keyring, pairings)
 
     def _start_writer(self, name: str, settings: ArchiveSettings, *, is_final: bool) -> None:
         status = Status(settings)
@@ -146,6 +148,10 @@ class Archiver:
     async def _wake_when_known(self, writer: Writer) -> None:
         await writer.is_known.wait()
         self._wake.set()
+
+    def lacking_new_base(self) -> list[str]:
+        """Return the archives that still need a base after the last full epoch, except paused ones."""
+        return sorted(name for name, it in self.writers.items() if it.lacks_new_base and not it.status.pause)
 
     def is_behind(self, name: str) -> bool:
         """Tell whether an archive has writes that this cluster lacks, even if that is not stored yet."""

@@ -7,6 +7,7 @@ from typing import Final
 
 from conclave.core.state.state_machine import ReplicatedState
 from conclave.storage.archive.segment import ENTRIES_BYTES_MAX, Entry, Position, entry_of
+from conclave.storage.barrier.seal import KEYRING_KEY
 from conclave.storage.state.writeset import KEY_BYTES_MIN
 
 BUFFER_BYTES_MAX: Final = 64 << 20
@@ -67,15 +68,19 @@ class Buffer:
         return self.first_index <= position.index <= self.last_index and self._position(position.index) == position
 
     def read(self, after_index: int) -> tuple[list[Entry], Position]:
-        """Return the entries for the next segment, and its last position."""
+        """Return the entries for the next segment, and its last position. Those after a new keyring get a tag by its key."""
         assert self.first_index <= after_index <= self.last_index, "the caller has asked `continues`"
         entries, size_bytes, index = [], 0, after_index
         for term, _, ahead_ns, data in islice(self._entries, after_index - self.first_index + 1, None):
             index += 1
             entries.append(entry_of(index, term, data, ahead_ns))
-            if (size_bytes := size_bytes + len(data)) >= ENTRIES_BYTES_MAX:
+            if (size_bytes := size_bytes + len(data)) >= ENTRIES_BYTES_MAX or KEYRING_KEY in data:
                 break
         return entries, self._position(index)
+
+    def may_rotate_after(self, index: int) -> bool:
+        """Tell whether a later entry may have changed the keyring."""
+        return any(KEYRING_KEY in it[-1] for it in islice(reversed(self._entries), self.last_index - index))
 
     @property
     def first_time_ns(self) -> int:

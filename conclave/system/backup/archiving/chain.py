@@ -36,23 +36,32 @@ class Chain:
 
     Args:
         is_ahead: see `history.py`.
+        is_authentic: judges a segment that another writer has stored.
 
     Attributes:
         head: the last stored segment.
         unsent: the segments after it.
+        unverified: a head that may be forged. Only a reset may follow it, because another tag would vouch for it.
         is_broken: whether objects are lost or damaged, so that only a new base helps.
         written_sizes: the numbers and sizes of the last consecutive segments that it has stored.
     """
 
-    def __init__(self, archive: Archive, settings: ArchiveSettings, is_ahead: Callable[[Header], bool]) -> None:
+    def __init__(
+        self,
+        archive: Archive,
+        settings: ArchiveSettings,
+        is_ahead: Callable[[Header], bool],
+        is_authentic: Callable[[Segment], bool],
+    ) -> None:
         self.archive = archive
         self.head: Segment | None = None
         self.unsent: deque[Segment] = deque()
+        self.unverified: Segment | None = None
         self.is_broken = False
         self.written_sizes: deque[tuple[int, int]] = deque(maxlen=WRITTEN_MAX)
         self._settings = settings
         self._is_current = self._has_written = self._is_forgotten = False
-        self._is_ahead = is_ahead
+        self._is_ahead, self._is_authentic = is_ahead, is_authentic
 
     @property
     def tip(self) -> Segment | None:
@@ -98,6 +107,7 @@ class Chain:
             if found:
                 self._require_ownership(found.header)
             self.written_sizes.clear()
+            self.unverified = found if found and not self._is_authentic(found) else None
             self.head, self.is_broken = found, self.is_broken or self._has_written
 
     def _require_ownership(self, header: Header) -> None:

@@ -25,6 +25,7 @@ from conclave.core.node.vault import Vault
 from conclave.core.scope import Scope
 from conclave.formats.durations import NANOSECONDS
 from conclave.storage.archive.catalog import Archive
+from conclave.storage.archive.epochs import epoch_of, is_authentic_since
 from conclave.storage.archive.objects import PIECE_BYTES
 from conclave.storage.archive.segment import Base, Entry, Header, Position, Segment, claim_after, next_segment
 from conclave.storage.errors import Corrupt, ObjectStoreError, SnapshotMismatch, WrongKey
@@ -71,6 +72,7 @@ class Writer:
     Attributes:
         needed_index: the buffer must keep the entries after this one.
         is_known: set once the status describes the archive, or a fault.
+        committed_keyring: the one after the buffer's last entry. The node's own may have a proposed key term.
         keyrings: for the secondaries. They go into its first segment, the next after a change, and each with a new base.
         is_replicated: whether this is the archive of replication.
         final_segment: the one with which it has ended.
@@ -102,6 +104,7 @@ class Writer:
         self._open_archive, self._has_readers, self._on_paused = open_archive, has_readers, on_paused
         self._settings = status.settings
         self._barrier = vault.serving_keys().barrier  # The node drops its keys before the last segment is made.
+        self.committed_keyring = self._barrier.keyring
         self._timer = Timer(self._settings.interval_seconds, vault.store.monotonic_seconds)
         self._is_open = False
         self._tasks: dict[str, asyncio.Task[None]] = {}
@@ -122,6 +125,12 @@ class Writer:
     def keeps_up(self) -> bool:
         """Whether a write can be expected to be archived soon."""
         return self.writes_segments and not self.status.faults.get("segments")
+
+    @property
+    def lacks_new_base(self) -> bool:
+        """Whether no base is known from after the last full epoch."""
+        head = self.status.head
+        return (head.base.key_term if head else 0) < self.committed_keyring.full_term
 
     def is_ahead(self, header: Header) -> bool:
         """See `history.is_ahead`. An archive without segments promises no writes."""
@@ -248,7 +257,7 @@ class Writer:
     async def _find_end(self) -> None:
         if not self._is_open:
             archive = await self._open_archive()
-            self._chain = Chain(archive, self._settings, self.is_ahead)
+            self._chain = Chain(archive, self._settings, self.is_ahead, self._is_authentic)
             self._bases = Bases(self._vault, self._snapshots.spool_directory, archive, self.status)
             clock = self._vault.store.monotonic_seconds
             self._upkeep = Upkeep(self._chain, self._bases, self.status, clock, self.flush, self._has_readers)
@@ -264,6 +273,13 @@ class Writer:
         if self._chain.is_broken:
             self.status.report_loss()
         await self._send()
+
+    def _is_authentic(self, segment: Segment) -> bool:
+        return is_authentic_since(segment, self.committed_keyring, epoch_of(self.committed_keyring))
+
+    def _is_before_epoch(self, key_term: int) -> bool:
+        epoch = epoch_of(self.committed_keyring)
+        return epoch is not None and key_term < epoch.term
 
     async def _send(self) -> bool:
         """Like `Chain.send`, and note how far the archive has come."""
@@ -286,7 +302,8 @@ class Writer:
         """Stop the previous owner, with a tag that its secondaries can check. Without its key term, the reset claims."""
         keyring, owner = self._barrier.keyring, self._settings.owner
         while (tip := self._chain.tip) and tip.header.owner != owner:
-            if tip.header.next_key_term != tip.header.key_term or not tip.is_authentic(keyring):
+            key_term = max(tip.header.next_key_term, tip.header.base.key_term)  # A newer key would vouch for the tip.
+            if key_term != tip.header.key_term or not tip.is_authentic(keyring):
                 return
             await self._confirmed_date_ns()
             self._chain.unsent.append(
@@ -295,7 +312,7 @@ class Writer:
             await self._send()
 
     async def _catch_up(self, *, is_forced: bool) -> None:
-        """Append segments until the archive has the entries that were applied before this call."""
+        """Append segments until the archive has the entries that were applied before this call, and a tag of their epoch."""
         wanted_index = self._buffer.last_index
         while (tip := self._continued_tip()) is None or is_forced or self._is_segment_due(tip):
             is_forced = True
@@ -308,13 +325,18 @@ class Writer:
             self._wants_heartbeat = self._buffer.changed_index > tip.last.index
             self._appended_seconds = self._vault.store.monotonic_seconds()
             entries, last = self._buffer.read(tip.last.index)
-            with self._appending(entries, last, until_ns, self._next_base) as encode:
+            if has_ended_key := self._is_before_epoch(tip.next_key_term):
+                until_ns = 0  # A restore would reject this tag for later dates.
+            active_term = 0 if self._buffer.may_rotate_after(last.index) else self.committed_keyring.active
+            with self._appending(entries, last, until_ns, self._next_base, active_term=active_term) as encode:
                 is_large = sum(len(it.data) for it in entries) > PIECE_BYTES  # Hashing it would hold up requests.
                 self._chain.unsent.append(await asyncio.to_thread(encode) if is_large else encode())
-            if await self._send() and last.index >= wanted_index:
+            if await self._send() and last.index >= wanted_index and not has_ended_key:
                 return
 
     def _is_segment_due(self, tip: Header) -> bool:
+        if self._is_before_epoch(tip.key_term):
+            return True
         has_news = self._wants_heartbeat or self._buffer.changed_index > tip.last.index
         idle_seconds = PRIMARY_HEARTBEAT_SECONDS if self.is_replicated else HEARTBEAT_SECONDS
         pause_seconds = max(self._settings.sync_interval_seconds, 0 if has_news else idle_seconds)
@@ -328,7 +350,7 @@ class Writer:
 
     def _continued_tip(self) -> Header | None:
         """Return the last segment, if buffered entries may follow it."""
-        tip = self._own_tip()
+        tip = None if self._chain.tip is self._chain.unverified else self._own_tip()
         return tip if tip and self.writes_segments and self._buffer.continues(tip.last) else None
 
     async def _confirmed_date_ns(self) -> int:
@@ -351,7 +373,14 @@ class Writer:
 
     @contextlib.contextmanager
     def _appending(
-        self, entries: Sequence[Entry], last: Position, until_ns: int, base: Base | None, *, is_reset: bool = False
+        self,
+        entries: Sequence[Entry],
+        last: Position,
+        until_ns: int,
+        base: Base | None,
+        *,
+        is_reset: bool = False,
+        active_term: int = 0,
     ) -> Iterator[Callable[[], Segment]]:
         """Yield a pure function for the next segment, which the caller adds to the chain. A cancellation changes nothing."""
         tip, keyrings = self._chain.tip, self.keyrings
@@ -374,6 +403,7 @@ class Writer:
                 is_final=self.is_final and last.index >= self._start_index,
                 breaks=self._breaks | self._buffer.breaks if base and keyrings else None,
                 retention=announced_retention(self._settings, tip.header if tip else None),
+                active_term=active_term,
             )
         except WrongKey:
             self._chain.is_broken = True
@@ -414,7 +444,8 @@ class Writer:
 
     def _is_base_due(self) -> bool:
         head = self.status.head
-        return self._timer.is_due((self._vault.store.wall_ns() - head.base.since_ns) / 1e9 if head else None)
+        age_seconds = (self._vault.store.wall_ns() - head.base.since_ns) / 1e9 if head else None
+        return self.lacks_new_base or self._timer.is_due(age_seconds)
 
     async def _renew_base(self) -> None:
         """Add a base if one is due. Damage leads to a reset, and is reported until a later comparison succeeds."""

@@ -401,7 +401,7 @@ async def test_a_claim_warns_of_retention_and_deletes_nothing(tmp_path):
         ({"retain": 25}, {}, 25, "keeps 1d"),
         ({"interval": "24h"}, {}, 193, "keeps 8d"),
         ({"interval": "30m"}, {}, 9, "keeps 8h"),
-        ({"interval": "24h", "retain": 1000}, {}, 10_000, "raise interval"),
+        ({"interval": "24h", "retain": 1000}, {}, 1000, "keeps 999d at an interval of 1d"),
         ({"append_only": True}, {}, 10_000, "append_only"),
         ({"retain": 25}, {"retain": 2}, 2, "also deletes"),
     ],

@@ -44,6 +44,7 @@ from conclave.system.backup.archiving.service import TRIAL_PREFIX, Archives
 from conclave.system.backup.recovery.service import Recovery
 from conclave.system.backup.schedule import Schedule, ScheduledSnapshots
 from conclave.system.backup.snapshots import Snapshots
+from conclave.system.keys.batch import bound_unknown_terms
 from conclave.system.keys.members import wrap_member_secrets
 from conclave.system.keys.records import follow_ended_terms, reencrypt_records
 from conclave.system.lifecycle import Lifecycle, NodeInfo, UnsafeOptions
@@ -210,6 +211,7 @@ class VaultNode(Services):
             Work(Level.ACTIVE, "findings", reporting.count_findings),
             Work(Level.ACTIVE, "gauges", self.gauges.start, survives_restore=True),
             Work(Level.JOBS, "failed logins", vault.forget_failed_logins),
+            Work(Level.JOBS, "bounds of batch tokens", lambda scope: bound_unknown_terms(vault, scope)),
             Work(Level.JOBS, "audit blocks", self.declared_audit.start),
             Work(Level.JOBS, "cleanup", vault.background.start),
             Work(Level.JOBS, "jobs of engines", vault.jobs.start),

@@ -34,6 +34,7 @@ from conclave.core.policy.policies import PolicyStore
 from conclave.core.routing.mounts import MountTable
 from conclave.core.scope import Scope
 from conclave.core.seal import join_proofs
+from conclave.core.seal.batch_keys import revoke_batch_tokens, start_bounds
 from conclave.core.seal.keys import Keys
 from conclave.core.seal.member_secrets import read_secret, root_key_of, store_secret, wraps_secrets
 from conclave.core.seal.rotation import rotate
@@ -430,6 +431,7 @@ class Lifecycle:
         MountTable(view.area(AREA_MOUNTS)).create_defaults(view.random, view.now_ns)
         PolicyStore(view.area(AREA_POLICIES)).create_defaults(view.now_ns)
         create_root_token(view, root_token)
+        start_bounds(view)
         if await result_of(lambda done: store.commit(transaction, done)) is not ProposalResult.COMMITTED:
             if fault := self.vault.membership.store_fault:  # The store has no cluster until the founding is finished.
                 raise Unavailable(f"nothing was initialized; try again: {fault}")
@@ -540,7 +542,9 @@ class Lifecycle:
 
     # -- ceremonies --
 
-    async def replace_root_key(self, ctx: RequestContext, *, is_full: bool = False) -> None:
+    async def replace_root_key(
+        self, ctx: RequestContext, *, is_full: bool = False, ends_batch_tokens: bool = False
+    ) -> None:
         """Replace the root key, and keep the shares; see `RootKeyRotation.change`."""
         self.seal_manager.require_no_migration()
         config = self.seal_config()
@@ -548,6 +552,8 @@ class Lifecycle:
 
         def step(inner: RequestContext, root_key: bytes) -> Response:
             write(inner.view, root_key)
+            if ends_batch_tokens:
+                revoke_batch_tokens(inner.view, inner.view.barrier.keyring.active)
             return Response()
 
         await self.root_key_rotation.change(ctx, step, is_full=is_full)

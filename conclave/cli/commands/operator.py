@@ -2,6 +2,7 @@
 
 from typing import Any, Final
 
+from conclave.cli import batch_keys
 from conclave.cli.command import FORMAT, Call, command, doing
 from conclave.cli.commands.status import show_seal_status
 from conclave.cli.flags import Flag, Kind
@@ -9,7 +10,7 @@ from conclave.cli.output import record, show_document
 from conclave.cli.public_keys import public_key, public_keys
 from conclave.cli.reading import document
 from conclave.cli.table import columns, table
-from conclave.client.errors import EXIT_OK, EXIT_SERVER
+from conclave.client.errors import EXIT_OK, EXIT_SERVER, ServerError
 from conclave.formats.documents import cell, scalar
 from conclave.formats.text import clean_value
 
@@ -191,6 +192,7 @@ def _show_key_status(call: Call, data: dict[str, Any]) -> int:
         ["Encryption Count", cell(shown["encryptions"])],
     ]
     call.out(columns(rows))
+    batch_keys.show_expiry(call, data)
     return EXIT_OK
 
 
@@ -204,16 +206,19 @@ def _short_time(stamp: str) -> str:
         return stamp
 
 
-@command("operator rotate [options]", FORMAT)
+@command("operator rotate [options]", FORMAT, batch_keys.REVOKE)
 def rotate(call: Call) -> int:
     """Create a new encryption key for new data; existing data stays readable."""
     with doing("Error rotating key"):
-        call.client.request("POST", "sys/rotate")
-    with doing("Error reading key status"):
+        call.client.request("POST", "sys/rotate", body=batch_keys.revocation(call) or None)
+    with doing("The key was rotated. Error reading key status"):  # The client's own batch token may have ended.
         response = call.client.fetch("GET", "sys/key-status")
+    data = response.get("data") or response
+    if batch_keys.revocation(call) and batch_keys.EXPIRY not in data:
+        raise ServerError("The key was rotated, but this server ignores -revoke-batch-tokens: batch tokens stay valid")
     if call.format == "table":
         call.out("Success! Rotated key\n")
-    return _show_key_status(call, response.get("data") or response)
+    return _show_key_status(call, data)
 
 
 @command("operator members [options]", FORMAT)

@@ -3,13 +3,14 @@
 import contextlib
 from typing import Any, Final, NamedTuple
 
+from conclave.cli import batch_keys
 from conclave.cli.ceremony import Endpoints, Paths, fetch_data, submit_share
 from conclave.cli.command import FORMAT, Call, command, doing
 from conclave.cli.commands.operator import PGP_KEYS, SHARES, THRESHOLD
 from conclave.cli.flags import Flag, Kind
 from conclave.cli.output import record, show_document, show_rows, show_secret
 from conclave.cli.public_keys import public_keys
-from conclave.client.errors import EXIT_OK, Rejected, UsageError
+from conclave.client.errors import EXIT_OK, Rejected, ServerError, UsageError
 from conclave.client.responses import secret_of
 from conclave.formats.documents import Fields, cell, scalar
 
@@ -18,6 +19,7 @@ _FLAGS: Final = (
     SHARES,
     THRESHOLD,
     PGP_KEYS,
+    batch_keys.REVOKE,
     Flag("init", "Start it.", Kind.BOOLEAN),
     Flag("status", "Print the progress.", Kind.BOOLEAN),
     Flag("cancel", "Cancel it, and discard the entered shares.", Kind.BOOLEAN),
@@ -89,9 +91,13 @@ def _run(call: Call, words: _Words, base: Paths, backup: Paths) -> int:
             data = fetch_data(call, "POST", state, _start_body(call))
         if data.get("complete"):  # the first recovery keys need no quorum
             return _show_keys(call, data)
+        if batch_keys.revocation(call) and not data.get("revoke_batch_tokens"):
+            raise ServerError(f"The {words.noun} has started, but it ignores -revoke-batch-tokens; -cancel ends it")
         if not data.get("pgp_fingerprints"):
             call.warn(_WARNING)
         return _show_state(call, data)
+    if batch_keys.revocation(call):
+        raise UsageError("-revoke-batch-tokens needs -init")
     if flags.boolean("status"):
         with doing(f"Error reading {words.noun} status"):
             return _show_state(call, fetch_data(call, "GET", state))
@@ -134,6 +140,7 @@ def _start_body(call: Call) -> dict[str, Any]:
         "pgp_keys": public_keys(call.flags.text("pgp-keys")) or None,
         "backup": call.flags.boolean("backup"),
         "require_verification": call.flags.boolean("verify"),
+        **batch_keys.revocation(call),
     }
 
 
@@ -154,6 +161,8 @@ def _state(data: dict[str, Any]) -> Fields:
 
 def _show_state(call: Call, data: dict[str, Any]) -> int:
     shown = _state(data)
+    if data.get("revoke_batch_tokens"):
+        shown["revoke_batch_tokens"] = True
     if show_document(call, shown):
         return EXIT_OK
     rows = [["Nonce", shown["nonce"]], ["Started", scalar(shown["started"], none="")]]
@@ -164,6 +173,8 @@ def _show_state(call: Call, data: dict[str, Any]) -> int:
             ["New Threshold", cell(shown["t"])],
             ["Verification Required", scalar(shown["verification_required"], none="")],
         ]
+        if data.get("revoke_batch_tokens"):
+            rows.append(["Revokes Batch Tokens", "true"])
         if shown["verification_nonce"]:
             rows.append(["Verification Nonce", shown["verification_nonce"]])
     if shown["pgp_fingerprints"]:
@@ -202,4 +213,5 @@ def _show_keys(call: Call, data: dict[str, Any]) -> int:
         call.out(f"\nThe {len(keys)} new shares are in effect; the old ones are no longer valid.")
     elif call.flags.boolean("verify"):
         call.out("\nThe new shares are verified and in effect; the old ones are no longer valid.")
+    batch_keys.show_expiry(call, data)
     return EXIT_OK

@@ -207,7 +207,7 @@ def token_in(view: StateView, text: str) -> TokenRecord | None:
 
 def _read_token(view: StateView, text: str) -> tuple[TokenRecord | None, int]:
     storage = view.area(AREA_TOKENS)
-    record = Tokens(view.random, view.barrier).find(storage, text)
+    record = Tokens(view).find(storage, text)
     return record, 0 if record is None else valid_until_ns(storage, record)
 
 

@@ -73,7 +73,7 @@ class _Origins(Struct, array_like=True, frozen=True):
 
 def tokens_of(view: StateView) -> Tokens:
     """Return the token store, within this transaction."""
-    return Tokens(view.random, view.barrier)
+    return Tokens(view)
 
 
 # -- tokens and leases --

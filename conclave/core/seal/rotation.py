@@ -17,6 +17,7 @@ from msgspec import Struct
 
 from conclave.cluster.features import Feature
 from conclave.core.events.emitting import emit
+from conclave.core.seal.batch_keys import close_earlier_terms, revoke_batch_tokens
 from conclave.core.seal.keys import Keys
 from conclave.core.seal.rekey_results import forget_result
 from conclave.core.seal.unseal_public_key import store_public_key
@@ -76,7 +77,14 @@ def write_config(view: StateView, config: RotationConfig) -> None:
     _cluster(view).put(_CONFIG, config)
 
 
-def rotate(view: StateView, keys: Keys, new_root_key: bytes | None = None, *, depth: Depth = Depth.TERM) -> bytes:
+def rotate(
+    view: StateView,
+    keys: Keys,
+    new_root_key: bytes | None = None,
+    *,
+    depth: Depth = Depth.TERM,
+    ends_batch_tokens: bool = False,
+) -> bytes:
     """Store a keyring with a new key term, and return the root key that wrapped the previous one.
 
     Args:
@@ -84,6 +92,7 @@ def rotate(view: StateView, keys: Keys, new_root_key: bytes | None = None, *, de
         keys: the keys of this leader.
         new_root_key: wraps the new keyring. Then `keys` uses the new key term at once, also for the rest of the transaction;
             if the transaction is not proposed, the caller must revert that (`Keys.refresh`).
+        ends_batch_tokens: a full epoch always does.
     """
     wrapped = view.transaction.get(KEYRING_KEY)
     assert wrapped is not None, "an unsealed node has a keyring"
@@ -94,6 +103,9 @@ def rotate(view: StateView, keys: Keys, new_root_key: bytes | None = None, *, de
     view.transaction.put(KEYRING_KEY, wrap_keyring(new_root_key or root_key, keyring))
     if new_root_key is not None:
         keys.use(new_root_key, keyring)
+    close_earlier_terms(view, keyring)
+    if ends_batch_tokens or depth is Depth.FULL_EPOCH:
+        revoke_batch_tokens(view, keyring.active)
     _cluster(view).put(ENCRYPTION_COUNT, EncryptionCount(keyring.active, 0))
     emit(view.root, "keyring/rotate", "sys/key-status", term=keyring.active)
     return root_key

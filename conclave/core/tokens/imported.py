@@ -22,13 +22,14 @@ from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from msgspec import Struct
 
+from conclave.core.seal.batch_keys import IMPORTED_KEYS
 from conclave.formats.durations import NANOSECONDS
 from conclave.formats.text import clean_value
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.cidrs import check_cidrs
 from conclave.sdk.names import ROOT
 
-BATCH_KEYS: Final = "imported-keys"
+BATCH_KEYS: Final = IMPORTED_KEYS
 """The name of the record with the `BatchKeys`, in the root namespace."""
 BATCH_PREFIXES: Final = ("hvb.", "b.")
 SHORT_CHARACTERS_MAX: Final = 64

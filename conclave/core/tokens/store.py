@@ -32,8 +32,10 @@ import msgspec
 from msgspec import Struct
 
 from conclave.core.routing.namespaces import namespace_id_in, qualified
+from conclave.core.seal.batch_keys import UNBOUNDED_NS, accepted_until_ns, ended_here, note_issued
 from conclave.core.state.namespace_view import NamespaceRecords, namespace_id_of
 from conclave.core.state.token_buckets import NAME_ENDINGS, bucket_at, bucketed_digits, bucketed_name, without_mark
+from conclave.core.state.view import AREA_TOKENS, StateView
 from conclave.core.tokens.imported import (
     BATCH_KEYS,
     BATCH_PREFIXES,
@@ -42,14 +44,14 @@ from conclave.core.tokens.imported import (
     open_batch,
     token_id_in,
 )
-from conclave.crypto.primitives import Random, hash_base62, hash_text, new_base62
+from conclave.crypto.primitives import hash_base62, hash_text, new_base62
 from conclave.formats.durations import NANOSECONDS
 from conclave.formats.text import clean_value
 from conclave.sdk.engine import Feature, Storage, TokenView
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.names import DEFAULT, ROOT
 from conclave.sdk.records import Records
-from conclave.storage.barrier.cipher import Barrier, key_term_of
+from conclave.storage.barrier.cipher import key_term_of
 from conclave.storage.errors import StorageError
 
 SERVICE_PREFIX: Final = "hvs."
@@ -158,8 +160,6 @@ class TokenRecord(Struct, array_like=True, frozen=True):
         return TokenView(self.accessor, self.policies, self.display_name, self.entity_id, self.is_root)
 
 
-BATCH_TERM_MIN: Final = "oldest-batch-term"
-"""The name of the record with the lowest key term of a valid batch token (big endian), in the root namespace."""
 REVOKED_PREFIXES: Final = "ended-prefixes"
 """The name of the record with the revoked prefixes."""
 
@@ -200,15 +200,15 @@ class Tokens:
     """The token store; every method takes the directory of tokens as an argument.
 
     Args:
-        random: returns this many random bytes.
-        barrier: encrypts batch tokens, so that every unsealed node can decrypt them.
+        view: for randomness, and for the keys of batch tokens (`core/seal/batch_keys.py`).
     """
 
-    __slots__ = ("_barrier", "_random")
+    __slots__ = ("_barrier", "_random", "_view")
 
-    def __init__(self, random: Random, barrier: Barrier) -> None:
-        self._random = random
-        self._barrier = barrier
+    def __init__(self, view: StateView) -> None:
+        self._view = view
+        self._random = view.random
+        self._barrier = view.barrier
 
     # -- finding --
 
@@ -252,22 +252,24 @@ class Tokens:
     def _find_batch(self, storage: Storage, text: str) -> TokenRecord | None:
         namespace_id = namespace_id_of(storage)
         text = text.removesuffix(qualified("", namespace_id))
-        root = storage.above("") if isinstance(storage, NamespaceRecords) else storage
-        record = self._open_batch(root, text) or _open_imported_batch(root, text)
+        record = self._open_batch(text) or _open_imported_batch(self._view, text)
         return record if record is not None and record.namespace_id == namespace_id else None
 
-    def _open_batch(self, root: Storage, text: str) -> TokenRecord | None:
+    def _open_batch(self, text: str) -> TokenRecord | None:
         try:
             encrypted = base64.b64decode(_padded(text.removeprefix(BATCH_PREFIX)), altchars=b"-_", validate=True)
         except (binascii.Error, ValueError):
             return None
         try:
-            plaintext = self._barrier.decrypt_record(_BATCH_LOCATION, encrypted)
-        except StorageError:
+            record = _decoder.decode(self._barrier.decrypt_record(_BATCH_LOCATION, encrypted))
+        except (StorageError, msgspec.DecodeError):
             return None
-        if key_term_of(encrypted) < int.from_bytes(root.recall(BATCH_TERM_MIN, bytes) or b""):
+        until_ns = accepted_until_ns(self._view, key_term_of(encrypted))
+        # A forgery that poses as a service token could be renewed, which would store it.
+        if not (until_ns and record.is_batch) or record.name or record.accessor or record.is_root:
             return None
-        record = _decoder.decode(plaintext)
+        if until_ns != UNBOUNDED_NS and not 0 < record.expires_ns <= until_ns:
+            record = msgspec.structs.replace(record, expires_ns=until_ns)
         # Uses cannot be counted without a record; release 0.1.0 created batch tokens with a number of uses.
         return msgspec.structs.replace(record, num_uses=0) if record.num_uses else record
 
@@ -368,6 +370,7 @@ class Tokens:
                     f"a batch token with so many policies or so much metadata has {len(text)} characters; the most is "
                     f"{TEXT_CHARACTERS_MAX}, so create a service token"
                 )
+            note_issued(self._view, now_ns, record.expires_ns)
             return text, record
         if is_chosen:  # a random token has too many bits to exist already, or to be guessed from its hash
             if storage.exists(name):
@@ -476,14 +479,14 @@ def _is_accessor(text: str) -> bool:
     return len(text.partition(".")[0]) in (TEXT_CHARACTERS, UUID_CHARACTERS) and "/" not in text
 
 
-def revoke_batch_tokens(root: Storage, new_key_term: int) -> None:
-    """Reject the batch tokens of all earlier key terms and of imports, because anyone with those keys can forge them."""
-    root.put(BATCH_TERM_MIN, new_key_term.to_bytes(4))
-    root.delete(BATCH_KEYS)
+def imported_batch_keys(view: StateView) -> BatchKeys | None:
+    """Return the keys of an imported server, unless they were deleted or revoked."""
+    keys = view.root.area(AREA_TOKENS).recall(BATCH_KEYS, BatchKeys)
+    return keys if keys and keys.imported_ns >= ended_here(view).imports_ns else None
 
 
-def _open_imported_batch(root: Storage, text: str) -> TokenRecord | None:
-    keys = root.recall(BATCH_KEYS, BatchKeys)
+def _open_imported_batch(view: StateView, text: str) -> TokenRecord | None:
+    keys = imported_batch_keys(view)
     if keys is None or (token := open_batch(text, keys)) is None:
         return None
     return TokenRecord(

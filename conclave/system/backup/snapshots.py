@@ -48,6 +48,7 @@ from conclave.cluster.errors import ClusterError, JoinRejected
 from conclave.cluster.replica import SnapshotStatus
 from conclave.core.background.comparison import Match
 from conclave.core.levels import Level
+from conclave.core.seal.batch_keys import close_earlier_terms
 from conclave.core.seal.keys import Keys
 from conclave.core.seal.member_secrets import read_secret, store_secret
 from conclave.core.state.clock import note_restore
@@ -363,6 +364,7 @@ class Snapshots:
                 assert authority_key is not None, "written when the cluster was founded"
                 store_secret(copy.view(), Keys(root_key, copy.barrier), AUTHORITY_KEY, authority_key)
                 note_restore(copy.view())
+                close_earlier_terms(copy.view(), keyring)
                 setbacks = await self._compare(None)
                 staging.before_swap = partial(self._require_no_new_member, members)
                 staging.time_ns = lambda: copy.time_ns

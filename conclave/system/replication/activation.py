@@ -12,6 +12,7 @@ from typing import Final
 from msgspec import structs
 
 from conclave.core.node.vault import Vault
+from conclave.core.seal.batch_keys import ENDED_KEY, ended_so_far
 from conclave.core.state.local_records import (
     CONSENSUS_KEY,
     REPLICATION_DIRECTORY,
@@ -86,8 +87,11 @@ async def activate(replication: Replication, text: str, mode: Mode) -> Discarded
         _require_mode(view, mode)
         _store_pairing(view, token, wrap_private_key(vault.serving_keys().root_key, private_key))
         store_fixed(view, PROGRESS_KEY, Progress.after(head))
+        if mode is Mode.DISABLED:
+            store_fixed(view, ENDED_KEY, None)
         if discarded.count:
             store_fixed(view, DISCARDED_KEY, discarded)
+            store_fixed(view, ENDED_KEY, ended_so_far(view))
 
     async with replication.paused():
         head, keyring = await _find_end(archive, token, private_key)
@@ -156,6 +160,7 @@ def _store_pairing(view: StateView, token: PairingToken, wrapped_key: bytes) -> 
         NEW_PRIVATE_KEY,
         CONSENSUS_KEY,
         DISCARDED_KEY,
+        ENDED_KEY,
         OPERATION_TOKENS_KEY,
     }:
         view.transaction.delete(key)

@@ -16,10 +16,21 @@ from conclave.core.seal import rotation
 from conclave.core.seal.keys import Keys
 from conclave.formats.duration_fields import Seconds
 from conclave.formats.timestamps import rfc3339
-from conclave.sdk.engine import Response, Works, operation
+from conclave.sdk.engine import Feature, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest
-from conclave.sdk.fields.marks import keeps_omitted
+from conclave.sdk.fields.marks import keeps_omitted, needs
 from conclave.sdk.hints import hints
+from conclave.system.keys.batch import EXPIRY_FIELD, old_keys_expiry
+
+RevokesBatchTokens = Annotated[
+    bool, Meta(description="End all batch tokens, which the old keys could forge."), needs(Feature.KEY_EPOCHS)
+]
+
+
+class NewKey(Struct):
+    """The options of a rotation."""
+
+    revoke_batch_tokens: RevokesBatchTokens = False
 
 
 @keeps_omitted
@@ -48,15 +59,16 @@ class KeyringOperations:
             "oldest_term": barrier.keyring.oldest_term,
             "install_time": rfc3339(ctx.to_wall(barrier.keyring.terms[active].install_time_ns)),
             "encryptions": barrier.encryption_count,
+            EXPIRY_FIELD: old_keys_expiry(self.vault, ctx.view),
         }
         return Response(data, is_doubled=True)
 
-    @operation("rotate", update=True, sudo=True)
-    @operation("rotate/keyring", update=True, sudo=True)
+    @operation("rotate", update=NewKey, sudo=True)
+    @operation("rotate/keyring", update=NewKey, sudo=True)
     @hints(title="Rotate the encryption key", destroys="")
-    def rotate(self, ctx: RequestContext) -> Response:
+    def rotate(self, ctx: RequestContext, body: NewKey) -> Response:
         """Rotate the encryption key; existing data keeps its old key."""
-        rotation.rotate(ctx.view, self._keys())
+        rotation.rotate(ctx.view, self._keys(), ends_batch_tokens=body.revoke_batch_tokens)
         return Response()
 
     @operation("rotate/config", read=True, sudo=True)

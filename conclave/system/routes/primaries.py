@@ -14,14 +14,12 @@ from conclave.core.node.forwarding import NO_LEADER
 from conclave.core.node.vault import Vault
 from conclave.core.seal import rotation
 from conclave.core.state.role import Mode, Role, read_role, store_role
-from conclave.core.state.view import AREA_TOKENS
-from conclave.core.tokens.store import revoke_batch_tokens
+from conclave.core.state.view import StateView
 from conclave.crypto.primitives import new_uuid
 from conclave.sdk.engine import Feature, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest, Unavailable
 from conclave.sdk.fields.marks import NOT_SECRET, refers_to
 from conclave.storage.barrier.keyring import KEY_BYTES
-from conclave.storage.barrier.seal import KEYRING_KEY
 from conclave.system.backup.archive_settings import (
     NAME,
     NAME_RULE,
@@ -32,6 +30,7 @@ from conclave.system.backup.archive_settings import (
     store_pairings,
 )
 from conclave.system.backup.archiving.service import UNKNOWN_NAME, Archives
+from conclave.system.keys.batch import UNKNOWN, old_keys_expiry
 from conclave.system.unseal.root_key_rotation import retire_earlier_root_keys
 
 if TYPE_CHECKING:
@@ -43,6 +42,10 @@ ARCHIVE_SECONDS_MAX: Final = 20.0
 """How long a pairing or a demotion waits for the archive. Both can be repeated."""
 NOT_A_PRIMARY: Final = "this cluster is not a DR primary"
 UNKNOWN_ID: Final = "there is no secondary with this id; sys/replication/dr/status lists them"
+FORGEABLE: Final = (
+    "The secondary's keys can forge batch tokens until {time}. To end all batch tokens now, repeat this request with "
+    "revoke_batch_tokens=true and without an id."
+)
 UNFINISHED: Final = (
     "this cluster accepts no more writes, but its last ones are not archived yet; "
     "repeat the request until it succeeds, before you promote a secondary. If one is promoted already, use force=true"
@@ -167,17 +170,29 @@ class PrimaryOperations:
         return pairing
 
     @operation("replication/dr/primary/revoke-secondary", update=Revocation, sudo=True, works=Works.ON_SECONDARY)
-    def revoke_secondary(self, ctx: RequestContext, body: Revocation) -> Response:
+    async def revoke_secondary(self, ctx: RequestContext, body: Revocation) -> Response:
         """End a pairing, and add a key term, so that the secondary cannot read later writes."""
-        _primary_role(ctx)
+        vault = self.vault
+        response = await ctx.conclude(lambda step: self._revoke(core_context(step), body))
+        if vault.keys is not None:  # Until the commit, the old key may have issued a token that ends later.
+            final = self._forgeable(vault.view(vault.keys, vault.store.writing(may_share=True)))
+            response.warnings = list(dict.fromkeys([*response.warnings, *final]))
+        return response
+
+    def _revoke(self, ctx: RequestContext, body: Revocation) -> Response:
+        ends_pairing = bool(body.id) or not body.revoke_batch_tokens
+        if ends_pairing or read_role(ctx.view).is_secondary:
+            _primary_role(ctx)
+        ctx.require(Feature.REPLICATION)
         others = read_pairings(ctx.view)
-        if (body.id or not body.revoke_batch_tokens) and others.pop(body.id, None) is None:
+        if ends_pairing and others.pop(body.id, None) is None:
             raise InvalidRequest(UNKNOWN_ID)
-        revoke_all_but(self.vault, ctx, others)
-        if body.revoke_batch_tokens:
-            _, keyring = self.vault.serving_keys().open_keyring(ctx.view.transaction.get(KEYRING_KEY) or b"")
-            revoke_batch_tokens(ctx.view.area(AREA_TOKENS), keyring.active)
-        return Response()
+        revoke_all_but(self.vault, ctx, others, ends_batch_tokens=body.revoke_batch_tokens)
+        return Response(warnings=self._forgeable(ctx.view))
+
+    def _forgeable(self, view: StateView) -> list[str]:
+        time = old_keys_expiry(self.vault, view)
+        return [FORGEABLE.format(time="some time after the upgrade" if time == UNKNOWN else time)] if time else []
 
     @operation("replication/dr/primary/resume", update=True, sudo=True, works=Works.ON_SECONDARY)
     def resume_primary(self, ctx: RequestContext) -> Response:
@@ -240,11 +255,14 @@ class PrimaryOperations:
         return writer
 
 
-def revoke_all_but(vault: Vault, ctx: RequestContext, kept: dict[str, Pairing]) -> None:
+def revoke_all_but(
+    vault: Vault, ctx: RequestContext, kept: dict[str, Pairing], *, ends_batch_tokens: bool = False
+) -> None:
     """End the other pairings, and add a key term that their secondaries never get."""
     store_pairings(ctx.view, kept)
     retire_earlier_root_keys(ctx.view, vault.serving_keys())
-    rotation.rotate(ctx.view, vault.serving_keys(), depth=rotation.Depth.epoch_at(vault.membership.cluster_version()))
+    depth = rotation.Depth.epoch_at(vault.membership.cluster_version())
+    rotation.rotate(ctx.view, vault.serving_keys(), depth=depth, ends_batch_tokens=ends_batch_tokens)
 
 
 def _primary_role(ctx: RequestContext) -> Role:

@@ -10,6 +10,7 @@ from typing import Annotated, Any
 from msgspec import Meta, Struct, field, structs
 
 from conclave.core.context.request_context import RequestContext
+from conclave.core.seal.batch_keys import revoke_batch_tokens
 from conclave.core.seal.keys import Keys
 from conclave.core.seal.rekey_results import store_result, stored_result
 from conclave.core.seal.shares import encode_share, parse_share
@@ -17,7 +18,9 @@ from conclave.formats.text import one_word
 from conclave.sdk.engine import Feature, Later, Response, Step, Works, operation
 from conclave.sdk.errors import InvalidRequest, NotFound
 from conclave.storage.barrier.seal import SealConfig
+from conclave.system.keys.batch import EXPIRY_FIELD, old_keys_expiry
 from conclave.system.routes.ceremonies import GiveShare, QuorumOperations, Started
+from conclave.system.routes.keyring import NewKey, RevokesBatchTokens
 from conclave.system.unseal.ceremonies import NOT_STARTED, NewShares, Rekey, new_shares
 from conclave.system.unseal.migration import put_seal
 from conclave.system.unseal.pgp_keys import Backup, Backups, encrypt_shares, require_one_each
@@ -38,6 +41,7 @@ class StartRekey(Struct):
     capital_backup: Annotated[bool, Meta(description="The same, as Vault's client spells it.")] = field(
         default=False, name="Backup"
     )
+    revoke_batch_tokens: RevokesBatchTokens = False
 
 
 class RekeyOperations(QuorumOperations):
@@ -45,10 +49,10 @@ class RekeyOperations(QuorumOperations):
 
     unlisted = ("rekey", "rotate/recovery", "rotate/root")
 
-    @operation("rotate/root", update=True, sudo=True)
-    async def rotate_root_key(self, ctx: RequestContext) -> Response:
+    @operation("rotate/root", update=NewKey, sudo=True)
+    async def rotate_root_key(self, ctx: RequestContext, body: NewKey) -> Response:
         """Replace the root key and the encryption key; the key shares stay as they are."""
-        await self.lifecycle.replace_root_key(ctx)
+        await self.lifecycle.replace_root_key(ctx, ends_batch_tokens=body.revoke_batch_tokens)
         return Response()
 
     # -- OpenBao's paths --
@@ -211,6 +215,7 @@ class RekeyOperations(QuorumOperations):
             needs_verification=body.require_verification,
             prepared=prepared,
             has_backup=body.backup or body.capital_backup,
+            ends_batch_tokens=body.revoke_batch_tokens,
         )
 
     def _checked_numbers(self, ctx: RequestContext, body: StartRekey) -> SealConfig:
@@ -290,6 +295,9 @@ class RekeyOperations(QuorumOperations):
                 _backups(inner).put(Backup(ceremony, created.encrypted))
             if _is_recovery(ctx):
                 self.lifecycle.rekey.cancel()  # the old recovery keys may have authorised it
+            if self._rekey(ctx).ends_batch_tokens:
+                revoke_batch_tokens(inner.view, inner.view.barrier.keyring.active)
+            complete.data = {**(complete.data or {}), EXPIRY_FIELD: old_keys_expiry(self.lifecycle.vault, inner.view)}
             if key:
                 is_wrapped = inner.supports(Feature.REPLICATION)
                 keys = self.lifecycle.vault.serving_keys()
@@ -320,6 +328,7 @@ class RekeyOperations(QuorumOperations):
             "t": config.secret_threshold if config else 0,
             "verification_nonce": rekey.verification_nonce,
             "verification_required": rekey.needs_verification,
+            **_revocation(rekey),
         }
 
     def _rekey_status(self, ctx: RequestContext) -> dict[str, Any]:
@@ -335,6 +344,7 @@ class RekeyOperations(QuorumOperations):
             "pgp_fingerprints": rekey.fingerprints or None,
             "backup": rekey.has_backup,
             "verification_required": rekey.needs_verification,
+            **_revocation(rekey),
         }
         return status | ({"verification_nonce": rekey.verification_nonce} if rekey.verification_nonce else {})
 
@@ -362,6 +372,11 @@ class RekeyOperations(QuorumOperations):
             "started": True,
             "t": rekey.unverified.config.secret_threshold,
         }
+
+
+def _revocation(rekey: Rekey) -> dict[str, bool]:
+    """Show the holders of shares what they agree to."""
+    return {"revoke_batch_tokens": True} if rekey.ends_batch_tokens else {}
 
 
 def _is_recovery(ctx: RequestContext) -> bool:

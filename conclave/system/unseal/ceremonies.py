@@ -75,6 +75,7 @@ class Rekey:
         self.config: SealConfig | None = None
         self.needs_verification = False
         self.has_backup = False
+        self.ends_batch_tokens = False
         self.verification_nonce = ""
         self._prepared: NewShares | None = None
         self._progress = Progress()
@@ -128,11 +129,12 @@ class Rekey:
         needs_verification: bool = False,
         prepared: NewShares | None = None,
         has_backup: bool = False,
+        ends_batch_tokens: bool = False,
     ) -> None:
         """Start a rekeying; errors as for `check`. Shares for PGP keys are `prepared` now, and shown to a quorum later."""
         self.check(config)
         self.nonce, self.config, self.needs_verification = new_uuid(random), config, needs_verification
-        self._prepared, self.has_backup = prepared, has_backup
+        self._prepared, self.has_backup, self.ends_batch_tokens = prepared, has_backup, ends_batch_tokens
 
     def cancel(self) -> None:
         """Discard everything."""

@@ -1,7 +1,7 @@
 """Making, finding and judging tokens, over a directory in memory."""
 
-import os
 import re
+from collections.abc import Iterator
 
 import pytest
 from msgspec import msgpack
@@ -22,8 +22,7 @@ from conclave.core.tokens.store import (
     with_default,
 )
 from conclave.sdk.errors import InvalidRequest
-from conclave.storage.barrier.cipher import Barrier
-from conclave.storage.barrier.keyring import Keyring
+from tests.clients import client
 from tests.support.fakes import START_NS, FakeContext
 
 SECOND = 10**9
@@ -37,8 +36,9 @@ def context() -> FakeContext:
 
 
 @pytest.fixture
-def tokens() -> Tokens:
-    return Tokens(os.urandom, Barrier(Keyring.generate(0)))
+def tokens() -> Iterator[Tokens]:
+    with client() as vault:
+        yield Tokens(vault.fake.view())
 
 
 def make(tokens: Tokens, context: FakeContext, **more: object) -> tuple[str, TokenRecord]:

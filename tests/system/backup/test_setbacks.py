@@ -9,7 +9,6 @@ from cryptography import x509
 from conclave.core.leases.revocation import revoke_token, tokens_of
 from conclave.core.state.view import AREA_TOKENS
 from conclave.core.tokens.imported import BATCH_KEYS, BatchKeys
-from conclave.core.tokens.store import revoke_batch_tokens
 from conclave.engines.aws import config as aws
 from conclave.engines.aws import static_roles
 from conclave.engines.consul import engine as consul
@@ -337,10 +336,7 @@ def test_deleted_and_changed_roles_are_named(vault, roles, field):
 
 
 def end_batch_tokens(vault):
-    vault.write("sys/rotate")
-    view = vault.fake.view()
-    revoke_batch_tokens(view.area(AREA_TOKENS), view.barrier.keyring.active)
-    vault.commit(view)
+    vault.write("sys/rotate", {"revoke_batch_tokens": True})
 
 
 def import_batch_keys(vault):
@@ -373,14 +369,13 @@ def test_a_failback_names_a_lost_revocation_of_all_batch_tokens(vault, tmp_path)
     assert found.counts == {"batch_tokens": 1}
 
 
-@pytest.mark.parametrize(("seconds", "names"), [(0, {"batch_tokens": ["delete auth/token/imported-keys"]}), (61, {})])
-def test_deleted_keys_of_an_import_are_named_until_they_expire(vault, seconds, names):
+def test_deleted_keys_of_an_import_stay_deleted(vault):
     import_batch_keys(vault)
     content = save(vault)
     vault.delete("auth/token/imported-keys")
-    vault.pass_time(seconds)
 
-    assert names_in(vault.run(reported(vault.fake, content))) == names
+    assert names_in(vault.run(reported(vault.fake, content))) == {}
+    assert not vault.fake.view().area(AREA_TOKENS).exists(BATCH_KEYS)
 
 
 def test_the_children_of_a_token_count_before_their_records_are_deleted(vault):

@@ -334,6 +334,7 @@ def test_a_repeated_write_is_recorded_once(worker, tmp_path):
 
 
 def test_a_write_without_changes_needs_the_lease_and_is_recorded_once(worker, tmp_path):
+    worker.main.new_token(type="batch", policies=["default"])  # The first one stores a bound.
     records = worker.audit(tmp_path / "log")
     worker.hold("auth/token/create", {"type": "batch", "policies": ["default"]})
     barriers = worker.fake.replica.barriers

@@ -20,6 +20,7 @@ from conclave.core.leases.revocation import tokens_of
 from conclave.core.leases.secret_leases import AREA_PENDING_LEASES, opened, pending_in
 from conclave.core.leases.store import LeaseKind, LeaseRecord, leases_of
 from conclave.core.node.vault import Vault
+from conclave.core.seal.batch_keys import BATCH_TERM_MIN, BOUNDS, keep_in_restore, term_min
 from conclave.core.seal.reencryption import REENCRYPTION_KEY
 from conclave.core.seal.rotation import ENCRYPTION_COUNT
 from conclave.core.state.clock import NOTIFIED, RESTORED
@@ -28,7 +29,7 @@ from conclave.core.state.mount_index import view_of_mount
 from conclave.core.state.role import ROLE_KEY
 from conclave.core.state.view import AREA_CLUSTER, AREA_LEASES, AREA_TOKENS, StateView
 from conclave.core.tokens.imported import BATCH_KEYS, BatchKeys
-from conclave.core.tokens.store import BATCH_TERM_MIN, REVOKED_PREFIXES, TokenRecord, is_valid, revoke_batch_tokens
+from conclave.core.tokens.store import REVOKED_PREFIXES, TokenRecord, is_valid
 from conclave.storage.errors import Corrupt, StorageError
 from conclave.storage.state.event_rows import EVENT_TABLE
 from conclave.storage.state.scratch import no_space
@@ -67,10 +68,11 @@ async def find_setbacks(
                 setbacks.add(Kind.ARCHIVES, name)
     except Corrupt:
         setbacks.add(Kind.ARCHIVES, "all (corrupt)")
-    if restored is not None and not is_failback:
-        with no_space(), contextlib.suppress(Corrupt):  # A damaged record is named below.
-            if (term := _batch_term_min(live)) > _batch_term_min(restored):
-                revoke_batch_tokens(restored.area(AREA_TOKENS), term)  # The key term that a restore adds is higher.
+    with no_space(), contextlib.suppress(Corrupt):  # A damaged record is named below.
+        if restored is not None and not is_failback:
+            keep_in_restore(live, restored)
+        elif term_min(live) > (term_min(restored) if restored else 0):
+            setbacks.add(Kind.BATCH_TOKENS, "operator rotate -revoke-batch-tokens")
     if vault.store.gate.fault:
         setbacks.add(Kind.NOT_COMPARED, "the whole state (corrupt)")
         return setbacks
@@ -81,10 +83,6 @@ async def find_setbacks(
     with no_space():
         await walk(vault, tolerating(setbacks, "the list of namespaces", steps), copy.scratch.settle if copy else None)
     return setbacks
-
-
-def _batch_term_min(view: StateView) -> int:
-    return int.from_bytes(view.area(AREA_TOKENS).get(BATCH_TERM_MIN) or b"")
 
 
 def _own_token(live: StateView, restored: StateView, token: str, setbacks: Setbacks) -> Steps:
@@ -111,7 +109,7 @@ async def _compare_records(vault: Vault, live: StateView, copy: StateCopy | None
 def _ignored(live: StateView) -> Callable[[bytes], bool]:
     """Return a test for the records that do not go back, and for those that each step back changes itself."""
     local, key_of = LocalKeys(live.barrier), live.area(AREA_CLUSTER).directory.key_of
-    changed = set(map(key_of, (RESTORED, NOTIFIED, ENCRYPTION_COUNT))) | {REENCRYPTION_KEY}
+    changed = set(map(key_of, (RESTORED, NOTIFIED, ENCRYPTION_COUNT, BOUNDS))) | {REENCRYPTION_KEY}
     restored = None if live.transaction.get(ROLE_KEY) else key_of(AUTOPILOT_RULES)  # see `own_records`
     return lambda key: (key in local and key != restored) or key in changed or key.startswith(EVENT_TABLE)
 
@@ -143,10 +141,8 @@ class _Survey:
     def _tokens(self, restored: StateView) -> Iterator[None]:
         live, then = self._live.within(restored.namespace), restored.area(AREA_TOKENS)
         now, cursor = live.area(AREA_TOKENS), b""
-        if _batch_term_min(live) > _batch_term_min(restored):  # only in a failback
-            self._setbacks.add(Kind.BATCH_TOKENS, "revoke-secondary with revoke_batch_tokens")
         imported = then.get(BATCH_KEYS, BatchKeys)
-        if imported and imported.expires_ns > restored.now_ns and not now.exists(BATCH_KEYS):
+        if imported and imported.expires_ns > restored.now_ns and not now.exists(BATCH_KEYS):  # only in a failback
             self._setbacks.add(Kind.BATCH_TOKENS, f"delete auth/token/{BATCH_KEYS}")
         # Until a revocation is cleared, the tokens below it have unchanged records.
         lineage = filter(None, map(live.of, (*live.namespace.ancestors, live.namespace.id)))

@@ -1,0 +1,25 @@
+"""What the commands that replace keys say about batch tokens."""
+
+from typing import Any, Final
+
+from conclave.cli.command import Call
+from conclave.cli.flags import Flag, Kind
+
+REVOKE: Final = Flag("revoke-batch-tokens", "End all batch tokens, which the old keys could forge.", Kind.BOOLEAN)
+EXPIRY: Final = "old_batch_keys_expire_time"
+
+
+def revocation(call: Call) -> dict[str, Any]:
+    """Return the request's field for the flag, if that is set."""
+    return {"revoke_batch_tokens": True} if call.flags.boolean(REVOKE.name) else {}
+
+
+def show_expiry(call: Call, data: dict[str, Any]) -> None:
+    """Print until when the old keys grant access, if the server reports it."""
+    if data.get(EXPIRY) == "unknown":
+        call.out("\nOld keys still validate batch tokens. They get an end date when every node is upgraded.")
+    elif data.get(EXPIRY):
+        call.out(f"\nOld keys validate batch tokens until {data[EXPIRY]}.")
+        call.out("If they have leaked, end all batch tokens now: conclave operator rotate -revoke-batch-tokens")
+    elif EXPIRY in data:
+        call.out("\nOld keys validate no batch tokens.")

@@ -1,0 +1,166 @@
+"""Until when each key term validates batch tokens. They have no records, so everybody with a key can forge them.
+
+* The active key validates all. Issuing raises its *bound* in coarse steps, in the transaction that issues the token.
+* An earlier key validates tokens until its bound, and none if it has no bound.
+* A revocation ends all earlier keys at once.
+
+Bounds belong to keys, not to terms, whose numbers repeat between histories. Older releases store none:
+`system/keys/batch.py` estimates theirs. See docs/internals/adr/0047-key-epochs.md.
+"""
+
+from functools import partial
+from hashlib import blake2b
+from typing import Final
+
+from msgspec import Struct
+
+from conclave.core.state.local_records import read_fixed, replication_key
+from conclave.core.state.view import AREA_CLUSTER, AREA_TOKENS, StateView
+from conclave.formats.durations import NANOSECONDS
+from conclave.storage.barrier.keyring import DataKey, Keyring
+
+BOUNDS: Final = "batch-bounds"
+"""In `AREA_CLUSTER`."""
+BATCH_TERM_MIN: Final = "oldest-batch-term"
+"""The name of the record with the lowest key term of a valid batch token (big endian), among the root namespace's tokens."""
+IMPORTED_KEYS: Final = "imported-keys"
+ENDED_KEY: Final = replication_key("ended batch keys")
+UNBOUNDED_NS: Final = (1 << 64) - 1
+STEPS_PER_TTL: Final = 10
+"""A bound exceeds the last expiry by this part of the token's lifetime; so many writes are needed in one lifetime."""
+STEP_NS_MIN: Final = 10 * NANOSECONDS
+
+
+class Bounds(Struct, array_like=True, frozen=True):
+    """The record `BOUNDS`. New fields go last, with defaults.
+
+    Attributes:
+        open_term: bounds apply only below this term. It is the active one, unless an older release has been at work.
+        until_ns: by `_id_of` a key.
+    """
+
+    open_term: int = 0
+    until_ns: dict[bytes, int] = {}
+
+
+class Ended(Struct, array_like=True, frozen=True):
+    """The local record `ENDED_KEY`: revocations that a failback has discarded. New fields go last, with defaults."""
+
+    key_ids: tuple[bytes, ...] = ()
+    imports_ns: int = 0  # the keys of earlier imports have ended, too
+
+
+_UNKNOWN: Final = Bounds()
+_NONE_ENDED: Final = Ended()
+
+
+def accepted_until_ns(view: StateView, term: int) -> int:
+    """Return when the batch tokens of a key term end at the latest: 0 to `UNBOUNDED_NS`."""
+    key = view.barrier.keyring.terms.get(term)
+    if key is None or term < term_min(view):
+        return 0
+    if (ended := ended_here(view).key_ids) and _id_of(key) in ended:
+        return 0
+    bounds = read_bounds(view)
+    return UNBOUNDED_NS if term >= bounds.open_term else bounds.until_ns.get(_id_of(key), 0)
+
+
+def earlier_until_ns(view: StateView, active: int) -> int:
+    """Return the same for all terms before one."""
+    earlier = (term for term in view.barrier.keyring.terms if term < active)
+    return max(map(partial(accepted_until_ns, view), earlier), default=0)
+
+
+def note_issued(view: StateView, created_ns: int, expires_ns: int) -> None:
+    """Cover a new token by the bound of the barrier's key, which is an earlier one while a rotation is being committed."""
+    bounds, keyring = read_bounds(view), view.barrier.keyring
+    key_id, expires_ns = _id_of(keyring.terms[keyring.active]), expires_ns or UNBOUNDED_NS
+    if bounds.open_term and expires_ns > bounds.until_ns.get(key_id, 0):
+        step_ns = max(STEP_NS_MIN, (expires_ns - created_ns) // STEPS_PER_TTL)
+        _store(view, bounds.open_term, bounds.until_ns | {key_id: expires_ns + step_ns})
+
+
+def start_bounds(view: StateView) -> None:
+    """Record that a new cluster has issued no tokens."""
+    _store(view, view.barrier.keyring.active, {})
+
+
+def close_earlier_terms(view: StateView, keyring: Keyring) -> None:
+    """Apply the bounds after a keyring has got a new term, unless some are still unknown."""
+    bounds = read_bounds(view)
+    if bounds.open_term and not any(bounds.open_term < term < keyring.active for term in keyring.terms):
+        _store(view, keyring.active, bounds.until_ns)
+
+
+def assume_issued(view: StateView, keyring: Keyring, until_ns: int) -> None:
+    """Give a bound to the terms that an older release may have used."""
+    bounds = read_bounds(view)
+    unknown = (_id_of(key) for term, key in keyring.terms.items() if term >= bounds.open_term)
+    assumed = {key_id: max(until_ns, bounds.until_ns.get(key_id, 0)) for key_id in unknown}
+    _store(view, keyring.active, bounds.until_ns | assumed)
+
+
+def revoke_batch_tokens(view: StateView, new_key_term: int) -> None:
+    """Reject the batch tokens of all earlier key terms, and those of imports."""
+    tokens = view.root.area(AREA_TOKENS)
+    tokens.put(BATCH_TERM_MIN, new_key_term.to_bytes(4))
+    tokens.delete(IMPORTED_KEYS)
+
+
+def keep_in_restore(live: StateView, restored: StateView) -> None:
+    """Give a backup's state the live revocations and bounds. Its own bounds count only for keys that are unknown here.
+
+    Raises:
+        Corrupt: a record is damaged; what was possible before reading it is done.
+    """
+    keyring = restored.barrier.keyring
+    close_earlier_terms(restored, keyring)
+    before = term_min(restored)
+    if live.barrier.keyring.full_term > before:  # This needs no live record.
+        revoke_batch_tokens(restored, live.barrier.keyring.full_term)
+    if is_revoked := term_min(live) > before:
+        revoke_batch_tokens(restored, term_min(live))  # The key term that a restore adds is higher.
+    bounds, known = read_bounds(live), set(map(_id_of, live.barrier.keyring.terms.values()))
+    if bounds.open_term:
+        saved = {} if is_revoked else read_bounds(restored).until_ns
+        foreign = {key_id: until_ns for key_id, until_ns in saved.items() if key_id not in known}
+        _store(restored, keyring.active if has_all_bounds(live) else bounds.open_term, foreign | bounds.until_ns)
+    tokens = restored.area(AREA_TOKENS)
+    if (imported := live.area(AREA_TOKENS).get(IMPORTED_KEYS)) is None:
+        tokens.delete(IMPORTED_KEYS)
+    elif tokens.get(IMPORTED_KEYS) not in (None, imported):  # The live ones include all that were not deleted.
+        tokens.put(IMPORTED_KEYS, imported)
+
+
+def ended_so_far(view: StateView) -> Ended | None:
+    """Return the record `ENDED_KEY` with the revocations of this state; None without any."""
+    earlier, lowest, terms = ended_here(view), term_min(view), view.barrier.keyring.terms
+    key_ids = {*earlier.key_ids, *(_id_of(key) for term, key in terms.items() if term < lowest)}
+    revoked_ns = max((key.install_time_ns for term, key in terms.items() if term <= lowest), default=0)
+    return Ended(tuple(sorted(key_ids)), max(earlier.imports_ns, revoked_ns)) if key_ids else None
+
+
+def ended_here(view: StateView) -> Ended:
+    return read_fixed(view, ENDED_KEY, Ended) or _NONE_ENDED
+
+
+def term_min(view: StateView) -> int:
+    return int.from_bytes(view.root.area(AREA_TOKENS).recall(BATCH_TERM_MIN, bytes) or b"")
+
+
+def has_all_bounds(view: StateView) -> bool:
+    return read_bounds(view).open_term >= view.barrier.keyring.active
+
+
+def read_bounds(view: StateView) -> Bounds:
+    return view.root.area(AREA_CLUSTER).recall(BOUNDS, Bounds) or _UNKNOWN
+
+
+def _store(view: StateView, open_term: int, until_ns: dict[bytes, int]) -> None:
+    # A bound that has passed stays, so that a wrong clock does no lasting harm. The keyring grows faster.
+    finite = {key_id: min(each_ns, UNBOUNDED_NS - 1) for key_id, each_ns in until_ns.items()}
+    view.root.area(AREA_CLUSTER).put(BOUNDS, Bounds(open_term, finite))
+
+
+def _id_of(key: DataKey) -> bytes:
+    return blake2b(key.key, digest_size=16, person=b"conclave.batch").digest()

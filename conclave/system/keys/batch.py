@@ -1,0 +1,79 @@
+"""Reports until when earlier keys validate batch tokens, and bounds the keys that older releases have used.
+
+Their tokens are unknown. So once every member stores bounds, these keys get the longest lifetime that any issuer allows.
+`core/seal/batch_keys.py` has the rules.
+"""
+
+import asyncio
+from collections.abc import Iterator
+from itertools import chain
+from typing import Final
+
+from conclave.cluster.features import Feature
+from conclave.core.node.vault import Vault
+from conclave.core.routing.mounts import IDENTITY_PATH
+from conclave.core.routing.namespaces import ROOT_NAMESPACE
+from conclave.core.scope import Scope
+from conclave.core.seal.batch_keys import UNBOUNDED_NS, assume_issued, earlier_until_ns, has_all_bounds
+from conclave.core.state.view import StateView
+from conclave.core.tokens.store import imported_batch_keys
+from conclave.formats.durations import NANOSECONDS
+from conclave.formats.timestamps import rfc3339
+from conclave.storage.barrier.keyring import Keyring
+from conclave.storage.barrier.seal import KEYRING_KEY
+
+EXPIRY_FIELD: Final = "old_batch_keys_expire_time"
+UNKNOWN: Final = "unknown"
+ASSUMED_SECONDS_MIN: Final = 32 * 86_400
+"""The default of `max_lease_ttl`, which may have been lowered after a token was issued."""
+RETRY_SECONDS: Final = 1.0
+
+
+def old_keys_expiry(vault: Vault, view: StateView) -> str | None:
+    """Return when earlier and imported keys stop validating batch tokens; None if they have, `UNKNOWN` in an upgrade."""
+    imported = imported_batch_keys(view)
+    until_ns = max(earlier_until_ns(view, _keyring_in(vault, view).active), imported.expires_ns if imported else 0)
+    if until_ns == UNBOUNDED_NS:
+        return UNKNOWN
+    return rfc3339(-(-view.to_wall(until_ns) // NANOSECONDS) * NANOSECONDS) if until_ns > view.now_ns else None
+
+
+async def bound_unknown_terms(vault: Vault, scope: Scope) -> None:
+    """Run until all key terms have their bounds."""
+    while not has_all_bounds(vault.view(vault.serving_keys(), vault.store.reading())):
+        is_upgraded = vault.membership.cluster_version() >= Feature.KEY_EPOCHS.version
+        if not (is_upgraded and await _estimate(vault, scope)):
+            await asyncio.sleep(RETRY_SECONDS)
+
+
+async def _estimate(vault: Vault, scope: Scope) -> bool:
+    root, seconds = vault.view(vault.serving_keys(), vault.store.reading()), ASSUMED_SECONDS_MIN
+    for namespace in chain([ROOT_NAMESPACE], root.namespaces.descendants(ROOT_NAMESPACE)):
+        seconds = max(seconds, *_ttls_seconds(root.within(namespace)))
+        await asyncio.sleep(0)
+
+    def store(view: StateView) -> None:
+        if not has_all_bounds(view):
+            assume_issued(view, _keyring_in(vault, view), view.now_ns + seconds * NANOSECONDS)
+
+    return await vault.commit(scope, store)
+
+
+def _ttls_seconds(view: StateView) -> Iterator[int]:
+    """Yield the maximum lifetime of a batch token for each issuer in a namespace."""
+    yield view.limits.max_lease_ttl_seconds
+    for mount in view.router.mounts:
+        if mount.is_auth:
+            yield mount.max_lease_ttl_seconds
+        elif mount.path == IDENTITY_PATH and not view.is_sealed:
+            storage = view.mount_storage(mount.uuid)
+            for name in storage.list("oidc/client/"):
+                from conclave.engines.identity.oidc.records import Client  # noqa: PLC0415  (on demand)
+
+                if client := storage.get(f"oidc/client/{name}", Client):
+                    yield client.access_token_ttl_seconds
+
+
+def _keyring_in(vault: Vault, view: StateView) -> Keyring:
+    """Return the transaction's keyring, which the barrier adopts only after the commit."""
+    return vault.serving_keys().open_keyring(view.transaction.get(KEYRING_KEY) or b"")[1]

@@ -46,6 +46,8 @@ from conclave.system.backup.schedule import Schedule, ScheduledSnapshots
 from conclave.system.backup.snapshots import Snapshots
 from conclave.system.keys.batch import bound_unknown_terms
 from conclave.system.keys.members import wrap_member_secrets
+from conclave.system.keys.namespace_shares import NamespaceShares, expire_results
+from conclave.system.keys.namespaces import NamespaceRotation
 from conclave.system.keys.records import follow_ended_terms, reencrypt_records
 from conclave.system.lifecycle import Lifecycle, NodeInfo, UnsafeOptions
 from conclave.system.replication.service import Replication
@@ -157,9 +159,11 @@ class VaultNode(Services):
         self.recovery = Recovery(vault)
         self.webhooks = Webhooks(vault, options.webhook_rules)
         self.reporting = Reporting(vault)
+        self.namespace_rotation = NamespaceRotation(vault, self.archives)
+        self.namespace_shares = NamespaceShares(vault, self.namespace_rotation)
         self.provided = Provided(options.sanitized_config, options.diagnostics)
         services = self.snapshots, self.archives, self.replication, self.recovery, self.webhooks, self.reporting
-        self.system = System(vault, self.lifecycle, self.provided, *services)
+        self.system = System(vault, self.lifecycle, self.provided, self.namespace_shares, *services)
         vault.pipeline.install_system(self.system)
         self.replica.serve_members(self._serve_member)
         self.replica.set_authority_key(self.lifecycle.authority_key)
@@ -197,6 +201,7 @@ class VaultNode(Services):
             Work(Level.LEADING, "proposed keyring", rotation.drop_proposed_keyring, survives_restore=True),
             Work(Level.ACTIVE, "active time", vault.note_activity, survives_restore=True),
             Work(Level.ACTIVE, "ceremonies", lifecycle.hold_ceremonies),
+            Work(Level.ACTIVE, "ceremonies of namespaces", self.namespace_shares.hold_ceremonies),
             Work(Level.ACTIVE, "lost writes", lambda scope: notice_lost_writes(vault, scope), survives_restore=True),
             Work(Level.ACTIVE, "claims", vault.role_gate.watch_claims, survives_restore=True),
             Work(Level.ACTIVE, "gap in time", steer, survives_restore=True),
@@ -215,6 +220,9 @@ class VaultNode(Services):
             Work(Level.JOBS, "audit blocks", self.declared_audit.start),
             Work(Level.JOBS, "cleanup", vault.background.start),
             Work(Level.JOBS, "jobs of engines", vault.jobs.start),
+            Work(Level.JOBS, "new keys of namespaces", self.namespace_rotation.replace_keys),
+            Work(Level.JOBS, "values of namespaces", self.namespace_rotation.encrypt_again),
+            Work(Level.JOBS, "rekey results of namespaces", lambda scope: expire_results(vault, scope)),
             Work(Level.JOBS, "seal check", lambda _: seals.housekeeping.wake(), survives_restore=True),
             Work(Level.JOBS, "old records", lambda scope: reencrypt_records(vault, self.archives, scope)),
             Work(Level.JOBS, "loaded snapshots", self.recovery.start),

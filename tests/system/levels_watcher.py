@@ -42,6 +42,7 @@ OWNERS = {
     "Gauges": (ACTIVE, ANY_STATE),
     "Lifecycle._keep_authority": (ACTIVE, ANY_STATE),
     "RoleGate": (ACTIVE, ANY_STATE),
+    "NamespaceShares": (ACTIVE, ONE_STATE),
     "SealManager": (ACTIVE, ANY_STATE),
     "StagedRecords": (ACTIVE, ONE_STATE),
     "Writer": (ACTIVE, ONE_STATE),
@@ -52,6 +53,8 @@ OWNERS = {
     "JobRunner": (JOBS, ONE_STATE),
     "LoadedSnapshots": (JOBS, ONE_STATE),
     "MountRecovery": (JOBS, ONE_STATE),
+    "NamespaceRotation": (JOBS, ONE_STATE),
+    "expire_results": (JOBS, ONE_STATE),
     "Sender": (JOBS, ONE_STATE),
     "Webhooks": (JOBS, ONE_STATE),
 }

@@ -32,7 +32,7 @@ _FLAGS: Final = (
 )
 _WARNING: Final = """\
 WARNING! The new shares are shown once, unencrypted, after the last old share. Keep them safe: without
-enough of them, nobody can unseal the cluster again."""
+enough of them, nobody can unseal the {} again."""
 
 
 class _Words(NamedTuple):
@@ -51,6 +51,7 @@ def rotate_keys(call: Call) -> int:
     """Create new key shares with a quorum of the old ones.
 
     Start the ceremony, then let the holders of the old shares enter them; the last one gets the new shares.
+    With -namespace, they are those of a namespace with its own seal.
 
         $ conclave operator rotate-keys -init -key-shares=5 -key-threshold=3
         $ conclave operator rotate-keys -nonce=...
@@ -68,6 +69,8 @@ def rekey(call: Call) -> int:
         $ conclave operator rekey -init -key-shares=2 -key-threshold=2 -pgp-keys=ann.asc,bob.asc -backup
         $ conclave operator rekey -nonce=...
     """
+    if call.client.settings.namespace:  # Vault's paths reject a namespace.
+        return _run(call, _REKEY, *(Paths(each.other, each.first) for each in _paths(call)))
     return _run(call, _REKEY, *_paths(call))
 
 
@@ -94,7 +97,7 @@ def _run(call: Call, words: _Words, base: Paths, backup: Paths) -> int:
         if batch_keys.revocation(call) and not data.get("revoke_batch_tokens"):
             raise ServerError(f"The {words.noun} has started, but it ignores -revoke-batch-tokens; -cancel ends it")
         if not data.get("pgp_fingerprints"):
-            call.warn(_WARNING)
+            call.warn(_WARNING.format("namespace" if call.client.settings.namespace else "cluster"))
         return _show_state(call, data)
     if batch_keys.revocation(call):
         raise UsageError("-revoke-batch-tokens needs -init")

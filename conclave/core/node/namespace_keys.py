@@ -4,6 +4,7 @@ The area `unsealed-namespaces` has a record for each unsealed namespace, with a 
 that record exists. The key itself never enters the log:
 
 * The leader sends it to the other members before it responds to the last share, so it survives a change of leader.
+* It sends a new key before the entry that puts it into effect. Until then, the record selects the earlier keys.
 * A node that lacks keys, such as after a restart, fetches them from the other members. Meanwhile it forwards those requests.
 * If no node has the key any more, the namespace is sealed.
 
@@ -23,6 +24,7 @@ from conclave.core.local_node import Event, LocalNode
 from conclave.core.scope import ENDED, Scope
 from conclave.core.seal.keys import Keys
 from conclave.core.seal.shares import Progress
+from conclave.core.state.namespace_view import keys_for
 from conclave.core.state.view import AREA_UNSEALED, area_id
 from conclave.formats.backoff import backoff_seconds
 from conclave.sdk.cooperative import cooperatively
@@ -39,11 +41,6 @@ ADOPTED_AT_ONCE: Final = 128
 _LOCATION: Final = hashlib.sha256(MESSAGE_PREFIX).digest()
 
 
-def fingerprint(key: bytes) -> bytes:
-    """Return the hash of a key for the record of its unsealed namespace."""
-    return hashlib.blake2b(key, digest_size=32, person=b"conclave.ns.key").digest()
-
-
 class NamespaceKeys:
     """One node's part in holding and sharing the keys.
 
@@ -57,6 +54,7 @@ class NamespaceKeys:
         self._on_adopted = on_adopted
         self._held = node.pipeline.namespace_keys
         self._ids: dict[bytes, str] = {}  # of the held keys, by the storage keys of their records
+        self._unchecked: set[bytes] = set()  # those records that may name another key by now
         self._scope = self._fetching = ENDED
 
     def forget(self) -> None:
@@ -66,11 +64,12 @@ class NamespaceKeys:
         self.progress.clear()
 
     def _record_changed(self, _index: int, storage_key: bytes) -> None:
-        """Handle the feed's report that a namespace was sealed or unsealed."""
+        """Handle the feed's report that a namespace was sealed or unsealed, or has a new key."""
         if self._node.store.reading().get(storage_key) is None:
             self._drop(storage_key)
             self._node.publish(Event.RULES_CHANGED)
         else:
+            self._unchecked.add(storage_key)
             self.fetch()
 
     def follow(self, scope: Scope) -> None:
@@ -80,6 +79,7 @@ class NamespaceKeys:
         state = self._node.store.reading()
         for storage_key in [each for each in self._ids if state.get(each) is None]:
             self._drop(storage_key)
+        self._unchecked = set(self._ids)
         self.fetch()
 
     def _drop(self, storage_key: bytes) -> None:
@@ -92,6 +92,13 @@ class NamespaceKeys:
         await self._adopt({namespace_id: key})
         await self._exchange({namespace_id: key})
 
+    async def offer(self, namespace_id: str, keys: bytes) -> None:
+        """Replace the held keys of a namespace with the same and a new one, here and on the other members."""
+        assert namespace_id in self._held, "only an unsealed namespace gets a new key"
+        self._held[namespace_id] = keys
+        self._node.publish(Event.RULES_CHANGED)
+        await self._exchange({namespace_id: keys})
+
     def fetch(self) -> None:
         """Start to fetch missing keys from the other members."""
         self._fetching.end()
@@ -101,12 +108,21 @@ class NamespaceKeys:
     async def _fetch(self) -> None:
         attempts = 0
         try:
+            await self._drop_outdated()
             while self._records().directory.count(limit=len(self._held) + 1) > len(self._held):
                 await self._exchange({})
                 attempts += 1
                 await asyncio.sleep(backoff_seconds(attempts, RETRY_SECONDS_MIN, RETRY_SECONDS_MAX, jitter=0))
         except StorageError as error:
             self._node.failure(error)
+
+    async def _drop_outdated(self) -> None:
+        async for storage_key in cooperatively(tuple(self._unchecked), ADOPTED_AT_ONCE):
+            self._unchecked.discard(storage_key)
+            namespace_id = self._ids.get(storage_key)
+            if namespace_id and not keys_for(self._held[namespace_id], self._records().get(namespace_id)):
+                self._drop(storage_key)
+                self._node.publish(Event.RULES_CHANGED)
 
     async def _exchange(self, offered: Mapping[str, bytes]) -> None:
         message = MESSAGE_PREFIX + self._encrypted(offered)
@@ -124,17 +140,24 @@ class NamespaceKeys:
         Raises:
             ClusterError: this node is sealed, or not up to date.
         """
-        offered = self._decrypted(message.removeprefix(MESSAGE_PREFIX))
-        if not offered:
-            return self._encrypted(self._held)
+        encrypted = message.removeprefix(MESSAGE_PREFIX)
+        with contextlib.suppress(NotLeader):  # The message may have a key term that this node has not applied yet.
+            if not self._decrypted(encrypted):
+                return self._encrypted(self._held)
+        self._keys()
         await self._node.replica.read_barrier()
-        await self._adopt(offered)
+        # The late offer of an earlier leader must not replace the key that this one has proposed.
+        await self._adopt(self._decrypted(encrypted), may_replace=not self._node.leads)
         return self._encrypted({})
 
-    async def _adopt(self, keys: Mapping[str, bytes]) -> None:
-        async for namespace_id in cooperatively(keys.keys() - self._held.keys(), ADOPTED_AT_ONCE):
+    async def _adopt(self, keys: Mapping[str, bytes], *, may_replace: bool = False) -> None:
+        async for namespace_id in cooperatively(keys, ADOPTED_AT_ONCE):
+            held = self._held.get(namespace_id, b"")
+            if held.startswith(keys[namespace_id]):
+                continue
             records = self._records()
-            if records.get(namespace_id) == fingerprint(keys[namespace_id]):
+            wanted = records.get(namespace_id)
+            if keys_for(keys[namespace_id], wanted) and (may_replace or not keys_for(held, wanted)):
                 self._held[namespace_id] = keys[namespace_id]
                 self._ids[self._keys().barrier.child_key(records.directory.id, namespace_id.encode())] = namespace_id
                 self._on_adopted()

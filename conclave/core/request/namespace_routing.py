@@ -122,12 +122,19 @@ def check_serves(view: StateView, request: Request, places: Places) -> None:
         return
     works = places.of(request.path, request.operation)
     despite_lock = request.path.rstrip("/") in places.paths(Works.IN_LOCKED_NAMESPACES)
-    check_open(view, despite_deletion=Works.IN_DELETED_NAMESPACES in works, despite_lock=despite_lock)
+    check_open(
+        view,
+        despite_deletion=Works.IN_DELETED_NAMESPACES in works,
+        despite_lock=despite_lock,
+        despite_seal=Works.IN_SEALED_NAMESPACES in works,
+    )
     if Works.IN_NAMESPACES not in works:
         raise InvalidRequest(ONLY_IN_ROOT)
 
 
-def check_open(view: StateView, *, despite_deletion: bool = False, despite_lock: bool = False) -> None:
+def check_open(
+    view: StateView, *, despite_deletion: bool = False, despite_lock: bool = False, despite_seal: bool = False
+) -> None:
     """Check that a namespace serves requests.
 
     Raises:
@@ -143,7 +150,7 @@ def check_open(view: StateView, *, despite_deletion: bool = False, despite_lock:
             raise NotFound(NOT_FOUND)
         if each.lock and not (each is namespace and despite_lock):
             raise Unavailable(f'{NAMESPACE_LOCKED} - "{each.path}" must be unlocked to gain access.')
-    if view.is_sealed:
+    if view.is_sealed and not despite_seal:
         raise Sealed(NAMESPACE_SEALED)
 
 

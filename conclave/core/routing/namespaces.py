@@ -4,7 +4,8 @@ Tokens, accessors and the ids of leases and identities end with a dot and the id
 their records. Those of the root namespace have no suffix, and the root namespace has no record.
 
 Area `namespaces`: `id/<id>` the records, `child/<parent's id>/<name>` the ids; for listeners, `headers`,
-`mount-headers/<mount uuid>`, `all-headers/<mount uuid>` and `certificates/<mount uuid>`.
+`mount-headers/<mount uuid>`, `all-headers/<mount uuid>` and `certificates/<mount uuid>`; after a change of shares,
+`rekey-results/<id>` and `share-backups/<id>`.
 Source: OpenBao's page "Namespaces"; messages recorded from a real server. Why: docs/internals/adr/0019-namespaces.md.
 """
 
@@ -33,6 +34,8 @@ HEADER_CHARACTERS_MAX: Final = 128
 PIECE_NAMES: Final = 64
 """Children read at once."""
 RESERVED_NAMES: Final = frozenset({ROOT_NAME, "api-lock", "audit", "auth", "cubbyhole", "identity", "sys"})
+REKEY_RESULTS: Final = "rekey-results/"
+SHARE_BACKUPS: Final = "share-backups/"
 
 _HEADERS: Final = "headers"
 _MOUNT_HEADERS: Final = "mount-headers/"
@@ -47,6 +50,13 @@ class NamespaceSeal(Struct, array_like=True, frozen=True):
     shares: int
     threshold: int
     wrapped_key: bytes  # opened by the combined shares
+    public_key: bytes = b""  # of the unseal key, wrapped; after an upgrade or an import, the next unsealing adds it
+    term: int = 0  # the barrier's key term when the newest key was generated
+    # The rest is set with the second key.
+    fingerprint: bytes = b""
+    predecessors: tuple[bytes, ...] = ()  # hashes of the earlier seals
+    rotated_ns: int = 0
+    has_old_values: bool = False  # some may still be encrypted with an earlier key
 
 
 class Namespace(Struct, array_like=True, frozen=True):
@@ -173,7 +183,8 @@ class NamespaceTable:
 
     def remove(self, namespace: Namespace) -> None:
         """Remove the record of an empty namespace."""
-        self._storage.delete(f"id/{namespace.id}")
+        for directory in ("id/", REKEY_RESULTS, SHARE_BACKUPS):
+            self._storage.delete(directory + namespace.id)
         self._storage.delete(_children_of(namespace.ancestors[-1]) + namespace.name)
 
     @property

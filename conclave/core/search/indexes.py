@@ -6,6 +6,7 @@ upgraded, and when a snapshot replaces the state. A node on which nobody searche
 
 import logging
 from collections.abc import Callable, Iterator
+from functools import partial
 from itertools import chain
 from typing import Final
 
@@ -118,8 +119,9 @@ class Indexes:
 
         mount_key = view.area(AREA_MOUNTS).directory.key_of(record_name(index.mount.path))
         self._guards.setdefault(mount_key, {})[index] = is_still_mounted
+        unsealed = view.root.area(AREA_UNSEALED).directory
         for seal_id in view.namespace.seal_ids:
-            self._guards.setdefault(view.root.area(AREA_UNSEALED).directory.key_of(seal_id), {})[index] = lambda: False
+            self._guards.setdefault(unsealed.key_of(seal_id), {})[index] = partial(unsealed.exists, seal_id)
 
     def _applied(self, _index: int, write_set: WriteSet) -> None:
         for key in chain((key for key, _ in write_set.puts), write_set.deletes):
@@ -135,6 +137,8 @@ class Indexes:
     async def _update(self, index: MountIndex) -> None:
         try:
             await self.slices.run(self.catch_up(index))
+        except Sealed:  # This node lacks the new key of a namespace. The index is dropped.
+            pass
         except StorageError as error:
             self._node.failure(error)
         finally:

@@ -2,8 +2,12 @@
 
 In a sealable namespace, a value is encrypted twice: by the namespace's key, and then with its name by the barrier. So
 snapshots and the scrubber can verify the record, and a sealed namespace can be deleted, without that key.
+
+The *keys* of a namespace are all that it has had, joined, the oldest first. The last one encrypts. None is ever removed, so
+events, pending leases and the values in snapshots stay readable.
 """
 
+import contextlib
 import re
 from collections.abc import Callable
 from hashlib import blake2b
@@ -20,6 +24,11 @@ from conclave.storage.errors import UnsupportedFormat, WrongKey
 T = TypeVar("T")
 
 NAMESPACE_SEALED: Final = "namespace is sealed"
+
+_NUMBERED: Final = b"\x02"
+"""Starts a value with the number of its key. Those of the first key have no number, and start with `WRAP_VERSION`."""
+_NUMBER_BYTES: Final = 2
+_HASH_BYTES: Final = 32
 
 
 class NamespaceRecords(Records):
@@ -43,33 +52,73 @@ def namespace_id_of(area: Storage) -> str:
     return area.namespace_id if isinstance(area, NamespaceRecords) else ""
 
 
+def fingerprint(keys: bytes) -> bytes:
+    """Return a hash and the number of the newest key, for the record of an unsealed namespace."""
+    return blake2b(keys[-KEY_BYTES:], digest_size=_HASH_BYTES, person=b"conclave.ns.key").digest() + _header(keys)
+
+
+def keys_for(held: bytes, wanted: bytes | None) -> bytes | None:
+    """Return the keys with a fingerprint; None if one is missing. A node may already hold the next key, too."""
+    if not (held and wanted):
+        return None
+    keys = held[: (_split(wanted[_HASH_BYTES:])[0] + 1) * KEY_BYTES]
+    return keys if fingerprint(keys) == wanted else None
+
+
 class NamespaceCipher:
-    """Encrypts with the key of a namespace; without a key, it raises `Sealed`."""
+    """Encrypts with the newest key of a namespace; without keys, it raises `Sealed`.
 
-    __slots__ = ("_key",)
+    Args:
+        held: returns the keys that the node holds by then, for a reader that outlasts a rotation.
+    """
 
-    def __init__(self, key: bytes | None) -> None:
-        self._key = key
+    __slots__ = ("_held", "_keys")
+
+    def __init__(self, keys: bytes | None, held: Callable[[], bytes | None] = bytes) -> None:
+        self._keys = keys
+        self._held = held
 
     def require_key(self) -> bytes:
-        if self._key is None:
+        if self._keys is None:
             raise Sealed(NAMESPACE_SEALED)
-        return self._key
+        return self._keys
 
     def encrypt(self, location: bytes, value: bytes) -> bytes:
-        """Encrypt a value so that it opens only at this location; the result is 29 bytes longer."""
-        return wrap(self._key_at(location), location, value)
+        """Encrypt a value so that it opens only at this location; the result is 29 or 32 bytes longer."""
+        keys = self.require_key()
+        return _header(keys) + wrap(_key_at(keys[-KEY_BYTES:], location), location, value)
 
     def decrypt(self, location: bytes, encrypted: bytes) -> bytes:
         """Return the value that was encrypted for this location."""
+        number, wrapped = _split(encrypted)
+        place = slice(number * KEY_BYTES, (number + 1) * KEY_BYTES)
+        key = self.require_key()[place] or (self._held() or b"")[place]
+        if not key:
+            raise Sealed(NAMESPACE_SEALED)
         try:
-            return unwrap(self._key_at(location), location, encrypted)
+            return unwrap(_key_at(key, location), location, wrapped)
         except WrongKey as error:  # The barrier has authenticated it, so the disk is not at fault.
             raise UnsupportedFormat("a record does not open with the key of its namespace") from error
 
-    def _key_at(self, location: bytes) -> bytes:
-        # With a key per location, GCM's limit of 2**32 random nonces applies to each record, not to the namespace.
-        return blake2b(location, digest_size=KEY_BYTES, key=self.require_key(), person=b"conclave.ns").digest()
+    def is_old(self, encrypted: bytes) -> bool:
+        """Whether an earlier key has encrypted a value."""
+        return (_split(encrypted)[0] + 1) * KEY_BYTES < len(self.require_key())
+
+
+def _header(keys: bytes) -> bytes:
+    number = len(keys) // KEY_BYTES - 1
+    return _NUMBERED + number.to_bytes(_NUMBER_BYTES) if number > 0 else b""
+
+
+def _split(encrypted: bytes) -> tuple[int, bytes]:
+    if not encrypted.startswith(_NUMBERED):
+        return 0, encrypted
+    return int.from_bytes(encrypted[1 : 1 + _NUMBER_BYTES]), encrypted[1 + _NUMBER_BYTES :]
+
+
+def _key_at(key: bytes, location: bytes) -> bytes:
+    # With a key per location, GCM's limit of 2**32 random nonces applies to each record, not to the namespace.
+    return blake2b(location, digest_size=KEY_BYTES, key=key, person=b"conclave.ns").digest()
 
 
 class SealableDirectory(Directory):
@@ -101,6 +150,16 @@ class SealableDirectory(Directory):
         """Return a record with its value decrypted by the namespace's key, too."""
         found = super().record_under(key)
         return None if found is None else (found[0], self._cipher.decrypt(key, found[1]))
+
+    def encrypt_again(self, key: bytes) -> tuple[str, int]:
+        """Put the value under a listed storage key under the newest key; return its name and its size in bytes."""
+        found = super().record_under(key)
+        assert found is not None, "it was listed in the same step"
+        name, encrypted = found
+        if not name.endswith("/") and self._cipher.is_old(encrypted):  # A marker has no value.
+            with contextlib.suppress(UnsupportedFormat):  # No key opens it, so it must not hold up the others.
+                self._view.put(key, self._encrypt(key, name.encode(), self._cipher.decrypt(key, encrypted)))
+        return name, len(encrypted)
 
     def _encrypt(self, key: bytes, name: bytes, value: bytes) -> bytes:
         return super()._encrypt(key, name, self._cipher.encrypt(key, value))

@@ -19,7 +19,7 @@ from conclave.core.routing.engines import Engines
 from conclave.core.routing.mounts import Mount
 from conclave.core.routing.namespaces import ROOT_NAMESPACE, Namespace, NamespaceTable, namespace_id_in
 from conclave.core.routing.router import Router
-from conclave.core.state.namespace_view import NamespaceCipher, NamespaceRecords, SealableDirectory
+from conclave.core.state.namespace_view import NamespaceCipher, NamespaceRecords, SealableDirectory, keys_for
 from conclave.core.state.token_buckets import BUCKETED_LEASE, BUCKETED_NAME
 from conclave.sdk.engine import Engine
 from conclave.sdk.engine.times import Times
@@ -53,8 +53,8 @@ AREA_UNSEALED: Final = "unsealed-namespaces"
 AREA_EVENTS: Final = "events"
 
 _BUCKETINGS: Final = {AREA_TOKENS: BUCKETED_NAME, AREA_LEASES: BUCKETED_LEASE}
-_SEALABLE_AREAS: Final = frozenset({AREA_HELD, AREA_IDENTITY, AREA_LEASES, AREA_POLICIES, AREA_TOKENS})
-NAMESPACE_AREAS: Final = _SEALABLE_AREAS | {AREA_DISABLED_MOUNTS, AREA_PENDING_DELETIONS, AREA_MOUNTS, AREA_OVERDUE}
+SEALABLE_AREAS: Final = frozenset({AREA_HELD, AREA_IDENTITY, AREA_LEASES, AREA_POLICIES, AREA_TOKENS})
+NAMESPACE_AREAS: Final = SEALABLE_AREAS | {AREA_DISABLED_MOUNTS, AREA_PENDING_DELETIONS, AREA_MOUNTS, AREA_OVERDUE}
 """The areas of every namespace. The last four do not need its key, so that a sealed namespace can be deleted."""
 
 
@@ -209,9 +209,12 @@ class StateView(Times):
         """Return the records of a namespace; if it is sealed, reading or writing a value raises `Sealed`."""
         if not namespace.id:
             return self.root
-        keys, seal_ids = self.namespace_keys, namespace.seal_ids
-        has_key = seal_ids and all(each in keys and self.root.area(AREA_UNSEALED).exists(each) for each in seal_ids)
-        return NamespaceView(self.root, namespace, keys[seal_ids[-1]] if has_key else None)
+        keys = None
+        for seal_id in namespace.seal_ids:
+            keys = keys_for(self.namespace_keys.get(seal_id, b""), self.root.area(AREA_UNSEALED).recall(seal_id, bytes))
+            if keys is None:
+                break
+        return NamespaceView(self.root, namespace, keys)
 
     def of(self, namespace_id: str) -> "StateView | None":
         """Return the records of a namespace by its id; None if it does not exist."""
@@ -259,7 +262,7 @@ class NamespaceView(StateView):
         records = self.directories.get(name)
         if records is None:
             assert name in NAMESPACE_AREAS, "other areas exist in the root namespace only"
-            cipher = self.cipher if name in _SEALABLE_AREAS else None
+            cipher = self.cipher if name in SEALABLE_AREAS else None
             directory = self._directory(f"namespace/{self.namespace.uuid}/{name}/", cipher, _BUCKETINGS.get(name))
             above = partial(_area_above, self._root, name)
             records = self.directories[name] = NamespaceRecords(directory, self.namespace.id, above)
@@ -281,7 +284,8 @@ class NamespaceView(StateView):
     @property
     @override
     def cipher(self) -> NamespaceCipher | None:
-        return NamespaceCipher(self._key) if self.namespace.seal_ids else None
+        seal_ids = self.namespace.seal_ids
+        return NamespaceCipher(self._key, partial(self.namespace_keys.get, seal_ids[-1])) if seal_ids else None
 
     @property
     @override

@@ -25,6 +25,8 @@ class Works(Flag):
     """In a namespace that is locked, unless an ancestor is locked, too."""
     IN_DELETED_NAMESPACES = auto()
     """In a namespace that is being deleted, for the leases that delay that."""
+    IN_SEALED_NAMESPACES = auto()
+    """In a sealed namespace, with a token from above, for the new shares whose response was lost."""
     BY_REDIRECT = auto()
     """A local operation that means the same on every node, so that a node without a quorum may redirect it."""
     WITHOUT_AUDIT = auto()
@@ -56,10 +58,15 @@ BY_PATH: Final = (
 _NEEDS: Final = {
     Works.IN_LOCKED_NAMESPACES: Works.IN_NAMESPACES,
     Works.IN_DELETED_NAMESPACES: Works.IN_NAMESPACES,
+    Works.IN_SEALED_NAMESPACES: Works.IN_NAMESPACES,
     Works.OPEN_ON_SECONDARY: Works.ON_SECONDARY,
 }
 _FOR_NAMESPACES: Final = (
-    Works.IN_NAMESPACES | Works.IN_LOCKED_NAMESPACES | Works.IN_DELETED_NAMESPACES | Works.BY_REDIRECT
+    Works.IN_NAMESPACES
+    | Works.IN_LOCKED_NAMESPACES
+    | Works.IN_DELETED_NAMESPACES
+    | Works.IN_SEALED_NAMESPACES
+    | Works.BY_REDIRECT
 )
 """All other values are about a node or the cluster, which only the root namespace manages."""
 

@@ -18,10 +18,11 @@ from conclave.core.background.namespace_lifecycle import begin_deletion, create
 from conclave.core.leases.disabled_mounts import keep_disabled
 from conclave.core.leases.secret_leases import encrypted, plan_rollback
 from conclave.core.leases.store import LeaseRecord
-from conclave.core.node.namespace_keys import fingerprint
 from conclave.core.routing.mounts import Mount
 from conclave.core.routing.namespaces import Namespace
+from conclave.core.seal.namespace_seals import keys_of
 from conclave.core.state.mount_index import index_mount
+from conclave.core.state.namespace_view import fingerprint
 from conclave.core.state.view import AREA_UNSEALED, NamespaceView, StateView
 from conclave.crypto.primitives import new_uuid
 from conclave.sdk.records import Records
@@ -69,7 +70,7 @@ class DroppedLeases:
     def _substitute(self, lost: Namespace) -> Namespace:
         """Add a namespace that is being deleted. It gets another path, because the snapshot may use that of the lost one."""
         root = self._restored
-        key = root.namespace_keys[lost.id] if lost.seal else None
+        key = keys_of(lost.seal, root.namespace_keys[lost.id]) if lost.seal else None
         namespace = create(root, f"dropped-{lost.id}", {}, lost.seal, key, ids=(lost.id, ""))
         if key is not None:
             root.area(AREA_UNSEALED).put(lost.id, fingerprint(key))
@@ -81,7 +82,9 @@ def with_key(root: StateView, namespace: Namespace) -> StateView:
     """Return a namespace of a snapshot, with the key that this node holds today, even if it was sealed at that time."""
     if not namespace.seal_ids:
         return root.within(namespace)
-    return NamespaceView(root, namespace, root.namespace_keys.get(namespace.seal_ids[-1]))
+    seal_id = namespace.seal_ids[-1]
+    owner = root.namespaces.get(seal_id) or namespace
+    return NamespaceView(root, namespace, keys_of(owner.seal, root.namespace_keys.get(seal_id, b"")))
 
 
 def paths_below(storage: Records, directory: str = "", *, skipped: str | tuple[()] = ()) -> Iterator[str]:

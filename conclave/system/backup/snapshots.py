@@ -314,6 +314,7 @@ class Snapshots:
     async def _bring_in(self, copy: StateCopy, keys: Keys) -> "Setbacks":
         """Stage a state of this cluster on every node, then swap."""
         from conclave.core.audit.chain.table import keep_checkpoints  # noqa: PLC0415  (an idle node lacks it)
+        from conclave.system.backup.kept_seals import keep_seals  # noqa: PLC0415  (on demand)
 
         vault, store = self._vault, self._vault.store
         with replacing_state(vault) as staging:
@@ -322,6 +323,7 @@ class Snapshots:
             keyring = copy.barrier.keyring.restored_over(keys.barrier.keyring, store.now_ns())
             copy.adopt(keyring)
             own = own_records(vault, store.writing(), keyring)
+            await keep_seals(vault, copy.view())
             setbacks = await self._compare(copy)
             note_restore(copy.view())
             keep_checkpoints(vault.view(keys, store.reading()), copy.view())

@@ -6,8 +6,8 @@ from msgspec import structs
 
 from conclave.core.background import namespace_lifecycle
 from conclave.core.importing.context import Import, NamespaceImport
-from conclave.core.node.namespace_keys import fingerprint
 from conclave.core.routing.namespaces import NamespaceSeal, lock_of
+from conclave.core.state.namespace_view import fingerprint
 from conclave.core.state.view import AREA_UNSEALED, StateView
 from conclave.sdk.importing import Record, Unsupported
 from conclave.system.importing.target import Obstacles
@@ -62,7 +62,7 @@ def _create(parent: NamespaceImport, name: str, record: Record) -> NamespaceImpo
         created = namespace_lifecycle.create(parent.view, name, metadata, ids=ids)
     else:
         record.ignore("manually_sealed")
-        seal = NamespaceSeal(own.shares, own.threshold, own.wrapped_key)
+        seal = NamespaceSeal(own.shares, own.threshold, own.wrapped_key, term=run.view.barrier.keyring.active)
         created = namespace_lifecycle.create(parent.view, name, metadata, seal, own.key, ids=ids)
         run.view.area(AREA_UNSEALED).put(created.id, fingerprint(own.key))
     if unlock_key := record.text("unlock_key"):

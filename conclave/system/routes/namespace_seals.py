@@ -7,16 +7,16 @@ Source: OpenBao's API page "sys/namespaces"; messages and JSON recorded from a r
 from dataclasses import dataclass
 from typing import Annotated, Final
 
-from msgspec import Meta, Struct
+from msgspec import Meta, Struct, structs
 
 from conclave.core.background import namespace_lifecycle
 from conclave.core.context.request_context import RequestContext, core_context
 from conclave.core.events.emitting import emit_namespace
-from conclave.core.node.namespace_keys import fingerprint
 from conclave.core.node.vault import Vault
 from conclave.core.routing.namespaces import Namespace, NamespaceSeal
-from conclave.core.seal.namespace_seals import unwrapped_key, wrapped_seal
+from conclave.core.seal.namespace_seals import SHARES_MAX, with_public_key, wrapped_seal
 from conclave.core.seal.shares import Progress, parse_share
+from conclave.core.state.namespace_view import fingerprint
 from conclave.core.state.view import AREA_UNSEALED
 from conclave.crypto.primitives import Random
 from conclave.formats import hcl
@@ -25,12 +25,11 @@ from conclave.sdk.errors import InvalidRequest
 from conclave.storage.barrier import shamir
 from conclave.storage.barrier.keyring import KEY_BYTES
 from conclave.storage.barrier.seal import SealConfig
-from conclave.storage.errors import InvalidSealConfig, WrongKey
+from conclave.storage.errors import InvalidSealConfig
+from conclave.system.keys.namespace_shares import open_seal
 
 ABSENT: Final = "requested namespace does not exist"
 IN_PROGRESS: Final = "in-progress"
-SHARES_MAX: Final = 32
-"""Splitting a key takes time proportional to the square of this number, on the event loop."""
 TEXT_CHARACTERS_MAX: Final = 1024
 """The longest seal configuration, and the longest share."""
 
@@ -87,16 +86,19 @@ class NamespaceSealOperations:
             )
             if unseal_key is not None:
                 del entered[namespace.id]
-                return self._open_namespace(ctx, namespace, seal, _opened(seal, unseal_key))
+                return self._open_namespace(ctx, namespace, seal, unseal_key, open_seal(seal, unseal_key))
         return self.namespace_seal_status(ctx, name)
 
     async def _open_namespace(
-        self, ctx: RequestContext, namespace: Namespace, seal: NamespaceSeal, key: bytes
+        self, ctx: RequestContext, namespace: Namespace, seal: NamespaceSeal, unseal_key: bytes, key: bytes
     ) -> Response:
         def mark(step: Context) -> Response:
             inner = core_context(step)
-            if _sealable(inner, namespace.name)[1] != seal:
+            current, stored = _sealable(inner, namespace.name)
+            if stored.wrapped_key != seal.wrapped_key:
                 raise InvalidRequest(ABSENT)
+            if not stored.public_key:
+                inner.view.namespaces.put(structs.replace(current, seal=with_public_key(stored, unseal_key, key)))
             inner.view.root.area(AREA_UNSEALED).put(namespace.id, fingerprint(key))
             emit_namespace(inner.view, "namespace/unseal", namespace)
             return Response()
@@ -133,7 +135,7 @@ def child_named(ctx: RequestContext, path: str) -> Namespace | None:
     return ctx.view.namespaces.child(ctx.view.namespace, name)
 
 
-def new_seal(text: str, random: Random) -> tuple[NamespaceSeal, bytes, list[str]]:
+def new_seal(text: str, random: Random, term: int) -> tuple[NamespaceSeal, bytes, list[str]]:
     """Return the seal for a configuration in HCL or JSON, the namespace's key, and the shares in hex.
 
     Raises:
@@ -148,7 +150,8 @@ def new_seal(text: str, random: Random) -> tuple[NamespaceSeal, bytes, list[str]
         raise InvalidRequest(f"a namespace has at most {SHARES_MAX} key shares")
     unseal_key, key = random(KEY_BYTES), random(KEY_BYTES)
     shares = shamir.split(unseal_key, total=total, threshold=threshold, random=random)
-    return wrapped_seal(total, threshold, unseal_key, key), key, [share.hex() for share in shares]
+    seal = structs.replace(wrapped_seal(total, threshold, unseal_key, key), term=term)
+    return seal, key, [share.hex() for share in shares]
 
 
 def _numbers(text: str) -> tuple[int, int]:
@@ -168,13 +171,6 @@ def _sealable(ctx: RequestContext, name: str) -> tuple[Namespace, NamespaceSeal]
     if namespace.seal is None:
         raise InvalidRequest("namespace is not sealable")
     return namespace, namespace.seal
-
-
-def _opened(seal: NamespaceSeal, unseal_key: bytes) -> bytes:
-    try:
-        return unwrapped_key(seal, unseal_key)
-    except WrongKey:
-        raise InvalidRequest("invalid key: these shares do not unseal the namespace; enter all of them again") from None
 
 
 def _status(seal: NamespaceSeal, progress: Progress, *, is_sealed: bool) -> Response:

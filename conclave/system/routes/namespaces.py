@@ -111,7 +111,7 @@ class NamespaceOperations:
             raise Unavailable("namespaces can be created once every node of the cluster is upgraded")
         if not body.seal:
             return Response(namespace_lifecycle.create(ctx.view, path.strip("/"), metadata).describe())
-        seal, key, shares = new_seal(body.seal, ctx.random)
+        seal, key, shares = new_seal(body.seal, ctx.random, ctx.view.barrier.keyring.active)
 
         def create(step: RequestContext, shown: list[str]) -> Response:
             if child_named(step, path) is not None:

@@ -2,10 +2,12 @@
 
 `sys/rotate/root` itself needs no quorum: it keeps the current shares. With an automatic seal, the recovery keys form the
 quorum, and the ceremony for the root key returns no shares. `ceremonies.py` explains the two families of paths.
+In a namespace with its own seal, the ceremony of `sys/rotate/root/` changes the shares of that namespace.
 """
 
 from collections.abc import Callable
-from typing import Annotated, Any
+from dataclasses import dataclass
+from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct, field, structs
 
@@ -18,7 +20,10 @@ from conclave.formats.text import one_word
 from conclave.sdk.engine import Feature, Later, Response, Step, Works, operation
 from conclave.sdk.errors import InvalidRequest, NotFound
 from conclave.storage.barrier.seal import SealConfig
+from conclave.system.keys import namespace_shares
 from conclave.system.keys.batch import EXPIRY_FIELD, old_keys_expiry
+from conclave.system.keys.namespace_shares import NamespaceShares
+from conclave.system.keys.namespaces import seal_of
 from conclave.system.routes.ceremonies import GiveShare, QuorumOperations, Started
 from conclave.system.routes.keyring import NewKey, RevokesBatchTokens
 from conclave.system.unseal.ceremonies import NOT_STARTED, NewShares, Rekey, new_shares
@@ -26,6 +31,9 @@ from conclave.system.unseal.migration import put_seal
 from conclave.system.unseal.pgp_keys import Backup, Backups, encrypt_shares, require_one_each
 from conclave.system.unseal.recovery_keys import NO_KEY, Recovery
 from conclave.system.unseal.root_key_rotation import RootKeyWriter
+
+_EVEN_SEALED: Final = Works.IN_NAMESPACES | Works.IN_SEALED_NAMESPACES
+"""The crash that loses a response can also seal the namespace."""
 
 
 class StartRekey(Struct):
@@ -44,9 +52,11 @@ class StartRekey(Struct):
     revoke_batch_tokens: RevokesBatchTokens = False
 
 
+@dataclass
 class RekeyOperations(QuorumOperations):
     """The changes of keys and shares in `sys/`."""
 
+    namespaces: NamespaceShares
     unlisted = ("rekey", "rotate/recovery", "rotate/root")
 
     @operation("rotate/root", update=NewKey, sudo=True)
@@ -57,16 +67,16 @@ class RekeyOperations(QuorumOperations):
 
     # -- OpenBao's paths --
 
-    @operation("rotate/root/init", read=True, writes=True)
+    @operation("rotate/root/init", read=True, writes=True, works=_EVEN_SEALED)
     @operation("rotate/recovery/init", read=True, writes=True)
     def read_rotation(self, ctx: RequestContext) -> Response:
         """Show the progress of a change of the shares."""
         rekey = self._rekey(ctx)
         if not rekey.is_started:
-            return Response({"n": 0, "required": self._required, "started": False, "t": 0})
+            return Response({"n": 0, "required": self._threshold(ctx), "started": False, "t": 0})
         return Response(self._rotation_status(ctx))
 
-    @operation("rotate/root/init", update=StartRekey)
+    @operation("rotate/root/init", update=StartRekey, works=Works.IN_NAMESPACES)
     @operation("rotate/recovery/init", update=StartRekey)
     def start_rotation(self, ctx: RequestContext, body: StartRekey) -> Started:
         """Start a change of the shares. A cluster without recovery keys returns its first ones at once."""
@@ -74,32 +84,32 @@ class RekeyOperations(QuorumOperations):
             return self._first_recovery_keys(ctx, body)
         return self._start_rekey(ctx, body, lambda: Response(self._rotation_status(ctx)))
 
-    @operation("rotate/root/init", delete=True)
+    @operation("rotate/root/init", delete=True, works=Works.IN_NAMESPACES)
     @operation("rotate/recovery/init", delete=True)
     def cancel_rotation(self, ctx: RequestContext) -> Response:
         """Cancel a change of the shares."""
         self._rekey(ctx).cancel()
         return Response()
 
-    @operation("rotate/root/update", update=GiveShare)
+    @operation("rotate/root/update", update=GiveShare, works=_EVEN_SEALED)
     @operation("rotate/recovery/update", update=GiveShare)
     def update_rotation(self, ctx: RequestContext, body: GiveShare) -> Response | Later:
         """Enter one of the current shares; the response to the last one has the new shares, also when it is repeated."""
         return self._give_share(ctx, body, self._rotation_status, is_bare=False)
 
-    @operation("rotate/root/verify", read=True, writes=True)
+    @operation("rotate/root/verify", read=True, writes=True, works=_EVEN_SEALED)
     @operation("rotate/recovery/verify", read=True, writes=True)
     def read_rotation_verification(self, ctx: RequestContext) -> Response:
         """Show the progress of verifying the new shares."""
         return Response(self._verification_status(ctx))
 
-    @operation("rotate/root/verify", update=GiveShare)
+    @operation("rotate/root/verify", update=GiveShare, works=_EVEN_SEALED)
     @operation("rotate/recovery/verify", update=GiveShare)
     def verify_rotation(self, ctx: RequestContext, body: GiveShare) -> Response | Later:
         """Enter one of the new shares; the last one puts them into effect."""
         return self._verify(ctx, body, is_bare=False)
 
-    @operation("rotate/root/verify", delete=True)
+    @operation("rotate/root/verify", delete=True, works=Works.IN_NAMESPACES)
     @operation("rotate/recovery/verify", delete=True)
     def restart_rotation_verification(self, ctx: RequestContext) -> Response:
         """Restart the verification of the new shares."""
@@ -157,7 +167,7 @@ class RekeyOperations(QuorumOperations):
 
     # -- backups of encrypted shares --
 
-    @operation("rotate/root/backup", read=True, writes=True)
+    @operation("rotate/root/backup", read=True, writes=True, works=_EVEN_SEALED)
     @operation("rotate/recovery/backup", read=True, writes=True)
     @operation("rekey/backup", read=True, writes=True, works=Works.REJECTING_HEADER)
     @operation("rekey/recovery-key-backup", read=True, writes=True, works=Works.REJECTING_HEADER)
@@ -171,7 +181,7 @@ class RekeyOperations(QuorumOperations):
             raise InvalidRequest("no backed-up keys found")
         return Response(backup.describe(), is_doubled=True)
 
-    @operation("rotate/root/backup", delete=True)
+    @operation("rotate/root/backup", delete=True, works=Works.IN_NAMESPACES)
     @operation("rotate/recovery/backup", delete=True)
     @operation("rekey/backup", delete=True, works=Works.REJECTING_HEADER)
     @operation("rekey/recovery-key-backup", delete=True, works=Works.REJECTING_HEADER)
@@ -192,10 +202,22 @@ class RekeyOperations(QuorumOperations):
         return self._rekey_of_path(ctx)
 
     def _rekey_of_path(self, ctx: RequestContext) -> Rekey:
+        if ctx.view.namespace.id:
+            return self.namespaces.ceremony(ctx.view)
         return self.lifecycle.recovery_rekey if _is_recovery(ctx) else self.lifecycle.rekey
 
+    def _threshold(self, ctx: RequestContext) -> int:
+        return seal_of(ctx.view).threshold if ctx.view.namespace.id else self._required
+
+    def _verify_key(self, ctx: RequestContext, key: bytes) -> None:
+        if ctx.view.namespace.id:
+            namespace_shares.open_seal(seal_of(ctx.view), key)
+        else:
+            self.lifecycle.seal_manager.verify(key)
+
     def _start_rekey(self, ctx: RequestContext, body: StartRekey, respond: Callable[[], Response]) -> Started:
-        self._require_shares()
+        if not ctx.view.namespace.id:
+            self._require_shares()
         numbers = self._checked_numbers(ctx, body)
 
         def start(prepared: NewShares | None) -> Response:
@@ -226,10 +248,15 @@ class RekeyOperations(QuorumOperations):
                     "cannot request a backup of the new keys without providing PGP keys for encryption"
                 )
             ctx.require(Feature.PGP_KEYS)
-        self.lifecycle.root_key_rotation.require_followers()
-        self.lifecycle.seal_manager.require_no_migration()
+        if ctx.view.namespace.id:
+            namespace_shares.require_changeable(ctx, body.secret_shares)
+            if body.revoke_batch_tokens:
+                raise InvalidRequest("revoke_batch_tokens works only in the root namespace")
+        else:
+            self.lifecycle.root_key_rotation.require_followers()
+            self.lifecycle.seal_manager.require_no_migration()
         numbers = SealConfig(body.secret_shares, body.secret_threshold)
-        if self._seal_config.is_automatic and not _is_recovery(ctx):
+        if self._seal_config.is_automatic and not (_is_recovery(ctx) or ctx.view.namespace.id):
             if body.require_verification or body.pgp_keys:
                 what = "PGP key encryption" if body.pgp_keys else "requiring verification"
                 raise InvalidRequest(f"{what} not supported when rotating the barrier key with recovery keys")
@@ -259,7 +286,9 @@ class RekeyOperations(QuorumOperations):
         response = _respond_again(ctx, self.lifecycle.vault.serving_keys(), body.key, nonce)
         if response is not None:
             return Response(response, is_bare=is_bare)
-        created = self._rekey(ctx).give(body.key, nonce, self._required, self.lifecycle.seal_manager.verify, ctx.random)
+        created = self._rekey(ctx).give(
+            body.key, nonce, self._threshold(ctx), lambda key: self._verify_key(ctx, key), ctx.random
+        )
         if created is None:
             return Response(status(ctx), is_bare=is_bare)
         complete = Response(self._rekeyed(ctx, created, nonce), is_bare=is_bare)
@@ -284,6 +313,8 @@ class RekeyOperations(QuorumOperations):
         self, ctx: RequestContext, created: NewShares, key: str, nonce: str, complete: Response
     ) -> Response:
         """Put the new shares into effect, and store the response for the client that entered the last share."""
+        if ctx.view.namespace.id:
+            return await self.namespaces.change(ctx, created, parse_share(key), nonce, complete)
         ceremony = self._rekey(ctx).nonce
         write = await self._writer(created)
 
@@ -323,7 +354,7 @@ class RekeyOperations(QuorumOperations):
             "n": config.secret_shares if config else 0,
             "nonce": rekey.nonce,
             "progress": rekey.progress,
-            "required": self._required,
+            "required": self._threshold(ctx),
             "started": rekey.is_started,
             "t": config.secret_threshold if config else 0,
             "verification_nonce": rekey.verification_nonce,
@@ -340,7 +371,7 @@ class RekeyOperations(QuorumOperations):
             "t": config.secret_threshold if config else 0,
             "n": config.secret_shares if config else 0,
             "progress": rekey.progress,
-            "required": self._required,
+            "required": self._threshold(ctx),
             "pgp_fingerprints": rekey.fingerprints or None,
             "backup": rekey.has_backup,
             "verification_required": rekey.needs_verification,
@@ -398,6 +429,8 @@ async def _prepared(ctx: RequestContext, body: StartRekey, numbers: SealConfig) 
 def _respond_again(ctx: RequestContext, keys: Keys, key: str, nonce: str) -> dict[str, Any] | None:
     """Return the stored response of a finished ceremony, if this is its last share again."""
     try:
+        if ctx.view.namespace.id:
+            return namespace_shares.stored_result(ctx.view, nonce, parse_share(key))
         return stored_result(ctx.view, keys, nonce, parse_share(key))
     except InvalidRequest:  # not a share: the current ceremony will report that
         return None

@@ -11,8 +11,9 @@ from typing import Any, Final
 
 from msgspec import Struct
 
+from conclave.core.routing.namespaces import SHARE_BACKUPS
 from conclave.core.state.local_records import RECOVERY_KEYS_BACKUP, UNSEAL_KEYS_BACKUP
-from conclave.core.state.view import AREA_CLUSTER, StateView
+from conclave.core.state.view import AREA_CLUSTER, AREA_NAMESPACES, StateView
 from conclave.crypto.pgp.encryption import Encrypted, encrypt
 from conclave.crypto.pgp.keys import PgpError
 from conclave.sdk.errors import InternalError, InvalidRequest
@@ -42,11 +43,16 @@ class Backup(Struct, array_like=True, frozen=True):
 
 
 class Backups:
-    """The stored backup of either the unseal key's shares or the recovery keys."""
+    """The stored backup of the unseal key's shares, of the recovery keys, or of the shares of a namespace."""
 
     def __init__(self, view: StateView, *, is_recovery: bool) -> None:
-        self._area = view.area(AREA_CLUSTER)
-        self._name = RECOVERY_KEYS_BACKUP if is_recovery else UNSEAL_KEYS_BACKUP
+        if view.namespace.id:
+            self._area, self._name = view.root.area(AREA_NAMESPACES), SHARE_BACKUPS + view.namespace.id
+        else:
+            self._area, self._name = (
+                view.area(AREA_CLUSTER),
+                RECOVERY_KEYS_BACKUP if is_recovery else UNSEAL_KEYS_BACKUP,
+            )
 
     def get(self) -> Backup | None:
         """Return it; None if there is none."""

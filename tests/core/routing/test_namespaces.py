@@ -30,7 +30,12 @@ def teams() -> Iterator[Teams]:
 def test_the_stored_form_of_a_namespace_stays_the_same() -> None:
     namespace = Namespace("i", "u", "a/", ("",), ("i",), {"k": "v"}, NamespaceSeal(3, 2, b"w"), "l")
 
-    assert msgspec.msgpack.encode(namespace).hex() == "9ba169a175a2612f91a091a16981a16ba176930302c40177a16cc2c200"
+    released = bytes.fromhex("9ba169a175a2612f91a091a16981a16ba176930302c40177a16cc2c200")
+    assert msgspec.msgpack.decode(released, type=Namespace) == namespace
+    assert (
+        msgspec.msgpack.encode(namespace).hex()
+        == "9ba169a175a2612f91a091a16981a16ba176990302c40177c40000c4009000c2a16cc2c200"
+    )
 
 
 def test_header_and_path_select_a_namespace_together(teams: Teams) -> None:

@@ -21,5 +21,6 @@ def test_the_commands_on_the_page_work(tmp_path: Path) -> None:
 
     assert done.returncode == 0, done.stdout + done.stderr
     assert "tiger" in done.stdout
-    assert re.findall(r"^Sealed +(\w+)$", done.stdout, re.MULTILINE) == ["true", "false", "true"]
+    assert re.findall(r"^Sealed +(\w+)$", done.stdout, re.MULTILINE) == ["true", "false", "true", "true", "false"]
+    assert "The 5 new shares are in effect" in done.stdout
     assert done.stdout.count("deletion scheduled") == 2

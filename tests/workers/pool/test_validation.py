@@ -177,6 +177,21 @@ def test_a_closed_namespace_serves_nothing(worker, path, word):
     assert bool(worker.local.pipeline.namespace_keys) == (word == "locked")
 
 
+def test_a_write_with_the_old_key_of_a_namespace_is_redone(worker):
+    made = data_of(worker.main.write("sys/namespaces/team", {"seal": 'seal "shamir" { shares = 1 threshold = 1 }'}))
+    share = {"key": made["key_shares"][0]}
+    worker.main.write("sys/namespaces/team/unseal", share)
+    worker.main.write("team/sys/mounts/kv", {"type": "kv"})
+    begun = data_of(worker.main.write("team/sys/rotate/root/init", {"secret_shares": 1, "secret_threshold": 1}))
+    worker.hold("team/kv/a", VALUE)
+
+    data_of(worker.main.write("team/sys/rotate/root/update", share | {"nonce": begun["nonce"]}))
+
+    assert (data_of(worker.finish()), worker.sent) == (None, REDONE)
+    assert data_of(worker.read("team/kv/a")) == VALUE
+    assert worker.local.pipeline.namespace_keys == worker.main.fake.pipeline.namespace_keys
+
+
 # -- the other conditions --
 
 

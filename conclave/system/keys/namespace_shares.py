@@ -1,0 +1,150 @@
+"""Changes the key shares of a namespace. `system/routes/rekeying.py` runs the same ceremony as for the cluster.
+
+The response to the last share is kept, for the reason in `core/seal/rekey_results.py`. Only that share and the nonce together
+decrypt it, and the nonce is never stored. So leaked shares do not open it on a later disk. Each leader keeps it for the full
+time, so an outage does not use that time up.
+"""
+
+import asyncio
+import contextlib
+import hmac
+from functools import partial
+from typing import Any, Final
+
+import msgspec
+from msgspec import structs
+
+from conclave.cluster.errors import ClusterError
+from conclave.core.context.request_context import RequestContext, core_context
+from conclave.core.local_node import Event
+from conclave.core.node.vault import Vault
+from conclave.core.routing.namespaces import REKEY_RESULTS, NamespaceSeal
+from conclave.core.scope import Scope
+from conclave.core.seal.namespace_seals import SHARES_MAX, unwrapped_key, with_public_key
+from conclave.core.seal.rekey_results import RESULT_SECONDS
+from conclave.core.state.view import AREA_NAMESPACES, AREA_UNSEALED, StateView
+from conclave.sdk.engine import Context, Feature, Response
+from conclave.sdk.errors import InvalidRequest, RequestError
+from conclave.storage.barrier.keyring import unwrap, wrap
+from conclave.storage.errors import WrongKey
+from conclave.system.keys.namespaces import NamespaceRotation, seal_of
+from conclave.system.unseal.ceremonies import NOT_STARTED, NewShares, Rekey
+from conclave.system.unseal.pgp_keys import Backup, Backups
+
+CHANGES_MAX: Final = 4096
+"""Each change adds about 50 bytes to the record of the namespace, which every request to it reads."""
+
+_PURPOSE: Final = b"conclave namespace rekey result v1"
+
+
+class NamespaceShares:
+    """The ceremonies of namespaces, in the memory of the leader."""
+
+    def __init__(self, vault: Vault, rotation: NamespaceRotation) -> None:
+        self._vault = vault
+        self._rotation = rotation
+        self._ceremonies: dict[bytes, Rekey] = {}  # by the storage keys in `AREA_UNSEALED`
+
+    def hold_ceremonies(self, scope: Scope) -> None:
+        """Discard a ceremony with the scope, at a change of the role, and when its namespace is sealed."""
+        vault = self._vault
+        scope.defer(self._ceremonies.clear)
+        vault.subscribe(scope, Event.ROLE_CHANGED, self._ceremonies.clear)
+        unsealed = vault.serving_keys().barrier.area_ids[AREA_UNSEALED]
+        scope.defer(vault.store.overlay.subscribe(unsealed, self._record_changed))
+
+    def _record_changed(self, _index: int, storage_key: bytes) -> None:
+        if self._vault.store.reading().get(storage_key) is None:
+            self._ceremonies.pop(storage_key, None)
+
+    def ceremony(self, view: StateView) -> Rekey:
+        """Return the ceremony of a namespace; raises like `seal_of`."""
+        seal_of(view)
+        storage_key = view.root.area(AREA_UNSEALED).directory.key_of(view.namespace.id)
+        return Rekey() if view.is_sealed else self._ceremonies.setdefault(storage_key, Rekey())
+
+    async def change(
+        self, ctx: RequestContext, created: NewShares, share: bytes, nonce: str, complete: Response
+    ) -> Response:
+        """Put new shares and a new key into effect, and keep the response to the last share."""
+        assert ctx.attempt is not None, "only the leader runs ceremonies"
+        numbers, rekey = created.config, self.ceremony(ctx.view)
+        started = rekey.nonce
+        async with self._rotation.new_key(ctx.attempt.leadership, ctx.view.namespace.id) as new_key:
+
+            def store(context: Context) -> Response:
+                inner = core_context(context)
+                if not started or self.ceremony(inner.view).nonce != started:  # cancelled in the meantime
+                    raise InvalidRequest(NOT_STARTED)
+                seal = with_public_key(seal_of(inner.view), created.key, new_key.earlier)
+                new_key.store(
+                    inner.view, structs.replace(seal, shares=numbers.secret_shares, threshold=numbers.secret_threshold)
+                )
+                if rekey.has_backup:
+                    Backups(inner.view, is_recovery=False).put(Backup(started, created.encrypted))
+                wrapped = wrap(_key(nonce, share), _PURPOSE, msgspec.json.encode(complete.data))
+                inner.view.root.area(AREA_NAMESPACES).put(REKEY_RESULTS + inner.view.namespace.id, wrapped)
+                return complete
+
+            response = await ctx.conclude(store)
+            rekey.finish(started)
+        return response
+
+
+def require_changeable(ctx: RequestContext, share_count: int) -> None:
+    """Check that the request's namespace can get this many new shares."""
+    ctx.require(Feature.KEY_EPOCHS)
+    if share_count > SHARES_MAX:
+        raise InvalidRequest(f"a namespace has at most {SHARES_MAX} key shares")
+    if len(seal_of(ctx.view).predecessors) >= CHANGES_MAX:
+        raise InvalidRequest(f"a namespace can change its key {CHANGES_MAX} times at most")
+
+
+def open_seal(seal: NamespaceSeal, unseal_key: bytes) -> bytes:
+    """Return the keys of a namespace, or raise `InvalidRequest`."""
+    try:
+        return unwrapped_key(seal, unseal_key)
+    except WrongKey:
+        raise InvalidRequest("invalid key: these shares do not unseal the namespace; enter all of them again") from None
+
+
+# -- the response to the last share --
+
+
+def stored_result(view: StateView, nonce: str, share: bytes) -> dict[str, Any] | None:
+    """Return the response for this share and nonce, even in a sealed namespace; None if there is none."""
+    wrapped = view.root.area(AREA_NAMESPACES).get(REKEY_RESULTS + view.namespace.id) or b""
+    try:
+        return msgspec.json.decode(unwrap(_key(nonce, share), _PURPOSE, wrapped), type=dict[str, Any])
+    except WrongKey:
+        return None
+
+
+def _key(nonce: str, share: bytes) -> bytes:
+    return hmac.digest(share, _PURPOSE + nonce.encode(), "sha256")
+
+
+def expire_results(vault: Vault, scope: Scope) -> None:
+    """Delete each response some time after this node has first seen it."""
+    committed = vault.view(vault.serving_keys(), vault.store.reading())
+    results = committed.area(AREA_NAMESPACES).directory.directory(REKEY_RESULTS)
+
+    async def expire(storage_key: bytes) -> None:
+        seen = results.record_under(storage_key)
+        while seen is not None and results.record_under(storage_key) == seen:
+            await asyncio.sleep(RESULT_SECONDS)
+            with contextlib.suppress(RequestError, ClusterError):  # during a restore, or under overload
+                await vault.commit(scope, partial(_delete_result, *seen))
+
+    def changed(_index: int, storage_key: bytes) -> None:
+        scope.spawn(expire(storage_key))
+
+    scope.defer(vault.store.overlay.subscribe(results.id, changed))
+    for storage_key in committed.transaction.keys(results.id):
+        changed(0, storage_key)
+
+
+def _delete_result(namespace_id: str, wrapped: bytes, root: StateView) -> None:
+    records = root.area(AREA_NAMESPACES)
+    if records.get(REKEY_RESULTS + namespace_id) == wrapped:
+        records.delete(REKEY_RESULTS + namespace_id)

@@ -3,7 +3,7 @@
 Rules enforced here:
 
 * The clock includes the time that the machine is suspended (CLOCK_BOOTTIME), because a read lease must not outlive a
-  suspension.
+  suspension. It may miss a pause by a hypervisor; only `confirms_reads` covers that.
 * Each tick stands for one interval that has passed, and ticks that were slept through are counted before the next message.
   Otherwise, a follower would stop sticking to its leader too early.
 * Missed ticks (a busy loop, a stopped process) are not replayed: only the planned ones count, and report the delay.
@@ -39,6 +39,7 @@ class Timing(Struct, frozen=True):
     """Durations in seconds, all scaled by Vault's `performance_multiplier`."""
 
     multiplier: float = 1.0
+    confirms_reads: bool = False  # no read lease
 
     @property
     def tick_seconds(self) -> float:

@@ -21,6 +21,7 @@ class StoreTiming(Struct, frozen=True):
         registration_seconds: between two writes of a node's registration; it expires after three of these.
         retention_seconds: how long entries stay after a checkpoint includes them, for nodes that are reading them.
         checkpoint_seconds: the longest time until a checkpoint drops overwritten and deleted records.
+        confirms_reads: whether the store confirms each read while this node leads, instead of a read lease.
     """
 
     lease_seconds: float = 0.4
@@ -35,12 +36,14 @@ class StoreTiming(Struct, frozen=True):
     registration_seconds: float = 5.0
     retention_seconds: float = 5.0
     checkpoint_seconds: float = 6 * 3600.0
+    confirms_reads: bool = False
 
     @property
     def read_lease_seconds(self) -> float:
         """How long a leader is alone after it has sent a successful write; clocks may differ by a tenth."""
-        return READ_LEASE_FRACTION * self.lease_seconds
+        return 0.0 if self.confirms_reads else READ_LEASE_FRACTION * self.lease_seconds
 
     def scaled(self, multiplier: float) -> "StoreTiming":
         """Return all durations stretched, as by `performance_multiplier`."""
-        return StoreTiming(*(seconds * multiplier for seconds in structs.astuple(self)))
+        durations = (name for name in self.__struct_fields__ if name.endswith("_seconds"))
+        return structs.replace(self, **{name: getattr(self, name) * multiplier for name in durations})

@@ -115,12 +115,14 @@ class NodeSettings(Struct, frozen=True):
         autopilot: the rules for members until the core sets others.
         trailing_entries: number of entries to keep for peers that were away.
         certificate_seconds: validity of members' certificates, in whole seconds.
+        confirms_reads: whether a majority confirms each read while this node leads, instead of a read lease.
     """
 
     performance_multiplier: float = 1.0
     autopilot: AutopilotRules = AutopilotRules()
     trailing_entries: int = TRAILING_ENTRIES
     certificate_seconds: float = MEMBER_VALIDITY.total_seconds()
+    confirms_reads: bool = False
 
     @property
     def certificate_validity(self) -> dt.timedelta:
@@ -167,7 +169,7 @@ class Node(ClusterNode):
         self._settings = settings
         self._rules = settings.autopilot
         self._authority_key: Callable[[], bytes | None] = lambda: None
-        self._timing = Timing(settings.performance_multiplier)
+        self._timing = Timing(settings.performance_multiplier, settings.confirms_reads)
         self._use_threads = use_threads
         self._runtime = structs.replace(runtime, utc_now=self.clocks.utc_now)
         self._open_writer = open_writer

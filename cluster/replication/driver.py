@@ -155,7 +155,7 @@ class Driver:
         self._stall_ticks = 0
         self._clock = clock
         self._random = random
-        self._read_lease = ReadLease(timing.read_lease_seconds)
+        self._read_lease = ReadLease(0.0 if timing.confirms_reads else timing.read_lease_seconds)
         self._rounds = ReadRounds(self._request_read_index, clock, random.randrange(2**62))
         self._loop = asyncio.get_running_loop()
         self._is_scheduled = False

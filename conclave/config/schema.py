@@ -121,6 +121,10 @@ class RaftStorage(Storage, frozen=True):
         ),
     ] = ()
     retry_join_as_non_voter: Annotated[bool, Meta(description="Join without a vote.")] = False
+    confirm_reads: Annotated[
+        bool,
+        Meta(description="Confirm every read with a majority, for machines that may be paused. Set it on all nodes."),
+    ] = False
 
     @property
     @override
@@ -162,6 +166,10 @@ class ExternalStorage(Storage, frozen=True, kw_only=True):
     performance_multiplier: Annotated[
         int, Meta(ge=0, le=PERFORMANCE_MULTIPLIER_MAX, description="Stretches every timer; 0 means 1.")
     ] = 0
+    confirm_reads: Annotated[
+        bool,
+        Meta(description="Confirm every read with the store, for machines that may be paused. Set it on all nodes."),
+    ] = False
     accept_data_loss: Annotated[
         int, Meta(ge=0, description="Go on with a store that has gone back in time: the number in the nodes' message.")
     ] = 0

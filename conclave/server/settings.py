@@ -19,8 +19,9 @@ from conclave.system.routes.provided import Diagnostics
 
 def node_settings(config: ServerConfig) -> NodeSettings:
     """Return this node's settings for consensus."""
-    multiplier = config.storage.performance_multiplier if isinstance(config.storage, RaftStorage) else 0
-    return NodeSettings(performance_multiplier=float(multiplier or 1))
+    if not isinstance(storage := config.storage, RaftStorage):
+        return NodeSettings()
+    return NodeSettings(float(storage.performance_multiplier or 1), confirms_reads=storage.confirm_reads)
 
 
 def snapshot_schedule(config: ServerConfig) -> Schedule | None:

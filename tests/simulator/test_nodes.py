@@ -7,12 +7,15 @@ import sys
 from pathlib import Path
 
 import pytest
+from msgspec import structs
 
+from conclave.cluster.replica import NodeState
 from tests.simulator.nodes.faults import Faults
 from tests.simulator.nodes.loop import Process, Stuck, VirtualLoop
 from tests.simulator.nodes.mutations import MUTATIONS, seeds_until_noticed
-from tests.simulator.nodes.play import DAMAGE_SEEDS, play
-from tests.simulator.nodes.world import faults_of
+from tests.simulator.nodes.play import DAMAGE_SEEDS, outcome_of, play
+from tests.simulator.nodes.server import Server
+from tests.simulator.nodes.world import World, faults_of
 
 SEEDS = 24
 PORTION_SEEDS = 4
@@ -80,6 +83,30 @@ def test_a_few_seeds_of_whole_nodes_notice_a_broken_rule(name: str) -> None:
     count, _ = seeds_until_noticed(MUTATIONS[name], seeds_max=NOTICED_WITHIN_SEEDS_MAX)
 
     assert count is not None
+
+
+@pytest.mark.parametrize("confirms_reads", [False, True])
+def test_a_paused_leader_trusts_its_state_unless_it_confirms_reads(
+    confirms_reads: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    usual = Server._settings
+    monkeypatch.setattr(Server, "_settings", lambda it: structs.replace(usual(it), confirms_reads=confirms_reads))
+    world, trusted = World(SEED), []
+
+    async def story() -> None:
+        await world.found(3, Faults())
+        world.begin_clients()
+        for _ in range(3):
+            await world.wait(0.5)
+            leader = next(each for each in world.servers if each.node_state is NodeState.LEADER)
+            await leader.process.pause(2)
+            trusted.append(leader.node.has_read_lease())
+        await world.wait(0.5)
+
+    outcome = outcome_of(SEED, world, story())
+
+    assert (outcome.leaders, any(trusted)) == (4, not confirms_reads)
+    assert not (confirms_reads and outcome.failure)
 
 
 # -- the loop --

@@ -90,7 +90,7 @@ def open_store(settings: ExternalStorage, report: Callable[[str], None] = lambda
 
 
 def _timing(settings: ExternalStorage) -> StoreTiming:
-    timing = StoreTiming().scaled(settings.performance_multiplier or 1)
+    timing = StoreTiming(confirms_reads=settings.confirm_reads).scaled(settings.performance_multiplier or 1)
     if isinstance(settings, EtcdStorage) and settings.request_timeout_seconds:
         return structs.replace(timing, call_seconds=settings.request_timeout_seconds)
     return timing

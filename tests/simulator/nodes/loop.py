@@ -103,6 +103,14 @@ class Process:
         if not self.is_dead:
             self._release()
 
+    async def pause(self, seconds: float) -> None:
+        """Stop for a time that `boot_seconds` misses, like a virtual machine. The caller is outside of this process."""
+        before = self.boot_seconds()
+        self.freeze()
+        await asyncio.sleep(seconds)
+        self.jump(before - self.boot_seconds())
+        self.thaw()
+
     def kill(self) -> None:
         """End without a word."""
         self.is_dead = True

@@ -86,7 +86,8 @@ class Clocks:
         """Return this node's steady clock."""
         return int(self._steady_seconds() * 1e9)
 
-    def _wall_ns(self) -> int:
+    def own_wall_ns(self) -> int:
+        """Return this node's wall clock."""
         return int(self._utc_now().timestamp() * 1e9)
 
     # -- the exchange --
@@ -97,7 +98,7 @@ class Clocks:
             return None
         now_ns = self.steady_ns()
         echoes = {name: each.reading.steady_ns + now_ns - each.taken_ns for name, each in self._arrivals.items()}
-        return Reading(now_ns, self._wall_ns(), self._progress(), echoes)
+        return Reading(now_ns, self.own_wall_ns(), self._progress(), echoes)
 
     def heard(self, name: str, reading: Reading | None) -> bool:
         """Note the reading of an authenticated peer; return whether that peer waits for one of this node."""
@@ -162,7 +163,11 @@ class Clocks:
         """Tell whether a node's only reading looks old, while this node's time could still settle on a wrong clock."""
         if reading is None or self._progress is None or self._progress().is_settled or self._samples:
             return False
-        return name != self._name and name not in self._hints and self._wall_ns() - reading.wall_ns > OLD_NS_MIN
+        return name != self._name and name not in self._hints and self.own_wall_ns() - reading.wall_ns > OLD_NS_MIN
+
+    def has_readings_before(self, steady_ns: int) -> bool:
+        """Tell whether the comparison rests on a peer's reading from before this moment."""
+        return any(each.taken_ns < steady_ns for each in self._samples.values())
 
     def guide(self) -> Sample | None:
         """Return the peer with the most reliable cluster's time: a settled one, the active one, the latest."""
@@ -191,7 +196,7 @@ class Clocks:
 
     def _read(self) -> tuple[int, int]:
         """Forget silent members; return the steady clock and the wall clock."""
-        wall_ns, now_ns = self._wall_ns(), self.steady_ns()
+        wall_ns, now_ns = self.own_wall_ns(), self.steady_ns()
         for known in (self._arrivals, self._samples, self._hints):
             for name in [name for name, each in known.items() if now_ns - each.taken_ns > KEPT_NS]:
                 del known[name]

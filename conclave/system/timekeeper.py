@@ -6,6 +6,7 @@
 import asyncio
 import contextlib
 import logging
+import time
 from pathlib import Path
 from typing import Final
 
@@ -13,6 +14,7 @@ from conclave.cluster.clocks import TOLERANCE_NS, Comparison
 from conclave.cluster.errors import ClusterError
 from conclave.cluster.features import Feature
 from conclave.cluster.health import Check
+from conclave.cluster.timing import boot_ns
 from conclave.core.levels import Level
 from conclave.core.local_node import Event
 from conclave.core.node.forwarding import RpcKind
@@ -25,8 +27,12 @@ from conclave.core.state.clock import (
     SLEWED_NS_MAX,
     ClusterClock,
     note_gap,
+    note_step,
     stored_offset_ns,
+    unconfirmed_ns,
+    unrecorded_ns,
 )
+from conclave.core.state.clock_gate import ClockGate
 from conclave.core.state.state_machine import ProposalResult, result_of
 from conclave.formats.durations import NANOSECONDS
 from conclave.sdk.errors import Unavailable
@@ -46,23 +52,36 @@ AHEAD_STEP_NS: Final = NANOSECONDS // 10
 """A smaller change of the difference is ignored, so that a node keeps showing the same dates."""
 LAST_MARK_SECONDS_MAX: Final = 1.0
 """How long a cluster without a quorum delays the stop or seal of a node."""
+HOLD_SECONDS_MAX: Final = 2.5
+"""How long requests wait after the wall clock was set: for the members' next announcements, and for a commit."""
+HOLD_CHECK_SECONDS: Final = 0.02
 
 OUTLIER: Final = "the clock of this node is {} those of most members; correct it"
 REJECTING: Final = "other members' certificates are not valid by this node's clock; correct it, or unseal those members"
 DISPUTED: Final = "the members' clocks differ, and no majority agrees; correct the wrong ones"
-SHIFTED: Final = "the cluster's time is {} the wall clock; if the clocks are right, write to sys/clock/reset"
+SHIFTED: Final = "the cluster's time is ahead of the wall clock; if the clocks are right, write to sys/clock/reset"
+STEPPED: Final = (
+    "the wall clock has stepped forward, and tokens that have ended by it are rejected; correct the clocks, or if they "
+    "are right, write revoke_expired=true to sys/clock/reset"
+)
 
 
 class Timekeeper:
-    """The times of one node, sealed or not."""
+    """The times of one node, sealed or not. With `has_real_clocks`, requests read them directly, which is faster."""
 
-    def __init__(self, node: Vault, clock: ClusterClock, directory: Path | None = None) -> None:
+    def __init__(
+        self, node: Vault, clock: ClusterClock, directory: Path | None = None, *, has_real_clocks: bool = False
+    ) -> None:
         self._node = node
         self._clock = clock
         self._file = TimeFile(directory) if directory else None
         clock.served_ns = self._file.read_ns() if self._file else 0
         self._clocks = node.replica.clocks
-        self._accepted_ns = 0
+        self._accepted_ns = self._unconfirmed_ns = 0
+        self._set_at_ns = 0  # when the wall clock was last set, by the steady clock
+        self._is_in_doubt = False
+        sources = (time.time_ns, boot_ns) if has_real_clocks else (self._clocks.own_wall_ns, self._clocks.steady_ns)
+        self._gate = node.store.clock_gate = ClockGate(*sources, self.steer)
         self._failing_since_ns: dict[Check, int] = {}
         self._clocks.connect(clock.progress, self.steer)
         self.steer()
@@ -103,10 +122,16 @@ class Timekeeper:
         if node.keys is not None:
             self._clock.expects_guide = node.membership.cluster_version() >= Feature.TIME_RESET.version
             with contextlib.suppress(StorageError):  # The scrubber reports it; the last value stays.
-                self._accept(stored_offset_ns(node.view(node.keys, node.store.reading()), ACCEPTED))
+                view = node.view(node.keys, node.store.reading())
+                self._accept(stored_offset_ns(view, ACCEPTED))
+                self._unconfirmed_ns = unconfirmed_ns(view)
+        if was_set := self._gate.take_step():
+            self._set_at_ns = clocks.steady_ns()
         began_ns, found = clocks.steady_ns(), clocks.compare()
         cautious_ns = clocks.cautious_ns(found)
         expected_ns = (found.wall_ns if cautious_ns is None else cautious_ns) + self._accepted_ns
+        if not self._clock.is_settled:  # A restart must not turn a recorded step into revocations.
+            expected_ns -= self._unconfirmed_ns
         self._clock.steer(expected_ns, clocks.guide(), is_agreed=cautious_ns is None, is_active=node.leads)
         ahead_ns = self._clock.now_ns() - found.wall_ns
         if abs(ahead_ns) < AHEAD_NS_MIN:
@@ -115,8 +140,45 @@ class Timekeeper:
         if abs(ahead_ns - node.store.ahead_ns) > AHEAD_STEP_NS + error_ns:
             node.store.ahead_ns = node.pipeline.ahead_ns = ahead_ns
         self._note_gap()
+        self._follow_step(found, is_agreed=found.has_majority and cautious_ns is None, was_set=was_set)
         node.background.clock_steered()
         node.publish(Event.CLOCK_STEERED)
+
+    def _follow_step(self, found: Comparison, *, is_agreed: bool, was_set: bool) -> None:
+        """Record a step of the majority's wall clock, and hold requests until the state agrees with that clock."""
+        node = self._node
+        if node.keys is None or not self._clock.expects_guide:
+            self._is_in_doubt = False
+            return
+        change_ns = unrecorded_ns(node.store.ahead_ns, self._accepted_ns, self._unconfirmed_ns) if is_agreed else 0
+        is_proposed = bool(change_ns) and self._propose_step()
+        # The other clocks may have been set, too.
+        awaits_peers = (found.is_outlier or not is_agreed) and self._clocks.has_readings_before(self._set_at_ns)
+        self._is_in_doubt = bool(change_ns) or awaits_peers
+        if self._is_in_doubt and (was_set or (is_proposed and change_ns > 0)) and not self._gate.is_closed:
+            self._gate.is_closed = True
+            loop = asyncio.get_running_loop()
+            loop.call_soon(self._hold_until, loop.time() + HOLD_SECONDS_MAX)
+
+    def _hold_until(self, deadline: float) -> None:
+        loop = asyncio.get_running_loop()
+        if self._is_in_doubt and loop.time() < deadline:
+            loop.call_later(HOLD_CHECK_SECONDS, self._hold_until, deadline)
+            self.steer()
+        else:
+            self._gate.open()
+            self._node.publish(Event.CLOCK_STEERED)
+
+    def _propose_step(self) -> bool:
+        node = self._node
+        if node.level >= Level.ACTIVE:
+            with contextlib.suppress(ClusterError, StorageError, Unavailable):  # The next check or leader repeats it.
+                scope = node.scope(Level.ACTIVE)
+                note_step(view := node.writing(scope))
+                if view.transaction.has_changes:
+                    node.propose(scope, view, lambda _: None)
+                    return True
+        return False
 
     def _note_gap(self) -> None:
         """Propose the record of a gap at once, so that it precedes every deletion by the new time."""
@@ -145,7 +207,7 @@ class Timekeeper:
             return DISPUTED
         shift_ns = self._node.store.ahead_ns - self._accepted_ns
         is_shifted = self._node.keys is not None and abs(shift_ns) > SLEWED_NS_MAX
-        return SHIFTED.format(_direction(shift_ns)) if is_shifted else ""
+        return (SHIFTED if shift_ns > 0 else STEPPED) if is_shifted else ""
 
     def _report(self, check: Check, message: str) -> None:
         health, now_ns = self._node.health, self._clocks.steady_ns()

@@ -154,7 +154,7 @@ class Subject(Struct, frozen=True):
     clear_keys: tuple[str, ...] = ()  # `Declaration.audited_in_clear`
     version: str = RUNNING_VERSION  # of the mount's engine
     shown: dict[tuple[Style, bool], Shown] = {}  # the common parts already computed, by device and by outcome
-    ahead_ns: int = 0  # the cluster's time minus the wall clock
+    ahead_ns: int = 0  # the cluster's time minus the wall clock, when the token was created
     works: Works = Works.IN_ROOT  # `Declaration.works`
 
 

@@ -44,6 +44,7 @@ from conclave.core.leases.revocation import (
     next_clearing_ns,
 )
 from conclave.core.leases.spared import expire_or_spare, expire_spared, walk_step
+from conclave.core.leases.stepped import SteppedExpiry
 from conclave.core.leases.store import COUNTED_MAX, leases_of
 from conclave.core.local_node import LocalNode
 from conclave.core.quotas.lease_counts import RULES
@@ -51,10 +52,12 @@ from conclave.core.request.pacing import Throttle
 from conclave.core.scope import Scope
 from conclave.core.seal.keys import Keys
 from conclave.core.seal.rotation import restore_count, rotation_step
+from conclave.core.state.clock import ACCEPTED
 from conclave.core.state.state_machine import ProposalResult, result_of
 from conclave.core.state.versions import note_version
 from conclave.core.state.view import (
     AREA_BUSY,
+    AREA_CLUSTER,
     AREA_LEASE_QUOTAS,
     AREA_PENDING_DELETIONS,
     AREA_TOKENS,
@@ -134,6 +137,7 @@ class Background:
         self._namespace_cleanup = NamespaceCleanup()
         self._indexing = MemberIndexing()
         self._trimming = Trimming()
+        self._stepped = SteppedExpiry()
         self._clock_tasks = ClockTasks(self._node.store.ahead_ns)
         self._steps = self._new_steps()
 
@@ -144,6 +148,7 @@ class Background:
             _CleanupStep(_clear, CLEARED_MAX),
             _CleanupStep(self._expire_spared, EXPIRED_MAX),
             _CleanupStep(_walk_spared, EXPIRED_MAX),
+            _CleanupStep(self._expire_stepped, EXPIRED_MAX),
             _CleanupStep(_count_leases, COUNTED_MAX),
             _CleanupStep(_finish_disabled_mounts, DISABLED_MOUNTS_MAX),
             _CleanupStep(_empty, EMPTIED_MAX),
@@ -161,12 +166,15 @@ class Background:
         self._namespace_cleanup = NamespaceCleanup()
         self._indexing = MemberIndexing()
         self._trimming = Trimming()
+        self._stepped = SteppedExpiry()
         self._clock_tasks = ClockTasks(self._node.store.ahead_ns)
         self._steps = self._new_steps()
         keys, overlay = self._node.serving_keys(), self._node.store.overlay
         tokens = area_id(keys.barrier, AREA_TOKENS)
         quotas = area_id(keys.barrier, AREA_LEASE_QUOTAS)
+        cluster = area_id(keys.barrier, AREA_CLUSTER)
         self._waking_keys = (
+            keys.barrier.child_key(cluster, ACCEPTED.encode()),
             keys.barrier.child_key(tokens, REVOKED_PREFIXES.encode()),
             keys.barrier.child_key(quotas, RULES.encode()),
         )
@@ -179,6 +187,7 @@ class Background:
             (RECORDING_KEY[:PREFIX_BYTES], self._something_to_clear),
             (tokens, self._record_changed),
             (quotas, self._record_changed),
+            (cluster, self._record_changed),
         ):
             scope.defer(overlay.subscribe(prefix, changed))
         try:
@@ -288,6 +297,9 @@ class Background:
 
     def _expire_spared(self, view: StateView, _keys: Keys, size: int, skip: int) -> int:
         return 0 if self._may_have_successor() else expire_spared(view, size, skip)
+
+    def _expire_stepped(self, view: StateView, _keys: Keys, size: int, skip: int) -> int:
+        return 0 if skip or self._may_have_successor() else self._stepped.step(view, size)
 
     def _trim(self, view: StateView, _keys: Keys, size: int, skip: int) -> int:
         return 0 if skip else self._trimming.step(view, size)

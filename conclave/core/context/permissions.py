@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 from typing import Final
 
-from msgspec import Struct, msgpack
+from msgspec import Struct, msgpack, structs
 
 from conclave.caching import BUDGET, ENTRY_SHARE
 from conclave.core.identity.entities import NOBODY, EntityRights, Identities
@@ -11,10 +11,12 @@ from conclave.core.identity.templates import ForbiddenValue, fill_all, template_
 from conclave.core.policy.acl import Acl, AclBelow
 from conclave.core.policy.policies import Policy, PolicyStore, Rule
 from conclave.core.routing.namespaces import Namespace
-from conclave.core.state.clock import rules_ahead_ns
+from conclave.core.state.clock import rules_ahead_ns, steps_of
+from conclave.core.state.clock_steps import Steps, length_since_date_ns
 from conclave.core.state.derived import Derived
 from conclave.core.state.doorkeeper import Doorkeeper
 from conclave.core.state.view import AREA_IDENTITY, AREA_POLICIES, AREA_TOKENS, StateView
+from conclave.core.tokens.ends import unless_ended
 from conclave.core.tokens.imported import SHORT_CHARACTERS_MAX
 from conclave.core.tokens.store import TokenRecord, Tokens, valid_until_ns
 from conclave.formats.text import clean_value
@@ -50,6 +52,7 @@ class Grant(Struct, frozen=True, gc=False):
     policies: tuple[str, ...]  # the effective ones
     acl: Acl
     rejection: tuple[str, ...] = ()  # the messages for each request, if the policies cannot be filled in for the entity
+    steps: Steps = ()  # by which its policies end earlier
 
     def acl_in(self, view: StateView, owner_id: str) -> Acl:
         """Return the permissions in the namespace of `view`; `owner_id` is the token's.
@@ -70,7 +73,9 @@ def grant_of(view: StateView, record: TokenRecord) -> Grant:
         view = view.above(record.namespace_id)
     key = (record.entity_id, *record.policies)
     grant = _GRANTS.get(view, key)
-    if grant.acl.ahead_ns is not None and grant.acl.is_outdated(view.now_ns, rules_ahead_ns(view)):
+    if grant.acl.ahead_ns is not None and (
+        grant.acl.is_outdated(view.now_ns, rules_ahead_ns(view)) or grant.steps != steps_of(view)
+    ):
         return _GRANTS.compute(view, key)
     return grant
 
@@ -80,7 +85,7 @@ def _new_grant(view: StateView, key: tuple[str, ...]) -> Grant:
     rights = _new_rights(view, entity_id)
     policies = _combined(own, rights)
     try:
-        return Grant(rights, policies, acl_inputs_of(view, policies, entity_id).compile(view))
+        return Grant(rights, policies, acl_inputs_of(view, policies, entity_id).compile(view), steps=steps_of(view))
     except PermissionDenied as error:
         return Grant(rights, policies, Acl.compile(()), tuple(error.messages))
 
@@ -167,7 +172,8 @@ def acl_inputs_of(view: StateView, policies: tuple[str, ...], entity_id: str) ->
     """
     if policies == (RESPONSE_WRAPPING,):
         return AclInputs((_WRAPPING_POLICY,))
-    found = tuple(PolicyStore(view.area(AREA_POLICIES)).load_all(policies))
+    store = PolicyStore(view.area(AREA_POLICIES))
+    found = tuple(_after_steps(view, store, each) if each.expires_ns else each for each in store.load_all(policies))
     templates = _templates(found)
     if not templates:
         return AclInputs(found)
@@ -176,6 +182,14 @@ def acl_inputs_of(view: StateView, policies: tuple[str, ...], entity_id: str) ->
         return AclInputs(found, fill_all(templates, entity))
     except ForbiddenValue as error:
         raise PermissionDenied(f"1 error occurred:\n\t* error parsing templated policy: {error}\n\n") from None
+
+
+def _after_steps(view: StateView, store: PolicyStore, policy: Policy) -> Policy:
+    """Return a policy with its end by the wall clock."""
+    if not (steps := steps_of(view)) or (stored := store.read(policy.name)) is None:
+        return policy
+    missed_ns = length_since_date_ns(steps, stored.modified_ns, view.ahead_ns)
+    return structs.replace(policy, expires_ns=max(1, policy.expires_ns - missed_ns))
 
 
 def acl_of(view: StateView, record: TokenRecord) -> Acl:
@@ -202,7 +216,9 @@ def token_in(view: StateView, text: str) -> TokenRecord | None:
     """Return the record of a valid token of this namespace; otherwise None."""
     # A batch token is long, and also depends on the keyring.
     record, until_ns = _TOKENS.get(view, text) if len(text) <= SHORT_CHARACTERS_MAX else _read_token(view, text)
-    return record if view.now_ns < until_ns else None
+    if view.now_ns >= until_ns:
+        return None
+    return unless_ended(view, record) if view.ahead_ns else record
 
 
 def _read_token(view: StateView, text: str) -> tuple[TokenRecord | None, int]:

@@ -27,6 +27,7 @@ from conclave.core.login import accounts
 from conclave.core.login.issue import auth_of, kept_names
 from conclave.core.routing.mounts import TOKEN_PATH, Mount
 from conclave.core.state.view import AREA_TOKENS
+from conclave.core.tokens.ends import unless_ended
 from conclave.core.tokens.roles import TokenRole
 from conclave.core.tokens.store import FIRST_ROOT_PATH, USES_SPENT, TokenRecord
 from conclave.core.tokens.ttl import least, lifetime
@@ -93,7 +94,9 @@ async def _renew_later(
 
     def step(inner: Context) -> Response:
         ctx = core_context(inner)
-        current = tokens_of(ctx.view).lookup_accessor(ctx.view.area(AREA_TOKENS), record.accessor, ctx.now_ns)
+        current = unless_ended(
+            ctx.view, tokens_of(ctx.view).lookup_accessor(ctx.view.area(AREA_TOKENS), record.accessor, ctx.now_ns)
+        )
         if current is None:
             raise InvalidRequest("token not found")
         mount = _method_mount(ctx, current)
@@ -118,7 +121,7 @@ def _renewed(
     left = lifetime(
         structs.replace(parameters, explicit_max_ttl_seconds=explicit_max),
         mount,
-        created_ns=record.created_ns,
+        created_ns=record.created_ns - ctx.missed_ns(record.created_ns),
         now_ns=ctx.now_ns,
         increment_seconds=increment_seconds,
     )

@@ -10,6 +10,7 @@ import msgspec
 from msgspec import Struct
 
 from conclave.core.routing.mounts import IDENTITY_PATH
+from conclave.core.state.clock import missed_ns
 from conclave.core.state.view import StateView
 from conclave.crypto.primitives import hash_text
 from conclave.formats.durations import NANOSECONDS
@@ -26,6 +27,10 @@ class _Ticket(Struct, frozen=True, array_like=True):
     expires_ns: int
     content: bytes
 
+    @property
+    def issued_ns(self) -> int:
+        return self.expires_ns - LIFETIME_SECONDS * NANOSECONDS
+
 
 def issue(view: StateView, kind: str, text: str, content: Struct) -> None:
     """Store a record for the holder of a random text; `kind` has at most 16 characters."""
@@ -37,7 +42,7 @@ def redeem(view: StateView, kind: str, text: str, as_type: type[S]) -> S | None:
     """Remove a ticket and return its record; None if it is unknown, used or expired."""
     storage, path = _storage(view), DIRECTORY + hash_text(text, kind)
     ticket = storage.get(path, _Ticket)
-    if ticket is None or ticket.expires_ns <= view.now_ns:
+    if ticket is None or ticket.expires_ns <= view.now_ns + missed_ns(view, ticket.issued_ns):
         return None
     storage.delete(path)
     return msgspec.msgpack.decode(ticket.content, type=as_type)

@@ -50,6 +50,9 @@ class Dispatcher:
         if match is not None:
             self._local.serve_sealed(match, request, done)
             return
+        if node.store.clock_gate.holds():
+            node.store.clock_gate.hold(partial(self.handle, request, done))
+            return
         if node.role.archive:
             take_token_field(request, planner.places)
         root = node.pipeline.committed(node.store.overlay, node.serving_keys().barrier, node.store.now_ns())

@@ -99,6 +99,9 @@ class Execution(Executor, Runtime):
             return
         if node.store.has_role:
             node.notice_stall()
+        if node.store.clock_gate.holds():
+            node.store.clock_gate.hold(partial(self.execute, request, request_id, done))
+            return
         if node.store.gate.holds_writes or not node.store.gate.admits(request, pipeline.planner.places):
             node.store.gate.hold(partial(self.execute, request, request_id, done))
             return

@@ -66,11 +66,12 @@ class Validation(Validator):
             done(Reply.NOT_HAPPENED)
             return
         node.notice_stall()
+        is_clock_in_doubt = node.store.clock_gate.holds()
         now_ns, batch = node.store.now_ns(), node.store.writing(may_share=True)
         is_able = (
             node.level is Level.JOBS
             and node.store.gate.is_open
-            and not (node.store.is_frozen or node.store.gate.holds_writes)
+            and not (node.store.is_frozen or node.store.gate.holds_writes or is_clock_in_doubt)
         )
         rules = self.rules_id() if is_able and node.membership.cluster_version() == PROTOCOL else b""
         verdicts = Verdicts(now_ns, [self._verdict_on(each, batch, rules, now_ns) for each in writes])

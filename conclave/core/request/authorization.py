@@ -33,6 +33,7 @@ from conclave.core.request.namespace_routing import UNWRAPPING_PATHS
 from conclave.core.request.planning import Planner
 from conclave.core.routing.mounts import CUBBYHOLE_PATH
 from conclave.core.routing.namespaces import namespace_id_in
+from conclave.core.state.clock import missed_ns
 from conclave.core.state.view import AREA_TOKENS, StateView
 from conclave.core.tokens.operation_tokens import OPERATION_TOKEN, is_operation_token
 from conclave.core.tokens.store import TokenRecord, is_valid
@@ -251,7 +252,7 @@ class Authorizer:
             namespace,
             declared.audited_in_clear,
             version,
-            ahead_ns=view.ahead_ns,
+            ahead_ns=view.ahead_ns and view.ahead_ns + (missed_ns(view, token.created_ns) if token else 0),
             works=declared.works,
         )
 

@@ -5,6 +5,7 @@ It never goes back, so a step forward ends lifetimes permanently and on all node
 * After the start of a node, the wall clock gives only an estimate, which a correction replaces. The time *settles* when the
   node learns it from a settled member, or leads with a wall clock that neither the members nor the log contradict.
 * A settled time runs at a steady rate. It follows small changes of the wall clock slowly, and large ones not at all.
+  A step forward is recorded instead, and shortens the lifetimes that began before it (`clock_steps.py`).
 * A standby follows the active node, not its own wall clock.
 * It is never before the time of the last entry.
 
@@ -17,6 +18,7 @@ from typing import Final
 from msgspec import Struct
 
 from conclave.cluster.clocks import TOLERANCE_NS, Progress, Sample
+from conclave.core.state.clock_steps import STEP_NS_MIN, Steps, extended, length_since_ns, shortened
 from conclave.core.state.view import AREA_CLUSTER, StateView
 
 SLEW_DIVISOR: Final = 10
@@ -44,6 +46,9 @@ class _Offset(Struct, array_like=True, frozen=True):
     """The cluster's time minus the wall clock. New fields go last, with defaults."""
 
     ahead_ns: int = 0
+    steps: Steps = ()  # only in `ACCEPTED`, like the following
+    unconfirmed_ns: int = 0  # the newest part of the steps: since the last reset, so a correction undoes it
+    unaccepted_ns: int = 0  # the newest part of the steps that revokes nothing
 
 
 class _Gaps(Struct, array_like=True, frozen=True):
@@ -82,9 +87,61 @@ def note_gap(view: StateView, reached_ns: int) -> None:
         view.root.area(AREA_CLUSTER).put(GAPS, _Gaps(view.now_ns, (*earlier, (gap_ns, view.now_ns + GAP_WAIT_NS))))
 
 
-def accept_clocks(view: StateView) -> None:
-    """Declare the wall clocks right."""
-    store_offset(view, ACCEPTED, view.ahead_ns)
+def _accepted(view: StateView) -> _Offset:
+    return view.root.area(AREA_CLUSTER).recall(ACCEPTED, _Offset) or _Offset()
+
+
+def stored_steps(view: StateView) -> Steps:
+    """Return the recorded steps."""
+    return _accepted(view).steps
+
+
+def steps_of(view: StateView) -> Steps:
+    """Return the steps that shorten lifetimes. A cluster's time that equals the wall clock has missed nothing."""
+    return stored_steps(view) if view.ahead_ns else ()
+
+
+def accepted_steps(view: StateView) -> Steps:
+    """Return the steps by which leases are revoked."""
+    steps = steps_of(view)
+    return steps and shortened(steps, _accepted(view).unaccepted_ns)
+
+
+def missed_ns(view: StateView, since_ns: int) -> int:
+    """Return how much longer ago a cluster's time is by the wall clock."""
+    return view.ahead_ns and length_since_ns(stored_steps(view), since_ns)
+
+
+def unconfirmed_ns(view: StateView) -> int:
+    """Return the length of the recorded steps since the last reset."""
+    return _accepted(view).unconfirmed_ns
+
+
+def unrecorded_ns(ahead_ns: int, accepted_ns: int, recorded_ns: int) -> int:
+    """Return by how much `unconfirmed_ns` must grow or shrink to match the wall clock."""
+    if (behind_ns := accepted_ns - ahead_ns) < STEP_NS_MIN:
+        return -recorded_ns
+    return behind_ns - recorded_ns if abs(behind_ns - recorded_ns) >= STEP_NS_MIN else 0
+
+
+def note_step(view: StateView) -> None:
+    """Record a step forward of the majority's wall clock, or its correction."""
+    old, area = _accepted(view), view.root.area(AREA_CLUSTER)
+    if change_ns := unrecorded_ns(view.ahead_ns, old.ahead_ns, old.unconfirmed_ns):
+        steps = extended(old.steps, view.now_ns, change_ns) if change_ns > 0 else shortened(old.steps, -change_ns)
+        new = _Offset(old.ahead_ns, steps, old.unconfirmed_ns + change_ns, old.unaccepted_ns + change_ns)
+        if new == _Offset():
+            area.delete(ACCEPTED)  # A restore takes the snapshot's record only if there is none.
+        else:
+            area.put(ACCEPTED, new)
+
+
+def accept_clocks(view: StateView, *, revokes: bool = False) -> None:
+    """Declare the wall clocks right. The steps stay, except as far as the clocks have gone back."""
+    note_step(view)
+    old, back_ns = _accepted(view), max(0, shift_ns(view))
+    unaccepted_ns = 0 if revokes else max(0, old.unaccepted_ns - back_ns)
+    view.root.area(AREA_CLUSTER).put(ACCEPTED, _Offset(view.ahead_ns, shortened(old.steps, back_ns), 0, unaccepted_ns))
     view.root.area(AREA_CLUSTER).put(GAPS, _Gaps(view.now_ns))
 
 
@@ -94,7 +151,7 @@ def stored_offset_ns(view: StateView, name: str) -> int:
 
 
 def store_offset(view: StateView, name: str, ahead_ns: int) -> None:
-    """Replace the offset `ACCEPTED` or `NOTIFIED`."""
+    """Replace the offset `NOTIFIED`."""
     view.root.area(AREA_CLUSTER).put(name, _Offset(ahead_ns))
 
 
@@ -140,6 +197,11 @@ class ClusterClock:
     def has_served(self) -> bool:
         """Whether this node has led or followed since its start."""
         return self._has_served
+
+    @property
+    def is_settled(self) -> bool:
+        """Whether the time no longer jumps with the wall clock."""
+        return self._is_settled
 
     def now_ns(self) -> int:
         """Return nanoseconds since 1970."""

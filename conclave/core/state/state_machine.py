@@ -30,6 +30,7 @@ from conclave.cluster.errors import NotLeader
 from conclave.cluster.health import Check, Health
 from conclave.cluster.replica import LogPosition, NodeState, Replica, StateCheck, StateMachine
 from conclave.cluster.waiting import to_the_end
+from conclave.core.state.clock_gate import ClockGate
 from conclave.core.state.gate import LOOKING_FOR_CLAIM, StateGate
 from conclave.core.state.local_records import REPLICATION_DIRECTORY
 from conclave.core.state.shared_entry import WRITE_BYTES_MAX, SharedEntry, size_of
@@ -140,6 +141,7 @@ class ReplicatedState(StateMachine):
         self._shared: tuple[SharedEntry, int, _Pending] | None = None  # the open entry, with its index
         self._wall_clock_ns = wall_clock_ns
         self.ahead_ns = 0  # `now_ns` minus the wall clock
+        self.clock_gate = ClockGate()
         self.monotonic_seconds = monotonic_seconds
         self._replica: Replica | None = None
         # An index that was truncated and reused has several; any of them may be committed.

@@ -44,6 +44,7 @@ class Password(Struct, frozen=True, array_like=True):
     ip: str
     role_name: str
     expires_ns: int
+    issued_ns: int = 0
 
 
 class PasswordLease(Struct, frozen=True, array_like=True):
@@ -89,7 +90,7 @@ class PasswordOperations(Engine):
             raise InvalidRequest("Error validating IP: IP does not belong to role")
         password = new_uuid(ctx.random)
         lease = ctx.lease(PasswordLease(password_path(password)), is_renewable=False)
-        ctx.storage.put(password_path(password), Password(username, ip, name, lease.expires_ns))
+        ctx.storage.put(password_path(password), Password(username, ip, name, lease.expires_ns, ctx.now_ns))
         data = {"ip": ip, "key": password, "key_type": "otp", "port": role.port, "username": username}
         return Response(data, lease=lease)
 
@@ -106,7 +107,7 @@ class PasswordOperations(Engine):
             return Response({"message": "verify-echo-response"})
         path = password_path(clean_value(body.otp))
         password = ctx.storage.get(path, Password)
-        if password is None or password.expires_ns <= ctx.now_ns:
+        if password is None or password.expires_ns <= ctx.now_ns + ctx.missed_ns(password.issued_ns):
             raise InvalidRequest("OTP not found")
         ctx.storage.delete(path)
         return Response({"ip": password.ip, "role_name": password.role_name, "username": password.username})

@@ -105,6 +105,13 @@ class SecretId(Struct, array_like=True, frozen=True):
     def is_expired(self, now_ns: int) -> bool:
         return 0 < self.expires_ns <= now_ns
 
+    def end_ns(self, ctx: Context) -> int:
+        """Return when it is no longer accepted, which a step of the wall clock makes earlier than its deletion."""
+        return self.expires_ns and max(1, self.expires_ns - ctx.missed_ns(self.created_ns, is_date=True))
+
+    def has_ended(self, ctx: Context) -> bool:
+        return 0 < self.end_ns(ctx) <= ctx.now_ns
+
 
 def _role_keys(storage: Storage) -> Iterator[tuple[str, str]]:
     """Yield the key and the name of each role."""
@@ -337,9 +344,7 @@ class AppRole(Engine):
         if not body.secret_id:
             raise InvalidRequest("missing secret_id")
         _, secret = _secret(ctx, _known(ctx, role_name), body.secret_id)
-        return (
-            Response() if secret is None or secret.is_expired(ctx.now_ns) else Response(_describe_secret(ctx, secret))
-        )
+        return Response() if secret is None or secret.has_ended(ctx) else Response(_describe_secret(ctx, secret))
 
     @operation("role/{role_name}/secret-id/destroy", update=WhichSecretId, delete=WhichSecretId)
     @hints(title="Destroy a secret ID", destroys="Logins with this secret ID fail.")
@@ -358,7 +363,7 @@ class AppRole(Engine):
         role = _known(ctx, role_name)
         hashed = _hash_of(ctx, role, body.secret_id_accessor)
         secret = None if hashed is None else ctx.storage.get(_secret_path(role, hashed), SecretId)
-        if secret is None or secret.is_expired(ctx.now_ns):
+        if secret is None or secret.has_ended(ctx):
             raise NotFound(f'failed to find accessor entry for secret_id_accessor: "{body.secret_id_accessor}"')
         return Response(_describe_secret(ctx, secret))
 
@@ -642,7 +647,7 @@ def _use(ctx: Context, role: Role, text: str) -> SecretId:
     if not clean_value(text):
         raise InvalidRequest("missing secret_id")
     hashed, secret = _secret(ctx, role, text)
-    if secret is None or secret.is_expired(ctx.now_ns):
+    if secret is None or secret.has_ended(ctx):
         raise InvalidCredentials(_REJECTED)
     if not contains(secret.bound_cidrs, ctx.request.remote_address):
         raise InvalidCredentials(f"source address {ctx.request.remote_address!r} unauthorized by CIDR restrictions")
@@ -674,7 +679,7 @@ def _describe_secret(ctx: Context, secret: SecretId) -> dict[str, Any]:
     return {
         "cidr_list": secret.bound_cidrs,
         "creation_time": rfc3339(secret.created_ns),
-        "expiration_time": rfc3339(ctx.to_wall(secret.expires_ns)) if secret.expires_ns else "0001-01-01T00:00:00Z",
+        "expiration_time": rfc3339(ctx.to_wall(secret.end_ns(ctx))) if secret.expires_ns else "0001-01-01T00:00:00Z",
         "last_updated_time": rfc3339(secret.updated_ns),
         "metadata": secret.metadata,
         "secret_id_accessor": secret.accessor,

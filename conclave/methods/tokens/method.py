@@ -29,6 +29,7 @@ from conclave.core.login.issue import auth_of
 from conclave.core.policy.policies import PolicyStore
 from conclave.core.state.token_buckets import without_mark
 from conclave.core.state.view import AREA_POLICIES, AREA_TOKENS
+from conclave.core.tokens.ends import by_wall_clock, unless_ended
 from conclave.core.tokens.imported import BATCH_KEYS, BatchKeys
 from conclave.core.tokens.roles import RoleFields, TokenRole, merged, role_warnings
 from conclave.core.tokens.store import (
@@ -207,7 +208,7 @@ class TokenMethod(Engine):
         text = clean_value(body.token) or ctx.request.token
         if text == ctx.request.token:
             return _describe(ctx, _used(ctx), text)
-        record = tokens_of(ctx.view).lookup(ctx.view.area(AREA_TOKENS), text, ctx.now_ns)
+        record = unless_ended(ctx.view, tokens_of(ctx.view).lookup(ctx.view.area(AREA_TOKENS), text, ctx.now_ns))
         if record is None:
             raise PermissionDenied("bad token")
         return _describe(ctx, record, text)
@@ -229,7 +230,7 @@ class TokenMethod(Engine):
         """Renew a token."""
         if not body.token:
             raise InvalidRequest("missing token ID")
-        record = tokens_of(ctx.view).lookup(ctx.view.area(AREA_TOKENS), body.token, ctx.now_ns)
+        record = unless_ended(ctx.view, tokens_of(ctx.view).lookup(ctx.view.area(AREA_TOKENS), body.token, ctx.now_ns))
         if record is None:
             raise InvalidRequest("token not found")
         return renewal.renew(ctx, record, clean_value(body.token), body.increment)
@@ -278,7 +279,7 @@ class TokenMethod(Engine):
         if not body.token:
             raise InvalidRequest("missing token ID")
         # An expired token may still have children that are being removed: as orphans they would become valid again.
-        record = tokens_of(ctx.view).lookup(ctx.view.area(AREA_TOKENS), body.token, ctx.now_ns)
+        record = unless_ended(ctx.view, tokens_of(ctx.view).lookup(ctx.view.area(AREA_TOKENS), body.token, ctx.now_ns))
         if record is None:
             raise InvalidRequest("token to revoke not found")
         _revoke(ctx, _revocable(record), spares_children=True)
@@ -355,7 +356,9 @@ def _used(ctx: RequestContext) -> TokenRecord:
 def _by_accessor(ctx: RequestContext, accessor: str) -> TokenRecord:
     if not accessor:
         raise InvalidRequest(_NO_ACCESSOR)
-    record = tokens_of(ctx.view).lookup_accessor(ctx.view.area(AREA_TOKENS), accessor, ctx.now_ns)
+    record = unless_ended(
+        ctx.view, tokens_of(ctx.view).lookup_accessor(ctx.view.area(AREA_TOKENS), accessor, ctx.now_ns)
+    )
     if record is None:
         raise InvalidRequest("1 error occurred:\n\t* invalid accessor\n\n")
     return record
@@ -619,6 +622,7 @@ def _display_name(wanted: str) -> str:
 
 
 def _describe(ctx: RequestContext, record: TokenRecord, text: str) -> Response:
+    record = by_wall_clock(ctx.view, record)
     data: dict[str, Any] = {
         "accessor": record.accessor,
         "creation_time": ctx.to_wall(record.created_ns) // NANOSECONDS,

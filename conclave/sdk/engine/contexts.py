@@ -163,6 +163,14 @@ class MountContext(Context, Protocol):
         """The wall clock without a jump forward, for deleting records by their dates."""
         return self.wall_ns
 
+    def missed_ns(self, since_ns: int, *, is_date: bool = False) -> int:
+        """Return the time that `now_ns` has missed since an earlier `now_ns` or date, as in a paused machine.
+
+        Reject a credential that much before its expiry. Delete nothing for it, because the wall clock may be wrong.
+        """
+        del since_ns, is_date
+        return 0
+
     @property
     def restored_ns(self) -> int:
         """The cluster's time at the last restore or the mount's recovery, for counters that must not repeat; else 0."""

@@ -1,6 +1,9 @@
 """sys/clock: the cluster's time and the wall clock. Vault has no such paths; see docs/guides/operate/clocks.md."""
 
 from dataclasses import dataclass
+from typing import Annotated
+
+from msgspec import Meta, Struct
 
 from conclave.core.context.request_context import RequestContext
 from conclave.core.node.vault import Vault
@@ -10,6 +13,14 @@ from conclave.formats.timestamps import rfc3339
 from conclave.sdk.engine import Feature, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.hints import hints
+
+
+class ResetClock(Struct, frozen=True):
+    """The body of a reset."""
+
+    revoke_expired: Annotated[
+        bool, Meta(description="Accept the steps forward: revoke tokens and leases when they end by the wall clock.")
+    ] = False
 
 
 @dataclass
@@ -31,12 +42,12 @@ class ClockOperations:
             }
         )
 
-    @operation("clock/reset", update=True, sudo=True, works=Works.ON_SECONDARY)
+    @operation("clock/reset", update=ResetClock, sudo=True, works=Works.ON_SECONDARY)
     @hints(title="Reset the cluster's time")
-    def reset_clock(self, ctx: RequestContext) -> Response:
-        """Declare the members' clocks right, so that the cluster's time follows them again. No lifetime changes."""
+    def reset_clock(self, ctx: RequestContext, body: ResetClock) -> Response:
+        """Declare the members' clocks right, so that the cluster's time follows them again."""
         ctx.require(Feature.TIME_RESET)
         if not self.vault.replica.clocks.compare().has_majority:
             raise InvalidRequest("the members' clocks differ; correct them first")
-        accept_clocks(ctx.view)
+        accept_clocks(ctx.view, revokes=body.revoke_expired)
         return Response()

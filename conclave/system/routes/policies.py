@@ -34,6 +34,7 @@ from conclave.core.policy.targets import Target
 from conclave.core.routing.router import Router
 from conclave.core.state.encoded_names import read_encoded_page
 from conclave.core.state.view import AREA_POLICIES, AREA_TOKENS, StateView
+from conclave.core.tokens.ends import by_wall_clock, unless_ended
 from conclave.core.tokens.store import TokenRecord
 from conclave.formats.duration_fields import Seconds
 from conclave.formats.durations import NANOSECONDS
@@ -235,7 +236,7 @@ class PolicyOperations:
             {
                 "namespace_path": owner.namespace.path,
                 "num_uses": record.num_uses,
-                "ttl": record.ttl_left_seconds(ctx.now_ns) if record.expires_ns else None,
+                "ttl": by_wall_clock(ctx.view, record).ttl_left_seconds(ctx.now_ns) if record.expires_ns else None,
                 "wrapping": RESPONSE_WRAPPING in record.policies,
             }
         )
@@ -267,7 +268,9 @@ class CapabilityOperations:
         """Show the capabilities of a token at some paths, by its accessor."""
         if not body.accessor:
             raise InvalidRequest("missing accessor")
-        record = tokens_of(ctx.view).lookup_accessor(ctx.view.area(AREA_TOKENS), body.accessor, ctx.now_ns)
+        record = unless_ended(
+            ctx.view, tokens_of(ctx.view).lookup_accessor(ctx.view.area(AREA_TOKENS), body.accessor, ctx.now_ns)
+        )
         if record is None:
             raise InvalidRequest("1 error occurred:\n\t* invalid accessor\n\n")
         return _capabilities(ctx, _acl_of_valid(ctx, record), body.paths or body.path)
@@ -313,7 +316,11 @@ def _patch(name: str, body: PolicyPatch, ctx: RequestContext, text: str | Docume
         text = Document(before.text, before.parsed.rules, before.packed_rules)
     if body.cas is None and not before.cas_required:
         body = structs.replace(body, cas=before.version)
-    return _write(ctx, name, text, body, _expiry_of(ctx, body) or before.expires_ns)
+    return _write(ctx, name, text, body, _expiry_of(ctx, body) or _end_ns(ctx, before))
+
+
+def _end_ns(ctx: RequestContext, stored: StoredPolicy) -> int:
+    return stored.expires_ns and max(1, stored.expires_ns - ctx.missed_ns(stored.modified_ns, is_date=True))
 
 
 def _write(
@@ -417,7 +424,7 @@ def _describe(ctx: RequestContext, stored: StoredPolicy, text_key: str) -> dict[
         "version": stored.version,
     }
     if stored.expires_ns:
-        described["expiration"] = rfc3339(ctx.to_wall(stored.expires_ns))
+        described["expiration"] = rfc3339(ctx.to_wall(_end_ns(ctx, stored)))
     if stored.modified_ns:
         described["modified"] = rfc3339(stored.modified_ns)
     return described

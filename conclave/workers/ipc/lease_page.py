@@ -12,7 +12,7 @@ from conclave.storage.checksums import checksum
 
 Memory: TypeAlias = mmap | bytearray
 
-_FIELDS: Final = struct.Struct("=d8q")
+_FIELDS: Final = struct.Struct("=d9q")
 PAGE_BYTES: Final = _FIELDS.size + 4
 TRIES_MAX: Final = 100
 """Reads of a torn page before the reader gives up: the writer may be stopped."""
@@ -30,6 +30,7 @@ class Status(NamedTuple):
     generation: int = 0  # counts configurations
     clock_offset_ns: int = 0  # the core's time minus the boot clock
     ahead_ns: int = 0  # the core's time minus the wall clock
+    origin_ns: int = 0  # see `ClockGate.origin_ns`; 0: any
 
 
 class Page:

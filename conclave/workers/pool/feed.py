@@ -29,13 +29,13 @@ class Feed:
     Args:
         memory: shared with the workers.
         overlay: the main process's state, without unflushed entries so far.
-        offsets_ns: returns the core's time minus the boot clock, and minus the wall clock.
+        offsets_ns: returns the fields of `Status` from `clock_offset_ns` on.
 
     Attributes:
         generation: of the newest configuration; shown by the next `publish`.
     """
 
-    def __init__(self, memory: Memory, overlay: Overlay, offsets_ns: Callable[[], tuple[int, int]]) -> None:
+    def __init__(self, memory: Memory, overlay: Overlay, offsets_ns: Callable[[], tuple[int, ...]]) -> None:
         self.generation = 0
         self._page = Page(memory)
         self._ring = Ring(memory)

@@ -83,7 +83,7 @@ class Pool:
         self.feed = Feed(
             mmap.mmap(fork_server.memory, 0),
             vault.store.overlay,
-            lambda: (vault.store.now_ns() - boot_ns(), vault.store.ahead_ns),
+            lambda: (vault.store.now_ns() - boot_ns(), vault.store.ahead_ns, vault.store.clock_gate.origin_ns),
         )
         vault.pipeline.metrics.workers.follow(lambda: self._is_sharing + sum(each.is_ready for each in self._children))
         vault.pipeline.metrics.cache_used_bytes.follow(

@@ -1,6 +1,7 @@
 """A worker's state: the mirror, with the keys and settings of the newest configuration."""
 
 import asyncio
+import time
 from collections.abc import Callable
 from typing import Final
 
@@ -10,6 +11,7 @@ from conclave.core.prepared.preparer import Basis
 from conclave.core.request.authorization import NeedsLeader
 from conclave.core.request.deferred_audit import Recorder
 from conclave.core.request.pipeline import Pipeline
+from conclave.core.state.clock_steps import STEP_NS_MIN
 from conclave.core.state.http_settings import HttpRules
 from conclave.core.state.view import Limits, StateView
 from conclave.storage.barrier.cipher import Barrier
@@ -77,7 +79,7 @@ class LocalState:
         """Return the records as the main process has applied them.
 
         Raises:
-            NeedsLeader: this node is sealed, or the mirror is too far behind.
+            NeedsLeader: this node is sealed, the mirror is too far behind, or the wall clock was just set.
         """
         status, mirror = self.status(), self.mirror
         if status is None or self.barrier is None:
@@ -89,6 +91,8 @@ class LocalState:
             self._now_ns = 0
         self.pipeline.ahead_ns = status.ahead_ns
         boot_ns, self._offset_ns = self._boot_ns(), status.clock_offset_ns
+        if status.origin_ns and abs(time.time_ns() - boot_ns - status.origin_ns) >= STEP_NS_MIN:
+            raise NeedsLeader
         self.has_read_lease = mirror.has_read_lease(status, boot_ns / 1e9)
         self.is_leading = boot_ns / 1e9 < status.lease_until_seconds
         self._now_ns = max(self._now_ns, boot_ns + status.clock_offset_ns, mirror.overlay.now_ns)

@@ -242,3 +242,14 @@ def test_a_crash_and_a_clock_that_is_a_little_behind_revive_no_batch_token(site:
     site.restart({node: round(began - time.time()) - 2})
 
     assert site.leader().request("GET", "auth/token/lookup-self", token=batch)[0] == 403
+
+
+def test_a_step_of_all_clocks_rejects_a_token_at_once_until_its_correction(site: Site) -> None:
+    site.start()
+    token = site.post(site.leader(), "auth/token/create", {"ttl": HOUR})["auth"]["client_token"]
+
+    for seconds, status in ((0, 200), (2 * HOUR, 403), (0, 200)):
+        for clock in site.clocks.values():
+            clock.jump(seconds)
+
+        assert {each.request("GET", "auth/token/lookup-self", token=token)[0] for each in site.nodes * 4} == {status}

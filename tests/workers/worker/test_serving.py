@@ -2,6 +2,7 @@
 
 import asyncio
 import gc
+import time
 import weakref
 
 import pytest
@@ -245,3 +246,14 @@ def test_an_unused_mirror_is_kept_while_that_costs_less_than_reading_its_names(w
 
     assert worker.local.mirror.is_open == stays_open
     assert worker.local.barrier.sorted_names.name_count == (LARGE_NAMES if stays_open else 0)
+
+
+@pytest.mark.parametrize(("step_seconds", "sent"), [(0, []), (30, RELAYED), (-30, RELAYED)])
+def test_a_read_is_relayed_after_the_wall_clock_was_set(worker, monkeypatch, step_seconds, sent):
+    monkeypatch.setattr(time, "time_ns", lambda: worker.fake.clock.wall_ns() + 1 + step_seconds * 10**9)
+    worker.feed._offsets_ns = lambda: (0, 0, 1)
+    worker.feed.publish()
+
+    data_of(worker.ask(Operation.READ, PATH))
+
+    assert worker.sent == sent

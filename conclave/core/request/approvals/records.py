@@ -22,6 +22,7 @@ from conclave.core.request import wrapping
 from conclave.core.state.clock import last_restore
 from conclave.core.state.view import AREA_TOKENS, StateView
 from conclave.core.tokens.cubbyholes import cubbyhole_of
+from conclave.core.tokens.ends import unless_ended
 from conclave.core.tokens.store import TokenRecord
 from conclave.sdk.errors import TooManyRequests
 
@@ -114,7 +115,7 @@ def find_request(view: StateView, accessor: str) -> HeldRequest | None:
     owner = view.view_of_id(accessor)
     if owner is None or owner.is_sealed or owner.namespace.is_deleting:
         return None
-    token = tokens_of(owner).lookup_accessor(owner.area(AREA_TOKENS), accessor, view.now_ns)
+    token = unless_ended(owner, tokens_of(owner).lookup_accessor(owner.area(AREA_TOKENS), accessor, view.now_ns))
     if token is None or not wrapping.holds_request(token):
         return None
     approval = wrapping.cubbyholes(owner).get(f"{cubbyhole_of(token.accessor)}/approval", Approval)

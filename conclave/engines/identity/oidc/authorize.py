@@ -102,7 +102,8 @@ def _grant(ctx: RequestContext, provider: Provider, body: Authorize) -> Grant:
     _check_parameters(client, body)
     scopes = oauth.granted_scopes(ctx, provider, body.scope)
     entity = oauth.assigned_entity(ctx, client, token.entity_id, "access_denied")
-    if body.max_age is not None and ctx.now_ns - token.created_ns > body.max_age * NANOSECONDS:
+    logged_in_ns = token.created_ns - ctx.missed_ns(token.created_ns)
+    if body.max_age is not None and ctx.now_ns - logged_in_ns > body.max_age * NANOSECONDS:
         raise OAuthError("max_age_violation", "active re-authentication is required by max_age")
     return Grant(
         provider=provider.name,
@@ -113,7 +114,7 @@ def _grant(ctx: RequestContext, provider: Provider, body: Authorize) -> Grant:
         nonce=body.nonce,
         code_challenge=body.code_challenge,
         code_challenge_method=body.code_challenge_method,
-        auth_time_seconds=0 if body.max_age is None else ctx.to_wall(token.created_ns) // NANOSECONDS,
+        auth_time_seconds=0 if body.max_age is None else ctx.to_wall(logged_in_ns) // NANOSECONDS,
     )
 
 

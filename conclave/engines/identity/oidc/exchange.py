@@ -17,6 +17,7 @@ from conclave.core.leases.revocation import tokens_of
 from conclave.core.login import tickets
 from conclave.core.state.http_settings import AUTHORIZATION_HEADER
 from conclave.core.state.view import AREA_TOKENS
+from conclave.core.tokens.ends import unless_ended
 from conclave.core.tokens.store import BATCH
 from conclave.engines.identity.oidc import oauth
 from conclave.engines.identity.oidc.authorize import Application, Parameter
@@ -159,7 +160,9 @@ def _client_token(ctx: RequestContext, provider: Provider, client: Client, key: 
 
 
 def _userinfo(ctx: RequestContext, provider: Provider) -> dict[str, Any]:
-    token = tokens_of(ctx.view).lookup(ctx.view.area(AREA_TOKENS), ctx.request.token, ctx.now_ns)
+    token = unless_ended(
+        ctx.view, tokens_of(ctx.view).lookup(ctx.view.area(AREA_TOKENS), ctx.request.token, ctx.now_ns)
+    )
     if token is None or not token.is_batch or token.path != _token_path(provider) or token.meta is None:
         raise OAuthError("invalid_token", "a valid access token of this provider must be sent as a Bearer token")
     client = Client.with_id(ctx, token.meta["client_id"])

@@ -79,6 +79,7 @@ BENCHMARKS: Final = {
     "idle": Benchmark("a node's start, idle memory and idle CPU", ["bench.idle"], ()),
     "failover": Benchmark("each way to lose the leader", ["bench.failover"], (), {"ROUNDS": "--rounds"}),
     "engines": Benchmark("logins, certificates, signatures and database credentials", _ENGINES),
+    "confirming": Benchmark("reads with and without `confirm_reads`", ["bench.confirming"], is_recorded=False),
     "workers": Benchmark("1 to 16 workers", ["bench.workers"]),
     "growth": Benchmark("more secrets, connections, nodes, bytes and leases", [_GROWTH], flags={"GROWTH": "--growth"}),
     "bounds": Benchmark(

@@ -147,7 +147,9 @@ class VaultNode(Services):
             forbidden_directories=() if options.directory is None else (options.directory.resolve(),),
         )
         vault.jobs.is_paused, vault.pipeline.lockouts = options.is_paused, options.lockouts
-        self.timekeeper = None if fakes.time_ns else Timekeeper(vault, clock, options.time_directory)
+        self.timekeeper = (
+            None if fakes.time_ns else Timekeeper(vault, clock, options.time_directory, has_real_clocks=runtime is REAL)
+        )
         self.lifecycle = Lifecycle(vault, options.info, options.unsafe_options, options.seals)
         self.declared_audit = DeclaredAudit(vault, options.audit_devices, runtime.random_bytes)
         self.gauges = Gauges(vault, has_votes=options.info.takes_joins)

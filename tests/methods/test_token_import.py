@@ -442,7 +442,7 @@ def test_lifetimes_stay_true_in_a_cluster_whose_time_was_reset(old, ahead):
     old.vault.write("sys/clock/reset")
     old.run()
 
-    assert old.valid(*tokens) == [True, True, False, False]
+    assert old.valid(*tokens) == [True, ahead > 0, False, False]  # A batch token from before a step loses its length.
     assert old.revoked() == {"expired"}
     old.vault.pass_time(HOUR)
     assert not any(old.valid(*tokens))

@@ -19,8 +19,13 @@ _OWNERSHIP: Final = Harmless(
 )
 _BEHIND: Final = Harmless("An older leader does not notice that a primary's state has gone back, with or without it.")
 _SWITCHOVER: Final = Harmless("Without it, a promotion counts as unplanned, and ends the open approvals.")
+_STEPS: Final = Harmless("An older member ends lifetimes by the cluster's time alone, with or without it.")
 
 CHANGES: Final[dict[str, Change]] = {
+    "core.state.clock:_Offset.steps": _STEPS,
+    "core.state.clock:_Offset.unconfirmed_ns": _STEPS,
+    "core.state.clock:_Offset.unaccepted_ns": _STEPS,
+    "engines.ssh.passwords:Password.issued_ns": _STEPS,
     "storage.barrier.keyring:Keyring.epochs": Gated(Feature.KEY_EPOCHS, "core.seal.rotation"),
     "storage.barrier.keyring:Keyring.oldest_term": Gated(Feature.KEY_EPOCHS, "system.routes.full_rotation"),
     "cluster.replica:SnapshotStatus.is_confirmed_primary": Harmless("Without it, an election counts as a start."),

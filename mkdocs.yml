@@ -246,3 +246,4 @@ nav:
           - "0045: one level, and a scope for each": internals/adr/0045-levels-and-scopes.md
           - "0046: an archive's owners have generations": internals/adr/0046-generations.md
           - "0047: key epochs": internals/adr/0047-key-epochs.md
+          - "0048: replacing the authority": internals/adr/0048-replacing-the-authority.md

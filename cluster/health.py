@@ -34,6 +34,7 @@ class Check(Enum):
     STATE_AGREEMENT = "state_agreement", Severity.FAILED
     CLOCK = "clock", Severity.FAILED
     AUDIT = "audit", Severity.UNAVAILABLE
+    AUTHORITY = "authority", Severity.DEGRADED
     CLUSTER_PORT = "cluster_port", Severity.DEGRADED
     DATA_DISK = "data_disk", Severity.DEGRADED
     FILE_DESCRIPTORS = "file_descriptors", Severity.DEGRADED

@@ -77,6 +77,7 @@ class Peer(Struct, frozen=True):
     snapshots: SnapshotStatus = SnapshotStatus()
     conditions: tuple[Condition, ...] = ()
     clock_offset_seconds: float | None = None  # its wall clock minus this node's; None: unknown
+    authority_serial: int = 0  # the last `Authority.serial` that it has completed; 0 until it is first unsealed
 
     @property
     def is_healthy(self) -> bool:
@@ -401,10 +402,20 @@ class Membership(Protocol):
         """Set the rules for judging, promoting and cleaning up members, whenever this node leads."""
 
     def set_authority_key(self, key_pem: Callable[[], bytes | None]) -> None:
-        """Set the function that returns the cluster CA's private key for signing a certificate; None while sealed."""
+        """Set the function that returns the cluster CA's private key, as an encoded `Authority`; None while sealed."""
+
+    def authority_changed(self) -> None:
+        """Follow the authority in the state soon, and then announce its serial."""
+
+    def next_authority(self, key_pem: bytes) -> bytes:
+        """Return the successor of an encoded `Authority`, for the caller to store.
+
+        Raises:
+            NotLeader: it is not this node's authority yet; see `own_authority`.
+        """
 
     async def own_authority(self, key_pem: bytes) -> bytes:
-        """Return the private key of this node's authority, which is `key_pem` if they match.
+        """Return the private key of this node's authority, which is `key_pem` if that matches or succeeds it.
 
         Otherwise, create a new authority, durably, with a certificate for this node; the caller stores the new key. If that
         fails, the next call does the same again.

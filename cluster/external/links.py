@@ -51,6 +51,7 @@ class Links(Receiver, Observer):
 
     Attributes:
         replica: must be set before `open`.
+        is_left_behind: whether a peer has dropped the authority of this node's certificate.
     """
 
     replica: StoreReplica
@@ -71,12 +72,17 @@ class Links(Receiver, Observer):
         self._transport: Transport = IsolatedTransport()
         self._rpcs = Rpcs(lambda peer, frame: self._transport.send(peer, Channel.BULK, frame), 0)
         self._connected: set[int] = set()  # on the control channel
+        self.is_left_behind = False
 
     async def open(self, transport: Transport) -> None:
         """Use a new transport, after `disconnect`."""
         self._transport = transport
         await transport.start(self)
         self.dial()
+
+    @property
+    def transport(self) -> Transport:
+        return self._transport
 
     async def disconnect(self) -> None:
         """Close all connections."""
@@ -181,6 +187,10 @@ class Links(Receiver, Observer):
     @override
     def certificate_rejected(self, peer: int) -> None:
         self._clocks.certificate_rejected(peer)
+
+    @override
+    def left_behind(self, peer: int) -> None:
+        self.is_left_behind = True
 
     @override
     def peer_disconnected(self, peer: int, channel: Channel) -> None:

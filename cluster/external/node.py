@@ -6,7 +6,6 @@ joins: every node with access to the store is a member while it runs.
 
 import asyncio
 import contextlib
-import hashlib
 import logging
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
@@ -28,6 +27,7 @@ from conclave.cluster.external.stores.store import Store
 from conclave.cluster.external.timing import StoreTiming
 from conclave.cluster.features import PROTOCOL
 from conclave.cluster.health import Check, Health, LeaderWatch, Severity
+from conclave.cluster.membership.authority import Authority
 from conclave.cluster.membership.records import RECORD_VERSION, Identity
 from conclave.cluster.node.dispatch import Handler
 from conclave.cluster.node.member_changes import new_raft_id
@@ -114,6 +114,7 @@ class ExternalNode(ClusterNode):
         self._announcer = Announcer(first, self.health, runtime.random_bytes, self._announcement_changed)
         self._handlers: dict[Service, Handler] = {}
         self._identity: Identity | None = None  # while it listens
+        self._authority_serial = 0
         self._hand_over = HandOver()
         self._leader_watch = LeaderWatch(self.health, CUT_OFF_SILENCES * self._timing.silence_seconds)
         self._linked_at = runtime.clock()  # when it last had a way to the leader, or needed none
@@ -179,7 +180,7 @@ class ExternalNode(ClusterNode):
             self._consider_handing_over()
             self._replica.consider_repair()
             try:
-                await self._keep_certificate()
+                await self._follow_authority()
                 self._links.announce()
                 await self._keep_roster()
             except (ClusterError, StorageError) as error:  # `health` shows those that last
@@ -250,20 +251,48 @@ class ExternalNode(ClusterNode):
         if leads and head is not None and version > head.version:
             await self._replica.amend(version=version)
 
-    async def _keep_certificate(self) -> None:
-        """Listen with a certificate of the cluster's current authority, once this node has its key."""
-        key_pem, head, now = self._roster.authority_key(), self._replica.head, self._runtime.utc_now()
-        if self._connect is None or key_pem is None or head is None:
+    async def _follow_authority(self) -> None:
+        """Use the authority in the state, unless the head shows that it is an older one, or another cluster's."""
+        stored, head = self._roster.authority_key(), self._replica.head
+        if stored is None or head is None:
+            if self._links.is_left_behind:  # It is sealed, and trusts a dropped authority.
+                await self._stop_listening()
             return
-        if (
-            self._identity is not None
-            and certificates.is_authority_key(self._identity.authority_pem, key_pem)
-            and not certificates.is_due(self._identity.certificate_pem, certificates.MEMBER_VALIDITY, now)
-        ):
+        authority = Authority.decode(stored)
+        if head.authority not in (authority.fingerprint, authority.previous):
             return
+        await self._keep_certificate(head.cluster_id, authority)
+        if head.authority == authority.fingerprint:
+            if not self._links.transport.is_draining():
+                self._authority_serial = authority.serial
+        elif self.node_state is NodeState.LEADER and self._roster.authority_key() == stored:
+            await self._replica.amend(authority=authority.fingerprint)
+            self._is_due.set()
+
+    async def _stop_listening(self) -> None:
         self._identity = None
         await self._links.disconnect()
-        identity = self._new_identity(head.cluster_id, key_pem)
+        self._links.is_left_behind = False
+
+    async def _keep_certificate(self, cluster_id: str, authority: Authority) -> None:
+        """Listen with a current certificate of this authority."""
+        if self._connect is None:
+            return
+        if (old := self._identity) is not None:
+            is_due = certificates.is_due(old.certificate_pem, certificates.MEMBER_VALIDITY, self._runtime.utc_now())
+            if authority.is_adopted(old.authority_pem) and not is_due:
+                return
+            if old.cluster_id == cluster_id and authority.continues(old.authority_pem):
+                new = self._new_identity(cluster_id, authority, old.authority_pem)
+                self._links.transport.renew(
+                    certificate_pem=new.certificate_pem,
+                    private_key_pem=new.private_key_pem,
+                    authority_pem=new.authority_pem,
+                )
+                self._identity, self._links.is_left_behind = new, False
+                return
+        await self._stop_listening()
+        identity = self._new_identity(cluster_id, authority, b"")
         try:
             transport = self._connect(identity)
         except OSError as error:
@@ -274,26 +303,36 @@ class ExternalNode(ClusterNode):
         self.health.report(Check.CLUSTER_PORT, "")
         await self._links.open(transport)
 
-    def _new_identity(self, cluster_id: str, authority_key_pem: bytes) -> Identity:
+    def _new_identity(self, cluster_id: str, authority: Authority, known_pem: bytes) -> Identity:
         node_id, now, key_pem = self._announcer.current.node_id, self._runtime.utc_now(), certificates.new_private_key()
-        authority_pem = certificates.authority_with(authority_key_pem, cluster_id, now)
-        certificate_pem = certificates.sign_request(
+        issued = authority.issue(
             certificates.new_request(key_pem, node_id),
             cluster_id=cluster_id,
             raft_id=self._raft_id,
             node_id=node_id,
-            authority_pem=authority_pem,
-            authority_key_pem=authority_key_pem,
+            known_pem=known_pem,
             now=now,
         )
         return Identity(
-            RECORD_VERSION, INCARNATION, node_id, cluster_id, self._raft_id, certificate_pem, authority_pem, key_pem
+            RECORD_VERSION,
+            INCARNATION,
+            node_id,
+            cluster_id,
+            self._raft_id,
+            issued.certificate_pem,
+            issued.authority_pem,
+            key_pem,
         )
 
     def _announcement(self) -> Announce:
         index, term = self._machine.applied
         return structs.replace(
-            self._announcer.current, applied_index=index, last_index=index, last_term=term, clock=self.clocks.reading()
+            self._announcer.current,
+            applied_index=index,
+            last_index=index,
+            last_term=term,
+            clock=self.clocks.reading(),
+            authority_serial=self._authority_serial,
         )
 
     # -- Replica --
@@ -412,7 +451,7 @@ class ExternalNode(ClusterNode):
     @override
     async def bootstrap(self, cluster_id: str) -> Mapping[str, bytes]:
         key_pem = certificates.new_private_key()
-        await self._replica.bootstrap(cluster_id, _fingerprint(key_pem))
+        await self._replica.bootstrap(cluster_id, Authority(key_pem).fingerprint)
         return {"authority_key": key_pem}
 
     @override
@@ -425,11 +464,22 @@ class ExternalNode(ClusterNode):
         self._roster.authority_key = key_pem
 
     @override
+    def authority_changed(self) -> None:
+        self._is_due.set()
+
+    @override
+    def next_authority(self, key_pem: bytes) -> bytes:
+        head, authority = self._replica.head, Authority.decode(key_pem)
+        if head is None or head.authority != authority.fingerprint:
+            raise NotLeader("the store's head names another authority")
+        return authority.successor(head.cluster_id, self._runtime.utc_now()).encode()
+
+    @override
     async def own_authority(self, key_pem: bytes) -> bytes:
-        head = self._replica.head
-        if head is None or head.authority != _fingerprint(key_pem):
+        head, authority = self._replica.head, Authority.decode(key_pem)
+        if head is None or head.authority not in (authority.fingerprint, authority.previous):
             key_pem = certificates.new_private_key()
-            await self._replica.amend(authority=_fingerprint(key_pem))
+            await self._replica.amend(authority=Authority(key_pem).fingerprint)
         return key_pem
 
     @override
@@ -464,7 +514,3 @@ class ExternalNode(ClusterNode):
     @override
     async def demote(self, node_id: str) -> bool:
         raise RemovalRejected(NO_VOTES)
-
-
-def _fingerprint(key_pem: bytes) -> bytes:
-    return hashlib.sha256(key_pem).digest()[:16]

@@ -18,6 +18,7 @@ from conclave.cluster.external.log import StoredLog
 from conclave.cluster.external.records import Registration
 from conclave.cluster.external.stores.store import Change
 from conclave.cluster.external.timing import StoreTiming
+from conclave.cluster.membership.authority import Authority
 from conclave.cluster.replica import Peer
 from conclave.cluster.succession import Rank, rank_of
 from conclave.cluster.transport.frames import Announce
@@ -97,6 +98,7 @@ class Roster:
             protocol=said.protocol,
             unsealing=said.unsealing if known.is_authentic else 0,
             snapshots=said.snapshots,
+            authority_serial=said.authority_serial,
             conditions=conditions_of(said),
             clock_offset_seconds=self._clocks.offset_seconds(said.cluster_address),
         )
@@ -114,7 +116,7 @@ class Roster:
     def _proof(self, raft_id: int, announce: Announce) -> bytes:
         with contextlib.suppress(StorageError):  # `health` reports a corrupt state.
             if key := self.authority_key():
-                return records.address_proof(key, raft_id, announce)
+                return records.address_proof(Authority.decode(key).key_pem, raft_id, announce)
         return b""
 
     def peers(self, leader: int) -> list[Peer]:

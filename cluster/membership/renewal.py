@@ -6,30 +6,26 @@ sealed node expires while it is away, no peer accepts it until it is unsealed. S
 after one such lifetime, while a running cluster never waits for its operator. A stolen disk that is started in time remains a
 member until it is removed.
 
+Only an unsealed node follows a new authority (`authority.py`). The leader signs for nobody until the old one is dropped,
+because the caller's certificate may be the leaked one.
+
 The authority's own certificate is renewed as well, for the same key and name, so that old and new verify the same members.
 See docs/internals/adr/0010-certificates-that-renew-themselves.md.
 """
 
+import contextlib
 import datetime as dt
 import logging
 from collections.abc import Awaitable, Callable
 from typing import Final
 
 import msgspec
-from msgspec import Struct
 
 from conclave.cluster.errors import ClusterError, JoinRejected
+from conclave.cluster.membership.authority import Authority, Issued
 from conclave.cluster.membership.records import Identity, MembershipRecord
-from conclave.cluster.transport.certificates import (
-    check_issued,
-    days_left,
-    is_authority_key,
-    is_due,
-    new_private_key,
-    new_request,
-    renewed_authority,
-    sign_request,
-)
+from conclave.cluster.transport.certificates import check_issued, days_left, is_due, new_private_key, new_request
+from conclave.storage.errors import StorageError
 
 log = logging.getLogger(__name__)
 
@@ -39,14 +35,7 @@ RETRIES_A_LIFE: Final = 100
 RESPONSE_SECONDS_MAX: Final = 10.0
 
 CallLeader = Callable[[bytes, float], Awaitable[bytes]]
-Adopt = Callable[["Issued", bytes], Awaitable[None]]
-
-
-class Issued(Struct, array_like=True, frozen=True):
-    """The response to a certificate request: the new certificate, and the authority's, PEM each. Sent from node to node."""
-
-    certificate_pem: bytes
-    authority_pem: bytes
+Adopt = Callable[[Issued, bytes], Awaitable[None]]
 
 
 class Renewal:
@@ -55,11 +44,16 @@ class Renewal:
     Args:
         identity: this node's current identity.
         record: the current members, according to the log.
-        authority_key: the authority's private key, PEM; None while this node is sealed.
+        authority_key: the encoded `Authority`; None while this node is sealed.
         call_leader: sends a request to the leader, with a timeout in seconds.
         adopt: stores and uses a new certificate and its private key.
         validity: of a certificate.
         clock: seconds, monotone.
+        is_draining: as in `Transport`.
+
+    Attributes:
+        serial: as `Peer.authority_serial`.
+        has_news: whether the state may have a step that this node has not completed.
     """
 
     def __init__(
@@ -73,7 +67,11 @@ class Renewal:
         validity: dt.timedelta,
         clock: Callable[[], float],
         utc_now: Callable[[], dt.datetime],
+        is_draining: Callable[[], bool],
     ) -> None:
+        self.serial = 0
+        self.has_news = False
+        self._is_draining = is_draining
         self._identity = identity
         self._record = record
         self._authority_key = authority_key
@@ -85,23 +83,44 @@ class Renewal:
         self._retry_at = 0.0
 
     async def attempt(self) -> None:
-        """Renew the certificate if it is due."""
-        identity = self._identity()
-        if not is_due(identity.certificate_pem, self._validity, self._utc_now()):
-            return
-        key_pem = new_private_key()
+        """Renew the certificate if it is due, or the state has a new authority."""
+        if self.has_news:
+            with contextlib.suppress(StorageError):  # `health` reports a corrupt state.
+                await self._follow()
+        if is_due(self._identity().certificate_pem, self._validity, self._utc_now()):
+            await self._renew()
+
+    async def _follow(self) -> None:
+        authority = self._authority()
+        if authority is not None:
+            if not authority.is_adopted(self._identity().authority_pem):
+                await self._renew()
+            if not authority.is_adopted(self._identity().authority_pem) or self._is_draining():
+                return
+            self.serial = authority.serial
+        self.has_news = self._authority() != authority
+
+    def _authority(self) -> Authority | None:
+        """Return the authority in the state, if this node is unsealed, and it is neither older nor another cluster's."""
+        stored = self._authority_key()
+        authority = None if stored is None else Authority.decode(stored)
+        return authority if authority is not None and authority.continues(self._identity().authority_pem) else None
+
+    async def _renew(self) -> None:
+        identity, key_pem = self._identity(), new_private_key()
         request_pem = new_request(key_pem, identity.node_id)
-        issued = self._issue(identity.raft_id, identity.node_id, request_pem) or await self._request_from_leader(
-            request_pem
-        )
-        if issued is None:
-            return
-        try:
-            check_issued(
-                issued.certificate_pem, key_pem, issued.authority_pem, known_authority_pem=identity.authority_pem
-            )
-        except ValueError as error:
-            log.error("the leader issued a certificate that cannot be used", extra={"reason": str(error)})  # noqa: TRY400
+        if authority := self._authority():
+            issued = self._issue(authority, identity.raft_id, identity.node_id, request_pem)
+        elif received := await self._request_from_leader(request_pem):
+            issued = received
+            try:
+                check_issued(
+                    issued.certificate_pem, key_pem, issued.authority_pem, known_authority_pem=identity.authority_pem
+                )
+            except ValueError as error:
+                log.error("the leader issued a certificate that cannot be used", extra={"reason": str(error)})  # noqa: TRY400
+                return
+        else:
             return
         await self._adopt(issued, key_pem)
         log.info(
@@ -119,7 +138,7 @@ class Renewal:
             self._warn(str(error))
             return None
         if not response:
-            self._warn("the leader is sealed, or holds another cluster's authority")
+            self._warn("the leader is sealed, is replacing the authority, or holds another cluster's authority")
             return None
         return msgspec.msgpack.decode(response, type=Issued)
 
@@ -129,29 +148,23 @@ class Renewal:
 
     async def respond(self, request_pem: bytes, caller: str) -> bytes:
         """Sign the request of a member; return nothing if this node cannot sign."""
-        member = self._record().named(caller)
-        issued = self._issue(member.raft_id, caller, request_pem) if member is not None else None
-        return msgspec.msgpack.encode(issued) if issued is not None else b""
-
-    def _issue(self, raft_id: int, node_id: str, request_pem: bytes) -> Issued | None:
-        """Sign, if this node is unsealed and its state has the authority of this cluster."""
-        identity, now = self._identity(), self._utc_now()
-        authority_key_pem = self._authority_key()
-        if authority_key_pem is None or not is_authority_key(identity.authority_pem, authority_key_pem):
-            return None
-        authority_pem = renewed_authority(identity.authority_pem, authority_key_pem, now)
+        member, authority = self._record().named(caller), self._authority()
+        if member is None or authority is None or authority.replaced or authority.serial != self.serial:
+            return b""
         try:
-            certificate_pem = sign_request(
-                request_pem,
-                cluster_id=identity.cluster_id,
-                raft_id=raft_id,
-                node_id=node_id,
-                authority_pem=authority_pem,
-                authority_key_pem=authority_key_pem,
-                now=now,
-                validity=self._validity,
-            )
+            return msgspec.msgpack.encode(self._issue(authority, member.raft_id, caller, request_pem))
         except JoinRejected as error:
-            log.warning("rejected the renewal of a certificate", extra={"node_id": node_id, "reason": str(error)})
-            return None
-        return Issued(certificate_pem, authority_pem)
+            log.warning("rejected the renewal of a certificate", extra={"node_id": caller, "reason": str(error)})
+            return b""
+
+    def _issue(self, authority: Authority, raft_id: int, node_id: str, request_pem: bytes) -> Issued:
+        identity = self._identity()
+        return authority.issue(
+            request_pem,
+            known_pem=identity.authority_pem,
+            cluster_id=identity.cluster_id,
+            raft_id=raft_id,
+            node_id=node_id,
+            now=self._utc_now(),
+            validity=self._validity,
+        )

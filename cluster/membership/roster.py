@@ -311,6 +311,7 @@ class Roster:
             protocol=said.protocol if said is not None else None,
             unsealing=said.unsealing if said is not None else 0,
             lag=known.lag,
+            authority_serial=said.authority_serial if said is not None else 0,
             snapshots=said.snapshots if said is not None else SnapshotStatus(),
             conditions=conditions_of(said) if said is not None else (),
         )

@@ -23,8 +23,9 @@ from conclave.cluster.clocks import Clocks
 from conclave.cluster.errors import DiskFailed, NotAlone
 from conclave.cluster.features import PROTOCOL
 from conclave.cluster.health import Health, LeaderWatch
+from conclave.cluster.membership.authority import Authority, Issued
 from conclave.cluster.membership.records import Identity, MembershipRecord, decode_record, encode_identity
-from conclave.cluster.membership.renewal import Issued, Renewal
+from conclave.cluster.membership.renewal import Renewal
 from conclave.cluster.membership.roster import Roster
 from conclave.cluster.node.discovery import Discovery
 from conclave.cluster.node.dispatch import Handler, Links
@@ -39,13 +40,7 @@ from conclave.cluster.replication.snapshot_install import install, swap_state, w
 from conclave.cluster.replication.snapshot_transfer import RunInThread, SnapshotReceiver, SnapshotSender, TransferFailed
 from conclave.cluster.runtime import NodeRuntime
 from conclave.cluster.timing import Timing
-from conclave.cluster.transport.certificates import (
-    is_authority_key,
-    new_authority,
-    new_private_key,
-    new_request,
-    sign_request,
-)
+from conclave.cluster.transport.certificates import new_authority, new_private_key, new_request, sign_request
 from conclave.cluster.transport.frames import Announce, Channel, ChunkRequest, Service
 from conclave.cluster.transport.rpc import Rpcs
 from conclave.cluster.transport.tls import Transport
@@ -146,6 +141,7 @@ class Components(Observer):
             sender=self.sender,
             receiver=self.receiver,
             handlers=handlers,
+            health=health,
             clocks=clocks,
             announcement=self.announcement,
             clock=self._clock,
@@ -166,7 +162,7 @@ class Components(Observer):
             takes_part=lambda: not self.identity.is_removed and not self.driver.is_halted,
             runtime=runtime,
         )
-        self._renewal = Renewal(
+        self.renewal = Renewal(
             lambda: self.identity,
             record=lambda: self.driver.record,
             authority_key=authority_key,
@@ -174,6 +170,7 @@ class Components(Observer):
                 Service.CERTIFICATE, body, timeout_seconds=seconds
             ),
             adopt=self._adopt,
+            is_draining=transport.is_draining,
             validity=validity,
             clock=self._clock,
             utc_now=runtime.utc_now,
@@ -191,12 +188,12 @@ class Components(Observer):
         handlers[Service.STATE] = self._repair.respond
         handlers[Service.MEMBERSHIP] = self.members.serve_removal
         handlers[Service.DEMOTION] = self.members.serve_demotion
-        handlers[Service.CERTIFICATE] = self._renewal.respond
+        handlers[Service.CERTIFICATE] = self.renewal.respond
         self.housekeeping = Housekeeping(
             driver=self.driver,
             links=self.links,
             members=self.members,
-            renewal=self._renewal,
+            renewal=self.renewal,
             roster=self.roster,
             sender=self.sender,
             writer=writer,
@@ -246,6 +243,7 @@ class Components(Observer):
             session=self._session,
             began_with_index=self._began_with_index,
             protocol=PROTOCOL,
+            authority_serial=self.renewal.serial,
             clock=self._clocks.reading(),
         )
 
@@ -287,7 +285,7 @@ class Components(Observer):
     async def own_authority(self, key_pem: bytes) -> bytes:
         """Return the key of this node's authority; create a new one if it is not `key_pem`. See `replica.Membership`."""
         identity, now = self.identity, self._utc_now()
-        if is_authority_key(identity.authority_pem, key_pem):
+        if Authority.decode(key_pem).continues(identity.authority_pem):
             return key_pem
         if [member.raft_id for member in self.driver.record.members] != [identity.raft_id]:
             raise NotAlone("there are other members, and their authority has another key than the available one")
@@ -321,6 +319,7 @@ class Components(Observer):
         self.identity = structs.replace(self.identity, **changed)
         await written(self._writer, SaveIdentity(encode_identity(self.identity)))
         self.transport.renew(**changed)
+        self.links.certificate_renewed()
 
     # -- snapshots --
 

@@ -25,6 +25,7 @@ from typing_extensions import override
 
 from conclave.cluster.clocks import Clocks
 from conclave.cluster.errors import JoinRejected, NotLeader, SignedAddressRejected
+from conclave.cluster.health import Check, Health
 from conclave.cluster.membership.join import check_address
 from conclave.cluster.membership.records import Member, MembershipRecord
 from conclave.cluster.membership.roster import Roster
@@ -53,6 +54,11 @@ REMOVED_TEXT: Final = "this node has been removed from the cluster"
 OLDER_COPY_TEXT: Final = (
     "this node runs on an older copy of its data directory, and has lost what it acknowledged after that copy; "
     "remove it from the cluster, wipe the directory, and let it join again"
+)
+LEFT_BEHIND_TEXT: Final = (
+    "the cluster has replaced its authority while this node was sealed or unreachable. Unseal this node. If the key shares "
+    "are rejected or this message stays, it must join again: stop it, run `conclave operator raft remove-peer` for it at the "
+    "active node, and after that has succeeded, join it with an empty data directory"
 )
 
 Handler = Callable[[bytes, str], Awaitable[bytes]]
@@ -83,6 +89,7 @@ class Links(Receiver):
         sender: SnapshotSender,
         receiver: SnapshotReceiver,
         handlers: Mapping[Service, Handler],
+        health: Health,
         clocks: Clocks,
         announcement: Callable[[], Announce],
         clock: Callable[[], float],
@@ -95,6 +102,8 @@ class Links(Receiver):
         self._sender = sender
         self._receiver = receiver
         self._handlers = handlers
+        self._health = health
+        self._ahead: set[int] = set()  # the peers that have left this node behind
         self._clocks = clocks
         self._announcement = announcement
         self._clock = clock
@@ -275,12 +284,27 @@ class Links(Receiver):
     @override
     def peer_connected(self, peer: int, channel: Channel) -> None:
         self._clocks.certificate_accepted(peer)
+        self._set_ahead(self._ahead - {peer})
         if channel is Channel.CONTROL:
             self._transport.send(peer, channel, self._announcement())
 
     @override
     def certificate_rejected(self, peer: int) -> None:
         self._clocks.certificate_rejected(peer)
+
+    @override
+    def left_behind(self, peer: int) -> None:
+        self._set_ahead(self._ahead | {peer})
+
+    def certificate_renewed(self) -> None:
+        """Forget which peers have rejected the previous certificate."""
+        self._set_ahead(set())
+
+    def _set_ahead(self, peers: set[int]) -> None:
+        if peers and not self._ahead:
+            log.error("the other members reject this node", extra={"reason": LEFT_BEHIND_TEXT})
+        self._ahead = peers
+        self._health.report(Check.AUTHORITY, LEFT_BEHIND_TEXT if peers else "")
 
     @override
     def peer_disconnected(self, peer: int, channel: Channel) -> None:

@@ -22,6 +22,7 @@ from typing import Final
 from msgspec import structs
 
 from conclave.cluster.errors import JoinRejected, NoQuorum, NotLeader, RemovalRejected, Unreachable
+from conclave.cluster.membership.authority import Authority
 from conclave.cluster.membership.autopilot import choose_promotion, choose_removal, has_caught_up
 from conclave.cluster.membership.join import JoinAction, decide_join
 from conclave.cluster.membership.records import Identity, Member, change_for, encode_record, majority_is_among
@@ -32,7 +33,6 @@ from conclave.cluster.replica import JoinTicket, NewMember, NodeState
 from conclave.cluster.replication.driver import Driver
 from conclave.cluster.runtime import NodeRuntime
 from conclave.cluster.timing import Timing
-from conclave.cluster.transport.certificates import is_authority_key, sign_request
 from conclave.cluster.transport.frames import Service
 
 log = logging.getLogger(__name__)
@@ -86,10 +86,10 @@ class Members:
         Raises:
             NoQuorum: not confirmed in time; it may still happen, and can be requested again.
         """
+        identity, authority = self._identity(), Authority.decode(authority_key_pem)  # both of the same moment
         async with self._lock:
             self._check_leads()
-            identity = self._identity()
-            if not is_authority_key(identity.authority_pem, authority_key_pem):
+            if not authority.continues(identity.authority_pem):
                 raise JoinRejected("the key of this cluster's authority is not available; see this node's log")
             action, member = decide_join(
                 self._driver.record,
@@ -100,13 +100,12 @@ class Members:
                 has_taken_part=self._has_taken_part(new.node_id),
             )
             raft_id = member.raft_id if member is not None else new_raft_id(self._runtime.random_bytes)
-            certificate_pem = sign_request(
+            issued = authority.issue(
                 new.request_pem,
                 cluster_id=identity.cluster_id,
                 raft_id=raft_id,
                 node_id=new.node_id,
-                authority_pem=identity.authority_pem,
-                authority_key_pem=authority_key_pem,
+                known_pem=identity.authority_pem,
                 now=self._runtime.utc_now(),
                 validity=self._validity,
             )
@@ -115,7 +114,7 @@ class Members:
                 await self._change(ConfChangeKind.ADD_LEARNER, member)
                 log.info("added a node", extra={"node_id": new.node_id, "raft_id": raft_id})
             record = encode_record(self._driver.record)
-            return JoinTicket(identity.cluster_id, raft_id, certificate_pem, identity.authority_pem, record)
+            return JoinTicket(identity.cluster_id, raft_id, issued.certificate_pem, issued.authority_pem, record)
 
     async def remove(self, node_id: str) -> bool:
         """Remove a member; see `replica.Membership.remove`.

@@ -36,6 +36,7 @@ from conclave.cluster.errors import (
 )
 from conclave.cluster.features import PROTOCOL
 from conclave.cluster.health import Check, Health
+from conclave.cluster.membership.authority import Authority
 from conclave.cluster.membership.records import (
     INCARNATION_BYTES,
     RECORD_VERSION,
@@ -537,6 +538,18 @@ class Node(ClusterNode):
     @override
     def set_authority_key(self, key_pem: Callable[[], bytes | None]) -> None:
         self._authority_key = key_pem
+
+    @override
+    def authority_changed(self) -> None:
+        if self._part is not None:
+            self._part.renewal.has_news = True
+
+    @override
+    def next_authority(self, key_pem: bytes) -> bytes:
+        authority, identity = Authority.decode(key_pem), self._joined().identity
+        if not authority.continues(identity.authority_pem):
+            raise NotLeader("the state has another cluster's authority")
+        return authority.successor(identity.cluster_id, self._runtime.utc_now()).encode()
 
     @override
     async def own_authority(self, key_pem: bytes) -> bytes:

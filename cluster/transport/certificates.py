@@ -10,12 +10,15 @@ takes part, too.
 
 A member's certificate is valid for 30 days and renewed after half of that; the authority's is valid for 10 years.
 `cluster/membership/renewal.py` has the rules. A member's certificate never outlives its authority's.
+`cluster/membership/authority.py` replaces an authority. Where a PEM has several certificates, the first is the own one.
 
 Algorithms: ECDSA on P-256 with SHA-256 (FIPS 186-5); X.509 as in RFC 5280.
 """
 
+import contextlib
 import datetime as dt
 import functools
+import itertools
 import ssl
 from typing import Any, Final
 
@@ -35,6 +38,8 @@ CLOCK_SKEW: Final = dt.timedelta(days=1)
 COMMON_NAME_BYTES_MAX: Final = 64
 """RFC 5280, appendix A.1 (`ub-common-name`); counted in bytes of UTF-8, as the library does."""
 SCHEME: Final = "conclave://"
+LINKS_MAX: Final = 8
+"""Links to earlier authorities that follow a certificate; each adds 500 bytes to a handshake."""
 
 
 def new_private_key() -> bytes:
@@ -54,9 +59,33 @@ def new_authority(cluster_id: str, now: dt.datetime) -> tuple[bytes, bytes]:
     return authority_with(key_pem, cluster_id, now), key_pem
 
 
-def authority_with(key_pem: bytes, cluster_id: str, now: dt.datetime) -> bytes:
-    """Return a certificate for an authority's key, PEM. All those of one key and cluster accept the same members."""
-    return _authority_certificate(_load_key(key_pem), _name(f"Conclave cluster {cluster_id}"), now)
+def authority_with(key_pem: bytes, cluster_id: str, now: dt.datetime, *, signer_pem: bytes = b"") -> bytes:
+    """Return a certificate for an authority's key, PEM. All those of one key and cluster accept the same members.
+
+    Args:
+        signer_pem: the key of the previous authority, for a link. Both have one name, so the link does not count towards
+            the path length (RFC 5280, section 4.2.1.9).
+    """
+    signer = _load_key(signer_pem) if signer_pem else None
+    return _authority_certificate(_load_key(key_pem), _name(f"Conclave cluster {cluster_id}"), now, signer)
+
+
+def split(pem: bytes) -> list[bytes]:
+    """Return the single certificates of a PEM."""
+    return [each.public_bytes(serialization.Encoding.PEM) for each in x509.load_pem_x509_certificates(pem)]
+
+
+def is_issued_by(certificate_pem: bytes, authority_pem: bytes) -> bool:
+    """Tell whether an authority has signed a certificate itself."""
+    return _is_issued_by(*map(x509.load_pem_x509_certificate, (certificate_pem, authority_pem)))
+
+
+def _is_issued_by(certificate: x509.Certificate, authority: x509.Certificate) -> bool:
+    try:
+        certificate.verify_directly_issued_by(authority)
+    except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm):
+        return False
+    return True
 
 
 def renewed_authority(authority_pem: bytes, authority_key_pem: bytes, now: dt.datetime) -> bytes:
@@ -113,19 +142,31 @@ def issued_to(certificate_pem: bytes, authority_pem: bytes, now: dt.datetime) ->
     Raises:
         ValueError: it is malformed, from another authority, expired or not valid yet, or contains no member.
     """
-    authority = x509.load_pem_x509_certificate(authority_pem)
-    try:
-        certificate = x509.load_pem_x509_certificate(certificate_pem)
-        certificate.verify_directly_issued_by(authority)
-    except (TypeError, InvalidSignature, UnsupportedAlgorithm, x509.InvalidVersion) as error:
-        raise ValueError("its certificate is not signed by the cluster's authority") from error
-    if not all(each.not_valid_before_utc <= now <= each.not_valid_after_utc for each in (certificate, authority)):
+    path = _path(certificate_pem, authority_pem)
+    certificate = path[0]
+    if not all(each.not_valid_before_utc <= now <= each.not_valid_after_utc for each in path):
         raise ValueError("its certificate has expired or is not valid yet")
     try:
         names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     except x509.ExtensionNotFound as error:
         raise ValueError("the certificate contains no member") from error
     return _named(names.get_values_for_type(x509.UniformResourceIdentifier))
+
+
+def _path(certificate_pem: bytes, authority_pem: bytes) -> list[x509.Certificate]:
+    """Return a member's certificate, the links that it needs, and the trusted authority; or raise ValueError."""
+    with contextlib.suppress(x509.InvalidVersion, x509.ExtensionNotFound):
+        chain = x509.load_pem_x509_certificates(certificate_pem)[: 1 + LINKS_MAX]
+        for authority, last in itertools.product(x509.load_pem_x509_certificates(authority_pem), range(len(chain))):
+            path = [*chain[: last + 1], authority]
+            if all(_is_issued_by(*pair) for pair in reversed(list(itertools.pairwise(path)))) and all(
+                each.extensions.get_extension_for_class(x509.BasicConstraints).value.ca for each in reversed(path[1:])
+            ):
+                return path
+    raise ValueError(
+        "its certificate is not signed by the cluster's authority; a member that has missed `operator rotate -all` "
+        "must be unsealed, or else be removed and join again"
+    )
 
 
 def sign(private_key_pem: bytes, data: bytes) -> bytes:
@@ -148,8 +189,10 @@ def check_signature(certificate_pem: bytes, signature: bytes, data: bytes) -> No
         raise ValueError("its signature is wrong") from error
 
 
-def _authority_certificate(key: ec.EllipticCurvePrivateKey, name: x509.Name, now: dt.datetime) -> bytes:
-    certificate = (
+def _authority_certificate(
+    key: ec.EllipticCurvePrivateKey, name: x509.Name, now: dt.datetime, signer: ec.EllipticCurvePrivateKey | None = None
+) -> bytes:
+    builder = (
         _builder(now, now + AUTHORITY_VALIDITY)
         .subject_name(name)
         .issuer_name(name)
@@ -157,9 +200,11 @@ def _authority_certificate(key: ec.EllipticCurvePrivateKey, name: x509.Name, now
         .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
         .add_extension(_key_usage(is_authority=True), critical=True)
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
-        .sign(key, hashes.SHA256())
     )
-    return certificate.public_bytes(serialization.Encoding.PEM)
+    if signer is not None:
+        issuer = x509.AuthorityKeyIdentifier.from_issuer_public_key(signer.public_key())
+        builder = builder.add_extension(issuer, critical=False)
+    return builder.sign(signer or key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM)
 
 
 def sign_request(
@@ -258,19 +303,29 @@ def _context(side: int, certificate_pem: bytes, private_key_pem: bytes, authorit
     context.minimum_version = ssl.TLSVersion.TLSv1_3
     context.check_hostname = False
     context.verify_mode = ssl.CERT_REQUIRED
-    load_into(context, certificate_pem=certificate_pem, private_key_pem=private_key_pem, authority_pem=authority_pem)
-    return context
-
-
-def load_into(context: ssl.SSLContext, *, certificate_pem: bytes, private_key_pem: bytes, authority_pem: bytes) -> None:
-    """Let a context use this certificate for new connections.
-
-    Raises:
-        ssl.SSLError: the certificate is for another key.
-    """
     context.load_verify_locations(cadata=authority_pem.decode())
     with as_file((private_key_pem + certificate_pem).decode()) as name:
         context.load_cert_chain(name)
+    return context
+
+
+def knows_issuer(context: ssl.SSLContext, certificate_der: bytes) -> bool:
+    """Tell whether an authority of a context has signed a peer's certificate itself."""
+    try:
+        certificate = x509.load_der_x509_certificate(certificate_der)
+    except (ValueError, x509.InvalidVersion):  # OpenSSL accepts more than this parser.
+        return False
+    return any(_is_issued_by(certificate, each) for each in _authorities(context))
+
+
+def drops_authority(before: ssl.SSLContext, after: ssl.SSLContext) -> bool:
+    """Tell whether the first context trusts a key that the second does not."""
+    kept = [each.public_key() for each in _authorities(after)]
+    return any(each.public_key() not in kept for each in _authorities(before))
+
+
+def _authorities(context: ssl.SSLContext) -> list[x509.Certificate]:
+    return [x509.load_der_x509_certificate(each) for each in context.get_ca_certs(binary_form=True)]
 
 
 def _builder(now: dt.datetime, until: dt.datetime) -> x509.CertificateBuilder:

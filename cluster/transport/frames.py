@@ -76,13 +76,18 @@ class Service(IntEnum):
 
 
 class Hello(Struct, array_like=True, frozen=True):
-    """The first frame of the dialing side. It repeats the data of the certificate, and adds the expected peer."""
+    """The first frame of the dialing side. It repeats the data of the certificate, and adds the expected peer.
+
+    Attributes:
+        continues: whether this connection takes over from an open one of the same process.
+    """
 
     cluster_id: str
     source: int
     to: int
     channel: Channel
     incarnation: bytes
+    continues: bool = False
 
 
 class Welcome(Struct, array_like=True, frozen=True):
@@ -138,6 +143,7 @@ class Announce(Struct, array_like=True, frozen=True):
         is_corrupt: whether its state is known to be corrupt; for members that do not read `conditions`.
         protocol: the sender's `features.PROTOCOL`; 0 for older versions.
         unsealing: random, generated at each unsealing of the node; 0: sealed since its start, or unknown.
+        authority_serial: as in `Peer`.
     """
 
     node_id: str
@@ -157,6 +163,7 @@ class Announce(Struct, array_like=True, frozen=True):
     snapshots: SnapshotStatus = SnapshotStatus()
     conditions: tuple[Condition, ...] = ()
     clock: Reading | None = None
+    authority_serial: int = 0
 
 
 class ChunkRequest(Struct, array_like=True, frozen=True):

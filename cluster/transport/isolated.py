@@ -32,4 +32,8 @@ class IsolatedTransport(Transport):
     def renew(self, *, certificate_pem: bytes, private_key_pem: bytes, authority_pem: bytes) -> None: ...
 
     @override
+    def is_draining(self) -> bool:
+        return False
+
+    @override
     async def close(self) -> None: ...

@@ -12,6 +12,8 @@ Rules enforced here:
   is a typed frame, so that a removed node learns of its removal; then the connection is closed.
 * If a peer dials a channel again, its earlier connection is closed: frames that a previous process left in its socket
   must not be read after those of the next process.
+* When an authority is dropped, the connections that it has authenticated end after `DRAIN_SECONDS`. Each is dialed anew
+  before that, and the new one takes over the pending replies, so the receiver notices nothing.
 * Frames that do not fit into the bounded buffers are dropped, and `send` returns False; the caller decides how to react.
 * Raft's messages are written at once, because the driver has batched them. Other frames of one connection in one
   iteration of the event loop are written together: one TLS record, one system call. All frames stay in order.
@@ -33,7 +35,13 @@ from typing import Any, Final, Protocol, cast
 from msgspec import Struct
 from typing_extensions import override
 
-from conclave.cluster.transport.certificates import load_into, peer_identity
+from conclave.cluster.transport.certificates import (
+    client_context,
+    drops_authority,
+    knows_issuer,
+    peer_identity,
+    server_context,
+)
 from conclave.cluster.transport.frames import (
     BULK_BYTES_MAX,
     CONTROL_BYTES_MAX,
@@ -64,6 +72,8 @@ STALE_DIAL_SECONDS: Final = 1.0
 """The limit of a dial during which the peer has connected. It may wait at the previous address of a replaced pod."""
 SHUTDOWN_SECONDS_MAX: Final = 1.0
 """How long an orderly close may take; then the connection is aborted."""
+DRAIN_SECONDS: Final = 3.0
+"""Members drop an authority within about a second of each other, and then need a handshake."""
 INBOUND_CONNECTIONS_MAX: Final = 256
 """Limit of authenticated connections, and of those in their handshake."""
 HANDSHAKES_MIN: Final = 16
@@ -114,6 +124,9 @@ class Receiver(Protocol):
     def certificate_rejected(self, peer: int) -> None:
         """Handle a peer whose certificate has expired or is not valid yet, by this node's clock."""
 
+    def left_behind(self, peer: int) -> None:
+        """Handle a peer that has a successor of this node's authority, and has not accepted this node's certificate."""
+
     def peer_disconnected(self, peer: int, channel: Channel) -> None:
         """Handle a lost connection, or one that the peer's machine has rejected."""
 
@@ -140,7 +153,10 @@ class Transport(Protocol):
         """Tell a connected peer that this node no longer talks to it, and close its connections."""
 
     def renew(self, *, certificate_pem: bytes, private_key_pem: bytes, authority_pem: bytes) -> None:
-        """Use this certificate for all new connections."""
+        """Use this certificate and only these authorities for all new connections."""
+
+    def is_draining(self) -> bool:
+        """Tell whether a connection is left that a dropped authority may have authenticated."""
 
     async def close(self) -> None:
         """Close all connections; written data is sent if possible."""
@@ -152,6 +168,8 @@ class Transport(Protocol):
 class _Connection(asyncio.Protocol):
     """The common part of both sides: frames in, frames out, and a limit for waiting data."""
 
+    owner: "TlsTransport"
+
     def __init__(self, connections: "set[_Connection]") -> None:
         self.connections = connections  # the live ones of this node
         self.closed: asyncio.Future[bool] = asyncio.get_running_loop().create_future()  # whether it was ever open
@@ -160,6 +178,8 @@ class _Connection(asyncio.Protocol):
         self.peer = 0
         self.channel = Channel.CONTROL
         self.is_open = False  # after HELLO and WELCOME
+        self.is_draining = False
+        self.certificate_der = b""  # of the peer
         self.outgoing: list[bytes] = []  # written at the end of this event loop iteration
         self.outgoing_bytes = 0
 
@@ -167,8 +187,13 @@ class _Connection(asyncio.Protocol):
         self.transport = cast("asyncio.Transport", transport)
         self.connections.add(self)
         configure_socket(self.transport)
+        tls = self.transport.get_extra_info("ssl_object")
+        self.certificate_der = tls.getpeercert(binary_form=True)
+        if not self.owner.still_trusts(tls.context, self.certificate_der):
+            self.abort()
+            return
         try:
-            self.cluster_id, self.peer = peer_identity(self.transport.get_extra_info("ssl_object"))
+            self.cluster_id, self.peer = peer_identity(tls)
         except ValueError as error:
             self.reject(Rejection.MALFORMED, str(error))
             return
@@ -227,6 +252,12 @@ class _Connection(asyncio.Protocol):
         if self.transport is not None:
             self.transport.close()
 
+    def abort(self) -> None:
+        """Close at once."""
+        transport, self.transport = self.transport, None
+        if transport is not None:
+            transport.abort()
+
     def reject(self, rejection: Rejection, text: str) -> None:
         """Send the reason, and close."""
         self.send(Rejected(rejection, text))
@@ -257,6 +288,11 @@ class _Inbound(_Connection):
     def __init__(self, owner: "TlsTransport") -> None:
         super().__init__(owner.connections)
         self.owner = owner
+        self.successor: _Inbound | None = None
+
+    def reply(self, frame: Frame) -> bool:
+        """Send a frame here, or on the connection that has taken over."""
+        return self.send(frame) if self.successor is None else self.successor.reply(frame)
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         if len(self.owner.inbound) >= INBOUND_CONNECTIONS_MAX:
@@ -274,7 +310,7 @@ class _Inbound(_Connection):
 
     def frame(self, frame: Frame) -> None:
         if self.is_open:
-            self.owner.receiver.frame_received(self.peer, frame, self.send)
+            self.owner.receiver.frame_received(self.peer, frame, self.reply)
             return
         if not isinstance(frame, Hello):
             raise FrameError("the first frame must be HELLO")
@@ -284,7 +320,7 @@ class _Inbound(_Connection):
             self.reject(admittance.rejection, admittance.text)
             return
         self.deadline.cancel()
-        self.owner.close_earlier(self.peer, frame.channel)
+        self.owner.supersede(self, frame)
         self.open(frame.channel)
         self.owner.is_there(self.peer)
         self.send(Welcome(self.owner.local.raft_id, self.owner.local.incarnation))
@@ -303,6 +339,8 @@ class _Inbound(_Connection):
     def connection_lost(self, exc: Exception | None) -> None:
         super().connection_lost(exc)
         self.owner.inbound.discard(self)
+        for earlier in [each for each in self.owner.inbound if each.successor is self]:
+            earlier.close()  # Its dialer must learn that replies may be lost.
         if hasattr(self, "deadline"):
             self.deadline.cancel()
 
@@ -310,12 +348,24 @@ class _Inbound(_Connection):
 class _Outbound(_Connection):
     """A connection that this node has dialed: it sends here, and receives replies."""
 
-    def __init__(self, owner: "TlsTransport", to: int, channel: Channel, incarnation: bytes) -> None:
+    def __init__(
+        self, owner: "TlsTransport", to: int, channel: Channel, incarnation: bytes, *, continues: bool = False
+    ) -> None:
         super().__init__(owner.connections)
         self.owner = owner
         self.expected = to
         self.channel = channel
         self.incarnation = incarnation
+        self.continues = continues
+        self.has_response = False
+        self.changed = asyncio.Event()
+
+    async def wait_until(self, condition: Callable[[], bool]) -> bool:
+        """Wait for a condition on `is_open` or `is_draining`; return False if the connection has ended."""
+        while not self.closed.done() and not condition():
+            self.changed.clear()
+            await self.changed.wait()
+        return not self.closed.done()
 
     def greeted(self) -> None:
         local = self.owner.local
@@ -323,7 +373,9 @@ class _Outbound(_Connection):
             log.warning("another node responds at a peer's address", extra={"peer": self.expected})
             self.reject(Rejection.WRONG_NODE, "another node is expected at this address")
             return
-        self.send(Hello(local.cluster_id, local.raft_id, self.expected, self.channel, local.incarnation))
+        self.send(
+            Hello(local.cluster_id, local.raft_id, self.expected, self.channel, local.incarnation, self.continues)
+        )
         # If a peer vanished at this point, no data would be unacknowledged, so the kernel would not notice.
         self.deadline = asyncio.get_running_loop().call_later(HANDSHAKE_SECONDS_MAX, self._expire)
 
@@ -334,10 +386,12 @@ class _Outbound(_Connection):
 
     def connection_lost(self, exc: Exception | None) -> None:
         super().connection_lost(exc)
+        self.changed.set()
         if hasattr(self, "deadline"):
             self.deadline.cancel()
 
     def frame(self, frame: Frame) -> None:
+        self.has_response = True
         if isinstance(frame, Rejected):
             self.owner.receiver.peer_rejected(self.peer, frame.code, frame.text)
             self.close()
@@ -347,7 +401,9 @@ class _Outbound(_Connection):
             if frame.source != self.expected or frame.incarnation != self.incarnation:
                 raise FrameError("the peer's data directory is not the one that joined")
             self.open(self.channel)
-            self.owner.opened(self)
+            self.changed.set()
+            if not self.continues:
+                self.owner.opened(self)
         else:
             raise FrameError("the first frame must be WELCOME")
 
@@ -431,10 +487,30 @@ class TlsTransport(Transport):
 
     @override
     def renew(self, *, certificate_pem: bytes, private_key_pem: bytes, authority_pem: bytes) -> None:
-        for context in (self._server_context, self._client_context):
-            load_into(
-                context, certificate_pem=certificate_pem, private_key_pem=private_key_pem, authority_pem=authority_pem
-            )
+        # New contexts, because one can forget neither an authority nor its session tickets.
+        pems = {"certificate_pem": certificate_pem, "private_key_pem": private_key_pem, "authority_pem": authority_pem}
+        before = self._server_context
+        self._server_context, self._client_context = server_context(**pems), client_context(**pems)
+        if drops_authority(before, self._server_context):
+            self._drain()
+
+    def _drain(self) -> None:
+        for connection in list(self.connections):
+            if isinstance(connection, _Outbound):  # each one, because this node may have shown its old certificate
+                connection.changed.set()
+            elif knows_issuer(self._server_context, connection.certificate_der):
+                continue
+            connection.is_draining = True
+            asyncio.get_running_loop().call_later(DRAIN_SECONDS if connection.is_open else 0, connection.abort)
+
+    @override
+    def is_draining(self) -> bool:
+        return any(connection.is_draining for connection in self.connections)
+
+    def still_trusts(self, context: ssl.SSLContext, certificate_der: bytes) -> bool:
+        """Tell whether a handshake counts; it may have begun before `renew`."""
+        is_current = context in (self._server_context, self._client_context)
+        return is_current or knows_issuer(self._server_context, certificate_der)
 
     def is_there(self, peer: int) -> None:
         """Handle a connection from a peer: it is running, so dial it without further delay."""
@@ -445,10 +521,13 @@ class TlsTransport(Transport):
             if dialed == peer and not timeout.expired():
                 timeout.reschedule(began + STALE_DIAL_SECONDS)
 
-    def close_earlier(self, peer: int, channel: Channel) -> None:
-        """Close a peer's earlier connection on a channel: its frames may come from an earlier process."""
-        for connection in [c for c in self.inbound if c.is_open and (c.peer, c.channel) == (peer, channel)]:
-            connection.close()
+    def supersede(self, new: _Inbound, hello: Hello) -> None:
+        """Continue a peer's earlier connection on a channel, or close it: its frames may come from an earlier process."""
+        for connection in [c for c in self.inbound if c.is_open and (c.peer, c.channel) == (new.peer, hello.channel)]:
+            if hello.continues:
+                connection.successor = new
+            else:
+                connection.close()
 
     def opened(self, connection: _Outbound) -> None:
         """Handle an opened connection that this node has dialed."""
@@ -521,8 +600,7 @@ class TlsTransport(Transport):
             connection.close()
         if not await _all_closed(connections):
             for connection in connections:
-                if connection.transport is not None:
-                    connection.transport.abort()
+                connection.abort()
             await _all_closed(connections)
 
     async def _dial(self, peer: int, channel: Channel, address: PeerAddress) -> None:
@@ -535,7 +613,11 @@ class TlsTransport(Transport):
             awake.clear()
             try:
                 connection = await self._connect(peer, channel, address, may_shorten=may_shorten)
+                while successor := await self._successor_of(connection, address):
+                    connection = self._open[peer, channel] = successor
                 was_open = await asyncio.shield(connection.closed)
+                if self._is_left_behind(connection):
+                    self.receiver.left_behind(peer)
             except (OSError, ssl.SSLError, asyncio.IncompleteReadError, ValueError) as error:
                 # ValueError: an invalid host name; there is no point in retrying sooner.
                 log.debug("cannot connect", extra={"peer": peer, "reason": str(error)})
@@ -555,7 +637,30 @@ class TlsTransport(Transport):
                 async with asyncio.timeout(pause * self._random()):
                     await awake.wait()
 
-    async def _connect(self, peer: int, channel: Channel, address: PeerAddress, *, may_shorten: bool) -> _Outbound:
+    async def _successor_of(self, old: _Outbound, address: PeerAddress) -> _Outbound | None:
+        """Return an open connection that takes over when this one drains; None if it ends without one."""
+        if not await old.wait_until(lambda: old.is_open and old.is_draining):
+            return None
+        try:
+            new = await self._connect(old.expected, old.channel, address, may_shorten=False, continues=True)
+        except OSError:
+            return None
+        with contextlib.ExitStack() as failure:
+            failure.callback(new.close)
+            if not await new.wait_until(lambda: new.is_open) or not old.is_open:
+                return None
+            failure.pop_all()
+        return new
+
+    def _is_left_behind(self, ended: _Outbound) -> bool:
+        """Tell whether a peer was trusted only through a link, and hung up: in TLS 1.3, the server verifies last."""
+        if ended.has_response or ended.is_draining or ended.peer != ended.expected:
+            return False
+        return not knows_issuer(self._client_context, ended.certificate_der)
+
+    async def _connect(
+        self, peer: int, channel: Channel, address: PeerAddress, *, may_shorten: bool, continues: bool = False
+    ) -> _Outbound:
         loop = asyncio.get_running_loop()
         # The kernel retries an unresponsive address for minutes, at growing intervals.
         async with asyncio.timeout(HANDSHAKE_SECONDS_MAX) as timeout:
@@ -563,7 +668,7 @@ class TlsTransport(Transport):
                 self._attempts[timeout] = peer, loop.time()
             try:
                 _, connection = await loop.create_connection(
-                    lambda: _Outbound(self, peer, channel, address.incarnation),
+                    lambda: _Outbound(self, peer, channel, address.incarnation, continues=continues),
                     address.host,
                     address.port,
                     ssl=self._client_context,

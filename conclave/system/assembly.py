@@ -44,6 +44,7 @@ from conclave.system.backup.archiving.service import TRIAL_PREFIX, Archives
 from conclave.system.backup.recovery.service import Recovery
 from conclave.system.backup.schedule import Schedule, ScheduledSnapshots
 from conclave.system.backup.snapshots import Snapshots
+from conclave.system.keys.authority import follow_authority, replace_authority
 from conclave.system.keys.batch import bound_unknown_terms
 from conclave.system.keys.members import wrap_member_secrets
 from conclave.system.keys.namespace_shares import NamespaceShares, expire_results
@@ -178,6 +179,7 @@ class VaultNode(Services):
         steer = self.timekeeper.follow_level if self.timekeeper else _nothing
         save_snapshots = self.schedule.start if self.schedule else _nothing
         rotation, seals = lifecycle.root_key_rotation, lifecycle.seal_manager
+        has_votes = lifecycle.node.takes_joins
         return [
             Work(Level.CREATED, "seal records", lifecycle.follow_seal_records, survives_restore=True),
             Work(Level.CREATED, "archive settings", self.archives.follow_settings),
@@ -193,6 +195,7 @@ class VaultNode(Services):
             Work(Level.UNSEALED, "scrubber", vault.scrubber.start),
             Work(Level.UNSEALED, "time of an unsealed node", steer, survives_restore=True),
             Work(Level.UNSEALED, "autopilot rules", lifecycle.follow_autopilot_rules),
+            Work(Level.UNSEALED, "certificate", lambda scope: follow_authority(vault, scope)),
             Work(Level.UNSEALED, "read times", reporting.record_reads, survives_restore=True),
             Work(Level.UNSEALED, "upgrade check", reporting.check_upgrade, survives_restore=True),
             Work(
@@ -211,6 +214,7 @@ class VaultNode(Services):
             Work(Level.ACTIVE, "staged records", vault.staged_records.drop),
             Work(Level.ACTIVE, "member secrets", lambda scope: wrap_member_secrets(vault, scope)),
             Work(Level.ACTIVE, "authority", lifecycle.keep_authority, survives_restore=True),
+            Work(Level.ACTIVE, "new authority", lambda scope: replace_authority(vault, scope, has_votes=has_votes)),
             Work(Level.ACTIVE, "seal", seals.keep_up, survives_restore=True),
             Work(Level.ACTIVE, "archives", self.archives.write, survives_restore=True),
             Work(Level.ACTIVE, "replication", self.replication.start, survives_restore=True),

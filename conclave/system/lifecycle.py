@@ -23,6 +23,7 @@ from msgspec import Struct, structs
 import conclave
 from conclave.cluster.errors import ClusterError, JoinRejected, NoQuorum, NotAlone, NotLeader
 from conclave.cluster.features import Feature
+from conclave.cluster.health import Check
 from conclave.cluster.replica import AutopilotRules, JoinTicket, NewMember, NodeState
 from conclave.core.audit.monitor import ALL_FAIL
 from conclave.core.background.job_runner import PAUSED
@@ -316,7 +317,8 @@ class Lifecycle:
             status |= {"cluster_name": info.name, "cluster_id": info.id}
         warning = NOT_FOUNDED if self._is_half_founded else self._unsealer.warning
         status |= {"storage_type": self.node.storage_type, "removed_from_cluster": self.condition == "removed"}
-        warnings = list(filter(None, (self.vault.membership.store_fault, warning)))
+        left_behind = self.vault.health.message(Check.AUTHORITY)
+        warnings = list(filter(None, (self.vault.membership.store_fault, left_behind, warning)))
         if self.vault.audit_broker.has_outage:  # The health report comes too late for the response to an unseal.
             warnings.append(ALL_FAIL)
         if self.vault.jobs.is_paused:

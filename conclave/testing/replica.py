@@ -4,6 +4,7 @@ Each entry is committed at once; with `holds = True`, only when `commit` or `los
 """
 
 import asyncio
+import contextlib
 import itertools
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any, Final, Self
@@ -13,6 +14,7 @@ from conclave.cluster.entry_queue import EntryQueue
 from conclave.cluster.errors import NoQuorum, NotAlone, NotLeader, Overloaded, Unreachable
 from conclave.cluster.features import PROTOCOL
 from conclave.cluster.health import Health
+from conclave.cluster.membership.authority import Authority
 from conclave.cluster.replica import (
     AutopilotRules,
     Discovery,
@@ -27,8 +29,10 @@ from conclave.cluster.replica import (
     StateMachine,
 )
 from conclave.cluster.runtime import REAL
+from conclave.storage.errors import StorageError
 
 JOINED_RAFT_ID: Final = 7
+_SUCCESSOR: Final = b", replaced"
 _unsealings = itertools.count(1)
 
 
@@ -70,6 +74,7 @@ class FakeReplica:
         self.rules = AutopilotRules()
         self.authority_key: Callable[[], bytes | None] = lambda: None
         self.authority = b"authority key"
+        self.authority_serial = 0
         self.loses_responses = False
         self.broken = asyncio.Event()  # set: whoever waits for a response of this node learns that there will be none
         self.asked: list[asyncio.Future[bytes]] = []
@@ -242,6 +247,7 @@ class FakeReplica:
                 protocol=self.network[name].protocol,
                 unsealing=self.network[name].unsealing,
                 snapshots=self.network[name].snapshots,
+                authority_serial=max(each.authority_serial for each in self.network.values()),
             )
             for number, name in enumerate(sorted(self.network))
         ]
@@ -270,7 +276,7 @@ class FakeReplica:
         pass
 
     async def admit(self, new: NewMember, authority_key_pem: bytes) -> JoinTicket:
-        assert authority_key_pem == self.authority
+        assert authority_key_pem.partition(_SUCCESSOR)[0] == self.authority
         self.admitted.append(new.node_id)
         return JoinTicket("cluster", JOINED_RAFT_ID, b"certificate", b"authority", b"membership")
 
@@ -302,11 +308,22 @@ class FakeReplica:
     def set_authority_key(self, key_pem: Callable[[], bytes | None]) -> None:
         self.authority_key = key_pem
 
+    def authority_changed(self) -> None:
+        with contextlib.suppress(StorageError):
+            self.authority_serial = Authority.decode(self.authority_key() or b"").serial
+
+    def next_authority(self, key_pem: bytes) -> bytes:
+        if key_pem.partition(_SUCCESSOR)[0] != self.authority:
+            raise NotLeader("the state has another cluster's authority")
+        old = Authority.decode(key_pem)
+        return Authority(old.key_pem + _SUCCESSOR, old.serial + 1, replaced=(b"authority",)).encode()
+
     async def own_authority(self, key_pem: bytes) -> bytes:
-        if key_pem != self.authority:
-            if len(self.network) > 1:
-                raise NotAlone("there are other members")
-            self.authority = b"another " + self.authority
+        if key_pem.partition(_SUCCESSOR)[0] == self.authority:
+            return key_pem
+        if len(self.network) > 1:
+            raise NotAlone("there are other members")
+        self.authority = b"another " + self.authority
         return self.authority
 
     async def step_down(self) -> None:

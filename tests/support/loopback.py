@@ -100,6 +100,10 @@ class LoopbackTransport:
     def renew(self, *, certificate_pem: bytes, private_key_pem: bytes, authority_pem: bytes) -> None:
         """See `Transport`. There are no certificates here."""
 
+    def is_draining(self) -> bool:
+        """See `Transport`."""
+        return False
+
     async def close(self) -> None:
         """See `Transport`."""
         self._network.detach(self)

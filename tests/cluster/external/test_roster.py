@@ -8,6 +8,7 @@ from conclave.cluster.errors import NoQuorum, NotLeader
 from conclave.cluster.external import records
 from conclave.cluster.external.records import Registration
 from conclave.cluster.external.timing import StoreTiming
+from conclave.cluster.membership.authority import Authority
 from conclave.cluster.replica import SnapshotStatus
 from conclave.cluster.transport.certificates import new_private_key
 from conclave.cluster.transport.frames import Announce
@@ -74,7 +75,7 @@ async def test_housekeeping_goes_on_after_an_unexpected_error(caplog):
     cluster = StoreCluster()
     await cluster.found()
     member = await cluster.start()
-    member.unseal(b"not a key")
+    member.unseal(Authority(b"not a key", 1, previous=cluster.head.authority).encode())
     await until(lambda: "housekeeping has failed" in caplog.messages)
 
     member.unseal(cluster.authority_key)
@@ -97,7 +98,7 @@ async def test_a_registered_node_without_the_authoritys_key_gets_no_connection()
         leader.node.serve(echo)
         stranger.node.serve_members(echo)
         await cluster.initialize(leader)
-        stranger.unseal(new_private_key())
+        stranger.unseal(Authority(new_private_key(), 1, previous=cluster.head.authority).encode())
         await until(lambda: stranger.name in names(leader) and stranger.node.leader is not None)
         member.unseal(cluster.authority_key)
         await read(member)

@@ -9,8 +9,9 @@ from msgspec import structs
 
 from conclave.cluster.errors import NotLeader
 from conclave.cluster.membership import records
+from conclave.cluster.membership.authority import Authority, Issued
 from conclave.cluster.membership.records import Identity, MembershipRecord, decode_identity
-from conclave.cluster.membership.renewal import Issued, Renewal
+from conclave.cluster.membership.renewal import Renewal
 from conclave.cluster.node.node import NodeSettings
 from conclave.cluster.raft import ConfState
 from conclave.cluster.transport.certificates import days_left, new_authority, new_private_key, new_request, sign_request
@@ -59,6 +60,7 @@ class Party:
             validity=VALIDITY,
             clock=lambda: self.seconds,
             utc_now=lambda: self.now,
+            is_draining=lambda: False,
         )
 
     async def ask(self, body: bytes, _seconds: float) -> bytes:
@@ -189,3 +191,12 @@ async def test_a_node_that_was_away_until_its_certificate_ended_takes_part_again
 
     await until(lambda: again.machine.datas == [b"meanwhile"])
     await cluster.stop()
+
+
+@pytest.mark.parametrize("is_dropped", [False, True])
+def test_the_leader_signs_for_nobody_while_it_trusts_a_replaced_authority(is_dropped: bool) -> None:
+    new = Authority(AUTHORITY_KEY).successor("c", NOW)
+    leader = Party(1, "a", (new.without_replaced() if is_dropped else new).encode())
+    leader.renewal.serial = new.serial
+
+    assert asyncio.run(leader.renewal.respond(new_request(new_private_key(), "b"), "b")) == b""

@@ -37,14 +37,14 @@ MESSAGE = Message(MessageKind.APPEND, 2, 1, 3, 4, 5, 6, (Entry(3, 6, EntryKind.N
 SNAPSHOT = Message(MessageKind.SNAPSHOT, 2, 1, 3, snapshot=Snapshot(SnapshotMeta(7, 3, ConfState((1, 2))), b"id"))
 
 GOLDEN: list[tuple[Frame, str]] = [
-    (Hello("c", 1, 2, Channel.BULK, b"i"), "0000000b010195a163010201c40169"),
+    (Hello("c", 1, 2, Channel.BULK, b"i"), "0000000c010196a163010201c40169c2"),
     (Welcome(1, b"i"), "000000070102" + "9201c40169"),
     (Messages([]), "000000040103" + "9190"),
     (Forward(1, 2, Service.MEMBERSHIP, b"b"), "000000090104" + "94010201c40162"),
     (ForwardReply(1, Outcome.NOT_LEADER, b"b", 7, 3), "0000000a0105" + "950101c401620703"),
     (
         Announce("n", "c:1", "http://a", "v", "h", None, 1, 2, 3),
-        "000000340106dc0011a16ea3633a31a8687474703a2f2f61a176a168c00102030000c20000980000cb0000000000000000c20090c2c290c0",
+        "000000350106dc0012a16ea3633a31a8687474703a2f2f61a176a168c00102030000c20000980000cb0000000000000000c20090c2c290c000",
     ),
     (ChunkRequest(b"s", b"p"), "000000090107" + "92c40173c40170"),
     (ChunkReply(b"s", b"p", b"c"), "0000000c0108" + "93c40173c40170c40163"),
@@ -80,7 +80,9 @@ def test_a_response_of_an_older_version_names_no_applied_entry() -> None:
 
 
 def test_a_frame_of_a_newer_version_may_have_fields_that_are_not_known_here() -> None:
-    newer = "000000310106dc0012a16ea3633a31a8687474703a2f2f61a176a168c00102030000c20000940000cb0000000000000000c290c007"
+    newer = (
+        "000000320106dc0013a16ea3633a31a8687474703a2f2f61a176a168c00102030000c20000940000cb0000000000000000c290c00007"
+    )
 
     assert decoded(bytes.fromhex(newer)) == Announce("n", "c:1", "http://a", "v", "h", None, 1, 2, 3)
 

@@ -105,6 +105,9 @@ class End:
     def certificate_rejected(self, peer: int) -> None:
         pass
 
+    def left_behind(self, peer: int) -> None:
+        pass
+
     def peer_disconnected(self, peer: int, channel: Channel) -> None:
         self.disconnected.append((peer, channel))
         self.change.set()

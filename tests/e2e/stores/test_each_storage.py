@@ -1,8 +1,10 @@
 """A cluster as in production, on each storage: with TLS, an automatic seal and the default workers."""
 
 import signal
+import ssl
 
 import pytest
+from cryptography import x509
 
 from tests.support.database_servers import running
 from tests.support.harness import DEFAULT_WORKERS, STATIC_SEAL, Authority, Cluster, wait_until
@@ -69,3 +71,29 @@ def test_an_archive_continues_without_a_new_base_after_its_writer_ends(tmp_path,
 
         after = archive_status(cluster)
         assert (after["state"], after["last_snapshot_url"]) == ("running", before["last_snapshot_url"])
+
+
+def authority_of(node):
+    pem = ssl.get_server_certificate(("127.0.0.1", node.cluster_port))
+    extensions = x509.load_pem_x509_certificate(pem.encode()).extensions
+    return extensions.get_extension_for_class(x509.AuthorityKeyIdentifier).value
+
+
+def test_no_write_fails_while_the_authority_is_replaced(tmp_path, storage):
+    with Cluster(tmp_path, "ab", storage=storage, seal=STATIC_SEAL) as cluster:
+        cluster.start(kv_version=1)
+        leader, standby = cluster.leader(), cluster.standbys()[0]
+        cluster.insist(standby, "POST", "secret/a", {"v": 1})
+        old, statuses = authority_of(leader), set()
+
+        def is_replaced():
+            statuses.add(standby.request("POST", "secret/a", {"v": 2}, cluster.token)[0])
+            return "replaced the cluster's authority" in leader.log.read_text()
+
+        cluster.insist(leader, "POST", "sys/rotate/all")
+        wait_until(is_replaced, "the authority is replaced")
+        assert leader.end(signal.SIGTERM) == 0
+        leader.start()
+
+        assert (statuses, cluster.get(leader, "secret/a")) == ({204}, {"v": 2})
+        assert authority_of(leader) == authority_of(standby) != old

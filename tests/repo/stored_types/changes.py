@@ -73,4 +73,6 @@ CHANGES: Final[dict[str, Change]] = {
         Feature.APPEND_ONLY_ARCHIVES, "system.routes.archives"
     ),
     "system.unseal.root_key_rotation:RootKeys.changed_ns": Harmless("Without it, the age of the root key is unknown."),
+    "cluster.transport.frames:Announce.authority_serial": Gated(Feature.KEY_EPOCHS, "system.keys.authority"),
+    "cluster.transport.frames:Hello.continues": Gated(Feature.KEY_EPOCHS, "system.keys.authority"),
 }

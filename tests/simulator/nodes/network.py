@@ -9,12 +9,14 @@ Frames are encoded and decoded as on the wire. The rules of connecting are those
 
 import asyncio
 import contextlib
+import functools
 import zlib
 from collections import deque
 from collections.abc import Callable, Mapping
 from random import Random
 from typing import Final
 
+from conclave.cluster.transport.certificates import is_issued_by, split
 from conclave.cluster.transport.frames import (
     BULK_BYTES_MAX,
     Channel,
@@ -25,7 +27,7 @@ from conclave.cluster.transport.frames import (
     Rejection,
     encode,
 )
-from conclave.cluster.transport.tls import HANDSHAKE_SECONDS_MAX, Local, PeerAddress, Receiver
+from conclave.cluster.transport.tls import DRAIN_SECONDS, HANDSHAKE_SECONDS_MAX, Local, PeerAddress, Receiver
 from tests.simulator.nodes.faults import Faults
 from tests.simulator.nodes.loop import Process, VirtualLoop
 
@@ -260,6 +262,8 @@ class SimulatedTransport:
         self.emit: Callable[[Frame, Callable[[], bool]], bool] = lambda _, send: send()  # may hold a frame back
         self.network = network
         self.receiver: Receiver | None = None
+        self.certificate_pem = self.authority_pem = b""
+        self._drains = 0
         self._address = address
         self._peers: dict[int, PeerAddress] = {}
         self._dialers: dict[tuple[int, Channel], asyncio.Task[None]] = {}
@@ -300,7 +304,36 @@ class SimulatedTransport:
                 connection.reject(rejection, text)
 
     def renew(self, *, certificate_pem: bytes, private_key_pem: bytes, authority_pem: bytes) -> None:
-        """See `Transport`. Nobody asks for a certificate here."""
+        """See `Transport`. A connection stays if both sides could dial it anew."""
+        del private_key_pem
+        before, self.certificate_pem, self.authority_pem = self.authority_pem, certificate_pem, authority_pem
+        if before and len(split(authority_pem)) < len(split(before)):
+            self._drains += 1
+            asyncio.get_running_loop().call_later(DRAIN_SECONDS, self._end_drain)
+
+    def _end_drain(self) -> None:
+        self._drains -= 1
+        for connection in list(self.network.connections):
+            ends = (connection.dialer, connection.acceptor)
+            if self in ends and not all(map(self.trusts, ends)):
+                connection.close()
+
+    def is_draining(self) -> bool:
+        """See `Transport`."""
+        return self._drains > 0
+
+    def trusts(self, other: "SimulatedTransport") -> bool:
+        """Tell whether a peer's certificate leads to a trusted authority, whatever the date."""
+        return self.authority_pem == other.authority_pem or _leads_to(other.certificate_pem, self.authority_pem)
+
+    def _shakes_hands(self, acceptor: "SimulatedTransport", peer: int, address: PeerAddress) -> bool:
+        if (acceptor.local.raft_id, acceptor.local.incarnation) != (peer, address.incarnation) or not self.trusts(
+            acceptor
+        ):
+            return False
+        if not acceptor.trusts(self) and self.receiver is not None:
+            self.receiver.left_behind(peer)
+        return acceptor.trusts(self)
 
     async def close(self) -> None:
         """See `Transport`."""
@@ -351,7 +384,7 @@ class SimulatedTransport:
                 if acceptor is None:
                     if self.receiver is not None:
                         self.receiver.peer_disconnected(peer, channel)
-                elif acceptor.local.raft_id == peer and acceptor.local.incarnation == address.incarnation:
+                elif self._shakes_hands(acceptor, peer, address):
                     connection = _Connection(self, acceptor, channel)
                     connection.greet()
                     was_open = await connection.was_open_until_its_end()
@@ -381,3 +414,8 @@ class SimulatedTransport:
             del self._open[peer, channel]
             if self.receiver is not None:
                 self.receiver.peer_disconnected(peer, channel)
+
+
+@functools.lru_cache(maxsize=256)
+def _leads_to(chain_pem: bytes, authorities_pem: bytes) -> bool:
+    return any(is_issued_by(each, authority) for each in split(chain_pem) for authority in split(authorities_pem))

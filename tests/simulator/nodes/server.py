@@ -153,6 +153,8 @@ class Server:
         self._checkers.disks[identity.raft_id] = self.disk
         local = Local(identity.cluster_id, identity.raft_id, identity.incarnation)
         self._transport = SimulatedTransport(local, self.name, self.address, self.process, self._network)
+        self._transport.certificate_pem = identity.certificate_pem
+        self._transport.authority_pem = identity.authority_pem
         return self._transport
 
     def _open_writer(self, on_fault: Callable[[str, bool], None]) -> SimulatedWriter:

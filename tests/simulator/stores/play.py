@@ -4,7 +4,8 @@ import contextlib
 from collections.abc import Callable
 from typing import Any, Final
 
-from conclave.cluster.external import compaction, node
+from conclave.cluster.external import compaction
+from conclave.cluster.membership.authority import Authority
 from conclave.storage.snapshot import stream
 from tests.simulator.mutations import replaced
 from tests.simulator.nodes.disturbances import disturb
@@ -21,7 +22,7 @@ REPLACEMENTS: Final[tuple[tuple[Any, str, object], ...]] = (
     (compaction, "TRIMMED_ENTRIES_MAX", 16),
     (compaction, "TRIMMED_CHUNKS_MAX", 2),
     (stream, "CHUNK_BYTES", 200),
-    (node, "_fingerprint", lambda _: b""),  # No seed decides a private key.
+    (Authority, "fingerprint", b""),  # No seed decides a private key.
 )
 
 

@@ -1,0 +1,125 @@
+"""The cluster's authority as the state holds it, and the two steps that replace it. Pure, apart from new keys.
+
+    replace   a new key signs the members' certificates, and they trust both authorities
+    drop      they trust only the new one
+
+The old key certifies the new one (a *link*: "new with old" in RFC 4210, section 4.4), and members present the links with
+their certificates. So they need not switch at the same time, and one that was left behind can tell why it is rejected.
+A member only moves forward along the links: an older state never brings an authority back.
+
+The stored form is the key's PEM, and after a replacement one more line.
+See docs/internals/adr/0048-replacing-the-authority.md.
+"""
+
+import base64
+import datetime as dt
+import hashlib
+from typing import Final
+
+from msgspec import Struct, msgpack, structs
+
+from conclave.cluster.transport import certificates
+from conclave.cluster.transport.certificates import LINKS_MAX, MEMBER_VALIDITY
+
+_HISTORY: Final = b"History: "
+
+
+class Issued(Struct, array_like=True, frozen=True):
+    """The response to a certificate request. Sent from node to node.
+
+    Attributes:
+        certificate_pem: the new certificate, followed by the links.
+        authority_pem: its authority's certificate, followed by those of replaced ones that are still trusted.
+    """
+
+    certificate_pem: bytes
+    authority_pem: bytes
+
+
+class Authority(Struct, array_like=True, frozen=True):
+    """An authority. Stored: new fields go last, with defaults. `known_pem` below is a member's `Issued.authority_pem`.
+
+    Attributes:
+        serial: counts the steps; members announce the one that they have completed.
+        links: PEM, the newest first.
+        replaced: the certificates of earlier authorities that are not dropped yet, PEM.
+        previous: the `fingerprint` of the one before.
+    """
+
+    key_pem: bytes
+    serial: int = 0
+    links: tuple[bytes, ...] = ()
+    replaced: tuple[bytes, ...] = ()
+    previous: bytes = b""
+
+    def __repr__(self) -> str:
+        return f"Authority(serial={self.serial})"
+
+    @staticmethod
+    def decode(stored: bytes) -> "Authority":
+        key_pem, _, history = stored.partition(_HISTORY)
+        if not history:
+            return Authority(key_pem)
+        return structs.replace(msgpack.decode(base64.b64decode(history), type=Authority), key_pem=key_pem)
+
+    def encode(self) -> bytes:
+        history = base64.b64encode(msgpack.encode(structs.replace(self, key_pem=b"")))
+        return self.key_pem + _HISTORY + history if self.serial else self.key_pem
+
+    @property
+    def fingerprint(self) -> bytes:
+        """A hash of the key, for the head of an external store."""
+        return hashlib.sha256(self.key_pem).digest()[:16]
+
+    def successor(self, cluster_id: str, now: dt.datetime) -> "Authority":
+        """Return the authority after the first step."""
+        assert len(self.replaced) < LINKS_MAX, "the members of each trusted authority need their link"
+        key_pem = certificates.new_private_key()
+        link = certificates.authority_with(key_pem, cluster_id, now, signer_pem=self.key_pem)
+        replaced = (certificates.authority_with(self.key_pem, cluster_id, now), *self.replaced)
+        return Authority(key_pem, self.serial + 1, (link, *self.links)[:LINKS_MAX], replaced, self.fingerprint)
+
+    def without_replaced(self) -> "Authority":
+        """Return the authority after the second step."""
+        return structs.replace(self, serial=self.serial + 1, replaced=())
+
+    def continues(self, known_pem: bytes) -> bool:
+        """Tell whether this is a member's authority, or a successor of it."""
+        return certificates.is_authority_key(known_pem, self.key_pem) or any(
+            certificates.is_issued_by(link, known_pem) for link in self.links
+        )
+
+    def is_adopted(self, known_pem: bytes) -> bool:
+        """Tell whether a member has a certificate of this authority, and trusts no dropped one."""
+        is_current = certificates.is_authority_key(known_pem, self.key_pem)
+        return is_current and (bool(self.replaced) or len(certificates.split(known_pem)) == 1)
+
+    def issue(
+        self,
+        request_pem: bytes,
+        *,
+        known_pem: bytes,
+        cluster_id: str,
+        raft_id: int,
+        node_id: str,
+        now: dt.datetime,
+        validity: dt.timedelta = MEMBER_VALIDITY,
+    ) -> Issued:
+        """Sign a request; raises like `sign_request`. `known_pem` is empty if the signing node has no certificate."""
+        if known_pem and certificates.is_authority_key(known_pem, self.key_pem):
+            own, *trusted = certificates.split(known_pem)
+            own = certificates.renewed_authority(own, self.key_pem, now)
+            replaced = tuple(each for each in self.replaced if each in trusted)
+        else:
+            own, replaced = certificates.authority_with(self.key_pem, cluster_id, now), self.replaced
+        certificate_pem = certificates.sign_request(
+            request_pem,
+            cluster_id=cluster_id,
+            raft_id=raft_id,
+            node_id=node_id,
+            authority_pem=own,
+            authority_key_pem=self.key_pem,
+            now=now,
+            validity=validity,
+        )
+        return Issued(b"".join((certificate_pem, *self.links)), b"".join((own, *replaced)))

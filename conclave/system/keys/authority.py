@@ -1,0 +1,210 @@
+"""Replaces the cluster's authority after a full epoch. `cluster/membership/authority.py` has the two steps.
+
+The active node commits each step, and every unsealed member follows its own state. Rules for dropping the old authority:
+
+* The running voters that have followed are a quorum.
+* Every other running member has followed, or is sealed and has the new key in its log: it follows when it is unsealed.
+* Sealed and unreachable members have had `PATIENCE_SECONDS`.
+"""
+
+import asyncio
+import contextlib
+import logging
+from collections.abc import Sequence
+from typing import Final
+
+from msgspec import Struct
+
+from conclave.cluster.errors import ClusterError
+from conclave.cluster.features import Feature
+from conclave.cluster.membership.authority import Authority
+from conclave.cluster.membership.roster import ANNOUNCED_SECONDS_MAX
+from conclave.cluster.replica import Peer
+from conclave.cluster.transport.certificates import LINKS_MAX
+from conclave.core.node.vault import Vault
+from conclave.core.scope import Scope
+from conclave.core.seal.authority import REPLACEMENT_KEY, Replacement, change_replacement, read_replacement
+from conclave.core.seal.member_secrets import read_secret, store_secret
+from conclave.core.state.local_records import AUTHORITY_KEY
+from conclave.core.state.view import AREA_CLUSTER, StateView, area_id
+from conclave.sdk.errors import RequestError
+from conclave.storage.barrier.seal import KEYRING_KEY
+from conclave.storage.errors import StorageError
+
+log = logging.getLogger(__name__)
+
+PATIENCE_SECONDS: Final = 10.0
+"""Enough for a member that is restarting, joining, or fetching the root key."""
+ROUND_SECONDS: Final = 0.25
+"""Between two looks at the members, during a replacement."""
+
+AWAITED: Final = "the cluster's new authority waits for {names}; start and unseal each, or remove it"
+LEFT_BEHIND: Final = (
+    "{name} was sealed or unreachable while the cluster's authority was replaced. Start and unseal it. If it then stays "
+    "unhealthy, it must join again: stop it, run `conclave operator raft remove-peer {name}`, and join it with an empty "
+    "data directory"
+)
+
+
+class AuthorityStatus(Struct, frozen=True):
+    """The progress of the replacement.
+
+    Attributes:
+        install_time_ns: 0 if the authority was never replaced.
+        awaited: the node ids of the members that have not completed the current step.
+        left_behind: those that missed the end, and have neither followed nor been removed.
+    """
+
+    is_done: bool
+    install_time_ns: int
+    awaited: tuple[str, ...]
+    left_behind: tuple[str, ...]
+
+    @property
+    def warnings(self) -> list[str]:
+        """What an operator can do."""
+        if self.awaited:
+            return [AWAITED.format(names=", ".join(self.awaited))]
+        return [LEFT_BEHIND.format(name=name) for name in self.left_behind]
+
+
+def authority_status(vault: Vault) -> AuthorityStatus:
+    """Return what is left of the replacement; on any unsealed node."""
+    last, authority = read_replacement(_committed(vault)), _authority(vault, _committed(vault))
+    behind = [peer for peer in vault.membership.peers() if peer.authority_serial != authority.serial]
+    is_running = last.is_running or bool(authority.replaced)
+    return AuthorityStatus(
+        is_done=not is_running and not _is_due(vault, last),
+        install_time_ns=last.install_time_ns,
+        awaited=tuple(peer.node_id for peer in behind if is_running),
+        left_behind=tuple(peer.node_id for peer in behind if peer.raft_id in last.left_behind),
+    )
+
+
+async def follow_authority(vault: Vault, scope: Scope) -> None:
+    """Tell this node's replica of each step."""
+    barrier = vault.serving_keys().barrier
+    changed = _changes(vault, scope, barrier.child_key(area_id(barrier, AREA_CLUSTER), AUTHORITY_KEY.encode()))
+    while True:
+        changed.clear()
+        with contextlib.suppress(StorageError, RequestError):  # `health` reports it, or the state is being replaced.
+            if _authority(vault, _committed(vault)).serial:
+                # After a crash, the state must have the key that can renew the stored certificate.
+                await vault.store.flush_up_to(vault.store.overlay.applied_index)
+        vault.membership.authority_changed()
+        await changed.wait()
+
+
+async def replace_authority(vault: Vault, scope: Scope, *, has_votes: bool) -> None:
+    """Commit the steps whenever a replacement is due or unfinished."""
+    changed = _changes(vault, scope, KEYRING_KEY, REPLACEMENT_KEY)
+    while True:
+        changed.clear()
+        steps = _Steps(vault, scope, has_votes=has_votes)
+        with contextlib.suppress(StorageError):  # `health` reports a corrupt state, and its repair restarts this job.
+            while not authority_status(vault).is_done:
+                try:
+                    await steps.take_next()
+                except (ClusterError, RequestError) as error:
+                    log.debug("cannot replace the cluster's authority yet", extra={"reason": str(error)})
+                await asyncio.sleep(ROUND_SECONDS)
+        await changed.wait()
+
+
+class _Steps:
+    """The active node's part in one replacement."""
+
+    def __init__(self, vault: Vault, scope: Scope, *, has_votes: bool) -> None:
+        self._vault = vault
+        self._scope = scope
+        self._has_votes = has_votes
+        self._fingerprint = b""  # of the new key
+        self._seen_at = 0.0  # when this node first saw that key
+        self._index = 0  # its applied index then
+
+    async def take_next(self) -> None:
+        """Commit the next step, if the members are ready for it."""
+        vault = self._vault
+        last, authority = read_replacement(_committed(vault)), _authority(vault, _committed(vault))
+        if _is_due(vault, last) and len(authority.replaced) < LINKS_MAX:
+            if vault.membership.cluster_version() >= Feature.KEY_EPOCHS.version:
+                new = vault.membership.next_authority(authority.encode())
+                fields = {"epoch": _full_epoch(vault), "install_time_ns": vault.store.now_ns(), "left_behind": ()}
+                await self._commit(authority, new, is_running=True, is_requested=False, **fields)
+        elif self._are_ready(authority):
+            if authority.replaced:
+                await self._commit(authority, authority.without_replaced().encode(), is_running=True)
+            else:
+                await self._finish(authority)
+
+    def _are_ready(self, authority: Authority) -> bool:
+        vault, now = self._vault, asyncio.get_running_loop().time()
+        if authority.fingerprint != self._fingerprint:
+            self._fingerprint, self._seen_at = authority.fingerprint, now
+            self._index = vault.store.overlay.applied_index
+        peers = vault.membership.peers()
+        behind = [peer for peer in peers if peer.authority_serial != authority.serial]
+        if vault.admitting or (behind and now - self._seen_at < PATIENCE_SECONDS):
+            return False
+        if not all(may_be_left(peer, self._index if self._has_votes else 0) for peer in behind):
+            return False
+        return not (self._has_votes and authority.replaced) or keeps_quorum(peers, authority.serial)
+
+    async def _finish(self, authority: Authority) -> None:
+        peers = self._vault.membership.peers() if self._has_votes else ()  # On a store, no node needs to join.
+        behind = [peer for peer in peers if peer.authority_serial != authority.serial]
+        if await self._commit(authority, None, is_running=False, left_behind=tuple(peer.raft_id for peer in behind)):
+            log.info("replaced the cluster's authority")
+            for peer in behind:
+                log.warning("a member was left behind", extra={"reason": LEFT_BEHIND.format(name=peer.node_id)})
+
+    async def _commit(self, before: Authority, after: bytes | None, **fields: object) -> bool:
+        def step(view: StateView) -> None:
+            if _authority(self._vault, view) != before:  # An earlier attempt may still be committed.
+                return
+            if after is not None:
+                store_secret(view, self._vault.serving_keys(), AUTHORITY_KEY, after)
+            change_replacement(view, **fields)
+
+        return await self._vault.commit(self._scope, step)
+
+
+def may_be_left(peer: Peer, index: int) -> bool:
+    """Tell whether a member is unreachable, or sealed with the log up to the new key's index."""
+    return not _was_heard(peer, PATIENCE_SECONDS) or (peer.is_sealed is not False and peer.last_index >= index)
+
+
+def keeps_quorum(peers: Sequence[Peer], serial: int) -> bool:
+    """Tell whether the running voters at this step are a quorum, even if autopilot promotes learners that are behind."""
+    ready = [peer for peer in peers if peer.authority_serial == serial and _was_heard(peer, ANNOUNCED_SECONDS_MAX)]
+    others = [peer for peer in peers if peer not in ready and (peer.is_voter or (peer.may_vote and peer.keeps_up))]
+    return sum(peer.is_voter for peer in ready) > len(others)
+
+
+def _was_heard(peer: Peer, seconds_max: float) -> bool:
+    return peer.last_contact_seconds is not None and peer.last_contact_seconds <= seconds_max
+
+
+def _is_due(vault: Vault, last: Replacement) -> bool:
+    return last.is_requested or _full_epoch(vault) not in (None, last.epoch)
+
+
+def _full_epoch(vault: Vault) -> tuple[int, int] | None:
+    _, keyring = vault.serving_keys().open_keyring(vault.store.overlay.get(KEYRING_KEY, uncommitted=False) or b"")
+    return max(((each.term, each.install_time_ns) for each in keyring.epochs if each.is_full), default=None)
+
+
+def _committed(vault: Vault) -> StateView:
+    return vault.view(vault.serving_keys(), vault.store.reading())
+
+
+def _authority(vault: Vault, view: StateView) -> Authority:
+    return Authority.decode(read_secret(view, vault.serving_keys(), AUTHORITY_KEY) or b"")
+
+
+def _changes(vault: Vault, scope: Scope, *keys: bytes) -> asyncio.Event:
+    """Return an event that each committed write of these storage keys sets."""
+    event = asyncio.Event()
+    for key in keys:
+        scope.defer(vault.store.overlay.subscribe(key[:16], lambda _, each: event.set() if each in keys else None))
+    return event

@@ -42,6 +42,7 @@ from conclave.core.policy.control_groups import APPROVALS_MAX
 from conclave.core.quotas.table import UNINDEXED_MAX
 from conclave.core.request.approvals import records as approvals
 from conclave.core.routing import mounts, namespaces
+from conclave.core.seal import namespace_seals
 from conclave.core.search.indexes import INDEX_BYTES_MAX
 from conclave.core.search.searching import PAGE_BYTES_MAX
 from conclave.core.state import gate
@@ -138,8 +139,8 @@ from conclave.system.importing import marker
 from conclave.system.reports import survey
 from conclave.system.reports.operations import FINDINGS_MAX
 from conclave.system.reports.recording import BATCH_NOTES_MAX
-from conclave.system.routes import namespace_seals, search
 from conclave.system.routes import namespaces as namespace_routes
+from conclave.system.routes import search
 from conclave.system.routes.archives import ARCHIVES_MAX
 from conclave.system.routes.control_groups import REASON_CHARACTERS_MAX
 from conclave.system.routes.explanations import SURVEYED_PATH_CHARACTERS_MAX

@@ -24,7 +24,7 @@ from conclave.cluster.transport.certificates import LINKS_MAX
 from conclave.core.node.vault import Vault
 from conclave.core.scope import Scope
 from conclave.core.seal.authority import REPLACEMENT_KEY, Replacement, change_replacement, read_replacement
-from conclave.core.seal.member_secrets import read_secret, store_secret
+from conclave.core.seal.member_secrets import read_secret, store_secret, wrap_secrets
 from conclave.core.state.local_records import AUTHORITY_KEY
 from conclave.core.state.view import AREA_CLUSTER, StateView, area_id
 from conclave.sdk.errors import RequestError
@@ -163,6 +163,7 @@ class _Steps:
             if _authority(self._vault, view) != before:  # An earlier attempt may still be committed.
                 return
             if after is not None:
+                wrap_secrets(view, self._vault.serving_keys())  # The upgrade may have ended just now.
                 store_secret(view, self._vault.serving_keys(), AUTHORITY_KEY, after)
             change_replacement(view, **fields)
 

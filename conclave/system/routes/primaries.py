@@ -13,6 +13,9 @@ from conclave.core.context.request_context import RequestContext, core_context
 from conclave.core.node.forwarding import NO_LEADER
 from conclave.core.node.vault import Vault
 from conclave.core.seal import rotation
+from conclave.core.seal.authority import request_new_authority
+from conclave.core.seal.member_secrets import was_exposed
+from conclave.core.state.local_records import AUTHORITY_KEY
 from conclave.core.state.role import Mode, Role, read_role, store_role
 from conclave.core.state.view import StateView
 from conclave.crypto.primitives import new_uuid
@@ -261,6 +264,8 @@ def revoke_all_but(
     """End the other pairings, and add a key term that their secondaries never get."""
     store_pairings(ctx.view, kept)
     retire_earlier_root_keys(ctx.view, vault.serving_keys())
+    if was_exposed(ctx.view, AUTHORITY_KEY):
+        request_new_authority(ctx.view)
     depth = rotation.Depth.epoch_at(vault.membership.cluster_version())
     rotation.rotate(ctx.view, vault.serving_keys(), depth=depth, ends_batch_tokens=ends_batch_tokens)
 

@@ -427,7 +427,7 @@ class Execution(Executor, Runtime):
             return cached
         found = overlay.outcome(request_id)
         if found is not None:
-            return node.keys.decrypt_outcome(request_id, found[1]) or Reply.UNKNOWN
+            return node.keys.decrypt_outcome(request_id, found[1], node.store.now_ns()) or Reply.UNKNOWN
         # Outcomes are only remembered from a certain index on; for older ones, NOT_HAPPENED would be a guess.
         return Reply.UNKNOWN if after_index + 1 < overlay.outcomes_since else Reply.NOT_HAPPENED
 

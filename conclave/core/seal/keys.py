@@ -7,7 +7,8 @@ from typing import Final, Protocol
 
 from msgspec import Struct
 
-from conclave.storage.barrier.cipher import Barrier
+from conclave.formats.durations import NANOSECONDS
+from conclave.storage.barrier.cipher import Barrier, key_term_of
 from conclave.storage.barrier.keyring import Keyring, unwrap_keyring
 from conclave.storage.barrier.seal import KEYRING_KEY
 from conclave.storage.errors import StorageError, WrongKey
@@ -18,6 +19,9 @@ log = logging.getLogger(__name__)
 ROOT_KEYS_MAX: Final = 16
 """Limit of root keys in memory: the current one, and offered or replaced ones while entries are in transit. Changes of the
 root key are rare, so a few are sufficient."""
+ENDED_OUTCOME_SECONDS_MAX: Final = 300
+"""How long after a full epoch an outcome may have an ended key term. A small state ends a term while a request from before
+the rotation is still being repeated. Later, it is a forgery in an external store's log."""
 _OUTCOME_PERSON: Final = b"conclave-outcome"
 
 
@@ -124,10 +128,13 @@ class Keys:
         """Encrypt the outcome of a forwarded request for the log."""
         return self.barrier.encrypt_record(_outcome_location(request_id), outcome)
 
-    def decrypt_outcome(self, request_id: bytes, sealed: bytes) -> bytes | None:
-        """Decrypt an outcome from the log; None if that fails (an unknown key term)."""
-        # A small state can end a key term while a request from before the rotation is still being repeated.
-        barrier = Barrier(self.barrier.keyring.for_backups()) if self.barrier.has_ended(sealed) else self.barrier
+    def decrypt_outcome(self, request_id: bytes, sealed: bytes, now_ns: int) -> bytes | None:
+        """Decrypt an outcome from the log; None if that fails (an unknown or long ended key term)."""
+        barrier, keyring = self.barrier, self.barrier.keyring
+        if barrier.has_ended(sealed):
+            ends_ns = (it.install_time_ns for it in keyring.epochs if it.is_full and it.term > key_term_of(sealed))
+            if now_ns < min(ends_ns, default=0) + ENDED_OUTCOME_SECONDS_MAX * NANOSECONDS:
+                barrier = Barrier(keyring.for_backups())
         try:
             return barrier.decrypt_record(_outcome_location(request_id), sealed)
         except StorageError:

@@ -43,7 +43,7 @@ async def test_the_clusters_keys_open_no_value_share_or_key_in_the_log() -> None
 
     opened = b"".join(
         [keys.barrier.decrypt_record(*put) for entry in entries for put in entry.puts if put[0] not in CLEAR_KEYS]
-        + [keys.decrypt_outcome(entry.request_id, entry.response) or b"" for entry in entries if entry.response]
+        + [keys.decrypt_outcome(entry.request_id, entry.response, 0) or b"" for entry in entries if entry.response]
     )
     assert b"visible value" in opened
     assert key not in opened

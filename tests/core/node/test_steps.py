@@ -149,7 +149,7 @@ def recorded(fake: FakeVault) -> list[Outcome]:
     """Return every outcome that the log holds for nodes that may ask."""
     keys = fake.vault.keys
     assert keys is not None
-    opened = [keys.decrypt_outcome(name, sealed) for name, (_, sealed) in fake.overlay._outcomes._responses.items()]
+    opened = [keys.decrypt_outcome(name, sealed, 0) for name, (_, sealed) in fake.overlay._outcomes._responses.items()]
     return [outcomes.decode(each) for each in opened if each is not None]
 
 

@@ -47,5 +47,5 @@ def test_a_recorded_outcome_opens_only_for_its_own_request():
     keys = Keys(ROOT_KEY, Barrier(OWN))
     recorded = keys.encrypt_outcome(b"one", b"a new token")
 
-    assert keys.decrypt_outcome(b"one", recorded) == b"a new token"
-    assert keys.decrypt_outcome(b"other", recorded) is None
+    assert keys.decrypt_outcome(b"one", recorded, 0) == b"a new token"
+    assert keys.decrypt_outcome(b"other", recorded, 0) is None

@@ -4,6 +4,7 @@ from msgspec import msgpack
 
 from conclave.cluster.errors import ClusterError
 from conclave.core.node import namespace_keys
+from conclave.core.seal.keys import Keys
 from conclave.core.state.view import AREA_POLICIES
 from conclave.storage.barrier.cipher import Barrier
 from conclave.storage.barrier.keyring import Keyring
@@ -30,6 +31,12 @@ async def accepts_forged_message(fake: FakeVault, leaked: Keyring) -> bool:
         return bool(await fake.vault.namespace_keys.serve(namespace_keys.MESSAGE_PREFIX + message))
     except ClusterError:
         return False
+
+
+def accepts_forged_response(fake: FakeVault, leaked: Keyring) -> bool:
+    """Tell whether a new leader would pass on the response to a forwarded request that was put into its store's log."""
+    forged = Keys(b"", Barrier(leaked)).encrypt_outcome(bytes(16), b"forged")
+    return fake.vault.serving_keys().decrypt_outcome(bytes(16), forged, fake.store.now_ns()) is not None
 
 
 async def readable_records(fake: FakeVault, keyring: Keyring) -> list[bool]:

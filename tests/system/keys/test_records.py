@@ -156,7 +156,7 @@ async def test_readers_of_an_earlier_state_find_no_corruption():
             await rotate(fake)
 
             assert fake.vault.scrubber.is_authentic(reader.applied.index, reader.pairs())
-            assert fake.vault.keys.decrypt_outcome(bytes(16), outcome) == b"done"
+            assert fake.vault.keys.decrypt_outcome(bytes(16), outcome, fake.store.now_ns()) == b"done"
             assert b"".join([piece async for piece in file])
 
 

@@ -440,7 +440,8 @@ class RootKeyRotation:
         if not vault.is_sealed or root_key not in keys.root_keys or keyring.name_key != keys.barrier.keyring.name_key:
             return False
         opened = Keys(root_key, Barrier(keyring), keys.public_key)
-        _offer_all(opened, keys.root_keys)
+        is_past_full_epoch = keyring.full_term > keys.barrier.keyring.full_term
+        _offer_all(opened, keys.root_keys[keys.root_keys.index(root_key) if is_past_full_epoch else 0 :])
         vault.unseal_with(opened)
         return True
 

@@ -6,10 +6,12 @@ import pytest
 
 from conclave.cluster.features import PROTOCOL, Feature
 from conclave.core.seal.join_proofs import open_challenge
+from conclave.core.seal.keys import Keys
 from conclave.core.seal.member_secrets import store_secret, was_exposed
 from conclave.core.state.local_records import AUTHORITY_KEY, JOIN_KEY, REKEY_RESULT, ROOT_KEYS, UNSEAL_PUBLIC_KEY
 from conclave.core.state.view import AREA_CLUSTER
 from conclave.sdk.engine import Response
+from conclave.storage.barrier.cipher import Barrier
 from conclave.storage.barrier.seal import KEYRING_KEY
 from conclave.system.lifecycle import TOO_OLD
 from conclave.system.unseal.root_key_rotation import root_key_changed_ns
@@ -201,3 +203,17 @@ async def test_a_full_rotation_replaces_the_unseal_key_of_an_automatic_seal():
 
         assert all(secrets_of(fake)[name] != old[name] for name in (JOIN_KEY, UNSEAL_PUBLIC_KEY))
         assert not readable_with_keyring(fake)
+
+
+@on_loop
+async def test_a_member_that_fetches_its_way_past_a_full_rotation_trusts_no_earlier_root_key():
+    async with started_vault() as fake:
+        behind = Keys(fake.vault.keys.root_key, Barrier(fake.vault.keys.barrier.keyring))
+        for path in ("sys/rotate/all", "sys/rotate/root"):
+            await fake.write(path)
+            behind.offer(fake.vault.keys.root_key)
+        fake.vault.seal()
+
+        assert fake.lifecycle.root_key_rotation._opens(behind)
+
+        assert behind.root_key not in fake.vault.keys.root_keys

@@ -31,11 +31,11 @@ def read_secret(view: StateView, keys: Keys, name: str) -> bytes | None:
     return None if stored is None else _opened(name, stored, keys.root_keys)
 
 
-def store_secret(view: StateView, keys: Keys, name: str, value: bytes) -> None:
-    """Replace one of these records."""
+def store_secret(view: StateView, keys: Keys, name: str, value: bytes, *, is_exposed: bool = False) -> None:
+    """Replace one of these records. `is_exposed`: see `was_exposed`."""
     assert name in MEMBER_SECRETS, "otherwise, the next root key would not wrap it again"
     if wraps_secrets(view):
-        value = _wrapped(name, value, root_key_of(view, keys), _NEVER_EXPOSED)
+        value = _wrapped(name, value, root_key_of(view, keys), _ONCE_EXPOSED if is_exposed else _NEVER_EXPOSED)
     view.area(AREA_CLUSTER).put(name, value)
 
 

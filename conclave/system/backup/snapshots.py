@@ -50,7 +50,7 @@ from conclave.core.background.comparison import Match
 from conclave.core.levels import Level
 from conclave.core.seal.batch_keys import close_earlier_terms
 from conclave.core.seal.keys import Keys
-from conclave.core.seal.member_secrets import read_secret, store_secret
+from conclave.core.seal.member_secrets import read_secret, store_secret, was_exposed
 from conclave.core.state.clock import note_restore
 from conclave.core.state.local_records import AUTHORITY_KEY, REPLICATION_DIRECTORY
 from conclave.core.state.state_machine import RESTORING, ReplicatedState
@@ -362,9 +362,12 @@ class Snapshots:
             with replacing_state(vault, changes_keys=True) as staging:
                 await staging.settle()
                 self._require_keys(keys)
-                authority_key = read_secret(vault.view(keys, store.reading()), keys, AUTHORITY_KEY)
+                live = vault.view(keys, store.reading())
+                authority_key, is_exposed = read_secret(live, keys, AUTHORITY_KEY), was_exposed(live, AUTHORITY_KEY)
                 assert authority_key is not None, "written when the cluster was founded"
-                store_secret(copy.view(), Keys(root_key, copy.barrier), AUTHORITY_KEY, authority_key)
+                store_secret(
+                    copy.view(), Keys(root_key, copy.barrier), AUTHORITY_KEY, authority_key, is_exposed=is_exposed
+                )
                 note_restore(copy.view())
                 close_earlier_terms(copy.view(), keyring)
                 setbacks = await self._compare(None)

@@ -5,7 +5,9 @@ import contextlib
 import pytest
 
 from conclave.cluster.replica import NodeState
+from conclave.core.seal.member_secrets import was_exposed
 from conclave.core.state.clock import last_restore
+from conclave.core.state.local_records import AUTHORITY_KEY
 from conclave.sdk.engine import Response
 from conclave.storage.state.writeset import Stage
 from conclave.system.backup.snapshots import JOINING, NOT_ALONE, UNABLE
@@ -14,6 +16,7 @@ from conclave.system.unseal.foreign_seal import SEAL_PREFIX, confirm_seal
 from tests.clients import rejection
 from tests.e2e.seals.test_vaults import Key, founded
 from tests.support.fakes import FakeVault, on_loop, until
+from tests.support.forgeries.members import store_as_older_release
 from tests.system.snapshot_files import DRY_RUN, FORCE, reported, restore, restoring_held_at, saved, value, written
 
 
@@ -61,6 +64,17 @@ async def test_all_members_unseal_the_restored_state_and_keep_their_authority():
             assert each.lifecycle.seal_config() == old.lifecycle.seal_config()
             assert each.vault.keys.barrier.keyring.active > old.vault.keys.barrier.keyring.active
         assert last_restore(nodes[0].view()).time_ns
+
+
+@on_loop
+async def test_an_authority_that_a_secondary_may_know_still_counts_as_exposed():
+    async with clusters(Key("a")) as (old, (leader, *_)):
+        await store_as_older_release(leader)
+
+        assert await restore(leader, await saved(old), FORCE) == Response()
+
+        await until(lambda: not leader.vault.is_sealed)
+        assert was_exposed(leader.view(), AUTHORITY_KEY)
 
 
 @pytest.mark.parametrize("old_key", [None, "b"])

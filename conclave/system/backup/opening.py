@@ -198,6 +198,9 @@ async def verify(
         await vault.store.in_thread(partial(replay.authenticate, keyring))
     elif takes_other_keys:
         check_clear_records(clear)  # Otherwise, no shares could unseal the state.
+        if keys and keys.barrier.keyring.full_term:  # An earlier primary's file must not bring ended keys back.
+            with contextlib.suppress(WrongKey, SnapshotMismatch):
+                keyring = await _shared_keyring(vault.store, replay, keys.barrier.keyring.for_backups())
     elif keys and vault.role.is_primary:
         keyring = await _shared_keyring(vault.store, replay, keys.barrier.keyring.for_backups())
     else:

@@ -28,29 +28,29 @@ class Leak(NamedTuple):
     last_index: int
 
 
-async def leak_of(primary) -> Leak:
+async def leak_of(primary):
     await primary.archived()
     fake, archive = primary.fake, Archive(DirectoryStore(primary.path), "vault-snapshot")
     pairings = [(it.public_key, it.secret) for it in read_pairings(fake.view()).values()]
     return Leak(archive, fake.vault.keys.barrier.keyring, pairings, await saved(fake), fake.overlay.applied_index)
 
 
-def has_forgery(fake) -> bool:
+def has_forgery(fake):
     return fake.overlay.get(KEY, uncommitted=False) is not None
 
 
-async def forge_write(leak: Leak) -> None:
+async def forge_write(leak):
     """Append a segment under the old key term."""
     await _append(leak, leak.keyring)
 
 
-async def forge_keyring(leak: Leak) -> None:
+async def forge_keyring(leak):
     """Append one under an invented key term and epoch, which it sends to the secondaries."""
     keyring = leak.keyring.rotate(0, after=99).with_epoch(is_full=False)
     await _append(leak, keyring, keyrings=encrypt_keyrings(keyring, leak.pairings))
 
 
-async def forge_base(leak: Leak) -> None:
+async def forge_base(leak):
     """Start again from the old state, with a copy of the newest real keyrings."""
     archive = leak.archive
     headers = [(await archive.require(number)).header for number in await archive.numbers()]
@@ -64,7 +64,7 @@ async def forge_base(leak: Leak) -> None:
     await _append(leak, leak.keyring, keyrings=keyrings, base=base, reset_ns=headers[-1].until_ns + 1)
 
 
-async def forge_head(leak: Leak) -> None:
+async def forge_head(leak):
     """Replace the last write, and keep the position, so that the next writer may continue there."""
     archive, segments = leak.archive, [await leak.archive.head()]
     while not segments[-1].entries:
@@ -75,12 +75,12 @@ async def forge_head(leak: Leak) -> None:
     assert await archive.append(encode_segment(header, [_entry(leak.keyring, header)], keyring))
 
 
-async def newest_bundle(archive: Archive) -> bytes:
+async def newest_bundle(archive):
     last = (await archive.head()).header
     return b"".join([piece async for piece in fetch(archive, Plan(last, last.until_ns, last.last.index))])
 
 
-async def _append(leak: Leak, keyring: Keyring, **fields) -> None:
+async def _append(leak, keyring, **fields):
     head, term = await leak.archive.head(), keyring.active
     old = head.header = structs.replace(
         head.header, next_key_term=term, base=structs.replace(head.header.base, key_term=term)
@@ -92,6 +92,6 @@ async def _append(leak: Leak, keyring: Keyring, **fields) -> None:
     assert await leak.archive.append(encode_segment(header, [_entry(keyring, header)], keyring))
 
 
-def _entry(keyring: Keyring, header) -> Entry:
+def _entry(keyring, header):
     write_set = WriteSet(header.last.time_ns, [(KEY, Barrier(keyring).encrypt_record(KEY, b"forged"))])
     return Entry(header.last.index, header.last.term, header.until_ns, write_set.encode())

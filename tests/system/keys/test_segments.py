@@ -20,8 +20,8 @@ from tests.support.replication import DR, paired, sites, switch_over
 from tests.system.snapshot_files import restore
 
 REVOKE = DR + "primary/revoke-secondary", {"id": "north"}
-ROTATE_ALL = "sys/rotate/all", {}
-NOTHING = "secret/data/a", {"data": {}}
+ROTATE_ALL: tuple[str, dict[str, object]] = "sys/rotate/all", {}
+NOTHING: tuple[str, dict[str, object]] = "secret/data/a", {"data": {}}
 
 
 @pytest.mark.parametrize("forge", [forge_write, forge_keyring, forge_base])

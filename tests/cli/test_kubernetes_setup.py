@@ -131,6 +131,8 @@ def test_each_plugin_may_do_only_its_own_job(operator):
         (kms, "transit/encrypt/other"),
     ]
     assert [operator.send("PUT", path, token)[0] for token, path in denied] == [403] * len(denied)
+    for path in (f"transit/export/encryption-key/{key}", f"transit/backup/{key}"):
+        assert operator.send("GET", path, kms)[0] == 403
 
 
 def test_rules_and_keys_stay_the_operators_even_with_overwrite(operator):

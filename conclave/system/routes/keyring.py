@@ -13,7 +13,6 @@ from msgspec import Meta, Struct
 from conclave.core.context.request_context import RequestContext
 from conclave.core.node.vault import Vault
 from conclave.core.seal import rotation
-from conclave.core.seal.keys import Keys
 from conclave.formats.duration_fields import Seconds
 from conclave.formats.timestamps import rfc3339
 from conclave.sdk.engine import Feature, Response, Works, operation
@@ -21,6 +20,7 @@ from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.marks import keeps_omitted, needs
 from conclave.sdk.hints import hints
 from conclave.system.keys.batch import EXPIRY_FIELD, old_keys_expiry
+from conclave.system.keys.inventory import NAMESPACES_MAX, install_times, namespace_install_times
 
 RevokesBatchTokens = Annotated[
     bool, Meta(description="End all batch tokens, which the old keys could forge."), needs(Feature.KEY_EPOCHS)
@@ -50,25 +50,29 @@ class KeyringOperations:
 
     @operation("key-status", read=True, writes=True, works=Works.ON_SECONDARY)
     @hints(title="Encryption key status", is_viewable=True)
-    def key_status(self, ctx: RequestContext) -> Response:
-        """Show the term of the encryption key, its time of installation, and the number of encryptions."""
-        barrier = self._keys().barrier
+    async def key_status(self, ctx: RequestContext) -> Response:
+        """Show the newest and the oldest key term, the number of encryptions, and when each key was installed."""
+        keys = self.vault.serving_keys()
+        barrier, view = keys.barrier, self.vault.view(keys, self.vault.store.reading())
         active = barrier.keyring.active
         data: dict[str, Any] = {
             "term": active,
             "oldest_term": barrier.keyring.oldest_term,
             "install_time": rfc3339(ctx.to_wall(barrier.keyring.terms[active].install_time_ns)),
             "encryptions": barrier.encryption_count,
-            EXPIRY_FIELD: old_keys_expiry(self.vault, ctx.view),
+            EXPIRY_FIELD: old_keys_expiry(self.vault, view),
+            "install_times": install_times(view, keys),
         }
-        return Response(data, is_doubled=True)
+        data["namespace_install_times"], has_all = await namespace_install_times(view)
+        warnings = [] if has_all else [f"only {NAMESPACES_MAX} namespaces were searched for keys of their own"]
+        return Response(data, warnings=warnings, is_doubled=True)
 
     @operation("rotate", update=NewKey, sudo=True)
     @operation("rotate/keyring", update=NewKey, sudo=True)
     @hints(title="Rotate the encryption key", destroys="")
     def rotate(self, ctx: RequestContext, body: NewKey) -> Response:
         """Rotate the encryption key; existing data keeps its old key."""
-        rotation.rotate(ctx.view, self._keys(), ends_batch_tokens=body.revoke_batch_tokens)
+        rotation.rotate(ctx.view, self.vault.serving_keys(), ends_batch_tokens=body.revoke_batch_tokens)
         return Response()
 
     @operation("rotate/config", read=True, sudo=True)
@@ -101,11 +105,6 @@ class KeyringOperations:
         set_fields = {name: value for name, value in given.items() if value is not None}
         rotation.write_config(ctx.view, msgspec.structs.replace(rotation.read_config(ctx.view), **set_fields))
         return Response()
-
-    def _keys(self) -> Keys:
-        keys = self.vault.keys
-        assert keys is not None, "only unsealed nodes get here"
-        return keys
 
 
 def _check_operations(count: int) -> None:

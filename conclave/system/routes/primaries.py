@@ -49,6 +49,11 @@ FORGEABLE: Final = (
     "The secondary's keys can forge batch tokens until {time}. To end all batch tokens now, repeat this request with "
     "revoke_batch_tokens=true and without an id."
 )
+NEW_AUTHORITY: Final = (
+    "An older release let secondaries read the key of the cluster's authority, so it is replaced as soon as all nodes are "
+    "upgraded. A sealed member is then cut off until it is unsealed, and a Raft member that is down must join again. "
+    "`conclave read sys/rotate/all` shows the progress."
+)
 UNFINISHED: Final = (
     "this cluster accepts no more writes, but its last ones are not archived yet; "
     "repeat the request until it succeeds, before you promote a secondary. If one is promoted already, use force=true"
@@ -266,6 +271,7 @@ def revoke_all_but(
     retire_earlier_root_keys(ctx.view, vault.serving_keys())
     if was_exposed(ctx.view, AUTHORITY_KEY):
         request_new_authority(ctx.view)
+        ctx.warn(NEW_AUTHORITY)
     depth = rotation.Depth.epoch_at(vault.membership.cluster_version())
     rotation.rotate(ctx.view, vault.serving_keys(), depth=depth, ends_batch_tokens=ends_batch_tokens)
 

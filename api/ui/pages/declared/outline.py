@@ -84,7 +84,8 @@ class Endpoint(Struct, frozen=True, eq=False):
 
     @property
     def is_setting(self) -> bool:
-        return self.is_record and not self.placeholders and self.update is not None and self.update.declared.writes
+        is_written = self.update is not None and self.update.declared.writes and not self.update.hints.wipes
+        return self.is_record and not self.placeholders and is_written
 
     @property
     def is_editable(self) -> bool:

@@ -4,6 +4,8 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
+from markupsafe import Markup
+
 from conclave.api.ui import confidential, filters
 from conclave.api.ui.forms import common_names, flattened
 from conclave.sdk.fields.descriptions import Field
@@ -11,6 +13,7 @@ from conclave.sdk.fields.descriptions import Field
 UNFOLDED_ROWS_MAX: Final = 10
 """A longer record folds its empty and default values away."""
 
+_SENTENCES: Final = ("effects", "warnings")
 _DURATION_NAME: Final = re.compile(r"(?:\A|_)(?:ttl|period|duration)\Z")
 _TIME_NAME: Final = re.compile(r"(?:\A|_)(?:time|expiration|at)\Z")
 _TIME: Final = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d+)?(?:Z|[-+]\d\d:\d\d)")
@@ -55,6 +58,10 @@ def row_of(field: Field, value: Any) -> Row:
 def _readable(field: Field, value: Any) -> Any:
     if isinstance(value, str) and _TIME.fullmatch(value):
         return filters.moment(value)
+    if isinstance(value, dict) and field.name.endswith("_times"):
+        return {name: _readable(Field(""), each) for name, each in value.items()}
+    if isinstance(value, list) and value and field.name in _SENTENCES:
+        return Markup("<br><br>").join(value)
     is_duration = field.is_seconds or _DURATION_NAME.search(field.name)
     if is_duration and value in (0, "0s") and value is not False:
         return "Not set"

@@ -1,0 +1,60 @@
+"""The long-lived keys that a full rotation replaces, and their ages.
+
+A key that was never replaced has no date of its own, and counts as old as the first key term.
+"""
+
+from collections.abc import Callable
+from itertools import islice
+from typing import Final
+
+from conclave.core.seal.authority import read_replacement
+from conclave.core.seal.keys import Keys
+from conclave.core.state.view import StateView
+from conclave.formats.timestamps import rfc3339
+from conclave.sdk.cooperative import cooperatively
+from conclave.storage.barrier.derived_keys import derived_install_time_ns
+from conclave.storage.barrier.keyring import FIRST_TERM
+from conclave.system.keys.namespaces import NAMESPACES_AT_ONCE
+from conclave.system.unseal.root_key_rotation import earlier_root_keys, root_key_changed_ns
+
+NAMESPACES_MAX: Final = 1000
+"""A status looks at no more, because monitors poll it."""
+
+
+def _root_ns(view: StateView, keys: Keys) -> int:
+    return root_key_changed_ns(view, keys) if earlier_root_keys(view, keys) else _term_ns(keys, FIRST_TERM)
+
+
+def _term_ns(keys: Keys, term: int) -> int:
+    terms = keys.barrier.keyring.terms
+    return terms[min(each for each in terms if each >= term)].install_time_ns  # A restore leaves gaps.
+
+
+KEYS: Final[dict[str, Callable[[StateView, Keys], int]]] = {
+    "root": _root_ns,
+    "data": lambda _, keys: _term_ns(keys, keys.barrier.keyring.active),
+    "oldest_data": lambda _, keys: _term_ns(keys, keys.barrier.keyring.oldest_term),
+    "authority": lambda view, keys: read_replacement(view).install_time_ns or _term_ns(keys, FIRST_TERM),
+    "join": _root_ns,
+    "batch": lambda _, keys: _term_ns(keys, keys.barrier.keyring.active),
+    "cookie": lambda _, keys: derived_install_time_ns(keys.barrier.keyring),
+    "audit_chain": lambda _, keys: derived_install_time_ns(keys.barrier.keyring),
+}
+"""Each key's name in the API, and the cluster's time of its installation; 0 if an older release has not stored that."""
+
+
+def install_times(view: StateView, keys: Keys) -> dict[str, str | None]:
+    """Return the date of each of `KEYS`, if it is known."""
+    times_ns = {name: read(view, keys) for name, read in KEYS.items()}
+    return {name: rfc3339(view.to_wall(time_ns)) if time_ns else None for name, time_ns in times_ns.items()}
+
+
+async def namespace_install_times(root: StateView) -> tuple[dict[str, str], bool]:
+    """Return the dates of the namespaces' own keys by their paths, and whether those are all."""
+    namespaces = root.namespaces.descendants(root.namespace)
+    found = [
+        (each.path, rfc3339(root.to_wall(each.seal.rotated_ns or each.created_ns)))
+        async for each in cooperatively(islice(namespaces, NAMESPACES_MAX), NAMESPACES_AT_ONCE)
+        if each.seal and not each.is_deleting
+    ]
+    return dict(sorted(found)), next(namespaces, None) is None

@@ -1,17 +1,19 @@
 """Operation of a node: initialisation, sealing and unsealing, encryption keys, members."""
 
+import time
 from typing import Any, Final
 
 from conclave.cli import batch_keys
 from conclave.cli.command import FORMAT, Call, command, doing
 from conclave.cli.commands.status import show_seal_status
 from conclave.cli.flags import Flag, Kind
-from conclave.cli.output import record, show_document
+from conclave.cli.output import record, show_document, show_warnings
 from conclave.cli.public_keys import public_key, public_keys
 from conclave.cli.reading import document
 from conclave.cli.table import columns, table
-from conclave.client.errors import EXIT_OK, EXIT_SERVER, ServerError
+from conclave.client.errors import EXIT_OK, EXIT_SERVER, ServerError, UsageError
 from conclave.formats.documents import cell, scalar
+from conclave.formats.durations import NANOSECONDS, format_short
 from conclave.formats.text import clean_value
 
 SHARES: Final = Flag("key-shares", "Number of shares of the unseal key.", Kind.INTEGER, 5, aliases=("n",))
@@ -174,9 +176,10 @@ def step_down(call: Call) -> int:
 
 @command("operator key-status [options]", FORMAT)
 def key_status(call: Call) -> int:
-    """Print the term and age of the current encryption key."""
+    """Print the term of the current encryption key, and the age of each key."""
     with doing("Error reading key status"):
         response = call.client.fetch("GET", "sys/key-status")
+    show_warnings(call, response.get("warnings"))
     return _show_key_status(call, response.get("data") or response)
 
 
@@ -184,6 +187,8 @@ def _show_key_status(call: Call, data: dict[str, Any]) -> int:
     shown = record(
         term=data.get("term", 0), install_time=data.get("install_time", ""), encryptions=data.get("encryptions", 0)
     )
+    additions = ("oldest_term", "install_times", "namespace_install_times", batch_keys.EXPIRY)
+    shown.update({name: data[name] for name in additions if name in data})
     if show_document(call, shown):
         return EXIT_OK
     rows = [
@@ -191,9 +196,25 @@ def _show_key_status(call: Call, data: dict[str, Any]) -> int:
         ["Install Time", _short_time(str(shown["install_time"]))],
         ["Encryption Count", cell(shown["encryptions"])],
     ]
+    if "oldest_term" in data:
+        rows.append(["Oldest Term", cell(data["oldest_term"])])
     call.out(columns(rows))
+    ages = [_age_row(name.replace("_", " "), stamp) for name, stamp in data.get("install_times", {}).items()]
+    ages += [_age_row(f"namespace {path}", stamp) for path, stamp in data.get("namespace_install_times", {}).items()]
+    if ages:
+        call.out("\n" + table(["Key", "Installed", "Age"], ages))
     batch_keys.show_expiry(call, data)
     return EXIT_OK
+
+
+def _age_row(name: str, stamp: str | None) -> list[str]:
+    from conclave.formats.timestamps import parse_rfc3339
+
+    if not stamp:
+        return [name, "unknown", "unknown"]
+    seconds = max(0, time.time_ns() - parse_rfc3339(stamp)) // NANOSECONDS
+    days = seconds // 86_400
+    return [name, _short_time(stamp), f"{days}d" if days else format_short(seconds)]
 
 
 def _short_time(stamp: str) -> str:
@@ -206,9 +227,30 @@ def _short_time(stamp: str) -> str:
         return stamp
 
 
-@command("operator rotate [options]", FORMAT, batch_keys.REVOKE)
+@command(
+    "operator rotate [options]",
+    FORMAT,
+    batch_keys.REVOKE,
+    Flag(
+        "all", "Replace all keys, and encrypt all records again. Batch tokens and browser sessions end.", Kind.BOOLEAN
+    ),
+    Flag("force", "With -all: do not ask for confirmation.", Kind.BOOLEAN),
+)
 def rotate(call: Call) -> int:
-    """Create a new encryption key for new data; existing data stays readable."""
+    """Create a new encryption key for new data; existing data stays readable.
+
+    After a leak, -all replaces every key. It asks first, shows the progress, and returns when it is done. If it is
+    interrupted, the server goes on; run it again to resume waiting. It needs read, update and sudo on sys/rotate/all.
+
+        $ conclave operator rotate
+        $ conclave operator rotate -all
+    """
+    if call.flags.boolean("all"):
+        from conclave.cli.full_rotation import rotate_all
+
+        return rotate_all(call)
+    if call.flags.boolean("force"):
+        raise UsageError("-force needs -all")
     with doing("Error rotating key"):
         call.client.request("POST", "sys/rotate", body=batch_keys.revocation(call) or None)
     with doing("The key was rotated. Error reading key status"):  # The client's own batch token may have ended.

@@ -113,6 +113,7 @@ nav:
               - Count clients: guides/operate/usage.md
           - Keys and backups:
               - Keys: guides/operate/keys.md
+              - Something has leaked: guides/operate/leak.md
               - Automatic unseal: guides/operate/auto-unseal.md
               - Backups: guides/operate/backups.md
               - Recover what was deleted: guides/operate/recovering.md

@@ -29,10 +29,11 @@ from conclave.core.state.clock import (
     note_gap,
     note_step,
     stored_offset_ns,
+    stored_steps,
     unconfirmed_ns,
     unrecorded_ns,
 )
-from conclave.core.state.clock_gate import ClockGate
+from conclave.core.state.clock_steps import Steps, uncorrected_ns
 from conclave.core.state.state_machine import ProposalResult, result_of
 from conclave.formats.durations import NANOSECONDS
 from conclave.sdk.errors import Unavailable
@@ -78,10 +79,12 @@ class Timekeeper:
         clock.served_ns = self._file.read_ns() if self._file else 0
         self._clocks = node.replica.clocks
         self._accepted_ns = self._unconfirmed_ns = 0
+        self._steps: Steps = ()
         self._set_at_ns = 0  # when the wall clock was last set, by the steady clock
         self._is_in_doubt = False
         sources = (time.time_ns, boot_ns) if has_real_clocks else (self._clocks.own_wall_ns, self._clocks.steady_ns)
-        self._gate = node.store.clock_gate = ClockGate(*sources, self.steer)
+        self._gate = node.store.clock_gate
+        self._gate.connect(*sources, self.steer)
         self._failing_since_ns: dict[Check, int] = {}
         self._clocks.connect(clock.progress, self.steer)
         self.steer()
@@ -124,14 +127,14 @@ class Timekeeper:
             with contextlib.suppress(StorageError):  # The scrubber reports it; the last value stays.
                 view = node.view(node.keys, node.store.reading())
                 self._accept(stored_offset_ns(view, ACCEPTED))
-                self._unconfirmed_ns = unconfirmed_ns(view)
+                self._steps, self._unconfirmed_ns = stored_steps(view), unconfirmed_ns(view)
         if was_set := self._gate.take_step():
             self._set_at_ns = clocks.steady_ns()
         began_ns, found = clocks.steady_ns(), clocks.compare()
         cautious_ns = clocks.cautious_ns(found)
         expected_ns = (found.wall_ns if cautious_ns is None else cautious_ns) + self._accepted_ns
         if not self._clock.is_settled:  # A restart must not turn a recorded step into revocations.
-            expected_ns -= self._unconfirmed_ns
+            expected_ns -= uncorrected_ns(self._steps, self._unconfirmed_ns, expected_ns - node.store.overlay.now_ns)
         self._clock.steer(expected_ns, clocks.guide(), is_agreed=cautious_ns is None, is_active=node.leads)
         ahead_ns = self._clock.now_ns() - found.wall_ns
         if abs(ahead_ns) < AHEAD_NS_MIN:

@@ -432,17 +432,18 @@ def test_lifetimes_stay_true_in_a_cluster_whose_time_was_reset(old, ahead):
     fake = old.vault.fake
     fake.store.ahead_ns = fake.pipeline.ahead_ns = ahead * SECOND
     old.now -= ahead
-    parent = old.token("parent")
+    parent = old.token("parent", explicit_max_ttl=HOUR * SECOND)
     tokens = parent, old.batch({3: parent.encode()}), old.token("dead", left=-5), old.batch({10: SECOND})
     old.secret("valid", parent)
     old.secret("expired", parent, left=-5)
     with pytest.raises(AssertionError, match="sys/clock/reset"):
         old.run()
 
-    old.vault.write("sys/clock/reset")
+    old.vault.write("sys/clock/reset", {"revoke_expired": True})
     old.run()
 
-    assert old.valid(*tokens) == [True, ahead > 0, False, False]  # A batch token from before a step loses its length.
+    assert old.valid(*tokens) == [True, True, False, False]
     assert old.revoked() == {"expired"}
+    assert old.vault.write("auth/token/renew", {"token": parent}).auth.lease_duration > HOUR - 100
     old.vault.pass_time(HOUR)
     assert not any(old.valid(*tokens))

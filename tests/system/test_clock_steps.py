@@ -1,14 +1,25 @@
 """A pause that the steady clock misses: credentials are rejected at once, and revoked only when an operator says so."""
 
 import asyncio
+from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import pytest
+from msgspec import msgpack
 
+from conclave.core.login import tickets
+from conclave.core.state.clock import NOTIFIED, Restore, stored_steps
 from conclave.core.state.clock_steps import STEPS_MAX, Steps, extended, length_since_ns
+from conclave.core.state.view import AREA_CLUSTER
 from conclave.sdk.engine import Response
-from tests.support.clocks import HOUR, Machine, exchange
-from tests.support.fakes import data_of, on_loop, started_standby
+from conclave.system.keys.batch import EXPIRY_FIELD
+from tests.support.accounts import Accounts
+from tests.support.clocks import HOUR, Machine, World, exchange
+from tests.support.fakes import data_of, on_loop, started_standby, started_vault
+from tests.support.forgeries.batch import accepts, forge_batch_token
+from tests.support.replication import paired
+from tests.support.subscriptions import subscribe
 from tests.system.snapshot_files import restore, saved
 from tests.system.test_timekeeper import Node, restart, single
 
@@ -198,6 +209,189 @@ async def test_a_policy_with_a_ttl_ends_by_the_wall_clock() -> None:
         for seconds in (0, DAY, 0):
             step(node, seconds)
             assert isinstance(await node.fake.read("sys/mounts", token=token), Response) == (not seconds)
+
+
+async def _policy(node: Node) -> tuple[str, dict[str, Any]]:
+    await node.fake.write("sys/policies/acl/a", {"policy": 'path "*" { capabilities = ["read"] }', "ttl": HOUR})
+    return "sys/capabilities", {"token": await created(node, ttl=2 * DAY, policies=["a"]), "path": "a"}
+
+
+@on_loop
+async def test_a_pause_ends_what_was_made_with_a_wrong_clock_before_it() -> None:
+    async with single() as node:
+        step(node, DAY)
+        login, query = await _secret_id(node), await _policy(node)
+        step(node, 0)
+        assert isinstance(await node.fake.write(*login), Response)
+
+        step(node, 2 * HOUR)
+
+        is_accepted = isinstance(await node.fake.write(*login), Response)
+        assert (is_accepted, data_of(await node.fake.write(*query))["a"]) == (False, ["deny"])
+
+
+@pytest.mark.parametrize(("first", "ttls"), [(DAY, (HOUR - 3, HOUR - 2)), (HOUR, (HOUR - 3, 2 * HOUR - 2))])
+@on_loop
+async def test_a_correction_undoes_its_own_step_of_two(first: int, ttls: tuple[int, int]) -> None:
+    async with single() as node:
+        before = await node.token(2 * HOUR)
+        step(node, first)
+        between = await node.token(2 * HOUR)
+        step(node, DAY + HOUR)
+        await node.wait(0)
+
+        step(node, HOUR)
+
+        assert (await node.ttl(before), await node.ttl(between)) == ttls
+
+
+@pytest.mark.parametrize(("wrong", "conditions"), [(0, []), (DAY, ["cluster_time"])])
+@on_loop
+async def test_a_stop_counts_for_the_tokens_from_after_a_step(wrong: int, conditions: list[str]) -> None:
+    async with single() as node:
+        step(node, DAY)
+        short, long = await node.token(), await node.token(3 * HOUR)
+
+        again = await restart(node, 2 * HOUR - 4, wrong)
+        await again.wait(4)
+
+        assert (await again.ttl(short), await again.ttl(long), again.conditions) == (None, HOUR, conditions)
+
+
+@on_loop
+async def test_a_renewal_with_a_wrong_clock_leaves_the_maximum() -> None:
+    async with single() as node:
+        token = await created(node, ttl=2 * DAY, explicit_max_ttl=3 * DAY)
+
+        for seconds in (DAY, 0):
+            step(node, seconds)
+            await node.fake.write("auth/token/renew-self", {"increment": 9 * DAY}, token=token)
+
+        assert await node.ttl(token) == 3 * DAY - 2
+
+
+@pytest.mark.parametrize(("notified", "ttl"), [([], HOUR - 1), ([(), 0, 0, True], None)])
+@on_loop
+async def test_an_offset_from_an_older_release_logs_nobody_out(notified: list[object], ttl: int | None) -> None:
+    async with single() as node:
+        token = await node.token()
+        with mock.patch("conclave.system.timekeeper.note_step"):
+            step(node, DAY)
+            await node.wait(0)
+            (view := node.fake.view()).area(AREA_CLUSTER).put(NOTIFIED, msgpack.encode([-DAY * 10**9, *notified]))
+            await node.fake.commit(view)
+
+        await node.wait(0)
+
+        assert await node.ttl(token) == ttl
+        step(node, DAY + HOUR)
+        assert await node.ttl(token) is None
+
+
+@pytest.mark.parametrize("field", ["created_ns", "renewed_ns", "ttl_seconds"])
+@on_loop
+async def test_an_old_batch_key_ends_at_its_printed_date(field: str) -> None:
+    async with single() as node:
+        real = await node.token(HOUR, "batch")
+        forged = forge_batch_token(node.fake.vault.keys.barrier.keyring, **{field: node.world.now_ns + DAY * 10**9})
+        await node.fake.write("sys/rotate")
+        date = data_of(await node.fake.read("sys/key-status"))[EXPIRY_FIELD]
+
+        for seconds, expected in ((2 * HOUR, (False, None, None)), (2998, (True, 600, date))):
+            step(node, seconds)
+
+            shown = data_of(await node.fake.read("sys/key-status"))[EXPIRY_FIELD]
+            assert (await accepts(node.fake, forged), await node.ttl(real), shown) == expected
+
+
+@on_loop
+async def test_an_accepted_step_revokes_no_more_after_the_clock_has_gone_back() -> None:
+    async with single() as node:
+        await node.token(DAY + 100)
+        await node.token(2 * DAY)
+        step(node, DAY)
+        await node.fake.write("sys/clock/reset", {"revoke_expired": True})
+
+        step(node, 2)
+        await node.wait(200)
+
+        assert await stored_tokens(node) == 2
+
+
+@pytest.mark.parametrize("stalled_at", range(12))
+@on_loop
+async def test_a_stall_between_two_readings_is_no_step(stalled_at: int) -> None:
+    async with single() as node:
+        token, read, stalls = await node.token(), node.clocks._steady_seconds, iter([0] * (stalled_at // 2) + [8])
+
+        def stalling() -> float:
+            before = read()
+            node.world.seconds += next(stalls, 0)
+            return before if stalled_at % 2 else read()
+
+        node.clocks._steady_seconds = stalling
+        for _ in range(3):
+            node.timekeeper.check()
+            assert not stored_steps(node.fake.view())
+
+        assert await node.ttl(token) == HOUR - 8
+
+
+@pytest.mark.parametrize("paused", [(0,), (1,), (0, 1)])
+@on_loop
+async def test_a_promotion_counts_a_pause_once(paused: tuple[int, ...], tmp_path: Path) -> None:
+    async with paired(tmp_path) as (primary, secondary):
+        nodes = [Node(World(), each.fake) for each in (primary, secondary)]
+        short, long = await nodes[0].token(), await nodes[0].token(DAY + HOUR)
+        await secondary.catch_up(primary)
+        for number, node in enumerate(nodes):
+            step(node, DAY * (number in paused))
+            await node.wait(DAY * (number not in paused))
+
+        await primary.dr("primary/demote")
+        await secondary.dr("secondary/promote")
+        await nodes[1].wait(0)
+
+        assert (await nodes[1].ttl(short), await nodes[1].ttl(long)) == (None, HOUR - 1)
+
+
+@on_loop
+async def test_a_ticket_is_rejected_until_a_correction() -> None:
+    async with single() as node:
+        tickets.issue(view := node.fake.view(), "kind", "text", Restore())
+        await node.fake.commit(view)
+
+        for seconds, found in ((DAY, None), (0, Restore())):
+            step(node, seconds)
+            await node.wait(0)
+            assert tickets.redeem(node.fake.view(), "kind", "text", Restore) == found
+
+
+@on_loop
+async def test_an_event_stream_ends_with_its_token() -> None:
+    async with single() as node:
+        listener = await subscribe(node.fake, token=await created(node, ttl=HOUR))
+
+        step(node, DAY)
+        await node.wait(0)
+
+        assert await listener.end() == 403
+
+
+@on_loop
+async def test_a_lease_is_renewed_only_before_its_end_and_up_to_its_maximum() -> None:
+    async with started_vault(engines={"accounts": Accounts()}) as fake:
+        node = Node(World(), fake)
+        await fake.mount("accounts/", "accounts")
+        await fake.write("accounts/roles/a", {"ttl": 2 * HOUR, "max_ttl": 3 * HOUR})
+        made: Any = await fake.read("accounts/creds/a")
+        lease = {"lease_id": made.lease.lease_id}
+
+        for seconds, ttl in ((DAY, 0), (HOUR, 2 * HOUR - 2), (0, 3 * HOUR - 3)):
+            step(node, seconds)
+
+            assert isinstance(await fake.write("sys/leases/renew", lease | {"increment": DAY}), Response) == bool(ttl)
+            assert data_of(await fake.write("sys/leases/lookup", lease))["ttl"] == ttl
 
 
 def test_many_steps_take_bounded_room_and_lose_no_time() -> None:

@@ -172,14 +172,14 @@ async def test_the_first_leader_keeps_its_wrong_clock_out_of_the_log(peers: str,
         assert (fake.overlay.now_ns, node.conditions) == (world.now_ns, [condition])
 
 
-@pytest.mark.parametrize("wrong", [2 * HOUR, DECADE])
+@pytest.mark.parametrize("wrong", [2 * HOUR, DECADE, -2 * HOUR])
 @pytest.mark.parametrize("kind", ["service", "batch"])
 @on_loop
 async def test_tokens_from_the_wrong_time_keep_their_lifetimes_through_a_reset_and_a_stop(
     wrong: int, kind: str
 ) -> None:
     async with single(wrong) as node:
-        expired, valid = await node.token(2, kind), await node.token(HOUR, kind)
+        expired, valid = await node.token(2, kind), await node.token(HOUR - min(0, wrong), kind)  # as for a pause
         await correct(node)
         assert node.conditions == ["cluster_time"]
         assert data_of(await node.fake.read("sys/clock"))["cluster_offset_seconds"] == wrong
@@ -425,11 +425,11 @@ async def test_a_clock_that_is_a_little_behind_revives_nothing_after_an_orderly_
         assert await again.ttl(expired) is None
 
 
-@pytest.mark.parametrize("wrong", [2 * HOUR, DECADE])
+@pytest.mark.parametrize("wrong", [2 * HOUR, DECADE, -2 * HOUR])
 @on_loop
 async def test_a_reset_outlasts_the_restore_of_an_earlier_snapshot(wrong: int) -> None:
     async with single(wrong) as node:
-        token = await node.token()
+        token = await node.token(HOUR - min(0, wrong))  # A correction forward counts as a pause.
         content = await saved(node.fake)
         await correct(node)
         await node.fake.write("sys/clock/reset")

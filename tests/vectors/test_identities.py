@@ -29,7 +29,7 @@ POLICY = StoredPolicy("p", "t", 1, 2, True, 5)
         (ALIAS, "9b" + "a161a16ea16da165" + "0102" + "81a16ba176" + "c0" + "91a16f" + "a0a0"),
         (_Progress(False, b"c"), "92c2c40163"),
         (GROUP, "9a" + "a167a16e" + "0102" + "a8" + b"internal".hex() + "91a170" + "c0" + "91a165" + "91a168" + "03"),
-        (POLICY, "97" + "a170a174" + "0102" + "c3" + "05" + "c400"),
+        (POLICY, "98" + "a170a174" + "0102" + "c3" + "05" + "c400" + "00"),
         (Method("i", "n", "c"), "9aa169a16ea1631e14ccc8a453484131060105"),
         (Enforcement("i", ["m"], ["a"], ["t"], ["e"], ["g"]), "96a16991a16d91a16191a17491a16591a167"),
         (Authenticator(CodeKey(b"s"), [1]), "9294c40173a453484131061e9101"),

@@ -40,7 +40,10 @@ def test_parameters_without_alias_metadata_are_read() -> None:
 
 
 def test_a_secret_id_has_this_layout() -> None:
-    assert holds("99a161010203040581a16ba17691a16391a174", SecretId("a", 1, 2, 3, 4, 5, {"k": "v"}, ["c"], ["t"]))
+    fields, secret = "a161010203040581a16ba17691a16391a174", SecretId("a", 1, 2, 3, 4, 5, {"k": "v"}, ["c"], ["t"])
+
+    assert holds("9a" + fields + "06", structs.replace(secret, granted_ns=6))
+    assert msgspec.msgpack.decode(bytes.fromhex("99" + fields), type=SecretId) == secret
 
 
 def test_a_token_has_this_layout() -> None:
@@ -74,7 +77,9 @@ def test_a_token_has_this_layout() -> None:
     of_protocol_3, more = structs.replace(of_format_2, namespace_id="n"), "c3" + "a178" + "a16e"
     imported = structs.replace(of_protocol_3, groups=["g"], stored_lease_id="l", is_imported=True)
     of_protocol_5 = fields + more + "91a167" + "a16c" + "c3"
-    assert holds("dc001c" + of_protocol_5 + "91a165", structs.replace(imported, creator_ids=("e",)))
+    created = structs.replace(imported, creator_ids=("e",))
+    assert holds("dc001d" + of_protocol_5 + "91a165" + "09", structs.replace(created, imported_ns=9))
+    assert msgspec.msgpack.decode(bytes.fromhex("dc001c" + of_protocol_5 + "91a165"), type=TokenRecord) == created
     assert msgspec.msgpack.decode(bytes.fromhex("dc001b" + of_protocol_5), type=TokenRecord) == imported
     assert msgspec.msgpack.decode(bytes.fromhex("dc0018" + fields + more), type=TokenRecord) == of_protocol_3
     assert msgspec.msgpack.decode(bytes.fromhex("dc0017" + fields + "c3" + "a178"), type=TokenRecord) == of_format_2

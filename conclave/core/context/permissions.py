@@ -12,7 +12,7 @@ from conclave.core.policy.acl import Acl, AclBelow
 from conclave.core.policy.policies import Policy, PolicyStore, Rule
 from conclave.core.routing.namespaces import Namespace
 from conclave.core.state.clock import rules_ahead_ns, steps_of
-from conclave.core.state.clock_steps import Steps, length_since_date_ns
+from conclave.core.state.clock_steps import Steps, length_since_ns
 from conclave.core.state.derived import Derived
 from conclave.core.state.doorkeeper import Doorkeeper
 from conclave.core.state.view import AREA_IDENTITY, AREA_POLICIES, AREA_TOKENS, StateView
@@ -188,7 +188,7 @@ def _after_steps(view: StateView, store: PolicyStore, policy: Policy) -> Policy:
     """Return a policy with its end by the wall clock."""
     if not (steps := steps_of(view)) or (stored := store.read(policy.name)) is None:
         return policy
-    missed_ns = length_since_date_ns(steps, stored.modified_ns, view.ahead_ns)
+    missed_ns = length_since_ns(steps, stored.granted_ns)
     return structs.replace(policy, expires_ns=max(1, policy.expires_ns - missed_ns))
 
 

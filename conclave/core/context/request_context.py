@@ -28,8 +28,7 @@ from conclave.core.policy.passwords import DEFAULT_POLICY, generate_password, st
 from conclave.core.routing.locations import Location
 from conclave.core.routing.mounts import SYSTEM_PATH, Mount, MountTable, normalize
 from conclave.core.scope import Scope
-from conclave.core.state.clock import cautious_wall_ns, last_restore, steps_of
-from conclave.core.state.clock_steps import length_since_date_ns, length_since_ns
+from conclave.core.state.clock import cautious_wall_ns, last_restore, missed_ns
 from conclave.core.state.view import AREA_MOUNTS, StateView
 from conclave.core.threads.pool import NODE, Requester
 from conclave.core.tokens.ends import by_wall_clock
@@ -345,11 +344,8 @@ class RequestContext(FeatureGates, MountContext):
         return cautious_wall_ns(self.view)
 
     @override
-    def missed_ns(self, since_ns: int, *, is_date: bool = False) -> int:
-        if not self.ahead_ns:
-            return 0
-        steps = steps_of(self.view)
-        return length_since_date_ns(steps, since_ns, self.ahead_ns) if is_date else length_since_ns(steps, since_ns)
+    def missed_ns(self, since_ns: int) -> int:
+        return self.ahead_ns and missed_ns(self.view, since_ns)
 
     @property
     @override
@@ -444,7 +440,7 @@ class RequestContext(FeatureGates, MountContext):
 
     @override
     def renewed(self, lease: HeldLease, *, ttl_seconds: int = 0, max_ttl_seconds: int = 0) -> Lease:
-        lease = structs.replace(lease, issued_ns=lease.issued_ns - self.missed_ns(lease.issued_ns))
+        lease = structs.replace(lease, issued_ns=lease.issued_ns - self.missed_ns(lease.arrived_ns))
         ttl = secret_leases.renewed(lease, self.mount, LeaseOptions(ttl_seconds, max_ttl_seconds), self.now_ns)
         self.warnings.extend(ttl.warnings)
         return Lease(lease.id, ttl.ttl_seconds, renewable=True, expires_ns=ttl.expires_ns)

@@ -109,6 +109,7 @@ def lease_of_token(record: TokenRecord, role: str) -> LeaseRecord:
         renewed_ns=record.renewed_ns,
         ttl_seconds=record.ttl_seconds,
         role=role,
+        imported_ns=record.imported_ns,
     )
 
 

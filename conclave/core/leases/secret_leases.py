@@ -196,7 +196,9 @@ def as_returned(record: LeaseRecord, now_ns: int) -> Lease:
 
 def as_held(record: LeaseRecord, increment_seconds: int = 0) -> HeldLease:
     """Return a lease in the form for its engine."""
-    return HeldLease(record.id, record.issued_ns, record.expires_ns, record.data, record.target, increment_seconds)
+    return HeldLease(
+        record.id, record.issued_ns, record.expires_ns, record.data, record.target, increment_seconds, record.arrived_ns
+    )
 
 
 # -- revocation --

@@ -34,6 +34,6 @@ class SteppedExpiry:
         return 0
 
     def _revoke_if_ended(self, view: StateView, lease: LeaseRecord) -> None:
-        missed_ns = length_since_ns(self._steps, lease.renewed_ns or lease.issued_ns)
+        missed_ns = length_since_ns(self._steps, lease.granted_ns)
         if not view.is_sealed and lease.expires_ns - missed_ns <= view.now_ns:
             revoke_lease(view, lease)

@@ -62,6 +62,17 @@ class LeaseRecord(Struct, array_like=True, frozen=True):
     is_revoking: bool = False  # a job (`core/leases/jobs.py`) is revoking it
     settles_ns: int = 0  # before this time, the secret may still be in creation in the external system
     role: str = ""  # of the login that created its token, for quotas
+    imported_ns: int = 0  # its times already include the clock's steps before this
+
+    @property
+    def arrived_ns(self) -> int:
+        """From when the clock's steps add to its age."""
+        return self.imported_ns or self.issued_ns
+
+    @property
+    def granted_ns(self) -> int:
+        """From when the clock's steps shorten its lifetime."""
+        return max(self.renewed_ns, self.arrived_ns)
 
     @property
     def path(self) -> str:

@@ -121,7 +121,7 @@ def _renewed(
     left = lifetime(
         structs.replace(parameters, explicit_max_ttl_seconds=explicit_max),
         mount,
-        created_ns=record.created_ns - ctx.missed_ns(record.created_ns),
+        created_ns=record.created_ns - ctx.missed_ns(record.arrived_ns),
         now_ns=ctx.now_ns,
         increment_seconds=increment_seconds,
     )

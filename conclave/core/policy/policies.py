@@ -226,6 +226,7 @@ class StoredPolicy(Struct, frozen=True, array_like=True, dict=True):
     cas_required: bool = False
     expires_ns: int = 0  # its expiry; 0: none
     packed_rules: bytes = b""  # see `Document`
+    granted_ns: int = 0  # the cluster's time when its expiry was set
     ends_ns = _ENDS_NS
 
     @cached_property
@@ -667,7 +668,14 @@ class PolicyStore:
         if cas is not None and max(cas, 0) != before.version:
             raise InvalidRequest(f"check-and-set parameter {cas} did not match the current version {before.version}")
         written = StoredPolicy(
-            name, document.text, before.version + 1, now_ns - ahead_ns, is_required, expires_ns, document.packed_rules
+            name,
+            document.text,
+            before.version + 1,
+            now_ns - ahead_ns,
+            is_required,
+            expires_ns,
+            document.packed_rules,
+            expires_ns and now_ns,
         )
         written.__dict__["parsed"] = Policy(name, document.rules, expires_ns)  # the property would parse it again
         self.put(written)

@@ -252,7 +252,7 @@ class Authorizer:
             namespace,
             declared.audited_in_clear,
             version,
-            ahead_ns=view.ahead_ns and view.ahead_ns + (missed_ns(view, token.created_ns) if token else 0),
+            ahead_ns=view.ahead_ns and view.ahead_ns + (missed_ns(view, token.arrived_ns) if token else 0),
             works=declared.works,
         )
 

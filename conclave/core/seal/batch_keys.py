@@ -14,6 +14,7 @@ from typing import Final
 
 from msgspec import Struct
 
+from conclave.core.state.clock import missed_ns
 from conclave.core.state.local_records import read_fixed, replication_key
 from conclave.core.state.view import AREA_CLUSTER, AREA_TOKENS, StateView
 from conclave.formats.durations import NANOSECONDS
@@ -54,15 +55,25 @@ _UNKNOWN: Final = Bounds()
 _NONE_ENDED: Final = Ended()
 
 
-def accepted_until_ns(view: StateView, term: int) -> int:
-    """Return when the batch tokens of a key term end at the latest: 0 to `UNBOUNDED_NS`."""
+def accepted_until_ns(view: StateView, term: int, granted_ns: int = UNBOUNDED_NS) -> int:
+    """Return when the batch tokens of a key term end at the latest: 0 to `UNBOUNDED_NS`.
+
+    Steps of the clock count from the key's replacement on, because a forger chooses a token's times. The caller counts
+    those after `granted_ns`.
+    """
     key = view.barrier.keyring.terms.get(term)
     if key is None or term < term_min(view):
         return 0
     if (ended := ended_here(view).key_ids) and _id_of(key) in ended:
         return 0
     bounds = read_bounds(view)
-    return UNBOUNDED_NS if term >= bounds.open_term else bounds.until_ns.get(_id_of(key), 0)
+    if term >= bounds.open_term:
+        return UNBOUNDED_NS
+    until_ns = bounds.until_ns.get(_id_of(key), 0)
+    if until_ns > view.now_ns and view.ahead_ns:
+        later = (each.install_time_ns for number, each in view.barrier.keyring.terms.items() if number > term)
+        until_ns -= max(0, missed_ns(view, min(later, default=view.now_ns)) - missed_ns(view, granted_ns))
+    return max(0, until_ns)
 
 
 def earlier_until_ns(view: StateView, active: int) -> int:

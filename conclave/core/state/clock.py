@@ -18,7 +18,7 @@ from typing import Final
 from msgspec import Struct
 
 from conclave.cluster.clocks import TOLERANCE_NS, Progress, Sample
-from conclave.core.state.clock_steps import STEP_NS_MIN, Steps, extended, length_since_ns, shortened
+from conclave.core.state.clock_steps import STEP_NS_MIN, Steps, corrected, extended, length_since_ns, shortened
 from conclave.core.state.view import AREA_CLUSTER, StateView
 
 SLEW_DIVISOR: Final = 10
@@ -49,6 +49,7 @@ class _Offset(Struct, array_like=True, frozen=True):
     steps: Steps = ()  # only in `ACCEPTED`, like the following
     unconfirmed_ns: int = 0  # the newest part of the steps: since the last reset, so a correction undoes it
     unaccepted_ns: int = 0  # the newest part of the steps that revokes nothing
+    knows_steps: bool = False  # only in `NOTIFIED`: its writer records steps
 
 
 class _Gaps(Struct, array_like=True, frozen=True):
@@ -102,9 +103,10 @@ def steps_of(view: StateView) -> Steps:
 
 
 def accepted_steps(view: StateView) -> Steps:
-    """Return the steps by which leases are revoked."""
-    steps = steps_of(view)
-    return steps and shortened(steps, _accepted(view).unaccepted_ns)
+    """Return the steps by which leases are revoked; none while the wall clock has gone back since they were accepted."""
+    if not (steps := steps_of(view)) or shift_ns(view) > SLEWED_NS_MAX:
+        return ()
+    return shortened(steps, _accepted(view).unaccepted_ns)
 
 
 def missed_ns(view: StateView, since_ns: int) -> int:
@@ -128,12 +130,23 @@ def note_step(view: StateView) -> None:
     """Record a step forward of the majority's wall clock, or its correction."""
     old, area = _accepted(view), view.root.area(AREA_CLUSTER)
     if change_ns := unrecorded_ns(view.ahead_ns, old.ahead_ns, old.unconfirmed_ns):
-        steps = extended(old.steps, view.now_ns, change_ns) if change_ns > 0 else shortened(old.steps, -change_ns)
+        if change_ns > 0:
+            steps = extended(old.steps, 0 if _is_inherited(view, change_ns) else view.now_ns, change_ns)
+        else:
+            steps = corrected(old.steps, -change_ns, old.unconfirmed_ns)
         new = _Offset(old.ahead_ns, steps, old.unconfirmed_ns + change_ns, old.unaccepted_ns + change_ns)
         if new == _Offset():
             area.delete(ACCEPTED)  # A restore takes the snapshot's record only if there is none.
         else:
             area.put(ACCEPTED, new)
+
+
+def _is_inherited(view: StateView, step_ns: int) -> bool:
+    """Tell whether an older release has served after a step. Its time is unknown then, so it shortens no lifetime."""
+    known = view.root.area(AREA_CLUSTER).get(NOTIFIED, _Offset)
+    if known is None or known.knows_steps:
+        return False
+    return abs(known.ahead_ns - view.ahead_ns) < 2 * TOLERANCE_NS and step_ns > SLEWED_NS_MAX
 
 
 def accept_clocks(view: StateView, *, revokes: bool = False) -> None:
@@ -152,7 +165,7 @@ def stored_offset_ns(view: StateView, name: str) -> int:
 
 def store_offset(view: StateView, name: str, ahead_ns: int) -> None:
     """Replace the offset `NOTIFIED`."""
-    view.root.area(AREA_CLUSTER).put(name, _Offset(ahead_ns))
+    view.root.area(AREA_CLUSTER).put(name, _Offset(ahead_ns, knows_steps=True))
 
 
 def shift_ns(view: StateView) -> int:

@@ -12,24 +12,19 @@ from conclave.sdk.errors import Unavailable
 
 
 class ClockGate:
-    """The gate of one node; `system/timekeeper.py` closes and opens it. Without clocks, it is always open.
+    """The gate of one node; `system/timekeeper.py` closes and opens it. Without clocks, it is always open."""
 
-    Args:
-        on_step: called when a request finds that the wall clock was set.
-    """
-
-    def __init__(
-        self,
-        wall_ns: Callable[[], int] = lambda: 0,
-        steady_ns: Callable[[], int] = lambda: 0,
-        on_step: Callable[[], None] = lambda: None,
-    ) -> None:
+    def __init__(self) -> None:
         self.is_closed = False
+        self._held: list[Callable[[], None]] = []
+        self.connect(lambda: 0, lambda: 0, lambda: None)
+
+    def connect(self, wall_ns: Callable[[], int], steady_ns: Callable[[], int], on_step: Callable[[], None]) -> None:
+        """Watch these clocks. `on_step` is called when a request finds that the wall clock was set."""
         self._wall_ns = wall_ns
         self._steady_ns = steady_ns
         self._on_step = on_step
         self._origin_ns = wall_ns() - steady_ns()
-        self._held: list[Callable[[], None]] = []
 
     @property
     def origin_ns(self) -> int:

@@ -19,21 +19,29 @@ def length_since_ns(steps: Steps, time_ns: int) -> int:
     return sum(length_ns for at_ns, length_ns in steps if at_ns > time_ns)
 
 
-def length_since_date_ns(steps: Steps, date_ns: int, ahead_ns: int) -> int:
-    """Return the length of all steps after the wall clock showed a date; `ahead_ns` is the present one."""
-    total_ns = 0
-    for at_ns, length_ns in reversed(steps):
-        if date_ns + ahead_ns + total_ns < at_ns - length_ns // 2:  # The middle allows for an inexact offset.
-            total_ns += length_ns
-    return total_ns
-
-
 def extended(steps: Steps, now_ns: int, length_ns: int) -> Steps:
     """Return the steps with a new one."""
     if len(steps) >= STEPS_MAX:
         (_, oldest_ns), (at_ns, next_ns), *rest = steps
         steps = ((at_ns, oldest_ns + next_ns), *rest)
     return (*steps, (now_ns, length_ns))
+
+
+def corrected(steps: Steps, by_ns: int, unconfirmed_ns: int) -> Steps:
+    """Return the steps without an unconfirmed one of about this length, or else without their newest part."""
+    for index in reversed(range(len(shortened(steps, unconfirmed_ns)), len(steps))):
+        if abs(steps[index][1] - by_ns) < STEP_NS_MIN:
+            return (*shortened(steps[: index + 1], by_ns), *steps[index + 1 :])
+    return shortened(steps, by_ns)
+
+
+def uncorrected_ns(steps: Steps, unconfirmed_ns: int, elapsed_ns: int) -> int:
+    """Return the part of `unconfirmed_ns` that a wall clock still has at a start, `elapsed_ns` after the log's time."""
+    for _, length_ns in reversed(steps):
+        if unconfirmed_ns - elapsed_ns <= length_ns // 2:  # A clock that is a little behind is no correction.
+            break
+        unconfirmed_ns = max(0, unconfirmed_ns - length_ns)
+    return unconfirmed_ns
 
 
 def shortened(steps: Steps, by_ns: int) -> Steps:

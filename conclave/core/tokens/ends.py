@@ -23,7 +23,7 @@ def chain_end_ns(view: StateView, record: TokenRecord, steps: Steps) -> int:
     until_ns = NEVER_NS
     for _ in range(ANCESTORS_MAX):
         if record.expires_ns:
-            until_ns = min(until_ns, record.expires_ns - length_since_ns(steps, record.renewed_ns or record.created_ns))
+            until_ns = min(until_ns, record.expires_ns - length_since_ns(steps, record.granted_ns))
         if not record.parent:
             break
         parent = view.above(namespace_id_in(record.parent)).area(AREA_TOKENS).recall(record.parent, TokenRecord)
@@ -37,10 +37,10 @@ def by_wall_clock(view: StateView, record: TokenRecord) -> TokenRecord:
     """Return a token's times as if the cluster's time had missed nothing. The result must not be stored."""
     if not (steps := steps_of(view)):
         return record
-    missed_ns = length_since_ns(steps, record.renewed_ns or record.created_ns)
+    missed_ns = length_since_ns(steps, record.granted_ns)
     return structs.replace(
         record,
-        created_ns=record.created_ns - length_since_ns(steps, record.created_ns),
+        created_ns=record.created_ns - length_since_ns(steps, record.arrived_ns),
         renewed_ns=record.renewed_ns and record.renewed_ns - missed_ns,
         expires_ns=record.expires_ns and record.expires_ns - missed_ns,
     )

@@ -119,6 +119,17 @@ class TokenRecord(Struct, array_like=True, frozen=True):
     stored_lease_id: str = ""  # from Vault or OpenBao, or random for a chosen token; empty: derived from the name
     is_imported: bool = False
     creator_ids: tuple[str, ...] = ()  # other entities whose tokens have led to it; they cannot approve its requests
+    imported_ns: int = 0  # its times already include the clock's steps before this
+
+    @property
+    def arrived_ns(self) -> int:
+        """From when the clock's steps add to its age."""
+        return self.imported_ns or self.created_ns
+
+    @property
+    def granted_ns(self) -> int:
+        """From when the clock's steps shorten its lifetime."""
+        return max(self.renewed_ns, self.arrived_ns)
 
     @property
     def is_root(self) -> bool:
@@ -264,7 +275,7 @@ class Tokens:
             record = _decoder.decode(self._barrier.decrypt_record(_BATCH_LOCATION, encrypted))
         except (StorageError, msgspec.DecodeError):
             return None
-        until_ns = accepted_until_ns(self._view, key_term_of(encrypted))
+        until_ns = accepted_until_ns(self._view, key_term_of(encrypted), record.granted_ns)
         # A forgery that poses as a service token could be renewed, which would store it.
         if not (until_ns and record.is_batch) or record.name or record.accessor or record.is_root:
             return None
@@ -506,6 +517,7 @@ def _open_imported_batch(view: StateView, text: str) -> TokenRecord | None:
         role=token.role,
         bound_cidrs=token.bound_cidrs,
         namespace_id=token.namespace_id,
+        imported_ns=keys.imported_ns,
     )
 
 

@@ -83,6 +83,7 @@ def _secret_id(ctx: ImportContext, record: Record) -> SecretId:
         metadata=record.text_map("metadata"),
         bound_cidrs=check_cidrs(record.texts("cidr_list"), keeps_length=True),
         token_bound_cidrs=check_cidrs(record.texts("token_cidr_list"), keeps_length=True),
+        granted_ns=ctx.now_ns,
     )
 
 

@@ -101,13 +101,14 @@ class SecretId(Struct, array_like=True, frozen=True):
     metadata: dict[str, str] = {}
     bound_cidrs: list[str] = []
     token_bound_cidrs: list[str] = []
+    granted_ns: int = 0  # the cluster's time when it was created or imported
 
     def is_expired(self, now_ns: int) -> bool:
         return 0 < self.expires_ns <= now_ns
 
     def end_ns(self, ctx: Context) -> int:
         """Return when it is no longer accepted, which a step of the wall clock makes earlier than its deletion."""
-        return self.expires_ns and max(1, self.expires_ns - ctx.missed_ns(self.created_ns, is_date=True))
+        return self.expires_ns and max(1, self.expires_ns - ctx.missed_ns(self.granted_ns))
 
     def has_ended(self, ctx: Context) -> bool:
         return 0 < self.end_ns(ctx) <= ctx.now_ns
@@ -586,6 +587,7 @@ def _create_secret_id(ctx: Context, role_name: str, text: str, body: GenerateSec
         metadata=_metadata(body.metadata),
         bound_cidrs=bound_cidrs,
         token_bound_cidrs=token_bound_cidrs,
+        granted_ns=ctx.now_ns,
     )
     save_secret_id(ctx.storage, role, _hash(text, role.key), secret)
     return Response(

@@ -129,9 +129,6 @@ class _ServiceTokens:
             raise Unsupported("its text does not end with the id of its namespace", _REPLACE)
         lease = lease_of(self._namespace, name, token)
         record = self._record(token, lease)
-        # Its expiry already includes the earlier steps of this cluster's clock.
-        if record.expires_ns and self._ctx.missed_ns(record.renewed_ns or record.created_ns):
-            record = msgspec.structs.replace(record, renewed_ns=self._ctx.now_ns)
         if self._storage.exists(record.name):
             raise Unsupported("this cluster already has a token with the same text", "replace it and its child tokens")
         self._tokens.add(self._storage, record)
@@ -173,6 +170,7 @@ class _ServiceTokens:
             groups=None if aliases is None else kept_names([each.name for each in aliases if each]),
             stored_lease_id=lease.lease_id if lease else "",
             is_imported=True,
+            imported_ns=self._ctx.now_ns,
         )
 
     def _expires_ns(self, token: StoredToken, lease: StoredLease | None) -> int:

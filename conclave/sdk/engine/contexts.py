@@ -60,6 +60,7 @@ class HeldLease(Struct, frozen=True):
     data: bytes
     target: str = ""
     increment_seconds: int = 0  # the requested increment of a renewal; 0: none
+    arrived_ns: int = 0  # when it was issued or imported, for `missed_ns`
 
     def read(self, as_type: type[T]) -> T:
         """Return the data that the engine stored at the beginning of the lease."""
@@ -92,6 +93,14 @@ class Context(Times, Protocol):
     @property
     def is_upgraded(self) -> bool:
         """Whether every member runs this program's protocol. It is false during each upgrade; prefer `supports`."""
+
+    def missed_ns(self, since_ns: int) -> int:
+        """Return the time that `now_ns` has missed since an earlier `now_ns`, as in a paused machine.
+
+        Reject a credential that much before its expiry. Delete nothing for it, because the wall clock may be wrong.
+        """
+        del since_ns
+        return 0
 
     def supports(self, feature: Feature) -> bool:
         """Tell whether every member of the cluster has a feature."""
@@ -162,14 +171,6 @@ class MountContext(Context, Protocol):
     def cautious_wall_ns(self) -> int:
         """The wall clock without a jump forward, for deleting records by their dates."""
         return self.wall_ns
-
-    def missed_ns(self, since_ns: int, *, is_date: bool = False) -> int:
-        """Return the time that `now_ns` has missed since an earlier `now_ns` or date, as in a paused machine.
-
-        Reject a credential that much before its expiry. Delete nothing for it, because the wall clock may be wrong.
-        """
-        del since_ns, is_date
-        return 0
 
     @property
     def restored_ns(self) -> int:

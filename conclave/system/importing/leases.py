@@ -8,7 +8,6 @@ from conclave.core.leases import secret_leases
 from conclave.core.leases.revocation import tokens_of
 from conclave.core.leases.store import LeaseKind, LeaseRecord
 from conclave.core.routing.namespaces import namespace_id_in
-from conclave.core.state.clock import missed_ns
 from conclave.core.state.view import AREA_TOKENS
 from conclave.core.tokens.store import TokenRecord
 from conclave.sdk.importing import SourceLease, Unsupported, seconds_of, time_ns_of
@@ -39,18 +38,17 @@ def _record(namespace: NamespaceImport, lease: StoredLease, terms: Terms) -> Lea
     path, accessor = lease.path.removeprefix(mount.record.path), "" if token is None else token.accessor
     source = SourceLease(path, terms.internal_data or {}, lease.data or {}, expires_ns, accessor)
     imported = mount.importer.import_lease(mount, source)
-    issued_ns, renewed_ns = (view.from_wall(time_ns_of(each)) for each in (lease.issue_time, lease.last_renewal_time))
     return LeaseRecord(
         id=lease.lease_id,
         kind=LeaseKind.SECRET,
-        issued_ns=issued_ns,
+        issued_ns=view.from_wall(time_ns_of(lease.issue_time)),
         expires_ns=expires_ns,
         token=_holder(namespace.run, token),
         is_renewable=terms.renewable,
-        # Its expiry already includes the earlier steps of this cluster's clock.
-        renewed_ns=view.now_ns if missed_ns(view, renewed_ns or issued_ns) else renewed_ns,
+        renewed_ns=view.from_wall(time_ns_of(lease.last_renewal_time)),
         ttl_seconds=seconds_of(terms.lease),
         max_ttl_seconds=seconds_of(terms.max_ttl),
+        imported_ns=view.now_ns,
         mount_uuid=mount.record.uuid,
         data=msgspec.msgpack.encode(imported.data),
         target=imported.target,

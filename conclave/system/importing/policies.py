@@ -110,7 +110,16 @@ def _policy_of(namespace: NamespaceImport, name: str, record: Record) -> StoredP
     version = 1 if record.get("DataVersion") is None else record.integer("DataVersion")
     modified_ns = record.time_ns("Modified") or namespace.view.wall_ns
     expires_ns = min(namespace.view.from_wall(record.time_ns("Expiration")), EXPIRES_NS_MAX)
-    return StoredPolicy(name, text, version, modified_ns, record.flag("CASRequired"), expires_ns, packed_rules)
+    return StoredPolicy(
+        name,
+        text,
+        version,
+        modified_ns,
+        record.flag("CASRequired"),
+        expires_ns,
+        packed_rules,
+        expires_ns and namespace.view.now_ns,
+    )
 
 
 def enforceable(text: str) -> tuple[str, list[str]]:

@@ -15,6 +15,7 @@ from conclave.core.routing.mounts import IDENTITY_PATH
 from conclave.core.routing.namespaces import ROOT_NAMESPACE
 from conclave.core.scope import Scope
 from conclave.core.seal.batch_keys import UNBOUNDED_NS, assume_issued, earlier_until_ns, has_all_bounds
+from conclave.core.state.clock import missed_ns
 from conclave.core.state.view import StateView
 from conclave.core.tokens.store import imported_batch_keys
 from conclave.formats.durations import NANOSECONDS
@@ -32,7 +33,8 @@ RETRY_SECONDS: Final = 1.0
 def old_keys_expiry(vault: Vault, view: StateView) -> str | None:
     """Return when earlier and imported keys stop validating batch tokens; None if they have, `UNKNOWN` in an upgrade."""
     imported = imported_batch_keys(view)
-    until_ns = max(earlier_until_ns(view, _keyring_in(vault, view).active), imported.expires_ns if imported else 0)
+    imports_ns = imported.expires_ns - missed_ns(view, imported.imported_ns) if imported else 0
+    until_ns = max(earlier_until_ns(view, _keyring_in(vault, view).active), imports_ns)
     if until_ns == UNBOUNDED_NS:
         return UNKNOWN
     return rfc3339(-(-view.to_wall(until_ns) // NANOSECONDS) * NANOSECONDS) if until_ns > view.now_ns else None

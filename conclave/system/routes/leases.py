@@ -276,11 +276,11 @@ def _irrevocable(ctx: RequestContext, body: Count) -> list[Job]:
 
 
 def _describe(ctx: RequestContext, lease: LeaseRecord) -> dict[str, Any]:
-    missed_ns = ctx.missed_ns(lease.renewed_ns or lease.issued_ns)
+    missed_ns = ctx.missed_ns(lease.granted_ns)
     described = {
         "expire_time": rfc3339(ctx.to_wall(lease.expires_ns - missed_ns)) if lease.expires_ns else None,
         "id": lease.id,
-        "issue_time": rfc3339(ctx.to_wall(lease.issued_ns - ctx.missed_ns(lease.issued_ns))),
+        "issue_time": rfc3339(ctx.to_wall(lease.issued_ns - ctx.missed_ns(lease.arrived_ns))),
         "last_renewal": rfc3339(ctx.to_wall(lease.renewed_ns - missed_ns)) if lease.renewed_ns else None,
         "path": lease.path,
         "renewable": lease.is_renewable and not lease.is_revoking,
@@ -305,7 +305,7 @@ def _renewable(ctx: RequestContext, lease_id: str) -> LeaseRecord:
         raise InvalidRequest("lease not found")
     if lease.kind is LeaseKind.TOKEN:
         raise InvalidRequest("tokens cannot be renewed through this endpoint")
-    if lease.is_revoking or lease.expires_ns <= ctx.now_ns + ctx.missed_ns(lease.renewed_ns or lease.issued_ns):
+    if lease.is_revoking or lease.expires_ns <= ctx.now_ns + ctx.missed_ns(lease.granted_ns):
         raise InvalidRequest("lease expired")
     if not lease.is_renewable:
         raise InvalidRequest("lease is not renewable")

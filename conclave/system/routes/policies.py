@@ -320,7 +320,7 @@ def _patch(name: str, body: PolicyPatch, ctx: RequestContext, text: str | Docume
 
 
 def _end_ns(ctx: RequestContext, stored: StoredPolicy) -> int:
-    return stored.expires_ns and max(1, stored.expires_ns - ctx.missed_ns(stored.modified_ns, is_date=True))
+    return stored.expires_ns and max(1, stored.expires_ns - ctx.missed_ns(stored.granted_ns))
 
 
 def _write(

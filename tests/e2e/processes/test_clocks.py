@@ -244,6 +244,18 @@ def test_a_crash_and_a_clock_that_is_a_little_behind_revive_no_batch_token(site:
     assert site.leader().request("GET", "auth/token/lookup-self", token=batch)[0] == 403
 
 
+def test_a_leader_that_confirms_reads_serves_none_alone(site: Site) -> None:
+    site.configure(more_raft="confirm_reads = true\n  performance_multiplier = 3")
+    site.start()
+    leader, standbys = site.leader(), site.standbys()
+    assert {each.request("GET", "auth/token/lookup-self", token=site.token)[0] for each in site.nodes * 4} == {200}
+
+    for each in standbys:
+        each.send(signal.SIGKILL)
+
+    assert leader.request("GET", "auth/token/lookup-self", token=site.token)[0] == 503
+
+
 def test_a_step_of_all_clocks_rejects_a_token_at_once_until_its_correction(site: Site) -> None:
     site.start()
     token = site.post(site.leader(), "auth/token/create", {"ttl": HOUR})["auth"]["client_token"]

@@ -137,8 +137,8 @@ class Keys:
                 barrier = Barrier(keyring.for_backups())
         try:
             return barrier.decrypt_record(_outcome_location(request_id), sealed)
-        except StorageError:
-            log.exception("cannot open a recorded outcome")
+        except StorageError as error:  # A restore drops the key terms after its snapshot.
+            log.warning("cannot open a recorded outcome", extra={"reason": str(error)})
             return None
 
 

@@ -183,7 +183,8 @@ async def verify(
         WrongKey: its keys are not those of this cluster, or its seal does not match them.
         Full: there is no space to replay it.
     """
-    earlier = () if keys is None else earlier_root_keys(vault.view(keys, vault.store.reading()), keys)
+    # A rotation may replace the present root key during the check, or may already have been proposed.
+    earlier = (*earlier_root_keys(vault.view(keys, vault.store.reading()), keys), *keys.root_keys) if keys else ()
     clear: dict[bytes, bytes] = {}
     async for pairs in paced(vault.store, replay.records()):
         for key, value in pairs:

@@ -25,6 +25,9 @@ from tests.simulator.nodes.with_workers import play as play_workers
 from tests.simulator.nodes.worker_mutations import judge_all as judge_workers
 from tests.simulator.nodes.world import faults_of as faults_of_nodes
 from tests.simulator.play import Outcome, play, summary
+from tests.simulator.rotations.mutations import judge_all as judge_rotations
+from tests.simulator.rotations.play import coverage
+from tests.simulator.rotations.play import play as play_rotations
 from tests.simulator.standby_mutations import judge_all as judge_standbys
 from tests.simulator.standbys import play as play_standbys
 from tests.simulator.stores.mutations import judge_all as judge_stores
@@ -65,6 +68,7 @@ def main(arguments: list[str] | None = None) -> int:
         "--clusters", action="store_true", help="play a primary and a secondary cluster of whole vaults"
     )
     parser.add_argument("--disasters", action="store_true", help="play the bad days of clusters and their bucket")
+    parser.add_argument("--rotations", action="store_true", help="play faults at each step of a rotation of all keys")
     parser.add_argument(
         "--jobs",
         type=int,
@@ -81,6 +85,7 @@ def main(arguments: list[str] | None = None) -> int:
             "accounts": judge_accounts,
             "clusters": judge_clusters,
             "disasters": judge_disasters,
+            "rotations": judge_rotations,
             "standbys": judge_standbys,
             "workers": judge_workers,
             "nodes": judge_nodes,
@@ -91,6 +96,7 @@ def main(arguments: list[str] | None = None) -> int:
         "accounts": play_accounts,
         "clusters": play_clusters,
         "disasters": play_disasters,
+        "rotations": play_rotations,
         "standbys": play_standbys,
         "vaults": play_vaults,
         "workers": play_workers,
@@ -124,6 +130,8 @@ def _play_many(seeds: Iterable[int], playing: Playing, jobs: int, simulated_ms_m
             print(outcome.line, flush=True)
         if simulated_ms >= simulated_ms_max:
             break
+    if playing is play_rotations:
+        print(coverage(outcomes))
     print(summary(outcomes, time.monotonic() - began))
     return 1 if any(outcome.failure for outcome in outcomes) else 0
 

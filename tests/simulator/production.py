@@ -12,6 +12,7 @@ from contextlib import ExitStack
 from random import Random
 from typing import Any, Final
 
+from conclave.cluster.replica import ClusterNode, StateMachine
 from conclave.core.events.demand import want_events
 from conclave.core.levels import Level
 from conclave.core.local_node import Event
@@ -25,6 +26,7 @@ from conclave.sdk.errors import InvalidRequest, RequestError, Sealed, Unavailabl
 from conclave.storage.barrier import cipher
 from conclave.storage.barrier.keyring import NONCE_BYTES
 from conclave.storage.state.memory import MemoryState
+from conclave.storage.state.ranges import Pairs
 from conclave.system.assembly import NodeOptions, VaultNode
 from conclave.system.lifecycle import NodeInfo
 from tests.simulator.mutations import replaced
@@ -52,22 +54,28 @@ class VaultServer(Server):
 
     def _assemble(self) -> None:
         self.machine = Register(self.name, MemoryState(), self._checkers)  # stands idle
-        options = NodeOptions(
-            info=NodeInfo(self.name, f"http://{self.address}"),
-            engines=self.engines(),
-            methods={name: kind() for name, kind in METHODS.items()},
-            is_paused=self.pauses_jobs,
-        )
         self.whole = VaultNode(
-            options,
+            self._options(),
             self.disk.state,
-            lambda machine, _check: self._new_node(machine),
+            self._new_replica,
             runtime=self.runtime,
             threads=VirtualThreads,
         )
         self.store, self.vault, self.lifecycle = self.whole.store, self.whole.vault, self.whole.lifecycle
         self.offsets_ns = [self.store.ahead_ns]
         self.vault.subscribe(self.vault.scope(Level.CREATED), Event.CLOCK_STEERED, self._note_offset)
+
+    def _options(self) -> NodeOptions:
+        return NodeOptions(
+            info=NodeInfo(self.name, f"http://{self.address}"),
+            engines=self.engines(),
+            methods={name: kind() for name, kind in METHODS.items()},
+            is_paused=self.pauses_jobs,
+        )
+
+    def _new_replica(self, machine: StateMachine, check: Callable[[int, Pairs], bool]) -> ClusterNode:
+        del check
+        return self._new_node(machine)
 
     def _note_offset(self) -> None:
         if self.store.ahead_ns != self.offsets_ns[-1]:

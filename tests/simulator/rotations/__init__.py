@@ -1,0 +1,5 @@
+"""One cluster of production nodes replaces all its keys, with faults aimed at each step.
+
+Start at `play.py`. `steps.py` and `faults.py` have the two tables, `commands.py` what the operator does, `clients.py` the
+load, and `checkers.py` what must hold.
+"""

@@ -17,6 +17,7 @@ from conclave.migration.kv.model import Folder
 from conclave.migration.kv.trees import walk
 from conclave.migration.outcome import Report
 from conclave.migration.remote import Remote
+from conclave.storage.barrier.tree import Directory
 from tests.e2e.importing.moves import PRODUCTS, Server
 from tests.support.kv_trees import Kill, Meanwhile, Trees, served_in_memory
 
@@ -364,6 +365,25 @@ def test_a_write_at_any_step_of_a_move_is_kept(kv, mount, fill, side):
             break
         assert C in map(kv.get, paths), step
         assert mount == "one" or all(each in kv.values(*paths) for each in (A, B)), step
+
+
+@pytest.mark.parametrize("has_copy", [False, True])
+@pytest.mark.parametrize("mount", ["one", "two"])
+def test_a_move_succeeds_although_a_key_rotation_changes_the_revisions(kv, mount, has_copy, monkeypatch):
+    def rotate():
+        before = Directory.revision
+        monkeypatch.setattr(Directory, "revision", lambda *place: (found := before(*place)) and f"{found}0")
+
+    for step in itertools.count():
+        old, new = kv.new(mount, mount)
+        for path in (old, new)[: 1 + has_copy]:
+            kv.put(path, A)
+
+        run = kv.run("move", old, new, before=(rotation := Meanwhile(step, rotate)))
+
+        assert (run.code, kv.history(old), kv.get(new)) == (0, None, A), step
+        if not rotation.method:
+            break
 
 
 def test_a_move_reports_changed_and_new_secrets_and_takes_them_next_time(kv):

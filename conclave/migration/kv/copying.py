@@ -21,6 +21,9 @@ from conclave.migration.kv.writing import Existing, Writer
 from conclave.migration.outcome import Outcome
 from conclave.migration.remote import Refused, Remote, concurrently
 
+REMOVAL_ATTEMPTS_MAX: Final = 5
+"""A rotation encrypts the source and the target again: once each, or twice in a namespace with its own seal."""
+
 _CHANGED: Final = ("It or its target has changed meanwhile, so the source is kept.", "Check both, and try again.")
 _MISSING: Final = ("There is no such secret, or it is deleted.", TRY_AGAIN)
 _NO_DATA: Final = ("Its current version is deleted, destroyed or missing.", "Undelete it, or choose another target.")
@@ -92,7 +95,7 @@ class Transfer:
         except TooLarge:
             outcome.fail(*TOO_LARGE)
         except Refused as error:
-            outcome.fail(*(_CHANGED if "check-and-set" in str(error) else (str(error), error.remedy(TRY_AGAIN))))
+            outcome.fail(*(_CHANGED if _is_conflict(error) else (str(error), error.remedy(TRY_AGAIN))))
         return outcome
 
     def _copy(self, path: str, outcome: Outcome) -> None:
@@ -163,13 +166,29 @@ class Transfer:
         has_undeleted = self._has_history and any(each.is_deleted for each in secret.versions)
         if has_undeleted:
             seen = self._look_again(secret)
-        if has_undeleted or outcome.result == "unchanged":
-            self._claim_target(copied)
-        moving.remove(self._remote, self._source, path, seen)
+        self._remove_source(seen, copied, must_claim=has_undeleted or outcome.result == "unchanged")
         if exists(self._remote, self._target, path) is False:  # Without revisions, an opposite move can do that.
             writer = replace(self._writer, folder=self._source, existing=Existing.KEEP)
             writer.write_over(copied, read_secret(self._remote, self._source, path), outcome)
             raise Changed
+
+    def _remove_source(self, seen: moving.Seen, copied: Secret, *, must_claim: bool) -> None:
+        """Remove a source that still has this content. A key rotation changes only its revision, or the target's."""
+        for attempts_left in reversed(range(REMOVAL_ATTEMPTS_MAX)):
+            try:
+                if must_claim:
+                    self._claim_target(copied)
+                moving.remove(self._remote, self._source, copied.path, seen)
+            except (Changed, Refused) as error:
+                if not (attempts_left and seen.revision and _is_conflict(error)):
+                    raise
+                now = moving.look(self._remote, self._source, copied.path)
+                if now is None or now.content != seen.content:
+                    raise
+                # Without versions, the claim of an opposite move looks the same.
+                seen, must_claim = now, must_claim or not self._source.is_versioned
+            else:
+                return
 
     def _claim_target(self, copied: Secret) -> None:
         """Change the target's revision, and check that it still has the copy.
@@ -256,6 +275,10 @@ class Transfer:
         if is_conflict and not self._overwrites:
             outcome.fail("The target has a different secret.", "Compare both, and confirm that it is overwritten.")
         return not outcome.is_failure
+
+
+def _is_conflict(error: Changed | Refused) -> bool:
+    return isinstance(error, Changed) or "check-and-set" in str(error)
 
 
 def _is_unfinished(secret: Secret, found: Secret) -> bool:

@@ -25,7 +25,10 @@ class Storage(Protocol):
         """
 
     def revision(self, path: str) -> str:
-        """Return a text that changes with each write of a record, and tells nothing about it; "" if it does not exist."""
+        """Return a text that changes with each write of a record, and tells nothing about it; "" if it does not exist.
+
+        It also changes when a key rotation encrypts the record again.
+        """
 
     def exists(self, path: str) -> bool:
         """Whether a record exists, without decrypting it; with a trailing slash, whether a directory has any content."""

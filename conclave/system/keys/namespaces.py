@@ -162,6 +162,7 @@ class NamespaceRotation:
             while places:
                 await pace.commit(partial(_encrypt_some, owner.namespace.id, places))
         await pace.commit(partial(_change_seal, owner.namespace, has_old_values=False))
+        log.info("replaced the key of a namespace", extra={"namespace": owner.namespace.path})
 
     def _committed(self, namespace_id: str) -> StateView:
         return _unsealed(self._vault.view(self._vault.serving_keys(), self._vault.store.reading()), namespace_id)

@@ -76,11 +76,13 @@ class NamespaceSealOperations:
         """Enter one share of a child namespace's unseal key; the last one unseals it on all nodes."""
         namespace, seal = _sealable(ctx, name)
         entered = self.vault.namespace_keys.progress
+        # If an older release has unsealed it, its new key waits for the shares.
+        is_awaited = not seal.public_key and seal.term < ctx.view.barrier.keyring.full_term
         if body.reset:
             entered.pop(namespace.id, None)
         elif not 0 < len(body.key) <= TEXT_CHARACTERS_MAX:
             raise InvalidRequest("'key' must be a key share, or 'reset' must be true")
-        elif ctx.view.within(namespace).is_sealed:
+        elif is_awaited or ctx.view.within(namespace).is_sealed:
             unseal_key = entered.setdefault(namespace.id, Progress()).add(
                 parse_share(body.key), threshold=seal.threshold
             )

@@ -206,7 +206,6 @@ async def test_without_its_own_public_key_a_namespace_waits_for_its_shares(chang
         assert await safe.opened_by(old)
         assert await safe.status() == [(True, True)]
 
-        await safe.seal()
         await safe.unseal(safe.shares)
 
         assert await safe.opened_by(old) == []

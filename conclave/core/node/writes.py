@@ -140,6 +140,8 @@ class Writes:
                 self._check_leader_has(Feature.CEREMONY_TOKENS)
             if request.path.endswith(("/config", "/config/access")) and b'"keep_stored"' in request.body:
                 self._check_leader_has(Feature.KEEP_STORED)  # An older leader would drop the stored secret.
+            if request.path.startswith(("sys/rotate", "sys/rekey")) and b'"revoke_batch_tokens"' in request.body:
+                self._check_leader_has(Feature.KEY_EPOCHS)  # An older leader would succeed, and revoke nothing.
             if request.snapshot and node.membership.cluster_version() < Feature.LOADED_SNAPSHOTS.version:
                 raise Unavailable(OLDER_MEMBER)  # noqa: TRY301  # If it leads, it serves the live record instead.
             if len(request.body) > FIELDS_BYTES_MAX and node.store.gate.is_open:

@@ -8,6 +8,7 @@ import pytest
 from tests.e2e.backup.archives import CONFIG, wait_archived, write
 from tests.e2e.replication import regions
 from tests.e2e.upgrade.released import packs, program_of, unpacked
+from tests.e2e.upgrade.test_rotation import BEFORE_EPOCHS, key_status, rotate_all
 from tests.support.harness import wait_until
 
 
@@ -41,3 +42,22 @@ def test_an_upgraded_secondary_gets_the_settings_and_outranks_its_stale_primary(
         regions.follow(old, new)
         regions.switch_over(new, old)
         assert old.read(old.leader(), "a") == {"value": "before"}
+
+
+@pytest.mark.slow
+def test_a_secondary_that_is_upgraded_last_waits_and_then_follows_the_rotation(tmp_path):
+    unpacked(BEFORE_EPOCHS, tmp_path / "release")
+    with regions.paired(tmp_path, is_forked=False, more_environment=program_of(tmp_path / "release")) as (east, west):
+        east.write(east.leader(), "a", value="before")
+        upgrade(east)
+        rotate_all(east)
+        wait_archived(east)
+        regions.wait_status(west, lambda found: "upgrade every node of this cluster" in str(found))
+        term = key_status(east)["oldest_term"]
+
+        upgrade(west)
+        regions.catch_up(west, east)
+        regions.switch_over(east, west)
+
+        wait_until(lambda: key_status(west)["oldest_term"] == term, "the earlier key terms have ended")
+        assert west.read(west.leader(), "a") == {"value": "before"}

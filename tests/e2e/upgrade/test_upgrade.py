@@ -123,11 +123,11 @@ def test_a_released_cluster_is_upgraded_node_by_node_under_load(
     assert [event.failed for event in verdict.events] == [[], [], [], []]
 
 
-def restore(node: Node, snapshot: bytes, token: str) -> tuple[int, bytes]:
-    """Let a snapshot of another vault replace everything."""
+def restore(node: Node, snapshot: bytes, token: str, route: str = "snapshot-force") -> tuple[int, bytes]:
+    """Let a snapshot replace everything; by default also one of another vault."""
     connection = http.client.HTTPConnection("127.0.0.1", node.api_port, timeout=20)
     try:
-        connection.request("POST", "/v1/sys/storage/raft/snapshot-force", snapshot, {"X-Vault-Token": token})
+        connection.request("POST", f"/v1/sys/storage/raft/{route}", snapshot, {"X-Vault-Token": token})
         response = connection.getresponse()
         return response.status, response.read()
     finally:

@@ -149,6 +149,7 @@ def test_mixed_versions_change_keys_and_admit_each_other_but_do_not_replace_all_
             joining.start()
             cluster.join(joining, leader)
             wait_until(lambda: cluster.voters() == len(cluster.alive()), "it votes")
+            cluster.wait_serving(joining)  # A new root key in the log can seal it for a moment.
             tokens.append(batch_token(cluster))
             new_share(cluster, joining)
             for path in ("sys/rotate", "sys/rotate/root"):

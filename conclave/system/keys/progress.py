@@ -35,8 +35,8 @@ ABSENT_MEMBER: Final = (
 )
 ABSENT_STORE_NODE: Final = "{name} is unreachable. When it returns, it must be unsealed again."
 SEALED_NAMESPACES: Final = (
-    "these namespaces keep an old key of their own until their shares are entered: {names}. Seal those that are "
-    "unsealed, and run `conclave namespace unseal`"
+    "these namespaces keep an old key of their own until their shares are entered: {names}. "
+    "Run `conclave namespace unseal`"
 )
 STALLED_ARCHIVE: Final = (
     "the archive {name} is {state}, and may lack a base with the new keys until it runs again; "

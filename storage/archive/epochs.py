@@ -14,7 +14,7 @@ from conclave.storage.barrier.keyring import Epoch, Keyring
 from conclave.storage.errors import SnapshotMismatch
 
 LATE_NS_MAX: Final = 60 * 10**9
-"""How far a date may be ahead of the cluster's time, which follows the wall clock slowly."""
+"""How far an archive's dates may be ahead of the wall clock, after a small step back."""
 
 
 def epoch_of(keyring: Keyring, key_term: int | None = None) -> Epoch | None:
@@ -30,9 +30,9 @@ def is_authentic_since(segment: Segment, keyring: Keyring, epoch: Epoch | None) 
 
 def check_date(last: Segment, date_ns: int, keyring: Keyring, epochs: Sequence[Epoch]) -> None:
     """Raise `SnapshotMismatch` unless a replay's last segment has a tag by the keys of the restored date."""
-    epoch = next((it for it in reversed(epochs) if it.install_time_ns + LATE_NS_MAX < date_ns), None)
+    epoch = next((it for it in reversed(epochs) if 0 < it.date_ns < date_ns - LATE_NS_MAX), None)
     if not is_authentic_since(last, keyring, epoch):
         raise SnapshotMismatch(
             f"segment {last.header.number} was not written with the keys of its time, so it may be forged; "
-            "choose another time"
+            "choose an earlier time"
         )

@@ -49,12 +49,14 @@ class Epoch(msgspec.Struct, frozen=True, array_like=True):
         term: its first key term.
         install_time_ns: as in `DataKey`.
         is_full: whether all older keys are to be replaced.
+        date_ns: no backup of a later date has earlier keys; 0 if another cluster may still be making some.
     """
 
     key: bytes
     term: int
     install_time_ns: int
     is_full: bool
+    date_ns: int = 0
 
     def __repr__(self) -> str:
         return f"Epoch(term={self.term})"
@@ -96,9 +98,9 @@ class Keyring(msgspec.Struct, frozen=True, array_like=True):
         terms = {**self.terms, active: DataKey(os.urandom(KEY_BYTES), now_ns)}
         return msgspec.structs.replace(self, active=active, terms=terms)
 
-    def with_epoch(self, *, is_full: bool) -> "Keyring":
+    def with_epoch(self, *, is_full: bool, date_ns: int = 0) -> "Keyring":
         """Return this keyring with a new epoch, which starts at the active key term."""
-        epoch = Epoch(os.urandom(KEY_BYTES), self.active, self.terms[self.active].install_time_ns, is_full)
+        epoch = Epoch(os.urandom(KEY_BYTES), self.active, self.terms[self.active].install_time_ns, is_full, date_ns)
         return msgspec.structs.replace(self, epochs=(*self.epochs, epoch))
 
     def restored_over(self, live: "Keyring", now_ns: int) -> "Keyring":

@@ -84,6 +84,7 @@ def rotate(
     *,
     depth: Depth = Depth.TERM,
     ends_batch_tokens: bool = False,
+    may_have_rival: bool = False,
 ) -> bytes:
     """Store a keyring with a new key term, and return the root key that wrapped the previous one.
 
@@ -93,13 +94,15 @@ def rotate(
         new_root_key: wraps the new keyring. Then `keys` uses the new key term at once, also for the rest of the transaction;
             if the transaction is not proposed, the caller must revert that (`Keys.refresh`).
         ends_batch_tokens: a full epoch always does.
+        may_have_rival: whether an earlier primary may go on making backups with the earlier keys.
     """
     wrapped = view.transaction.get(KEYRING_KEY)
     assert wrapped is not None, "an unsealed node has a keyring"
     root_key, keyring = keys.open_keyring(wrapped)
     keyring = keyring.rotate(view.now_ns)
     if depth is not Depth.TERM:
-        keyring = keyring.with_epoch(is_full=depth is Depth.FULL_EPOCH)
+        date_ns = 0 if may_have_rival else max(view.wall_ns, view.now_ns)  # The wall clock may have gone back.
+        keyring = keyring.with_epoch(is_full=depth is Depth.FULL_EPOCH, date_ns=date_ns)
     view.transaction.put(KEYRING_KEY, wrap_keyring(new_root_key or root_key, keyring))
     if new_root_key is not None:
         keys.use(new_root_key, keyring)

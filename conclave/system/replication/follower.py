@@ -22,6 +22,7 @@ from msgspec import structs
 from conclave.cluster.health import Check
 from conclave.core.node.vault import Vault
 from conclave.core.scope import Scope
+from conclave.core.seal.batch_keys import revoke_batch_tokens, term_min
 from conclave.core.seal.rotation import Depth, rotate
 from conclave.core.state.clock import note_restore
 from conclave.core.state.local_records import ARCHIVES_KEY, store_fixed
@@ -371,9 +372,13 @@ class Follower:
             if not progress.is_final:
                 note_restore(view)  # The old primary may have got further.
             retire_earlier_root_keys(view, self.vault.serving_keys())
-            # Without a claim, the old primary may go on archiving. An epoch would make those backups look forged.
+            # Without a claim, the old primary may go on in this archive.
             depth = Depth.epoch_at(self.vault.membership.cluster_version()) if claim else Depth.TERM
-            rotate(view, self.vault.serving_keys(), depth=depth)
+            rotate(view, self.vault.serving_keys(), depth=depth, may_have_rival=not progress.is_final)
+            if self.keyring.full_term > term_min(
+                view
+            ):  # The keyring has arrived, but the entry of its rotation is lost.
+                revoke_batch_tokens(view, self.keyring.full_term)
 
         self.warnings = [UNKNOWN_SETTINGS] * lacks_settings(self.replayer.view())
         log.info("promoting this cluster", extra={"last_segment": progress.number})

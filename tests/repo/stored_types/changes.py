@@ -59,6 +59,7 @@ CHANGES: Final[dict[str, Change]] = {
     "core.routing.namespaces:NamespaceSeal.predecessors": Gated(Feature.KEY_EPOCHS, "system.keys.namespaces"),
     "core.routing.namespaces:NamespaceSeal.rotated_ns": Gated(Feature.KEY_EPOCHS, "system.keys.namespaces"),
     "core.routing.namespaces:NamespaceSeal.has_old_values": Gated(Feature.KEY_EPOCHS, "system.keys.namespaces"),
+    "cluster.replica:ArchiveStatus.known_checksum": Harmless("Without it, a new leader may store a base."),
     "core.quotas.lease_counts:_Rules.generation": Gated(Feature.RAISED_LIMITS, "system.routes.quotas"),
     "engines.pki.acme.records:Account.is_promoted": Gated(Feature.STRANGER_LIMITS, "engines.pki.acme.strangers"),
     "engines.pki.acme.records:Order.is_promoted": Gated(Feature.STRANGER_LIMITS, "engines.pki.acme.strangers"),

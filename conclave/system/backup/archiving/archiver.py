@@ -14,7 +14,7 @@ from msgspec import structs
 
 from conclave.cluster.errors import ClusterError
 from conclave.cluster.health import Check
-from conclave.cluster.replica import ArchiveStatus
+from conclave.cluster.replica import ArchiveStatus, SnapshotStatus
 from conclave.core.levels import Level
 from conclave.core.node.vault import Vault
 from conclave.core.scope import ENDED
@@ -38,6 +38,7 @@ from conclave.system.backup.archiving.status import Status
 from conclave.system.backup.archiving.writer import Writer
 from conclave.system.backup.schedule import LOOK_SECONDS, failure_of
 from conclave.system.backup.snapshots import Snapshots
+from conclave.system.unseal.root_key_rotation import earlier_root_keys
 
 WAIT_SECONDS_MAX: Final = 3.0
 """How long a rotation, a stop or a request for the status waits for an archive."""
@@ -68,16 +69,18 @@ class Archiver:
         self.demoter: Demoter | None = None
         self._buffering = ENDED
         self._stored_breaks: dict[int, int] = {}
+        self._known_checksums: dict[str, bytes] = {}
         self._last_uploads: set[asyncio.Task[str]] = set()
         self._follow_metrics()
 
     def follow(self, *, has_archives: bool) -> None:
         """Adapt to the settings, and to this node's role."""
-        vault, (wanted, role, keyring, keyrings) = self._vault, self._wanted()
+        vault, (wanted, role, keyring, keyrings, root_keys) = self._vault, self._wanted()
         final_name = role.archive if role.is_demoting else None
         for name, writer in list(self.writers.items()):
             if writer.status.settings == wanted.get(name) and writer.is_final == (name == final_name):
                 continue
+            self._known_checksums[name] = writer.known_checksum
             if (chain := self.writers.pop(name).stop()) and chain.unsent:
                 task = asyncio.create_task(_send_last(chain))  # It outlasts the core's tasks.
                 self._last_uploads.add(task)
@@ -94,32 +97,33 @@ class Archiver:
             self._start_writer(name, wanted[name], is_final=name == final_name)
         for name, writer in self.writers.items():
             assert keyring is not None, "it comes with the settings"
-            writer.committed_keyring = keyring
+            writer.committed_keyring, writer.root_keys = keyring, root_keys
             writer.keyrings = keyrings if name == role.archive else {}
             writer.is_replicated = name == role.archive
         vault.role_gate.has_secondaries = bool(keyrings)
         self._watch(self.writers.get(role.archive))
         asyncio.get_running_loop().call_soon(self._report)  # Consensus may be calling, and reacts to a node's health.
 
-    def _wanted(self) -> tuple[dict[str, ArchiveSettings], Role, Keyring | None, dict[bytes, bytes]]:
-        """Return the archives to write, the role, the keyring, and its copies for the secondaries.
+    def _wanted(self) -> tuple[dict[str, ArchiveSettings], Role, Keyring | None, dict[bytes, bytes], Sequence[bytes]]:
+        """Return the archives to write, the role, the keyring, its copies for the secondaries, and the root keys.
 
         All come from the committed state. The node's own keyring may have the key term of a proposed revocation.
         """
         vault = self._vault
         if vault.level < Level.ACTIVE:
-            return {}, Role(), None, {}
+            return {}, Role(), None, {}, ()
         try:
-            view = vault.view(vault.serving_keys(), vault.store.reading())
+            view = vault.view(keys := vault.serving_keys(), vault.store.reading())
             archives, role = read_archives(view), read_role(view)
             pairings = [(it.public_key, it.secret) for it in read_pairings(view).values()]
             keyring = committed_keyring(vault)
+            root_keys = (*keys.root_keys, *earlier_root_keys(view, keys)) if archives else ()
         except StorageError as error:
             vault.failure(error)
-            return {}, Role(), None, {}
+            return {}, Role(), None, {}, ()
         if role.is_secondary and not role.is_demoting:
             archives.pop(role.archive, None)
-        return archives, role, keyring, encrypt_keyrings(keyring, pairings)
+        return archives, role, keyring, encrypt_keyrings(keyring, pairings), root_keys
 
     def _start_writer(self, name: str, settings: ArchiveSettings, *, is_final: bool) -> None:
         status = Status(settings)
@@ -141,6 +145,7 @@ class Archiver:
             self.look_again,
             is_final=is_final,
         )
+        self.writers[name].known_checksum = self._known_checksums.get(name, b"")
         self.writers[name].start()
         self._wake.set()
         self.writers[name].scope.spawn(self._wake_when_known(self.writers[name]))
@@ -255,7 +260,7 @@ class Archiver:
     def _report(self) -> None:
         """Announce the archives, report their health, and trim the buffer."""
         archives = tuple(
-            ArchiveStatus(name, writer.status.state, writer.status.newest_ns // NANOSECONDS)
+            ArchiveStatus(name, writer.status.state, writer.status.newest_ns // NANOSECONDS, writer.known_checksum)
             for name, writer in self.writers.items()
         )
         needed = (writer.needed_index for writer in self.writers.values() if writer.writes_segments)
@@ -271,7 +276,9 @@ class Archiver:
         )
         if not leads:
             peers = self._vault.membership.peers()
-            index = next((peer.snapshots.archived_index for peer in peers if peer.is_leader), 0)
+            announced = next((peer.snapshots for peer in peers if peer.is_leader), SnapshotStatus())
+            index = announced.archived_index
+            self._known_checksums |= {it.name: it.known_checksum for it in announced.archives if it.known_checksum}
         self.buffer.trim(index)
 
     def _follow_metrics(self) -> None:

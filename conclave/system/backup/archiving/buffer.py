@@ -78,10 +78,6 @@ class Buffer:
                 break
         return entries, self._position(index)
 
-    def may_rotate_after(self, index: int) -> bool:
-        """Tell whether a later entry may have changed the keyring."""
-        return any(KEYRING_KEY in it[-1] for it in islice(reversed(self._entries), self.last_index - index))
-
     @property
     def first_time_ns(self) -> int:
         """The cluster's time at the first entry."""

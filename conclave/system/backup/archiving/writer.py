@@ -28,7 +28,10 @@ from conclave.storage.archive.catalog import Archive
 from conclave.storage.archive.epochs import epoch_of, is_authentic_since
 from conclave.storage.archive.objects import PIECE_BYTES
 from conclave.storage.archive.segment import Base, Entry, Header, Position, Segment, claim_after, next_segment
+from conclave.storage.barrier.keyring import unwrap_keyring
+from conclave.storage.barrier.seal import KEYRING_KEY
 from conclave.storage.errors import Corrupt, ObjectStoreError, SnapshotMismatch, WrongKey
+from conclave.storage.state.writeset import WriteSet
 from conclave.system.backup.archiving.bases import Bases
 from conclave.system.backup.archiving.buffer import Buffer, position_of
 from conclave.system.backup.archiving.chain import Chain, TakenOver
@@ -73,6 +76,8 @@ class Writer:
         needed_index: the buffer must keep the entries after this one.
         is_known: set once the status describes the archive, or a fault.
         committed_keyring: the one after the buffer's last entry. The node's own may have a proposed key term.
+        root_keys: for the keyrings in the buffer.
+        known_checksum: see `ArchiveStatus`; at first that of the previous writer.
         keyrings: for the secondaries. They go into its first segment, the next after a change, and each with a new base.
         is_replicated: whether this is the archive of replication.
         final_segment: the one with which it has ended.
@@ -99,6 +104,8 @@ class Writer:
         self.keyrings: dict[bytes, bytes] = {}
         self._appended = b"", self.keyrings  # the checksum of its last segment, and the keyrings that apply there
         self.needed_index = 0
+        self.known_checksum = b""
+        self.root_keys: Sequence[bytes] = ()
         self.is_known = asyncio.Event()
         self._vault, self._snapshots, self._buffer = vault, snapshots, buffer
         self._open_archive, self._has_readers, self._on_paused = open_archive, has_readers, on_paused
@@ -275,7 +282,8 @@ class Writer:
         await self._send()
 
     def _is_authentic(self, segment: Segment) -> bool:
-        return is_authentic_since(segment, self.committed_keyring, epoch_of(self.committed_keyring))
+        keyring = self.committed_keyring
+        return segment.checksum == self.known_checksum or is_authentic_since(segment, keyring, epoch_of(keyring))
 
     def _is_before_epoch(self, key_term: int) -> bool:
         epoch = epoch_of(self.committed_keyring)
@@ -291,6 +299,8 @@ class Writer:
             head = self._chain.head
             is_own = head is not None and head.header.owner == self._settings.owner
             self.status.head = head.header if head and is_own else None
+            if head and head is not self._chain.unverified:
+                self.known_checksum = head.checksum
             if head and is_own and self._buffer.continues(head.header.last):
                 self.needed_index = head.header.last.index
             if head and is_own and not self._chain.is_broken:
@@ -327,8 +337,7 @@ class Writer:
             entries, last = self._buffer.read(tip.last.index)
             if has_ended_key := self._is_before_epoch(tip.next_key_term):
                 until_ns = 0  # A restore would reject this tag for later dates.
-            active_term = 0 if self._buffer.may_rotate_after(last.index) else self.committed_keyring.active
-            with self._appending(entries, last, until_ns, self._next_base, active_term=active_term) as encode:
+            with self._appending(entries, last, until_ns, self._next_base) as encode:
                 is_large = sum(len(it.data) for it in entries) > PIECE_BYTES  # Hashing it would hold up requests.
                 self._chain.unsent.append(await asyncio.to_thread(encode) if is_large else encode())
             if await self._send() and last.index >= wanted_index and not has_ended_key:
@@ -362,7 +371,10 @@ class Writer:
     def _append_rest(self) -> Header | None:
         """Turn all buffered entries into segments, and return the last; None if they do not continue the archive."""
         try:
-            while (tip := self._continued_tip()) and tip.last.index < self._buffer.last_index:
+            while (tip := self._continued_tip()) and (
+                tip.last.index < self._buffer.last_index
+                or (self._is_before_epoch(tip.key_term) and tip.key_term < tip.next_key_term)
+            ):  # The next writer needs a tag of its epoch.
                 entries, last = self._buffer.read(tip.last.index)
                 with self._appending(entries, last, self._buffer.last_date_ns, self._next_base) as encode:
                     self._chain.unsent.append(encode())
@@ -373,14 +385,7 @@ class Writer:
 
     @contextlib.contextmanager
     def _appending(
-        self,
-        entries: Sequence[Entry],
-        last: Position,
-        until_ns: int,
-        base: Base | None,
-        *,
-        is_reset: bool = False,
-        active_term: int = 0,
+        self, entries: Sequence[Entry], last: Position, until_ns: int, base: Base | None, *, is_reset: bool = False
     ) -> Iterator[Callable[[], Segment]]:
         """Yield a pure function for the next segment, which the caller adds to the chain. A cancellation changes nothing."""
         tip, keyrings = self._chain.tip, self.keyrings
@@ -403,7 +408,7 @@ class Writer:
                 is_final=self.is_final and last.index >= self._start_index,
                 breaks=self._breaks | self._buffer.breaks if base and keyrings else None,
                 retention=announced_retention(self._settings, tip.header if tip else None),
-                active_term=active_term,
+                active_term=self._term_of(entries[-1]) if entries else 0,
             )
         except WrongKey:
             self._chain.is_broken = True
@@ -411,6 +416,15 @@ class Writer:
         self._appended = self._chain.unsent[-1].checksum, keyrings
         if base is self._next_base:
             self._next_base = None
+
+    def _term_of(self, entry: Entry) -> int:
+        """Return the active key term of the keyring that an entry stores, or 0. Its records can have the previous one."""
+        if KEYRING_KEY in entry.data and (wrapped := dict(WriteSet.decode(entry.data).puts).get(KEYRING_KEY)):
+            for root_key in self.root_keys:
+                with contextlib.suppress(WrongKey):
+                    return unwrap_keyring(root_key, wrapped).active
+            raise WrongKey("no root key of this cluster opens a keyring in its log")
+        return 0
 
     # -- bases --
 

@@ -17,7 +17,8 @@ from conclave.system.replication.service import Replication, position_of
 
 MAYBE_LOST: Final = (
     "Writes after {time} may be lost. Tokens, certificates, passwords and one-time credentials that "
-    "were revoked, changed or used since then work again."
+    "were revoked, changed or used since then work again. So do replaced keys: repeat each later "
+    "`operator rotate -all`, `operator rotate -revoke-batch-tokens`, and change of a namespace's key shares."
 )
 
 

@@ -35,7 +35,8 @@ from conclave.system.lifecycle import Lifecycle
 NO_UPLOAD: Final = "the request's body must be a snapshot"
 LOST_SINCE: Final = (
     "This is the state of {date}. Later revocations and rotations are lost, and accounts that were created later have no "
-    "lease. If the original cluster still runs, set pause_jobs before this node is unsealed."
+    "lease. Repeat each later change of key shares, `operator rotate -all` and `operator rotate -revoke-batch-tokens`. "
+    "If the original cluster still runs, set pause_jobs before this node is unsealed."
 )
 SEAL_OF: Final = "Unsealing needs the key shares or the seal that {} had at that time."
 NOT_WRAPPED: Final = "the report of a restore cannot be wrapped; it contains no secrets"

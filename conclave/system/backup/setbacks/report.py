@@ -28,6 +28,7 @@ class Kind(StrEnum):
     POLICIES = "policies"
     REVOKED_TOKENS = "revoked_tokens"
     BATCH_TOKENS = "batch_tokens"
+    KEYS = "keys"
     MEMBERSHIPS = "memberships"
     AUTHENTICATORS = "authenticators"
     ENFORCEMENTS = "enforcements"
@@ -53,6 +54,7 @@ CERTAIN: Final[Mapping[Kind | Loss, str]] = {
     Kind.SECRETS: "Changes of these secrets are lost",
     Kind.REVOKED_TOKENS: "Revoked tokens become valid again; revoke them by these accessors",
     Kind.BATCH_TOKENS: "Revoked batch tokens work again, and their keys can forge more; repeat these requests",
+    Kind.KEYS: "Replaced keys or key shares work again; repeat these commands on the primary",
     Loss.REVOKED_CERTIFICATES: "Revoked certificates become valid again until they expire; repeat their revocation",
     Loss.OLD_LOGINS: "Old passwords, roles or client certificates work again; change or delete them",
     Loss.DISABLED_ENTITIES: "Disabled or deleted entities work again; disable or delete them",

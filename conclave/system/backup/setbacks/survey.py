@@ -21,6 +21,7 @@ from conclave.core.leases.secret_leases import AREA_PENDING_LEASES, opened, pend
 from conclave.core.leases.store import LeaseKind, LeaseRecord, leases_of
 from conclave.core.node.vault import Vault
 from conclave.core.seal.batch_keys import BATCH_TERM_MIN, BOUNDS, keep_in_restore, term_min
+from conclave.core.seal.namespace_seals import succeeds
 from conclave.core.seal.reencryption import REENCRYPTION_KEY
 from conclave.core.seal.rotation import ENCRYPTION_COUNT
 from conclave.core.state.clock import NOTIFIED, RESTORED
@@ -73,6 +74,8 @@ async def find_setbacks(
             keep_in_restore(live, restored)
         elif term_min(live) > (term_min(restored) if restored else 0):
             setbacks.add(Kind.BATCH_TOKENS, "operator rotate -revoke-batch-tokens")
+    if _fully_rotated_ns(live) > (_fully_rotated_ns(restored) if restored else 0) and (is_failback or not restored):
+        setbacks.add(Kind.KEYS, "operator rotate -all")
     if vault.store.gate.fault:
         setbacks.add(Kind.NOT_COMPARED, "the whole state (corrupt)")
         return setbacks
@@ -83,6 +86,10 @@ async def find_setbacks(
     with no_space():
         await walk(vault, tolerating(setbacks, "the list of namespaces", steps), copy.scratch.settle if copy else None)
     return setbacks
+
+
+def _fully_rotated_ns(view: StateView) -> int:
+    return max((it.install_time_ns for it in view.barrier.keyring.epochs if it.is_full), default=0)
 
 
 def _own_token(live: StateView, restored: StateView, token: str, setbacks: Setbacks) -> Steps:
@@ -121,6 +128,7 @@ class _Survey:
         self._live = live
         self._restored = restored
         self._setbacks = setbacks
+        self._is_failback = is_failback
         self._dropped = DroppedLeases(restored) if restored and not is_failback else None
         self._tolerating = partial(tolerating, setbacks)
 
@@ -132,6 +140,9 @@ class _Survey:
                 yield from self._tolerating(f"{namespace.path}auth/token/", self._tokens(with_key(restored, namespace)))
         for namespace in all_namespaces(live):
             view = live.within(namespace)
+            then = restored.namespaces.get(namespace.id) if restored and self._is_failback and namespace.seal else None
+            if then and then.seal and namespace.seal and succeeds(namespace.seal, then.seal):
+                self._setbacks.add(Kind.KEYS, f"operator rotate-keys -namespace={namespace.path}")
             if view.is_sealed:
                 self._setbacks.add(Kind.NOT_COMPARED, f"{namespace.path} (sealed)")
                 continue

@@ -38,6 +38,7 @@ class ArchiveStatus(Struct, array_like=True, frozen=True):
     name: str
     state: str = "running"
     newest_seconds: int = 0  # the last time that it can restore
+    known_checksum: bytes = b""  # of the last genuine segment, whose tag proves nothing once an epoch has started
 
 
 class SnapshotStatus(Struct, array_like=True, frozen=True):

@@ -137,6 +137,8 @@ async def restore(world: DisasterWorld, site: Site) -> None:
         return
     outcome = await send(world, site, SNAPSHOT, file)
     if isinstance(outcome, InvalidRequest):
+        if "forged" in str(outcome):
+            world.checkers.fail(f"{site.name} rejects a real backup: {outcome}")
         return
     secrets, kept = site.generation.secrets, await writes.list_secrets(world, site)
     lost = secrets.keys() - (kept or ())

@@ -111,11 +111,15 @@ async def change_settings(world: DisasterWorld, site: Site) -> None:
 
 
 async def change_keys(world: DisasterWorld, site: Site) -> None:
-    """Rotate the key, or revoke a secondary, which does that, too."""
-    if (names := site.status.get("known_secondaries")) and world.chance(0.5):
+    """Rotate some or all keys, or revoke a secondary. The primary may be lost at once."""
+    if (names := site.status.get("known_secondaries")) and world.chance(0.3):
         await commands.send(world, site, DR + "primary/revoke-secondary", {"id": world.random.choice(names)})
     else:
-        await commands.send(world, site, "sys/rotate")
+        path = world.draw({"sys/rotate": 1, "sys/rotate/root": 1, "sys/rotate/all": 3})
+        fields = {"revoke_batch_tokens": True} if path != "sys/rotate/all" and world.chance(0.5) else None
+        await commands.send(world, site, path, fields)
+    if world.chance(0.2):
+        await lose_region(world, site)
 
 
 async def enable_again(world: DisasterWorld, site: Site) -> None:
@@ -199,7 +203,7 @@ STEPS: Final = (
     Step(demote, 1, _primary),
     Step(pair, 10, _stray),
     Step(change_settings, 4, _primary),
-    Step(change_keys, 2, _primary),
+    Step(change_keys, 6, _primary),
     Step(enable_again, 1, _undisputed),
     Step(override, 2, _primary),
     Step(commands.restore, 3, _primary),

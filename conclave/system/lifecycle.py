@@ -37,7 +37,7 @@ from conclave.core.scope import Scope
 from conclave.core.seal import join_proofs
 from conclave.core.seal.batch_keys import revoke_batch_tokens, start_bounds
 from conclave.core.seal.keys import Keys
-from conclave.core.seal.member_secrets import read_secret, root_key_of, store_secret, wraps_secrets
+from conclave.core.seal.member_secrets import read_secret, store_secret, wraps_secrets
 from conclave.core.seal.rotation import rotate
 from conclave.core.seal.shares import encode_share
 from conclave.core.seal.unseal_public_key import current_public_key, store_public_key
@@ -665,7 +665,7 @@ class Lifecycle:
     def _join_keys(self) -> join_proofs.JoinKeys:
         view, keys = self._unsealed()
         public_key = current_public_key(view, keys) if wraps_secrets(view) else None
-        return join_proofs.JoinKeys(self._secret(JOIN_KEY), root_key_of(view, keys), public_key)
+        return join_proofs.JoinKeys(self._secret(JOIN_KEY), keys.stored_in(view.transaction)[0], public_key)
 
     def _unsealed(self) -> tuple[StateView, Keys]:
         view, keys = self._reading(), self.vault.keys

@@ -7,14 +7,25 @@ A reader that does not know an epoch yet cannot tell the two apart.
 """
 
 from collections.abc import Sequence
+from hashlib import sha256
 from typing import Final
 
-from conclave.storage.archive.segment import Segment
+from msgspec import DecodeError, Struct, msgpack
+
+from conclave.storage.archive.segment import Segment, Tag
 from conclave.storage.barrier.keyring import Epoch, Keyring
 from conclave.storage.errors import SnapshotMismatch
 
 LATE_NS_MAX: Final = 60 * 10**9
 """How far an archive's dates may be ahead of the wall clock, after a small step back."""
+
+
+class _RestoredTag(Struct, frozen=True, array_like=True):
+    """`SealConfig.restored_tag`. It applies until the first active node changes the keyring, so nothing removes it."""
+
+    keyring_hash: bytes
+    tag: Tag
+    date_ns: int
 
 
 def epoch_of(keyring: Keyring, key_term: int | None = None) -> Epoch | None:
@@ -24,15 +35,34 @@ def epoch_of(keyring: Keyring, key_term: int | None = None) -> Epoch | None:
 
 def is_authentic_since(segment: Segment, keyring: Keyring, epoch: Epoch | None) -> bool:
     """Tell whether a key of this epoch or a later one made a segment's tag. The keyring itself may be forged."""
-    is_recent = epoch is None or (epoch in keyring.epochs and segment.header.key_term >= epoch.term)
-    return is_recent and segment.is_authentic(keyring)
+    return _is_since(segment.tag(), keyring, epoch)
 
 
-def check_date(last: Segment, date_ns: int, keyring: Keyring, epochs: Sequence[Epoch]) -> None:
+def _is_since(tag: Tag, keyring: Keyring, epoch: Epoch | None) -> bool:
+    is_recent = epoch is None or (epoch in keyring.epochs and tag.key_term >= epoch.term)
+    return is_recent and tag.is_authentic(keyring)
+
+
+def restored_tag(last: Segment, date_ns: int, wrapped_keyring: bytes) -> bytes:
+    """Return what a node needs to check a bundle later, when it has opened this keyring."""
+    return msgpack.encode(_RestoredTag(sha256(wrapped_keyring).digest(), last.tag(), date_ns))
+
+
+def check_restored_tag(encoded: bytes, wrapped_keyring: bytes, keyring: Keyring) -> None:
+    """Like `check_date`, for the result of `restored_tag`."""
+    try:
+        restored = msgpack.decode(encoded, type=_RestoredTag)
+    except DecodeError:  # Only the disk can damage it, which must not keep a node sealed years later.
+        return
+    if restored.keyring_hash == sha256(wrapped_keyring).digest():
+        check_date(restored.tag, restored.date_ns, keyring, keyring.epochs)
+
+
+def check_date(last: Tag, date_ns: int, keyring: Keyring, epochs: Sequence[Epoch]) -> None:
     """Raise `SnapshotMismatch` unless a replay's last segment has a tag by the keys of the restored date."""
     epoch = next((it for it in reversed(epochs) if 0 < it.date_ns < date_ns - LATE_NS_MAX), None)
-    if not is_authentic_since(last, keyring, epoch):
+    if not _is_since(last, keyring, epoch):
         raise SnapshotMismatch(
-            f"segment {last.header.number} was not written with the keys of its time, so it may be forged; "
+            f"segment {last.number} was not written with the keys of its time, so it may be forged; "
             "choose an earlier time"
         )

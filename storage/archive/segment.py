@@ -141,6 +141,19 @@ class Header(Struct, frozen=True, array_like=True):
         return self.base.is_reset and self.base.segment == self.number
 
 
+class Tag(Struct, frozen=True, array_like=True):
+    """All that is needed to authenticate a segment. New fields go last, with defaults."""
+
+    number: int
+    key_term: int
+    digest: bytes
+    mac: bytes
+
+    def is_authentic(self, keyring: Keyring) -> bool:
+        key = keyring.terms.get(self.key_term)
+        return key is not None and hmac.compare_digest(self.mac, _tag(key.key, self.digest))
+
+
 class _Body(Struct, frozen=True, array_like=True):
     header: Header
     entries: Raw
@@ -202,9 +215,11 @@ class Segment:
 
     def is_authentic(self, keyring: Keyring) -> bool:
         """Whether a key of this keyring made the tag."""
-        key = keyring.terms.get(self.header.key_term)
-        content, tag = memoryview(self.encoded)[: -2 * _HASH_BYTES], self.encoded[-2 * _HASH_BYTES : -_HASH_BYTES]
-        return key is not None and hmac.compare_digest(tag, _tag(key.key, hashlib.sha256(content).digest()))
+        return self.tag().is_authentic(keyring)
+
+    def tag(self) -> Tag:
+        content, mac = memoryview(self.encoded)[: -2 * _HASH_BYTES], self.encoded[-2 * _HASH_BYTES : -_HASH_BYTES]
+        return Tag(self.header.number, self.header.key_term, hashlib.sha256(content).digest(), mac)
 
 
 def entry_of(index: int, term: int, data: bytes, ahead_ns: int) -> Entry:

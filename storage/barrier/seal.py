@@ -76,6 +76,7 @@ class SealConfig(msgspec.Struct, frozen=True, array_like=True):
         stored_key: only for automatic seals.
         recovery_hash: only for automatic seals; see `system/unseal/recovery_keys.py`.
         retired_key: the `StoredKey.service_key` that another configuration has last replaced.
+        restored_tag: of the bundle that has brought these keys; see `storage/archive/epochs.py`.
     """
 
     secret_shares: int
@@ -85,6 +86,7 @@ class SealConfig(msgspec.Struct, frozen=True, array_like=True):
     stored_key: StoredKey | None = None
     recovery_hash: bytes = b""
     retired_key: tuple[str, bytes] | None = None
+    restored_tag: bytes = b""
 
     @property
     def is_automatic(self) -> bool:
@@ -124,9 +126,11 @@ class SealConfig(msgspec.Struct, frozen=True, array_like=True):
         return ""
 
     def encode(self) -> bytes:
-        """Return a version byte and a msgpack array; for key shares, only its first four fields."""
+        """Return a version byte and a msgpack array, without the last fields if they are unused."""
         fields = msgspec.structs.astuple(self)
-        return bytes([VERSION]) + msgspec.msgpack.encode(fields if self.is_automatic else fields[:4])
+        return bytes([VERSION]) + msgspec.msgpack.encode(
+            fields if self.restored_tag else fields[: 7 if self.is_automatic else 4]
+        )
 
     @staticmethod
     def decode(encoded: bytes) -> "SealConfig":

@@ -137,7 +137,6 @@ class Vault(LocalNode, Owner):
         self.membership: Membership = replica
         self.keys: Keys | None = None
         self.committed_keyring: Keyring | None = None
-        self.check_restored: Callable[[Keyring], None] | None = None  # It can reject the next unseal.
         self.role = Role()
         self.is_stopping = False
         self.active_time_ns = self.admitting = 0

@@ -13,6 +13,7 @@ from conclave.storage.barrier.keyring import Keyring, unwrap_keyring
 from conclave.storage.barrier.seal import KEYRING_KEY
 from conclave.storage.errors import StorageError, WrongKey
 from conclave.storage.state.overlay import Overlay
+from conclave.storage.state.transaction import Transaction
 
 log = logging.getLogger(__name__)
 
@@ -85,6 +86,10 @@ class Keys:
             except WrongKey:
                 continue
         raise WrongKey("no root key of this node opens the keyring")
+
+    def stored_in(self, transaction: Transaction) -> tuple[bytes, Keyring]:
+        """Open a transaction's keyring. This node's own can be ahead by a proposal, or lag until a commit."""
+        return self.open_keyring(transaction.get(KEYRING_KEY) or b"")
 
     def use(self, root_key: bytes, keyring: Keyring) -> None:
         """Use this keyring, wrapped by this root key, for encryption from now on."""

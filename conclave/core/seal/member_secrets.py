@@ -15,7 +15,6 @@ from conclave.core.seal.keys import Keys
 from conclave.core.state.local_records import AUTHORITY_KEY, JOIN_KEY, MEMBER_SECRETS
 from conclave.core.state.view import AREA_CLUSTER, StateView
 from conclave.storage.barrier.keyring import unwrap, wrap
-from conclave.storage.barrier.seal import KEYRING_KEY
 from conclave.storage.errors import WrongKey
 
 _MARKER: Final = b"\xc1wrapped"
@@ -35,13 +34,14 @@ def store_secret(view: StateView, keys: Keys, name: str, value: bytes, *, is_exp
     """Replace one of these records. `is_exposed`: see `was_exposed`."""
     assert name in MEMBER_SECRETS, "otherwise, the next root key would not wrap it again"
     if wraps_secrets(view):
-        value = _wrapped(name, value, root_key_of(view, keys), _ONCE_EXPOSED if is_exposed else _NEVER_EXPOSED)
+        root_key, _ = keys.stored_in(view.transaction)
+        value = _wrapped(name, value, root_key, _ONCE_EXPOSED if is_exposed else _NEVER_EXPOSED)
     view.area(AREA_CLUSTER).put(name, value)
 
 
 def wrap_secrets(view: StateView, keys: Keys, earlier: Iterable[bytes] = ()) -> None:
     """Wrap each of these records by the state's root key, unless it is already. `earlier` has further keys to open them."""
-    cluster, root_key, known = view.area(AREA_CLUSTER), root_key_of(view, keys), (*keys.root_keys, *earlier)
+    cluster, root_key, known = view.area(AREA_CLUSTER), keys.stored_in(view.transaction)[0], (*keys.root_keys, *earlier)
     for name in MEMBER_SECRETS:
         stored = cluster.get(name)
         if stored is None or (stored.startswith(_MARKER) and _opened(name, stored, [root_key]) is not None):
@@ -61,11 +61,6 @@ def was_exposed(view: StateView, name: str) -> bool:
     """Whether a record's value was ever stored unwrapped, so that a secondary may know it."""
     stored = view.area(AREA_CLUSTER).get(name)
     return stored is not None and not stored.startswith(_NEVER_EXPOSED)
-
-
-def root_key_of(view: StateView, keys: Keys) -> bytes:
-    """Return the root key of this view's state. On a leader, `keys.root_key` may be one that is only proposed."""
-    return keys.open_keyring(view.transaction.get(KEYRING_KEY) or b"")[0]
 
 
 def _wrapped(name: str, value: bytes, root_key: bytes, header: bytes) -> bytes:

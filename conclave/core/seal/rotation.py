@@ -96,9 +96,7 @@ def rotate(
         ends_batch_tokens: a full epoch always does.
         may_have_rival: whether an earlier primary may go on making backups with the earlier keys.
     """
-    wrapped = view.transaction.get(KEYRING_KEY)
-    assert wrapped is not None, "an unsealed node has a keyring"
-    root_key, keyring = keys.open_keyring(wrapped)
+    root_key, keyring = keys.stored_in(view.transaction)
     keyring = keyring.rotate(view.now_ns)
     if depth is not Depth.TERM:
         date_ns = 0 if may_have_rival else max(view.wall_ns, view.now_ns)  # The wall clock may have gone back.

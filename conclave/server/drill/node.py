@@ -29,7 +29,7 @@ from conclave.server.drill.contents import Contents, contents_of
 from conclave.server.options import StartFailed
 from conclave.server.storages import NodeStorage, open_node_storage
 from conclave.storage.barrier.seal import SealConfig
-from conclave.storage.errors import StorageError
+from conclave.storage.errors import SnapshotMismatch, StorageError
 from conclave.system.assembly import NodeOptions, VaultNode
 from conclave.system.lifecycle import NodeInfo
 from conclave.system.seals import load_service
@@ -118,7 +118,8 @@ async def _examine(node: VaultNode, source: IO[bytes], unseal_key: bytes) -> Con
         await Opening(vault, lambda: None, compares=False).open(unseal_key)
     except InvalidRequest as error:
         vault.store.gate.require_intact()
-        raise DrillFailed(WRONG_KEYS) from error
+        cause = error.__cause__
+        raise DrillFailed(str(cause) if isinstance(cause, SnapshotMismatch) else WRONG_KEYS) from error
     source.seek(0)
     record_count = await node.snapshots.check(source)
     while vault.scrubber.step():  # noqa: ASYNC110  (it only lets Ctrl-C in)

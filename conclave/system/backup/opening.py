@@ -17,6 +17,8 @@ from functools import partial
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Final, TypeVar
 
+from msgspec import structs
+
 from conclave.cluster.features import Feature
 from conclave.core.node.vault import Vault
 from conclave.core.routing.router import Router
@@ -29,7 +31,14 @@ from conclave.core.state.view import StateView
 from conclave.sdk.errors import InvalidRequest, TooLarge
 from conclave.storage.barrier.cipher import Barrier
 from conclave.storage.barrier.keyring import Keyring, unwrap_keyring
-from conclave.storage.barrier.seal import CLEAR_KEYS, KEYRING_KEY, authenticate, check_clear_records
+from conclave.storage.barrier.seal import (
+    CLEAR_KEYS,
+    KEYRING_KEY,
+    SEAL_CONFIG_KEY,
+    SealConfig,
+    authenticate,
+    check_clear_records,
+)
 from conclave.storage.errors import Corrupt, Full, SnapshotMismatch, WrongKey
 from conclave.storage.snapshot.archive import META_VERSION, new_spool
 from conclave.storage.state.ranges import Pairs
@@ -211,31 +220,23 @@ async def verify(
     if keys and keyring and replay.last_segment and not takes_other_keys:
         from conclave.storage.archive.epochs import check_date
 
-        date_ns = replay.result().date_ns + min(vault.store.ahead_ns, 0)  # Epochs have the cluster's time.
-        check_date(replay.last_segment, date_ns, keyring, keys.barrier.keyring.epochs)
+        check_date(replay.last_segment.tag(), replay.result().date_ns, keyring, keys.barrier.keyring.epochs)
     return keyring
 
 
-@contextlib.contextmanager
-def authenticating_at_unseal(vault: Vault, replay: "Replay") -> Iterator[None]:
-    """Bring in a file whose keys this node lacks. If it is a bundle, the next unseal checks its tag."""
-    from conclave.storage.archive.epochs import check_date
+def records_with_tag(replay: "Replay") -> Iterator[Pairs]:
+    """Yield the records of a verified file whose keys this node lacks. A bundle's tag is added, for the unsealing."""
+    from conclave.storage.archive.epochs import restored_tag
 
-    last, date_ns = replay.last_segment, replay.result().date_ns
-
-    def check(keyring: Keyring) -> None:
-        try:
-            if last is not None:
-                check_date(last, date_ns, keyring, keyring.epochs)
-        except SnapshotMismatch as error:
-            raise InvalidRequest(f"{error}, and restore it into a node with empty storage") from error
-
-    vault.check_restored = check
-    try:
-        yield
-    except BaseException:
-        vault.check_restored = None
-        raise
+    clear: dict[bytes, bytes] = {}
+    for pairs in replay.records():
+        clear.update(pair for pair in pairs if pair[0] in CLEAR_KEYS)
+        yield [pair for pair in pairs if pair[0] != SEAL_CONFIG_KEY]
+    config = clear[SEAL_CONFIG_KEY]
+    if replay.last_segment is not None:
+        tag = restored_tag(replay.last_segment, replay.result().date_ns, clear[KEYRING_KEY])
+        config = structs.replace(SealConfig.decode(config), restored_tag=tag).encode()
+    yield [(SEAL_CONFIG_KEY, config)]
 
 
 async def clear_records(vault: Vault, replay: "Replay") -> dict[bytes, bytes]:

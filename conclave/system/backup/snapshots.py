@@ -66,12 +66,12 @@ from conclave.storage.state.store import StateReader
 from conclave.system.backup.founding import bounded, found_with
 from conclave.system.backup.opening import (
     StateCopy,
-    authenticating_at_unseal,
     clear_records,
     copy_of,
     file_version,
     paced,
     receive,
+    records_with_tag,
     rejecting,
     replaying,
     require_space,
@@ -273,7 +273,7 @@ class Snapshots:
                     is_foreign = spool.tell() < FIRST_MEMBER_BYTES  # The check has failed at the start of the file.
                     raise InvalidRequest(f"{error}; {MAYBE_OF_VAULT}" if is_foreign else str(error)) from error
                 replayed = replay.result()
-                with lifecycle.founding(), authenticating_at_unseal(self._vault, replay):
+                with lifecycle.founding():
                     try:
                         await found_with(self._vault.store, self._vault.membership, self._records(replay))
                     except JoinRejected as error:
@@ -309,7 +309,7 @@ class Snapshots:
             return replay.result().count
 
     def _records(self, replay: "Replay") -> AsyncIterator[Pairs]:
-        return (_restorable(pairs) async for pairs in unpaced(self._vault.store, replay.records()))
+        return (_restorable(pairs) async for pairs in unpaced(self._vault.store, records_with_tag(replay)))
 
     async def _bring_in(self, copy: StateCopy, keys: Keys) -> "Setbacks":
         """Stage a state of this cluster on every node, then swap."""
@@ -333,7 +333,7 @@ class Snapshots:
 
     async def _replace_keys(self, replay: "Replay", keys: Keys) -> "Setbacks":
         """Do the same with another cluster's state, which seals this node."""
-        with replacing_state(self._vault, changes_keys=True) as staging, authenticating_at_unseal(self._vault, replay):
+        with replacing_state(self._vault, changes_keys=True) as staging:
             self._require_keys(keys)
             setbacks = await self._compare(None)
             staging.before_swap = partial(require_alone, self._vault, NOT_ALONE)

@@ -191,7 +191,7 @@ def _is_due(vault: Vault, last: Replacement) -> bool:
 
 
 def _full_epoch(vault: Vault) -> tuple[int, int] | None:
-    _, keyring = vault.serving_keys().open_keyring(vault.store.overlay.get(KEYRING_KEY, uncommitted=False) or b"")
+    _, keyring = vault.serving_keys().stored_in(vault.store.reading())
     return max(((each.term, each.install_time_ns) for each in keyring.epochs if each.is_full), default=None)
 
 

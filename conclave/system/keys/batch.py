@@ -20,8 +20,6 @@ from conclave.core.state.view import StateView
 from conclave.core.tokens.store import imported_batch_keys
 from conclave.formats.durations import NANOSECONDS
 from conclave.formats.timestamps import rfc3339
-from conclave.storage.barrier.keyring import Keyring
-from conclave.storage.barrier.seal import KEYRING_KEY
 
 EXPIRY_FIELD: Final = "old_batch_keys_expire_time"
 UNKNOWN: Final = "unknown"
@@ -34,7 +32,8 @@ def old_keys_expiry(vault: Vault, view: StateView) -> str | None:
     """Return when earlier and imported keys stop validating batch tokens; None if they have, `UNKNOWN` in an upgrade."""
     imported = imported_batch_keys(view)
     imports_ns = imported.expires_ns - missed_ns(view, imported.imported_ns) if imported else 0
-    until_ns = max(earlier_until_ns(view, _keyring_in(vault, view).active), imports_ns)
+    _, keyring = vault.serving_keys().stored_in(view.transaction)
+    until_ns = max(earlier_until_ns(view, keyring.active), imports_ns)
     if until_ns == UNBOUNDED_NS:
         return UNKNOWN
     return rfc3339(-(-view.to_wall(until_ns) // NANOSECONDS) * NANOSECONDS) if until_ns > view.now_ns else None
@@ -56,7 +55,8 @@ async def _estimate(vault: Vault, scope: Scope) -> bool:
 
     def store(view: StateView) -> None:
         if not has_all_bounds(view):
-            assume_issued(view, _keyring_in(vault, view), view.now_ns + seconds * NANOSECONDS)
+            _, keyring = vault.serving_keys().stored_in(view.transaction)
+            assume_issued(view, keyring, view.now_ns + seconds * NANOSECONDS)
 
     return await vault.commit(scope, store)
 
@@ -74,8 +74,3 @@ def _ttls_seconds(view: StateView) -> Iterator[int]:
 
                 if client := storage.get(f"oidc/client/{name}", Client):
                     yield client.access_token_ttl_seconds
-
-
-def _keyring_in(vault: Vault, view: StateView) -> Keyring:
-    """Return the transaction's keyring, which the barrier adopts only after the commit."""
-    return vault.serving_keys().open_keyring(view.transaction.get(KEYRING_KEY) or b"")[1]

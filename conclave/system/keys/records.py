@@ -23,7 +23,7 @@ from conclave.core.seal.reencryption import REENCRYPTION_KEY, Reencryption, is_b
 from conclave.core.state.local_records import store_fixed
 from conclave.core.state.view import StateView
 from conclave.sdk.errors import Unavailable
-from conclave.storage.barrier.keyring import Keyring, wrap_keyring
+from conclave.storage.barrier.keyring import wrap_keyring
 from conclave.storage.barrier.seal import KEYRING_KEY
 from conclave.storage.state.overlay import PREFIX_BYTES
 from conclave.storage.state.ranges import Pairs, first_records
@@ -45,7 +45,7 @@ async def reencrypt_records(node: LocalNode, archives: Archives, scope: Scope) -
 
     async def work() -> None:
         pace = Pace(node, scope, archives)
-        _, keyring = await pace.commit(partial(_stored_keyring, node))
+        _, keyring = await pace.commit(lambda view: node.serving_keys().stored_in(view.transaction))
         if keyring.has_terms_to_end:
             rewriter = _Rewriter(node, pace, keyring.full_term)
             await rewriter.walk()
@@ -128,12 +128,8 @@ class _Rewriter:
         return records
 
     def _end_terms(self, view: StateView) -> None:
-        root_key, keyring = _stored_keyring(self._node, view)
+        root_key, keyring = self._node.serving_keys().stored_in(view.transaction)
         if keyring.oldest_term < self._term:
             view.transaction.put(KEYRING_KEY, wrap_keyring(root_key, keyring.with_oldest_term(self._term)))
         if read_reencryption(view).oldest_term < self._term:
             store_fixed(view, REENCRYPTION_KEY, Reencryption(self._term))
-
-
-def _stored_keyring(node: LocalNode, view: StateView) -> tuple[bytes, Keyring]:
-    return node.serving_keys().open_keyring(view.transaction.get(KEYRING_KEY) or b"")

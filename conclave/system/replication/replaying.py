@@ -79,7 +79,7 @@ class Replayer:
 
 def _store_keyring(keys: Keys, keyring: Keyring, view: StateView) -> None:
     """The primary's keyring can be ahead of the records, so this cluster ends key terms itself (`system/keys/records.py`)."""
-    root_key, own = keys.open_keyring(view.transaction.get(KEYRING_KEY) or b"")
+    root_key, own = keys.stored_in(view.transaction)
     view.transaction.put(KEYRING_KEY, wrap_keyring(root_key, keyring.with_oldest_term(own.oldest_term)))
 
 

@@ -134,8 +134,7 @@ class PrimaryOperations:
     )
     async def create_secondary_token(self, ctx: RequestContext, body: SecondaryToken) -> Response:
         """Pair with a secondary, and return the keyring and the archive's settings, encrypted for its public key."""
-        from conclave.system.backup.archiving.archiver import committed_keyring  # noqa: PLC0415  (on demand)
-        from conclave.system.replication.pairing import PairingToken, parse_public_key  # noqa: PLC0415  (likewise)
+        from conclave.system.replication.pairing import PairingToken, parse_public_key  # noqa: PLC0415  (on demand)
 
         vault, role, public_key = self.vault, _primary_role(ctx), parse_public_key(body.secondary_public_key)
         if not NAME.fullmatch(body.id):
@@ -152,7 +151,7 @@ class PrimaryOperations:
         token = PairingToken(
             id=body.id,
             secret=pairing.secret,
-            keyring=committed_keyring(vault),
+            keyring=vault.serving_keys().stored_in(vault.store.reading())[1],
             archive=role.archive,
             settings=writer.status.settings,
             segment=head.number,

@@ -19,8 +19,8 @@ from conclave.core.seal.unseal_public_key import public_key_for
 from conclave.sdk.errors import InvalidRequest
 from conclave.storage.barrier.cipher import Barrier
 from conclave.storage.barrier.keyring import unwrap_keyring
-from conclave.storage.barrier.seal import KEYRING_KEY, ROOT_KEY_KEY, unwrap_root_key
-from conclave.storage.errors import Corrupt, WrongKey
+from conclave.storage.barrier.seal import KEYRING_KEY, ROOT_KEY_KEY, SEAL_CONFIG_KEY, SealConfig, unwrap_root_key
+from conclave.storage.errors import Corrupt, SnapshotMismatch, WrongKey
 from conclave.system.join.joiner import WRONG_KEY
 
 log = logging.getLogger(__name__)
@@ -142,9 +142,14 @@ class Opening:
         except WrongKey as error:
             self._vault.store.note_corruption(Corrupt("the keyring was changed"))
             raise InvalidRequest(WRONG_KEY) from error
-        if self._vault.check_restored is not None:
-            self._vault.check_restored(keyring)
-            self._vault.check_restored = None
+        config = overlay.get(SEAL_CONFIG_KEY, uncommitted=False)
+        if config and (tag := SealConfig.decode(config).restored_tag):
+            from conclave.storage.archive.epochs import check_restored_tag  # noqa: PLC0415  (on demand)
+
+            try:
+                check_restored_tag(tag, wrapped_keyring, keyring)
+            except SnapshotMismatch as error:
+                raise InvalidRequest(f"{error}, and restore it into a node with empty storage") from error
         self._opens()
         self._vault.unseal_with(Keys(root_key, Barrier(keyring), public_key_for(unseal_key)))
 

@@ -40,7 +40,7 @@ from conclave.core.context.request_context import RequestContext, core_context
 from conclave.core.scope import Scope
 from conclave.core.seal import rotation
 from conclave.core.seal.keys import Keys
-from conclave.core.seal.member_secrets import read_secret, root_key_of, store_secret, wrap_secrets, wraps_secrets
+from conclave.core.seal.member_secrets import read_secret, store_secret, wrap_secrets, wraps_secrets
 from conclave.core.seal.rotation import Depth
 from conclave.core.state.local_records import ROOT_KEYS
 from conclave.core.state.view import StateView
@@ -362,7 +362,7 @@ class RootKeyRotation:
         try:
             view = vault.view(keys, vault.store.reading())
             known = _known(view, keys)
-            chain = (*known.earlier, root_key_of(view, keys))
+            chain = (*known.earlier, keys.stored_in(view.transaction)[0])
         except StorageError as error:
             vault.failure(error)
             return Reply(VERSION, Verdict.NOT_NOW)

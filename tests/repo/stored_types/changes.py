@@ -71,6 +71,7 @@ CHANGES: Final[dict[str, Change]] = {
     "sdk.engine.responses:Login.possible_policies": _LOGIN_GUARD,
     "sdk.engine.responses:Login.has_realms": Harmless("It has had its effect before the login is stored."),
     "sdk.engine.responses:Login.is_role_counted": Harmless("It has had its effect before the login is stored."),
+    "storage.barrier.seal:SealConfig.restored_tag": Harmless("An older node unseals without that check, as before."),
     "sdk.messages:Request.is_jwt_wrapping_wanted": Harmless("Only the node that received the request reads it."),
     "sdk.messages:Request.typed_path": Harmless(
         "An older leader serves the normal path, as if the client had sent it."

@@ -4,7 +4,7 @@ import pytest
 
 from conclave.sdk.engine import Response
 from conclave.sdk.errors import InvalidRequest
-from tests.support.fakes import FakeVault, on_loop
+from tests.support.fakes import FakeVault, on_loop, started_standby
 from tests.support.forgeries.segments import forge_base, forge_keyring, has_forgery, leak_of, newest_bundle
 from tests.support.replication import paired, sites
 from tests.system.snapshot_files import FORCE, PATH, pieces_of, restore
@@ -54,6 +54,9 @@ async def test_a_cluster_that_is_founded_from_a_forgery_stays_sealed(tmp_path):
 
         with pytest.raises(InvalidRequest, match="may be forged"):
             await new.unseal()
+        with pytest.raises(InvalidRequest, match="may be forged"):
+            async with started_standby(new):  # It has only the log, like a restarted node.
+                pass
         await new.stop()
 
 

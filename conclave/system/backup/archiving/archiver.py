@@ -25,7 +25,6 @@ from conclave.sdk.errors import Unavailable
 from conclave.storage.archive.catalog import Archive
 from conclave.storage.archive.keyrings import encrypt_keyrings
 from conclave.storage.barrier.keyring import Keyring
-from conclave.storage.barrier.seal import KEYRING_KEY
 from conclave.storage.errors import StorageError
 from conclave.system.backup.archive_settings import ArchiveSettings, read_archives, read_pairings, store_archives
 from conclave.system.backup.archiving.buffer import Buffer
@@ -116,7 +115,7 @@ class Archiver:
             view = vault.view(keys := vault.serving_keys(), vault.store.reading())
             archives, role = read_archives(view), read_role(view)
             pairings = [(it.public_key, it.secret) for it in read_pairings(view).values()]
-            keyring = committed_keyring(vault)
+            _, keyring = keys.stored_in(view.transaction)  # `Vault.committed_keyring` may learn of an entry later.
             root_keys = (*keys.root_keys, *earlier_root_keys(view, keys)) if archives else ()
         except StorageError as error:
             vault.failure(error)
@@ -293,10 +292,6 @@ class Archiver:
         metrics.archive_newest.follow(by_name(lambda it: it.newest_ns // NANOSECONDS))
         metrics.archive_verified.follow(by_name(lambda it: it.last_verified_ns // NANOSECONDS))
         metrics.archive_gaps.follow(by_name(lambda it: len(it.gaps)))
-
-
-def committed_keyring(vault: Vault) -> Keyring:
-    return vault.serving_keys().open_keyring(vault.store.reading().get(KEYRING_KEY) or b"")[1]
 
 
 async def _send_last(chain: Chain) -> str:

@@ -375,9 +375,8 @@ class Follower:
             # Without a claim, the old primary may go on in this archive.
             depth = Depth.epoch_at(self.vault.membership.cluster_version()) if claim else Depth.TERM
             rotate(view, self.vault.serving_keys(), depth=depth, may_have_rival=not progress.is_final)
-            if self.keyring.full_term > term_min(
-                view
-            ):  # The keyring has arrived, but the entry of its rotation is lost.
+            # The keyring can have arrived without the entry of its rotation.
+            if self.keyring.full_term > term_min(view):
                 revoke_batch_tokens(view, self.keyring.full_term)
 
         self.warnings = [UNKNOWN_SETTINGS] * lacks_settings(self.replayer.view())

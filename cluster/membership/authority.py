@@ -71,9 +71,14 @@ class Authority(Struct, array_like=True, frozen=True):
         """A hash of the key, for the head of an external store."""
         return hashlib.sha256(self.key_pem).digest()[:16]
 
+    @property
+    def is_replaceable(self) -> bool:
+        """Whether a successor would have a link for the members of each trusted authority."""
+        return len(self.replaced) < LINKS_MAX
+
     def successor(self, cluster_id: str, now: dt.datetime) -> "Authority":
         """Return the authority after the first step."""
-        assert len(self.replaced) < LINKS_MAX, "the members of each trusted authority need their link"
+        assert self.is_replaceable, "the caller has asked"
         key_pem = certificates.new_private_key()
         link = certificates.authority_with(key_pem, cluster_id, now, signer_pem=self.key_pem)
         replaced = (certificates.authority_with(self.key_pem, cluster_id, now), *self.replaced)

@@ -114,6 +114,10 @@ class FakeContext(FeatureGates, Times):
     def cluster_version(self) -> int:
         return self.protocol
 
+    def missed_ns(self, since_ns: int) -> int:
+        del since_ns
+        return 0
+
     def random(self, length: int) -> bytes:
         """Return bytes that differ from call to call and are the same in every run."""
         return next(self._counter).to_bytes(8, "big").rjust(length, b"\x01")[-length:]

@@ -293,7 +293,9 @@ async def test_an_offset_from_an_older_release_logs_nobody_out(notified: list[ob
 async def test_an_old_batch_key_ends_at_its_printed_date(field: str) -> None:
     async with single() as node:
         real = await node.token(HOUR, "batch")
-        forged = forge_batch_token(node.fake.vault.keys.barrier.keyring, **{field: node.world.now_ns + DAY * 10**9})
+        forged = forge_batch_token(
+            node.fake.vault.serving_keys().barrier.keyring, **{field: node.world.now_ns + DAY * 10**9}
+        )
         await node.fake.write("sys/rotate")
         date = data_of(await node.fake.read("sys/key-status"))[EXPIRY_FIELD]
 

@@ -20,7 +20,6 @@ from conclave.cluster.features import Feature
 from conclave.cluster.membership.authority import Authority
 from conclave.cluster.membership.roster import ANNOUNCED_SECONDS_MAX
 from conclave.cluster.replica import Peer
-from conclave.cluster.transport.certificates import LINKS_MAX
 from conclave.core.node.vault import Vault
 from conclave.core.scope import Scope
 from conclave.core.seal.authority import REPLACEMENT_KEY, Replacement, change_replacement, read_replacement
@@ -126,7 +125,7 @@ class _Steps:
         """Commit the next step, if the members are ready for it."""
         vault = self._vault
         last, authority = read_replacement(_committed(vault)), _authority(vault, _committed(vault))
-        if _is_due(vault, last) and len(authority.replaced) < LINKS_MAX:
+        if _is_due(vault, last) and authority.is_replaceable:
             if vault.membership.cluster_version() >= Feature.KEY_EPOCHS.version:
                 new = vault.membership.next_authority(authority.encode())
                 fields = {"epoch": _full_epoch(vault), "install_time_ns": vault.store.now_ns(), "left_behind": ()}

@@ -30,6 +30,8 @@ DELAYS_SECONDS_MAX: Final = (0.0, 0.005, 0.02, 0.1)
 """From a step to its fault: before its messages leave, or until they are synced, committed, or applied everywhere."""
 COUNTED: Final = ("on a store", "automatic seal", "member down", "rotated", "rekeyed", "restored", "joined again")
 
+_UNREADABLE: tuple[type[BaseException], ...] = (RequestError, *SYMPTOMS)
+
 
 class Aim(Struct):
     """A fault that waits until a step has been taken `count` times."""
@@ -48,7 +50,7 @@ def play(seed: int, *, trace: Callable[[str], None] | None = None) -> Outcome:
             world.run(_story(world, seed))
         except (Broken, Stuck) as error:
             failure = str(error)
-        except (RequestError, *SYMPTOMS) as error:  # A checker cannot read a node's state.
+        except _UNREADABLE as error:  # A checker cannot read a node's state.
             failure = world.checkers.failure or repr(error)
     counts = world.checkers.writes, world.checkers.reads, max(each.node.term for each in world.servers)
     return Outcome(seed, failure, world.hash, 1000 * world.now, *counts, dict(world.happened), world.option)

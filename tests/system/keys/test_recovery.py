@@ -9,10 +9,11 @@ from conclave.storage.archive.bundle import fetch
 from conclave.storage.archive.catalog import Archive
 from conclave.storage.archive.directory import DirectoryStore
 from tests.support.fakes import FakeVault, data_of, on_loop, until
+from tests.support.forgeries.batch import accepts
 from tests.support.forgeries.segments import leak_of, newest_bundle
 from tests.support.replication import CONFIG, DR, paired, sites, switch_over
 from tests.system.ceremony import new_shares
-from tests.system.keys.test_batch import accepts, issued
+from tests.system.keys.test_batch import issued
 from tests.system.keys.test_spaces import Safe
 from tests.system.replication.test_failback import split_brain, warnings_of
 from tests.system.replication.test_primary import keyring_of, outage

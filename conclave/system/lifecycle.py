@@ -183,7 +183,7 @@ class Lifecycle:
         self.root_generation = RootGeneration()
         self._joiner = Joiner(node.node_id, vault.membership, self._may_join, vault.spawn, self.seals.type)
         self._discovery = PeerDiscovery(vault.membership, vault.spawn)
-        self.root_key_rotation = RootKeyRotation(vault, node.node_id)
+        self.root_key_rotation = RootKeyRotation(vault, node.node_id, self._await_opening)
         self._opening = Opening(vault, self.root_key_rotation.stop_following, compares=node.takes_joins)
         self.seal_manager = SealManager(
             vault, self.seals, self.root_key_rotation, self._cancel_ceremonies, self._is_own_cluster
@@ -465,6 +465,9 @@ class Lifecycle:
         if self._is_initializing:
             raise Unavailable(BEING_INITIALIZED)
         await self._unsealer.enter(key, is_migration=is_migration)
+
+    async def _await_opening(self) -> None:
+        await self._opening.wait()
 
     def _clear_record_changed(self, _index: int, key: bytes) -> None:
         """Handle changes of the feed: a state that arrives, and a keyring that another node has rotated."""

@@ -102,6 +102,11 @@ class Opening:
         await asyncio.wait([self._keeping, waiting], timeout=JOINED_SECONDS_MAX, return_when=asyncio.FIRST_COMPLETED)
         waiting.cancel()
 
+    async def wait(self) -> None:
+        """Wait until a kept unseal key is discarded."""
+        if self._keeping is not None:
+            await asyncio.wait([self._keeping])
+
     def stop(self) -> None:
         """Discard a kept unseal key: only the current operation may unseal this node."""
         if self._keeping is not None:

@@ -26,7 +26,7 @@ import asyncio
 import contextlib
 import logging
 import os
-from collections.abc import AsyncIterator, Callable, Iterable
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from enum import IntEnum
 from hashlib import blake2b
 from typing import TYPE_CHECKING, Final, TypeAlias
@@ -193,10 +193,12 @@ class RootKeyRotation:
     Args:
         vault: the owner of the root key.
         node_id: this node.
+        await_opening: waits for as long as entered key shares may still unseal this node.
     """
 
-    def __init__(self, vault: "Vault", node_id: str) -> None:
+    def __init__(self, vault: "Vault", node_id: str, await_opening: Callable[[], Awaitable[None]]) -> None:
         self._vault = vault
+        self._await_opening = await_opening
         self._node_id = node_id
         self._is_changing = False
         self._following: asyncio.Task[None] | None = None
@@ -411,6 +413,7 @@ class RootKeyRotation:
             if Verdict.REJECTED in verdicts:
                 break
             await asyncio.sleep(FOLLOW_RETRY_SECONDS)
+        await self._await_opening()  # An unsealing cancels this task.
         config = vault.store.overlay.get(SEAL_CONFIG_KEY, uncommitted=False)
         if config is None or not SealConfig.decode(config).is_automatic:  # otherwise, the key service unseals it
             log.error("cannot get the new root key from any member; unseal this node with the current key shares")

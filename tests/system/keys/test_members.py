@@ -217,3 +217,22 @@ async def test_a_member_that_fetches_its_way_past_a_full_rotation_trusts_no_earl
         assert fake.lifecycle.root_key_rotation._opens(behind)
 
         assert behind.root_key not in fake.vault.keys.root_keys
+
+
+@pytest.mark.parametrize("has_new_shares", [False, True])
+@on_loop
+async def test_a_member_that_replays_a_rotation_asks_for_shares_only_if_its_own_fail(has_new_shares, caplog):
+    async with started_vault() as fake, started_standby(fake) as standby:
+        standby.vault.seal()
+        caught_up = asyncio.Event()
+        standby.replica.read_barrier, standby.replica.member_handler = caught_up.wait, None
+        await standby.unseal()
+        standby.replica.announced["is_sealed"] = True  # The leader has not heard of it yet.
+        await (new_shares(fake, fake.made.shares_hex) if has_new_shares else fake.write("sys/rotate/all"))
+        await asyncio.sleep(1)
+        assert standby.vault.is_sealed
+
+        caught_up.set()
+        await asyncio.sleep(1)
+
+        assert standby.vault.is_sealed == ("unseal this node" in caplog.text) == has_new_shares

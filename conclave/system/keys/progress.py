@@ -28,7 +28,10 @@ FIRST: Final = (
     "FIRST change leaked key shares, a leaked key of the seal and leaked credentials of the store, and shut out a "
     "compromised node. Otherwise, their holder keeps access."
 )
-PAIRED: Final = "These secondaries get the new keys: {names}. If one has leaked, revoke it FIRST."
+PAIRED: Final = (
+    "These secondaries get the new keys: {names}. If one has leaked, revoke it FIRST. Start and unseal their members, too: "
+    "a Raft member that is down must join again, and only sys/rotate/all at its own cluster names it."
+)
 SEALED_MEMBER: Final = "{name} is sealed. Unseal it first, or it is cut off from the other members until you do."
 ABSENT_MEMBER: Final = (
     "{name} is unreachable. Start and unseal it first, or it must be removed, wiped and joined again."

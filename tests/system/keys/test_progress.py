@@ -97,7 +97,9 @@ async def test_a_caller_with_a_batch_token_is_told_that_it_ends():
 @on_loop
 async def test_secondaries_are_named_and_report_their_own_progress(tmp_path):
     async with paired(tmp_path) as (primary, secondary):
-        assert secondary.name in (await primary.read(PATH))["effects"][-1]
+        effect = (await primary.read(PATH))["effects"][-1]
+        assert secondary.name in effect
+        assert "unseal their members" in effect
         base = (await primary.archived())["last_snapshot_url"]
 
         await primary.write(PATH)

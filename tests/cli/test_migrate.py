@@ -19,6 +19,7 @@ from conclave.storage.state.writeset import WriteSet
 from conclave.storage.wal.file_log import FileLog
 from conclave.telemetry import logs
 
+TIME_NS = 10**18
 SOURCE = 'storage_source "raft" { path = "DIRECTORY/a" }\n'
 DESTINATION = 'storage_destination "raft" { path = "DIRECTORY/b" }\ncluster_addr = "https://127.0.0.1:8201"\n'
 
@@ -49,7 +50,7 @@ def records(tmp_path):
         yield sorted(found.items())
 
     storage = RaftStorage(path=str(tmp_path / "a"))
-    asyncio.run(destination.write(MigrationConfig(storage, storage), portions(), 1))
+    asyncio.run(destination.write(MigrationConfig(storage, storage), portions(), TIME_NS, 1))
     return found
 
 
@@ -63,6 +64,14 @@ def test_the_destination_gets_every_record_once(migrate, records, tmp_path):
 
     assert stored(tmp_path / "b") == records
     assert "is not empty" in migrate(SOURCE + DESTINATION).err
+
+
+@pytest.mark.usefixtures("records")
+def test_the_destination_starts_at_the_time_of_the_source(migrate, tmp_path):
+    assert migrate(SOURCE + DESTINATION).code == 0
+
+    with closing(LmdbState(tmp_path / "b" / "state")) as state:
+        assert state.applied_record.time_ns == TIME_NS
 
 
 def test_entries_that_only_the_log_has_are_included(migrate, records, tmp_path):

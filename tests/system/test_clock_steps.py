@@ -1,6 +1,8 @@
 """A pause that the steady clock misses: credentials are rejected at once, and revoked only when an operator says so."""
 
 import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 from unittest import mock
@@ -15,12 +17,12 @@ from conclave.core.state.view import AREA_CLUSTER
 from conclave.sdk.engine import Response
 from conclave.system.keys.batch import EXPIRY_FIELD
 from tests.support.accounts import Accounts
-from tests.support.clocks import HOUR, Machine, World, exchange
-from tests.support.fakes import data_of, on_loop, started_standby, started_vault
+from tests.support.clocks import DECADE, HOUR, Machine, World, exchange
+from tests.support.fakes import FakeVault, data_of, on_loop, started_standby, started_vault
 from tests.support.forgeries.batch import accepts, forge_batch_token
 from tests.support.replication import paired
 from tests.support.subscriptions import subscribe
-from tests.system.snapshot_files import restore, saved
+from tests.system.snapshot_files import pieces_of, restore, saved
 from tests.system.test_timekeeper import Node, restart, single
 
 DAY = 24 * HOUR
@@ -355,6 +357,47 @@ async def test_a_promotion_counts_a_pause_once(paused: tuple[int, ...], tmp_path
         await nodes[1].wait(0)
 
         assert (await nodes[1].ttl(short), await nodes[1].ttl(long)) == (None, HOUR - 1)
+
+
+@asynccontextmanager
+async def founded_from(source: Node, age_seconds: int, wrong: int) -> AsyncIterator[Node]:
+    content = await saved(source.fake)
+    source.fake.vault.seal()
+    source.world.seconds += age_seconds
+    node = Node(source.world, fake := FakeVault("n2"), wrong)
+    try:
+        await fake.node.snapshots.found(pieces_of(content), fake.lifecycle)
+        fake.made, fake.root = source.fake.made, source.fake.root
+        await fake.unseal()
+        await node.wait(4)
+        yield node
+    finally:
+        await fake.stop()
+
+
+@pytest.mark.parametrize("resets", [0, 1])
+@on_loop
+async def test_a_cluster_founded_after_a_pause_keeps_each_lifetime(resets: int) -> None:
+    async with single() as source:
+        tokens = [await source.token(), await source.token(DAY + HOUR + 1)]
+        step(source, DAY)
+        for _ in range(resets):
+            await source.fake.write("sys/clock/reset", {"revoke_expired": True})
+        tokens += [await source.token(300), await source.token(), await source.token(HOUR, "batch")]
+
+        async with founded_from(source, 596, DAY) as node:
+            assert [await node.ttl(each) for each in tokens] == [None, 3000, None, 3000, 3000]
+            assert node.conditions == ["cluster_time"] * (1 - resets)
+
+
+@pytest.mark.parametrize(("wrong", "ttl"), [(0, 3000), (DECADE, HOUR - 16)])
+@on_loop
+async def test_a_founded_cluster_starts_at_the_later_of_its_clock_and_the_snapshot(wrong: int, ttl: int) -> None:
+    async with single(wrong) as source:
+        token = await source.token()
+
+        async with founded_from(source, 596, 0) as node:
+            assert await node.ttl(token) == ttl
 
 
 @on_loop

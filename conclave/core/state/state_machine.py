@@ -99,13 +99,16 @@ class Freeze:
 
     Args:
         changes_keys: whether the new state has other keys, so that this node seals itself with the swap.
+
+    Attributes:
+        time_ns: of its entries; 0 for this node's time.
     """
 
-    __slots__ = ("changes_keys", "swap_index")
+    __slots__ = ("changes_keys", "swap_index", "time_ns")
 
     def __init__(self, *, changes_keys: bool) -> None:
         self.changes_keys = changes_keys
-        self.swap_index = 0
+        self.swap_index = self.time_ns = 0
 
 
 class ReplicatedState(StateMachine):
@@ -433,7 +436,7 @@ class ReplicatedState(StateMachine):
             Overloaded, TooLarge: as for `commit`.
         """
         self._check(freeze)
-        self._propose(WriteSet(self.now_ns(), puts, stage=stage), done)
+        self._propose(WriteSet(freeze.time_ns or self.now_ns(), puts, stage=stage), done)
 
     def swap(self, freeze: Freeze, count: int, done: Callable[[ProposalResult], None], time_ns: int = 0) -> int:
         """Propose to replace the state by the staged one.
@@ -451,7 +454,8 @@ class ReplicatedState(StateMachine):
             NotLeader, Overloaded: as for `stage`.
         """
         self._check(freeze)
-        position = self._propose(WriteSet(max(self.now_ns(), time_ns), stage=Stage.SWAP, stage_count=count), done)
+        time_ns = max(freeze.time_ns or self.now_ns(), time_ns)
+        position = self._propose(WriteSet(time_ns, stage=Stage.SWAP, stage_count=count), done)
         freeze.swap_index = position.index
         return position.index
 

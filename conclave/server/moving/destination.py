@@ -56,7 +56,7 @@ def _require_empty_directory(settings: AnyStorage) -> None:
             raise MigrationFailed(UNFINISHED.format(directory=directory))
 
 
-async def write(config: MigrationConfig, records: AsyncIterator[Pairs], in_flight_max: int) -> str:
+async def write(config: MigrationConfig, records: AsyncIterator[Pairs], time_ns: int, in_flight_max: int) -> str:
     """Found a cluster with these records, and return the id of its node. After a failure, the destination is empty again.
 
     Raises:
@@ -77,7 +77,7 @@ async def write(config: MigrationConfig, records: AsyncIterator[Pairs], in_fligh
             if node.node_state is not NodeState.DETACHED:
                 raise MigrationFailed(NOT_EMPTY)
             undo.callback(_remove_data, settings.data_directory)
-            await found_with(machine, node, records, in_flight_max)
+            await found_with(machine, node, records, time_ns, in_flight_max)
             await machine.flush_up_to(machine.overlay.swapped_at)
         undo.pop_all()
     return storage.node_id

@@ -66,7 +66,7 @@ async def _run(config: MigrationConfig, in_flight_max: int, show: ShowProgress) 
     async with source.open_source(config.storage_source, show) as opened:
         count = opened.reader.count
         log.info("copying the records", extra={"records": count})
-        node_id = await destination.write(config, _records(opened, show), in_flight_max)
+        node_id = await destination.write(config, _records(opened, show), opened.reader.applied.time_ns, in_flight_max)
     return Migrated(count, "" if config.storage_destination.data_directory is None else node_id)
 
 

@@ -33,9 +33,17 @@ TOO_SLOW: Final = "the upload is too slow: less than 1 MiB in 30 seconds; nothin
 
 
 async def found_with(
-    store: ReplicatedState, membership: Membership, records: AsyncIterator[Pairs], in_flight_max: int = IN_FLIGHT_MAX
+    store: ReplicatedState,
+    membership: Membership,
+    records: AsyncIterator[Pairs],
+    time_ns: int,
+    in_flight_max: int = IN_FLIGHT_MAX,
 ) -> None:
     """Make a detached node the only member of a new cluster with these records. An exception of `records` prevents that.
+
+    Args:
+        time_ns: the cluster's time of the records. The log starts there, so that the first unseal is like one after a stop.
+            Their difference to the wall clock cannot be read without keys, and the log's time never goes back.
 
     Raises:
         JoinRejected: the storage holds a cluster; nothing has changed.
@@ -44,6 +52,7 @@ async def found_with(
     await membership.bootstrap(str(uuid.uuid4()))
     try:
         freeze = store.freeze(changes_keys=True)
+        freeze.time_ns = time_ns
         try:
             await Staging(store, freeze, in_flight_max).run(portions_of(_flushing(store, records), {}))
         finally:

@@ -275,7 +275,9 @@ class Snapshots:
                 replayed = replay.result()
                 with lifecycle.founding():
                     try:
-                        await found_with(self._vault.store, self._vault.membership, self._records(replay))
+                        await found_with(
+                            self._vault.store, self._vault.membership, self._records(replay), replayed.time_ns
+                        )
                     except JoinRejected as error:
                         raise InvalidRequest(str(error)) from error
                     except (ClusterError, RequestError, StorageError) as error:

@@ -20,7 +20,7 @@ from tests.support.accounts import Accounts
 from tests.support.clocks import DECADE, HOUR, Machine, World, exchange
 from tests.support.fakes import FakeVault, data_of, on_loop, started_standby, started_vault
 from tests.support.forgeries.batch import accepts, forge_batch_token
-from tests.support.replication import paired
+from tests.support.replication import DR, paired, switch_over
 from tests.support.subscriptions import subscribe
 from tests.system.snapshot_files import pieces_of, restore, saved
 from tests.system.test_timekeeper import Node, restart, single
@@ -357,6 +357,61 @@ async def test_a_promotion_counts_a_pause_once(paused: tuple[int, ...], tmp_path
         await nodes[1].wait(0)
 
         assert (await nodes[1].ttl(short), await nodes[1].ttl(long)) == (None, HOUR - 1)
+
+
+@pytest.mark.parametrize(
+    ("steps", "waits", "early"),
+    [
+        ((DAY, 0), (0, DAY), DAY),
+        ((DAY, DAY), (0, 0), 0),
+        ((0, DAY), (DAY, 0), 0),
+        ((DAY, 0), (0, 0), 0),
+        ((0, 0), (0, DAY), 0),
+    ],
+    ids=["primary paused", "both paused", "secondary paused", "wrong clock", "old segment"],
+)
+@on_loop
+async def test_a_secondary_says_if_its_promotion_ends_lifetimes_early(
+    steps: tuple[int, int], waits: tuple[int, int], early: int, tmp_path: Path
+) -> None:
+    async with paired(tmp_path) as (primary, secondary):
+        nodes = [Node(World(), each.fake) for each in (primary, secondary)]
+        for node, stepped, waited in zip(nodes, steps, waits, strict=True):
+            step(node, stepped)
+            await node.wait(waited)
+        await nodes[0].token()
+        await secondary.catch_up(primary)
+        secondary.change_leader()
+
+        status = await secondary.status()
+        await primary.dr("primary/demote")
+        promoted: Any = await secondary.fake.write(DR + "secondary/promote")
+
+        assert (status["early_expiry_seconds"], len(status["differences"])) == (early, bool(early))
+        assert promoted.warnings == status["differences"]
+
+
+@on_loop
+async def test_a_switchover_ends_the_difference_that_a_loaded_base_has_shown(tmp_path: Path) -> None:
+    async with paired(tmp_path) as (first, second):
+        paused, other = (Node(World(), each.fake) for each in (first, second))
+        step(paused, DAY)
+        await other.wait(DAY + 1)
+        await first.write("sys/clock/reset", {"revoke_expired": True})
+        await second.follow(first)
+        assert (await second.status())["early_expiry_seconds"] == DAY
+
+        await switch_over(first, second)
+        await paused.wait(0)
+        token = await other.token()
+        assert (await first.catch_up(second))["early_expiry_seconds"] == 0
+        await switch_over(second, first)
+        await paused.wait(4)
+
+        assert (await paused.ttl(token), paused.conditions) == (HOUR - 4, ["cluster_time"])
+        await first.write("sys/clock/reset")
+        await paused.wait(4)
+        assert (await paused.ttl(token), paused.conditions) == (HOUR - 8, [])
 
 
 @asynccontextmanager

@@ -34,6 +34,7 @@ class Status(NamedTuple):
     last_remote_wal: int = 0
     last_remote_time: str = ""
     lag_seconds: float = 0
+    early_expiry_seconds: int = 0
     differences: tuple[str, ...] = ()
 
     def follows(self, primary: "Status") -> bool:

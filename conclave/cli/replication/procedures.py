@@ -139,6 +139,7 @@ def switch_over(run: Run, old: Cluster, new: Cluster, name: str) -> None:
         raise ServerError(f"{old.address} is not the primary of {new.address}")
     elif not (run.advice or source.follows(target)):
         run.say("Continuing an interrupted switchover.")
+        _say_differences(run, new)
         run.begin(() if target.mode == "primary" else _problems(run, new, new.readiness()))
     if target.mode != "primary":
         run.advice = (
@@ -172,6 +173,10 @@ def _check_switchover(run: Run, old: Cluster, new: Cluster, source: Status, targ
     problems += [f"the token lacks the capabilities for {path}" for path in old.forbidden(*_SWITCHOVER_ROUTES)]
     if own["cluster_version"] < ready["cluster_version"]:
         problems.append(f"{old.address} could not follow the newer version of {new.address}; upgrade it first")
+    if new.status().early_expiry_seconds:
+        problems.append(
+            f"{new.address} would revoke tokens and leases early; plan for that, and use a long-lived token"
+        )
     _say_differences(run, new)
     run.say("A switchover loses no write. Requests fail between the demotion and the promotion.")
     if sealed := ready.get("sealed_namespaces"):

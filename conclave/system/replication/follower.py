@@ -47,6 +47,7 @@ from conclave.system.replication.records import (
     SUPERSEDED,
     UPSTREAM_KEY,
     Progress,
+    expiry_warnings,
     idle_reason,
     read_progress,
     read_upstream,
@@ -379,7 +380,8 @@ class Follower:
             if self.keyring.full_term > term_min(view):
                 revoke_batch_tokens(view, self.keyring.full_term)
 
-        self.warnings = [UNKNOWN_SETTINGS] * lacks_settings(self.replayer.view())
+        before = self.replayer.view()
+        self.warnings = [UNKNOWN_SETTINGS] * lacks_settings(before) + expiry_warnings(before)
         log.info("promoting this cluster", extra={"last_segment": progress.number})
         await self.replayer.commit(change)
         self.promoted_at = progress

@@ -17,7 +17,14 @@ from conclave.sdk.errors import InvalidRequest
 from conclave.system.backup.archive_settings import read_pairings
 from conclave.system.backup.archiving.service import Archives
 from conclave.system.backup.snapshots import Snapshots
-from conclave.system.replication.records import Progress, idle_reason, read_progress, read_upstream
+from conclave.system.replication.records import (
+    Progress,
+    early_expiry_seconds,
+    expiry_warnings,
+    idle_reason,
+    read_progress,
+    read_upstream,
+)
 from conclave.system.replication.settings import differences
 
 if TYPE_CHECKING:
@@ -141,7 +148,8 @@ class Replication:
             "pairing_may_help": bool(idle or (self._follower and self._follower.pairing_may_help)),
             "superseded": progress.is_superseded,
             "generation": progress.generation,
-            "differences": differences(view),
+            "differences": differences(view) + expiry_warnings(view),
+            "early_expiry_seconds": early_expiry_seconds(view),
             "reason": idle or fault,
         }
 

@@ -178,7 +178,8 @@ class FakeReplica:
         if not self.has_quorum:
             raise NoQuorum("no quorum")
         self.barriers += 1
-        return self.index
+        assert self.machine is not None
+        return self.machine.applied[0]
 
     # -- Peers --
 

@@ -331,7 +331,7 @@ async def test_new_shares_that_are_to_be_verified_count_once_they_were_given_bac
         again = data_of(await give(fake, nonce, keys[2:], VERIFY))
 
         assert (before, key_term(fake)) == (1, 2)
-        assert done == again == {"complete": True, "nonce": nonce}
+        assert done == again == {"complete": True, "nonce": nonce, "old_batch_keys_expire_time": None}
         assert not await reopened(fake, shares_of(fake))
         assert await reopened(fake, keys[:2])
 

@@ -63,8 +63,8 @@ def newest_chain_key(keyring: Keyring) -> tuple[str, bytes]:
 
 
 def epoch_ends_ns(keyring: Keyring) -> dict[str, int]:
-    """Return the cluster's time at which each earlier epoch was followed by the next."""
-    return dict(zip(chain_keys(keyring), (each.install_time_ns for each in keyring.epochs), strict=False))
+    """Return the date at which each earlier epoch was followed by the next."""
+    return dict(zip(chain_keys(keyring), (each.wall_ns for each in keyring.epochs), strict=False))
 
 
 def derived_install_time_ns(keyring: Keyring) -> int:

@@ -50,6 +50,7 @@ class Epoch(msgspec.Struct, frozen=True, array_like=True):
         install_time_ns: as in `DataKey`.
         is_full: whether all older keys are to be replaced.
         date_ns: no backup of a later date has earlier keys; 0 if another cluster may still be making some.
+        wall_ns: its start by the wall clock, which also dates audit records.
     """
 
     key: bytes
@@ -57,6 +58,7 @@ class Epoch(msgspec.Struct, frozen=True, array_like=True):
     install_time_ns: int
     is_full: bool
     date_ns: int = 0
+    wall_ns: int = 0
 
     def __repr__(self) -> str:
         return f"Epoch(term={self.term})"
@@ -98,9 +100,10 @@ class Keyring(msgspec.Struct, frozen=True, array_like=True):
         terms = {**self.terms, active: DataKey(os.urandom(KEY_BYTES), now_ns)}
         return msgspec.structs.replace(self, active=active, terms=terms)
 
-    def with_epoch(self, *, is_full: bool, date_ns: int = 0) -> "Keyring":
+    def with_epoch(self, *, is_full: bool, date_ns: int = 0, wall_ns: int = 0) -> "Keyring":
         """Return this keyring with a new epoch, which starts at the active key term."""
-        epoch = Epoch(os.urandom(KEY_BYTES), self.active, self.terms[self.active].install_time_ns, is_full, date_ns)
+        install_time_ns = self.terms[self.active].install_time_ns
+        epoch = Epoch(os.urandom(KEY_BYTES), self.active, install_time_ns, is_full, date_ns, wall_ns)
         return msgspec.structs.replace(self, epochs=(*self.epochs, epoch))
 
     def restored_over(self, live: "Keyring", now_ns: int) -> "Keyring":

@@ -100,7 +100,7 @@ def rotate(
     keyring = keyring.rotate(view.now_ns)
     if depth is not Depth.TERM:
         date_ns = 0 if may_have_rival else max(view.wall_ns, view.now_ns)  # The wall clock may have gone back.
-        keyring = keyring.with_epoch(is_full=depth is Depth.FULL_EPOCH, date_ns=date_ns)
+        keyring = keyring.with_epoch(is_full=depth is Depth.FULL_EPOCH, date_ns=date_ns, wall_ns=view.wall_ns)
     view.transaction.put(KEYRING_KEY, wrap_keyring(new_root_key or root_key, keyring))
     if new_root_key is not None:
         keys.use(new_root_key, keyring)

@@ -159,8 +159,7 @@ class AuditOperations:
         latest = {each.run: each for each in sorted(known, key=lambda each: (each.run, each.progress))}
         shown = [structs.asdict(each) | {"time": rfc3339(each.time_ns)} for each in latest.values()]
         ends_ns = epoch_ends_ns(self.lifecycle.vault.committed_keyring or ctx.view.barrier.keyring)
-        dates_ns = {epoch: ctx.to_wall(end_ns) for epoch, end_ns in ends_ns.items()}
-        return Response({"checkpoints": shown, "epoch_ends_ns": dates_ns})
+        return Response({"checkpoints": shown, "epoch_ends_ns": ends_ns})
 
     @operation("audit-chain/verify", update=VerifyClaims, writes=False, works=Works.WITHOUT_CHECKPOINT)
     @hints(title="Compare keyed hashes of audit records", belongs_to="")

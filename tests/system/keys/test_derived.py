@@ -13,10 +13,12 @@ from conclave.storage.barrier.derived_keys import chain_keys, cookie_keys
 from conclave.storage.barrier.keyring import Keyring
 from tests.clients import client
 from tests.core.audit.chain.logs import enable, invalid, proof_of, restart, work
-from tests.support.fakes import data_of, on_real_loop, started_standby, started_vault, until
+from tests.support.fakes import data_of, on_loop, on_real_loop, started_standby, started_vault, until
 from tests.support.forgeries import derived as forge
 from tests.support.pages import Inputs, signed_in
 from tests.system.snapshot_files import restore, saved
+from tests.system.test_clock_steps import step
+from tests.system.test_timekeeper import single
 
 
 @pytest.fixture
@@ -264,3 +266,17 @@ def test_the_command_gets_the_epochs_from_the_routes(vault, file):
     epochs = audit_verification._epochs(call, link_of(lines[0]).claim + bytes(48) + link_of(lines[-1]).claim)
 
     assert (epochs, list(ends_ns)) == ({0: "", 2: checkpoints[-1].epoch}, [""])
+
+
+@pytest.mark.parametrize(("before", "after"), [(0, 3600), (0, -3600), (-3600, 0)])
+@on_loop
+async def test_a_step_of_the_clock_does_not_move_the_end_of_an_epoch(before, after):
+    async with single() as node:
+        step(node, before)
+        await node.fake.read("sys/key-status")  # The node notices the step.
+        date_ns = node.fake.store.wall_ns()
+        await node.fake.write("sys/rotate/root")
+
+        step(node, after)
+
+        assert data_of(await node.fake.read("sys/audit-chain"))["epoch_ends_ns"] == {"": date_ns}

@@ -54,6 +54,10 @@ NEW_AUTHORITY: Final = (
     "upgraded. A sealed member is then cut off until it is unsealed, and a Raft member that is down must join again. "
     "`conclave read sys/rotate/all` shows the progress."
 )
+NOT_UPGRADED: Final = (
+    "A node runs an older release, so a revoked secondary can still read cookies, and forge segments and audit records. "
+    "Upgrade all nodes, then run `conclave operator rekey` and `conclave operator rotate -all`."
+)
 UNFINISHED: Final = (
     "this cluster accepts no more writes, but its last ones are not archived yet; "
     "repeat the request until it succeeds, before you promote a secondary. If one is promoted already, use force=true"
@@ -272,6 +276,8 @@ def revoke_all_but(
         request_new_authority(ctx.view)
         ctx.warn(NEW_AUTHORITY)
     depth = rotation.Depth.epoch_at(vault.membership.cluster_version())
+    if depth is rotation.Depth.TERM:
+        ctx.warn(NOT_UPGRADED)
     rotation.rotate(ctx.view, vault.serving_keys(), depth=depth, ends_batch_tokens=ends_batch_tokens)
 
 

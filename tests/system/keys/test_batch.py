@@ -255,3 +255,14 @@ async def test_a_failback_keeps_a_revocation_that_the_new_primary_has_missed(tmp
         await switch_over(west, east)
 
         assert (await accepts(east.fake, old), await accepts(east.fake, new)) == (False, True)
+
+
+@pytest.mark.parametrize("is_mixed", [False, True])
+@on_loop
+async def test_a_revocation_warns_if_an_older_member_prevents_an_epoch(tmp_path, is_mixed):
+    async with paired(tmp_path) as (primary, secondary), started_standby(primary.fake) as standby:
+        standby.replica.protocol -= is_mixed
+
+        response = await primary.fake.write(DR + "primary/revoke-secondary", {"id": secondary.name, **REVOKE})
+
+        assert any("operator rotate -all" in each for each in response.warnings) is is_mixed

@@ -64,9 +64,15 @@ class NamespaceShares:
         return Rekey() if view.is_sealed else self._ceremonies.setdefault(storage_key, Rekey())
 
     async def change(
-        self, ctx: RequestContext, created: NewShares, share: bytes, nonce: str, complete: Response
+        self,
+        ctx: RequestContext,
+        created: NewShares,
+        share: bytes,
+        nonce: str,
+        complete: Response,
+        sender: dict[str, str],
     ) -> Response:
-        """Put new shares and a new key into effect, and keep the response to the last share."""
+        """Put new shares and a new key into effect, and keep the response to the last share, with its sender."""
         assert ctx.attempt is not None, "only the leader runs ceremonies"
         numbers, rekey = created.config, self.ceremony(ctx.view)
         started = rekey.nonce
@@ -82,7 +88,7 @@ class NamespaceShares:
                 )
                 if rekey.has_backup:
                     Backups(inner.view, is_recovery=False).put(Backup(started, created.encrypted))
-                wrapped = wrap(_key(nonce, share), _PURPOSE, msgspec.json.encode(complete.data))
+                wrapped = wrap(_key(nonce, share), _PURPOSE, msgspec.json.encode({**(complete.data or {}), **sender}))
                 inner.view.root.area(AREA_NAMESPACES).put(REKEY_RESULTS + inner.view.namespace.id, wrapped)
                 return complete
 

@@ -14,7 +14,7 @@ from msgspec import Meta, Struct, field, structs
 from conclave.core.context.request_context import RequestContext
 from conclave.core.seal.batch_keys import revoke_batch_tokens
 from conclave.core.seal.keys import Keys
-from conclave.core.seal.rekey_results import store_result, stored_result
+from conclave.core.seal.rekey_results import RESULT_SECONDS, store_result, stored_result
 from conclave.core.seal.shares import encode_share, parse_share
 from conclave.formats.text import one_word
 from conclave.sdk.engine import Feature, Later, Response, Step, Works, operation
@@ -32,6 +32,10 @@ from conclave.system.unseal.pgp_keys import Backup, Backups, encrypt_shares, req
 from conclave.system.unseal.recovery_keys import NO_KEY, Recovery
 from conclave.system.unseal.root_key_rotation import RootKeyWriter
 
+OTHER_SENDER: Final = (
+    "the new shares are in effect; to see them again, use the token that has entered the last share, or a root token"
+)
+_SENDER: Final = "sender"
 _EVEN_SEALED: Final = Works.IN_NAMESPACES | Works.IN_SEALED_NAMESPACES
 """The crash that loses a response can also seal the namespace."""
 
@@ -313,8 +317,9 @@ class RekeyOperations(QuorumOperations):
         self, ctx: RequestContext, created: NewShares, key: str, nonce: str, complete: Response
     ) -> Response:
         """Put the new shares into effect, and store the response for the client that entered the last share."""
+        sender = _sender(ctx, self._rekey(ctx))
         if ctx.view.namespace.id:
-            return await self.namespaces.change(ctx, created, parse_share(key), nonce, complete)
+            return await self.namespaces.change(ctx, created, parse_share(key), nonce, complete, sender)
         ceremony = self._rekey(ctx).nonce
         write = await self._writer(created)
 
@@ -332,7 +337,9 @@ class RekeyOperations(QuorumOperations):
             if key:
                 is_wrapped = inner.supports(Feature.REPLICATION)
                 keys = self.lifecycle.vault.serving_keys()
-                store_result(inner.view, keys, nonce, parse_share(key), complete.data, is_wrapped=is_wrapped)
+                store_result(
+                    inner.view, keys, nonce, parse_share(key), {**complete.data, **sender}, is_wrapped=is_wrapped
+                )
             return complete
 
         response = await self.lifecycle.root_key_rotation.change(ctx, step)
@@ -426,11 +433,32 @@ async def _prepared(ctx: RequestContext, body: StartRekey, numbers: SealConfig) 
     return structs.replace(created, encrypted=await encrypt_shares("pgp_keys", body.pgp_keys, created.shares))
 
 
+def _sender(ctx: RequestContext, rekey: Rekey) -> dict[str, str]:
+    """Return the field that keeps a stored response for this token, because the last share may be a leaked one.
+
+    A token that will end first gets none: the new shares would be lost with its response.
+    """
+    token = ctx.token_record
+    if token is None or token.num_uses or (token.is_batch and rekey.ends_batch_tokens):
+        return {}
+    ends_soon = token.expires_ns and token.ttl_left_seconds(ctx.now_ns) < RESULT_SECONDS
+    if ends_soon or not ctx.supports(Feature.KEY_EPOCHS):
+        return {}
+    return {_SENDER: ctx.view.barrier.client_id(ctx.request.token)}
+
+
 def _respond_again(ctx: RequestContext, keys: Keys, key: str, nonce: str) -> dict[str, Any] | None:
     """Return the stored response of a finished ceremony, if this is its last share again."""
     try:
-        if ctx.view.namespace.id:
-            return namespace_shares.stored_result(ctx.view, nonce, parse_share(key))
-        return stored_result(ctx.view, keys, nonce, parse_share(key))
+        view, share = ctx.view, parse_share(key)
     except InvalidRequest:  # not a share: the current ceremony will report that
         return None
+    if view.namespace.id:
+        response = namespace_shares.stored_result(view, nonce, share)
+    else:
+        response = stored_result(view, keys, nonce, share)
+    if response and response.pop(_SENDER, None) not in (None, view.barrier.client_id(ctx.request.token)):
+        is_root = ctx.token_record is not None and ctx.token_record.is_root
+        if not (is_root or view.is_sealed):  # The tokens of a sealed namespace do not work.
+            raise InvalidRequest(OTHER_SENDER)
+    return response

@@ -10,6 +10,7 @@ import time
 from pathlib import Path
 from typing import Final
 
+from conclave.cluster.clock_steps import Steps, uncorrected_ns
 from conclave.cluster.clocks import TOLERANCE_NS, Comparison
 from conclave.cluster.errors import ClusterError
 from conclave.cluster.features import Feature
@@ -33,7 +34,6 @@ from conclave.core.state.clock import (
     unconfirmed_ns,
     unrecorded_ns,
 )
-from conclave.core.state.clock_steps import Steps, uncorrected_ns
 from conclave.core.state.state_machine import ProposalResult, result_of
 from conclave.formats.durations import NANOSECONDS
 from conclave.sdk.errors import Unavailable

@@ -6,7 +6,7 @@ import re
 import pytest
 from msgspec import to_builtins
 
-from conclave.cli import full_rotation
+from conclave.cli.keys import full_rotation
 from conclave.system.keys.progress import Progress
 
 GET, POST = "GET /v1/sys/rotate/all", "POST /v1/sys/rotate/all"

@@ -10,9 +10,9 @@ from unittest import mock
 import pytest
 from msgspec import msgpack
 
+from conclave.cluster.clock_steps import STEPS_MAX, Steps, extended, length_since_ns
 from conclave.core.login import tickets
 from conclave.core.state.clock import NOTIFIED, Restore, stored_steps
-from conclave.core.state.clock_steps import STEPS_MAX, Steps, extended, length_since_ns
 from conclave.core.state.view import AREA_CLUSTER
 from conclave.sdk.engine import Response
 from conclave.system.keys.batch import EXPIRY_FIELD

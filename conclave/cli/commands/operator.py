@@ -3,10 +3,10 @@
 import time
 from typing import Any, Final
 
-from conclave.cli import batch_keys
 from conclave.cli.command import FORMAT, Call, command, doing
 from conclave.cli.commands.status import show_seal_status
 from conclave.cli.flags import Flag, Kind
+from conclave.cli.keys import batch_keys
 from conclave.cli.output import record, show_document, show_warnings
 from conclave.cli.public_keys import public_key, public_keys
 from conclave.cli.reading import document
@@ -246,7 +246,7 @@ def rotate(call: Call) -> int:
         $ conclave operator rotate -all
     """
     if call.flags.boolean("all"):
-        from conclave.cli.full_rotation import rotate_all
+        from conclave.cli.keys.full_rotation import rotate_all
 
         return rotate_all(call)
     if call.flags.boolean("force"):

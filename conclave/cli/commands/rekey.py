@@ -3,11 +3,11 @@
 import contextlib
 from typing import Any, Final, NamedTuple
 
-from conclave.cli import batch_keys
 from conclave.cli.ceremony import Endpoints, Paths, fetch_data, submit_share
 from conclave.cli.command import FORMAT, Call, command, doing
 from conclave.cli.commands.operator import PGP_KEYS, SHARES, THRESHOLD
 from conclave.cli.flags import Flag, Kind
+from conclave.cli.keys import batch_keys
 from conclave.cli.output import record, show_document, show_rows, show_secret
 from conclave.cli.public_keys import public_keys
 from conclave.client.errors import EXIT_OK, Rejected, ServerError, UsageError

@@ -6,13 +6,13 @@ from typing import Final
 from msgspec import Struct, msgpack, structs
 
 from conclave.caching import BUDGET, ENTRY_SHARE
+from conclave.cluster.clock_steps import Steps, length_since_ns
 from conclave.core.identity.entities import NOBODY, EntityRights, Identities
 from conclave.core.identity.templates import ForbiddenValue, fill_all, template_entity_of
 from conclave.core.policy.acl import Acl, AclBelow
 from conclave.core.policy.policies import Policy, PolicyStore, Rule
 from conclave.core.routing.namespaces import Namespace
 from conclave.core.state.clock import rules_ahead_ns, steps_of
-from conclave.core.state.clock_steps import Steps, length_since_ns
 from conclave.core.state.derived import Derived
 from conclave.core.state.doorkeeper import Doorkeeper
 from conclave.core.state.view import AREA_IDENTITY, AREA_POLICIES, AREA_TOKENS, StateView

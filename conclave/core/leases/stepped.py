@@ -4,11 +4,11 @@ The expiry table stays as it is. Each step has a cursor in it, ahead of the clus
 step on. A lease whose namespace is sealed when the cursor passes is left to the next leader, or to its stored expiry.
 """
 
+from conclave.cluster.clock_steps import Steps, length_since_ns
 from conclave.core.leases.revocation import revoke_lease
 from conclave.core.leases.store import LeaseRecord, leases_of
 from conclave.core.routing.namespaces import namespace_id_in
 from conclave.core.state.clock import accepted_steps
-from conclave.core.state.clock_steps import Steps, length_since_ns
 from conclave.core.state.view import StateView
 
 

@@ -5,7 +5,7 @@ It never goes back, so a step forward ends lifetimes permanently and on all node
 * After the start of a node, the wall clock gives only an estimate, which a correction replaces. The time *settles* when the
   node learns it from a settled member, or leads with a wall clock that neither the members nor the log contradict.
 * A settled time runs at a steady rate. It follows small changes of the wall clock slowly, and large ones not at all.
-  A step forward is recorded instead, and shortens the lifetimes that began before it (`clock_steps.py`).
+  A step forward is recorded instead, and shortens the lifetimes that began before it (`cluster/clock_steps.py`).
 * A standby follows the active node, not its own wall clock.
 * It is never before the time of the last entry.
 
@@ -17,8 +17,8 @@ from typing import Final
 
 from msgspec import Struct
 
+from conclave.cluster.clock_steps import STEP_NS_MIN, Steps, corrected, extended, length_since_ns, shortened
 from conclave.cluster.clocks import TOLERANCE_NS, Progress, Sample
-from conclave.core.state.clock_steps import STEP_NS_MIN, Steps, corrected, extended, length_since_ns, shortened
 from conclave.core.state.view import AREA_CLUSTER, StateView
 
 SLEW_DIVISOR: Final = 10

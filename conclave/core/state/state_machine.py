@@ -30,8 +30,7 @@ from conclave.cluster.errors import NotLeader
 from conclave.cluster.health import Check, Health
 from conclave.cluster.replica import LogPosition, NodeState, Replica, StateCheck, StateMachine
 from conclave.cluster.waiting import to_the_end
-from conclave.core.state.clock_gate import ClockGate
-from conclave.core.state.gate import LOOKING_FOR_CLAIM, StateGate
+from conclave.core.state.gate import LOOKING_FOR_CLAIM, ClockGate, StateGate
 from conclave.core.state.local_records import REPLICATION_DIRECTORY
 from conclave.core.state.shared_entry import WRITE_BYTES_MAX, SharedEntry, size_of
 from conclave.core.state_owner import Owner

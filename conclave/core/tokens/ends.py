@@ -1,13 +1,13 @@
-"""When a token ends by the wall clock, after steps that the cluster's time has missed (`core/state/clock_steps.py`).
+"""When a token ends by the wall clock, after steps that the cluster's time has missed (`cluster/clock_steps.py`).
 
 This decides only whether a token is accepted. Revocation goes by the cluster's time until an operator accepts the steps.
 """
 
 from msgspec import structs
 
+from conclave.cluster.clock_steps import Steps, length_since_ns
 from conclave.core.routing.namespaces import namespace_id_in
 from conclave.core.state.clock import steps_of
-from conclave.core.state.clock_steps import Steps, length_since_ns
 from conclave.core.state.view import AREA_TOKENS, StateView
 from conclave.core.tokens.store import ANCESTORS_MAX, NEVER_NS, TokenRecord
 

@@ -5,13 +5,13 @@ import time
 from collections.abc import Callable
 from typing import Final
 
+from conclave.cluster.clock_steps import STEP_NS_MIN
 from conclave.cluster.clocks import TOLERANCE_NS
 from conclave.core.prepared.messages import rules_id
 from conclave.core.prepared.preparer import Basis
 from conclave.core.request.authorization import NeedsLeader
 from conclave.core.request.deferred_audit import Recorder
 from conclave.core.request.pipeline import Pipeline
-from conclave.core.state.clock_steps import STEP_NS_MIN
 from conclave.core.state.http_settings import HttpRules
 from conclave.core.state.view import Limits, StateView
 from conclave.storage.barrier.cipher import Barrier

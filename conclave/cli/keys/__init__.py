@@ -1,0 +1,1 @@
+"""What the commands that replace keys share, and `operator rotate -all`."""

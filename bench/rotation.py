@@ -30,7 +30,7 @@ RATIO_MIN: Final = 0.8
 ADDED_MEGABYTES_MAX: Final = 100
 GROWTH_MAX: Final = 1.5
 """Of the time for each secret."""
-RUN_SECONDS_MAX: Final = 300
+RUN_SECONDS_MAX: Final = 900
 POLL_SECONDS: Final = 0.5
 HEADS: Final = ("secrets", "seconds", "requests/s without", "during", "ratio", "MB added to a node", "failed requests")
 
@@ -70,7 +70,7 @@ def _measure(arguments: argparse.Namespace) -> dict[str, Any]:
             uvloop.run(run.fill(range(held, count)))
             fleet.load_state()
             rotations.append(uvloop.run(run.measure(count, arguments.clients, arguments.seconds)))
-            say(f"{count:,} secrets: {rotations[-1].seconds:.1f} s")
+            say(f"{count:,} secrets: {rotations[-1].seconds:.1f} s, at {rotations[-1].ratio:.2f} of the rate")
             held = count
     return {"tables": [Table(HEADS, rotations)], "faults": _faults_of(*rotations)}
 

@@ -16,7 +16,8 @@ IDLE_FACTOR: Final = 1
 BUSY_FACTOR: Final = 24
 """A pause is this many times as long as its step. Logging, applying and flushing cost each member about another step."""
 PAUSE_SECONDS_MIN: Final = 0.001
-PAUSE_SECONDS_MAX: Final = 0.5
+PAUSE_SECONDS_MAX: Final = 0.1
+"""On a busy machine, most of a step's time is spent waiting for a core."""
 BUSY_PER_SECOND: Final = 50
 """A leader is busy with this rate of reads and of other entries."""
 LOOK_SECONDS: Final = 0.25

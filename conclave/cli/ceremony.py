@@ -85,7 +85,8 @@ def submit_share(call: Call, at: Endpoints, *, failure: str, not_started: str) -
         except Rejected as error:
             if error.status >= HTTPStatus.INTERNAL_SERVER_ERROR:
                 raise _uncertain(error, nonce) from error
-            if error.status == HTTPStatus.BAD_REQUEST and not state.get("started"):
+            has_finished = "the new shares are in effect" in str(error)  # They are kept for another token.
+            if error.status == HTTPStatus.BAD_REQUEST and not (state.get("started") or has_finished):
                 raise ServerError(not_started) from error
             raise
         except Unreachable as error:

@@ -16,6 +16,9 @@ from conclave.core.seal.batch_keys import revoke_batch_tokens
 from conclave.core.seal.keys import Keys
 from conclave.core.seal.rekey_results import RESULT_SECONDS, store_result, stored_result
 from conclave.core.seal.shares import encode_share, parse_share
+from conclave.core.state.clock import steps_of
+from conclave.core.tokens.ends import chain_end_ns
+from conclave.formats.durations import NANOSECONDS
 from conclave.formats.text import one_word
 from conclave.sdk.engine import Feature, Later, Response, Step, Works, operation
 from conclave.sdk.errors import InvalidRequest, NotFound
@@ -438,12 +441,12 @@ def _sender(ctx: RequestContext, rekey: Rekey) -> dict[str, str]:
 
     A token that will end first gets none: the new shares would be lost with its response.
     """
-    token = ctx.token_record
-    if token is None or token.num_uses or (token.is_batch and rekey.ends_batch_tokens):
+    if not (ctx.request.token and ctx.supports(Feature.KEY_EPOCHS)):
         return {}
-    ends_soon = token.expires_ns and token.ttl_left_seconds(ctx.now_ns) < RESULT_SECONDS
-    if ends_soon or not ctx.supports(Feature.KEY_EPOCHS):
-        return {}
+    if token := ctx.token_record:  # An open listener takes any text.
+        ends_soon = chain_end_ns(ctx.view, token, steps_of(ctx.view)) < ctx.now_ns + RESULT_SECONDS * NANOSECONDS
+        if ends_soon or token.num_uses or (token.is_batch and rekey.ends_batch_tokens):
+            return {}
     return {_SENDER: ctx.view.barrier.client_id(ctx.request.token)}
 
 

@@ -47,7 +47,13 @@ def run_at_a_terminal(script, directory, variables):
 
 def test_the_commands_on_the_page_work_through_a_standby(tmp_path):
     nonce = "$(conclave operator rotate-keys -status | awk '/^Nonce/ { print $2 }')"
-    script = blocks("sh").replace("rotate-keys    #", f'rotate-keys -nonce={nonce} "$SHARE" #')
+    script = blocks("sh").replace("rotate-keys    #", f'rotate-keys -nonce={nonce} "$SHARE" > new #')
+    verifying = (
+        f"for it in $(awk '/^Key [123]:/ {{ print $3 }}' new); do conclave operator rotate-keys -verify -nonce={nonce}"
+    )
+    script = script.replace(
+        "conclave operator rotate-keys -verify", verifying.replace("-status", "-verify -status") + ' "$it"; done'
+    )
     script = re.sub(r"conclave operator (rotate -all|key-status)", r"VAULT_TOKEN=$ROTATOR \g<0>", script)
     with region(tmp_path, "east", 3) as east, region(tmp_path, "west", seal=STATIC_SEAL) as west:
         east.start()
@@ -61,7 +67,7 @@ def test_the_commands_on_the_page_work_through_a_standby(tmp_path):
         done = run_at_a_terminal(script, tmp_path, variables)
 
         assert done.returncode == 0, done.stdout + done.stderr
-        assert "The 5 new shares are in effect" in done.stdout
+        assert "The new shares are verified and in effect" in done.stdout
         newest, oldest = re.findall(r"^(?:Key|Oldest) Term +(\d+)", done.stdout, re.MULTILINE)[-2:]
         assert newest == oldest
         assert east.get(standby, "sys/rotate/all")["warnings"] == []

@@ -3,7 +3,8 @@
 import pytest
 
 from conclave.system.routes.rekeying import OTHER_SENDER
-from tests.support.fakes import auth_of, data_of, on_loop, started_vault
+from tests.clients import auth_of
+from tests.support.fakes import data_of, on_loop, started_vault
 from tests.system.unseal.test_root_key_rotation import shares_of
 
 POLICY = {"policy": 'path "sys/rotate/*" { capabilities = ["read", "update", "sudo"] }'}

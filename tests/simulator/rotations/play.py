@@ -75,6 +75,9 @@ async def _story(world: RotationWorld, seed: int) -> None:
     for machine in cluster.machines:
         machine.disk.faults = world.faults
     if absent := random.choice(cluster.machines) if random.random() < 0.25 else None:
+        # A member that has not applied the last promotion counts two voters, and needs both.
+        while not (cluster.database or all(peer.is_voter for it in cluster.machines for peer in it.node.peers())):
+            await world.wait(LOOK_SECONDS)
         world.note("member down", absent.name)
         absent.crash(loses_power=True)
     if random.random() < 0.3:

@@ -118,7 +118,7 @@ class Renewal:
                     issued.certificate_pem, key_pem, issued.authority_pem, known_authority_pem=identity.authority_pem
                 )
             except ValueError as error:
-                log.error("the leader issued a certificate that cannot be used", extra={"reason": str(error)})  # noqa: TRY400
+                log.error("the leader issued a certificate that cannot be used", extra={"reason": str(error)})  # noqa: TRY400  (the reason is enough)
                 return
         else:
             return

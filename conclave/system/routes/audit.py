@@ -165,7 +165,7 @@ class AuditOperations:
     @hints(title="Compare keyed hashes of audit records", belongs_to="")
     def verify_claims(self, ctx: RequestContext, body: VerifyClaims) -> Later:
         """Return the positions of the records whose keyed hash is wrong, from 0, and the others by key epoch."""
-        from conclave.core.audit.chain.links import CLAIM_BYTES, CLAIMS_MAX  # noqa: PLC0415
+        from conclave.core.audit.chain.links import CLAIM_BYTES, CLAIMS_MAX  # noqa: PLC0415  (on demand)
 
         if len(body.claims) * 3 > CLAIMS_MAX * CLAIM_BYTES * 4:
             raise InvalidRequest(f"there can be at most {CLAIMS_MAX} claims in a request")

@@ -97,3 +97,9 @@ def read_pairings(view: StateView) -> dict[str, Pairing]:
 
 def store_pairings(view: StateView, pairings: dict[str, Pairing]) -> None:
     store_fixed(view, PAIRINGS_KEY, pairings or None)
+
+
+def keep_pairings(view: StateView, kept: dict[str, Pairing]) -> None:
+    """End the other pairings. An empty record stays, because a secondary that has missed its revocation can be promoted."""
+    if view.transaction.get(PAIRINGS_KEY) is not None:
+        store_fixed(view, PAIRINGS_KEY, kept)

@@ -27,6 +27,7 @@ from conclave.system.backup.archive_settings import (
     NAME,
     NAME_RULE,
     Pairing,
+    keep_pairings,
     read_archives,
     read_pairings,
     store_archives,
@@ -270,7 +271,7 @@ def revoke_all_but(
     vault: Vault, ctx: RequestContext, kept: dict[str, Pairing], *, ends_batch_tokens: bool = False
 ) -> None:
     """End the other pairings, and add a key term that their secondaries never get."""
-    store_pairings(ctx.view, kept)
+    keep_pairings(ctx.view, kept)
     retire_earlier_root_keys(ctx.view, vault.serving_keys())
     if was_exposed(ctx.view, AUTHORITY_KEY):
         request_new_authority(ctx.view)

@@ -85,6 +85,20 @@ async def test_a_replaced_primary_that_returns_before_its_network_drops_no_accou
         assert len(database) == 1
 
 
+@on_loop
+async def test_an_emptied_archive_may_have_lost_the_claim_of_a_secondary_that_missed_its_revocation(tmp_path):
+    async with with_account(tmp_path) as (old, new, database):
+        with outage(old):
+            await old.dr("primary/revoke-secondary", id=new.name)
+            await stop(old)
+        empty(old)
+
+        await start(old)
+
+        await until(lambda: old.fake.vault.role_gate.doubt == EMPTIED)
+        assert database
+
+
 def delay_listings(monkeypatch, seconds):
     usual = DirectoryStore.list
 

@@ -83,7 +83,7 @@ def _start(call: Call, last_term: int) -> None:
         except ServerError as error:
             if not _is_temporary(error):
                 raise
-            time.sleep(POLL_SECONDS)
+            time.sleep(POLL_SECONDS)  # for an election
             if _read_patiently(call)["term"] > last_term:  # Only the response was lost.
                 return
             if attempt == STARTS_MAX:
@@ -112,7 +112,7 @@ def _wait(call: Call, term_min: int) -> dict[str, Any]:
             if status["awaited_members"]:
                 raise ServerError(f"The old authority is still trusted, because members are missing.\n{CONTINUES}.")
             call.warn("Still waiting. If this lasts, look at `conclave status` and at the active node's log.")
-        time.sleep(POLL_SECONDS)
+        time.sleep(POLL_SECONDS)  # No event reports the progress.
 
 
 def _left(status: dict[str, Any]) -> str:
@@ -149,7 +149,7 @@ def _read_patiently(call: Call) -> dict[str, Any]:
         if reason != shown:
             shown = reason
             call.warn(f"Waiting for the server: {reason}")
-        time.sleep(POLL_SECONDS)
+        time.sleep(POLL_SECONDS)  # for a restart or an unsealing
 
 
 def _read(call: Call) -> dict[str, Any]:

@@ -11,6 +11,7 @@ from msgspec import Struct, structs
 from conclave.core.state.local_records import ARCHIVES_KEY, read_fixed, replication_key, store_fixed
 from conclave.core.state.view import StateView
 from conclave.formats.retention import matching_schedule
+from conclave.storage.state.transaction import Transaction
 
 PAIRINGS_KEY: Final = replication_key("pairings")
 NAME: Final = re.compile(r"\w[\w.-]{0,127}", re.ASCII)
@@ -99,7 +100,12 @@ def store_pairings(view: StateView, pairings: dict[str, Pairing]) -> None:
     store_fixed(view, PAIRINGS_KEY, pairings or None)
 
 
+def has_been_paired(state: Transaction) -> bool:
+    """Tell whether a primary has secondaries, or has revoked some."""
+    return state.get(PAIRINGS_KEY) is not None
+
+
 def keep_pairings(view: StateView, kept: dict[str, Pairing]) -> None:
     """End the other pairings. An empty record stays, because a secondary that has missed its revocation can be promoted."""
-    if view.transaction.get(PAIRINGS_KEY) is not None:
+    if has_been_paired(view.transaction):
         store_fixed(view, PAIRINGS_KEY, kept)

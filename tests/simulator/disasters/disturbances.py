@@ -84,6 +84,7 @@ async def set_back(world: DisasterWorld, site: Site) -> None:
     await world.wait(0.1)
     world.note("old state", survivor.name)
     survivor.disk.log, survivor.disk.state = log, state
+    site.has_secondaries = bool(site.status.get("known_secondaries"))  # It may have lost its first pairing.
     if site.size > 1:
         state.refresh()
         recover_stores(log, state, is_dry=False)

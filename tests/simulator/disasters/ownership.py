@@ -110,7 +110,7 @@ class Ownership:
     def judge_status(self, site: Site) -> Iterator[str]:
         """Follow a change of the mode."""
         mode, generation = site.status["mode"], site.generation
-        site.has_secondaries = bool(site.status.get("known_secondaries"))
+        site.has_secondaries = mode == "primary" and (site.has_secondaries or bool(site.status["known_secondaries"]))
         if mode == "primary" and site.candidate:
             self.begin(site, site.candidate)
         elif mode == "primary" and not site.is_primary:

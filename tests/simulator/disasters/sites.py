@@ -50,7 +50,7 @@ class Site(Cluster):
         candidate: the generation that begins if a requested promotion takes effect.
         is_primary: until its status says otherwise.
         has_own_writes: from its promotion until it is paired again.
-        has_secondaries: by its last status. Without any, it does not expect a claim in an archive that was emptied.
+        has_secondaries: also revoked ones. Without any, it does not expect a claim in an archive that was emptied.
         may_step_down: whether the operator has asked for its demotion.
         may_call: whether it has had a reason to take itself for the primary, since its start or a long freeze.
         may_wait: whether something has happened after which it needs an override.

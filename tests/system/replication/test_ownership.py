@@ -214,16 +214,16 @@ async def test_a_primary_that_reaches_the_bucket_before_its_forced_successor_dro
         assert len(database) == 2
 
 
-@pytest.mark.parametrize("path", ["primary/resume", "primary/revoke-secondary"])
+@pytest.mark.parametrize("path", ["primary/resume", "primary/disable"])
 @on_loop
-async def test_jobs_need_no_bucket_if_no_other_cluster_can_be_the_primary(tmp_path, path):
+async def test_jobs_wait_for_the_bucket_or_an_operator_also_after_the_last_revocation(tmp_path, path):
     async with with_account(tmp_path) as (site, other, database):
-        if path != "primary/resume":
-            await site.dr(path, id=other.name)
         with outage(site):
-            if path == "primary/resume":
-                await run_for(site, CUT_OFF_SECONDS + 1)
-                await site.dr(path)
+            await site.dr("primary/revoke-secondary", id=other.name)
+            await run_for(site, CUT_OFF_SECONDS + 65)
+            assert database
+
+            await site.dr(path)
             await run_for(site, 65)
 
             assert not database

@@ -26,7 +26,13 @@ from conclave.storage.archive.catalog import Archive
 from conclave.storage.archive.keyrings import encrypt_keyrings
 from conclave.storage.barrier.keyring import Keyring
 from conclave.storage.errors import StorageError
-from conclave.system.backup.archive_settings import ArchiveSettings, read_archives, read_pairings, store_archives
+from conclave.system.backup.archive_settings import (
+    ArchiveSettings,
+    has_been_paired,
+    read_archives,
+    read_pairings,
+    store_archives,
+)
 from conclave.system.backup.archiving.buffer import Buffer
 from conclave.system.backup.archiving.chain import BEHIND, Chain
 from conclave.system.backup.archiving.demotion import Demoter
@@ -99,7 +105,7 @@ class Archiver:
             writer.committed_keyring, writer.root_keys = keyring, root_keys
             writer.keyrings = keyrings if name == role.archive else {}
             writer.is_replicated = name == role.archive
-        vault.role_gate.has_secondaries = bool(keyrings)
+        vault.role_gate.has_secondaries = keyring is not None and has_been_paired(vault.store.reading())
         self._watch(self.writers.get(role.archive))
         asyncio.get_running_loop().call_soon(self._report)  # Consensus may be calling, and reacts to a node's health.
 

@@ -32,7 +32,6 @@ from conclave.storage.barrier.keyring import unwrap_keyring
 from conclave.storage.barrier.seal import KEYRING_KEY
 from conclave.storage.errors import Corrupt, ObjectStoreError, SnapshotMismatch, WrongKey
 from conclave.storage.state.writeset import WriteSet
-from conclave.system.backup.archive_settings import PAIRINGS_KEY
 from conclave.system.backup.archiving.bases import Bases
 from conclave.system.backup.archiving.buffer import Buffer, position_of
 from conclave.system.backup.archiving.chain import Chain, TakenOver
@@ -149,7 +148,7 @@ class Writer:
         """Tell whether a primary that has had secondaries has returned to an archive without its segments, or any claim."""
         if not (self.is_replicated and self._vault.role_gate.doubt) or (last and last.owner == self._settings.owner):
             return False
-        return self._vault.store.reading().get(PAIRINGS_KEY) is not None
+        return self._vault.role_gate.has_secondaries
 
     def start(self) -> None:
         """Start, unless the archive is paused or complete."""

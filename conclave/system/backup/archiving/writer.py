@@ -330,7 +330,7 @@ class Writer:
             is_forced = True
             until_ns = await self._confirmed_date_ns()
             tip = self._continued_tip()
-            if tip is None or until_ns < tip.until_ns - CLOCK_STEP_NS_MAX:
+            if tip is None or until_ns < tip.until_ns - CLOCK_STEP_NS_MAX or self._has_missed_epoch(tip):
                 await self._reset()
                 continue
             # A heartbeat follows the last write, so that the moment after it can be restored.
@@ -344,6 +344,10 @@ class Writer:
                 self._chain.unsent.append(await asyncio.to_thread(encode) if is_large else encode())
             if await self._send() and last.index >= wanted_index and not has_ended_key:
                 return
+
+    def _has_missed_epoch(self, tip: Header) -> bool:
+        """Tell whether the tags need a new key, although no buffered entry can bring it."""
+        return self._is_before_epoch(tip.next_key_term) and tip.last.index == self._buffer.last_index
 
     def _is_segment_due(self, tip: Header) -> bool:
         if self._is_before_epoch(tip.key_term):

@@ -58,6 +58,10 @@ class Progress:
         """The number of different shares."""
         return len(self._shares)
 
+    @property
+    def shares(self) -> tuple[bytes, ...]:
+        return tuple(self._shares)
+
     def reset(self) -> None:
         """Discard all shares."""
         self.nonce = ""

@@ -5,7 +5,8 @@ quorum, and the ceremony for the root key returns no shares. `ceremonies.py` exp
 In a namespace with its own seal, the ceremony of `sys/rotate/root/` changes the shares of that namespace.
 """
 
-from collections.abc import Callable
+import hmac
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Annotated, Any, Final
 
@@ -29,7 +30,7 @@ from conclave.system.keys.namespace_shares import NamespaceShares
 from conclave.system.keys.namespaces import seal_of
 from conclave.system.routes.ceremonies import GiveShare, QuorumOperations, Started
 from conclave.system.routes.keyring import NewKey, RevokesBatchTokens
-from conclave.system.unseal.ceremonies import NOT_STARTED, NewShares, Rekey, new_shares
+from conclave.system.unseal.ceremonies import NOT_STARTED, NewShares, Rekey, new_shares, quorum_digest
 from conclave.system.unseal.migration import put_seal
 from conclave.system.unseal.pgp_keys import Backup, Backups, encrypt_shares, require_one_each
 from conclave.system.unseal.recovery_keys import NO_KEY, Recovery
@@ -38,7 +39,12 @@ from conclave.system.unseal.root_key_rotation import RootKeyWriter
 OTHER_SENDER: Final = (
     "the new shares are in effect; to see them again, use the token that has entered the last share, or a root token"
 )
+NEEDS_QUORUM: Final = (
+    "the new shares are in effect; to see them again from another client, write the last share as key, "
+    "the other entered shares as other_keys, and the nonce to {}"
+)
 _SENDER: Final = "sender"
+_QUORUM: Final = "quorum"
 _EVEN_SEALED: Final = Works.IN_NAMESPACES | Works.IN_SEALED_NAMESPACES
 """The crash that loses a response can also seal the namespace."""
 
@@ -57,6 +63,13 @@ class StartRekey(Struct):
         default=False, name="Backup"
     )
     revoke_batch_tokens: RevokesBatchTokens = False
+
+
+class GiveOldShare(GiveShare):
+    other_keys: Annotated[
+        list[str],
+        Meta(description="The other entered shares, to fetch a lost response without its token.", max_length=255),
+    ] = []
 
 
 @dataclass
@@ -98,9 +111,9 @@ class RekeyOperations(QuorumOperations):
         self._rekey(ctx).cancel()
         return Response()
 
-    @operation("rotate/root/update", update=GiveShare, works=_EVEN_SEALED)
-    @operation("rotate/recovery/update", update=GiveShare)
-    def update_rotation(self, ctx: RequestContext, body: GiveShare) -> Response | Later:
+    @operation("rotate/root/update", update=GiveOldShare, works=_EVEN_SEALED)
+    @operation("rotate/recovery/update", update=GiveOldShare)
+    def update_rotation(self, ctx: RequestContext, body: GiveOldShare) -> Response | Later:
         """Enter one of the current shares; the response to the last one has the new shares, also when it is repeated."""
         return self._give_share(ctx, body, self._rotation_status, is_bare=False)
 
@@ -147,9 +160,9 @@ class RekeyOperations(QuorumOperations):
         rekey.cancel()
         return Response()
 
-    @operation("rekey/update", update=GiveShare, works=Works.OPEN_FOR_REKEY | Works.REJECTING_HEADER)
-    @operation("rekey-recovery-key/update", update=GiveShare, works=Works.OPEN_FOR_REKEY)
-    def update_rekey(self, ctx: RequestContext, body: GiveShare) -> Response | Later:
+    @operation("rekey/update", update=GiveOldShare, works=Works.OPEN_FOR_REKEY | Works.REJECTING_HEADER)
+    @operation("rekey-recovery-key/update", update=GiveOldShare, works=Works.OPEN_FOR_REKEY)
+    def update_rekey(self, ctx: RequestContext, body: GiveOldShare) -> Response | Later:
         """Enter one of the current shares; the response to the last one has the new shares, also when it is repeated."""
         return self._give_share(ctx, body, self._rekey_status, is_bare=True)
 
@@ -287,12 +300,19 @@ class RekeyOperations(QuorumOperations):
             rekey.finish(nonce)
 
     def _give_share(
-        self, ctx: RequestContext, body: GiveShare, status: Callable[[RequestContext], dict[str, Any]], *, is_bare: bool
+        self,
+        ctx: RequestContext,
+        body: GiveOldShare,
+        status: Callable[[RequestContext], dict[str, Any]],
+        *,
+        is_bare: bool,
     ) -> Response | Later:
         nonce = self._check_share(body)
-        response = _respond_again(ctx, self.lifecycle.vault.serving_keys(), body.key, nonce)
+        response = _respond_again(ctx, self.lifecycle.vault.serving_keys(), body.key, nonce, body.other_keys)
         if response is not None:
             return Response(response, is_bare=is_bare)
+        if body.other_keys and self._rekey(ctx).is_started:
+            raise InvalidRequest("other_keys only fetches the response of a finished rekey; enter one share at a time")
         created = self._rekey(ctx).give(
             body.key, nonce, self._threshold(ctx), lambda key: self._verify_key(ctx, key), ctx.random
         )
@@ -437,20 +457,32 @@ async def _prepared(ctx: RequestContext, body: StartRekey, numbers: SealConfig) 
 
 
 def _sender(ctx: RequestContext, rekey: Rekey) -> dict[str, str]:
-    """Return the field that keeps a stored response for this token, because the last share may be a leaked one.
+    """Return the fields that keep stored shares for this client, because the last share may be a leaked one.
 
-    A token that will end first gets none: the new shares would be lost with its response.
+    If its token may stop working first, the whole quorum can fetch them, too. They must not be lost with a response.
     """
-    if not (ctx.request.token and ctx.supports(Feature.KEY_EPOCHS)):
+    if not (rekey.quorum and ctx.supports(Feature.KEY_EPOCHS)):
         return {}
-    if token := ctx.token_record:  # An open listener takes any text.
-        ends_soon = chain_end_ns(ctx.view, token, steps_of(ctx.view)) < ctx.now_ns + RESULT_SECONDS * NANOSECONDS
-        if ends_soon or token.num_uses or (token.is_batch and rekey.ends_batch_tokens):
-            return {}
-    return {_SENDER: ctx.view.barrier.client_id(ctx.request.token)}
+    return {_SENDER: _client_id(ctx)} | ({} if _outlasts_result(ctx, rekey) else {_QUORUM: rekey.quorum})
 
 
-def _respond_again(ctx: RequestContext, keys: Keys, key: str, nonce: str) -> dict[str, Any] | None:
+def _client_id(ctx: RequestContext) -> str:
+    """An open listener takes any text as the token, or none."""
+    request = ctx.request
+    return ctx.view.barrier.client_id(f"token {request.token}" if request.token else f"from {request.remote_address}")
+
+
+def _outlasts_result(ctx: RequestContext, rekey: Rekey) -> bool:
+    if (token := ctx.token_record) is None:
+        return bool(ctx.request.token)
+    if ctx.view.namespace.id or token.num_uses or (token.is_batch and rekey.ends_batch_tokens):
+        return False  # A crash can seal a namespace, with its tokens.
+    return chain_end_ns(ctx.view, token, steps_of(ctx.view)) >= ctx.now_ns + RESULT_SECONDS * NANOSECONDS
+
+
+def _respond_again(
+    ctx: RequestContext, keys: Keys, key: str, nonce: str, other_keys: Sequence[str] = ()
+) -> dict[str, Any] | None:
     """Return the stored response of a finished ceremony, if this is its last share again."""
     try:
         view, share = ctx.view, parse_share(key)
@@ -460,8 +492,11 @@ def _respond_again(ctx: RequestContext, keys: Keys, key: str, nonce: str) -> dic
         response = namespace_shares.stored_result(view, nonce, share)
     else:
         response = stored_result(view, keys, nonce, share)
-    if response and response.pop(_SENDER, None) not in (None, view.barrier.client_id(ctx.request.token)):
-        is_root = ctx.token_record is not None and ctx.token_record.is_root
-        if not (is_root or view.is_sealed):  # The tokens of a sealed namespace do not work.
-            raise InvalidRequest(OTHER_SENDER)
+    if response is None:
+        return None
+    sender, quorum = response.pop(_SENDER, None), response.pop(_QUORUM, "")
+    if sender in (None, _client_id(ctx)) or (ctx.token_record is not None and ctx.token_record.is_root):
+        return response
+    if not hmac.compare_digest(quorum, quorum_digest([share, *map(parse_share, other_keys)])):
+        raise InvalidRequest(NEEDS_QUORUM.format(ctx.request.path) if quorum else OTHER_SENDER)
     return response

@@ -12,7 +12,8 @@ and "generate root"; messages measured on a real server.
 """
 
 import base64
-from collections.abc import Callable
+import hashlib
+from collections.abc import Callable, Iterable
 from typing import Final
 
 from msgspec import Struct
@@ -77,6 +78,7 @@ class Rekey:
         self.has_backup = False
         self.ends_batch_tokens = False
         self.verification_nonce = ""
+        self.quorum = ""  # see `quorum_digest`
         self._prepared: NewShares | None = None
         self._progress = Progress()
         self._verification = Progress()
@@ -158,13 +160,14 @@ class Rekey:
             raise InvalidRequest("rekey operation already finished; verification must be performed")
         if share in self._created and not self._progress.count:
             return self._created[share]
+        entered = (*self._progress.shares, share)
         key = self._progress.add(share, threshold=threshold)
         if key is None:
             return None
         verify_key(key)
         created = self.create(random)
         if not self.needs_verification:
-            self._created = {share: created}
+            self._created, self.quorum = {share: created}, quorum_digest(entered)
         return created
 
     def create(self, random: Random) -> NewShares:
@@ -211,6 +214,11 @@ class Rekey:
         self._verification, self._created = Progress(), {}
         if self._unverified is not None:
             self.verification_nonce = new_uuid(random)
+
+
+def quorum_digest(shares: Iterable[bytes]) -> str:
+    """Return a hash of the shares that have authorised a rekeying, in any order."""
+    return hashlib.sha256(b"conclave quorum v1\0" + b"".join(sorted(set(shares)))).hexdigest()
 
 
 def new_shares(config: SealConfig, random: Random) -> NewShares:

@@ -78,6 +78,7 @@ class Feature(Enum):
     ARCHIVE_GENERATIONS = 7, "generations of an archive's owners"
     APPEND_ONLY_ARCHIVES = 7, "an append-only archive"
     GOOGLE_ARCHIVES = 7, "a continuous archive in Google Cloud Storage"
+    REWINDS = 7, "taking the time of another cluster"
     KEY_EPOCHS = 7, "replacing these keys"
 
     def __init__(self, version: int, subject: str) -> None:

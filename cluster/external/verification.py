@@ -93,7 +93,7 @@ class _HashedState:
                 _change(self._staged, write_set.puts, [])
                 self._staged_count += len(write_set.puts)
             else:
-                if write_set.stage is Stage.SWAP and self._staged and write_set.stage_count == self._staged_count:
+                if write_set.stage.swaps and self._staged and write_set.stage_count == self._staged_count:
                     self._live, self._staged = self._staged, self._live
                 self._drop_staged()
 

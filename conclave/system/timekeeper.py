@@ -75,6 +75,7 @@ class Timekeeper:
     ) -> None:
         self._node = node
         self._clock = clock
+        node.store.on_rewind = clock.rewind
         self._file = TimeFile(directory) if directory else None
         clock.served_ns = self._file.read_ns() if self._file else 0
         self._clocks = node.replica.clocks

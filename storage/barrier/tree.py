@@ -392,6 +392,11 @@ def name_in(plaintext: bytes) -> str:
     return plaintext[_LENGTH_BYTES : _LENGTH_BYTES + int.from_bytes(plaintext[:_LENGTH_BYTES], "big")].decode()
 
 
+def value_in(plaintext: bytes) -> bytes:
+    """Return the value in a decrypted record."""
+    return plaintext[_LENGTH_BYTES + int.from_bytes(plaintext[:_LENGTH_BYTES], "big") :]
+
+
 def record_at(view: View, key: bytes) -> bytes:
     """Return the encrypted record at a key that the view has listed.
 

@@ -292,10 +292,12 @@ class Overlay:
                 self._staged_count += len(write_set.puts)
         elif write_set.stage is Stage.BEGIN:
             self._forget_staged(staging_since=index)
-        elif write_set.stage is Stage.SWAP and self.staging_since and self._staged_count == write_set.stage_count:
+        elif write_set.stage.swaps and self.staging_since and self._staged_count == write_set.stage_count:
             self._swap(index)
+            if write_set.stage is Stage.REWIND:
+                self.now_ns = write_set.time_ns
         else:
-            if write_set.stage is Stage.SWAP:  # the same on every node: the entry has its index, and changes nothing
+            if write_set.stage.swaps:  # the same on every node: the entry has its index, and changes nothing
                 log.error("a staged state is not whole and is dropped", extra={"index": index})
             self._forget_staged()
         # While a state is staged on disk, no snapshot of it can be sent.

@@ -31,19 +31,24 @@ class Stage(IntEnum):
     PUTS = 2  # puts change the staged state
     SWAP = 3  # the staged state replaces the live one
     ABANDON = 4  # drop the staged state
+    REWIND = 5  # like `SWAP`, and the log's time becomes the entry's, also if that is earlier
+
+    @property
+    def swaps(self) -> bool:
+        return self in (Stage.SWAP, Stage.REWIND)
 
 
 class WriteSet(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The puts and deletes of one operation; a key is in at most one of them.
 
     Attributes:
-        time_ns: the leader's clock, in nanoseconds since 1970; never lower than in an earlier write set.
+        time_ns: the leader's clock, in nanoseconds since 1970; only `REWIND` can lower the log's time.
         puts: storage keys (32 bytes or more) with encrypted values.
         deletes: storage keys.
         request_id: empty, or the 16-byte id of a forwarded request.
         response: the encrypted response to that request; may be empty.
         stage: the effect on the staged state.
-        stage_count: with `SWAP`, the number of records that must be staged.
+        stage_count: with a swap, the number of records that must be staged.
     """
 
     time_ns: int

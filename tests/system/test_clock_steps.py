@@ -15,17 +15,21 @@ from conclave.core.login import tickets
 from conclave.core.state.clock import NOTIFIED, Restore, stored_steps
 from conclave.core.state.view import AREA_CLUSTER
 from conclave.sdk.engine import Response
+from conclave.storage.errors import ObjectStoreError
+from conclave.system.backup.archive_settings import read_archives
 from conclave.system.keys.batch import EXPIRY_FIELD
+from conclave.system.replication import follower
 from tests.support.accounts import Accounts
 from tests.support.clocks import DECADE, HOUR, Machine, World, exchange
 from tests.support.fakes import FakeVault, data_of, on_loop, started_standby, started_vault
 from tests.support.forgeries.batch import accepts, forge_batch_token
-from tests.support.replication import DR, paired, switch_over
+from tests.support.replication import paired, switch_over
 from tests.support.subscriptions import subscribe
 from tests.system.snapshot_files import pieces_of, restore, saved
-from tests.system.test_timekeeper import Node, restart, single
+from tests.system.test_timekeeper import Node, move, restart, single
 
 DAY = 24 * HOUR
+OWN_ARCHIVE = "sys/storage/raft/snapshot-auto/{}/own"
 KINDS = pytest.mark.parametrize("kind", ["service", "batch"])
 
 
@@ -359,59 +363,85 @@ async def test_a_promotion_counts_a_pause_once(paused: tuple[int, ...], tmp_path
         assert (await nodes[1].ttl(short), await nodes[1].ttl(long)) == (None, HOUR - 1)
 
 
+@pytest.mark.parametrize("resets", [0, 1])
 @pytest.mark.parametrize(
-    ("steps", "waits", "early"),
-    [
-        ((DAY, 0), (0, DAY), DAY),
-        ((DAY, DAY), (0, 0), 0),
-        ((0, DAY), (DAY, 0), 0),
-        ((DAY, 0), (0, 0), 0),
-        ((0, 0), (0, DAY), 0),
-    ],
-    ids=["primary paused", "both paused", "secondary paused", "wrong clock", "old segment"],
+    ("steps", "waits"),
+    [((DAY, 0), (0, DAY)), ((DAY, DAY), (0, 0)), ((0, DAY), (DAY, 0))],
+    ids=["primary paused", "both paused", "secondary paused"],
 )
 @on_loop
-async def test_a_secondary_says_if_its_promotion_ends_lifetimes_early(
-    steps: tuple[int, int], waits: tuple[int, int], early: int, tmp_path: Path
+async def test_switchovers_after_a_pause_keep_each_lifetime(
+    steps: tuple[int, int], waits: tuple[int, int], resets: int, tmp_path: Path
 ) -> None:
-    async with paired(tmp_path) as (primary, secondary):
-        nodes = [Node(World(), each.fake) for each in (primary, secondary)]
+    async with paired(tmp_path) as (first, second):
+        nodes = old, new = [Node(World(), each.fake) for each in (first, second)]
+        tokens = [await old.token(), await old.token(DAY + HOUR + 1)]
         for node, stepped, waited in zip(nodes, steps, waits, strict=True):
             step(node, stepped)
             await node.wait(waited)
-        await nodes[0].token()
-        await secondary.catch_up(primary)
-        secondary.change_leader()
+        for _ in range(resets):
+            await first.write("sys/clock/reset", {"revoke_expired": True})
+        tokens += [await old.token(), await old.token(HOUR, "batch")]
 
-        status = await secondary.status()
-        await primary.dr("primary/demote")
-        promoted: Any = await secondary.fake.write(DR + "secondary/promote")
+        for node, sites in ((new, (first, second)), (old, (second, first))):
+            await switch_over(*sites)
+            await node.wait(0)
+            assert [await node.ttl(each) for each in tokens] == pytest.approx([None, HOUR, HOUR, HOUR], abs=1)
 
-        assert (status["early_expiry_seconds"], len(status["differences"])) == (early, bool(early))
-        assert promoted.warnings == status["differences"]
+
+@pytest.mark.parametrize(("stepped", "waited", "loads"), [(DAY, DAY, True), (DAY, 0, False), (0, DAY, False)])
+@on_loop
+async def test_a_secondary_takes_the_time_after_a_pause_but_not_for_a_wrong_or_old_date(
+    stepped: int, waited: int, loads: bool, tmp_path: Path
+) -> None:
+    async with paired(tmp_path) as (first, second):
+        old, new = (Node(World(), each.fake) for each in (first, second))
+        await second.write(
+            OWN_ARCHIVE.format("config"),
+            {"storage_type": "local", "path_prefix": str(tmp_path / "own"), "interval": "1h", "local_max_space": 10**9},
+        )
+        swapped_at = second.fake.overlay.swapped_at
+        await new.wait(waited + 1)
+        await asyncio.sleep(61)
+        step(old, stepped)
+        await old.token()
+
+        await second.catch_up(first)
+        await asyncio.sleep(61)
+
+        assert (second.fake.overlay.swapped_at > swapped_at) == loads
+        assert (await second.status())["early_expiry_seconds"] == 0
+        assert data_of(await second.fake.read(OWN_ARCHIVE.format("status")))["state"] == "running"
+        assert read_archives(second.fake.view())["own"].abandoned_ns <= second.fake.store.now_ns()
 
 
 @on_loop
-async def test_a_switchover_ends_the_difference_that_a_loaded_base_has_shown(tmp_path: Path) -> None:
+async def test_a_secondary_warns_until_it_can_load_the_time(tmp_path: Path) -> None:
     async with paired(tmp_path) as (first, second):
-        paused, other = (Node(World(), each.fake) for each in (first, second))
-        step(paused, DAY)
-        await other.wait(DAY + 1)
-        await first.write("sys/clock/reset", {"revoke_expired": True})
-        await second.follow(first)
-        assert (await second.status())["early_expiry_seconds"] == DAY
+        old, new = (Node(World(), each.fake) for each in (first, second))
+        with mock.patch.object(follower, "reload", side_effect=ObjectStoreError("gone")) as reload:
+            step(old, DAY)
+            await new.wait(DAY + 1)
+            await old.token()
+            await asyncio.sleep(61)
+            status = await second.status()
+        await asyncio.sleep(follower.FETCH_PAUSE_SECONDS)
 
-        await switch_over(first, second)
-        await paused.wait(0)
-        token = await other.token()
-        assert (await first.catch_up(second))["early_expiry_seconds"] == 0
-        await switch_over(second, first)
-        await paused.wait(4)
+        assert (status["early_expiry_seconds"], len(status["differences"]), reload.call_count) == (DAY, 1, 1)
+        assert (await second.status())["differences"] == []
 
-        assert (await paused.ttl(token), paused.conditions) == (HOUR - 4, ["cluster_time"])
-        await first.write("sys/clock/reset")
-        await paused.wait(4)
-        assert (await paused.ttl(token), paused.conditions) == (HOUR - 8, [])
+
+@on_loop
+async def test_a_forced_restore_into_another_cluster_keeps_each_lifetime() -> None:
+    async with single() as source, single() as target:
+        tokens = [await source.token(), await source.token(DAY + HOUR + 1)]
+        step(source, DAY)
+        tokens += [await source.token(300), await source.token(), await source.token(HOUR, "batch")]
+        await target.wait(DAY + 601)
+
+        await move(source, target)
+
+        assert [await target.ttl(each) for each in tokens] == [None, 3000, None, 3000, 3000]
 
 
 @asynccontextmanager

@@ -193,7 +193,9 @@ class RateLimiter:
     def _window(self, limit: RateLimit, address: str, now_ns: int) -> _Window:
         key = (limit.name, address)
         window = self._windows.get(key)
-        if window is None or window.limit is not limit:
+        if (
+            window is None or window.limit is not limit or now_ns < window.start_ns - NANOSECONDS
+        ):  # the time was set back
             window = self._windows[key] = _Window(limit, now_ns)
             if len(self._windows) > ADDRESSES_MAX:
                 self._windows.popitem(last=False)

@@ -9,15 +9,25 @@ It never goes back, so a step forward ends lifetimes permanently and on all node
 * A standby follows the active node, not its own wall clock.
 * It is never before the time of the last entry.
 
+Only another cluster's state can bring an earlier time, together with all lifetimes (`Stage.REWIND`).
+
 `system/timekeeper.py` feeds it. See docs/internals/adr/0037-clocks.md.
 """
 
 from collections.abc import Callable
 from typing import Final
 
-from msgspec import Struct
+from msgspec import Struct, msgpack
 
-from conclave.cluster.clock_steps import STEP_NS_MIN, Steps, corrected, extended, length_since_ns, shortened
+from conclave.cluster.clock_steps import (
+    STEP_NS_MIN,
+    Steps,
+    corrected,
+    extended,
+    length_since_ns,
+    shortened,
+    uncorrected_ns,
+)
 from conclave.cluster.clocks import TOLERANCE_NS, Progress, Sample
 from conclave.core.state.view import AREA_CLUSTER, StateView
 
@@ -158,6 +168,17 @@ def accept_clocks(view: StateView, *, revokes: bool = False) -> None:
     view.root.area(AREA_CLUSTER).put(GAPS, _Gaps(view.now_ns))
 
 
+def adopt_offset(view: StateView, record: bytes | None, time_ns: int) -> bool:
+    """Take the record `ACCEPTED` of a state with this time, if its cluster's time is far behind; return whether it is."""
+    it = _Offset() if record is None else msgpack.decode(record, type=_Offset)
+    expected_ns = view.wall_ns + it.ahead_ns
+    expected_ns -= uncorrected_ns(it.steps, it.unconfirmed_ns, expected_ns - time_ns)
+    if is_behind := view.now_ns - max(time_ns, expected_ns) > SLEWED_NS_MAX:
+        view.root.area(AREA_CLUSTER).put(ACCEPTED, it)
+        view.root.area(AREA_CLUSTER).delete(GAPS)
+    return is_behind
+
+
 def stored_offset_ns(view: StateView, name: str) -> int:
     """Return the offset `ACCEPTED` or `NOTIFIED`."""
     return (view.root.area(AREA_CLUSTER).get(name, _Offset) or _Offset()).ahead_ns
@@ -189,7 +210,7 @@ class ClusterClock:
 
     Args:
         steady_ns: nanoseconds since any moment; never jumps, and includes the time that the machine is suspended.
-        reached_ns: the time reached by the log; never goes back.
+        reached_ns: the time reached by the log; if it goes back, `rewind` must follow.
 
     Attributes:
         served_ns: the time up to which this node may have served before its start; not authenticated.
@@ -203,6 +224,7 @@ class ClusterClock:
         # These are relative to the steady clock.
         self._base_ns = self._goal_ns = self._estimate_ns = reached_ns() - self._counted_ns
         self._is_settled = self._is_active = self._has_served = False
+        self._rewound_ns: int | None = None
         self.served_ns = 0
         self.expects_guide = False
 
@@ -238,6 +260,12 @@ class ClusterClock:
         """Take the time from the members or the wall clock again, as after a start."""
         self._is_settled = False
 
+    def rewind(self) -> None:
+        """Start again at the log's time, as after a stop of all nodes."""
+        self._rewound_ns = self._counted_ns = self._steady_ns()
+        self._base_ns = self._goal_ns = self._estimate_ns = self._reached_ns() - self._counted_ns
+        self._is_settled = False
+
     def steer(self, expected_ns: int, guide: Sample | None, *, is_agreed: bool, is_active: bool) -> None:
         """Adjust the time.
 
@@ -249,7 +277,7 @@ class ClusterClock:
         """
         self.now_ns()
         self._is_active, self._estimate_ns = is_active, expected_ns - self._counted_ns
-        if guide is not None and self._yields_to(guide.reading.progress):
+        if guide is not None and self._yields_to(guide):
             self._follow(guide)
             return
         if is_active and not self._is_settled:
@@ -257,7 +285,10 @@ class ClusterClock:
         is_near = is_agreed and abs(self._estimate_ns - self._base_ns) <= SLEWED_NS_MAX
         self._goal_ns = self._estimate_ns if is_near else self._base_ns
 
-    def _yields_to(self, other: Progress) -> bool:
+    def _yields_to(self, guide: Sample) -> bool:
+        if self._rewound_ns is not None and guide.taken_ns < self._rewound_ns + TOLERANCE_NS:
+            return False  # That member may not have applied the entry yet.
+        other = guide.reading.progress
         return (other.is_settled, other.is_active) > (self._is_settled, self._is_active)
 
     def _follow(self, guide: Sample) -> None:

@@ -42,11 +42,15 @@ class LocalKeys:
     """The storage keys of all local records, under the name key of one barrier."""
 
     def __init__(self, barrier: Barrier) -> None:
-        area = area_id(barrier, AREA_CLUSTER)
-        self._keys = {ARCHIVES_KEY, *(barrier.child_key(area, name.encode()) for name in LOCAL_NAMES)}
+        self._keys = {ARCHIVES_KEY, *(cluster_key(barrier, name) for name in LOCAL_NAMES)}
 
     def __contains__(self, key: bytes) -> bool:
         return key in self._keys or key.startswith((CLEAR_DIRECTORY, REPLICATION_DIRECTORY))
+
+
+def cluster_key(barrier: Barrier, name: str) -> bytes:
+    """Return the storage key of a record of `AREA_CLUSTER`."""
+    return barrier.child_key(area_id(barrier, AREA_CLUSTER), name.encode())
 
 
 def replication_key(name: str) -> bytes:

@@ -144,6 +144,7 @@ class ReplicatedState(StateMachine):
         self._wall_clock_ns = wall_clock_ns
         self.ahead_ns = 0  # `now_ns` minus the wall clock
         self.clock_gate = ClockGate()
+        self.on_rewind: Callable[[], None] = lambda: None  # `ClusterClock.rewind`
         self.monotonic_seconds = monotonic_seconds
         self._replica: Replica | None = None
         # An index that was truncated and reused has several; any of them may be committed.
@@ -437,7 +438,15 @@ class ReplicatedState(StateMachine):
         self._check(freeze)
         self._propose(WriteSet(freeze.time_ns or self.now_ns(), puts, stage=stage), done)
 
-    def swap(self, freeze: Freeze, count: int, done: Callable[[ProposalResult], None], time_ns: int = 0) -> int:
+    def swap(
+        self,
+        freeze: Freeze,
+        count: int,
+        done: Callable[[ProposalResult], None],
+        time_ns: int = 0,
+        *,
+        rewinds: bool = False,
+    ) -> int:
         """Propose to replace the state by the staged one.
 
         Args:
@@ -445,6 +454,7 @@ class ReplicatedState(StateMachine):
             count: the expected number of records.
             done: as for `commit`.
             time_ns: of the staged state. With an earlier time, its tokens would live too long.
+            rewinds: whether the cluster's time may go back to that. With a later time, its tokens would end early.
 
         Returns:
             the entry's index: the swap has happened if `overlay.swapped_at` becomes this index.
@@ -453,8 +463,10 @@ class ReplicatedState(StateMachine):
             NotLeader, Overloaded: as for `stage`.
         """
         self._check(freeze)
-        time_ns = max(freeze.time_ns or self.now_ns(), time_ns)
-        position = self._propose(WriteSet(time_ns, stage=Stage.SWAP, stage_count=count), done)
+        if not rewinds:
+            time_ns = max(freeze.time_ns or self.now_ns(), time_ns)
+        stage = Stage.REWIND if rewinds else Stage.SWAP
+        position = self._propose(WriteSet(time_ns, stage=stage, stage_count=count), done)
         freeze.swap_index = position.index
         return position.index
 
@@ -494,8 +506,10 @@ class ReplicatedState(StateMachine):
     def apply(self, index: int, term: int, data: bytes) -> None:
         began_seconds = self.monotonic_seconds()
         self._has_work.set()
-        self.overlay.apply(index, term, data)
+        write_set = self.overlay.apply(index, term, data)
         if self.overlay.swapped_at == index:
+            if write_set is not None and write_set.stage is Stage.REWIND:
+                self.on_rewind()
             self._freeze = None
             self._end_corruption()
             self._last_row = b""

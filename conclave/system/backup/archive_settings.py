@@ -33,7 +33,7 @@ class ArchiveSettings(Struct, frozen=True, array_like=True):
         is_append_only: whether nothing is deleted or overwritten. The bucket's lifecycle does the retention.
         generation: of the owner's claim (`archiving/ownership.py`); 0 if unknown.
         is_behind: whether the archive has writes of the owner that its state lacks.
-        abandoned_ns: the cluster's time up to which `take_over` has given such writes up.
+        abandoned_ns: the cluster's time up to which `take_over` or a reload has given such writes up.
         inherits_retention: whether the previous owner may have raised its retention in writes that a promotion has lost.
     """
 

@@ -45,6 +45,7 @@ from typing import IO, TYPE_CHECKING, Final
 from msgspec import structs
 
 from conclave.cluster.errors import ClusterError, JoinRejected
+from conclave.cluster.features import Feature
 from conclave.cluster.replica import SnapshotStatus
 from conclave.core.background.comparison import Match
 from conclave.core.levels import Level
@@ -52,7 +53,7 @@ from conclave.core.seal.batch_keys import close_earlier_terms
 from conclave.core.seal.keys import Keys
 from conclave.core.seal.member_secrets import read_secret, store_secret, was_exposed
 from conclave.core.state.clock import note_restore
-from conclave.core.state.local_records import AUTHORITY_KEY, REPLICATION_DIRECTORY
+from conclave.core.state.local_records import AUTHORITY_KEY, CLUSTER_INFO, REPLICATION_DIRECTORY, cluster_key
 from conclave.core.state.state_machine import RESTORING, ReplicatedState
 from conclave.formats.durations import NANOSECONDS
 from conclave.sdk.errors import InternalError, InvalidRequest, RequestError, Unavailable
@@ -340,6 +341,7 @@ class Snapshots:
             setbacks = await self._compare(None)
             staging.before_swap = partial(require_alone, self._vault, NOT_ALONE)
             staging.time_ns = lambda: replay.result().time_ns
+            staging.rewinds = await self._brings_its_time(replay, keys)
             await staging.run(portions_of(self._records(replay), {}))
             await flush_new_state(self._vault.store)
         return setbacks
@@ -374,10 +376,20 @@ class Snapshots:
                 close_earlier_terms(copy.view(), keyring)
                 setbacks = await self._compare(None)
                 staging.before_swap = partial(self._require_no_new_member, members)
+                staging.rewinds = await self._brings_its_time(replay, keys)
                 staging.time_ns = lambda: copy.time_ns
                 await staging.run(portions_of(_chunks_of(copy), {KEYRING_KEY: wrap_keyring(root_key, keyring)}))
         await flush_new_state(store)
         return setbacks
+
+    async def _brings_its_time(self, replay: "Replay", keys: Keys) -> bool:
+        """Tell whether a state has another name key. Then no token, key or archive refers to this cluster's time."""
+        if self._vault.membership.cluster_version() < Feature.REWINDS.version:
+            return False
+        own_key, is_related = cluster_key(keys.barrier, CLUSTER_INFO), False
+        async for pairs in unpaced(self._vault.store, replay.records()):
+            is_related = is_related or any(key == own_key for key, _ in pairs)
+        return not is_related
 
     def _members(self) -> dict[int, str]:
         return {peer.raft_id: peer.node_id for peer in self._vault.membership.peers()}

@@ -90,6 +90,7 @@ class Staging:
 
     Attributes:
         before_swap: called after the last staged record; an exception prevents the swap.
+        rewinds: see `ReplicatedState.swap`.
     """
 
     def __init__(self, store: ReplicatedState, freeze: Freeze, in_flight_max: int = IN_FLIGHT_MAX) -> None:
@@ -97,6 +98,7 @@ class Staging:
         self._in_flight_max = in_flight_max
         self._freeze = freeze
         self.time_ns: Callable[[], int] = lambda: 0  # of the new state, once it is staged
+        self.rewinds = False
         self.before_swap: Callable[[], None] = lambda: None
         self._in_flight: deque[asyncio.Future[ProposalResult]] = deque()
         self._count = 0
@@ -134,7 +136,7 @@ class Staging:
 
     async def _swap(self) -> None:
         future: asyncio.Future[ProposalResult] = asyncio.get_running_loop().create_future()
-        index = self._store.swap(self._freeze, self._count, _setter(future), self.time_ns())
+        index = self._store.swap(self._freeze, self._count, _setter(future), self.time_ns(), rewinds=self.rewinds)
         result = await future
         if result is ProposalResult.UNKNOWN:
             raise Unavailable(UNKNOWN_OUTCOME)

@@ -19,12 +19,13 @@ from typing import Final
 
 from msgspec import structs
 
+from conclave.cluster.features import Feature
 from conclave.cluster.health import Check
 from conclave.core.node.vault import Vault
 from conclave.core.scope import Scope
 from conclave.core.seal.batch_keys import revoke_batch_tokens, term_min
 from conclave.core.seal.rotation import Depth, rotate
-from conclave.core.state.clock import note_restore
+from conclave.core.state.clock import SLEWED_NS_MAX, note_restore
 from conclave.core.state.local_records import ARCHIVES_KEY, store_fixed
 from conclave.core.state.role import Mode, Role, read_role, store_role
 from conclave.core.state.view import StateView
@@ -47,6 +48,7 @@ from conclave.system.replication.records import (
     SUPERSEDED,
     UPSTREAM_KEY,
     Progress,
+    early_expiry_seconds,
     expiry_warnings,
     idle_reason,
     read_progress,
@@ -79,7 +81,7 @@ LIST_SECONDS: Final = 15.0
 RETRY_SECONDS_MAX: Final = 5.0
 """The longest pause after a failure."""
 FETCH_PAUSE_SECONDS: Final = 300.0
-"""Between attempts to fetch the primary's settings. Each downloads a base, while the replay waits."""
+"""Between attempts to fetch the primary's settings or time. Each downloads a base, while the replay waits."""
 UNREACHABLE: Final = (
     "cannot read the archive; the active node's log has the reason. "
     "If the bucket's credentials have changed, pair this cluster again, or write them to its snapshot-auto configuration"
@@ -128,6 +130,7 @@ class Follower:
         self._settings = ArchiveSettings()
         self._listed_seconds = self._tried_seconds = self._fetch_due_seconds = float("-inf")
         self._idle_polls = 0
+        self._loaded_lag_ns: int | None = None
         self._is_comparison_due = False
         self._error: StorageError | None = None  # of the present poll
         self._comparison: asyncio.Task[bool] | None = None
@@ -165,6 +168,7 @@ class Follower:
                 await self.follow_settings()  # The last segments may have brought new credentials.
             raise
         await self.follow_settings()
+        await self.follow_time()
         await self.replayer.commit()
         self._report(idle_reason(self.replayer.view()))
         await failure_of(self._compare(), "cannot compare the state with the archive")
@@ -210,6 +214,21 @@ class Follower:
             self.vault, self._spool_directory, self.archive, await self.last_segment(), self.keyring, found
         ):
             await self.replayer.commit(lambda view: receive_settings(view, view.barrier, found[ARCHIVES_KEY]))
+
+    async def follow_time(self) -> None:
+        """Load the state again if the primary's time has fallen behind, because only a load can set this one back."""
+        vault, progress = self.vault, self.replayer.progress
+        lag_ns = progress.until_ns - progress.time_ns
+        if self._loaded_lag_ns is not None and abs(lag_ns - self._loaded_lag_ns) <= SLEWED_NS_MAX:
+            return  # That has not helped: the primary's dates are wrong, or its release records no pause.
+        is_able = self._is_following and vault.membership.cluster_version() >= Feature.REWINDS.version
+        is_due = vault.store.monotonic_seconds() >= self._fetch_due_seconds
+        if is_able and is_due and early_expiry_seconds(self.replayer.view()):
+            loading = self._load(await self.last_segment(), self.keyring, RELOADING)
+            if await failure_of(loading, "cannot take the primary's time"):
+                self._fetch_due_seconds = vault.store.monotonic_seconds() + FETCH_PAUSE_SECONDS
+            else:
+                self._loaded_lag_ns = lag_ns
 
     # -- segments --
 

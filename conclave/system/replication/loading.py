@@ -16,10 +16,12 @@ from typing import Any, Final
 
 from msgspec import msgpack
 
+from conclave.cluster.features import Feature
 from conclave.core.node.vault import Vault
 from conclave.core.scope import Scope
 from conclave.core.seal.reencryption import REENCRYPTION_KEY, Reencryption
-from conclave.core.state.local_records import ARCHIVES_KEY, LocalKeys
+from conclave.core.state.clock import ACCEPTED, adopt_offset
+from conclave.core.state.local_records import ARCHIVES_KEY, LocalKeys, cluster_key
 from conclave.core.state.state_machine import ReplicatedState
 from conclave.core.state.view import StateView
 from conclave.storage.archive.bundle import fetch
@@ -28,9 +30,11 @@ from conclave.storage.archive.replay import Replay
 from conclave.storage.archive.segment import Segment
 from conclave.storage.barrier.cipher import Barrier
 from conclave.storage.barrier.keyring import Keyring
+from conclave.storage.barrier.tree import value_in
 from conclave.storage.errors import Corrupt, UnsupportedFormat
 from conclave.storage.snapshot.stream import Pairs
 from conclave.storage.state.store import StateReader
+from conclave.system.backup.archiving.history import abandon_history
 from conclave.system.backup.opening import paced, receive, replaying, unpaced
 from conclave.system.backup.staging import (
     flush_new_state,
@@ -76,6 +80,7 @@ async def reload(
             finish(view := vault.view(vault.serving_keys(), store.writing()))
             if ARCHIVES_KEY in found:
                 receive_settings(view, Barrier(keyring.for_backups()), found[ARCHIVES_KEY])
+            staging.rewinds = _adopt_time(vault, view, Barrier(keyring.for_backups()), found, replay.result().time_ns)
             keyring = _keyring_for(keyring, found.get(REENCRYPTION_KEY))
             own = own_records(vault, view.transaction, keyring)
             staging.time_ns = lambda: replay.result().time_ns
@@ -85,6 +90,16 @@ async def reload(
                 await staging.run(portions_of(unpaced(store, _replicated(replay.records(), local)), own))
         await flush_new_state(store)
         log.info("loaded the primary's state", extra={"segment": last.header.number, "records": replay.result().count})
+
+
+def _adopt_time(vault: Vault, view: StateView, barrier: Barrier, found: dict[bytes, bytes], time_ns: int) -> bool:
+    """Prepare the local records for the primary's time, if that is behind as after a pause; return whether it is."""
+    key = cluster_key(barrier, ACCEPTED)
+    record = value_in(barrier.decrypt_record(key, found[key])) if key in found else None
+    if vault.membership.cluster_version() < Feature.REWINDS.version or not adopt_offset(view, record, time_ns):
+        return False
+    abandon_history(view)
+    return True
 
 
 def _keyring_for(keyring: Keyring, reencryption: bytes | None) -> Keyring:
@@ -122,8 +137,9 @@ async def fetched(
     keyring: Keyring,
     found: dict[bytes, bytes] | None = None,
 ) -> AsyncIterator[Replay]:
-    """Yield the authenticated state at the end of a segment. `found` gets its `ARCHIVES_KEY` and `REENCRYPTION_KEY`."""
+    """Yield the authenticated state at the end of a segment. `found` gets the records that a reload consults."""
     store, header = vault.store, last.header
+    wanted = ARCHIVES_KEY, REENCRYPTION_KEY, cluster_key(Barrier(keyring), ACCEPTED)
     if not last.is_authentic(keyring):  # The replay checks another download of it.
         raise Corrupt(f"segment {header.number} has a wrong tag: it was changed, or written with other keys")
     async with contextlib.aclosing(fetch(archive, Plan(header, header.until_ns, header.last.index))) as pieces:
@@ -132,7 +148,7 @@ async def fetched(
         with replaying(vault, file, directory) as replay:
             async for pairs in unpaced(store, replay.records()):
                 if found is not None:
-                    found.update(pair for pair in pairs if pair[0] in (ARCHIVES_KEY, REENCRYPTION_KEY))
+                    found.update(pair for pair in pairs if pair[0] in wanted)
             await store.in_thread(partial(replay.authenticate, keyring))
             if replay.result().version > vault.membership.cluster_version():
                 raise UnsupportedFormat(NEWER)

@@ -80,6 +80,7 @@ async def _claim(follower: Follower) -> None:
     if follower.promoted_at is not None:  # by an earlier claim
         return
     await follower.follow_settings(is_urgent=True)
+    await follower.follow_time()
     progress = follower.replayer.progress
     if progress.is_superseded:
         raise _Superseded(SUPERSEDED)

@@ -33,8 +33,8 @@ DEMOTED: Final = f"this cluster was demoted; promote it again, or {_PAIR_AGAIN}"
 DEMOTING: Final = "this cluster was demoted, and its last writes are not archived yet"
 EARLY_EXPIRY: Final = (
     "the primary's cluster time is about {} seconds behind this cluster's, as after a pause of its machines. "
-    "A promotion revokes tokens and leases up to that much too early, and this cluster rejects tokens as early. "
-    "Clients must then log in and fetch credentials again; see 'Clocks' in the manual"
+    "Until this cluster has taken that time from the archive, a promotion revokes tokens and leases up to that much "
+    "too early; see 'Clocks' in the manual"
 )
 
 

@@ -69,7 +69,7 @@ class GiveOldShare(GiveShare):
     other_keys: Annotated[
         list[str],
         Meta(description="The other entered shares, to fetch a lost response without its token.", max_length=255),
-    ] = []
+    ] = field(default_factory=list)
 
 
 @dataclass

@@ -87,7 +87,7 @@ class LocalState:
         self._used_end = status.end
         if not mirror.follow(status):
             raise NeedsLeader
-        if status.clock_offset_ns < self._offset_ns - TOLERANCE_NS:  # The core has corrected its first estimate.
+        if status.clock_offset_ns < self._offset_ns - TOLERANCE_NS:  # The core has set its time back.
             self._now_ns = 0
         self.pipeline.ahead_ns = status.ahead_ns
         boot_ns, self._offset_ns = self._boot_ns(), status.clock_offset_ns
@@ -95,8 +95,8 @@ class LocalState:
             raise NeedsLeader
         self.has_read_lease = mirror.has_read_lease(status, boot_ns / 1e9)
         self.is_leading = boot_ns / 1e9 < status.lease_until_seconds
-        self._now_ns = max(self._now_ns, boot_ns + status.clock_offset_ns, mirror.overlay.now_ns)
-        return self.pipeline.committed(mirror.overlay, self.barrier, self._now_ns)
+        self._now_ns = max(self._now_ns, boot_ns + status.clock_offset_ns)
+        return self.pipeline.committed(mirror.overlay, self.barrier, max(self._now_ns, mirror.overlay.now_ns))
 
     def basis(self) -> Basis:
         """Return the same state for a prepared write; raises like `view`."""

@@ -260,6 +260,8 @@ class Archiver:
         if status.head and has_generations(self._vault):  # The right to replace a claim ends with its use.
             generation = max(settings.generation, status.head.generation)
             settings = structs.replace(settings, generation=generation, replaced_claim=0)
+        if status.head and self.buffer.continues(status.head.last):  # See `abandon_history`.
+            settings = structs.replace(settings, abandoned_ns=min(settings.abandoned_ns, status.head.last.time_ns))
         return structs.replace(settings, is_behind=settings.is_behind or status.pause == BEHIND)
 
     def _report(self) -> None:

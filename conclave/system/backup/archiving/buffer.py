@@ -31,10 +31,11 @@ class Buffer:
         self.clear()
 
     def clear(self) -> None:
-        """Start again at the present state."""
+        """Start again at the present state, whose time can be an earlier one."""
         overlay = self._store.overlay
         self.first_index = self.last_index = overlay.applied_index
         self.changed_index = 0
+        self.breaks = {at: min(end, overlay.now_ns) for at, end in self.breaks.items() if at < overlay.now_ns}
         self._timed_term = overlay.applied_term  # of the last entry that has moved the time
         self._entries = deque([(overlay.applied_term, overlay.now_ns, self._store.ahead_ns, b"")])
         self.size_bytes = _ENTRY_OVERHEAD_BYTES

@@ -7,14 +7,18 @@ with each base, because the archive may have lost the same entries, and then onl
 
 from typing import Final
 
+from msgspec import structs
+
 from conclave.core.node.vault import Vault
 from conclave.core.state.local_records import read_fixed, replication_key, store_fixed
 from conclave.core.state.view import StateView
 from conclave.storage.archive.segment import Header
-from conclave.system.backup.archive_settings import ArchiveSettings
+from conclave.system.backup.archive_settings import ArchiveSettings, read_archives, store_archives
 from conclave.system.backup.archiving.buffer import BREAKS_MAX, Buffer
 
 BREAKS_KEY: Final = replication_key("breaks of the log")
+_EVERYTHING_NS: Final = 2**63 - 1
+"""The archiver lowers it as soon as an archive continues the log."""
 
 
 def is_ahead(vault: Vault, buffer: Buffer, settings: ArchiveSettings, header: Header) -> bool:
@@ -45,6 +49,13 @@ def store_breaks(buffer: Buffer, view: StateView) -> None:
     stored = _stored(view)
     if (breaks := dict(sorted((stored | buffer.breaks).items())[-BREAKS_MAX:])) != stored:
         store_fixed(view, BREAKS_KEY, breaks)
+
+
+def abandon_history(view: StateView) -> None:
+    """Give up the log so far, before its time goes back. Its segments would look like lost writes."""
+    store_fixed(view, BREAKS_KEY, None)
+    archives = read_archives(view)
+    store_archives(view, {name: structs.replace(it, abandoned_ns=_EVERYTHING_NS) for name, it in archives.items()})
 
 
 def _stored(view: StateView) -> dict[int, int]:

@@ -63,7 +63,7 @@ async def hold_at(fake: FakeVault, stage: Stage) -> None:
     """Commit what a restoring proposes until it has proposed this, which is held."""
     while True:
         await until(lambda: bool(fake.replica.waiting))
-        if held_stages(fake)[0] is stage:
+        if (held := held_stages(fake)[0]) is stage or (held.swaps and stage.swaps):
             return
         fake.replica.commit(1)
 

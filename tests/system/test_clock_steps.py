@@ -402,12 +402,12 @@ async def test_a_secondary_takes_the_time_after_a_pause_but_not_for_a_wrong_or_o
         )
         swapped_at = second.fake.overlay.swapped_at
         await new.wait(waited + 1)
-        await asyncio.sleep(61)
+        await asyncio.sleep(2)
         step(old, stepped)
         await old.token()
 
         await second.catch_up(first)
-        await asyncio.sleep(61)
+        await asyncio.sleep(2)
 
         assert (second.fake.overlay.swapped_at > swapped_at) == loads
         assert (await second.status())["early_expiry_seconds"] == 0
@@ -423,9 +423,10 @@ async def test_a_secondary_warns_until_it_can_load_the_time(tmp_path: Path) -> N
             step(old, DAY)
             await new.wait(DAY + 1)
             await old.token()
-            await asyncio.sleep(61)
+            await asyncio.sleep(2)
             status = await second.status()
-        await asyncio.sleep(follower.FETCH_PAUSE_SECONDS)
+        second.fake.clock.advance(follower.FETCH_PAUSE_SECONDS)
+        await asyncio.sleep(2)
 
         assert (status["early_expiry_seconds"], len(status["differences"]), reload.call_count) == (DAY, 1, 1)
         assert (await second.status())["differences"] == []

@@ -15,11 +15,8 @@ from msgspec import Meta, Struct, field, structs
 from conclave.core.context.request_context import RequestContext
 from conclave.core.seal.batch_keys import revoke_batch_tokens
 from conclave.core.seal.keys import Keys
-from conclave.core.seal.rekey_results import RESULT_SECONDS, store_result, stored_result
+from conclave.core.seal.rekey_results import store_result, stored_result
 from conclave.core.seal.shares import encode_share, parse_share
-from conclave.core.state.clock import steps_of
-from conclave.core.tokens.ends import chain_end_ns
-from conclave.formats.durations import NANOSECONDS
 from conclave.formats.text import one_word
 from conclave.sdk.engine import Feature, Later, Response, Step, Works, operation
 from conclave.sdk.errors import InvalidRequest, NotFound
@@ -36,12 +33,9 @@ from conclave.system.unseal.pgp_keys import Backup, Backups, encrypt_shares, req
 from conclave.system.unseal.recovery_keys import NO_KEY, Recovery
 from conclave.system.unseal.root_key_rotation import RootKeyWriter
 
-OTHER_SENDER: Final = (
-    "the new shares are in effect; to see them again, use the token that has entered the last share, or a root token"
-)
 NEEDS_QUORUM: Final = (
-    "the new shares are in effect; to see them again from another client, write the last share as key, "
-    "the other entered shares as other_keys, and the nonce to {}"
+    "the new shares are in effect, and kept for ten minutes; to see them again, use the token that has entered the last "
+    "share, or write nonce=NONCE key=LAST_SHARE other_keys=SHARE,SHARE with all other entered shares to {}"
 )
 _SENDER: Final = "sender"
 _QUORUM: Final = "quorum"
@@ -459,25 +453,17 @@ async def _prepared(ctx: RequestContext, body: StartRekey, numbers: SealConfig) 
 def _sender(ctx: RequestContext, rekey: Rekey) -> dict[str, str]:
     """Return the fields that keep stored shares for this client, because the last share may be a leaked one.
 
-    If its token may stop working first, the whole quorum can fetch them, too. They must not be lost with a response.
+    The whole quorum can fetch them, too: the token may end, or be lost together with the response.
     """
     if not (rekey.quorum and ctx.supports(Feature.KEY_EPOCHS)):
         return {}
-    return {_SENDER: _client_id(ctx)} | ({} if _outlasts_result(ctx, rekey) else {_QUORUM: rekey.quorum})
+    return {_SENDER: _client_id(ctx), _QUORUM: rekey.quorum}
 
 
 def _client_id(ctx: RequestContext) -> str:
     """An open listener takes any text as the token, or none."""
     request = ctx.request
     return ctx.view.barrier.client_id(f"token {request.token}" if request.token else f"from {request.remote_address}")
-
-
-def _outlasts_result(ctx: RequestContext, rekey: Rekey) -> bool:
-    if (token := ctx.token_record) is None:
-        return bool(ctx.request.token)
-    if ctx.view.namespace.id or token.num_uses or (token.is_batch and rekey.ends_batch_tokens):
-        return False  # A crash can seal a namespace, with its tokens.
-    return chain_end_ns(ctx.view, token, steps_of(ctx.view)) >= ctx.now_ns + RESULT_SECONDS * NANOSECONDS
 
 
 def _respond_again(
@@ -498,5 +484,6 @@ def _respond_again(
     if sender in (None, _client_id(ctx)) or (ctx.token_record is not None and ctx.token_record.is_root):
         return response
     if not hmac.compare_digest(quorum, quorum_digest([share, *map(parse_share, other_keys)])):
-        raise InvalidRequest(NEEDS_QUORUM.format(ctx.request.path) if quorum else OTHER_SENDER)
+        where = f" in the namespace {view.namespace.path}" if view.namespace.id else ""
+        raise InvalidRequest(NEEDS_QUORUM.format(ctx.request.path + where))
     return response

@@ -2,49 +2,52 @@
 
 import pytest
 
-from conclave.system.routes.rekeying import NEEDS_QUORUM, OTHER_SENDER
+from conclave.system.routes.rekeying import NEEDS_QUORUM
 from tests.clients import auth_of
-from tests.support.fakes import data_of, on_loop, started_vault
+from tests.core.audit.chain.logs import enable
+from tests.support.fakes import data_of, on_loop, on_real_loop, started_vault
 from tests.system.unseal.test_root_key_rotation import shares_of
 
+PATH = "sys/rotate/root/update"
 POLICY = {"policy": 'path "sys/rotate/*" { capabilities = ["read", "update", "sudo"] }'}
 START = {"secret_shares": 1, "secret_threshold": 1, "revoke_batch_tokens": True}
 
 
-@pytest.mark.parametrize(("fields", "outlasts"), [({}, True), ({"ttl": "1m"}, False), ({"type": "batch"}, False)])
+@on_real_loop  # Threads write the audit log.
+async def test_no_other_share_is_in_an_error_or_the_audit_log(tmp_path):
+    async with started_vault(3, 2) as fake:
+        await enable(fake, tmp_path / "audit.log")
+        first, last = shares_of(fake)[:2]
+        body = {"key": last, "nonce": data_of(await fake.write("sys/rotate/root/init", START))["nonce"]}
+
+        errors = str([await fake.write(PATH, body | {"other_keys": it}) for it in ([first], first, [[first]])])
+
+    logged = (tmp_path / "audit.log").read_text()
+    assert "one share at a time" in errors
+    assert "other_keys" in logged
+    assert first not in logged + errors
+
+
+@pytest.mark.parametrize("fields", [{}, {"ttl": "1m"}])
 @on_loop
-async def test_the_last_share_repeats_the_response_only_for_a_sender_who_can_return(fields, outlasts):
-    async with started_vault(1, 1) as fake:
+async def test_without_the_token_of_the_sender_only_root_and_the_whole_quorum_get_the_shares_again(fields):
+    async with started_vault(5, 3) as fake:
         await fake.write("sys/policies/acl/holder", POLICY)
         sender, other = [
             auth_of(await fake.write("auth/token/create", {"policies": ["holder"]} | it)).client_token
             for it in (fields, {})
         ]
-        body = {"key": shares_of(fake)[0], "nonce": data_of(await fake.write("sys/rotate/root/init", START))["nonce"]}
-
-        first, *again = [
-            await fake.write("sys/rotate/root/update", body, token=it) for it in (sender, fake.root, other, sender)
-        ]
-
-        assert data_of(again[0]) == data_of(again[2 if outlasts else 1]) == data_of(first)
-        assert (OTHER_SENDER in str(again[1])) == outlasts
-
-
-@on_loop
-async def test_without_the_token_of_the_sender_only_the_whole_quorum_gets_the_shares_again():
-    async with started_vault(3, 2) as fake:
-        await fake.write("sys/policies/acl/holder", POLICY)
-        fields, path = {"policies": ["holder"], "ttl": "1m"}, "sys/rotate/root/update"
-        sender, other = [auth_of(await fake.write("auth/token/create", fields)).client_token for _ in range(2)]
-        first, last = shares_of(fake)[:2]
+        first, second, last = shares_of(fake)[:3]
         body = {"key": last, "nonce": data_of(await fake.write("sys/rotate/root/init", START))["nonce"]}
-        assert "one share at a time" in str(await fake.write(path, body | {"other_keys": [first]}))
-        await fake.write(path, body | {"key": first})
-        lost = await fake.write(path, body, token=sender)
+        *_, lost = [await fake.write(PATH, body | {"key": it}, token=sender) for it in (first, second, last)]
 
-        *denied, again = [
-            await fake.write(path, body | {"other_keys": it}, token=other) for it in ([], [last], [first])
+        denied = [await fake.write(PATH, body | {"other_keys": it}, token=other) for it in ([], [first, last])]
+        again = [
+            await fake.write(PATH, body, token=sender),
+            await fake.write(PATH, body, token=fake.root),
+            await fake.write(PATH, body | {"other_keys": [second, first]}, token=other),
+            await fake.write(PATH, body | {"other_keys": f"{first},{second}"}, token=other),
         ]
 
-        assert [NEEDS_QUORUM.format(path) in str(it) for it in denied] == [True, True]
-        assert data_of(again) == data_of(lost)
+        assert [NEEDS_QUORUM.format(PATH) in str(it) for it in denied] == [True, True]
+        assert [data_of(it) for it in again] == [data_of(lost)] * 4

@@ -151,6 +151,8 @@ async def test_a_lost_response_is_repeated_for_a_while_although_a_restart_has_se
 
         await safe.restart()
 
+        assert "in the namespace safe/" in rejection(await safe.fake.write(f"safe/{UPDATE}", last, token=holder))
+        last["other_keys"] = safe.shares[:1]
         assert data_of(await safe.fake.write(f"safe/{UPDATE}", last, token=holder)) == lost
         assert "denied" in rejection(await safe.fake.write(f"safe/{UPDATE}", last, token=stranger))
         assert "no rekey" in rejection(await safe.write(UPDATE, last | {"nonce": "other"}))

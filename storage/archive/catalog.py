@@ -354,5 +354,8 @@ class Archive(Objects):
 
 
 def _newest(head: Header, others: list[Header]) -> Header:
-    rivals = (it for it in others if it.stored_generation > head.generation or it.owner == head.owner)
+    def may_be_later(it: Header) -> bool:  # A secondary's time alone can go back: `Stage.REWIND`.
+        return it.owner == head.owner and (it.last.index >= head.last.index or it.until_ns >= head.until_ns)
+
+    rivals = (it for it in others if it.stored_generation > head.generation or may_be_later(it))
     return max([head, *rivals], key=lambda it: (it.stored_generation, it.last.time_ns, it.last.index, it.until_ns))

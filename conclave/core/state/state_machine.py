@@ -547,7 +547,10 @@ class ReplicatedState(StateMachine):
         self._is_being_replaced = False
         self.close_entry()
         self._last_row = b""
+        old_index, old_ns = self.overlay.applied_index, self.overlay.now_ns
         self.overlay.reload()
+        if self.overlay.applied_index > old_index and self.overlay.now_ns < old_ns:  # It covers a `REWIND`.
+            self.on_rewind()
         self._report_flush(None)
         self._end_corruption()
         for index in [index for index in self._pending if index <= self.overlay.applied_index]:

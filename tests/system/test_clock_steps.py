@@ -531,3 +531,17 @@ def test_many_steps_take_bounded_room_and_lose_no_time() -> None:
         steps = extended(steps, at_ns, 1)
 
     assert (len(steps), length_since_ns(steps, 0), length_since_ns(steps, 90)) == (STEPS_MAX, 100, 10)
+
+
+@on_loop
+async def test_a_copy_of_a_cluster_rejects_its_snapshot_from_after_a_pause_unless_forced() -> None:
+    async with single() as source, founded_from(source, 0, 0) as copy:
+        await source.fake.unseal()
+        step(source, DAY)
+        await source.token()
+        content = await saved(source.fake)
+        assert isinstance(await restore(source.fake, content), Response)
+        await copy.wait(DAY)
+
+        assert "would end early here" in str(await restore(copy.fake, content))
+        assert isinstance(await restore(copy.fake, content, "sys/storage/raft/snapshot-force"), Response)

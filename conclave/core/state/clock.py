@@ -171,12 +171,21 @@ def accept_clocks(view: StateView, *, revokes: bool = False) -> None:
 def adopt_offset(view: StateView, record: bytes | None, time_ns: int) -> bool:
     """Take the record `ACCEPTED` of a state with this time, if its cluster's time is far behind; return whether it is."""
     it = _Offset() if record is None else msgpack.decode(record, type=_Offset)
-    expected_ns = view.wall_ns + it.ahead_ns
-    expected_ns -= uncorrected_ns(it.steps, it.unconfirmed_ns, expected_ns - time_ns)
-    if is_behind := view.now_ns - max(time_ns, expected_ns) > SLEWED_NS_MAX:
+    if is_behind := view.now_ns - _resumed_ns(it, time_ns, view.wall_ns) > SLEWED_NS_MAX:
         view.root.area(AREA_CLUSTER).put(ACCEPTED, it)
         view.root.area(AREA_CLUSTER).delete(GAPS)
     return is_behind
+
+
+def has_other_pause(copy: StateView, time_ns: int) -> bool:
+    """Tell whether a state with this time has missed a period that this cluster's time has not."""
+    return min(copy.now_ns, copy.wall_ns) - _resumed_ns(_accepted(copy), time_ns, copy.wall_ns) > SLEWED_NS_MAX
+
+
+def _resumed_ns(offset: _Offset, time_ns: int, wall_ns: int) -> int:
+    """Return the time of a cluster that has stopped at `time_ns`, and starts now."""
+    expected_ns = wall_ns + offset.ahead_ns
+    return max(time_ns, expected_ns - uncorrected_ns(offset.steps, offset.unconfirmed_ns, expected_ns - time_ns))
 
 
 def stored_offset_ns(view: StateView, name: str) -> int:

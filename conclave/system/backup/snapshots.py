@@ -52,7 +52,7 @@ from conclave.core.levels import Level
 from conclave.core.seal.batch_keys import close_earlier_terms
 from conclave.core.seal.keys import Keys
 from conclave.core.seal.member_secrets import read_secret, store_secret, was_exposed
-from conclave.core.state.clock import note_restore
+from conclave.core.state.clock import has_other_pause, note_restore
 from conclave.core.state.local_records import AUTHORITY_KEY, CLUSTER_INFO, REPLICATION_DIRECTORY, cluster_key
 from conclave.core.state.state_machine import RESTORING, ReplicatedState
 from conclave.formats.durations import NANOSECONDS
@@ -105,6 +105,10 @@ DOWNLOADS_MAX: Final = 4
 FIRST_MEMBER_BYTES: Final = 512
 """The position in a file before which only its compression has been checked."""
 
+OTHER_PAUSE: Final = (
+    "the snapshot's cluster was paused, and this one was not, so its tokens and leases would end early here; "
+    "restore it into a node that is not initialized, or use -force if its clocks were only wrong"
+)
 NOT_ALONE: Final = (
     "the snapshot was taken from a cluster with other keys, which the other members of this cluster could not open; "
     "remove them first (operator raft remove-peer), restore, and let them join again with wiped data directories; "
@@ -222,7 +226,7 @@ class Snapshots:
         """Replace this cluster's state by that of an uploaded file, and return what that sets back; on the leader.
 
         Args:
-            is_forced: accept a snapshot with other keys, after which this node is sealed. A corrupt state cannot take
+            is_forced: accept `OTHER_PAUSE`, or other keys, after which this node is sealed. A corrupt state cannot take
                 another audit block, so there it also accepts failing audit devices.
             is_dry: check and compare, and change nothing.
             token: that of the client; a dry run says if it would stop working.
@@ -248,6 +252,8 @@ class Snapshots:
                     with contextlib.closing(await copy_of(vault, replay, keyring, directory)) as copy:
                         await vault.store.in_thread(spool.close)
                         require_space(directory, 2 * copy.scratch.size_bytes)  # in the log, and beside the live state
+                        if not is_forced and has_other_pause(copy.view(), copy.time_ns):
+                            raise InvalidRequest(OTHER_PAUSE)  # A rewind would revive this cluster's batch tokens.
                         if not (is_forced and vault.store.gate.fault):
                             await self._require_audit(copy, is_dry=is_dry)
                         setbacks = await (self._compare(copy, token) if is_dry else self._bring_in(copy, keys))

@@ -9,7 +9,7 @@ Any entry can vanish at any time, also through another thread. Why: docs/interna
 import threading
 from collections.abc import Callable
 from operator import attrgetter
-from random import randrange
+from random import random, randrange
 from typing import Final, TypeVar
 from weakref import WeakValueDictionary
 
@@ -27,6 +27,8 @@ EVICTED_BYTES: Final = 32 << 10
 """An eviction frees this much more than necessary, so that most additions need none."""
 VICTIM_SHARE: Final = 8
 """This part of a cache is chosen for eviction at once, because choosing visits every key."""
+ADMITTED_SHARE: Final = 16
+"""See `Budget.admits`. A frequent key still gets in soon."""
 DECAY_SHARE: Final = 64
 """The part of each cache that `Budget.decay` drops."""
 
@@ -55,6 +57,10 @@ class Budget:
     def used_bytes(self) -> int:
         with self.lock:
             return sum(cache.size_bytes for cache in self._caches.values())
+
+    def admits(self) -> bool:
+        """Tell whether a cheap result is worth an entry. Once each one evicts another, only a random share is."""
+        return self.free_bytes > 2 * EVICTED_BYTES or random() * ADMITTED_SHARE < 1
 
     def resize(self, limit_bytes: int) -> None:
         self.limit_bytes = limit_bytes

@@ -20,7 +20,7 @@ from bench.suite.commits import commit
 from conclave.api.connection import Connection
 from conclave.api.handler import Handler
 from conclave.api.listener_context import ListenerContext
-from conclave.core.context.permissions import token_in
+from conclave.core.context.permissions import session_in
 from conclave.core.leases.revocation import tokens_of
 from conclave.core.policy.acl import Acl
 from conclave.core.policy.policies import parse_policy
@@ -183,7 +183,7 @@ def token() -> Iterator[Figure]:
     view = fake.vault.view(fake.vault.serving_keys(), fake.store.reading())
     tokens = tokens_of(view)
     yield _measure("token", "lookup, uncached", lambda: tokens.lookup(view.area(AREA_TOKENS), text, view.now_ns))
-    yield _measure("token", "lookup, cached", lambda: token_in(view, text))
+    yield _measure("token", "lookup, cached", lambda: session_in(view, text))
     loop.run_until_complete(serving.__aexit__(None, None, None))
     loop.close()
 

@@ -35,6 +35,8 @@ from itertools import chain, count, islice, takewhile
 from typing import Final, TypeAlias, overload
 from weakref import WeakValueDictionary
 
+from msgspec import Struct
+
 from conclave.caching import Cache, Memo
 from conclave.storage.follower import Follower
 from conclave.storage.state.ranges import KeyRange, Pairs, first_records
@@ -144,6 +146,12 @@ class FlushJob:
         return Staging(staged, clears_live=is_cleared[live], clears_staged=is_cleared[1 - live])
 
 
+class Revision(Struct, gc=False):
+    """A number that this process has never used, replaced at each change of the committed records; 0: unknown."""
+
+    number: int = 0
+
+
 class Overlay:
     """The state machine's changes in memory.
 
@@ -167,6 +175,7 @@ class Overlay:
         self._write_set_callbacks: list[WriteSetCallback] = []
         self.followers: MutableMapping[bytes, Follower] = WeakValueDictionary()
         self.versions: Memo[bytes, int] = Memo(lambda _: next(_versions), lambda *_: _RECORD_OVERHEAD_BYTES)
+        self.revision = Revision()
         self._load()
 
     def _load(self) -> None:
@@ -502,6 +511,7 @@ class Overlay:
 
     def _reset_followers(self) -> None:
         self.versions.clear()
+        self.revision.number = next(_versions)
         for follower in self.followers.values():
             follower.reset()
 
@@ -516,6 +526,8 @@ class Overlay:
 
     def _publish(self, index: int, write_set: WriteSet) -> None:
         versions, followed, reported = self.versions, self._key_callbacks, []
+        if write_set.puts or write_set.deletes:
+            self.revision.number = next(_versions)
         for key in write_set.deletes + [key for key, _ in write_set.puts]:  # so an entry's row of events comes last
             prefix = key[:PREFIX_BYTES]
             if prefix in versions:

@@ -9,17 +9,19 @@ import tempfile
 from collections.abc import Callable, Collection, Iterator, Sequence
 from collections.abc import Set as AbstractSet
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final, TypeVar, TypeVarTuple
 
 import lmdb
 from typing_extensions import override
 
 from conclave.storage.environment import MAP_BYTES
 from conclave.storage.errors import Full, LimitExceeded
+from conclave.storage.state.overlay import Revision
 from conclave.storage.state.transaction import Transaction
 from conclave.storage.state.writeset import ENTRY_BYTES_MAX
 
 T = TypeVar("T")
+Ts = TypeVarTuple("Ts")
 
 RECORD_BYTES_MAX: Final = ENTRY_BYTES_MAX - 64
 """Of a key with its value: each record must fit into a log entry, together with the entry's own fields."""
@@ -43,7 +45,7 @@ class Scratch(Transaction):
     has_read_set = False
 
     def __init__(self, directory: Path) -> None:
-        self.is_writable = True
+        self.is_writable, self.revision = True, Revision()
         self._buffer: dict[bytes, bytes | None] = {}  # None: deleted
         self._buffered_bytes = 0
         self._undo: list[tuple[bytes, bytes | None]] = []
@@ -98,8 +100,8 @@ class Scratch(Transaction):
         return 0
 
     @override
-    def record(self, function: Callable[[], T]) -> tuple[T, None]:
-        return function(), None
+    def record(self, function: Callable[[*Ts], T], *arguments: *Ts) -> tuple[T, None]:
+        return function(*arguments), None
 
     @override
     def followers(self) -> None:

@@ -7,7 +7,7 @@ on the event loop, so its view cannot change.
 
 from collections.abc import Callable, Collection, Iterable, MutableMapping
 from collections.abc import Set as AbstractSet
-from typing import Final, NoReturn, Protocol, TypeVar
+from typing import Final, NoReturn, Protocol, TypeVar, TypeVarTuple
 
 from msgspec import Struct
 from typing_extensions import override
@@ -15,14 +15,16 @@ from typing_extensions import override
 from conclave.caching import Memo
 from conclave.storage.errors import NotWritable, TransactionClosed
 from conclave.storage.follower import Follower
-from conclave.storage.state.overlay import PREFIX_BYTES, VERSION_BITS, merged
+from conclave.storage.state.overlay import PREFIX_BYTES, VERSION_BITS, Revision, merged
 from conclave.storage.state.writeset import WriteSet
 
 T = TypeVar("T")
+Ts = TypeVarTuple("Ts")
 
 TAG_BYTES: Final = 16
 """An encrypted record ends with its authentication tag, which differs for each version."""
 _NONE: Final[AbstractSet[bytes]] = frozenset()
+_UNKNOWN: Final = Revision()
 _READ_ONLY: Final = "cannot write in a read-only transaction"
 _CLOSED: Final = "cannot write in a transaction whose step has ended"
 
@@ -71,9 +73,10 @@ class Transaction:
     Attributes:
         is_writable: whether `put` and `delete` are allowed, and proposed changes are seen.
         events: the encoded events of its changes. They get their storage key only when they are proposed.
+        revision: that of the overlay, if its owner knows that it sees only committed records, and notes no reads.
     """
 
-    __slots__ = ("_changes", "_last_put", "_overlay", "_reads", "_swapped_at", "events", "is_writable")
+    __slots__ = ("_changes", "_last_put", "_overlay", "_reads", "_swapped_at", "events", "is_writable", "revision")
 
     def __init__(self, overlay: Underlying, *, uncommitted: bool) -> None:
         """Begin. With `uncommitted`, the transaction sees proposed changes and may write; otherwise neither."""
@@ -84,6 +87,7 @@ class Transaction:
         self._last_put = b""
         self._reads: Reads | None = None  # during `record`; any access that `confirms` cannot repeat resets it
         self.events: list[bytes] = []
+        self.revision = _UNKNOWN
 
     @property
     def is_outdated(self) -> bool:
@@ -120,12 +124,14 @@ class Transaction:
             version = version << VERSION_BITS | overlay.versions[prefix]
         return version
 
-    def record(self, function: Callable[[], T]) -> tuple[T, Reads | None]:
+    def record(self, function: Callable[[*Ts], T], *arguments: *Ts) -> tuple[T, Reads | None]:
         """Call a function; return its result and its reads. These are None if it did more than `get` and `keys`."""
         outer, self._reads = self._reads, Reads()
+        revision, self.revision = self.revision, _UNKNOWN
         try:
-            return function(), self._reads
+            return function(*arguments), self._reads
         finally:
+            self.revision = revision
             inner: Reads | None = self._reads
             self._reads = inner and outer
             if outer is not None and inner is not None:

@@ -22,14 +22,13 @@ from urllib.parse import quote
 from msgspec import Struct, msgpack
 
 from conclave.cluster.health import Health
-from conclave.core.audit.batches import BatchLines, count_batch
 from conclave.core.audit.devices import Chain, Device, DeviceBusy, DeviceFailed, joined
 from conclave.core.audit.file_device import DISCARD, FileDevice, check_content
 from conclave.core.audit.hashing import hasher
 from conclave.core.audit.large_records import HashedRequests
 from conclave.core.audit.monitor import ORDINARY_BYTES_MAX, RESCUE, DeviceMonitor, outage_start, report
 from conclave.core.audit.options import destination, file_mode, is_jsonx, is_switched_on, write_seconds_max
-from conclave.core.audit.records import Style, Subject, request_record, response_record
+from conclave.core.audit.records import BatchLines, Style, Subject, request_record, response_record
 from conclave.core.audit.shared_file import SharedFile, Slots
 from conclave.core.audit.socket_device import PATIENCE_SECONDS, SocketDevice
 from conclave.core.audit.syslog_device import SyslogDevice
@@ -88,7 +87,8 @@ class AuditDevice(Struct, array_like=True, frozen=True):
         is_raw = is_switched_on(self.options, "log_raw")
         hide = (lambda text: text) if is_raw else hasher(self.key)
         hide_accessor = hide if is_switched_on(self.options, "hmac_accessor", default=True) else lambda text: text
-        return Style(hide, hide_accessor, is_switched_on(self.options, "elide_list_responses"), is_jsonx(self.options))
+        elides_lists = is_switched_on(self.options, "elide_list_responses")
+        return Style(hide, hide_accessor, elides_lists, is_jsonx(self.options), is_raw)
 
 
 class AuditTable:
@@ -205,7 +205,6 @@ class AuditBroker:
 
     Attributes:
         new_chain: returns the chain for a chained device.
-        write_waiting: records the served reads, before their devices or runs end.
     """
 
     new_chain: Callable[[AuditDevice], Chain]
@@ -220,7 +219,6 @@ class AuditBroker:
         self.forbidden = forbidden
         self.metrics = Metrics()
         self.now_ns = now_ns
-        self.write_waiting: Callable[[], None] = lambda: None
         self._slots: Slots | None = None
         self._seconds = seconds
         self._open: dict[str, _Open] = {}
@@ -257,7 +255,6 @@ class AuditBroker:
 
     def use(self, devices: Sequence[AuditDevice]) -> None:
         """Use exactly these devices: open new ones, and close removed ones."""
-        self.write_waiting()
         self._is_list_unknown = False
         wanted = {device.path: device for device in devices}
         for path in [path for path, opened in self._open.items() if wanted.get(path) != opened.record]:
@@ -291,7 +288,6 @@ class AuditBroker:
 
     def end_runs(self) -> None:
         """End the run of each chained device, so that its last record gets a checkpoint."""
-        self.write_waiting()
         for opened in self._open.values():
             if opened.chain is not None:
                 with opened.without_workers() as failure:
@@ -512,6 +508,14 @@ class AuditBroker:
         if not _serves_unrecorded(subject):
             is_recent = since_seconds is None or self._seconds() - since_seconds < HAND_OVER_SECONDS
             raise (NotRecordedYet if is_recent else InternalError)(NOT_RECORDED if since_seconds is None else OUTAGE)
+
+
+def count_batch(metrics: Metrics, read_count: int, began_seconds: float) -> None:
+    """Give each record its share of the time since this value of `time.perf_counter`."""
+    milliseconds = (time.perf_counter() - began_seconds) * 1e3 / (2 * read_count)
+    for _ in range(read_count):
+        metrics.audit_request.observe(milliseconds)
+        metrics.audit_response.observe(milliseconds)
 
 
 def _line_at(lines: BatchLines, position: int, path: str, _style: Style) -> bytes:

@@ -2,7 +2,8 @@
 
 This module selects the fields, and passes the secret ones through `hashing.py`.
 
-The common part of a request's two records is encoded once. Nothing is cached by token: with many clients, most would miss.
+The common part of a request's two records is encoded once. A session keeps the parts about its token, and a remembered
+response its hashed data, except for devices that show secrets.
 
 Source: Vault's page "Audit devices"; the records have the form of a real server's.
 """
@@ -13,14 +14,14 @@ from collections.abc import Collection, Mapping
 from datetime import UTC, datetime
 from functools import lru_cache
 from hashlib import sha256
-from typing import Any, Final
+from typing import Any, Final, TypeAlias, TypeVar
 
 import msgspec
 from msgspec import Raw, Struct
 
 from conclave.core.audit.hashing import Hashers, hidden
 from conclave.core.audit.jsonx import Converted, as_jsonx
-from conclave.core.routing.mounts import RUNNING_VERSION, Mount
+from conclave.core.routing.mounts import AUTH_PREFIX, RUNNING_VERSION, Mount
 from conclave.core.routing.namespaces import ROOT_NAMESPACE, Namespace
 from conclave.core.tokens.store import USES_SPENT, TokenRecord
 from conclave.formats.durations import NANOSECONDS
@@ -40,9 +41,15 @@ from conclave.sdk.errors import (
 from conclave.sdk.fields.bodies import decode_as_sent
 from conclave.sdk.names import ROOT_NAME
 
+T = TypeVar("T")
+
 Hashed = Mapping[str, Raw] | Converted
 """The fields of a request, with every string hashed, and encoded for one device."""
+BatchLines: TypeAlias = dict[str, list[bytes]]
+"""For the path of each device: the request's and the response's record of each read, without line breaks."""
 
+KEPT_STYLES_MAX: Final = 3
+"""A session or a remembered response has parts for this many devices; more would exceed the estimate of its memory."""
 encode: Final = msgspec.json.Encoder().encode
 _OPERATIONS: Final = {each: (each.value, each.is_listing) for each in Operation}  # The attributes of an enum are slow.
 _ACCESSOR: Final = re.compile(r"[\w.-]{24,}")
@@ -55,10 +62,12 @@ class Style(Hashers, frozen=True, eq=False):
     Attributes:
         elides_lists: whether a listing's names are replaced by their number.
         is_jsonx: whether records are XML.
+        is_raw: whether `hide` hides nothing.
     """
 
     elides_lists: bool = False
     is_jsonx: bool = False
+    is_raw: bool = False
 
     def line(self, record: dict[str, Any]) -> bytes:
         """Encode a record, without the line break."""
@@ -133,6 +142,17 @@ class _Response(Struct, omit_defaults=True, gc=False):
     warnings: list[str] | None = None
 
 
+class ShownToken(Struct, frozen=True, gc=False):
+    """The parts about a request's token, for one device. They hold while the first two fields match the `Subject`."""
+
+    policies: tuple[str, ...]
+    ahead_ns: int
+    client_id: str | None
+    text: str | None
+    accessor: str | None
+    auth: Raw
+
+
 class Shown(Struct, frozen=True, gc=False):
     """The common part of a request's records, for one device."""
 
@@ -153,9 +173,10 @@ class Subject(Struct, frozen=True):
     namespace: Namespace = ROOT_NAMESPACE
     clear_keys: tuple[str, ...] = ()  # `Declaration.audited_in_clear`
     version: str = RUNNING_VERSION  # of the mount's engine
-    shown: dict[tuple[Style, bool], Shown] = {}  # the common parts already computed, by device and by outcome
     ahead_ns: int = 0  # the cluster's time minus the wall clock, when the token was created
     works: Works = Works.IN_ROOT  # `Declaration.works`
+    session: dict[Style, ShownToken] | None = None  # `Session.shown` of a permitted token
+    shown: dict[tuple[Style, bool], Shown] = {}  # the common parts already computed, by device and by outcome
 
 
 def client_id(token: TokenRecord) -> str:
@@ -213,7 +234,12 @@ def response_record(
         if outcome.lease is not None:
             response.secret = {"lease_id": outcome.lease.lease_id} if outcome.lease.lease_id else {}
         if outcome.data is not None:
-            response.data = _response_data(subject, outcome, style, clear)
+            if (kept := outcome.hashed_data) is None or clear:
+                response.data = _response_data(subject, outcome, style, clear)
+            else:
+                response.data = kept.get(style) or _keep(
+                    kept, style, _compact(_response_data(subject, outcome, style, ()))
+                )
         if outcome.wrap_info is not None:
             response.wrap_info = hidden(msgspec.to_builtins(outcome.wrap_info), style, _WRAP_CLEAR)
         if outcome.warnings:
@@ -230,6 +256,7 @@ def _warning(text: str, style: Style) -> str:
     return start + mark + _ACCESSOR.sub(lambda found: style.hide_accessor(found[0]), listed)
 
 
+@lru_cache(maxsize=2)
 def _time(now_ns: int) -> str:
     """Do the same as `rfc3339`, faster for the present."""
     digits = str(now_ns).zfill(10)
@@ -266,20 +293,44 @@ def _legible_error(error: RequestError, style: Style) -> str:
 
 
 def _shown(subject: Subject, style: Style, hashed: Hashed | None = None, *, is_allowed: bool = True) -> Shown:
-    request = _request(subject, style, hashed)
-    auth = Raw(encode(_auth(subject, request, is_allowed=is_allowed)))
-    shown = subject.shown[style, is_allowed] = Shown(auth, request if style.is_jsonx else Raw(encode(request)), request)
+    session = subject.session if is_allowed else None
+    token = None if session is None else session.get(style)
+    if token is None or token.policies != subject.policies or token.ahead_ns != subject.ahead_ns:
+        token = _keep(session, style, _token(subject, style, is_allowed=is_allowed))
+    request = _request(subject, style, token, hashed)
+    shown = Shown(token.auth, request if style.is_jsonx else Raw(encode(request)), request)
+    subject.shown[style, is_allowed] = shown
     return shown
 
 
-def _auth(subject: Subject, request: _Request, *, is_allowed: bool) -> _Auth | dict[str, Any]:
+def _keep(parts: dict[Style, T] | None, style: Style, part: T) -> T:
+    if parts is not None and not style.is_raw:
+        if len(parts) >= KEPT_STYLES_MAX:  # The oldest may belong to a device that is gone.
+            del parts[next(iter(parts))]
+        parts[style] = part
+    return part
+
+
+def _compact(value: Any) -> Raw:
+    """Encode a value for a cache, without the spare room of the encoder's buffer."""
+    return Raw(bytes(memoryview(encode(value))))
+
+
+def _token(subject: Subject, style: Style, *, is_allowed: bool) -> ShownToken:
+    token, text = subject.token, style.hide(subject.request.token) if subject.request.token else None
+    accessor = style.hide_accessor(token.accessor) if token is not None and token.accessor else None
+    auth = _compact(_auth(subject, text or "", accessor, is_allowed=is_allowed))
+    return ShownToken(
+        subject.policies, subject.ahead_ns, None if token is None else client_id(token), text, accessor, auth
+    )
+
+
+def _auth(subject: Subject, text: str, accessor: str | None, *, is_allowed: bool) -> _Auth | dict[str, Any]:
     token = subject.token
     if token is None:
         return ({"policy_results": {"allowed": True}} if is_allowed else {}) | {"token_type": "default"}
     policies = subject.policies or token.policies
-    auth = _Auth(
-        request.client_token or "", request.client_token_accessor, token.display_name, policies, token.policies
-    )
+    auth = _Auth(text, accessor, token.display_name, policies, token.policies)
     auth.metadata = token.meta or None
     auth.entity_id = token.entity_id or None
     if is_allowed:
@@ -315,20 +366,15 @@ def _given_auth(auth: Auth, style: Style) -> dict[str, Any]:
     return given
 
 
-def _request(subject: Subject, style: Style, hashed: Hashed | None) -> _Request:
-    request, token, mount, namespace = subject.request, subject.token, subject.mount, subject.namespace
+def _request(subject: Subject, style: Style, token: ShownToken, hashed: Hashed | None) -> _Request:
+    request, mount, namespace = subject.request, subject.mount, subject.namespace
     operation, is_listing = _OPERATIONS[subject.operation]
-    shown = _Request(request.id, operation)
+    shown = _Request(request.id, operation, token.client_id)
     if mount is not None:
         shown.mount_point, shown.mount_type, shown.mount_accessor = mount.path, mount.type, mount.accessor
         shown.mount_running_version = subject.version
-        shown.mount_class = "auth" if mount.is_auth else "secret"
-    if request.token:
-        shown.client_token = style.hide(request.token)
-    if token is not None:
-        shown.client_id = client_id(token)
-        if token.accessor:  # a batch token has none
-            shown.client_token_accessor = style.hide_accessor(token.accessor)
+        shown.mount_class = "auth" if mount.path.startswith(AUTH_PREFIX) else "secret"
+    shown.client_token, shown.client_token_accessor = token.text, token.accessor
     shown.namespace = {"id": namespace.id, "path": namespace.path} if namespace.id else _ROOT_NAMESPACE
     shown.path = request.path + "/" if is_listing and not request.path.endswith("/") else request.path
     if request.body or request.query:

@@ -1,7 +1,8 @@
 """From a token to its permissions: its record, its entity, its effective policies and their ACL."""
 
 from collections.abc import Iterable
-from typing import Final
+from hashlib import blake2s
+from typing import Any, Final
 
 from msgspec import Struct, msgpack, structs
 
@@ -13,8 +14,7 @@ from conclave.core.policy.acl import Acl, AclBelow
 from conclave.core.policy.policies import Policy, PolicyStore, Rule
 from conclave.core.routing.namespaces import Namespace
 from conclave.core.state.clock import rules_ahead_ns, steps_of
-from conclave.core.state.derived import Derived
-from conclave.core.state.doorkeeper import Doorkeeper
+from conclave.core.state.derived import Derived, Results
 from conclave.core.state.view import AREA_IDENTITY, AREA_POLICIES, AREA_TOKENS, StateView
 from conclave.core.tokens.ends import unless_ended
 from conclave.core.tokens.imported import SHORT_CHARACTERS_MAX
@@ -36,13 +36,26 @@ _WRAPPING_POLICY: Final = Policy(
     ),
 )
 
-REPEATED_TOKENS: Final = 64
-"""A token is cached if it is used twice among about this many others. Most are not, and would only take memory."""
+_SESSION_BYTES: Final = 1200
+"""Beside its record; mostly the audit parts."""
 _NAME_BYTES: Final = 80
 _ACL_BYTES: Final = 1000
 _RULE_BYTES: Final = 60
 _SEGMENT_BYTES: Final = 200
 """The memory of a policy's name, of an empty ACL, of each of its rules, and of each segment in the index of its patterns."""
+
+
+class Session(Struct, gc=False):
+    """A stored token, cached by a hash of its text.
+
+    Attributes:
+        until_ns: when it or an ancestor expires.
+        shown: its encoded parts of audit records, by device (`core/audit/records.py`).
+    """
+
+    record: TokenRecord
+    until_ns: int = 0
+    shown: dict[Any, Any] = {}
 
 
 class Grant(Struct, frozen=True, gc=False):
@@ -72,7 +85,7 @@ def grant_of(view: StateView, record: TokenRecord) -> Grant:
     if record.namespace_id != view.namespace.id:
         view = view.above(record.namespace_id)
     key = (record.entity_id, *record.policies)
-    grant = _GRANTS.get(view, key)
+    grant = _GRANTS.find(view, key) or _GRANTS.compute(view, key)
     if grant.acl.ahead_ns is not None and (
         grant.acl.is_outdated(view.now_ns, rules_ahead_ns(view)) or grant.steps != steps_of(view)
     ):
@@ -206,30 +219,46 @@ def acl_within(acl: Acl, owner: Namespace, namespace: Namespace) -> Acl:
 
 def find_token(view: StateView, text: str) -> TokenRecord | None:
     """Return the record of a valid token of any namespace that is neither sealed nor being deleted; otherwise None."""
+    session = find_session(view, text)
+    return None if session is None else session.record
+
+
+def find_session(view: StateView, text: str) -> Session | None:
+    """Return the session of such a token."""
     owner = view.view_of_id(clean_value(text))
     if owner is None or owner.is_sealed or owner.namespace.is_deleting:
         return None
-    return token_in(owner, text)
+    return session_in(owner, text)
 
 
-def token_in(view: StateView, text: str) -> TokenRecord | None:
-    """Return the record of a valid token of this namespace; otherwise None."""
-    # A batch token is long, and also depends on the keyring.
-    record, until_ns = _TOKENS.get(view, text) if len(text) <= SHORT_CHARACTERS_MAX else _read_token(view, text)
-    if view.now_ns >= until_ns:
+def session_in(view: StateView, text: str) -> Session | None:
+    """Return the session of a valid token of this namespace; otherwise None."""
+    if len(text) > SHORT_CHARACTERS_MAX:  # A batch token also depends on the keyring.
+        session = _read_session(view, text)
+    else:
+        key = blake2s(text.encode("utf-8", "surrogatepass")).digest()
+        session = _SESSIONS.find(view, key) or _new_session(view, text, key)
+    if session is None or view.now_ns >= session.until_ns:
         return None
-    return unless_ended(view, record) if view.ahead_ns else record
+    return None if view.ahead_ns and unless_ended(view, session.record) is None else session
 
 
-def _read_token(view: StateView, text: str) -> tuple[TokenRecord | None, int]:
+def _new_session(view: StateView, text: str, key: bytes) -> Session | None:
+    if not BUDGET.admits():
+        return _read_session(view, text)
+    session, reads = view.transaction.record(_read_session, view, text)
+    if session is not None:
+        _SESSIONS.keep(view, key, session, reads, _SESSION_BYTES + len(msgpack.encode(session.record)) * DECODED_FACTOR)
+    return session
+
+
+def _read_session(view: StateView, text: str) -> Session | None:
     storage = view.area(AREA_TOKENS)
     record = Tokens(view).find(storage, text)
-    return record, 0 if record is None else valid_until_ns(storage, record)
+    return None if record is None else Session(record, valid_until_ns(storage, record))
 
 
-_TOKENS: Final = Derived(
-    _read_token, (), lambda found: len(msgpack.encode(found[0])) * DECODED_FACTOR, Doorkeeper(REPEATED_TOKENS)
-)
+_SESSIONS: Final[Results[bytes, Session]] = Results()
 
 
 def rejection_of_unknown(view: StateView, text: str) -> PermissionDenied:

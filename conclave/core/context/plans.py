@@ -29,6 +29,8 @@ class Plan(Struct, frozen=True):
         lacks_engine: whether this node cannot use the mount's engine. That may change, so such a plan is not cached.
         is_loading: whether the request should wait for that engine, and be planned again.
         target: the path for policies, if rules can spell it in other ways.
+        version: of the engine, if it has a handler.
+        may_have_effects: even as a read, because it belongs to `sys/` or calls an external system.
     """
 
     engine: Engine | None
@@ -48,6 +50,8 @@ class Plan(Struct, frozen=True):
     lacks_engine: bool = False
     is_loading: bool = False
     target: Target | None = None
+    version: str = ""
+    may_have_effects: bool = True
 
     @property
     def may_change_outside(self) -> bool:

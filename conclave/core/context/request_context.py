@@ -143,6 +143,7 @@ class RequestContext(FeatureGates, MountContext):
         token_record: the token's record after this use; None for an unauthenticated operation.
         attempt: the progress of a write; None in reads and jobs.
         run_step: replaces `runtime.atomically` for a job, or for another mount.
+        used: the arguments of `note_use`, which a remembered response repeats.
         earliest_task_ns: `schedule` delays earlier tasks until this time.
         failure_event: of a job, from `emit_on_failure`; that of a request is in its attempt.
         account_names: of a login, from `identify`.
@@ -155,6 +156,7 @@ class RequestContext(FeatureGates, MountContext):
     now_ns: int
     ahead_ns: int
     run_step: Callable[[Step], Awaitable[Response]] | None = None
+    used: tuple[tuple[Stored, str], ...] = ()
     earliest_task_ns = 0
     failure_event = b""
     account_names: Sequence[str] = ()
@@ -320,7 +322,7 @@ class RequestContext(FeatureGates, MountContext):
 
     @override
     def note_use(self, stored: Stored, name: str) -> None:
-        uses = self.runtime.uses
+        uses, self.used = self.runtime.uses, (*self.used, (stored, name))
         if uses is not None and not self.request.is_masked:
             uses.add(self.mount.uuid, stored, name, self.wall_ns)
 

@@ -1,4 +1,4 @@
-"""The entry of every request: plans it, counts it for rate limits, and chooses who serves it.
+"""Plans a request, counts it for rate limits, and chooses who serves it.
 
     about this node (seal, health)   this node, in any state                              local.py
     cannot write                     this node, from the committed state                  reads.py
@@ -12,6 +12,8 @@ This package does not know HTTP, LMDB or Raft messages.
 from collections.abc import Mapping
 from functools import partial
 
+from msgspec import structs
+
 from conclave.core.context.plans import Plan
 from conclave.core.local_node import VAULT_IS_SEALED, LocalNode
 from conclave.core.node.local import LocalOperations
@@ -20,6 +22,7 @@ from conclave.core.node.runner import Runner
 from conclave.core.node.writes import Writes
 from conclave.core.quotas.rate_limits import RateLimiter
 from conclave.core.request.outcomes import Done, with_headers
+from conclave.core.request.reading import Read
 from conclave.core.state.view import StateView
 from conclave.core.tokens.operation_tokens import take_token_field
 from conclave.sdk.engine import Match, Request
@@ -35,7 +38,7 @@ class Dispatcher:
         self._runner = runner
         self._rate_limiter = node.pipeline.rate_limiter = rate_limiter
         self._writes = writes
-        self.reads = Reads(node, runner, writes)
+        self.reads = Reads(node, runner, writes, self.handle)
         self._local = LocalOperations(node, runner, writes)
 
     def handle(self, request: Request, done: Done) -> None:
@@ -74,7 +77,8 @@ class Dispatcher:
         elif plan.writes or not node.store.gate.is_open:
             self._writes.pace(plan, request, done)
         else:
-            self.reads.serve(plan, routed, view, request, done)
+            counted = structs.replace(request, is_counted=True) if self._rate_limiter.has_limits else request
+            self.reads.add(Read(counted, done))  # It can come back.
 
     def _plan_before_init(self, request: Request) -> Match | None:
         match = self._node.pipeline.planner.plan_before_init(request)
@@ -99,6 +103,5 @@ class Dispatcher:
             return limiter.admit(request, view.now_ns, role, plan.location.mount_path)
         except TooManyRequests as error:
             if limiter.settings.is_rejection_audited and broker.has_devices:
-                token = pipeline.authorizer.known_token(plan, request, view)
-                broker.request(pipeline.authorizer.subject(plan, request, view, token), error)
+                broker.request(pipeline.authorizer.rejected_subject(plan, request, view), error)
             raise

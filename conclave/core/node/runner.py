@@ -9,19 +9,17 @@ from functools import partial
 from typing import Final, TypeVar
 
 from conclave.cluster.errors import ClusterError, NotLeader
-from conclave.core.audit.batches import Read, ReadBatch, lines_of
 from conclave.core.audit.broker import AuditBroker
-from conclave.core.audit.large_records import LARGE_BODY_BYTES, is_large_response
+from conclave.core.audit.large_records import is_large_response
 from conclave.core.context.plans import Plan
 from conclave.core.local_node import LocalNode
 from conclave.core.node.forwarding import NO_LEADER
 from conclave.core.request.outcomes import Done, Outcome
-from conclave.core.request.request_audit import ReadAudit, RequestAudit
+from conclave.core.request.request_audit import RequestAudit
 from conclave.core.request.slow_log import Place, SlowLog
-from conclave.core.routing.mounts import SYSTEM_PATH
 from conclave.core.threads.pool import NODE, Threads
 from conclave.sdk.engine import Later, Request, Response
-from conclave.sdk.errors import RequestError, Unavailable, forget_frames
+from conclave.sdk.errors import RequestError, Unavailable
 
 T = TypeVar("T")
 
@@ -40,8 +38,6 @@ class Runner:
         self.broker = broker
         self._node = node
         self._threads = threads
-        self._batch = ReadBatch(self._record_batch)
-        broker.write_waiting = self._batch.write
 
     def run(
         self,
@@ -115,48 +111,6 @@ class Runner:
             outcome = self.error_of(error, audit.subject.request.id if audit.subject else "")
         done(outcome)
 
-    def audit_for_read(self, plan: Plan, routed: Request) -> RequestAudit:
-        """Return the audit for `respond_to_read`. Operations of `sys/` and of external systems may have effects."""
-        may_defer = (
-            self.broker.has_devices
-            and plan.engine is not None
-            and plan.declaration is not None
-            and not (plan.engine.calls_outside or plan.declaration.calls_outside or routed.path.startswith(SYSTEM_PATH))
-            and len(routed.body) <= LARGE_BODY_BYTES
-        )
-        return ReadAudit(self.broker) if may_defer else RequestAudit(self.broker)
-
-    def respond_to_read(self, request: Request, result: Outcome | Later, audit: RequestAudit, done: Done) -> None:
-        """Pass on the outcome of a read after it is in the audit log."""
-        if audit.subject is not None and isinstance(audit, ReadAudit):
-            if isinstance(result, Response) and result.download is None and not is_large_response(result):
-                self._batch.add(Read(audit.subject, audit.began_ns, result, done))
-                return
-            try:
-                self.broker.request(audit.subject)
-            except RequestError as error:
-                self.respond(request, result, partial(_replace, error, done))
-                return
-        self.respond(request, result, partial(self.record, audit, done))
-
-    def _record_batch(self, reads: list[Read]) -> list[Read]:
-        broker = self.broker
-        try:
-            errors = broker.write_batch(lines_of(reads, broker.styles, broker.now_ns()), len(reads))
-        except Exception:  # noqa: BLE001  # Only the read that causes it may fail.
-            return [self._record_alone(read) for read in reads]
-        for position, error in errors.items():
-            reads[position].outcome = error
-        return reads
-
-    def _record_alone(self, read: Read) -> Read:
-        try:
-            self.broker.request(read.subject)
-            self.broker.response(read.subject, read.outcome)
-        except Exception as error:  # noqa: BLE001  # as in run()
-            read.outcome = self.error_of(error, read.subject.request.id)
-        return read
-
     def place_of(self, request: Request) -> Place:
         """Describe a request for the slow log."""
         node = self._node
@@ -213,11 +167,3 @@ class Runner:
             done(Unavailable(STOPPING) if stopped is None else stopped)
             raise
         done(outcome)
-
-
-def _replace(error: RequestError, done: Done, outcome: Outcome) -> None:
-    """Pass on an error instead of an outcome."""
-    if isinstance(outcome, Response) and outcome.download is not None:
-        outcome.download.close()
-    forget_frames(error)
-    done(error)

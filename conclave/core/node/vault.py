@@ -182,7 +182,7 @@ class Vault(LocalNode, Owner):
         self.validation = self.forwarder.validator = Validation(self, self.execution, self.jobs, self.audit_broker)
         self.writes = Writes(self, self.runner, self.execution, self.forwarder, self.validation)
         self.dispatcher = Dispatcher(self, self.runner, self.rate_limiter, self.writes)
-        self.handle = self.dispatcher.handle
+        self.handle = self.dispatcher.reads.handle
         self.uploads = self.forwarder.uploads = Uploads(replica, self.handle)
         store.owner = self
         replica.serve(self.forwarder.serve)
@@ -280,10 +280,6 @@ class Vault(LocalNode, Owner):
 
     def seal(self) -> None:
         """Discard all keys before this returns; nothing more is read with them. A step that fails is only logged."""
-        try:
-            self.audit_broker.write_waiting()  # A chain needs the keys to start a run.
-        except Exception:  # The keys must go all the same.
-            log.exception("a step of sealing failed")
         keys, self.keys = self.keys, None
         if keys is None:
             return

@@ -8,17 +8,18 @@ import contextlib
 from functools import partial
 from typing import Final
 
-from msgspec import structs
+from msgspec import Struct, structs
 
 from conclave.core.audit.records import Subject
 from conclave.core.context.equivalents import judged_fields
 from conclave.core.context.permissions import (
     Grant,
+    Session,
     check_token_use,
-    find_token,
+    find_session,
     grant_of,
     rejection_of_unknown,
-    token_in,
+    session_in,
 )
 from conclave.core.context.plans import Plan
 from conclave.core.context.request_context import RequestContext, Runtime
@@ -42,6 +43,7 @@ from conclave.sdk.errors import NEEDS_APPROVAL, InvalidRequest, PermissionDenied
 
 USES_NOT_COUNTED: Final = "a DR secondary cannot count uses, so it needs a token without a use limit"
 _CANNOT_WAIT: Final = "operations on one node, a loaded snapshot or a DR secondary cannot wait for one"
+_UPDATE: Final = Operation.UPDATE
 _NO_ROUTE: Final = Declaration("", Operation.READ)
 
 
@@ -62,6 +64,14 @@ class NeedsApproval(NeedsLeader):
         self.group = group
 
 
+class Authorized(Struct, gc=False):
+    """A permitted token: its record after this use, and what the check has found."""
+
+    record: TokenRecord
+    session: Session
+    grant: Grant
+
+
 class Authorizer:
     """Authorizes the requests of one node.
 
@@ -74,8 +84,8 @@ class Authorizer:
         self._planner = planner
         self._runtime = runtime
 
-    def authorize(self, plan: Plan, request: Request, view: StateView) -> TokenRecord | None:
-        """Check the token, and count its use if the transaction writes; return its record, or None if no token is needed.
+    def authorize(self, plan: Plan, request: Request, view: StateView) -> Authorized | None:
+        """Check the token, and count its use if the transaction writes; return None if no token is needed.
 
         Raises:
             PermissionDenied: there is no valid token, or its policies do not permit the request.
@@ -85,7 +95,8 @@ class Authorizer:
         """
         if not plan.is_authenticated:
             return None
-        record = self._identify(request, view)
+        session = _session_of(request, view) or self._without_session(request, view)
+        record = session.record
         grant = _usable_grant(request, view, record)
         if record.num_uses > 0:
             if not view.transaction.is_writable:
@@ -103,14 +114,14 @@ class Authorizer:
             note_cubbyhole(view, record)
         if record.num_uses > 0:
             record = use_token(view, record)
-        return record
+        return Authorized(record, session, grant)
 
     def reauthorize(
         self, plan: Plan, request: Request, view: StateView, authorized: TokenRecord | None
     ) -> TokenRecord | None:
         """Check a token again in a later step of the same request, without counting another use.
 
-        `authorized` is the result of `authorize`.
+        `authorized` is the record from `authorize`.
 
         Raises:
             PermissionDenied: it has expired or was revoked in the meantime, or its policies no longer permit the request.
@@ -120,7 +131,7 @@ class Authorizer:
         if authorized is OPERATION_TOKEN:  # A promotion deletes its own token.
             return authorized
         if authorized is None or authorized.num_uses >= 0:
-            record = self._identify(request, view)
+            record = (_session_of(request, view) or self._without_session(request, view)).record
         else:
             # This is its last use. Its record may already be deleted, but its parents must still be valid.
             record = authorized
@@ -146,25 +157,14 @@ class Authorizer:
             _usable_grant(request, view, record)
             use_token(view, record)
 
-    def _find_token(self, request: Request, view: StateView) -> TokenRecord | None:
-        if view.namespace.id:
-            return find_token(view, request.token)
-        record = token_in(view, request.token)
-        if record is None and namespace_id_in(request.token):  # Its policies will deny, and the audit log names it.
-            return find_token(view, request.token)
-        return record
-
-    def _identify(self, request: Request, view: StateView) -> TokenRecord:
-        record = self._find_token(request, view) if request.token else None
-        if record is None:
-            if self._planner.is_secondary and is_operation_token(view, request, self._planner.places):
-                return OPERATION_TOKEN
-            if request.path in UNWRAPPING_PATHS and request.token:
-                raise InvalidRequest(wrapping.NOT_VALID)
-            if request.path in UNWRAPPING_PATHS and not request.parameters().get("token"):
-                raise PermissionDenied(wrapping.NOTHING_GIVEN)
-            raise rejection_of_unknown(view, request.token)
-        return record
+    def _without_session(self, request: Request, view: StateView) -> Session:
+        if self._planner.is_secondary and is_operation_token(view, request, self._planner.places):
+            return Session(OPERATION_TOKEN)
+        if request.path in UNWRAPPING_PATHS and request.token:
+            raise InvalidRequest(wrapping.NOT_VALID)
+        if request.path in UNWRAPPING_PATHS and not request.parameters().get("token"):
+            raise PermissionDenied(wrapping.NOTHING_GIVEN)
+        raise rejection_of_unknown(view, request.token)
 
     def _check_guarded(self, plan: Plan, request: Request, view: StateView, record: TokenRecord, grant: Grant) -> None:
         """Reject a request that `_is_permitted` has denied, unless it only needs an approval, and has one."""
@@ -231,30 +231,48 @@ class Authorizer:
 
     def known_token(self, plan: Plan, request: Request, view: StateView) -> TokenRecord | None:
         """Return the record of a rejected request's token, if it is valid."""
-        return self._find_token(request, view) if plan.is_authenticated and request.token else None
+        session = _session_of(request, view) if plan.is_authenticated else None
+        return None if session is None else session.record
 
-    def subject(self, plan: Plan, request: Request, view: StateView, token: TokenRecord | None) -> Subject:
+    def rejected_subject(self, plan: Plan, request: Request, view: StateView) -> Subject:
+        return self.subject(plan, request, view, None, self.known_token(plan, request, view))
+
+    def subject(
+        self, plan: Plan, request: Request, view: StateView, authorized: Authorized | None, token: TokenRecord | None
+    ) -> Subject:
         """Return the data of a request for the audit log, in addition to the request itself."""
-        operation = request.operation
-        if token is not None and self._exists(plan, request, view, token) is False:
+        operation, location, declared = request.operation, plan.location, plan.declaration or _NO_ROUTE
+        if operation is _UPDATE and token is not None and self._exists(plan, request, view, token) is False:
             operation = Operation.CREATE
-        policies = () if token is None else grant_of(view, token).policies if token.entity_id else tuple(token.policies)
-        mount, namespace = plan.location.mount, plan.location.namespace
-        declared = plan.declaration or _NO_ROUTE
-        version = "" if mount is None else view.version_of(mount)
+        if authorized is not None and token is authorized.session.record:
+            policies, shown = authorized.grant.policies, authorized.session.shown
+        else:
+            policies, shown = grant_of(view, token).policies if token is not None and token.entity_id else (), None
         return Subject(
             request,
             operation,
-            mount,
+            location.mount,
             token,
             policies,
             plan.is_authenticated,
-            namespace,
+            location.namespace,
             declared.audited_in_clear,
-            version,
-            ahead_ns=view.ahead_ns and view.ahead_ns + (missed_ns(view, token.arrived_ns) if token else 0),
-            works=declared.works,
+            plan.version or ("" if location.mount is None else view.version_of(location.mount)),
+            view.ahead_ns and view.ahead_ns + (missed_ns(view, token.arrived_ns) if token else 0),
+            declared.works,
+            shown,
         )
+
+
+def _session_of(request: Request, view: StateView) -> Session | None:
+    if not request.token:
+        return None
+    if view.namespace.id:
+        return find_session(view, request.token)
+    session = session_in(view, request.token)
+    if session is None and namespace_id_in(request.token):  # Its policies will deny, and the audit log names it.
+        return find_session(view, request.token)
+    return session
 
 
 def _usable_grant(request: Request, view: StateView, record: TokenRecord) -> Grant:

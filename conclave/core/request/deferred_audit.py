@@ -1,4 +1,4 @@
-"""Audit records that follow the handler: those of a worker's read, and those of a prepared write, which the leader writes.
+"""Audit records that follow the handler: those of a prepared write, which the leader writes.
 
 Both records of a request travel together. Before they are written, the request has had no effect and no response has left.
 """

@@ -16,7 +16,6 @@ from conclave.core.routing.mounts import SYSTEM_PATH
 from conclave.core.routing.namespaces import NAME_CHARACTERS_MAX, ROOT_NAMESPACE, Namespace, namespace_id_in
 from conclave.core.routing.places import Places
 from conclave.core.state.derived import Derived
-from conclave.core.state.doorkeeper import Doorkeeper
 from conclave.core.state.namespace_view import NAMESPACE_SEALED
 from conclave.core.state.view import StateView
 from conclave.formats.text import clean_value
@@ -28,8 +27,6 @@ UNAVAILABLE: Final = "operation unavailable in namespaces"
 NAMESPACE_LOCKED: Final = "API access to this namespace has been locked by an administrator"
 ONLY_IN_ROOT: Final = "operation only available in root namespace"
 UNWRAPPING_PATHS: Final = frozenset({"sys/wrapping/rewrap", "sys/wrapping/unwrap"})
-REPEATED_SELECTIONS: Final = 65_536
-"""Enough for the mounts of thousands of namespaces. It keeps a scan of unknown paths out of the cache."""
 
 _OWN_PATHS: Final = UNWRAPPING_PATHS | {f"auth/token/{verb}-self" for verb in ("lookup", "renew", "revoke")}
 _OBJECT_FIELDS: Final = {
@@ -89,9 +86,7 @@ def _select(root: StateView, key: tuple[str, str]) -> tuple[Namespace, str]:
     return table.descend(namespace, segment)
 
 
-_SELECTED: Final = Derived(
-    _select, (), lambda found: len(found[0].path) + len(found[1]), Doorkeeper(REPEATED_SELECTIONS)
-)
+_SELECTED: Final = Derived(_select, (), lambda found: len(found[0].path) + len(found[1]))
 
 
 def target_id(request: Request, path: str) -> str:

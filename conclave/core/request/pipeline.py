@@ -4,6 +4,7 @@
     authorize   the token, and whether its policies permit this     authorization.py
     audit       the record of the request                           request_audit.py
     run         the engine's handler, with its decoded fields       sdk/engine/
+                or else its earlier response                        remembered.py
     guard       lockout, rate limit and entities of the account     core/login/
                 and role that a login has turned out to have
     complete    the token of a login, a wrapped response            completion.py
@@ -40,6 +41,7 @@ from conclave.core.request.authorization import Authorizer, NeedsApproval, Needs
 from conclave.core.request.completion import Completion, has_content, with_mount_type
 from conclave.core.request.observer import Handled, Observer
 from conclave.core.request.planning import Planner
+from conclave.core.request.remembered import RememberedResponses
 from conclave.core.request.request_audit import Audit
 from conclave.core.request.strangers import check_step
 from conclave.core.routing.engines import Engines
@@ -95,6 +97,7 @@ class Pipeline:
         self.metrics = Metrics()
         self.planner = Planner(self.caches, self.metrics)
         self.authorizer = Authorizer(runtime, self.planner)
+        self.remembered = RememberedResponses(runtime)
         self.completion = Completion(self.metrics.count_token, runtime)
 
     def install_system(self, system: Engine) -> None:
@@ -122,6 +125,7 @@ class Pipeline:
         first = self.caches.reader
         if first is None or first.barrier is not barrier or first.transaction.is_outdated:
             first = self.caches.reader = self.view(Transaction(overlay, uncommitted=False), barrier, now_ns)
+            first.transaction.revision = overlay.revision
         view = self.view(first.transaction, barrier, now_ns)
         view.directories = first.directories
         return view
@@ -145,11 +149,20 @@ class Pipeline:
             if attempt is None:
                 raise
             return self._hold(plan, request, view, audit, need)
-        return self.perform(plan, request, view, token, attempt)
+        is_special = attempt or request.query or request.body or request.is_from_proxy or request.is_masked
+        is_traced = self.observer is not None and self.observer.is_recording(request)
+        if plan.declaration is None or not plan.declaration.is_repeatable or is_special or is_traced:
+            return self.perform(plan, request, view, token, attempt)
+        began_seconds = time.perf_counter()
+        if (response := self.remembered.recall(plan, view)) is None:
+            return self.remembered.compute(RequestContext(plan, request, view, token, self.runtime), self._run)
+        if plan.times is not None:
+            plan.times.observe((time.perf_counter() - began_seconds) * 1e3)
+        return response
 
     def _hold(self, plan: Plan, request: Request, view: StateView, audit: Audit, need: NeedsApproval) -> Response:
         token = use_token(view, need.token)
-        audit.authorized(partial(self.authorizer.subject, plan, request, view), token)
+        audit.authorized(partial(self.authorizer.subject, plan, request, view, None), token)
         if plan.rejection is not None:
             raise plan.rejection()
         try:
@@ -160,27 +173,31 @@ class Pipeline:
     def _authorize(self, plan: Plan, request: Request, view: StateView, audit: Audit) -> TokenRecord | None:
         if not plan.is_authenticated and request.path in self.planner.unaudited_paths and not request.wrap_ttl_seconds:
             return None
-        describe = partial(self.authorizer.subject, plan, request, view)
+        authorizer = self.authorizer
         try:
             if self.observer is None:
-                token = self.authorizer.authorize(plan, request, view)
+                found = authorizer.authorize(plan, request, view)
             else:
-                token = self.observer.authorize(plan, request, partial(self.authorizer.authorize, plan, request, view))
+                found = self.observer.authorize(plan, request, partial(authorizer.authorize, plan, request, view))
         except RequestError as error:
-            audit.denied(lambda: describe(self.authorizer.known_token(plan, request, view)), error)
+            audit.denied(partial(authorizer.rejected_subject, plan, request, view), error)
             raise
-        audit.authorized(describe, token)
+        token = None if found is None else found.record
+        audit.authorized(partial(authorizer.subject, plan, request, view, found), token)
         return token
 
     def perform(
         self, plan: Plan, request: Request, view: StateView, token: TokenRecord | None, attempt: Attempt | None = None
     ) -> Response | Later:
         """Run the handler of an authorized request, and complete its response."""
+        return self._run(RequestContext(plan, request, view, token, self.runtime, attempt))
+
+    def _run(self, context: RequestContext) -> Response | Later:
+        plan, request, view = context.plan, context.request, context.view
         if plan.rejection is not None:
             raise plan.rejection()
         assert plan.engine is not None, "a plan without an engine has a rejection"
         assert plan.declaration is not None, "a plan without a handler has a rejection"
-        context = RequestContext(plan, request, view, token, self.runtime, attempt)
         if not plan.is_authenticated:
             context.check_lockout = self.lockouts.check
             self.lockouts.check(context)

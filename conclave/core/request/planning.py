@@ -12,6 +12,7 @@ from typing import Final
 
 from msgspec import structs
 
+from conclave.caching import BUDGET
 from conclave.core.context.caches import Caches
 from conclave.core.context.plans import Plan
 from conclave.core.context.targets import match_of, normal_of, router_at
@@ -20,7 +21,6 @@ from conclave.core.routing.locations import Location
 from conclave.core.routing.mounts import SYSTEM_PATH
 from conclave.core.routing.places import Places, places_of
 from conclave.core.routing.router import no_handler
-from conclave.core.state.doorkeeper import Doorkeeper
 from conclave.core.state.role import DEMOTED, PATH_DISABLED
 from conclave.core.state.view import StateView
 from conclave.sdk.engine import Declaration, Engine, Match, MountInfo, Operation, Request, Works
@@ -38,8 +38,6 @@ from conclave.telemetry.metrics import Metrics
 
 STILL_LOADING: Final = "this node is still loading the engine of this mount; try again"
 AMBIGUOUS_NAME: Final = "in its normal spelling, this name is the path of another operation; choose another name"
-REPEATED_PATHS: Final = 128
-"""A plan is cached if its path is requested twice among about this many others."""
 
 
 class Planner:
@@ -61,7 +59,6 @@ class Planner:
         self.plan_for_snapshot: Callable[[Plan, Request], Plan] = lambda plan, _: plan
         self._opened = Works.IN_ROOT
         self._caches = caches
-        self._doorkeeper = Doorkeeper(REPEATED_PATHS)
         self._metrics = metrics
         self._while_sealed: dict[str, dict[Operation, Declaration]] = {}
         self._before_init: dict[tuple[str, Operation], Declaration] = {}
@@ -103,7 +100,7 @@ class Planner:
         plan = self._caches.plan_at(key, view)
         if plan is None:
             plan = self._plan_like_another(request, view)
-            if self._doorkeeper.has_seen(key):
+            if BUDGET.admits():
                 self._caches.keep_plan(key, view, plan)
         if plan.declaration is None or plan.declaration.spellings:
             plan = _normalized(plan, request, view)
@@ -173,6 +170,8 @@ class Planner:
             is_costly=declaration.handler_name in engine.costly,
             is_preparable=declaration.handler_name in engine.preparable,
             may_leave=namespace_routing.may_move(request.path),
+            version=view.version_of(mount),
+            may_have_effects=engine.calls_outside or declaration.calls_outside or mount.path == SYSTEM_PATH,
         )
 
     def replan(self, before: Plan, request: Request, root: StateView) -> tuple[Plan, StateView]:

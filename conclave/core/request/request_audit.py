@@ -77,16 +77,6 @@ class RequestAudit(Audit):
         return outcome
 
 
-class ReadAudit(RequestAudit):
-    """Leaves both records of an authorized read to `Runner.respond_to_read`, so that they can join a batch."""
-
-    began_ns = 0
-
-    @override
-    def authorized(self, describe: Describe, token: TokenRecord | None) -> None:
-        self._describe, self.subject, self.began_ns = describe, describe(token), self._broker.now_ns()
-
-
 class SecondaryAudit(RequestAudit):
     """For a secondary, which has no devices: the server's log names who writes.
 

@@ -6,12 +6,10 @@ the reads are not even repeated.
 """
 
 from collections.abc import Callable, Hashable
-from functools import partial
 from typing import Final, Generic, TypeVar
 
 from msgspec import Struct
 
-from conclave.core.state.doorkeeper import Doorkeeper
 from conclave.core.state.view import StateView
 from conclave.storage.state.transaction import Reads
 
@@ -31,56 +29,45 @@ class _Entry(Struct, Generic[V], gc=False):
     read_count: int
     area_ids: tuple[bytes, ...]
     version: int = 0  # of the areas, when the reads were last confirmed; 0: none
+    revision: int = -1  # of the whole state, likewise
 
 
-class Derived(Generic[K, V]):
-    """A function of a namespace's records, with its results in the barrier's caches.
+class Results(Generic[K, V]):
+    """Values that derive from a namespace's records, in the barrier's caches. All callers share them.
 
     Args:
-        function: depends only on its key, and on the records that it gets or lists. All callers share its result, which must
-            not refer to the view. A call that writes or raises is not cached.
         areas: each change of those records also changes a record directly in one of these. Empty: their own directories.
-        size_of: estimates the memory of a result, in bytes.
-        doorkeeper: admits only repeated keys; for a cheap function with many keys.
     """
 
-    def __init__(
-        self,
-        function: Callable[[StateView, K], V],
-        areas: tuple[str, ...],
-        size_of: Callable[[V], int],
-        doorkeeper: Doorkeeper | None = None,
-    ) -> None:
-        self._function = function
+    def __init__(self, areas: tuple[str, ...] = ()) -> None:
         self._areas = areas
-        self._size_of = size_of
-        self._doorkeeper = doorkeeper
 
-    def get(self, view: StateView, key: K) -> V:
-        """Return the function's result for the records of `view`."""
+    def find(self, view: StateView, key: K) -> V | None:
+        """Return a value, if `view` has the records behind it."""
         namespace, transaction = view.namespace, view.transaction
         entry: _Entry[V] | None = view.barrier.caches[self].get((namespace.uuid, key))
         if entry is None or (namespace.seal_ids and view.is_sealed):
-            is_admitted = self._doorkeeper is None or self._doorkeeper.has_seen(key)
-            return self.compute(view, key) if is_admitted else self._function(view, key)
-        version = self._version(view, entry)
-        if not version or version != entry.version:
-            if not transaction.confirms(entry.reads):
-                return self.compute(view, key)
-            entry.version = version or entry.version
+            return None
+        if entry.revision != transaction.revision.number:
+            version = self._version(view, entry)
+            if not version or version != entry.version:
+                if not transaction.confirms(entry.reads):
+                    return None
+                entry.version = version or entry.version
+            entry.revision = transaction.revision.number or entry.revision
         return entry.value
 
-    def compute(self, view: StateView, key: K) -> V:
-        """Call the function, and replace its cached result."""
-        value, reads = view.transaction.record(partial(self._function, view, key))
+    def keep(self, view: StateView, key: K, value: V, reads: Reads | None, size_bytes: int) -> None:
+        """Add or replace a value, with the result of `Transaction.record`. It must not refer to the view."""
         if reads is not None:
-            count = len(reads.tags) + sum(1 + len(found) for *_, found in reads.listings)
-            area_ids = [view.area(name).directory.id for name in self._areas] or reads.prefixes()
-            entry = _Entry(value, reads, count, tuple(area_ids))
+            count = len(reads.tags)
+            for *_, found in reads.listings:
+                count += 1 + len(found)
+            area_ids = [view.area(name).directory.id for name in self._areas] if self._areas else reads.prefixes()
+            entry = _Entry(value, reads, count, tuple(area_ids), 0, view.transaction.revision.number or -1)
             entry.version = self._version(view, entry)
-            size_bytes = _ENTRY_BYTES + count * _READ_BYTES + self._size_of(value)
+            size_bytes += _ENTRY_BYTES + count * _READ_BYTES
             view.barrier.caches[self].put((view.namespace.uuid, key), entry, size_bytes)
-        return value
 
     def _version(self, view: StateView, entry: _Entry[V]) -> int:
         transaction = view.transaction
@@ -88,3 +75,30 @@ class Derived(Generic[K, V]):
         if is_prepared and (entry.read_count <= REPEATED_READS_MAX or not self._areas):
             return 0
         return transaction.version_of(entry.area_ids)
+
+
+class Derived(Results[K, V]):
+    """A function of a namespace's records, with its results.
+
+    Args:
+        function: depends only on its key, and on the records that it gets or lists. A call that writes is not cached.
+        size_of: estimates the memory of a result, in bytes.
+    """
+
+    def __init__(
+        self, function: Callable[[StateView, K], V], areas: tuple[str, ...], size_of: Callable[[V], int]
+    ) -> None:
+        super().__init__(areas)
+        self._function = function
+        self._size_of = size_of
+
+    def get(self, view: StateView, key: K) -> V:
+        """Return the function's result for the records of `view`."""
+        value = self.find(view, key)
+        return self.compute(view, key) if value is None else value
+
+    def compute(self, view: StateView, key: K) -> V:
+        """Call the function, and replace its cached result."""
+        value, reads = view.transaction.record(self._function, view, key)
+        self.keep(view, key, value, reads, self._size_of(value))
+        return value

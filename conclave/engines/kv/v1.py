@@ -58,7 +58,7 @@ class KvV1(SecretStore):
         ctx.emit("kv-v1/write", name)
         return Response()
 
-    @operation("{path...}", read=True, invalidated_by=("kv-v1/write", "kv-v1/delete"))
+    @operation("{path...}", read=True, invalidated_by=("kv-v1/write", "kv-v1/delete"), is_repeatable=True)
     def read(self, ctx: Context, path: str) -> Response:
         """Read a secret."""
         data = None if not path or path.endswith("/") else ctx.storage.get(f"data/{path}")

@@ -224,7 +224,7 @@ class Kv(SecretStore):
 
     # data
 
-    @operation("data/{path...}", read=ReadVersion)
+    @operation("data/{path...}", read=ReadVersion, is_repeatable=True)
     def read(self, ctx: Context, path: str, body: ReadVersion) -> Response:
         """Read a version of a secret, the newest by default."""
         secret = load(ctx, path)
@@ -239,7 +239,7 @@ class Kv(SecretStore):
             return Response(Raw(b'{"data":null,"metadata":' + about + b"}"), status=404)
         data = data_of(ctx.storage, path, secret, number)
         ctx.note_use(reports.VERSIONED, path)
-        return Response(Raw(b'{"data":%b,"metadata":%b}' % (data, about)))
+        return Response(Raw(b'{"data":%b,"metadata":%b}' % (data, about)), depends_on_time=bool(version.deletion_ns))
 
     @operation("data/{path...}", update=Write, body_bytes_max=SENT_BYTES_MAX)
     def write(self, ctx: Context, path: str, body: Write) -> Response:

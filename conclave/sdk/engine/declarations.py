@@ -47,6 +47,7 @@ class Declaration(Struct, frozen=True):
     spellings: tuple[tuple[str, Spelling], ...] = ()  # by placeholder; `Engine` adds those that it lists
     storage_bound: str = ""
     works: Works = Works.IN_ROOT
+    is_repeatable: bool = False
 
 
 _DECLARATIONS: Final = "__conclave_operations__"
@@ -81,6 +82,7 @@ def operation(
     invalidated_by: tuple[str, ...] = (),
     storage_bound: str = "",
     works: Works = Works.IN_ROOT,
+    is_repeatable: bool = False,
 ) -> Callable[[Handler], Handler]:
     """Declare a method as the handler of one or more operations of a path.
 
@@ -117,6 +119,8 @@ def operation(
         invalidated_by: the types of the events that outdate its response. A proxy that may get them all can cache it.
         storage_bound: what an operation without authentication stores although it returns no token, and what limits that.
         works: where else a route of `sys/` works, such as in namespaces or on a secondary.
+        is_repeatable: whether a read without a query depends only on its path, its mount and the records that it gets; not on
+            the client. The server may then repeat a response of `raw_json`, unless that has `depends_on_time`.
 
     Raises:
         TypeError: the method does not match the declaration.
@@ -160,6 +164,7 @@ def operation(
                 invalidated_by=invalidated_by,
                 storage_bound=storage_bound,
                 works=works,
+                is_repeatable=is_repeatable,
             )
             _check(declared, handler)
             with_declarations(handler, declared)
@@ -188,6 +193,8 @@ def _check(declared: Declaration, handler: Callable[..., Any]) -> None:
         raise TypeError(f"{where}: only an operation without a token can have person_seconds")
     if declared.storage_bound and (declared.authenticated or not declared.writes):
         raise TypeError(f"{where}: only an operation that writes without a token can have storage_bound")
+    if declared.is_repeatable and (declared.operation is not Operation.READ or declared.writes):
+        raise TypeError(f"{where}: only a read that does not write can have is_repeatable")
     works, pattern = declared.works, declared.pattern
     if works and (fault := fault_of(works, pattern, is_local=declared.is_local, authenticated=declared.authenticated)):
         raise TypeError(f"{where}: {fault}")

@@ -5,7 +5,7 @@ from typing import Final, TypeAlias
 
 from msgspec import Struct
 
-from conclave.core.audit.batches import BatchLines
+from conclave.core.audit.records import BatchLines
 from conclave.core.prepared.messages import PreparedWrite
 from conclave.core.uses.notes import Note
 from conclave.sdk.engine import Request

@@ -9,12 +9,12 @@ import time
 from collections.abc import Sequence
 from typing import Final
 
-from conclave.core.audit.batches import BatchLines
 from conclave.core.audit.broker import AuditDevice
 from conclave.core.audit.chain.links import Linker
 from conclave.core.audit.devices import joined
 from conclave.core.audit.file_device import OPEN_FLAGS, file_id_of, take_back
 from conclave.core.audit.options import destination
+from conclave.core.audit.records import BatchLines
 from conclave.core.audit.shared_file import WRITING, WRITTEN, WRITTEN_SLOWLY, Slot, Slots, tag_in_epoch
 from conclave.core.audit.threaded_file import SLOW_SECONDS, Rate
 from conclave.storage.barrier.cipher import Barrier

@@ -111,10 +111,6 @@ class LocalState:
             return False
         return True
 
-    def wall_ns(self) -> int:
-        """Return the core's wall clock."""
-        return max(self._now_ns, self._boot_ns() + self._offset_ns) - self.pipeline.ahead_ns
-
     def use(self, generation: int, rules: VaultRules) -> None:
         """Adopt the keys and settings of a configuration."""
         self.generation = generation

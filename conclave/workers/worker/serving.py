@@ -1,6 +1,6 @@
 """Serves a worker's requests.
 
-    read                  ─▶ rate limit ─▶ read lease or barrier ─▶ handler ─▶ audit records ─▶ response
+    read                  ─▶ rate limit ─▶ a batch (`reads.py`)
     preparable write      ─▶ rate limit ─▶ handler ─▶ commit by the leader ─▶ response
     anything else         ─▶ the main process
 
@@ -15,50 +15,36 @@ from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import Any, Final
 
-from msgspec import Struct, structs
+from msgspec import structs
 
-from conclave.core.audit.batches import ReadBatch
-from conclave.core.audit.large_records import is_large_response
-from conclave.core.audit.records import Subject
 from conclave.core.context.plans import Plan
 from conclave.core.prepared.prefetch import Prefetcher
 from conclave.core.prepared.preparer import Preparer
 from conclave.core.prepared.runtime import NeedsPrefetch
 from conclave.core.request import outcomes
 from conclave.core.request.authorization import NeedsLeader
-from conclave.core.request.deferred_audit import DeferredAudit
 from conclave.core.request.outcomes import Done, Outcome, with_headers
 from conclave.core.request.pacing import Pacer
 from conclave.core.request.pipeline import SYSTEM_ENGINE
+from conclave.core.request.reading import Read
 from conclave.core.request.slow_log import Place, SlowLog
 from conclave.core.routing.mounts import SYSTEM_PATH
 from conclave.core.state.view import StateView
-from conclave.sdk.engine import Later, Request, Response
-from conclave.sdk.errors import RequestError, forget_frames
+from conclave.sdk.engine import Request, Response
+from conclave.sdk.errors import RequestError
 from conclave.storage.errors import LimitExceeded, StorageError
 from conclave.system.routes.policies import CapabilityOperations
 from conclave.system.routes.preflight import PreflightOperations
 from conclave.system.routes.topics import Topics
 from conclave.workers.ipc.channel import Channel
-from conclave.workers.ipc.messages import DONE, Barrier, Borrow, Commit, Count, Relay, Reply, Verdict
+from conclave.workers.ipc.messages import Borrow, Commit, Count, Relay, Reply, Verdict
 from conclave.workers.ipc.streams import Offers, Pulled
 from conclave.workers.worker.local_state import LocalState
-from conclave.workers.worker.recording import Recording, WorkerRead
+from conclave.workers.worker.reads import WorkerReads
 
 log = logging.getLogger(__name__)
 
-APPLY_SECONDS: Final = 0.001
-"""How long reads wait for entries that the main process is applying. A barrier would take longer."""
 _RESULTS: Final = {Verdict.DONE: "committed", Verdict.REJECTED: "rejected", Verdict.REDO: "repeated"}
-
-
-class _Unconfirmed(Struct):
-    """A read that waits for a barrier. Its route holds while `position` is that of the local state."""
-
-    request: Request
-    done: Done
-    route: tuple[Plan, Request, StateView]
-    position: tuple[int, int, int]
 
 
 class WorkerSystem(Topics):
@@ -82,36 +68,39 @@ class Serving:
         system = local.pipeline.engines[SYSTEM_ENGINE]
         self._system_paths = tuple(SYSTEM_PATH + each.pattern.partition("{")[0] for each in system.declarations())
         self.preparer = Preparer(local.pipeline, self._borrow, lambda: local.is_leading)
-        self._prefetcher = Prefetcher(self._spawn)
-        self._pacer = Pacer(local.http_rules.send_responses)
+        self._prefetcher = Prefetcher(self.spawn)
+        self.pacer = Pacer(local.http_rules.send_responses)
         self.slow_log = SlowLog(time.monotonic, self._place_of, local.pipeline.metrics.slow_steps.add)
-        self._reads: list[_Unconfirmed] = []  # these wait for the next barrier
-        self._batch = ReadBatch(Recording(local, channel, self._relay).record)
+        self._reads = WorkerReads(self, local, channel)
+        self.handle = self._reads.handle
         self._tasks: set[asyncio.Task[None]] = set()
 
-    def handle(self, request: Request, done: Done) -> None:
-        """Serve a request: `done` gets its outcome exactly once."""
+    def dispatch(self, request: Request, done: Done) -> None:
+        """Plan a request, and choose who serves it."""
         if not self._is_for_main(request):
             self.attempt(self._dispatch, request, done)
         elif self._pipeline.observer is None:
-            self._relay(request, done)
+            self.relay(request, done)
         else:
-            self._pipeline.observer.run(self._relay, request, done)
+            self._pipeline.observer.run(self.relay, request, done)
 
-    def attempt(self, step: Callable[[Request, Done], Outcome | None], request: Request, done: Done) -> None:
-        """Run a step, which returns the outcome or arranges for `done` to be called. If it raises, relay the request."""
+    def attempt(self, step: Callable[[Request, Done], None], request: Request, done: Done) -> None:
+        """Run a step, which arranges for `done` to be called. If it raises, relay the request."""
         if (observer := self._pipeline.observer) is not None and not observer.is_running(request):
             observer.run(partial(self.attempt, step), request, done)
             return
         began = self.slow_log.now()
         try:
-            outcome = step(request, done)
+            step(request, done)
         except Exception as error:  # noqa: BLE001  # the edge of a request
-            self._give_up(request, done, error)
-        else:
-            if outcome is not None:
-                done(outcome)
+            self.give_up(request, done, error)
         self.slow_log.ended(request, began)
+
+    def spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        task = asyncio.create_task(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        return task
 
     def _is_for_main(self, request: Request) -> bool:
         """Tell whether the path is in a part of `sys/` that this process lacks."""
@@ -123,14 +112,15 @@ class Serving:
         except NeedsLeader:
             return self._pipeline.planner.place_of(request, None)
 
-    def _give_up(self, request: Request, done: Done, error: Exception) -> None:
+    def give_up(self, request: Request, done: Done, error: Exception) -> None:
+        """Relay a request that has failed here."""
         if isinstance(error, StorageError) and not isinstance(error, LimitExceeded):
             self._local.mirror.close()
         elif not isinstance(error, (NeedsLeader, RequestError, LimitExceeded)):
             log.error("a request failed in a worker", exc_info=error, extra={"request_id": request.id})
-        self._relay(request, done)
+        self.relay(request, done)
 
-    def _dispatch(self, request: Request, done: Done, *, is_confirmed: bool = False) -> Outcome | None:
+    def _dispatch(self, request: Request, done: Done) -> None:
         local = self._local
         plan, routed, view = self._pipeline.planner.route(request, local.view())
         if self._pipeline.observer is not None:
@@ -143,19 +133,16 @@ class Serving:
             or (request.body and local.recorder is not None and local.recorder.is_too_large(request))
             or (plan.writes and not self.preparer.wants(plan, request))
         ):
-            self._relay(request, done)
+            self.relay(request, done)
         elif local.rate_limits.has_limits and not request.is_counted and self._is_limited(plan, routed, view):
             self._channel.request(Count(request), partial(self._counted, request, done))
-        elif plan.writes and self._pacer.admit(is_costly=plan.is_costly):
+        elif plan.writes and self.pacer.admit(is_costly=plan.is_costly):
             self._write(request, done)
         elif plan.writes:
             write = partial(self.attempt, self._write, request, done)
-            self._pacer.defer(write, is_costly=plan.is_costly)
-        elif local.has_read_lease or is_confirmed:
-            return self._read(plan, routed, view, request, done)
+            self.pacer.defer(write, is_costly=plan.is_costly)
         else:
-            self._read_later(_Unconfirmed(request, done, (plan, routed, view), self._position))
-        return None
+            self._reads.add(Read(request, done))
 
     # -- rate limits --
 
@@ -171,102 +158,6 @@ class Serving:
         else:
             request.is_counted = True
             self.attempt(self._dispatch, request, with_headers(done, outcome.headers))
-
-    # -- reads --
-
-    def _read_later(self, read: _Unconfirmed) -> None:
-        if not self._reads:
-            asyncio.get_running_loop().call_later(APPLY_SECONDS if self._local.is_leading else 0, self._confirm_reads)
-        self._reads.append(read)
-
-    def _confirm_reads(self) -> None:
-        waiting, self._reads = self._reads, []
-        if self._local.is_leading and self._local.follow() and self._local.has_read_lease:
-            self._passed_barrier(waiting, DONE)
-        else:
-            self._channel.request(Barrier(), partial(self._passed_barrier, waiting))
-            self._channel.flush()
-
-    def _passed_barrier(self, waiting: list[_Unconfirmed], reply: Reply) -> None:
-        if reply.verdict is not Verdict.DONE:
-            for read in waiting:
-                if reply.verdict is Verdict.REDO:  # The main process redirects it.
-                    self._relay(read.request, read.done)
-                else:
-                    read.done(outcomes.decode(reply.data))
-            return
-        is_current = self._local.follow()
-        for read in waiting:
-            if is_current and read.position == self._position:
-                self.attempt(partial(self._read, *read.route), read.request, read.done)
-            else:
-                self.attempt(partial(self._dispatch, is_confirmed=True), read.request, read.done)
-
-    @property
-    def _position(self) -> tuple[int, int, int]:
-        """Changes with everything that a route depends on."""
-        local = self._local
-        return local.generation, local.mirror.resets, local.mirror.overlay.applied_index
-
-    def _read(self, plan: Plan, routed: Request, view: StateView, request: Request, done: Done) -> Outcome | None:
-        audit = DeferredAudit(has_devices=self._local.recorder is not None)
-        self._pacer.read_count += 1
-        result: Outcome | Later
-        try:
-            result = self._pipeline.serve(plan, routed, view, audit)
-        except RequestError as error:
-            if audit.has_devices and audit.subject is None:
-                raise  # The main process records denied tokens.
-            forget_frames(error)
-            result = error
-        subject = audit.subject
-        if isinstance(result, (Response, RequestError)):
-            return result if subject is None else self._release(subject, view.wall_ns, result, request, done)
-        release = partial(self._release, subject, view.wall_ns)
-        self._spawn(self.slow_log.watch(self._finish(result, release, self._version, request, done), request))
-        return None
-
-    def _spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
-        task = asyncio.create_task(work)
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
-        return task
-
-    @property
-    def _version(self) -> tuple[int, int]:
-        """Changes with the rules, and when the mirror starts again; a read must not span either."""
-        return self._local.generation, self._local.mirror.resets
-
-    async def _finish(
-        self,
-        work: Later,
-        release: Callable[[Outcome, Request, Done], Outcome | None],
-        version: tuple[int, int],
-        request: Request,
-        done: Done,
-    ) -> None:
-        outcome: Outcome
-        try:
-            outcome = await work
-        except RequestError as error:
-            forget_frames(error)
-            outcome = error
-        except Exception as error:  # noqa: BLE001  # the edge of a request
-            self._give_up(request, done, error if version == self._version else NeedsLeader())
-            return
-        self._local.status()
-        self.attempt(partial(release, outcome) if version == self._version else self._relay, request, done)
-
-    def _release(
-        self, subject: Subject | None, began_ns: int, outcome: Outcome, request: Request, done: Done
-    ) -> Outcome | None:
-        """Return the outcome of a read, or have it recorded first."""
-        if subject is None:
-            return outcome
-        if isinstance(outcome, Response) and is_large_response(outcome):
-            raise NeedsLeader  # The main process hashes it in a thread.
-        self._batch.add(WorkerRead(subject, began_ns, outcome, done, request, self._local.generation))
-        return None
 
     # -- writes --
 
@@ -301,11 +192,12 @@ class Serving:
 
     def _conclude(self, request: Request, done: Done, outcome: Outcome, reply: Reply) -> None:
         if reply.verdict is Verdict.REDO:
-            self._relay(request, done)
+            self.relay(request, done)
         else:
             done(outcome if reply.verdict is Verdict.DONE else outcomes.decode(reply.data))
 
-    def _relay(self, request: Request, done: Done) -> None:
+    def relay(self, request: Request, done: Done) -> None:
+        """Let the main process serve a request."""
         message = Relay(request)
         if request.upload is not None:
             message = Relay(structs.replace(request, upload=None), self.uploads.add(request.upload))

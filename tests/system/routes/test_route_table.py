@@ -111,7 +111,7 @@ class Probes:
         return bool(handled)
 
     def subject(self, plan, request):
-        return self.pipeline.authorizer.subject(plan, request, self.view, None)
+        return self.pipeline.authorizer.subject(plan, request, self.view, None, None)
 
     def is_audited(self, plan, request):
         calls = []

@@ -88,11 +88,11 @@ def test_both_processes_continue_one_chain_without_a_message(worker, file, prefi
     worker.run(enable(worker.fake, file, prefix=prefix))
 
     for in_main in (False, True, False):
-        together(worker, [PATH] * (batches.READS_MAX + 1), in_main=in_main)
+        together(worker, [PATH] * (reading.READS_MAX + 1), in_main=in_main)
     lines = file.read_bytes().splitlines(keepends=True)
 
     assert worker.sent == []
-    assert sum(PATH.encode() in line for line in lines) == 6 * (batches.READS_MAX + 1)
+    assert sum(PATH.encode() in line for line in lines) == 6 * (reading.READS_MAX + 1)
     assert finding(worker, file) is None
     assert worker.run(proof_of(worker.fake)).first(b"".join(lines[:-1]))[0] == "cut off"
 

@@ -1,0 +1,262 @@
+"""The one way to read, in the main process and in workers.
+
+    queue ─▶ view ─▶ plans ─▶ read lease or barrier ─▶ `Pipeline.serve` for each ─▶ audit write ─▶ responses
+
+The reads of one iteration of the event loop share all steps but `serve`. A read has no effect, so both its audit records can
+follow its handler. No callback runs between the view and the audit write, so keys, state and devices stay the same.
+"""
+
+import asyncio
+import logging
+from abc import ABC, abstractmethod
+from collections import deque
+from collections.abc import Callable, Iterable, Mapping
+from contextvars import copy_context
+from functools import partial
+from typing import ClassVar, Final, TypeGuard
+
+from msgspec import Struct, field
+
+from conclave.core.audit.large_records import LARGE_BODY_BYTES, is_large_response
+from conclave.core.audit.records import BatchLines, Style, Subject, request_record, response_record
+from conclave.core.context.plans import Plan
+from conclave.core.request.outcomes import Done, Outcome
+from conclave.core.request.pacing import Pacer
+from conclave.core.request.pipeline import Pipeline
+from conclave.core.request.request_audit import Describe, RequestAudit
+from conclave.core.request.slow_log import BLOCKING_SECONDS_MAX, SlowLog
+from conclave.core.routing.mounts import SYSTEM_PATH
+from conclave.core.state.view import StateView
+from conclave.core.tokens.store import TokenRecord
+from conclave.sdk.engine import Later, Operation, Request, Response
+from conclave.sdk.errors import RequestError, forget_frames
+
+log = logging.getLogger(__name__)
+
+READS_MAX: Final = 64
+SECONDS_MAX: Final = 0.01
+"""A batch ends at either limit, so that heartbeats stay on time."""
+_READ: Final = Operation.READ
+
+
+class Read(Struct):
+    """A request that changes nothing. It is also the `Audit` that keeps the data for its records.
+
+    Attributes:
+        is_confirmed: whether it has passed a read barrier.
+        is_audited: whether there were devices when it was served, at `began_ns`.
+        own_audit: has its records instead, because they cannot join a batch.
+    """
+
+    request: Request
+    done: Done
+    is_confirmed: bool = False
+    is_audited: bool = False
+    began_ns: int = 0
+    plan: Plan | None = None
+    subject: Subject | None = None
+    denial: RequestError | None = None
+    own_audit: RequestAudit | None = None
+
+    def authorized(self, describe: Describe, token: TokenRecord | None) -> None:
+        if self.is_audited:
+            self.subject = describe(token)
+
+    def denied(self, describe: Callable[[], Subject], error: RequestError) -> None:
+        if self.is_audited:
+            self.subject, self.denial = describe(), error
+
+
+class Batch(Struct):
+    """The reads of one iteration.
+
+    Attributes:
+        is_current: whether the read lease has held after the arrival of these reads, for the state of `view`.
+        styles: of the audit devices, by their paths; None without any.
+        lines: two for each of `audited`.
+        afterwards: the steps of reads that leave the batch.
+    """
+
+    view: StateView
+    is_current: bool
+    styles: Mapping[str, Style] | None
+    lines: BatchLines = {}
+    audited: list[tuple[Read, Outcome]] = []
+    unaudited: list[tuple[Read, Outcome]] = []
+    unconfirmed: list[Read] = []
+    afterwards: deque[Callable[[], None]] = field(default_factory=deque)
+
+    def add(self, read: Read, outcome: Outcome, now_ns: int) -> None:
+        """Keep an outcome with its records. If this raises, nothing is kept."""
+        subject, denial, formatted = read.subject, read.denial, []
+        if subject is None or self.styles is None:
+            self.unaudited.append((read, outcome))
+            return
+        for path, style in self.styles.items():
+            first = style.line(request_record(subject, read.began_ns, style, denial))
+            second = style.line(response_record(subject, now_ns, style, outcome, is_admitted=denial is None))
+            formatted.append((path, (first, second)))
+        for path, lines in formatted:
+            self.lines.setdefault(path, []).extend(lines)
+        self.audited.append((read, outcome))
+
+
+class Reader(ABC):
+    """Serves the reads of one process. A subclass connects it to that process's state, consensus and devices.
+
+    Args:
+        dispatch: takes any request, counts it for rate limits, and passes a read on to `add`.
+    """
+
+    has_all_routes: ClassVar[bool]
+
+    def __init__(
+        self, pipeline: Pipeline, pacer: Pacer, slow_log: SlowLog, dispatch: Callable[[Request, Done], None]
+    ) -> None:
+        self._pipeline = pipeline
+        self._pacer = pacer
+        self._slow_log = slow_log
+        self._dispatch = dispatch
+        self._waiting: deque[Read] = deque()
+        self._is_scheduled = False
+
+    def handle(self, request: Request, done: Done) -> None:
+        """Serve any request: `done` gets its outcome exactly once. A probable read is only planned in its batch."""
+        pipeline = self._pipeline
+        is_plain = not (request.body or request.arrived_sealed or request.path.startswith(SYSTEM_PATH))
+        if request.operation is _READ and is_plain and not (pipeline.rate_limiter.has_limits or pipeline.observer):
+            self.add(Read(request, done))
+        else:
+            self._dispatch(request, done)
+
+    def add(self, read: Read) -> None:
+        """Serve a read with the next batch."""
+        self._waiting.append(read)
+        if not self._is_scheduled:
+            self._schedule()
+
+    def confirmed(self, reads: list[Read]) -> None:
+        """Serve reads that have passed a barrier, before any others."""
+        for read in reads:
+            read.is_confirmed = True
+        self._waiting.extendleft(reversed(reads))
+        self._schedule()
+
+    def _schedule(self) -> None:
+        if self._waiting and not self._is_scheduled:
+            self._is_scheduled = True
+            asyncio.get_running_loop().call_soon(self._serve_next)
+
+    def _serve_next(self) -> None:
+        try:
+            if (batch := self._begin()) is None:
+                for _ in range(min(len(self._waiting), READS_MAX)):
+                    read = self._waiting.popleft()
+                    self._dispatch(read.request, read.done)
+            else:
+                self._fill(batch)
+                self._end(batch)
+        finally:
+            self._is_scheduled = False
+            self._schedule()
+
+    def _fill(self, batch: Batch) -> None:
+        waiting, observer, now = self._waiting, self._pipeline.observer, self._slow_log.now
+        is_audited, wall_ns = batch.styles is not None, batch.view.wall_ns
+        first = began = now()
+        for _ in range(min(len(waiting), READS_MAX)):
+            read = waiting.popleft()
+            read.is_audited, read.began_ns = is_audited, wall_ns
+            if observer is None:
+                self._serve(read, batch)
+            else:
+                observer.run(lambda *_, read=read: self._serve(read, batch), read.request, read.done)
+            if (ended := now()) - began > BLOCKING_SECONDS_MAX:
+                self._slow_log.ended(read.request, began)
+            if (began := ended) - first > SECONDS_MAX:
+                break
+
+    def _serve(self, read: Read, batch: Batch) -> None:
+        pipeline, request = self._pipeline, read.request
+        result: Outcome | Later
+        try:
+            plan, routed, view = pipeline.planner.route(request, batch.view)
+            if plan.writes or plan.is_local or plan.is_loading or (plan.rejection and not self.has_all_routes):
+                batch.afterwards.append(partial(self._dispatch, request, read.done))
+                return
+            if not (batch.is_current or read.is_confirmed):
+                batch.unconfirmed.append(read)
+                return
+            read.plan = plan
+            self._pacer.read_count += 1
+            if plan.may_have_effects or len(request.body) > LARGE_BODY_BYTES:
+                read.own_audit = self._own_audit()
+            try:
+                result = pipeline.serve(plan, routed, view, read.own_audit or read)
+            except RequestError as error:
+                forget_frames(error)
+                result = error
+            if read.own_audit is None and fits_batch(read, result):
+                batch.add(read, result, read.began_ns)
+            else:
+                batch.afterwards.append(partial(copy_context().run, self._finish_alone, read, result))
+        except Exception as error:  # noqa: BLE001  # the edge of a request: the others go on
+            batch.afterwards.append(partial(copy_context().run, self._fail, read, error))
+
+    def _end(self, batch: Batch) -> None:
+        if batch.unconfirmed:
+            self._confirm(batch.unconfirmed)
+        recorded = self._record(batch) if batch.audited else ()
+        while batch.afterwards:
+            try:
+                batch.afterwards.popleft()()
+            except Exception:  # as in respond()
+                log.exception("a response failed")
+        respond(recorded)
+        respond(batch.unaudited)
+
+    @abstractmethod
+    def _begin(self) -> Batch | None:
+        """Return an empty batch; None if `dispatch` would now reject, hold or pass on each read."""
+
+    @abstractmethod
+    def _confirm(self, reads: list[Read]) -> None:
+        """Pass reads to `confirmed` after a read barrier, or end them; in a later iteration."""
+
+    @abstractmethod
+    def _own_audit(self) -> RequestAudit | None:
+        """Return an audit that records a request before its handler runs, if this process can."""
+
+    @abstractmethod
+    def _record(self, batch: Batch) -> Iterable[tuple[Read, Outcome]]:
+        """Write the lines; return the outcomes that may leave now, and take over the others. It must not raise."""
+
+    @abstractmethod
+    def _finish_alone(self, read: Read, result: Outcome | Later) -> None:
+        """Record and pass on a result that does not fit a batch."""
+
+    @abstractmethod
+    def _fail(self, read: Read, error: Exception) -> None:
+        """Take over a read that needs the leader, or has failed unexpectedly."""
+
+
+def fits_batch(read: Read, result: Outcome | Later) -> TypeGuard[Outcome]:
+    """Tell whether a result is complete, and quick to hash."""
+    if isinstance(result, Response):
+        return read.subject is None or (result.download is None and not is_large_response(result))
+    return isinstance(result, RequestError)
+
+
+def respond(outcomes: Iterable[tuple[Read, Outcome]]) -> None:
+    for read, outcome in outcomes:
+        try:
+            read.done(outcome)
+        except Exception:  # the edge of a request: the others must get their responses
+            log.exception("a response failed")
+
+
+def with_errors(outcomes: list[tuple[Read, Outcome]], errors: Mapping[int, Outcome]) -> list[tuple[Read, Outcome]]:
+    """Replace the outcomes at some positions, because their records were not written."""
+    for position, error in errors.items():
+        outcomes[position] = outcomes[position][0], error
+    return outcomes

@@ -1,0 +1,79 @@
+"""The responses of operations that depend only on their records (`Declaration.is_repeatable`).
+
+Each is kept encrypted under a key of this process, with its hashed forms for the audit log. A request reaches this module
+only after its authorization. The entries are in the barrier's caches, so they share the budget, and go at a seal.
+"""
+
+from collections.abc import Callable
+from itertools import count
+from typing import Any, Final
+
+from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+from msgspec import Raw, Struct
+
+from conclave.caching import BUDGET
+from conclave.core.context.plans import Plan
+from conclave.core.context.request_context import RequestContext, Runtime
+from conclave.core.routing.mounts import Mount
+from conclave.core.state.derived import Results
+from conclave.core.state.view import StateView
+from conclave.sdk.engine import Later, Lease, MountInfo, Response
+from conclave.sdk.engine.reports import Stored
+
+DATA_BYTES_MAX: Final = 32 << 10
+"""Larger responses would displace many others."""
+_NONCE_BYTES: Final = 12
+_ENTRY_BYTES: Final = 600
+_QUOTE_BYTES: Final = 40
+"""A hashed string has about 80 characters."""
+
+
+class _Kept(Struct, gc=False):
+    mount: Mount
+    info: MountInfo | None
+    nonce: bytes
+    encrypted: bytes
+    lease: Lease | None
+    used: tuple[tuple[Stored, str], ...]
+    hashed: dict[Any, Raw]
+
+
+class RememberedResponses:
+    """The responses of one process, by their paths."""
+
+    def __init__(self, runtime: Runtime) -> None:
+        self._runtime = runtime
+        self._results: Results[str, _Kept] = Results()
+        self._cipher = AESGCM(AESGCM.generate_key(256))
+        self._nonces = count()
+
+    def recall(self, plan: Plan, view: StateView) -> Response | None:
+        """Return the response to a read without fields, if its records and its mount are unchanged."""
+        location = plan.location
+        kept = self._results.find(view, location.path)
+        if kept is None or kept.mount != location.mount or kept.info != plan.info:
+            return None
+        if (uses := self._runtime.uses) is not None:
+            for stored, name in kept.used:
+                uses.add(kept.mount.uuid, stored, name, view.now_ns - view.ahead_ns)
+        data = Raw(self._cipher.decrypt(kept.nonce, kept.encrypted, None))
+        return Response(data, None, kept.lease, mount_type=kept.mount.type, hashed_data=kept.hashed)
+
+    def compute(self, context: RequestContext, run: Callable[[RequestContext], Response | Later]) -> Response | Later:
+        """Run the handler of such a read, and keep a response that has only JSON text."""
+        if not BUDGET.admits():
+            return run(context)
+        view, plan, mount = context.view, context.plan, context.plan.location.mount
+        response, reads = view.transaction.record(run, context)
+        if not isinstance(response, Response) or not isinstance(response.data, Raw) or mount is None:
+            return response
+        is_plain = response == Response(response.data, None, response.lease, mount_type=mount.type)
+        if is_plain and memoryview(response.data).nbytes <= DATA_BYTES_MAX:
+            data, nonce = bytes(response.data), next(self._nonces).to_bytes(_NONCE_BYTES)
+            kept = _Kept(
+                mount, plan.info, nonce, self._cipher.encrypt(nonce, data, None), response.lease, context.used, {}
+            )
+            size_bytes = _ENTRY_BYTES + 2 * len(plan.location.path) + len(data) + _QUOTE_BYTES * data.count(b'"')
+            self._results.keep(view, plan.location.path, kept, reads, size_bytes)
+            response.hashed_data = kept.hashed
+        return response

@@ -1,0 +1,141 @@
+"""A worker's side of `core/request/reading.py`: its mirror, the main process's barriers, and the shared audit files."""
+
+import asyncio
+import time
+from collections.abc import Coroutine, Iterable
+from functools import partial
+from typing import Any, Final, Protocol
+
+import msgspec
+from typing_extensions import override
+
+from conclave.core.audit.broker import count_batch
+from conclave.core.request import outcomes
+from conclave.core.request.authorization import NeedsLeader
+from conclave.core.request.outcomes import Done, Outcome
+from conclave.core.request.pacing import Pacer
+from conclave.core.request.reading import Batch, Read, Reader, fits_batch, respond, with_errors
+from conclave.core.request.slow_log import SlowLog
+from conclave.sdk.engine import Later, Request, Response
+from conclave.sdk.errors import RequestError, forget_frames
+from conclave.workers.ipc.channel import Channel
+from conclave.workers.ipc.messages import REDO, Barrier, Record, Reply, Verdict
+from conclave.workers.worker.local_state import LocalState
+
+APPLY_SECONDS: Final = 0.001
+"""How long reads wait for entries that the main process is applying. A barrier would take longer."""
+_decode_errors = msgspec.msgpack.Decoder(dict[int, bytes]).decode
+
+
+class Worker(Protocol):
+    """`serving.Serving`, which documents these members."""
+
+    pacer: Pacer
+    slow_log: SlowLog
+
+    def dispatch(self, request: Request, done: Done) -> None: ...
+    def relay(self, request: Request, done: Done) -> None: ...
+    def give_up(self, request: Request, done: Done, error: Exception) -> None: ...
+    def spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]: ...
+
+
+class WorkerReads(Reader):
+    """The reads of one worker. The main process serves again what fails here."""
+
+    has_all_routes = False
+
+    def __init__(self, worker: Worker, local: LocalState, channel: Channel) -> None:
+        super().__init__(local.pipeline, worker.pacer, worker.slow_log, worker.dispatch)
+        self._worker = worker
+        self._local = local
+        self._channel = channel
+        self._version = 0, 0  # of the last batch: it changes with the rules, and when the mirror starts again
+
+    @override
+    def _begin(self) -> Batch | None:
+        local = self._local
+        try:
+            view = local.view()
+        except NeedsLeader:
+            return None
+        self._version = local.generation, local.mirror.resets
+        return Batch(view, local.has_read_lease, None if local.recorder is None else local.recorder.styles)
+
+    @override
+    def _confirm(self, reads: list[Read]) -> None:
+        if self._local.is_leading:
+            asyncio.get_running_loop().call_later(APPLY_SECONDS, self._confirm_now, reads)
+        else:
+            self._confirm_now(reads)
+
+    def _confirm_now(self, reads: list[Read]) -> None:
+        if self._local.is_leading and self._local.follow() and self._local.has_read_lease:
+            self.confirmed(reads)
+        else:
+            self._channel.request(Barrier(), partial(self._passed_barrier, reads))
+            self._channel.flush()
+
+    def _passed_barrier(self, reads: list[Read], reply: Reply) -> None:
+        if reply.verdict is Verdict.DONE:
+            self.confirmed(reads)
+        else:
+            self._refused(reads, reply)
+
+    def _refused(self, reads: Iterable[Read], reply: Reply) -> None:
+        for read in reads:
+            if reply.verdict is Verdict.REDO:
+                self._worker.relay(read.request, read.done)
+            else:
+                respond([(read, outcomes.decode(reply.data))])
+
+    @override
+    def _own_audit(self) -> None:
+        return None
+
+    @override
+    def _record(self, batch: Batch) -> Iterable[tuple[Read, Outcome]]:
+        local, count, began_seconds = self._local, len(batch.audited), time.perf_counter()
+        if local.status() is None or local.generation != self._version[0]:
+            self._recorded(batch.audited, REDO)
+        elif left := local.audit_files.write(batch.lines, 2 * count):
+            message = Record(local.generation, left, count, is_taken=len(left) < len(batch.lines))
+            self._channel.request(message, partial(self._recorded, batch.audited))
+        else:
+            count_batch(local.pipeline.metrics, count, began_seconds)
+            return batch.audited
+        return ()
+
+    def _recorded(self, audited: list[tuple[Read, Outcome]], reply: Reply) -> None:
+        if reply.verdict is Verdict.DONE:
+            respond(with_errors(audited, {at: outcomes.decode(it) for at, it in _decode_errors(reply.data).items()}))
+        else:
+            self._refused((read for read, _ in audited), reply)
+
+    @override
+    def _finish_alone(self, read: Read, result: Outcome | Later) -> None:
+        if isinstance(result, (Response, RequestError)):  # The main process hashes it in a thread.
+            self._worker.relay(read.request, read.done)
+        else:
+            self._worker.spawn(self._slow_log.watch(self._await(read, result, self._version), read.request))
+
+    async def _await(self, read: Read, work: Later, version: tuple[int, int]) -> None:
+        outcome: Outcome
+        try:
+            try:
+                outcome = await work
+            except RequestError as error:
+                forget_frames(error)
+                outcome = error
+            if (batch := self._begin()) is None or self._version != version or not fits_batch(read, outcome):
+                self._worker.relay(read.request, read.done)
+                return
+            batch.add(read, outcome, batch.view.wall_ns)
+        except Exception as error:  # noqa: BLE001  # the edge of a request
+            is_same_state = version == (self._local.generation, self._local.mirror.resets)
+            self._fail(read, error if is_same_state else NeedsLeader())
+        else:
+            self._end(batch)
+
+    @override
+    def _fail(self, read: Read, error: Exception) -> None:
+        self._worker.give_up(read.request, read.done, error)

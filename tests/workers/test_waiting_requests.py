@@ -115,8 +115,8 @@ def test_a_read_is_rejected_after_a_seal_during_its_barrier(worker, read_across)
 def test_reads_of_the_main_process_and_of_a_worker_share_a_barrier(worker):
     async def play():
         passed, response = asyncio.Queue(), asyncio.get_running_loop().create_future()
-        worker.fake.vault.dispatcher.reads.after_barrier(passed.put_nowait)
         worker.fake.vault.handle(request_for(Operation.READ, PATH, token=worker.fake.root), response.set_result)
+        worker.fake.vault.dispatcher.reads.after_barrier(passed.put_nowait)
         return await passed.get(), data_of(await response)["data"]
 
     worker.fake.replica.is_leased = False

@@ -6,7 +6,7 @@ recorded. This module defines which requests are large, and stores the hashes of
 """
 
 from collections.abc import Iterable
-from typing import Any, Final
+from typing import Final
 
 from msgspec import Raw
 
@@ -18,6 +18,7 @@ LARGE_BODY_BYTES: Final = 64 << 10
 """Hashing this much takes about 3 ms."""
 LARGE_MEMBERS: Final = 500
 """The same, as the number of members of a list or object in a response."""
+_CONTAINERS: Final = (dict, list)
 
 
 class HashedRequests:
@@ -49,8 +50,6 @@ def is_large_response(response: Response) -> bool:
     data = response.data
     if isinstance(data, Raw):
         return memoryview(data).nbytes > LARGE_BODY_BYTES
-    return _is_large(data) or (isinstance(data, dict) and any(map(_is_large, data.values())))
-
-
-def _is_large(value: Any) -> bool:
-    return isinstance(value, dict | list) and len(value) > LARGE_MEMBERS
+    if isinstance(data, dict) and len(data) <= LARGE_MEMBERS:
+        return any(len(each) > LARGE_MEMBERS for each in data.values() if isinstance(each, _CONTAINERS))
+    return isinstance(data, _CONTAINERS) and len(data) > LARGE_MEMBERS

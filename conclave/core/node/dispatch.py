@@ -18,7 +18,7 @@ from conclave.core.context.plans import Plan
 from conclave.core.local_node import VAULT_IS_SEALED, LocalNode
 from conclave.core.node.local import LocalOperations
 from conclave.core.node.reads import Reads
-from conclave.core.node.runner import Runner
+from conclave.core.node.runner import STOPPING, Runner
 from conclave.core.node.writes import Writes
 from conclave.core.quotas.rate_limits import RateLimiter
 from conclave.core.request.outcomes import Done, with_headers
@@ -26,7 +26,7 @@ from conclave.core.request.reading import Read
 from conclave.core.state.view import StateView
 from conclave.core.tokens.operation_tokens import take_token_field
 from conclave.sdk.engine import Match, Request
-from conclave.sdk.errors import Sealed, TooManyRequests
+from conclave.sdk.errors import Sealed, TooManyRequests, Unavailable
 from conclave.storage.barrier.seal import KEYRING_KEY
 
 
@@ -76,9 +76,11 @@ class Dispatcher:
             self._local.serve(plan, request, view, done)
         elif plan.writes or not node.store.gate.is_open:
             self._writes.pace(plan, request, done)
-        else:
+        elif node.is_stopping:
+            raise Unavailable(STOPPING)
+        else:  # The batch can send it back.
             counted = structs.replace(request, is_counted=True) if self._rate_limiter.has_limits else request
-            self.reads.add(Read(counted, done))  # It can come back.
+            self.reads.add(Read(counted, done, (plan, routed, view), view.transaction.revision.number, is_counted=True))
 
     def _plan_before_init(self, request: Request) -> Match | None:
         match = self._node.pipeline.planner.plan_before_init(request)

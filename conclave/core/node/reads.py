@@ -48,7 +48,7 @@ class Reads(Reader):
     @override
     def _begin(self) -> Batch | None:
         node, store, broker = self._node, self._node.store, self._runner.broker
-        if store.clock_gate.holds() or not store.gate.is_open:
+        if node.is_stopping or store.clock_gate.holds() or not store.gate.is_open:
             return None
         try:
             view = node.pipeline.committed(store.overlay, node.serving_keys().barrier, store.now_ns())
@@ -86,7 +86,7 @@ class Reads(Reader):
         if self._node.replica.term == term and self._node.replica.has_read_lease():
             read.done(outcome)
         else:
-            self._confirm([Read(read.request, read.done)])
+            self._confirm([Read(read.request, read.done, is_counted=read.is_counted)])
 
     @override
     def _fail(self, read: Read, error: Exception) -> None:

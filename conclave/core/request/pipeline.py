@@ -376,6 +376,11 @@ class Pipeline:
         except RequestError:  # the handler rejects it for the same reason, with an audit record
             return ""
 
+    def is_limited(self, plan: Plan, request: Request, view: StateView) -> bool:
+        """Tell whether a rate limit covers a request."""
+        role = self.login_role(plan, request, view) if self.rate_limiter.has_roles else ""
+        return self.rate_limiter.limit_of(request, role, plan.location.mount_path) is not None
+
     def reject_long(self, request: Request, view: StateView) -> None:
         """Reject a long body that the leader would reject, instead of forwarding it.
 

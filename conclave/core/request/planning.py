@@ -37,6 +37,7 @@ from conclave.storage.errors import StorageError
 from conclave.telemetry.metrics import Metrics
 
 STILL_LOADING: Final = "this node is still loading the engine of this mount; try again"
+_PREFLIGHT_PATH: Final = SYSTEM_PATH + "internal/ui/mounts/"
 AMBIGUOUS_NAME: Final = "in its normal spelling, this name is the path of another operation; choose another name"
 
 
@@ -171,7 +172,7 @@ class Planner:
             is_preparable=declaration.handler_name in engine.preparable,
             may_leave=namespace_routing.may_move(request.path),
             version=view.version_of(mount),
-            may_have_effects=engine.calls_outside or declaration.calls_outside or mount.path == SYSTEM_PATH,
+            may_have_effects=engine.calls_outside or declaration.calls_outside or is_about_system(location.path),
         )
 
     def replan(self, before: Plan, request: Request, root: StateView) -> tuple[Plan, StateView]:
@@ -241,6 +242,11 @@ class Planner:
         if declared is None:
             raise UnsupportedOperation
         return Match(declared, {}) if declared.while_sealed else None
+
+
+def is_about_system(path: str) -> bool:
+    """Tell whether a path is in `sys/`, except for the lookup of a mount, with which clients begin to read."""
+    return path.startswith(SYSTEM_PATH) and not path.startswith(_PREFLIGHT_PATH)
 
 
 def _disabled_on_secondary(request: Request, places: Places) -> Plan | None:

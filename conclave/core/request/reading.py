@@ -23,9 +23,9 @@ from conclave.core.context.plans import Plan
 from conclave.core.request.outcomes import Done, Outcome
 from conclave.core.request.pacing import Pacer
 from conclave.core.request.pipeline import Pipeline
+from conclave.core.request.planning import is_about_system
 from conclave.core.request.request_audit import Describe, RequestAudit
 from conclave.core.request.slow_log import BLOCKING_SECONDS_MAX, SlowLog
-from conclave.core.routing.mounts import SYSTEM_PATH
 from conclave.core.state.view import StateView
 from conclave.core.tokens.store import TokenRecord
 from conclave.sdk.engine import Later, Operation, Request, Response
@@ -43,6 +43,8 @@ class Read(Struct):
     """A request that changes nothing. It is also the `Audit` that keeps the data for its records.
 
     Attributes:
+        route: an earlier result of `Planner.route`, for the state with this `revision`.
+        is_counted: whether `dispatch` has applied the rate limits.
         is_confirmed: whether it has passed a read barrier.
         is_audited: whether there were devices when it was served, at `began_ns`.
         own_audit: has its records instead, because they cannot join a batch.
@@ -50,6 +52,9 @@ class Read(Struct):
 
     request: Request
     done: Done
+    route: tuple[Plan, Request, StateView] | None = None
+    revision: int = 0
+    is_counted: bool = False
     is_confirmed: bool = False
     is_audited: bool = False
     began_ns: int = 0
@@ -57,6 +62,13 @@ class Read(Struct):
     subject: Subject | None = None
     denial: RequestError | None = None
     own_audit: RequestAudit | None = None
+
+    def route_in(self, root: StateView) -> tuple[Plan, Request, StateView] | None:
+        """Return `route` with a newer view, if it still holds. The keys of a namespace come and go without an entry."""
+        assert self.route is not None, "the caller has checked that"
+        plan, routed, old = self.route
+        is_same = old.transaction is root.transaction and self.revision == root.transaction.revision.number
+        return (plan, routed, root.within(old.namespace)) if is_same and not old.namespace.seal_ids else None
 
     def authorized(self, describe: Describe, token: TokenRecord | None) -> None:
         if self.is_audited:
@@ -122,9 +134,8 @@ class Reader(ABC):
 
     def handle(self, request: Request, done: Done) -> None:
         """Serve any request: `done` gets its outcome exactly once. A probable read is only planned in its batch."""
-        pipeline = self._pipeline
-        is_plain = not (request.body or request.arrived_sealed or request.path.startswith(SYSTEM_PATH))
-        if request.operation is _READ and is_plain and not (pipeline.rate_limiter.has_limits or pipeline.observer):
+        is_plain = not (request.body or request.arrived_sealed or is_about_system(request.path))
+        if request.operation is _READ and is_plain and self._pipeline.observer is None:
             self.add(Read(request, done))
         else:
             self._dispatch(request, done)
@@ -180,11 +191,16 @@ class Reader(ABC):
         pipeline, request = self._pipeline, read.request
         result: Outcome | Later
         try:
-            plan, routed, view = pipeline.planner.route(request, batch.view)
-            if plan.writes or plan.is_local or plan.is_loading or (plan.rejection and not self.has_all_routes):
+            route = (read.route and read.route_in(batch.view)) or pipeline.planner.route(request, batch.view)
+            plan, routed, view = route
+            is_other = plan.writes or plan.is_local or plan.is_loading or (plan.rejection and not self.has_all_routes)
+            if is_other or (
+                pipeline.rate_limiter.has_limits and not read.is_counted and pipeline.is_limited(plan, routed, view)
+            ):
                 batch.afterwards.append(partial(self._dispatch, request, read.done))
                 return
             if not (batch.is_current or read.is_confirmed):
+                read.route, read.revision = route, view.transaction.revision.number
                 batch.unconfirmed.append(read)
                 return
             read.plan = plan

@@ -23,9 +23,7 @@ from conclave.sdk.engine.reports import Stored
 DATA_BYTES_MAX: Final = 32 << 10
 """Larger responses would displace many others."""
 _NONCE_BYTES: Final = 12
-_ENTRY_BYTES: Final = 600
-_QUOTE_BYTES: Final = 40
-"""A hashed string has about 80 characters."""
+_HASH_BYTES: Final = 80
 
 
 class _Kept(Struct, gc=False):
@@ -73,7 +71,8 @@ class RememberedResponses:
             kept = _Kept(
                 mount, plan.info, nonce, self._cipher.encrypt(nonce, data, None), response.lease, context.used, {}
             )
-            size_bytes = _ENTRY_BYTES + 2 * len(plan.location.path) + len(data) + _QUOTE_BYTES * data.count(b'"')
+            strings = data.count(b'"') // 2 - data.count(b'":')
+            size_bytes = 2 * (len(plan.location.path) + len(data)) + _HASH_BYTES * max(0, strings)
             self._results.keep(view, plan.location.path, kept, reads, size_bytes)
             response.hashed_data = kept.hashed
         return response

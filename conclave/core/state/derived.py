@@ -1,8 +1,8 @@
 """Cached results that depend on several records, such as the permissions of a token.
 
 A result is stored with everything that its function has read. It is valid for any transaction in which these reads give the
-same results, so nothing invalidates it: not a change, a dropped proposal or a restore. While its areas are unchanged,
-the reads are not even repeated.
+same results, so nothing invalidates it: not a change, a dropped proposal or a restore. While the state or its areas are
+unchanged, the reads are not even repeated.
 """
 
 from collections.abc import Callable, Hashable
@@ -27,7 +27,7 @@ class _Entry(Struct, Generic[V], gc=False):
     value: V
     reads: Reads
     read_count: int
-    area_ids: tuple[bytes, ...]
+    area_ids: tuple[bytes, ...] = ()  # found at the first need
     version: int = 0  # of the areas, when the reads were last confirmed; 0: none
     revision: int = -1  # of the whole state, likewise
 
@@ -63,9 +63,9 @@ class Results(Generic[K, V]):
             count = len(reads.tags)
             for *_, found in reads.listings:
                 count += 1 + len(found)
-            area_ids = [view.area(name).directory.id for name in self._areas] if self._areas else reads.prefixes()
-            entry = _Entry(value, reads, count, tuple(area_ids), 0, view.transaction.revision.number or -1)
-            entry.version = self._version(view, entry)
+            entry = _Entry(value, reads, count, (), 0, view.transaction.revision.number or -1)
+            if self._areas:
+                entry.version = self._version(view, entry)
             size_bytes += _ENTRY_BYTES + count * _READ_BYTES
             view.barrier.caches[self].put((view.namespace.uuid, key), entry, size_bytes)
 
@@ -74,6 +74,8 @@ class Results(Generic[K, V]):
         is_prepared = transaction.is_writable and transaction.has_read_set
         if is_prepared and (entry.read_count <= REPEATED_READS_MAX or not self._areas):
             return 0
+        if not entry.area_ids:
+            entry.area_ids = tuple([view.area(name).directory.id for name in self._areas] or entry.reads.prefixes())
         return transaction.version_of(entry.area_ids)
 
 

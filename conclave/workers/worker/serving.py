@@ -17,7 +17,6 @@ from typing import Any, Final
 
 from msgspec import structs
 
-from conclave.core.context.plans import Plan
 from conclave.core.prepared.prefetch import Prefetcher
 from conclave.core.prepared.preparer import Preparer
 from conclave.core.prepared.runtime import NeedsPrefetch
@@ -29,7 +28,6 @@ from conclave.core.request.pipeline import SYSTEM_ENGINE
 from conclave.core.request.reading import Read
 from conclave.core.request.slow_log import Place, SlowLog
 from conclave.core.routing.mounts import SYSTEM_PATH
-from conclave.core.state.view import StateView
 from conclave.sdk.engine import Request, Response
 from conclave.sdk.errors import RequestError
 from conclave.storage.errors import LimitExceeded, StorageError
@@ -134,7 +132,7 @@ class Serving:
             or (plan.writes and not self.preparer.wants(plan, request))
         ):
             self.relay(request, done)
-        elif local.rate_limits.has_limits and not request.is_counted and self._is_limited(plan, routed, view):
+        elif local.rate_limits.has_limits and not request.is_counted and self._pipeline.is_limited(plan, routed, view):
             self._channel.request(Count(request), partial(self._counted, request, done))
         elif plan.writes and self.pacer.admit(is_costly=plan.is_costly):
             self._write(request, done)
@@ -142,14 +140,11 @@ class Serving:
             write = partial(self.attempt, self._write, request, done)
             self.pacer.defer(write, is_costly=plan.is_costly)
         else:
-            self._reads.add(Read(request, done))
+            self._reads.add(
+                Read(request, done, (plan, routed, view), view.transaction.revision.number, is_counted=True)
+            )
 
     # -- rate limits --
-
-    def _is_limited(self, plan: Plan, request: Request, view: StateView) -> bool:
-        limits = self._local.rate_limits
-        role = self._pipeline.login_role(plan, request, view) if limits.has_roles else ""
-        return limits.limit_of(request, role, plan.location.mount_path) is not None
 
     def _counted(self, request: Request, done: Done, reply: Reply) -> None:
         outcome = outcomes.decode(reply.data)

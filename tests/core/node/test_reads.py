@@ -3,25 +3,17 @@
 import asyncio
 import json
 
-import pytest
-
 from tests.workers.harness import started_worker
 
 PATH = "secret/data/a"
 
 
-@pytest.mark.parametrize(("lapses_in_handler", "executions"), [(True, 2), (False, 1)])
-def test_a_read_is_repeated_only_if_the_lease_lapses_in_its_handler(
-    tmp_path, monkeypatch, lapses_in_handler, executions
-):
+def test_one_check_of_the_lease_serves_a_batch(tmp_path, monkeypatch):
     file, lease = tmp_path / "audit.log", [True]
 
     def has_read_lease():
         had_it = bool(lease)
-        if lapses_in_handler:
-            lease.clear()
-        else:
-            asyncio.get_running_loop().call_soon(lease.clear)
+        lease.clear()
         return had_it
 
     with started_worker({}) as node:
@@ -29,7 +21,12 @@ def test_a_read_is_repeated_only_if_the_lease_lapses_in_its_handler(
         node.main.write("sys/audit/file", {"type": "file", "options": {"file_path": str(file)}})
         monkeypatch.setattr(node.fake.vault.replica, "has_read_lease", has_read_lease)
 
-        node.run(node.fake.read(PATH))
+        async def read_twice():
+            await asyncio.gather(node.fake.read(PATH), node.fake.read(PATH))
+
+        barriers = node.fake.replica.barriers
+        node.run(read_twice())
+        assert node.fake.replica.barriers == barriers
 
     records = map(json.loads, file.read_text().splitlines())
-    assert [each["type"] for each in records if each["request"]["path"] == PATH] == ["request", "response"] * executions
+    assert [each["type"] for each in records if each["request"]["path"] == PATH] == ["request", "response"] * 2

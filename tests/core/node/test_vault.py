@@ -132,9 +132,10 @@ async def test_a_secret_that_was_written_is_read() -> None:
 
 
 @on_loop
-async def test_a_read_with_the_lease_is_answered_at_once() -> None:
+async def test_a_read_with_the_lease_takes_one_iteration() -> None:
     async with started_vault() as fake:
         future = fake.start(request_for(Operation.READ, "sys/mounts", token=fake.root))
+        await asyncio.sleep(0)
 
         assert isinstance(outcome_now(future), Response)
 

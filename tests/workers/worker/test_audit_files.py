@@ -10,9 +10,10 @@ import sys
 import pytest
 from msgspec import Raw
 
-from conclave.core.audit import batches, file_device, threaded_file
+from conclave.core.audit import file_device, threaded_file
 from conclave.core.audit.broker import NOT_RECORDED
 from conclave.core.audit.shared_file import WRITING, Slots
+from conclave.core.request import reading
 from conclave.sdk.engine import Engine, Operation, Response, operation
 from conclave.workers.worker import audit_files
 from tests.clients import rejection
@@ -213,13 +214,20 @@ def test_a_read_that_cannot_be_recorded_fails_alone(worker, file, in_main):
 
     assert data_of(good)
     assert rejection(bad)
-    assert (records(PATH), records("broken/value")) == (BOTH, ["request"])
+    assert (records(PATH), records("broken/value")) == (BOTH, BOTH)
+
+
+def seal_after_handler(worker, monkeypatch, in_main):
+    """Seal as early as the main process can: after its own batch, or in the middle of a worker's."""
+    add, seal = reading.Batch.add, worker.fake.vault.seal
+    then = (lambda: asyncio.get_running_loop().call_soon(seal)) if in_main else seal
+    monkeypatch.setattr(reading.Batch, "add", lambda *given: (add(*given), then()))
 
 
 @pytest.mark.parametrize(("in_main", "expected"), [(True, BOTH), (False, [])])
 def test_a_read_just_before_a_seal_is_recorded_or_rejected(worker, file, monkeypatch, in_main, expected):
-    records, add = worker.audit(file), batches.ReadBatch.add
-    monkeypatch.setattr(batches.ReadBatch, "add", lambda *given: (add(*given), worker.fake.vault.seal()))
+    records = worker.audit(file)
+    seal_after_handler(worker, monkeypatch, in_main)
 
     (outcome,) = together(worker, [PATH], in_main=in_main)
 
@@ -230,8 +238,7 @@ def test_a_read_just_before_a_seal_is_recorded_or_rejected(worker, file, monkeyp
 def test_a_read_just_before_a_seal_can_start_a_run(worker, file, monkeypatch):
     worker.run(enable(worker.fake, file))
     worker.call(worker.fake.vault.audit_broker.end_runs)
-    add = batches.ReadBatch.add
-    monkeypatch.setattr(batches.ReadBatch, "add", lambda *given: (add(*given), worker.fake.vault.seal()))
+    seal_after_handler(worker, monkeypatch, True)
 
     (outcome,) = together(worker, [PATH], in_main=True)
 

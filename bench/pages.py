@@ -90,7 +90,8 @@ def _block(name: str, results: Mapping[str, Result]) -> str:
     if name == "summary":
         return _fleet_summary(results["fleet"]) + _failover_summary(results["failover"])
     part, number = name.split()
-    return msgspec.convert(results[part].figures["tables"][int(number) - 1], Table).as_markdown()
+    tables, place = results[part].figures["tables"], int(number) - 1
+    return msgspec.convert(tables[place], Table).as_markdown() if place < len(tables) else NOT_MEASURED
 
 
 def _origin(result: Result) -> str:

@@ -64,6 +64,13 @@ def rates(measured: Sequence[Series]) -> Table:
     return Table(("per second (spread)", *names, "ratio", "in single rounds"), rows).without_empty_columns()
 
 
+def rates_on_all_nodes(measured: Sequence[Series]) -> Table:
+    """Like `rates`, with the first fleet's clients on all nodes. The others keep their faster routing."""
+    first = measured[0].fleet
+    ours = {each.workload: each for each in measured if each.fleet == first and each.routing == "all"}
+    return rates([*ours.values(), *(each for each in measured if each.fleet != first and each.workload in ours)])
+
+
 def costs(measured: Sequence[Series]) -> Table:
     """Return the cost of an operation, with a figure for each fleet in each cell."""
     names = list(dict.fromkeys(each.fleet for each in measured))

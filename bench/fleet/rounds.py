@@ -1,7 +1,7 @@
 """Measures workloads on several fleets, in alternating rounds.
 
 A turn directly follows an equally long warm-up on the same connections, so it includes deferred work, such as flushes.
-It lasts until its last operation has ended.
+It lasts until its last operation has ended. Cold reads come before any warm-up, and use each token and secret once.
 A wrong response of Conclave fails the run. A peer's is recorded, because OpenBao's standbys may serve stale data.
 """
 
@@ -12,7 +12,7 @@ import random
 import shutil
 import statistics
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import AsyncExitStack, closing, nullcontext
 from typing import Final, NamedTuple
 
@@ -20,10 +20,10 @@ import uvloop
 from msgspec import Struct
 
 from bench.comparisons.running import positive, say
-from bench.fleet.applications import Fleet
+from bench.fleet.applications import Application, Fleet
 from bench.fleet.client import Client, run_all
 from bench.fleet.service_accounts import kubernetes_logins
-from bench.fleet.workloads import KUBERNETES, WORKLOADS, Step, changing_rights
+from bench.fleet.workloads import COLD, KUBERNETES, WORKLOADS, Step, changing_rights
 from bench.harness.clusters import PEERS
 from bench.harness.load import LoadFailed
 from bench.harness.processes import cpu_seconds_of
@@ -82,6 +82,8 @@ def parse(parser: argparse.ArgumentParser) -> argparse.Namespace:
     arguments = parser.parse_args()
     if KUBERNETES in arguments.workloads and not shutil.which("kube-apiserver"):
         parser.error("kube-apiserver is not on the PATH; `make bench NAME=fleet` installs it")
+    if COLD in arguments.workloads and arguments.apps < arguments.rounds:
+        parser.error("cold reads need at least one application for each round")
     return arguments
 
 
@@ -91,10 +93,11 @@ def measure(fleets: Sequence[Fleet], arguments: argparse.Namespace) -> list[Seri
     Raises:
         LoadFailed: Conclave gave a wrong response.
     """
-    for fleet in fleets:
+    measured = _measure_workload(COLD, fleets, arguments) if COLD in arguments.workloads else []
+    warm = [each for each in arguments.workloads if each != COLD]
+    for fleet in fleets if warm else ():
         _warm_up(fleet, arguments.clients, arguments.warm_up * len(fleet.applications))
-    measured: list[Series] = []
-    for workload in arguments.workloads:
+    for workload in warm:
         with kubernetes_logins(fleets) if workload == KUBERNETES else nullcontext():
             measured += _measure_workload(workload, fleets, arguments)
     return measured
@@ -108,12 +111,14 @@ def _warm_up(fleet: Fleet, clients: int, reads: int) -> None:
 
 
 def _measure_workload(workload: str, fleets: Sequence[Fleet], arguments: argparse.Namespace) -> list[Series]:
-    order = [(Series(workload, each.variant.name, routing), each) for routing in arguments.routings for each in fleets]
+    routings = ["leader"] if workload == COLD else arguments.routings  # Two would halve the short turns.
+    order = [(Series(workload, each.variant.name, routing), each) for routing in routings for each in fleets]
     for number in range(arguments.rounds):
         for series, fleet in reversed(order) if number % 2 else order:
             if not series.error:
                 os.sync()  # Otherwise this turn would wait for the audit log of the last one.
-                add_turn(series, fleet, arguments.clients, arguments.seconds)
+                share = fleet.applications[number :: arguments.rounds] if workload == COLD else fleet.applications
+                add_turn(series, fleet._replace(applications=share), arguments.clients, arguments.seconds)
     for series, _ in order:
         turns = ", ".join(f"{each.rate:,.0f}/s at {each.cpu_microseconds:,.0f} µs" for each in series.turns)
         say(f"{workload}, {series.routing}: {series.fleet}: {series.error or turns}")
@@ -139,23 +144,41 @@ async def _measure_turn(series: Series, fleet: Fleet, client_count: int, seconds
         clients = [stack.enter_context(closing(Client(port))) for port in ports]
         if fleet.variant.has_changes:
             await stack.enter_async_context(changing_rights(fleet, leader.api_port))
-        await _run_load(fleet, step, clients, seconds)
+        if series.workload == COLD:
+            await asyncio.gather(*(each.request("GET", "sys/health", "") for each in clients))  # the handshakes
+            callers = _each_token_once(fleet)
+        else:
+            await _run_load(step, clients, _random_tokens(fleet, seconds))
+            callers = _random_tokens(fleet, seconds)
         before = _counters(fleet)
-        latencies = await _run_load(fleet, step, clients, seconds)
+        latencies = await _run_load(step, clients, callers)
         after = _counters(fleet)
     elapsed, cpu, client_cpu, audit = ((now - then) / len(latencies) for then, now in zip(before, after, strict=True))
     return Turn(1 / elapsed, sorted(latencies)[len(latencies) * 99 // 100] * 1e3, cpu * 1e6, client_cpu * 1e6, audit)
 
 
-async def _run_load(fleet: Fleet, step: Step, clients: Sequence[Client], seconds: float) -> list[float]:
-    """Let each client repeat a step for random applications; return the seconds of each step."""
-    latencies: list[float] = []
+def _random_tokens(fleet: Fleet, seconds: float) -> Iterator[tuple[Application, str]]:
     deadline = time.monotonic() + seconds
+    while True:
+        application = random.choice(fleet.applications)
+        yield application, random.choice(application.tokens)
+        if time.monotonic() >= deadline:
+            return
+
+
+def _each_token_once(fleet: Fleet) -> Iterator[tuple[Application, str]]:
+    callers = [(each, token) for each in fleet.applications for token in each.tokens]
+    return iter(random.sample(callers, len(callers)))
+
+
+async def _run_load(step: Step, clients: Sequence[Client], callers: Iterator[tuple[Application, str]]) -> list[float]:
+    """Let the clients take one step for each caller; return the seconds of each step."""
+    latencies: list[float] = []
 
     async def repeat(client: Client) -> None:
-        while (began := time.monotonic()) < deadline or not latencies:
-            application = random.choice(fleet.applications)
-            await step(client, application, random.choice(application.tokens))
+        for application, token in callers:
+            began = time.monotonic()
+            await step(client, application, token)
             latencies.append(time.monotonic() - began)
 
     await run_all(map(repeat, clients))

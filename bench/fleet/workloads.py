@@ -29,7 +29,15 @@ class Workload(NamedTuple):
 
 
 def read(client: Client, application: Application, token: str) -> Awaitable[bytes]:
-    name = f"{application.name}/{random.randrange(SECRETS)}"
+    return _read_secret(client, application, token, random.randrange(SECRETS))
+
+
+def _read_own(client: Client, application: Application, token: str) -> Awaitable[bytes]:
+    return _read_secret(client, application, token, application.tokens.index(token))
+
+
+def _read_secret(client: Client, application: Application, token: str, number: int) -> Awaitable[bytes]:
+    name = f"{application.name}/{number}"
     return client.request("GET", f"secret/data/{name}", application.headers(token), expected=f'"{name}"')
 
 
@@ -42,7 +50,7 @@ def _renew(client: Client, application: Application, token: str) -> Awaitable[by
     return client.request("PUT", "auth/token/renew-self", headers, "{}", expected=f'"{application.name}"')
 
 
-def _log_in(method: str, client: Client, application: Application, _token: str = "") -> Awaitable[bytes]:
+def log_in(method: str, client: Client, application: Application, _token: str = "") -> Awaitable[bytes]:
     body = application.logins[method]
     return client.request("PUT", f"auth/{method}/login", application.headers(), body, expected=f'"{application.name}"')
 
@@ -52,7 +60,7 @@ def write(client: Client, application: Application, token: str) -> Awaitable[byt
     return client.request("PUT", path, application.headers(token), '{"data":{"k":"v"}}', expected='"version"')
 
 
-_PERCENT: Final[dict[Step, int]] = {read: 78, _look_up: 10, _renew: 7, partial(_log_in, "jwt"): 3, write: 2}
+_PERCENT: Final[dict[Step, int]] = {read: 78, _look_up: 10, _renew: 7, partial(log_in, "jwt"): 3, write: 2}
 _MIX: Final = [step for step, percent in _PERCENT.items() for _ in range(percent)]
 
 
@@ -63,15 +71,17 @@ def _mix(client: Client, application: Application, token: str) -> Awaitable[obje
 async def _start_pod(method: str, client: Client, application: Application, _token: str) -> None:
     """Do what the agent of a new pod does, on a connection of its own."""
     with closing(client):
-        token = msgspec.json.decode(await _log_in(method, client, application))["auth"]["client_token"]
+        token = msgspec.json.decode(await log_in(method, client, application))["auth"]["client_token"]
         path = f"sys/internal/ui/mounts/secret/{application.name}"
         await client.request("GET", path, application.headers(token), expected='"kv"')
         for _ in range(READS_PER_START):
             await read(client, application, token)
 
 
+COLD: Final = "cold"
 KUBERNETES: Final = "kubernetes"
 WORKLOADS: Final = {
+    COLD: Workload("cold reads", _read_own),
     "reads": Workload("reads", read),
     "mix": Workload("mixed requests", _mix),
     "starts": Workload("pod starts", partial(_start_pod, "jwt")),

@@ -1,11 +1,13 @@
 """The fleet counts only correct responses, and claims no more than its rounds support."""
 
+import json
 from dataclasses import replace
 
 import pytest
+import uvloop
 
-from bench.fleet import report, rounds
-from bench.fleet.applications import SECRETS, Variant, temporary_fleets
+from bench.fleet import quiet, report, rounds
+from bench.fleet.applications import AUDIT_FILE, SECRETS, Variant, temporary_fleets
 from bench.fleet.rounds import Series, Turn
 from bench.harness.clusters import ONE_WORKER, VAULT
 from bench.harness.load import LoadFailed
@@ -30,6 +32,15 @@ def test_each_program_counts_with_its_faster_routing_without_errors():
     assert report.costs(measured).rows[0][1] == "all / leader / leader / -"
 
 
+def test_our_rate_on_all_nodes_is_compared_with_the_faster_routing_of_a_peer():
+    at_leader = [series("ours", 900, routing="leader"), series("a", 200, routing="leader")]
+
+    table = report.rates_on_all_nodes([*at_leader, series("ours", 600), series("a", 100)])
+
+    assert table.rows == [["reads", "600 (0%)", "200 (0%)", "3.0", "3.0 to 3.0"]]
+    assert not report.rates_on_all_nodes(at_leader).rows
+
+
 @pytest.mark.parametrize(
     ("rates", "expected"),
     [((475, 478, 480), "4.7"), ((440, 478, 500), "4.5"), ((380, 478, 560), "4"), ((20, 45, 200), "0.4")],
@@ -50,13 +61,21 @@ def test_a_variant_is_compared_with_the_plain_fleet_of_the_same_round():
 @pytest.mark.servers
 def test_the_workloads_run_on_real_nodes_and_notice_wrong_responses():
 
-    def run(workload, fleet):
-        measured = Series(workload, "ours", "all")
+    def run(workload, fleet, routing="all"):
+        measured = Series(workload, "ours", routing)
         rounds.add_turn(measured, fleet, clients=3, seconds=0.2)
         return measured
 
     with temporary_fleets([Variant("ours", ONE_WORKER, 1, namespaces=1, has_changes=True)]) as (fleet,):
         cluster, (application,) = fleet.cluster, fleet.applications
+        assert run("cold", fleet, "leader").turns
+        records = map(json.loads, (cluster.leader().working_directory / AUDIT_FILE).read_text().splitlines())
+        requests = [each["request"] for each in records if each["type"] == "request"]
+        reads = [(each["path"], each["client_token"]) for each in requests if "secret/data/" in each["path"]]
+        assert len(reads) == len(set(dict(reads).values())) == SECRETS
+
+        assert quiet.idle([fleet], 0.01).rows
+        assert uvloop.run(quiet.one_client([fleet], 1)).rows
         assert run("mix", fleet).turns
         assert run("starts", fleet).turns
         assert fleet.audit_bytes()

@@ -8,13 +8,13 @@ Connections come through `acceptor.py`. Reloaded TLS files apply to new connecti
 """
 
 import asyncio
+import contextlib
 import email.utils
 import logging
 import socket
 import ssl
 import sys
 from collections.abc import Callable, Sequence
-from functools import partial
 from math import ceil
 from typing import Final, NamedTuple
 
@@ -28,10 +28,7 @@ from conclave.api.listener_context import (
     WRITE_SECONDS_MAX,
     ListenerContext,
     MetricsPage,
-    OpenConnection,
-    Passage,
     Unfinished,
-    Workers,
 )
 from conclave.api.load.admission import Admission
 from conclave.api.load.capacity import Capacity
@@ -136,7 +133,7 @@ class Listeners:
         await self.prepare()
         loop = asyncio.get_running_loop()
         for listener in self._listeners:
-            listener.start()
+            listener.listen()
             if listener.is_watched:
                 self._tasks.append(loop.create_task(listener.watch_files(), name="watch certificates"))
         self._tasks.append(loop.create_task(self._sweep(), name="listeners"))
@@ -176,10 +173,14 @@ class Listeners:
 
     # -- several processes --
 
-    def share(self, workers: Workers) -> None:
-        """Offer new connections to workers."""
-        for number, listener in enumerate(self._listeners):
-            listener.share(number, workers)
+    def share(self, changed: Callable[[], None], metrics_page: MetricsPage) -> None:
+        """Report changes of `states`, and show the metrics of all processes."""
+        for listener in self._listeners:
+            listener.share(changed, metrics_page)
+
+    def sockets(self) -> list[tuple[int, socket.socket]]:
+        """Return each socket with the number of its listener."""
+        return [(number, each) for number, listener in enumerate(self._listeners) for each in listener.sockets]
 
     def states(self) -> list[ListenerState]:
         """Return the settings and certificates in use."""
@@ -191,20 +192,19 @@ class Listeners:
             listener.use(state)
 
     def start_as_worker(
-        self, update_rules: Callable[[], object], metrics_page: MetricsPage, passage_of: Callable[[int], Passage]
+        self,
+        sockets: Sequence[tuple[int, socket.socket]],
+        update_rules: Callable[[], object],
+        metrics_page: MetricsPage,
     ) -> None:
-        """Start without listening sockets; connections come through `adopt`, and may leave through a passage."""
-        for number, listener in enumerate(self._listeners):
-            listener.start_as_worker(update_rules, metrics_page, passage_of(number))
+        """Start to accept connections from the `sockets` of the main process."""
+        for number, each in sockets:
+            each.setblocking(False)
+            each.set_inheritable(False)
+            self._listeners[number].sockets.append(each)
+        for listener in self._listeners:
+            listener.start_as_worker(update_rules, metrics_page)
         self._tasks.append(asyncio.create_task(self._sweep(), name="listeners"))
-
-    def adopt(self, number: int, accepted: socket.socket) -> None:
-        """Serve a connection of one of the listeners that another process has passed on."""
-        self._listeners[number].adopt(accepted)
-
-    def expect(self, number: int) -> None:
-        """Keep the next new connection of a listener in this process."""
-        self._listeners[number].expect()
 
     async def _sweep(self) -> None:
         while True:
@@ -247,7 +247,8 @@ class _Listener:
             has_ui=settings.has_ui,
         )
         self._use_rules(settings)
-        self._sockets: list[socket.socket] = []
+        self.sockets: list[socket.socket] = []
+        self._has_bound = False  # unlike a worker
         self._acceptor: Acceptor | None = None
         self._tls_context: ssl.SSLContext | None = None
         self.files: TlsFiles | None = None  # the files behind the current context
@@ -256,8 +257,8 @@ class _Listener:
     @property
     def port(self) -> int:
         """The TCP port; 0 for a socket in the file system."""
-        assert self._sockets, "prepare() comes first"
-        return 0 if self.settings.unix else int(self._sockets[0].getsockname()[1])
+        assert self.sockets, "prepare() comes first"
+        return 0 if self.settings.unix else int(self.sockets[0].getsockname()[1])
 
     @property
     def is_watched(self) -> bool:
@@ -265,11 +266,12 @@ class _Listener:
         return self.settings.tls is not None and self.settings.tls_reload_seconds > 0
 
     async def prepare(self) -> None:
-        if self._sockets:
+        if self.sockets:
             return
         await self._load_tls(self.settings)
         try:
-            self._sockets = await asyncio.to_thread(self._bind)
+            self.sockets = await asyncio.to_thread(self._bind)
+            self._has_bound = True
         except OSError as error:
             reason = (error.strerror or str(error)).lower()
             raise OSError(f"{self.settings.name}: cannot listen: {reason}") from error
@@ -280,38 +282,21 @@ class _Listener:
         host, _, port = self.settings.address.rpartition(":")
         return tcp_sockets(host.strip("[]"), int(port))
 
-    def start(self) -> None:
-        self._context.set_date(_date())
-        self._acceptor = Acceptor(self._context, self._sockets, lambda: self._tls_context, self.settings.proxy)
-        self._acceptor.start(BACKLOG)
+    def listen(self) -> None:
+        for each in self.sockets:
+            each.listen(BACKLOG)
+        self._accept()
 
-    def share(self, number: int, workers: Workers) -> None:
-        def hand_over(descriptor: int, connection: OpenConnection | None) -> bool:
-            is_idle = self._context.connections <= {connection} and (self._acceptor is None or self._acceptor.is_idle)
-            return workers.hand_over(number, descriptor, is_idle=is_idle)
+    def share(self, changed: Callable[[], None], metrics_page: MetricsPage) -> None:
+        self._changed, self._context.metrics_page = changed, metrics_page
 
-        self._context.hand_over, self._context.metrics_page = hand_over, workers.metrics_page
-        self._context.passage = Passage(
-            leads_to_main=False, send=partial(workers.pass_on, number), has_spare_cores=workers.has_spare_cores
-        )
-        self._changed = workers.sync_config
-
-    def start_as_worker(self, update_rules: Callable[[], object], metrics_page: MetricsPage, passage: Passage) -> None:
-        self._context.passage = passage
+    def start_as_worker(self, update_rules: Callable[[], object], metrics_page: MetricsPage) -> None:
         self._context.update_rules, self._context.metrics_page = update_rules, metrics_page
+        self._accept()
+
+    def _accept(self) -> None:
         self._context.set_date(_date())
-        self._acceptor = Acceptor(self._context, (), lambda: self._tls_context, self.settings.proxy)
-
-    def adopt(self, accepted: socket.socket) -> None:
-        assert self._acceptor is not None, "start() or start_as_worker() comes first"
-        try:
-            self._acceptor.adopt(accepted, accepted.getpeername())
-        except OSError:  # the client has already left
-            accepted.close()
-
-    def expect(self) -> None:
-        assert self._acceptor is not None, "start() comes first"
-        self._acceptor.expected += 1
+        self._acceptor = Acceptor(self._context, self.sockets, lambda: self._tls_context, self.settings.proxy)
 
     def use(self, state: ListenerState) -> None:
         if state.settings.tls is not None and state.files is not None:
@@ -322,9 +307,12 @@ class _Listener:
     async def stop(self) -> None:
         if self._acceptor is not None:
             await self._acceptor.stop()
-        for each in self._sockets:
+        for each in self.sockets:
+            if self._has_bound:  # New clients must be refused, even if a hung worker keeps the socket open.
+                with contextlib.suppress(OSError):
+                    each.shutdown(socket.SHUT_RDWR)
             each.close()
-        if self.settings.unix is not None and self._sockets:
+        if self.settings.unix is not None and self._has_bound:
             remove_socket(self.settings.unix.path)
         await self._drain()
 
@@ -395,6 +383,8 @@ class _Listener:
         self._context.set_date(_date())
         for connection in list(self._context.connections):
             connection.sweep()
+        if self._acceptor is not None:
+            self._acceptor.sweep()
 
 
 def _date() -> bytes:

@@ -89,37 +89,6 @@ async def render_metrics(metrics: Metrics, *, is_prometheus: bool) -> bytes:
     return prometheus.as_json(metrics, f"{dt.datetime.now(dt.UTC):%Y-%m-%d %H:%M:%S} +0000 UTC")
 
 
-class Workers(Protocol):
-    """The other processes that serve a node's connections."""
-
-    def hand_over(self, listener: int, descriptor: int, *, is_idle: bool) -> bool:
-        """Offer a new connection; after True, the caller closes its descriptor. `is_idle`: it has no other connections."""
-
-    def pass_on(self, listener: int, descriptor: int | None) -> bool:
-        """Offer a connection that a worker has returned, as `Passage.send`."""
-
-    def has_spare_cores(self) -> bool:
-        """Tell whether workers should also serve requests that wait for the main process."""
-
-    def sync_config(self) -> None:
-        """Pass on changed `Listeners.states`."""
-
-    async def metrics_page(self, *, is_prometheus: bool) -> bytes:
-        """Return the metrics of all processes."""
-
-
-class Passage(NamedTuple):
-    """The way of a listener's connections out of this process (`moving.py`).
-
-    Attributes:
-        send: offers a descriptor, or None for a client that will connect again; after True, the caller closes the connection.
-    """
-
-    leads_to_main: bool
-    send: Callable[[int | None], bool]
-    has_spare_cores: Callable[[], bool]
-
-
 class Unfinished:
     """Counts the bytes of all incomplete bodies of a node."""
 
@@ -192,9 +161,6 @@ class ListenerContext:
         self.has_ui = has_ui
         self.can_request_certificates = False  # set with the TLS context
         self.metrics_page: MetricsPage = partial(render_metrics, metrics)
-        # Offers the descriptor of a new connection to the workers; with the connection, if it is open already.
-        self.hand_over: Callable[[int, OpenConnection | None], bool] | None = None
-        self.passage: Passage | None = None
         self.update_rules: Callable[[], object] | None = None  # a worker calls it before each request
         self.connections: set[OpenConnection] = set()
         self.tasks: set[asyncio.Task[Any]] = set()

@@ -15,6 +15,7 @@ from typing import Final, Protocol
 
 from msgspec import Struct
 
+from conclave.api.load.balance import MAIN, TABLE_BYTES, Balance
 from conclave.api.load.descriptors import Descriptors, connections_within, current_limit
 from conclave.cluster.health import Check, Health
 
@@ -27,6 +28,8 @@ IDLE_SECONDS_MIN: Final = 0.5
 """A connection that was used more recently is probably about to send a request."""
 RETRY_SECONDS: Final = 0.05
 """The pause between two searches for idle connections, and before the next attempt to accept."""
+DEFERRAL_SECONDS: Final = 0.001
+"""The pause after leaving a connection to another process."""
 FULL_SWEEPS: Final = 5
 """A process counts as full until it has been a quarter below the limit for this many seconds."""
 ACCEPTS_MAX: Final = 128
@@ -59,12 +62,15 @@ class Capacity:
     """Decides whether there is room for a connection.
 
     Attributes:
-        occupants: the current phase of each connection, which adds and removes itself.
+        occupants: the current phase of each connection, which adds itself, and calls `release` at its end.
+        deferred: the intakes that have left a connection to another process.
         worker_shortages: returns those of the node's other processes.
     """
 
     def __init__(self, listener_count: int = 1, health: Health | None = None) -> None:
         self.occupants: dict[object, Occupant] = {}
+        self.balance = Balance(bytearray(TABLE_BYTES), MAIN, 1)
+        self.deferred: set[Intake] = set()
         self.descriptors = Descriptors()
         self.worker_shortages: Callable[[], Iterable[Shortage]] = tuple
         self._listener_count = listener_count
@@ -87,6 +93,18 @@ class Capacity:
     def shortage(self) -> Shortage:
         """The state of this process."""
         return Shortage(self._full_sweeps > 0, self.descriptors.are_exhausted)
+
+    def release(self, connection: object) -> None:
+        """Free the place of a connection."""
+        self.occupants.pop(connection, None)
+        self.show_load()
+        while self.deferred:
+            self.deferred.pop().resume()
+
+    def show_load(self) -> None:
+        """Tell the other processes how many connections this one has."""
+        count = len(self.occupants)
+        self.balance.show(count, is_able=count < self._regular_max and not self.descriptors.are_exhausted)
 
     def has_room(self) -> bool:
         """Tell whether another connection may be accepted. At the limit, close idle ones."""
@@ -120,6 +138,7 @@ class Capacity:
         elif self._full_sweeps and count < self._regular_max * 3 // 4:
             self._full_sweeps -= 1
         self.descriptors.probe()
+        self.show_load()
         shortages = [self.shortage, *self.worker_shortages()]
         self._report(Check.CONNECTIONS, FULL if any(each.is_full for each in shortages) else "")
         self._report(Check.FILE_DESCRIPTORS, EXHAUSTED if any(each.is_exhausted for each in shortages) else "")
@@ -133,10 +152,9 @@ class Capacity:
 
 
 class Intake:
-    """Takes connections from a socket while there is room, until `stop`.
+    """Takes connections from a listening socket while this process has room and the turn, until `stop`.
 
     Args:
-        source: listens, or receives connections from another process.
         take: takes one; raises `BlockingIOError` if none waits.
     """
 
@@ -146,36 +164,41 @@ class Intake:
         self._take = take
         self._loop = asyncio.get_running_loop()
         self._pause: asyncio.TimerHandle | None = None
-        self._resume()
+        self._loop.add_reader(self._descriptor, self._readable)
 
-    def _resume(self) -> None:
-        self._is_reading = True
+    def resume(self) -> None:
+        """End a pause."""
+        self.stop()
         self._loop.add_reader(self._descriptor, self._readable)
 
     def stop(self) -> None:
+        self._capacity.deferred.discard(self)
         if self._pause is not None:
             self._pause.cancel()
-        if self._is_reading:
-            self._is_reading = False
-            self._loop.remove_reader(self._descriptor)
+        self._loop.remove_reader(self._descriptor)
 
     def _readable(self) -> None:
+        capacity = self._capacity
         try:
-            for _ in range(ACCEPTS_MAX):
-                if not self._capacity.has_room():
-                    self._wait()
-                if not self._is_reading:
+            for taken in range(ACCEPTS_MAX):
+                capacity.show_load()
+                if not capacity.balance.take_turn():
+                    if not taken:  # Otherwise no further client may be waiting.
+                        self._wait(DEFERRAL_SECONDS)
+                        capacity.deferred.add(self)
+                    return
+                if not capacity.has_room():
+                    self._wait(RETRY_SECONDS)
                     return
                 self._take()
         except (BlockingIOError, ConnectionError):
             return
         except OSError as error:  # There is no descriptor, or no memory. The socket stays readable.
             log.debug("cannot accept a connection", extra={"reason": str(error)})
-            self._capacity.descriptors.release()
-            self._capacity.close_idle()
-            self._wait()
+            capacity.descriptors.release()
+            capacity.close_idle()
+            self._wait(RETRY_SECONDS)
 
-    def _wait(self) -> None:
-        if self._is_reading:
-            self.stop()
-            self._pause = self._loop.call_later(RETRY_SECONDS, self._resume)
+    def _wait(self, seconds: float) -> None:
+        self.stop()
+        self._pause = self._loop.call_later(seconds, self.resume)

@@ -29,23 +29,26 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
 
     Args:
         schedule: runs a step of the handshake, at once or later.
-
-    Attributes:
-        handshake: ends with the reason of its failure, or empty. The caller limits its time.
+        ended: called once, with the reason why the handshake has failed, or empty. The caller limits its time.
     """
 
     _plain: asyncio.Transport
 
     def __init__(
-        self, context: ssl.SSLContext, protocol: asyncio.Protocol, schedule: Callable[[Callable[[], None]], None]
+        self,
+        context: ssl.SSLContext,
+        protocol: asyncio.Protocol,
+        schedule: Callable[[Callable[[], None]], None],
+        ended: Callable[[str], None],
     ) -> None:
-        self.handshake: asyncio.Future[str] = asyncio.get_running_loop().create_future()
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
         self._session = context.wrap_bio(self._incoming, self._outgoing, server_side=True)
         self._details = {"sslcontext": context, "ssl_object": self._session}
         self._protocol = protocol
         self._schedule = schedule
-        self._is_established = False
+        self._ended = ended
+        self._failure = "the TLS handshake was interrupted"
+        self._is_established = self._has_waiting_step = False
         self._closing: asyncio.TimerHandle | None = None
 
     # -- called by the plain transport --
@@ -61,13 +64,17 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
             self._closing.cancel()
         if self._is_established:
             protocol.connection_lost(exc)
-        self._end_handshake("the TLS handshake was interrupted, or took too long")
+        else:
+            self._ended(self._failure)
+        del self._schedule, self._ended  # Their owner refers to the protocol, too.
 
     @override
     def data_received(self, data: bytes) -> None:
         if not self._is_established:
-            self._plain.pause_reading()
+            self._has_waiting_step = True
             self._schedule(partial(self._continue_handshake, data))
+            if self._has_waiting_step:
+                self._plain.pause_reading()
             return
         records: list[bytes] = []
         try:
@@ -105,6 +112,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
     def _continue_handshake(self, data: bytes) -> None:
         if self._plain.is_closing():
             return
+        self._has_waiting_step = False
         self._plain.resume_reading()
         for end, piece in enumerate(_pieces(data), 1):
             self._incoming.write(piece)
@@ -113,21 +121,16 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
             except ssl.SSLWantReadError:
                 continue
             except ssl.SSLError as error:
-                self._end_handshake(str(error))
+                self._failure = str(error)
+                self._plain.close()
                 return
             finally:
                 self._flush()
             self._is_established = True
-            self._end_handshake("")
+            self._ended("")
             self._protocol.connection_made(self)
             self.data_received(data[end * PIECE_BYTES :])
             return
-
-    def _end_handshake(self, failure: str) -> None:
-        if not self.handshake.done():
-            self.handshake.set_result(failure)
-        if failure:
-            self._plain.close()
 
     def _decrypt(self, piece: bytes | memoryview, records: list[bytes]) -> bool:
         """Add the records that a piece completes; return False after the client's `close_notify`."""

@@ -17,6 +17,8 @@ from conclave.config.schema import DEFAULT_WORKERS_MAX, WORKERS_MAX, ServerConfi
 PROCESS_BYTES: Final = 512 << 20
 """The default has one process for this much of a memory limit. A worker takes about 30 MB, but a limit that was chosen for
 one process may have little room left."""
+PREPARING_CORES_MIN: Final = 3
+"""A write that a worker prepares relieves the main process, but takes about a third more processor time in all."""
 CACHE_SHARE: Final = 8
 """By default, the caches of a node get this part of its memory. The state needs room in the page cache."""
 DEFAULT_CACHE_BYTES_MIN: Final = 16 << 20
@@ -38,6 +40,13 @@ def worker_count(config: ServerConfig) -> int:
     # Two processes need more processor time than one, so a fraction of a core is no reason for another.
     limits = [*cpu_limits(root, math.floor), *(limit // PROCESS_BYTES for limit in memory_limits(root))]
     return max(1, min(DEFAULT_WORKERS_MAX, cores, *limits))
+
+
+def workers_prepare_writes(config: ServerConfig) -> bool:
+    """Tell whether workers execute writes, instead of relaying them. A number in `workers` implies enough cores."""
+    if config.workers.isdigit():
+        return True
+    return min([len(os.sched_getaffinity(0)), *cpu_limits(Path("/"), math.floor)]) >= PREPARING_CORES_MIN
 
 
 def process_cache_bytes(config: ServerConfig, processes: int) -> int:

@@ -603,7 +603,7 @@ class ServerConfig(Struct, frozen=True):
         str,
         Meta(
             description='Processes that serve clients: 1 to 32, or "auto" for one per usable core. Default: one per usable '
-            "core, at most 4, and at most one per 512 MiB of a memory limit; connections then move to where they cost least."
+            "core, at most 4, and at most one per 512 MiB of a memory limit."
         ),
     ] = ""
     cache_bytes: Annotated[

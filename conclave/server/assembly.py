@@ -20,7 +20,7 @@ from conclave.api.listener import Listeners
 from conclave.caching import BUDGET
 from conclave.cluster.errors import ClusterError
 from conclave.config.addresses import Addresses
-from conclave.config.cpu_count import process_cache_bytes, worker_count
+from conclave.config.cpu_count import process_cache_bytes
 from conclave.config.display import sanitized
 from conclave.config.schema import RaftStorage, ServerConfig
 from conclave.core.levels import Level
@@ -139,10 +139,7 @@ class Server:
             from conclave.workers.pool import supervisor
 
             assert isinstance(self._storage.state, LmdbState), "only LMDB can be shared"
-            count, state = worker_count(config), self._storage.state
-            self._pool = supervisor.Pool(
-                count, fork_server, self.vault, self.listeners, state, adapts=not config.workers
-            )
+            self._pool = supervisor.Pool(config, fork_server, self.vault, self.listeners, self._storage.state)
             self._pool.traces = None if config.traces is None else (config.traces, node_id)
         self._size_caches(config)
 
@@ -180,6 +177,8 @@ class Server:
                 await self._pool.start()
             await self.node.start(lambda: require_complete(self.config, self.lifecycle))
             await self.listeners.start()
+            if self._pool is not None:
+                self._pool.share_sockets()
             if self._pod_labels is not None:
                 self._pod_labels.start()
             if targets:
@@ -223,7 +222,7 @@ class Server:
         if labels is not None:
             await bounded("moving the active Service", labels.linger())
             await bounded("the pod's labels", labels.stop())
-        draining = [part.stop() for part in (self.listeners, self._pool) if part is not None]
+        draining = [part.stop() for part in (self._pool, self.listeners) if part is not None]
         await bounded("the listeners", asyncio.gather(*draining), STOP_SECONDS_MAX)
         await self.node.stop()
         self._storage.close()

@@ -87,10 +87,11 @@ def lines_to(node, token, count):
             line = Line(node, token)
             stack.callback(line.connection.close)
             if by_pid.setdefault(line.pid, line) is not line:
-                line.connection.close()
+                surplus.callback(line.connection.close)  # Until then, it makes its process leave clients to others.
             return len(by_pid) == count
 
-        wait_until(has_all, "every process has a connection")
+        with contextlib.ExitStack() as surplus:
+            wait_until(has_all, "every process has a connection")
         yield sorted(by_pid.values(), key=lambda line: line.pid != node.process.pid)
 
 

@@ -1,13 +1,15 @@
 """A real node without a number of workers."""
 
 import contextlib
+import os
+import signal
+import socket
 import sys
 
 import pytest
 
-from conclave.api.moving import TO_MAIN, TO_WORKER
 from tests.support.harness import Cluster, Node, wait_until
-from tests.workers.processes import Line, children
+from tests.workers.processes import Line, children, lines_to, open_files
 
 pytestmark = pytest.mark.servers
 TWO_CORES = (
@@ -24,29 +26,65 @@ def program_after(*statements):
     ]
 
 
-def test_a_connection_follows_its_requests_between_the_processes(tmp_path):
+@pytest.fixture
+def cores():
+    return 2
+
+
+@pytest.fixture
+def cluster(tmp_path, cores):
     cluster = Cluster(tmp_path, "a")
     (node,) = cluster.nodes
-    node.program, node.more_environment = program_after(TWO_CORES), {"VAULT_WORKERS": ""}
-    with contextlib.ExitStack() as stack:
-        stack.callback(cluster.stop)
+    node.program = program_after(TWO_CORES, f"os.sched_getaffinity = lambda _: set(range({cores}))")
+    node.more_environment = {"VAULT_WORKERS": ""}
+    try:
         cluster.start()
-        write, read = ("POST", "secret/data/a", {"data": {}}), ("GET", "auth/token/lookup-self")
-
-        def is_in_main_after(line, count, request):
-            for _ in range(count):
-                line.ok(*request)
-            return line.holder() == node.process.pid
-
-        def new_line_at_worker():
-            line = Line(node, cluster.token)
-            stack.callback(line.connection.close)
-            return not is_in_main_after(line, 8, read) and line
-
-        line = wait_until(new_line_at_worker, "a new reader has gone to the worker")
-        wait_until(lambda: is_in_main_after(line, TO_MAIN.score_to_move, write), "the writer has returned")
-        wait_until(lambda: not is_in_main_after(line, TO_WORKER.score_to_move, read), "the reader has moved again")
+        yield cluster
+    finally:
+        cluster.stop()
     assert "Traceback" not in node.log.read_text()
+
+
+@pytest.mark.parametrize(("cores", "prepares"), [(2, False), (3, True)])
+def test_workers_prepare_writes_only_with_enough_cores(cluster, cores, prepares):
+    with lines_to(cluster.nodes[0], cluster.token, cores) as lines:
+        for number in range(20):
+            lines[1].ok("POST", f"secret/data/{number}", {"data": {}})
+        metrics = lines[0].ok("GET", "sys/metrics?format=prometheus")
+
+    assert (b'origin="worker"' in metrics) == prepares
+
+
+def test_a_burst_of_connections_is_spread_over_the_processes(cluster):
+    (node,) = cluster.nodes
+
+    def is_spread(worker):
+        with contextlib.ExitStack() as stack:
+            before = len(open_files(worker))
+            for _ in range(200):
+                stack.enter_context(socket.create_connection((node.host, node.api_port)))
+            node.status()
+            return 80 <= len(open_files(worker)) - before <= 120
+
+    with lines_to(node, cluster.token, 2) as lines:  # On a busy machine, a process may miss its turns.
+        wait_until(lambda: is_spread(lines[1].pid), "the worker has taken about half")
+
+
+def test_a_hung_worker_neither_blocks_clients_nor_keeps_a_stopping_node_listening(cluster):
+    (node,) = cluster.nodes
+
+    def is_refused():
+        with socket.socket() as probe:
+            return probe.connect_ex((node.host, node.api_port)) != 0
+
+    with lines_to(node, cluster.token, 2) as lines, contextlib.ExitStack() as stack:
+        os.kill(lines[1].pid, signal.SIGSTOP)
+        for _ in range(5):
+            stack.callback(Line(node, cluster.token).connection.close)
+        node.send(signal.SIGTERM)
+        wait_until(is_refused, "the port is closed")
+
+        assert children(node.process.pid) == [lines[1].pid]
 
 
 @pytest.mark.parametrize("workers", ["", "2"])

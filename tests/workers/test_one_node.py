@@ -201,6 +201,7 @@ def test_no_process_outlives_the_main_one(node, lines, ending):
     node.end(ending)
 
     wait_until(lambda: not any(map(is_running, others)), "all have ended")
+    wait_until(lambda: socket.create_server((node.host, node.api_port)), "the port is free").close()
 
 
 def test_a_stopping_node_finishes_the_request_of_a_worker(node, lines):
@@ -276,7 +277,7 @@ def test_no_secret_is_in_files_arguments_environments_or_shared_memory(cluster, 
     for secret in (value.encode(), cluster.token.encode(), unseal_key, *keys_in(node.data, unseal_key)):
         for form in (secret, secret.hex().encode(), base64.b64encode(secret)):
             assert not any(form in content for content in contents)
-    assert shared == {"memfd:conclave-audit (deleted)", "memfd:conclave-feed (deleted)", "lock.mdb"}
+    assert shared == {"lock.mdb", *(f"memfd:conclave-{name} (deleted)" for name in ("audit", "balance", "feed"))}
 
 
 def keys_in(directory, unseal_key):

@@ -56,6 +56,7 @@ class WorkerConfig(Struct, frozen=True):
     cache_bytes: int
     plugins: Sequence[EntryPoint] = ()
     traces: tuple[Traces, str] | None = None  # with the node's id
+    prepares_writes: bool = True
 
     def __repr__(self) -> str:
         return "WorkerConfig()"

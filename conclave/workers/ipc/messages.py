@@ -105,8 +105,6 @@ class Used(_Message):
 class Poll(_Message):
     """Send a `reports.Report`."""
 
-    has_spare_cores: bool = True  # keep connections whose requests wait for the main process
-
 
 # -- in both directions --
 

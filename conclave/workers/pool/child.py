@@ -8,9 +8,8 @@ import socket
 from typing import Final
 
 from conclave.api.listener import Listeners
-from conclave.api.load.capacity import Intake, Shortage
+from conclave.api.load.capacity import Shortage
 from conclave.core.state.http_settings import InFlight
-from conclave.workers.ipc import connections
 from conclave.workers.ipc.channel import Channel
 from conclave.workers.pool.fork_server import ForkServer
 from conclave.workers.worker.process import Descriptors
@@ -24,17 +23,18 @@ class Child:
     """A worker.
 
     Attributes:
+        number: its place in the table of `api/load/balance.py`.
         pid: 0 before its start and after its end.
-        is_ready: whether it gets new connections.
+        is_ready: whether it has answered the last poll in time.
         in_flight: its open requests, as of its last report.
         shortage, cache_bytes: from the same report.
     """
 
     config_sync: asyncio.WriteTransport
-    _connections: socket.socket
-    _intake: Intake
+    _control: socket.socket
 
-    def __init__(self) -> None:
+    def __init__(self, number: int) -> None:
+        self.number = number
         self.channel = Channel()
         self.pid = 0
         self.is_ready = False
@@ -43,10 +43,8 @@ class Child:
         self.cache_bytes = 0
         self._open = contextlib.ExitStack()
 
-    async def start(self, fork_server: ForkServer, listeners: Listeners, audit_slots: int) -> None:
+    async def start(self, fork_server: ForkServer, audit_slots: int) -> None:
         """Have the process forked; it then waits for its first configuration. Call `end` in any case.
-
-        The listeners get the connections that it returns.
 
         Raises:
             OSError: it was not started.
@@ -59,28 +57,29 @@ class Child:
                 ours.append(self._open.enter_context(one))
                 theirs.append(passed.enter_context(other).fileno())
             fork_server.order(Descriptors._make([*theirs, fork_server.memory, audit_slots]))
-        channel, config_sync, self._connections = ours
-        self._connections.setblocking(False)
+        channel, config_sync, self._control = ours
+        self._control.setblocking(False)
         async with asyncio.timeout(START_SECONDS_MAX):
-            self.pid = int(await loop.sock_recv(self._connections, 16) or 0)
+            self.pid = int(await loop.sock_recv(self._control, 16) or 0)
         if not self.pid:
             raise ChildProcessError("the process could not be forked")
         transport, _ = await loop.connect_accepted_socket(lambda: self.channel, channel)
         self._open.callback(transport.abort)
         self.config_sync, _ = await loop.connect_accepted_socket(asyncio.Protocol, config_sync)
         self._open.callback(self.config_sync.abort)
-        self._intake = connections.receive(self._connections, listeners)
-        self._open.callback(self._intake.stop)
 
-    def take(self, listener: int, descriptor: int) -> bool:
-        """Pass an accepted connection to the worker; return False if it cannot take one at the moment."""
-        is_able = self.is_ready and not self.shortage.is_exhausted
-        return is_able and connections.send(self._connections, listener, descriptor)
+    def share(self, listeners: Listeners, table: int, process_count: int) -> None:
+        """Let the worker accept connections: send it the descriptors of the table and of the listening sockets."""
+        sockets = listeners.sockets()
+        numbers = bytes([self.number, process_count, *(number for number, _ in sockets)])
+        try:
+            socket.send_fds(self._control, [numbers], [table, *(each.fileno() for _, each in sockets)])
+        except OSError:  # It is replaced.
+            self.stop()
 
     def stop(self) -> None:
-        """Tell the worker that no more connections come or may be returned; it finishes its requests and ends."""
-        self._intake.stop()
-        self._connections.shutdown(socket.SHUT_RDWR)
+        """Tell the worker to finish its requests and end."""
+        self._control.shutdown(socket.SHUT_RDWR)
 
     async def end(self) -> int:
         """Kill the process if it still runs; return its exit code, or minus the signal that ended it."""

@@ -65,7 +65,7 @@ class ForkServer:
         theirs.close()
 
     def order(self, descriptors: Descriptors) -> None:
-        """Have a worker forked. Its process id arrives as the first message on `connections`.
+        """Have a worker forked. Its process id arrives as the first message on `control`.
 
         Raises:
             OSError: there is no fork server, and none can be started.
@@ -119,11 +119,11 @@ def _fork_worker(orders: socket.socket, descriptors: Descriptors) -> None:
             os.dup2(nothing.fileno(), orders.fileno())  # it may be standard input, which must stay open
         while os.getppid() == middle:  # the kernel has no event for an adoption
             time.sleep(ADOPTION_POLL_SECONDS)
+        _become(b"conclave-worker")
         try:
-            os.write(descriptors.connections, b"%d" % os.getpid())
+            os.write(descriptors.control, b"%d" % os.getpid())
         except ConnectionError:  # the node has stopped meanwhile
             return
-        _become(b"conclave-worker")
         uvloop.run(process.run(descriptors))
 
     if pid := os.fork():

@@ -1,15 +1,13 @@
-"""The workers of a node, in the main process: starts, configures, watches and replaces them, and gives them connections.
+"""The workers of a node, in the main process: starts, configures, watches and replaces them.
 
-The main process accepts every connection and passes it on in turn. If no worker can take it, it serves it itself. So a node
-works while its workers start, hang or fail.
-
-Without the key `workers`, the pool adapts to the load: a worker may return a connection (`api/moving.py`).
+All processes accept from the same sockets (`api/load/balance.py`). So a node works while its workers start, hang or fail.
 """
 
 import asyncio
 import logging
+import math
 import mmap
-import time
+import os
 from collections.abc import Iterator
 from typing import Final
 
@@ -19,12 +17,15 @@ from msgspec import structs
 from conclave import plugins
 from conclave.api.listener import DRAIN_SECONDS_MAX, Listeners
 from conclave.api.listener_context import render_metrics
+from conclave.api.load.balance import MAIN, TABLE_BYTES, Balance
 from conclave.caching import BUDGET
 from conclave.cluster.timing import boot_ns
-from conclave.config.schema import Traces
+from conclave.config.cpu_count import worker_count, workers_prepare_writes
+from conclave.config.schema import ServerConfig, Traces
 from conclave.core.node.vault import Vault
 from conclave.core.state.http_settings import InFlight
 from conclave.formats.backoff import backoff_seconds
+from conclave.formats.pem import memory_file
 from conclave.storage.state.store import LmdbState
 from conclave.storage.timings import Timings
 from conclave.workers.ipc import config_sync
@@ -34,14 +35,13 @@ from conclave.workers.pool.child import Child
 from conclave.workers.pool.feed import Feed
 from conclave.workers.pool.fork_server import ForkServer
 from conclave.workers.pool.host import Host
-from conclave.workers.pool.spare_cores import SpareCores, idle_seconds, used_seconds
 
 log = logging.getLogger(__name__)
 
 SHARING_WORKERS_MAX: Final = 3
 """Up to this number, the main process is one of the workers. With more, consensus gets a process of its own."""
 POLL_SECONDS: Final = 0.5
-"""A worker that does not report within this time gets no new connections."""
+"""A worker that does not report within this time does not count as ready."""
 MISSED_POLLS_MAX: Final = 20
 """Then it is killed: its clients wait, and its view keeps LMDB from reusing pages."""
 RESTART_SECONDS_MIN: Final = 0.05
@@ -53,18 +53,18 @@ class Pool:
     """The workers of a node.
 
     Args:
-        count: the number of processes that serve clients; at least 2.
+        config: has at least two processes that serve clients.
         fork_server: forks them.
         vault, listeners, state: the node's parts, before they start.
-        adapts: whether connections move to the main process when workers do not pay.
 
     Attributes:
         feed: needs the driver's reports of the read lease.
     """
 
     def __init__(
-        self, count: int, fork_server: ForkServer, vault: Vault, listeners: Listeners, state: LmdbState, *, adapts: bool
+        self, config: ServerConfig, fork_server: ForkServer, vault: Vault, listeners: Listeners, state: LmdbState
     ) -> None:
+        count = worker_count(config)
         self._is_sharing = count <= SHARING_WORKERS_MAX
         self.child_count = count - self._is_sharing
         self._fork_server = fork_server
@@ -75,11 +75,13 @@ class Pool:
         self._keepers: list[asyncio.Task[None]] = []
         self._config: config_sync.WorkerConfig | None = None
         self.traces: tuple[Traces, str] | None = None
-        self._adapts = adapts
-        self._spare_cores = SpareCores(idle_seconds)
-        self._next_worker = 0
-        self._expected = 0  # clients that were told to connect again, to get to a worker
-        self._is_stopping = False
+        self._is_default = not config.workers
+        self._prepares_writes = workers_prepare_writes(config)
+        self._is_listening = self._is_stopping = False
+        self._table = memory_file("conclave-balance")
+        os.ftruncate(self._table, TABLE_BYTES)
+        own_max = math.inf if self._is_sharing else int(self._is_default)
+        listeners.capacity.balance = Balance(mmap.mmap(self._table, 0), MAIN, 1 + self.child_count, own_max)
         self.feed = Feed(
             mmap.mmap(fork_server.memory, 0),
             vault.store.overlay,
@@ -90,7 +92,7 @@ class Pool:
             lambda: BUDGET.used_bytes + sum(each.cache_bytes for each in self._children)
         )
         listeners.capacity.worker_shortages = lambda: (child.shortage for child in self._children)
-        listeners.share(self)
+        listeners.share(self.sync_config, self.metrics_page)
 
     async def start(self) -> None:
         """Start the workers, after the listeners are prepared.
@@ -99,13 +101,19 @@ class Pool:
         """
         self.sync_config()
         ready = [asyncio.Event() for _ in range(self.child_count)]
-        self._keepers = [asyncio.create_task(self._keep(each), name="worker") for each in ready]
-        if not self._adapts:
+        self._keepers = [asyncio.create_task(self._keep(*each), name="worker") for each in enumerate(ready, 1)]
+        if not self._is_default:
             await _until_set(ready, 4 * POLL_SECONDS)
+
+    def share_sockets(self) -> None:
+        """Let the workers accept connections, after the listeners have started."""
+        self._is_listening = True
+        for child in self._children:
+            child.share(self._listeners, self._table, 1 + self.child_count)
 
     async def stop(self) -> None:
         """Let the workers finish their requests, and end them."""
-        self._is_stopping = True
+        self._is_listening, self._is_stopping = False, True
         for child in self._children:
             child.stop()
         await _until_set([child.channel.closed for child in self._children], DRAIN_SECONDS_MAX + 1)
@@ -124,6 +132,7 @@ class Pool:
             BUDGET.limit_bytes,
             plugins.added(),
             self.traces,
+            self._prepares_writes,
         )
         if current != self._config:
             known_revision = self._config.rules.rate_limits.revision if self._config else None
@@ -140,39 +149,6 @@ class Pool:
             if not child.config_sync.is_closing():
                 child.config_sync.write(frame)
 
-    # -- for the listeners (`api.listener_context.Workers`) --
-
-    def hand_over(self, listener: int, descriptor: int, *, is_idle: bool) -> bool:
-        """Pass a new connection to the next worker; return False if the main process keeps it."""
-        if self._expected:
-            self._expected -= 1
-            return self._deal(listener, descriptor, includes_main=False)
-        if is_idle and (self._is_sharing or self._adapts):  # a single client is fastest without messages
-            return False
-        return self._deal(listener, descriptor, includes_main=self._is_sharing)
-
-    def pass_on(self, listener: int, descriptor: int | None) -> bool:
-        """Pass a returned connection to the next worker; for None, the next new one."""
-        if descriptor is not None:
-            return self._deal(listener, descriptor, includes_main=False)
-        has_worker = any(child.is_ready for child in self._children)
-        self._expected += has_worker
-        return has_worker
-
-    def has_spare_cores(self) -> bool:
-        """Tell whether workers should also serve requests that wait for the main process."""
-        return not self._adapts or self._spare_cores.are_useful
-
-    def _deal(self, listener: int, descriptor: int, *, includes_main: bool) -> bool:
-        places = 0 if self._is_stopping else len(self._children) + includes_main
-        for _ in range(places):
-            self._next_worker = (self._next_worker + 1) % places
-            if self._next_worker == len(self._children):
-                return False
-            if self._children[self._next_worker].take(listener, descriptor):
-                return True
-        return False
-
     async def metrics_page(self, *, is_prometheus: bool) -> bytes:
         """Return the metrics of all processes."""
         await self.gather()
@@ -180,13 +156,13 @@ class Pool:
 
     # -- watching --
 
-    async def _keep(self, ready: asyncio.Event) -> None:
+    async def _keep(self, number: int, ready: asyncio.Event) -> None:
         """Keep one worker running."""
         failures = 1
         while not self._is_stopping:
-            child = Child()
+            child = Child(number)
             try:
-                await child.start(self._fork_server, self._listeners, self._vault.audit_broker.share())
+                await child.start(self._fork_server, self._vault.audit_broker.share())
                 await self._host(child, ready)
             except OSError as error:
                 # The reason is enough for an operator; log.exception would add a traceback.
@@ -195,6 +171,7 @@ class Pool:
                     self._fork_server.close()
             finally:
                 pid, code = child.pid, await child.end()
+            self._listeners.capacity.balance.remove(number)
             self._state.forget_dead_readers()
             if pid and not self._is_stopping:
                 log.warning("a worker has ended and is replaced", extra={"worker": pid, "exit_code": code})
@@ -209,12 +186,13 @@ class Pool:
         self._children.append(child)
         try:
             self._send_config([child])
+            if self._is_listening:
+                child.share(self._listeners, self._table, 1 + self.child_count)
             while await self._is_alive(child):
                 child.is_ready = True
                 ready.set()
                 await _until_set([child.channel.closed], POLL_SECONDS)
                 self.sync_config()  # the log level has no callback
-                self._spare_cores.update(time.monotonic(), used_seconds(each.pid for each in self._children))
         finally:
             self._children.remove(child)
             host.downloads.close()
@@ -248,7 +226,7 @@ class Pool:
                 child.in_flight, child.shortage = report.in_flight, report.shortage
                 child.cache_bytes = report.cache_bytes
 
-        child.channel.request(Poll(self.has_spare_cores()), replied)
+        child.channel.request(Poll(), replied)
         return reported
 
 

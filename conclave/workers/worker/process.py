@@ -1,4 +1,4 @@
-"""The process of a worker: it serves the connections that the main process hands over.
+"""The process of a worker: it accepts connections from the main process's sockets, and serves them.
 
 It ignores SIGTERM. Service managers send that to all processes, and a node must serve until it has handed leadership over.
 """
@@ -12,14 +12,13 @@ import select
 import signal
 import socket
 from collections.abc import Awaitable, Callable
-from functools import partial
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 import msgspec
 
 from conclave import plugins
 from conclave.api.listener import Listeners
-from conclave.api.listener_context import Passage
+from conclave.api.load.balance import Balance
 from conclave.caching import BUDGET
 from conclave.cluster.timing import boot_ns
 from conclave.core.audit.shared_file import Slots
@@ -31,7 +30,7 @@ from conclave.storage.state.store import LmdbState
 from conclave.storage.timings import Timings
 from conclave.telemetry.memory import release_memory
 from conclave.telemetry.stack_dumps import log_stacks
-from conclave.workers.ipc import config_sync, connections, messages
+from conclave.workers.ipc import config_sync, messages
 from conclave.workers.ipc.channel import Channel, Replied
 from conclave.workers.ipc.reports import LogSender, take_report
 from conclave.workers.worker.audit_files import AuditFiles
@@ -42,13 +41,16 @@ from conclave.workers.worker.serving import Serving, WorkerSystem
 
 log = logging.getLogger(__name__)
 
+DESCRIPTORS_MAX: Final = 253
+"""Linux passes no more in one message."""
+
 
 class Descriptors(NamedTuple):
     """A worker's ends of three socket pairs, and the shared memory. None of them has a name in the file system."""
 
     channel: int
     config_sync: int
-    connections: int
+    control: int
     memory: int
     audit_slots: int
 
@@ -74,9 +76,8 @@ class Worker:
     def __init__(self, descriptors: Descriptors, sockets: contextlib.ExitStack) -> None:
         self._socket = sockets.enter_context(socket.socket(fileno=descriptors.channel))
         self._config_sync = sockets.enter_context(socket.socket(fileno=descriptors.config_sync))
-        self._connections = sockets.enter_context(socket.socket(fileno=descriptors.connections))
-        self._connections.setblocking(False)
-        self._has_spare_cores = True
+        self._control = sockets.enter_context(socket.socket(fileno=descriptors.control))
+        self._control.setblocking(False)
         generation, first = config_sync.receive(self._config_sync)
         directory = first.state_directory
         mirror = Mirror(
@@ -92,7 +93,7 @@ class Worker:
         )
         BUDGET.on_evicted = pipeline.metrics.cache_evictions.add
         self._traces = first.traces
-        serving = self._serving = Serving(self._local, self._channel)
+        serving = self._serving = Serving(self._local, self._channel, prepares_writes=first.prepares_writes)
         self._channel.handlers = {
             messages.Poll: self._report,
             messages.Pull: lambda message, reply: serving.uploads.pull(message.stream, reply),
@@ -109,17 +110,15 @@ class Worker:
         transport, _ = await loop.connect_accepted_socket(lambda: self._channel, self._socket)
         logging.getLogger().handlers = [LogSender(self._channel)]
         stop_traces = self._start_traces()
-        self._listeners.start_as_worker(self._local.status, self._metrics_page, self._passage)
         loop.add_reader(self._config_sync.fileno(), self._config_arrived)
-        # A handshake, which starts in a later iteration, needs the newest certificates.
-        intake = connections.receive(self._connections, self._listeners, ended=stopping.set, arrived=self._local.status)
+        loop.add_reader(self._control.fileno(), self._control_arrived, stopping)
         tasks = [
             loop.create_task(each) for each in (self._local.keep_up(), stopping.wait(), self._channel.closed.wait())
         ]
         tasks.append(loop.create_task(release_memory(self._forget_unused)))
         await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
-        intake.stop()
-        self._connections.close()
+        loop.remove_reader(self._control.fileno())
+        self._control.close()
         await self._listeners.stop()
         if stop_traces is not None:
             await stop_traces()
@@ -145,9 +144,17 @@ class Worker:
             return None
         return tracing.stop
 
-    def _passage(self, listener: int) -> Passage:
-        send = partial(connections.send, self._connections, listener)
-        return Passage(leads_to_main=True, send=send, has_spare_cores=lambda: self._has_spare_cores)
+    def _control_arrived(self, stopping: asyncio.Event) -> None:
+        """Start to accept after `Child.share`, or stop at the end of the socket."""
+        numbers, received, flags, _ = socket.recv_fds(self._control, 1 + DESCRIPTORS_MAX, DESCRIPTORS_MAX)
+        if not received or flags & socket.MSG_CTRUNC:
+            stopping.set()
+            return
+        (own, process_count, *listeners), (table, *listening) = numbers, received
+        self._listeners.capacity.balance = Balance(mmap.mmap(table, 0), own, process_count)
+        os.close(table)
+        sockets = [(number, socket.socket(fileno=each)) for number, each in zip(listeners, listening, strict=True)]
+        self._listeners.start_as_worker(sockets, self._local.status, self._metrics_page)
 
     def _config_arrived(self) -> None:
         """Adopt a configuration without a request, so that an idle worker drops its keys at a seal."""
@@ -170,8 +177,7 @@ class Worker:
         logging.getLogger().setLevel(given.log_level)
         BUDGET.resize(given.cache_bytes)
 
-    def _report(self, message: messages.Poll, reply: Replied) -> None:
-        self._has_spare_cores = message.has_spare_cores
+    def _report(self, _message: messages.Poll, reply: Replied) -> None:
         if used := self._runtime.take_uses():
             self._channel.tell(used)
         local = self._local

@@ -54,11 +54,15 @@ class WorkerSystem(Topics):
 class Serving:
     """The `api.handler.Handler` of a worker.
 
+    Args:
+        prepares_writes: if not, it prepares only costly writes, beside which the messages matter little.
+
     Attributes:
         uploads: the streamed bodies of relayed requests.
     """
 
-    def __init__(self, local: LocalState, channel: Channel) -> None:
+    def __init__(self, local: LocalState, channel: Channel, *, prepares_writes: bool = True) -> None:
+        self._prepares_writes = prepares_writes
         self.uploads = Offers()
         self._local = local
         self._pipeline = local.pipeline
@@ -129,7 +133,7 @@ class Serving:
             or request.arrived_sealed
             or (routed is not request and self._is_for_main(routed))
             or (request.body and local.recorder is not None and local.recorder.is_too_large(request))
-            or (plan.writes and not self.preparer.wants(plan, request))
+            or (plan.writes and not ((self._prepares_writes or plan.is_costly) and self.preparer.wants(plan, request)))
         ):
             self.relay(request, done)
         elif local.rate_limits.has_limits and not request.is_counted and self._pipeline.is_limited(plan, routed, view):

@@ -14,9 +14,10 @@ def connected(directory, protocol):
     to_client, to_server = ssl.MemoryBIO(), ssl.MemoryBIO()
     client = caller(directory).wrap_bio(to_client, to_server, server_hostname="127.0.0.1")
     plain = Mock(asyncio.Transport, write=to_client.write, is_closing=lambda: False)
-    server = tls_transport.TlsTransport(listener(), protocol, lambda step: step())
+    ends = []
+    server = tls_transport.TlsTransport(listener(), protocol, lambda step: step(), ends.append)
     server.connection_made(plain)
-    while not server.handshake.done():
+    while not ends:
         with suppress(ssl.SSLWantReadError):
             client.do_handshake()
         server.data_received(to_server.read())

@@ -42,6 +42,8 @@ from conclave.workers.worker.reads import WorkerReads
 
 log = logging.getLogger(__name__)
 
+KNOWN_WRITES_MAX: Final = 8192
+"""Paths that are relayed without a plan. The main process serves any request, so an outdated one only costs time."""
 _RESULTS: Final = {Verdict.DONE: "committed", Verdict.REJECTED: "rejected", Verdict.REDO: "repeated"}
 
 
@@ -58,11 +60,13 @@ class Serving:
         prepares_writes: if not, it prepares only costly writes, beside which the messages matter little.
 
     Attributes:
+        known_writes: hashes of the writes that it never prepares; to be cleared now and then.
         uploads: the streamed bodies of relayed requests.
     """
 
     def __init__(self, local: LocalState, channel: Channel, *, prepares_writes: bool = True) -> None:
         self._prepares_writes = prepares_writes
+        self.known_writes: set[int] = set()
         self.uploads = Offers()
         self._local = local
         self._pipeline = local.pipeline
@@ -79,7 +83,7 @@ class Serving:
 
     def dispatch(self, request: Request, done: Done) -> None:
         """Plan a request, and choose who serves it."""
-        if not self._is_for_main(request):
+        if _hash_of(request) not in self.known_writes and not self._is_for_main(request):
             self.attempt(self._dispatch, request, done)
         elif self._pipeline.observer is None:
             self.relay(request, done)
@@ -133,7 +137,7 @@ class Serving:
             or request.arrived_sealed
             or (routed is not request and self._is_for_main(routed))
             or (request.body and local.recorder is not None and local.recorder.is_too_large(request))
-            or (plan.writes and not ((self._prepares_writes or plan.is_costly) and self.preparer.wants(plan, request)))
+            or (plan.writes and not self._prepares(plan, request))
         ):
             self.relay(request, done)
         elif local.rate_limits.has_limits and not request.is_counted and self._pipeline.is_limited(plan, routed, view):
@@ -159,6 +163,13 @@ class Serving:
             self.attempt(self._dispatch, request, with_headers(done, outcome.headers))
 
     # -- writes --
+
+    def _prepares(self, plan: Plan, request: Request) -> bool:
+        if self._prepares_writes or plan.is_costly:
+            return self.preparer.wants(plan, request)
+        if len(self.known_writes) < KNOWN_WRITES_MAX and not (request.wrap_ttl_seconds or request.is_for_leader):
+            self.known_writes.add(_hash_of(request))
+        return False
 
     def _write(self, request: Request, done: Done) -> None:
         preparer = self.preparer
@@ -210,3 +221,7 @@ class Serving:
             done(outcome)
 
         self._channel.request(message, replied)
+
+
+def _hash_of(request: Request) -> int:
+    return hash((request.namespace, request.operation, request.path))

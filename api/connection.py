@@ -154,7 +154,7 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
     @override
     def connection_lost(self, exc: Exception | None) -> None:
         self._context.connections.discard(self)
-        self._context.capacity.occupants.pop(self, None)
+        self._context.capacity.release(self)
         self._when_idle = None
         self._drop_body()
         self._drop_request(exc)

@@ -195,6 +195,7 @@ class Intake:
             return
         except OSError as error:  # There is no descriptor, or no memory. The socket stays readable.
             log.debug("cannot accept a connection", extra={"reason": str(error)})
+            capacity.balance.show(0, is_able=False)
             capacity.descriptors.release()
             capacity.close_idle()
             self._wait(RETRY_SECONDS)

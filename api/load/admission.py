@@ -1,6 +1,7 @@
 """Decides when the requests of one process start, and rejects them under overload.
 
 * An iteration of the event loop gives each kind of work one slice of time. The rest waits, so heartbeats stay on time.
+* The handler only queues a read. While its queue is full, requests wait here, where they can be rejected.
 * A queue is overloaded if it is both long and slow. A burst is only long, and a slow machine with few clients is only slow.
 * Started requests are a queue for each mount and operation, so a slow database or slow logins do not affect other requests.
 * A rejected request has not started. Routes with `Works.UNDER_OVERLOAD` have their own slices, and are never rejected.
@@ -47,24 +48,30 @@ def is_overloaded(length: int, waited_seconds: float) -> bool:
 class Slices:
     """Runs one kind of work in order, for a limited time in each iteration of the event loop.
 
+    Args:
+        backlog: a queue that the work fills, and each iteration shortens. A slice also ends at `SHORT_QUEUE` items there.
+
     Attributes:
-        open_until: before this time, work may run at once.
+        open_until: the end of the slice, unless work is waiting.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, backlog: Sized = ()) -> None:
+        self._backlog = backlog
         self.open_until = 0.0
         self.waiting: deque[_Work] = deque()
         self._has_begun = False  # a slice, in this iteration
 
     def run(self, work: _Work) -> None:
         """Run work at once, or in a later iteration."""
-        if perf_counter() < self.open_until:
+        is_open = perf_counter() < self.open_until
+        is_full = len(self._backlog) >= SHORT_QUEUE
+        if not self._has_begun and (is_full or not is_open):
+            self.open_until, is_open = self._begin(), True
+        if is_open and not is_full:
             work()
-        elif self._has_begun:
-            self.waiting.append(work)
         else:
-            self.open_until = self._begin()
-            work()
+            self.open_until = 0.0
+            self.waiting.append(work)
 
     def _begin(self) -> float:
         self._has_begun = True
@@ -77,6 +84,8 @@ class Slices:
             return
         end = self._begin()
         while self.waiting:
+            if len(self._backlog) >= SHORT_QUEUE:
+                return
             self.waiting.popleft()()
             if perf_counter() >= end:
                 return
@@ -122,14 +131,16 @@ class Admission:
     Args:
         connections: those of the process.
         shed: counts the rejections.
+        reads: those that wait in the handler for their batch.
     """
 
-    def __init__(self, handler: Handler, connections: Sized, shed: Counter) -> None:
-        self.requests, self._essential, self._rejections = Slices(), Slices(), Slices()
+    def __init__(self, handler: Handler, connections: Sized, shed: Counter, reads: Sized = ()) -> None:
+        self.requests, self._essential, self._rejections = Slices(reads), Slices(), Slices()
         self.handshakes = Handshakes()
         self._handler = handler
         self._connections = connections
         self._shed = shed
+        self._reads = reads
         self._started: dict[Hashable, OrderedDict[object, float]] = {}  # start times, by kind and request
         self._kinds: dict[object, Hashable] = {}  # of those requests
         self._unsorted: dict[object, tuple[Request, float]] = {}  # Their kinds matter only once a queue may be long.
@@ -137,7 +148,7 @@ class Admission:
 
     def handle(self, request: Request, done: _Done, /) -> None:
         now = perf_counter()
-        is_open = now < self.requests.open_until
+        is_open = now < self.requests.open_until and len(self._reads) < SHORT_QUEUE
         if is_open and request.operation is _READ and len(self._connections) <= SHORT_QUEUE:
             self._handler.handle(request, done)  # The most frequent case needs no bookkeeping.
         elif request.path in ESSENTIAL_PATHS:

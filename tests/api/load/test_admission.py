@@ -10,7 +10,7 @@ from conclave.sdk.engine import Operation, Request, Response
 from conclave.sdk.errors import Unavailable
 from conclave.telemetry.metrics import Counter
 from tests.api.conftest import FakeVault
-from tests.support.fakes import on_loop, until
+from tests.support.fakes import on_loop, started_vault, until
 
 LOGIN = "auth/ldap/login/a"
 
@@ -91,6 +91,22 @@ async def test_a_request_that_cannot_start_in_time_is_rejected_without_effect(pr
     await until(lambda: len(process.outcomes) == 3000)
 
     assert (bool(process.shed.value), len(process.requests)) == (is_shed, 3000 - process.shed.value)
+
+
+@pytest.mark.parametrize(("cost_seconds", "is_shed"), [(0.002, True), (0.0001, False)])
+@on_loop
+async def test_queued_reads_are_rejected_if_they_are_slow_together(process, cost_seconds, is_shed):
+    def done(outcome):
+        process.now += cost_seconds
+        process.outcomes.append(outcome)
+
+    async with started_vault() as fake:
+        front = admission.Admission(fake.vault, range(2000), process.shed, fake.vault.http_rules.waiting_reads)
+        for number in range(2000):
+            front.handle(Request("", Operation.READ, f"mount{number % 20}/a"), done)
+        await until(lambda: len(process.outcomes) == 2000)
+
+    assert bool(process.shed.value) is is_shed
 
 
 @pytest.mark.parametrize(("count", "expected"), [(100, 2), (2000, 1999)])

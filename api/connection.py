@@ -14,7 +14,6 @@ This module handles the connection itself:
 * The size of incomplete bodies is limited, for each and for all connections together.
 * A client that has closed its sending half still gets its responses.
 * A response after its time limit, or after the client has disconnected, is dropped.
-* Responses are sent at the end of the event loop iteration (`outgoing.py`), or before any other action on their connection.
 * Once an auth method reads client certificates, older TLS connections close after their next response, or when they are idle.
 * If a client is rejected while it sends, the server reads on for a while; a reset would discard the rejection.
 """
@@ -23,12 +22,12 @@ import asyncio
 import logging
 import math
 import time
-from collections.abc import Callable
 from contextlib import suppress
 from enum import Enum
+from functools import partial
 from typing import TYPE_CHECKING, Final, cast
 
-from msgspec import structs
+from msgspec import Struct, structs
 from typing_extensions import override
 
 from conclave.api.handler import new_request_id, too_late
@@ -41,6 +40,7 @@ from conclave.api.protocol.envelope import HeaderList, HttpResponse
 from conclave.api.protocol.head import TOKEN_HEADER, Fault, Head, Headers, read_head
 from conclave.api.protocol.translate import (
     PREFIX,
+    SPECIAL_PATHS,
     UI_PREFIX,
     RequestHeaders,
     audited_headers_of,
@@ -90,15 +90,27 @@ class State(Enum):
     LINGERING = "lingering"  # rejected: further input is dropped
 
 
+_IDLE, _RECEIVING, _RESPONDING, _STREAMING, _LINGERING = State  # Python 3.11 is slow to look up a member.
+
+
+class _Selected(Struct, frozen=True):
+    """The audited and the passed headers of a request, with the rules that have selected them."""
+
+    audited_names: object
+    passed_names: object
+    audited: dict[str, AuditedHeader]
+    passed: dict[str, list[str]]
+
+
 class Connection(asyncio.Protocol, OpenConnection, ClientStream):
     """One connection of a listener."""
 
     transport: asyncio.Transport
 
     def __init__(self, context: ListenerContext) -> None:
+        # With 30 attributes or more, Python is slower to reach each of them.
         self._context = context
-        self._loop = asyncio.get_event_loop()
-        self._state = State.IDLE
+        self._state = _IDLE
         self._seconds = 0  # since the last change of state, or the first byte of a message
         self._quiet_seconds = 0
         self._remote = ("", 0)
@@ -108,10 +120,7 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
         self._received = b""  # unread bytes, or an incomplete head
         self._known: Headers | None = None
         self._request_headers = RequestHeaders()  # of `_known`
-        self._passed: dict[str, list[str]] = {}  # of `_known`, for the names in `_passed_names`
-        self._passed_names: object = None
-        self._audited: dict[str, AuditedHeader] = {}  # likewise
-        self._audited_names: object = None
+        self._selected: _Selected | None = None  # likewise
         self._client = ("", 0)  # of `_known`: the remote address, or the one reported by a proxy
         self._body: Body | None = None  # the incomplete one
         self._collected: Collected | None = None  # unless the body goes to the ASGI bridge
@@ -127,7 +136,6 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
         self._added: HeaderList = ()  # headers added to the response
 
         self._is_advancing = False
-        self._when_idle: Callable[[], None] | None = None  # called between two requests, without received bytes
         self._is_half_closed = False
         self._is_reading = True
         self._can_write = True
@@ -155,7 +163,6 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
     def connection_lost(self, exc: Exception | None) -> None:
         self._context.connections.discard(self)
         self._context.capacity.release(self)
-        self._when_idle = None
         self._drop_body()
         self._drop_request(exc)
 
@@ -166,15 +173,15 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
             self._take_piece(self._body, data)
         elif self._streaming is not None:
             self._streaming.data_received(data)
-        elif self._state is State.LINGERING:
+        elif self._state is _LINGERING:
             return
         elif self._received:
             self._received += data
         else:
             self._received = data
-            if self._state is State.IDLE:
+            if self._state is _IDLE:
                 self._seconds = 0
-        if self._state is State.IDLE:
+        if self._state is _IDLE:
             self._advance()
         elif len(self._received) > PIPELINED_BYTES_MAX:
             self.read(wants_more=False)
@@ -182,8 +189,7 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
     @override
     def eof_received(self) -> bool:
         """Keep the connection open for a pending response, if the transport supports half-closed connections."""
-        self._context.outgoing.flush()  # the return value may close the transport
-        is_response_due = self._has_blocked_requests() or (self._state is State.RESPONDING and self._body is None)
+        is_response_due = self._has_blocked_requests() or (self._state is _RESPONDING and self._body is None)
         self._is_half_closed = is_response_due and self.transport.get_extra_info("sslcontext") is None
         return self._is_half_closed
 
@@ -209,20 +215,19 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
 
     @override
     def shutdown(self) -> None:
-        if self._state in (State.RECEIVING, State.RESPONDING):
+        if self._state in (_RECEIVING, _RESPONDING):
             self._is_last = True
             if self._bridge is not None:
                 self._bridge.shutdown()
         elif self._streaming is not None:
             self._streaming.shutdown()
         else:
-            self._close()
+            self.transport.close()
 
     @override
     def abort(self, reason: str) -> None:
-        if self._state in (State.RECEIVING, State.RESPONDING) and not self.transport.is_closing():
+        if self._state in (_RECEIVING, _RESPONDING) and not self.transport.is_closing():
             self._reject(envelope.rejection(Unavailable(reason)))
-        self._context.outgoing.flush()
         self.transport.abort()
 
     @override
@@ -231,7 +236,7 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
             is_idle = self._is_surplus or (self._is_reading and self._quiet_seconds > LINGER_QUIET_SECONDS_MAX)
         else:
             has_sent_all = self._is_surplus or not self.transport.get_write_buffer_size()
-            is_idle = has_sent_all and self._state in (State.IDLE, State.LINGERING)
+            is_idle = has_sent_all and self._state in (_IDLE, _LINGERING)
         return self._began_seconds if is_idle else math.inf
 
     @override
@@ -249,11 +254,11 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
             self._sweep_body(self._body)
         elif self._streaming is not None:
             self._streaming.sweep()
-        elif self._state is State.RESPONDING:
+        elif self._state is _RESPONDING:
             self._sweep_response()
-        elif self._state is State.LINGERING:
+        elif self._state is _LINGERING:
             if self._quiet_seconds > LINGER_QUIET_SECONDS_MAX or self._seconds > LINGER_SECONDS_MAX:
-                self._close()
+                self.transport.close()
         elif not self._can_write:
             if self._seconds > context.write_seconds_max:
                 self.transport.abort()
@@ -263,14 +268,14 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
         elif self._seconds > (
             1 if self._skipped_certificates and context.rules.wants_certificates else context.idle_seconds_max
         ):
-            self._close()
+            self.transport.close()
 
     def _sweep_response(self) -> None:
         seconds_max = self._context.request_seconds_max
         if self._seconds > seconds_max and self._request is not None:
             self._respond(self._request, too_late(seconds_max))
         elif self._is_half_closed and self._bridge is not None and self._bridge.is_endless:
-            self._close()  # Only a write would show whether the client has left, and the log may stay quiet.
+            self.transport.close()  # Only a write would show whether the client has left, and the log may stay quiet.
 
     def _sweep_body(self, body: Body) -> None:
         """Reject a body that arrives too slowly; time does not count while reading is paused."""
@@ -291,7 +296,7 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
             return
         self._is_advancing = True
         while (
-            self._state is State.IDLE
+            self._state is _IDLE
             and self._received
             and self._can_write
             and not self.transport.is_closing()
@@ -299,16 +304,14 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
         ):
             pass
         self._is_advancing = False
-        if self._state is State.IDLE:
+        if self._state is _IDLE:
             self.read(wants_more=self._can_write or len(self._received) <= PIPELINED_BYTES_MAX)
             if self._is_half_closed and not self._has_blocked_requests():
-                self._close()
-            elif self._when_idle is not None and not self._received:
-                self._when_idle()
+                self.transport.close()
 
     def _has_blocked_requests(self) -> bool:
         """Tell whether received requests wait until the client has read earlier responses."""
-        return self._state is State.IDLE and bool(self._received) and not self._can_write
+        return self._state is _IDLE and bool(self._received) and not self._can_write
 
     def _take_message(self) -> bool:
         """Handle the first received message; return False if its head is incomplete."""
@@ -320,7 +323,7 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
         if self._held_bytes:
             self._hold(0)
         if head.headers is not self._known:
-            self._read_request_headers(head)
+            self._read_request_headers(head.headers)
         self._method = head.method
         self._is_last = head.headers.is_last
         if self._context.update_rules is not None:
@@ -328,7 +331,7 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
         parsed = self._translate(head)
         if parsed is None:
             self._received = received[head.length :]
-            self._pass_to_bridge(head)
+            self._pass_to_bridge(structs.replace(head, headers=head.own_headers()))
             return True
         end = head.length + head.headers.body_bytes
         if head.length <= end <= len(received):  # CHUNKED is below 0
@@ -349,12 +352,8 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
         else:
             self._hold(len(self._received))
 
-    def _read_request_headers(self, head: Head) -> None:
-        headers = self._known = head.headers
-        if head.new_token and _TOKEN not in self._audited and _TOKEN not in self._passed:
-            self._request_headers = structs.replace(self._request_headers, token=head.new_token.decode())
-            return
-        self._passed_names = self._audited_names = None
+    def _read_request_headers(self, headers: Headers) -> None:
+        self._known, self._selected = headers, None
         self._request_headers = request_headers_of(headers.values)
         if self._context.client_of is not None:
             try:
@@ -384,21 +383,34 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
                 request_id=new_request_id(),
                 remote=self._client,
             )
-            if is_special(request):
+            if request.path in SPECIAL_PATHS and is_special(request):
                 return None
-            check_length(request, head.headers.body_bytes, self._context.request_bytes_max)
+            if head.new_token:
+                request.token = head.new_token.decode()
+            if head.headers.body_bytes:
+                check_length(request, head.headers.body_bytes, self._context.request_bytes_max)
         except RequestError as error:
             return envelope.rejection(error)
         request.client_certificates = self._certificates
         request.arrived_sealed = rules.is_sealed
-        if rules.audited_headers is not self._audited_names:
-            self._audited_names = rules.audited_headers
-            self._audited = audited_headers_of(head.headers, rules.audited_headers)
-        request.headers = self._audited
-        if rules.passed_headers is not self._passed_names:
-            self._passed, self._passed_names = head.headers.decoded(rules.passed_headers), rules.passed_headers
-        request.passed_headers = self._passed
+        selected = self._selected
+        if (
+            selected is None
+            or selected.audited_names is not rules.audited_headers
+            or selected.passed_names is not rules.passed_headers
+        ):
+            selected = self._select(head.own_headers())
+        request.headers, request.passed_headers = selected.audited, selected.passed
         return request
+
+    def _select(self, headers: Headers) -> _Selected:
+        """Select headers by the current rules. Later requests share the result, unless it contains the token."""
+        rules = self._context.rules
+        audited = audited_headers_of(headers, rules.audited_headers) if rules.audited_headers else {}
+        passed = headers.decoded(rules.passed_headers)
+        selected = _Selected(rules.audited_headers, rules.passed_headers, audited, passed)
+        self._selected = None if _TOKEN in audited or _TOKEN in passed else selected
+        return selected
 
     def _check_surplus(self, head: Head) -> HttpResponse | None:
         """Allow only one essential request, unless other connections have made room."""
@@ -421,10 +433,9 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
             return
         body = self._body = Body(headers.body_bytes)
         self._collected = Collected(parsed, self._context.request_bytes_max)
-        self._state = State.RECEIVING
+        self._state = _RECEIVING
         self.read(wants_more=True)
         if headers.expects_continue:
-            self._context.outgoing.flush()
             self.transport.write(_CONTINUE)
         if data:
             self._take_piece(body, data)
@@ -446,13 +457,13 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
             self._received = body.rest
             if len(self._collected.data) > LARGE_BODY_BYTES:
                 self._body = None
-                self._state = State.RESPONDING
-                self._loop.call_soon(self._serve_collected)
+                self._state = _RESPONDING
+                asyncio.get_running_loop().call_soon(self._serve_collected)
             else:
                 self._serve_collected()
         elif self._body is not None and body.taken_bytes > LARGE_BODY_BYTES:
             self.read(wants_more=False)  # The loop would deliver 8 MiB in one iteration.
-            self._loop.call_soon(lambda: self.read(wants_more=True))
+            asyncio.get_running_loop().call_soon(lambda: self.read(wants_more=True))
 
     def _serve_collected(self) -> None:
         """Serve a request whose body is complete. A large one is copied, checked and served in separate loop iterations."""
@@ -466,14 +477,14 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
         )
         self._drop_body()
         if len(body) > LARGE_BODY_BYTES:
-            self._loop.call_soon(self._serve_large, parsed, body, is_counted)
+            asyncio.get_running_loop().call_soon(self._serve_large, parsed, body, is_counted)
         else:
-            self._state = State.IDLE
+            self._state = _IDLE
             self._serve(parsed, body, is_counted=is_counted)
 
     def _serve_large(self, parsed: Request | HttpResponse, body: bytes, is_counted: bool) -> None:
         if not self.is_closing():
-            self._state = State.IDLE
+            self._state = _IDLE
             self._serve(parsed, body, is_counted=is_counted)
             self._advance()
 
@@ -495,19 +506,20 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
     # -- responses --
 
     def _serve(self, parsed: Request | HttpResponse, body: bytes, *, is_counted: bool = False) -> None:
-        if isinstance(parsed, HttpResponse):
+        if not isinstance(parsed, Request):
             self._send(parsed)
             return
         try:
-            take_body(parsed, body, is_counted=is_counted)
+            if self._method != b"GET":
+                take_body(parsed, body, is_counted=is_counted)
         except RequestError as error:
             self._send(envelope.rejection(error))
             return
-        self._state = State.RESPONDING
+        self._state = _RESPONDING
         self._seconds = 0
         self._request = parsed
         self._began_seconds = time.perf_counter()
-        self._context.handler.handle(parsed, lambda outcome: self._respond(parsed, outcome))
+        self._context.handler.handle(parsed, partial(self._respond, parsed))
 
     def _respond(self, request: Request, outcome: Outcome) -> None:
         if request.stream is not None and isinstance(outcome, Response) and outcome.download is not None:
@@ -518,17 +530,17 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
         began_seconds, self._began_seconds = self._began_seconds, time.perf_counter()
         self._context.metrics.handle_request.observe((self._began_seconds - began_seconds) * 1e3)
         self._request = None
-        self._state = State.IDLE
+        self._state = _IDLE
         self._seconds = 0
-        if not self.transport.is_closing():
-            try:
-                response = envelope.respond(request, outcome)
-            except Exception:  # the edge of an engine's response: without one, the client would wait for ever
-                log.exception("a response cannot be encoded", extra={"request_id": request.id})
-                response = envelope.rejection(
-                    InternalError("the request was carried out, but its response cannot be encoded")
-                )
-            self._send(response)
+        try:
+            response = envelope.respond(request, outcome)
+        except Exception:  # the edge of an engine's response: without one, the client would wait for ever
+            log.exception("a response cannot be encoded", extra={"request_id": request.id})
+            response = envelope.rejection(
+                InternalError("the request was carried out, but its response cannot be encoded")
+            )
+        self._send(response)
+        if self._received or self._is_half_closed or not self._is_reading:
             self._advance()
 
     def _begin_stream(self, request: Request, response: Response) -> None:
@@ -538,11 +550,10 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
         if self._request is not request or self._known is None or self.transport.is_closing():
             response.download.close()
             return
-        self._request, self._received, self._state = None, b"", State.STREAMING
-        self._context.outgoing.flush()
+        self._request, self._received, self._state = None, b"", _STREAMING
         self.read(wants_more=True)
         self._streaming = Streaming(
-            self.transport, response, self._known, self._bare_head_of, is_websocket=request.stream.is_websocket
+            self.transport, response, self._known, self._head_of, is_websocket=request.stream.is_websocket
         )
 
     def _drop_request(self, exc: Exception | None = None) -> None:
@@ -559,32 +570,35 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
         """Send a response, and close the connection if it is the last."""
         if self._skipped_certificates and self._context.rules.wants_certificates:
             self._is_last = True
-        body = b"" if self._method == b"HEAD" else response.body
-        if len(body) > LARGE_BODY_BYTES:  # saves a copy
-            self._context.outgoing.write(self.transport, self._head_of(response) + b"\r\n", self._loop)
-            self._context.outgoing.write(self.transport, body, self._loop)
-        else:
-            self._context.outgoing.write(self.transport, b"%b\r\n%b" % (self._head_of(response), body), self._loop)
+        self._write_response(response)
         if self._is_last:
-            self._close()
+            self.transport.close()
 
-    def _bare_head_of(self, response: HttpResponse) -> bytes:
+    def _write_response(self, response: HttpResponse) -> None:
+        if self.transport.is_closing():
+            return
+        head, body = self._head_of(response), b"" if self._method == b"HEAD" else response.body
+        if self._is_last:
+            head += _CLOSE
+        elif self._known is not None and self._known.is_old:
+            head += _KEEP
+        try:
+            if len(body) <= LARGE_BODY_BYTES:
+                self.transport.write(head + b"\r\n" + body)
+            else:  # saves a copy
+                self.transport.write(head + b"\r\n")
+                if not self.transport.is_closing():
+                    self.transport.write(body)
+        except Exception:  # the edge of a connection: the caller may have responses for others
+            log.exception("a response could not be written")
+            self.transport.abort()
+
+    def _head_of(self, response: HttpResponse) -> bytes:
         """Return a head that does not say whether the connection stays open."""
         context = self._context
         if self._added:
             response = structs.replace(response, headers=(*response.headers, *self._added))
         return envelope.head_bytes(response, context.date_line, context.response_headers(response.status))
-
-    def _head_of(self, response: HttpResponse) -> bytes:
-        head = self._bare_head_of(response)
-        if self._is_last:
-            return head + _CLOSE
-        return head + _KEEP if self._known is not None and self._known.is_old else head
-
-    def _close(self) -> None:
-        """Close after the written responses."""
-        self._context.outgoing.flush()
-        self.transport.close()
 
     def _fail(self, status: int, text: str) -> None:
         """Reject a message that is unreadable or too slow."""
@@ -596,18 +610,16 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
             self.transport.abort()  # another response is half sent
             return
         self._is_last = True
-        body = b"" if self._method == b"HEAD" else response.body
-        self._context.outgoing.write(self.transport, b"%b\r\n%b" % (self._head_of(response), body), self._loop)
+        self._write_response(response)
         self._linger()
 
     def _linger(self) -> None:
         """Discard input until the client closes or falls silent, then close."""
-        self._state = State.LINGERING
+        self._state = _LINGERING
         self._seconds = self._quiet_seconds = 0
         self._received = b""
         self._drop_body()
         self._drop_request()
-        self._context.outgoing.flush()
         self.read(wants_more=True)
         if self.transport.can_write_eof():
             with suppress(OSError):  # the client may have reset the connection
@@ -617,10 +629,10 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
 
     def _pass_to_bridge(self, head: Head) -> None:
         """Begin at once, or after the bridge was imported in a thread; received bytes wait until then."""
-        self._state = State.RESPONDING
+        self._state = _RESPONDING
         self._seconds = 0
         if isinstance(_BRIDGES.peek(_ASGI), str):
-            task = self._loop.create_task(self._await_bridge(head), name="import the ASGI bridge")
+            task = asyncio.create_task(self._await_bridge(head), name="import the ASGI bridge")
             self._context.tasks.add(task)
             task.add_done_callback(self._context.tasks.discard)
         else:
@@ -654,7 +666,6 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
         has_tls = self.transport.get_extra_info("sslcontext") is not None
         caller = Caller(self._client, self._certificates, head.headers, self._request_headers.rejection, has_tls)
         self._bridge = _BRIDGES[_ASGI](context, caller, self._bridge_done)
-        context.outgoing.flush()
         self._bridge.begin(head, self, is_last=self._is_last)
         self._feed_bridge(piece, body)
 
@@ -669,7 +680,7 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
         if self._bridge is None:
             return
         self._bridge, self._began_seconds = None, time.perf_counter()
-        self._state = State.IDLE
+        self._state = _IDLE
         self._seconds = 0
         self._advance()
 
@@ -682,13 +693,13 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
         if self.is_closing():
             return
         if self._body is None:
-            self._close()
+            self.transport.close()
         else:
             self._linger()
 
     @override
     def is_closing(self) -> bool:
-        return self._state is State.LINGERING or self.transport.is_closing()
+        return self._state is _LINGERING or self.transport.is_closing()
 
     @override
     def read(self, *, wants_more: bool) -> None:

@@ -3,11 +3,17 @@
 import asyncio
 import os
 from collections.abc import Callable
-from typing import Protocol
+from typing import Final, Protocol
 
 from conclave.core.request.outcomes import Outcome
 from conclave.sdk.engine import Request, Response
 from conclave.sdk.errors import Unavailable
+
+_IDS_PER_DRAW: Final = 128
+_ID_LINE: Final = b"xxxxxxxx-xxxx-xxxx-xxxx-xxxxxxxxxxxx\n"
+
+_unused_ids: list[str] = []
+os.register_at_fork(after_in_child=_unused_ids.clear)
 
 
 class Handler(Protocol):
@@ -37,6 +43,13 @@ def too_late(seconds: int) -> Unavailable:
 
 
 def new_request_id() -> str:
-    """Return 128 random bits in the spelling of a UUID."""
-    text = os.urandom(16).hex()
-    return f"{text[:8]}-{text[8:12]}-{text[12:16]}-{text[16:20]}-{text[20:]}"
+    """Return 128 random bits in the spelling of a UUID. They are drawn in bulk, so they must not serve as a secret."""
+    while True:
+        try:
+            return _unused_ids.pop()
+        except IndexError:
+            lines = bytearray(os.urandom(_IDS_PER_DRAW * len(_ID_LINE) // 2).hex(), "ascii")
+            for column, character in enumerate(_ID_LINE):
+                if character in b"-\n":
+                    lines[column :: len(_ID_LINE)] = bytes([character]) * _IDS_PER_DRAW
+            _unused_ids.extend(lines.decode().splitlines())

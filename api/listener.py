@@ -102,7 +102,8 @@ class Listeners:
         self.metrics = metrics or Metrics()
         unfinished = Unfinished()
         self.capacity = Capacity(len(settings), health)
-        admission = Admission(handler, self.capacity.occupants, self.metrics.requests_shed)
+        reads = () if rules is None else rules.waiting_reads
+        admission = Admission(handler, self.capacity.occupants, self.metrics.requests_shed, reads)
         self._listeners = [
             _Listener(admission, each, self.metrics, rules, unfinished=unfinished, capacity=self.capacity)
             for each in settings
@@ -323,7 +324,6 @@ class _Listener:
         deadline = asyncio.get_running_loop().time() + DRAIN_SECONDS_MAX
         while self._context.connections and asyncio.get_running_loop().time() < deadline:  # noqa: ASYNC110  (connections close by themselves)
             await asyncio.sleep(_POLL_SECONDS)
-        self._context.outgoing.flush()
         for connection in list(self._context.connections):
             connection.abort(STOPPED)
         for task in list(self._context.tasks):

@@ -1,4 +1,4 @@
-"""The shared state of a listener's connections: the handler, the limits, and the waiting responses."""
+"""The shared state of a listener's connections: the handler and the limits."""
 
 import asyncio
 import datetime as dt
@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
 from conclave.api.handler import Handler
 from conclave.api.load.admission import Admission
 from conclave.api.load.capacity import Capacity, Occupant
-from conclave.api.outgoing import Outgoing
 from conclave.api.protocol.custom_headers import headers_by_status
 from conclave.api.protocol.head import Headers
 from conclave.api.protocol.translate import REQUEST_BYTES_MAX
@@ -166,8 +165,6 @@ class ListenerContext:
         self.tasks: set[asyncio.Task[Any]] = set()
         self.date = b""
         self.date_line = b""
-        self.outgoing = Outgoing()
-        self.rules.senders.append(self.outgoing.flush)
         self.rules.listeners.append(self.in_flight)
         self.metrics.in_flight.follow(lambda: sum(1 for _ in self.rules.in_flight()))
         self.application: Config | None = None  # created for the first request on the ASGI bridge

@@ -17,7 +17,7 @@ from bench.suite.operations import MAIN_OPERATIONS, Operation, measure
 
 SECONDS: Final = 4
 PARTS: Final = {
-    "sockets": ("server/main.py", "api/outgoing.py", "cluster/transport/tls.py"),
+    "sockets": ("server/main.py", "cluster/transport/tls.py"),
     "HTTP": ("api/",),
     "core": ("core/", "sdk/", "system/", "formats/", "crypto/", "telemetry/"),
     "engine": ("engines/", "methods/"),

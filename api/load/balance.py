@@ -14,7 +14,7 @@ MAIN: Final = 0
 TOLERANCE: Final = 1.06
 """Times the average. Strict turns would slow a burst down."""
 DEFERRALS_MAX: Final = 50
-"""After so many in a row, the process whose turn it is counts as absent until it shows a number again. It may hang."""
+"""After this number in a row, the process whose turn it is counts as absent until it shows a number again. It may hang."""
 _ABSENT: Final = 0
 
 
@@ -24,7 +24,7 @@ class Balance:
     Args:
         memory: zeros at first.
         number: of this process, below `process_count`.
-        count_max: with so many connections, this process accepts only if no other can.
+        count_max: with this number of connections, this process accepts only if no other can.
     """
 
     def __init__(self, memory: mmap | bytearray, number: int, process_count: int, count_max: float = math.inf) -> None:

@@ -85,7 +85,7 @@ class HttpResponse(Struct, frozen=True):
 
 
 def respond(request: Request, outcome: Outcome) -> HttpResponse:
-    if isinstance(outcome, errors.RequestError):
+    if not isinstance(outcome, Response):
         if request.path in _WITHOUT_MESSAGE and isinstance(outcome, errors.UnsupportedOperation):
             return rejection(errors.UnsupportedOperation())
         return rejection(outcome)
@@ -96,11 +96,11 @@ def respond(request: Request, outcome: Outcome) -> HttpResponse:
         return HttpResponse(outcome.status or 200, outcome.raw, outcome.content_type.encode("latin-1"), headers)
     if outcome.is_bare:
         return HttpResponse(outcome.status or 200, _bare(outcome.data), headers=headers)
-    if _is_empty(outcome):
+    if outcome.data is None and _has_nothing_beside_data(outcome):
         if outcome.warnings:
             headers = (*headers, (WARNINGS_HEADER, _advice(outcome.warnings)))
         return HttpResponse(outcome.status or 204, headers=headers)
-    return HttpResponse(outcome.status or 200, _envelope(request, outcome), headers=headers)
+    return HttpResponse(outcome.status or 200, _envelope(request, outcome), JSON, headers)
 
 
 def rejection(error: errors.RequestError) -> HttpResponse:
@@ -182,10 +182,9 @@ def head_bytes(response: HttpResponse, connection_headers: bytes, configured: He
     return _STATUS_LINES[response.status] + connection_headers + lines
 
 
-def _is_empty(outcome: Response) -> bool:
+def _has_nothing_beside_data(outcome: Response) -> bool:
     return (
-        outcome.data is None
-        and outcome.auth is None
+        outcome.auth is None
         and outcome.lease is None
         and outcome.wrap_info is None
         and (not outcome.warnings or outcome.has_only_advice)
@@ -227,15 +226,14 @@ def _envelope(request: Request, outcome: Response) -> bytes:
         b"null" if outcome.wrap_info is None else _wrap_info(outcome.wrap_info),
         _plain_encoder.encode(list(map(redacted, outcome.warnings))) if outcome.warnings else b"null",
         b"null" if outcome.auth is None else _auth_encoder.encode(outcome.auth),
-        _mount_type(request, outcome).encode(),
+        (_mount_type_for_proxy(outcome) if request.is_from_proxy else outcome.mount_type).encode(),
     )
     return escape_html(text)  # no copy, if nothing needs escaping
 
 
-def _mount_type(request: Request, outcome: Response) -> str:
+def _mount_type_for_proxy(outcome: Response) -> str:
     """Return the type to show. Vault Proxy caches a response of type `kv` until an event arrives, even if none can."""
-    is_hidden = request.is_from_proxy and not outcome.is_cacheable and outcome.mount_type == "kv"
-    return "" if is_hidden else outcome.mount_type
+    return "" if outcome.mount_type == "kv" and not outcome.is_cacheable else outcome.mount_type
 
 
 def _doubled(data: bytes) -> bytes:

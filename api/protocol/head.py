@@ -32,7 +32,7 @@ _VERSION_BYTES: Final = len(b" HTTP/1.1")
 _TOKEN: Final = rb"[!#$%&'*+.^_`|~0-9A-Za-z-]+"
 FIELD: Final = _TOKEN + rb":[^\x00-\x08\x0a-\x1f\x7f]*\r\n"
 
-_ORIGIN_FORM: Final = re.compile(rb"(" + _TOKEN + rb") (/[^\x00-\x20?\x7f]*)(?:\?([^\x00-\x20\x7f]*))?")
+_ORIGIN_FORM: Final = re.compile(rb"(" + _TOKEN + rb") (/[^\x00-\x20?\x7f]*)(?:\?([^\x00-\x20\x7f]*)|)")
 _AUTHORITY: Final = rb"[A-Za-z][A-Za-z0-9+.-]*://[^\x00-\x20/?#\x7f]+"
 _OTHER_FORMS: Final = re.compile(
     rb"(" + _TOKEN + rb") (?:" + _AUTHORITY + rb"(/[^\x00-\x20?\x7f]*)?(?:\?([^\x00-\x20\x7f]*))?|(\*))"
@@ -47,6 +47,7 @@ _HOST: Final = re.compile(rb"[!$%&'()*+,.:;=\[\]_~0-9A-Za-z-]*")
 _LENGTH_DIGITS_MAX: Final = 18
 _LENGTH: Final = re.compile(rb"\r\n[Cc]ontent-[Ll]ength: ([1-9][0-9]{0,8})\r\n")
 _TOKEN_FIELD: Final = re.compile(rb"\r\n[Xx]-[Vv]ault-[Tt]oken: ([!-~]+)\r\n")
+_TOKEN_VALUE: Final = re.compile(rb"[!-~]+")
 
 _SINGULAR: Final = frozenset({b"content-length", b"host"})
 """Headers that must not be repeated, even with an equal value."""
@@ -63,6 +64,7 @@ class Headers(Struct, frozen=True):
     is_old: bool  # HTTP/1.0: has no chunks, and keeps a connection open only on request
     expects_continue: bool  # the client sends the body only after a 100 response
     has_repeats: bool  # some name occurs more than once
+    around_token: tuple[bytes, bytes] | None  # the block before and after the token, if another one may take its place
 
     def fields(self) -> list[tuple[bytes, bytes]]:
         """Return all headers in order, their names in lower case."""
@@ -90,9 +92,19 @@ class Head(Struct, frozen=True):
     method: bytes
     path: bytes  # raw, as sent: "/v1/secret/data/a%20b"
     query: bytes
-    headers: Headers
+    headers: Headers  # with `new_token`, those of an earlier request
     length: int  # the number of received bytes that it used
-    new_token: bytes = b""  # set if the headers differ from the previous ones only in this
+    new_token: bytes = b""  # replaces the token in `headers`
+
+    def own_headers(self) -> Headers:
+        """Return the headers with the token of this request."""
+        headers, token = self.headers, self.new_token
+        if not token:
+            return headers
+        assert headers.around_token is not None, "the token was found between these parts"
+        return structs.replace(
+            headers, block=token.join(headers.around_token), values=headers.values | {TOKEN_HEADER: token}
+        )
 
 
 class Fault(Struct, frozen=True):
@@ -116,20 +128,21 @@ def read_head(received: bytes, known: Headers | None = None) -> Head | Fault | N
         line = _OTHER_FORMS.fullmatch(received, 0, version_start) if version_start > 0 else None
         if line is None:
             return _without_line(received, line_end, known)
-    new_token = b""
-    if known is not None and received.startswith(known.block, version_start):
-        headers = known
-    elif known is not None and (similar := _with_other(TOKEN_HEADER, _TOKEN_FIELD, received, version_start, known)):
-        headers, new_token = similar, similar.values[TOKEN_HEADER]
+        method, path, query = line[1], line[2] or line[4] or b"/", line[3] or b""
     else:
-        read = _with_other_length(received, version_start, known) or _read_headers(received, version_start)
-        if not isinstance(read, Headers):
-            return read
-        headers = read
-    method, path, query = line.group(1, 2, 3)
-    if path is None:
-        path = line[4] or b"/"
-    return Head(method, path, query or b"", headers, version_start + len(headers.block), new_token)
+        method, path, query = line.groups(b"")
+    if known is not None:
+        block, token = known.block, b""
+        if known.around_token and (found := _TOKEN_VALUE.match(received, version_start + len(known.around_token[0]))):
+            token = found[0]
+            block = token.join(known.around_token)
+        end = version_start + len(block)
+        if end <= HEAD_BYTES_MAX and received[version_start:end] == block:
+            return Head(method, path, query, known, end, token)
+    headers = _with_other_length(received, version_start, known) or _read_headers(received, version_start)
+    if not isinstance(headers, Headers):
+        return headers
+    return Head(method, path, query, headers, version_start + len(headers.block))
 
 
 def _without_line(received: bytes, line_end: int, known: Headers | None) -> Head | Fault | None:
@@ -159,21 +172,21 @@ def _incomplete(received: bytes) -> Fault | None:
 
 def _with_other_length(received: bytes, start: int, known: Headers | None) -> Headers | None:
     """Return the headers if they differ from the previous ones only in the digits of a positive `Content-Length`."""
-    if known is None or known.body_bytes <= 0:
+    if known is None or known.body_bytes <= 0 or known.has_repeats:
         return None
-    headers = _with_other(b"content-length", _LENGTH, received, start, known)
-    return headers and structs.replace(headers, body_bytes=int(headers.values[b"content-length"]))
-
-
-def _with_other(name: bytes, field: re.Pattern[bytes], received: bytes, start: int, known: Headers) -> Headers | None:
-    """Return the headers if they differ from the previous ones only in the value of the field that the pattern matches."""
-    old = field.search(known.block)
-    if old is None or known.has_repeats or (new := field.match(received, start + old.start())) is None:
+    old = _LENGTH.search(known.block)
+    if old is None or (new := _LENGTH.match(received, start + old.start())) is None:
         return None
     block = known.block.replace(old[0], new[0])
     if start + len(block) > HEAD_BYTES_MAX or not received.startswith(block, start):
         return None
-    return structs.replace(known, block=block, values=known.values | {name: new[1]})
+    values = known.values | {b"content-length": new[1]}
+    return structs.replace(known, block=block, values=values, body_bytes=int(new[1]), around_token=_around_token(block))
+
+
+def _around_token(block: bytes) -> tuple[bytes, bytes] | None:
+    field = _TOKEN_FIELD.search(block)
+    return None if field is None else (block[: field.start(1)], block[field.end(1) :])
 
 
 def _read_headers(received: bytes, start: int) -> Headers | Fault | None:
@@ -211,7 +224,7 @@ def _frame(block: bytes, values: dict[bytes, bytes], *, has_repeats: bool) -> He
     if expected not in (b"", b"100-continue"):
         return Fault(417, "100-continue is the only supported expectation")
     length = _body_bytes(values, is_old=is_old)
-    if isinstance(length, Fault):
+    if not isinstance(length, int):
         return length
     connection = values.get(b"connection")
     options = [option.strip(b" \t") for option in connection.lower().split(b",")] if connection else []
@@ -223,6 +236,7 @@ def _frame(block: bytes, values: dict[bytes, bytes], *, has_repeats: bool) -> He
         is_old=is_old,
         expects_continue=bool(expected) and not is_old and length != 0,
         has_repeats=has_repeats,
+        around_token=None if has_repeats else _around_token(block),
     )
 
 

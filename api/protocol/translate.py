@@ -155,7 +155,9 @@ def request_of(
     if stream is not None and "path" in query:
         pairs = _pairs(raw_query, STREAM_QUERY_FIELDS_MAX)
         stream = msgspec.structs.replace(stream, paths=tuple(value for name, value in pairs if name == "path"))
-    operation = _operation(method, path, query)
+    operation = _OPERATIONS.get(method) or _unusual_operation(method, path, query)
+    if query and method == b"GET":
+        operation = _take_listing(query)
     if request_headers.implied_query:
         query |= request_headers.implied_query
     if "help" in query and operation is Operation.READ:
@@ -163,27 +165,27 @@ def request_of(
         path = HELP_PREFIX + path
     if request_headers.rejection is not None:
         raise request_headers.rejection
-    request = Request(
-        id=request_id,
-        operation=operation,
-        path=path,
-        token=request_headers.token,
-        query=query,
-        remote_address=remote[0],
-        content_type=request_headers.content_type,
-        wrap_ttl_seconds=request_headers.wrap_ttl_seconds,
-        remote_port=remote[1],
-        is_forwarding_rejected=request_headers.is_forwarding_rejected,
-        is_for_leader=request_headers.is_for_leader,
+    request = Request(  # Each keyword costs a search among the fields.
+        request_id,
+        operation,
+        path,
+        request_headers.token,
+        b"",  # body
+        query,
+        remote[0],
+        request_headers.content_type,
+        "",  # forwarded_by
+        request_headers.wrap_ttl_seconds,
+        remote[1],
+        request_headers.is_forwarding_rejected,
+        request_headers.is_for_leader,
         is_from_proxy=request_headers.is_from_proxy or (request_headers.is_from_go and path == "sys/capabilities-self"),
-        is_approval_unwanted=request_headers.is_approval_unwanted,
         stream=stream,
-        namespace=namespace_routing.selected(_text(request_headers.namespace), path, operation, PLACES)
-        if request_headers.namespace
-        else "",
+        is_approval_unwanted=request_headers.is_approval_unwanted,
+        is_jwt_wrapping_wanted=request_headers.is_jwt_wrapping_wanted,
     )
-    if request_headers.is_jwt_wrapping_wanted:
-        request.is_jwt_wrapping_wanted = True
+    if request_headers.namespace:
+        request.namespace = namespace_routing.selected(_text(request_headers.namespace), path, operation, PLACES)
     if query and not _SNAPSHOT_FIELDS.isdisjoint(query):
         _take_snapshot_fields(request)
     return request
@@ -202,7 +204,7 @@ def take_body(request: Request, body: bytes, *, is_counted: bool = False) -> Non
         InvalidRequest: it is not a single object, or exceeds a limit.
     """
     if request.operation is Operation.UPDATE:
-        if is_form(request, body):
+        if request.content_type and is_form(request, body):
             body = _form(body)
         elif request.path.endswith("/ocsp") and media_type(request) == OCSP_REQUEST:
             body = b'{"request":"%b"}' % base64.b64encode(body[:FORM_BYTES_MAX])  # the engine rejects far shorter ones
@@ -310,26 +312,25 @@ def _pairs(raw: bytes, fields_max: int) -> list[tuple[str, str]]:
         raise InvalidRequest(f"more than {fields_max} query parameters") from None
 
 
-def _operation(method: bytes, path: str, query: dict[str, str]) -> Operation:
-    """Return the operation. If a GET lists or scans, `list` or `scan` is removed from the query."""
-    operation = _OPERATIONS.get(method)
-    if operation is None:
-        if method == b"HEAD":
-            if path == "sys/health":
-                return Operation.READ
-            if path.endswith("/acme/new-nonce"):
-                query["method"] = "HEAD"  # RFC 8555, section 7.2: its status differs from that of a GET
-                return Operation.READ
-            raise unsupported_operation()
-        if method == b"OPTIONS":
-            raise InvalidRequest("cannot handle internal-only request operation")
-        raise UnsupportedOperation
-    if operation is Operation.READ and query:
-        lists, scans = _take_flag("list", query), _take_flag("scan", query)
-        if lists and scans:
-            raise InvalidRequest("only one of list and scan can be true")
-        return Operation.LIST if lists else Operation.SCAN if scans else operation
-    return operation
+def _unusual_operation(method: bytes, path: str, query: dict[str, str]) -> Operation:
+    if method == b"HEAD":
+        if path == "sys/health":
+            return Operation.READ
+        if path.endswith("/acme/new-nonce"):
+            query["method"] = "HEAD"  # RFC 8555, section 7.2: its status differs from that of a GET
+            return Operation.READ
+        raise unsupported_operation()
+    if method == b"OPTIONS":
+        raise InvalidRequest("cannot handle internal-only request operation")
+    raise UnsupportedOperation
+
+
+def _take_listing(query: dict[str, str]) -> Operation:
+    """Return the operation of a GET. If it lists or scans, `list` or `scan` is removed from the query."""
+    lists, scans = _take_flag("list", query), _take_flag("scan", query)
+    if lists and scans:
+        raise InvalidRequest("only one of list and scan can be true")
+    return Operation.LIST if lists else Operation.SCAN if scans else Operation.READ
 
 
 def _take_flag(name: str, query: dict[str, str]) -> bool:
@@ -369,7 +370,7 @@ def _take_snapshot_fields(request: Request) -> None:
 def request_headers_of(headers: Mapping[bytes, bytes]) -> RequestHeaders:
     """Extract the relevant headers: names in lower case, the first value of a repeated one."""
     rejection: RequestError | None = None
-    wrap_ttl_seconds = 0
+    wrap_ttl_seconds, agent = 0, headers.get(b"user-agent", b"")
     try:
         if b"x-vault-wrap-ttl" in headers:
             wrap_ttl_seconds = _wrap_ttl_seconds(_text(headers[b"x-vault-wrap-ttl"]))
@@ -388,12 +389,12 @@ def request_headers_of(headers: Mapping[bytes, bytes]) -> RequestHeaders:
         content_type=_text(headers.get(b"content-type", b"")),
         is_forwarding_rejected=bool(headers.get(b"x-vault-no-request-forwarding")),
         is_for_leader=headers.get(b"x-vault-forward") == b"active-node",
-        is_from_proxy=b"Vault Proxy" in headers.get(b"user-agent", b""),
-        stream=_stream(headers),
+        is_from_proxy=agent.find(b"Vault Proxy") >= 0,
+        stream=_stream(headers) if b"upgrade" in headers or b"accept" in headers else None,
         rejection=rejection,
         implied_query=implied_query,
         is_approval_unwanted=headers.get(b"x-conclave-no-approval") == b"true",
-        is_from_go=headers.get(b"user-agent", b"").startswith(b"Go-http-client/"),
+        is_from_go=agent.startswith(b"Go-http-client/"),
     )
 
 

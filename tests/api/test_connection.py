@@ -14,6 +14,7 @@ from conclave.sdk.errors import InvalidRequest, TooManyRequests
 from tests.support.fakes import until
 
 READ = b"GET /v1/kv/a HTTP/1.1\r\nHost: a\r\n\r\n"
+WITH_TOKEN = b"GET /v1/%b HTTP/1.1\r\nHost: a\r\nX-Vault-Token: %b\r\n\r\n"
 LARGE = b"POST /v1/kv/a HTTP/1.1\r\nHost: a\r\nContent-Length: 1000000\r\n\r\n"
 
 
@@ -204,6 +205,31 @@ def test_headers_that_a_mount_lets_through_come_with_the_request(serve: Callable
             return dict(served.vault.requests[0].passed_headers)
 
     assert serve(scenario) == {"x-a": ["1", "2"]}
+
+
+@pytest.mark.parametrize("path", [b"kv/a", b"sys/metrics"])
+def test_each_request_of_a_connection_has_its_own_token(serve: Callable[..., Any], path: bytes) -> None:
+    async def scenario(served: Any) -> list[str]:
+        async with served.connect() as client:
+            for token in (b"a", b"bb", b"a", b"", b"c"):
+                client.send(WITH_TOKEN % (path, token))
+                await client.receive()
+        return [each.token for each in served.vault.requests]
+
+    assert serve(scenario) == ["a", "bb", "a", "", "c"]
+
+
+def test_a_token_that_becomes_audited_is_that_of_each_request(serve: Callable[..., Any]) -> None:
+    async def scenario(served: Any) -> list[list[str]]:
+        names = {"x-vault-token": True}
+        async with served.connect() as client:
+            for token in (b"a", b"b", b"c"):
+                client.send(WITH_TOKEN % (b"kv/a", token))
+                await client.receive()
+                served.listeners._listeners[0]._context.rules.audited_headers = names
+        return [each.headers["x-vault-token"].values for each in served.vault.requests[1:]]
+
+    assert serve(scenario) == [["b"], ["c"]]
 
 
 def test_configured_headers_replace_those_of_the_same_name(serve: Callable[..., Any]) -> None:

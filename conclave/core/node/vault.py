@@ -152,7 +152,7 @@ class Vault(LocalNode, Owner):
 
         self.threads = threads
         self.http_rules = HttpRules()
-        self.pacer = Pacer(self.http_rules.send_responses)
+        self.pacer = Pacer()
         self.audit_broker = AuditBroker(forbidden_directories, store.wall_ns, self.health)
         self.audit_broker.new_chain = lambda device: self.audit_chains.writer(device)  # noqa: PLW0108  (imports late)
         self.rate_limiter = RateLimiter()
@@ -183,6 +183,7 @@ class Vault(LocalNode, Owner):
         self.writes = Writes(self, self.runner, self.execution, self.forwarder, self.validation)
         self.dispatcher = Dispatcher(self, self.runner, self.rate_limiter, self.writes)
         self.handle = self.dispatcher.reads.handle
+        self.http_rules.waiting_reads = self.dispatcher.reads.waiting
         self.uploads = self.forwarder.uploads = Uploads(replica, self.handle)
         store.owner = self
         replica.serve(self.forwarder.serve)

@@ -41,19 +41,16 @@ PATIENCE_NS: Final = 60 * 10**9
 class Pacer:
     """Decides when the writes of one process start.
 
-    Args:
-        send_responses: sends finished responses, which would otherwise wait behind a costly write.
-
     Attributes:
         read_count: the number of reads that it has served.
         forwarded: the queue for the requests of standbys.
     """
 
-    def __init__(self, send_responses: Callable[[], None]) -> None:
+    def __init__(self) -> None:
         self.read_count = 0
         self.forwarded = _Queue(self, _UsualPace(SLICE_WRITES_MAX))
         self._usual = _Queue(self, _UsualPace(SLICE_WRITES))
-        self._costly = _Queue(self, _CostlyPace(send_responses))
+        self._costly = _Queue(self, _CostlyPace())
 
     def admit(self, *, is_costly: bool) -> bool:
         """Count a write for this iteration's slice; return False if it has to be deferred."""
@@ -86,12 +83,10 @@ class _UsualPace:
 class _CostlyPace:
     """The slices of costly writes, and the rests between their bursts."""
 
-    def __init__(self, send_responses: Callable[[], None]) -> None:
-        self._send_responses = send_responses
+    def __init__(self) -> None:
         self._burst_slices = self._burst_reads = 0
 
     def begin_slice(self, reads: int) -> int:
-        self._send_responses()
         self._burst_slices += 1
         self._burst_reads += reads
         return SLICE_COSTLY_WRITES

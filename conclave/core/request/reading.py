@@ -10,7 +10,7 @@ import asyncio
 import logging
 from abc import ABC, abstractmethod
 from collections import deque
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sized
 from contextvars import copy_context
 from functools import partial
 from typing import ClassVar, Final, TypeGuard
@@ -130,6 +130,7 @@ class Reader(ABC):
         self._slow_log = slow_log
         self._dispatch = dispatch
         self._waiting: deque[Read] = deque()
+        self.waiting: Sized = self._waiting  # for admission
         self._is_scheduled = False
 
     def handle(self, request: Request, done: Done) -> None:

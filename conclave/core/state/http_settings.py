@@ -5,7 +5,7 @@ read it for each request. Source: Vault's API pages "sys/config/cors", "sys/conf
 "sys/in-flight-req".
 """
 
-from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence, Sized
 from typing import Final, NamedTuple
 
 from msgspec import Struct
@@ -59,7 +59,7 @@ class HttpRules:
         wants_certificates: whether a mounted auth method reads client certificates.
         cookie_keys: encrypt the cookies of the web interface; the same on all nodes, and None while this one is sealed.
         listeners: each returns its requests in flight; listeners add themselves.
-        senders: each sends the responses that its listener has collected in this event loop iteration.
+        waiting_reads: the queue of the reader of this process.
         poll_workers: updates the requests of worker processes among these; None without workers.
     """
 
@@ -70,8 +70,8 @@ class HttpRules:
         "listeners",
         "passed_headers",
         "poll_workers",
-        "senders",
         "ui_headers",
+        "waiting_reads",
         "wants_certificates",
     )
 
@@ -83,7 +83,7 @@ class HttpRules:
         self.wants_certificates = False
         self.cookie_keys: CookieKeys | None = None
         self.listeners: list[Callable[[], Iterable[InFlight]]] = []
-        self.senders: list[Callable[[], None]] = []
+        self.waiting_reads: Sized = ()
         self.poll_workers: Callable[[], Awaitable[None]] | None = None
 
     @property
@@ -104,8 +104,3 @@ class HttpRules:
         """Yield the requests that wait for their responses."""
         for listener in self.listeners:
             yield from listener()
-
-    def send_responses(self) -> None:
-        """Send the collected responses of all listeners."""
-        for send in self.senders:
-            send()

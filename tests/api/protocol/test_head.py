@@ -254,6 +254,5 @@ def test_the_previous_token_does_not_change_how_a_head_is_read(earlier: bytes, t
 def read_after(previous: Head, received: bytes) -> Head | Fault | None:
     head = read_head(received, previous.headers)
     if isinstance(head, Head) and head.new_token:
-        assert head.headers.values == previous.headers.values | {b"x-vault-token": head.new_token}
-        return structs.replace(head, new_token=b"")
+        return structs.replace(head, headers=head.own_headers(), new_token=b"")
     return head

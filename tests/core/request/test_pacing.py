@@ -33,7 +33,7 @@ def start(pacer, write, *, is_costly):
 
 
 async def sizes_of_slices(count, *, is_costly, reads_per_turn=0):
-    pacer, started, sizes = Pacer(lambda: None), [], []
+    pacer, started, sizes = Pacer(), [], []
     pacer.read_count = reads_per_turn
     for number in range(count):
         start(pacer, partial(started.append, number), is_costly=is_costly)
@@ -64,21 +64,21 @@ async def test_slices_grow_with_the_queue() -> None:
 
 
 @on_loop
-async def test_neither_answers_nor_other_writes_wait_behind_costly_writes() -> None:
+async def test_other_writes_do_not_wait_behind_costly_writes() -> None:
     events: list[str] = []
-    pacer = Pacer(partial(events.append, "answers"))
+    pacer = Pacer()
     pacer.read_count = 1
 
     for name in ("costly", "costly", "usual"):
         start(pacer, partial(events.append, name), is_costly=name == "costly")
     await asyncio.sleep(0)
 
-    assert events == ["answers", "costly", "usual", "answers", "costly"]
+    assert events == ["costly", "usual", "costly"]
 
 
 async def rest_after_a_burst(count, *, is_costly, reads_per_turn):
     """Return the virtual time that a write waits right after a burst."""
-    pacer, loop, started = Pacer(lambda: None), asyncio.get_running_loop(), []
+    pacer, loop, started = Pacer(), asyncio.get_running_loop(), []
     for _ in range(count):
         start(pacer, partial(started.append, None), is_costly=is_costly)
     while len(started) < count:
@@ -118,7 +118,7 @@ async def test_a_waiting_write_is_rejected_if_the_node_is_sealed_before_its_turn
 
 
 def test_background_work_is_slowed_only_while_the_leader_is_busy() -> None:
-    pacer = Pacer(lambda: None)
+    pacer = Pacer()
     throttle, pacer.read_count = Throttle(pacer), BUSY_READS
 
     assert [throttle.share(16, READING_NS + waited) for waited in (0, 3 * ITEM_NS)] == [1, 4]
@@ -128,7 +128,7 @@ def test_background_work_is_slowed_only_while_the_leader_is_busy() -> None:
 
 
 def test_work_that_stays_behind_runs_at_full_speed_until_it_has_caught_up() -> None:
-    pacer, late_ns = Pacer(lambda: None), READING_NS + PATIENCE_NS
+    pacer, late_ns = Pacer(), READING_NS + PATIENCE_NS
     throttle = Throttle(pacer)
     throttle.share(16, READING_NS)
     pacer.read_count = 10**9

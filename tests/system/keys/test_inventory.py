@@ -94,6 +94,7 @@ SOURCES = {
         routes/tools:random_bytes_of_size routes/tools:_random routes/tools:_random
     """,
     "only in memory, or used once": """
+        request/remembered:__init__
         login/form:_render login/oidc:leave_for_provider node/discovery:__init__ barrier/nonces:next_nonce
         barrier/seal:wrap_for diagnose/seals:_results importing/spool:__init__
     """,

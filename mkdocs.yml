@@ -248,4 +248,4 @@ nav:
           - "0046: an archive's owners have generations": internals/adr/0046-generations.md
           - "0047: key epochs": internals/adr/0047-key-epochs.md
           - "0048: replacing the authority": internals/adr/0048-replacing-the-authority.md
-          - "0050: each process accepts its own connections": internals/adr/0050-each-process-accepts.md
+          - "0049: each process accepts its own connections": internals/adr/0049-each-process-accepts.md

@@ -17,6 +17,7 @@ from typing import Any, Final
 
 from msgspec import structs
 
+from conclave.core.context.plans import Plan
 from conclave.core.prepared.prefetch import Prefetcher
 from conclave.core.prepared.preparer import Preparer
 from conclave.core.prepared.runtime import NeedsPrefetch

@@ -240,7 +240,8 @@ class RaftLog:
     def _find_conflict(self, entries: Iterable[Entry]) -> int:
         """Return the index of the first entry that the log lacks; 0 if it has all of them."""
         for entry in entries:
-            if not self.matches(entry.index, entry.term):
+            # Nearly all entries are new, and `matches` would raise and catch an exception for them.
+            if entry.index > self.last_index() or not self.matches(entry.index, entry.term):
                 return entry.index
         return 0
 

@@ -183,7 +183,8 @@ class Lockouts:
         """Whether a user has failed logins in memory."""
         return self._counted(accessor, name) is not None
 
-    def _may_lock(self, context: RequestContext) -> bool:
+    def may_lock(self, context: RequestContext) -> bool:
+        """Whether `check` and `count_success` can have any effect in this atomic step."""
         return is_lockable(context) and (not self.is_empty or has_stored_lockouts(context))
 
     def check(self, context: RequestContext, login: Login | None = None) -> None:
@@ -192,7 +193,7 @@ class Lockouts:
         Raises:
             PermissionDenied: one of its names is locked.
         """
-        if not self._may_lock(context):
+        if not self.may_lock(context):
             return
         for name in names_of(context, login):
             if self._is_locked(name, context):
@@ -209,7 +210,7 @@ class Lockouts:
 
     def count_success(self, context: RequestContext) -> None:
         """Drop the failures of a login's names, in the step that completes it."""
-        for name in names_of(context) if self._may_lock(context) else ():
+        for name in names_of(context):
             self._reset(context.mount.accessor, name)
             if context.attempt is not None and is_stored(name, context):
                 context.storage.delete(_path(name))

@@ -200,6 +200,7 @@ class Pipeline:
         assert plan.declaration is not None, "a plan without a handler has a rejection"
         if not plan.is_authenticated:
             context.check_lockout = self.lockouts.check
+        if may_lock := not plan.is_authenticated and self.lockouts.may_lock(context):
             self.lockouts.check(context)
         times, began_seconds = plan.times, time.perf_counter()
         try:
@@ -212,7 +213,7 @@ class Pipeline:
             if result.login is None:
                 response = self.completion.complete(_warned(result, context.warnings), plan, request, view)
             else:
-                response = self._complete(result, context)
+                response = self._complete(result, context, may_lock=may_lock)
             if request.is_from_proxy and plan.declaration.invalidated_by:
                 response.is_cacheable = gets_events(context, plan.declaration.invalidated_by)
         except InvalidCredentials as error:
@@ -227,13 +228,14 @@ class Pipeline:
                 times.observe((time.perf_counter() - began_seconds) * 1e3)
         return response
 
-    def _complete(self, result: Response, context: RequestContext) -> Response:
+    def _complete(self, result: Response, context: RequestContext, *, may_lock: bool) -> Response:
         """Complete a handler's result. A login first passes the guards of the account and role that the method found."""
         plan, request, view, login = context.plan, context.request, context.view, result.login
         if login is None or result.status >= HTTPStatus.BAD_REQUEST:
             result.login = None  # No client takes a token from a failure.
             return self.completion.complete(_warned(result, context.warnings), plan, request, view)
-        self.lockouts.check(context, login)
+        if may_lock:
+            self.lockouts.check(context, login)
         headers = NO_HEADERS
         if self._has_uncounted_limit(login, context):
             headers = self.rate_limiter.admit(request, view.now_ns, login.role, plan.location.mount_path)
@@ -241,7 +243,8 @@ class Pipeline:
             login = structs.replace(login, lockout_names=names_of(context, login))
         result.login = _with_entity_checked(login, context)
         response = self.completion.complete(_warned(result, context.warnings), plan, request, view)
-        self.lockouts.count_success(context)
+        if may_lock:
+            self.lockouts.count_success(context)
         if headers:
             response.headers = {**response.headers, **headers}
         return response
@@ -344,7 +347,7 @@ class Pipeline:
         try:
             response = step(inner)
             if is_last:
-                response = self._complete(response, inner)
+                response = self._complete(response, inner, may_lock=self.lockouts.may_lock(inner))
             else:
                 check_step(plan, view)
         except LimitExceeded as error:

@@ -159,7 +159,8 @@ def _follow_groups(
     if names is not None:
         joined = identities.follow_groups(mount.accessor, entity.id, names)
         # The token of an earlier release may have a group in another case.
-        if missed := identities.groups_spelled(mount.accessor, set(names).difference(joined)):
+        unmatched = set(names).difference(joined)
+        if unmatched and (missed := identities.groups_spelled(mount.accessor, unmatched)):
             others = [policy for group in missed for policy in group.policies]
             kept = [*record.policies, *identities.rights(entity.id).policies]
             accounts.check_kept(ctx.view, others, kept, accounts.RESTRICTED_GROUP)

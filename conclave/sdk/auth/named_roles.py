@@ -47,7 +47,7 @@ def role_at_renewal(ctx: Context, token: IssuedToken, kind: type[R]) -> R:
         InvalidRequest: the role has been deleted.
     """
     name = token.metadata.get("role", "")
-    role = ctx.storage.get(role_path(name), kind)
+    role = ctx.storage.recall(role_path(name), kind)
     if role is None:
         raise InvalidRequest(f"role {name} does not exist during renewal")
     return role

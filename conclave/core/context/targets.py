@@ -59,7 +59,7 @@ def normal_of(view: StateView, location: Location, match: Match, typed_path: str
     if relative_path != location.relative_path:
         location = Location(mount.path + relative_path, mount, relative_path, location.namespace)
     folds: dict[int, Fold] = {}
-    for name, span in _spans(mount.path, declared.pattern, values):
+    for name, span in _spans(mount.path, declared.pattern, values) if normalizers or inner else ():
         if name in normalizers:
             folds |= {index: Fold(normalizers[name], index == span[0], index == span[-1]) for index in span}
         if name in inner:

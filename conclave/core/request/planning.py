@@ -279,7 +279,10 @@ def _for_path(plan: Plan, request: Request) -> Plan | None:
 def _normalized(plan: Plan, request: Request, view: StateView) -> Plan:
     """Return a plan with the normal spelling of its path. That can depend on the mount's settings, so it is not cached."""
     engine, location = plan.engine, plan.location
-    match = None if engine is None else match_of(engine, location.relative_path, request.operation)
+    if plan.declaration is None:
+        match = None if engine is None else match_of(engine, location.relative_path, request.operation)
+    else:
+        match = Match(plan.declaration, dict(plan.arguments))
     if engine is None or match is None or not match.declaration.spellings:
         return plan
     normal = normal_of(view, location, match, request.typed_path)

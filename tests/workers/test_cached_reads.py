@@ -171,3 +171,19 @@ def test_a_repeated_read_needs_no_handler_and_leaves_neither_token_nor_value(opt
         assert [each in kept for each in ("secret/data/app", "hunter2", worker.fake.root)] == [True, False, False]
         worker.call(worker.fake.vault.seal)
         assert not any(caches.values())
+
+
+@pytest.mark.parametrize(("strings", "policies"), [(5000, 0), (0, 500)])
+def test_the_budget_covers_the_audit_parts(strings, policies, tmp_path):
+    with started_worker() as worker:
+        main, caches = worker.main, worker.fake.vault.keys.barrier.caches
+        worker.audit(tmp_path / "audit.log")
+        main.write("secret/data/app", {"data": {"v": [":"] * strings}})
+        main.write("sys/policies/acl/p", {"policy": 'path "*" { capabilities = ["read"] }'})
+        auth = auth_of(main.write("auth/approle/login", worker.approle(token_policies=["p"])))
+        main.write(f"identity/entity/id/{auth.entity_id}", {"policies": [f"p{n}" for n in range(policies)]})
+
+        data_of(main.read("secret/data/app", token=auth.client_token))
+
+        for cache in caches.values():
+            assert sum(len(each) for each in texts_in(cache, set()) if "hmac-sha256" in each) <= cache.size_bytes

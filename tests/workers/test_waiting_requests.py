@@ -2,9 +2,11 @@
 
 import asyncio
 from functools import partial
+from unittest import mock
 
 import pytest
 
+from conclave.api.handler import outcome_of
 from conclave.core.request.pacing import SLICE_WRITES
 from conclave.sdk.engine import Operation
 from conclave.sdk.errors import PermissionDenied, Sealed
@@ -45,6 +47,33 @@ def test_a_read_waits_for_a_committed_entry(worker, keeps_lease, messages):
     reading = read_during_a_commit(worker, worker.fake.root, PATH, {"data": {"v": 2}}, keeps_lease=keeps_lease)
 
     assert (data_of(worker.run(reading))["data"], worker.sent) == ({"v": 2}, messages)
+
+
+def test_the_report_of_a_slow_read_does_not_set_back_the_state_of_its_batch(worker, monkeypatch):
+    """The report follows the main process. After a new key, the mirror starts again from the last flush."""
+    token = worker.main.write("auth/token/create").auth.client_token
+    worker.run(worker.fake.store.flush())
+    worker.main.write(PATH, VALUE)
+    worker.main.write("auth/token/revoke", {"token": token})
+    assert isinstance(worker.read(PATH, token=token), PermissionDenied)
+    page, seconds = worker.local.mirror.page, iter([0.0])
+    read_page, before_rotation = page.read, iter([page.read()])
+    worker.main.write("sys/rotate")
+    monkeypatch.setattr(type(page), "read", lambda _: next(before_rotation, None) or read_page())
+    monkeypatch.setattr(worker.serving.slow_log, "now", lambda: next(seconds, 0.007))
+    monkeypatch.setattr("conclave.workers.worker.mirror.STEP_ENTRIES", 1)
+
+    async def read_twice():
+        requests = [request_for(Operation.READ, PATH, token=token) for _ in range(2)]
+        return await asyncio.gather(*(outcome_of(worker.serving, each) for each in requests))
+
+    assert [isinstance(each, PermissionDenied) for each in worker.run(read_twice())] == [True, True]
+
+
+def test_a_read_is_relayed_if_its_batch_cannot_begin(worker, caplog):
+    with mock.patch.object(worker.local.mirror, "follow", side_effect=[ValueError] * 2):
+        assert (data_of(worker.read(PATH))["data"], worker.sent) == ({"v": 1}, ["Relay"])
+    assert "a request failed in a worker" in caplog.text
 
 
 def test_a_read_waits_for_the_committed_revocation_of_its_token(worker):

@@ -50,6 +50,8 @@ BatchLines: TypeAlias = dict[str, list[bytes]]
 
 KEPT_STYLES_MAX: Final = 3
 """A session or a remembered response has parts for this many devices; more would exceed the estimate of its memory."""
+KEPT_AUTH_BYTES_MAX: Final = 2048
+"""Likewise for the part about a token, which grows with the policies of its entity."""
 encode: Final = msgspec.json.Encoder().encode
 _OPERATIONS: Final = {each: (each.value, each.is_listing) for each in Operation}  # The attributes of an enum are slow.
 _ACCESSOR: Final = re.compile(r"[\w.-]{24,}")
@@ -296,7 +298,9 @@ def _shown(subject: Subject, style: Style, hashed: Hashed | None = None, *, is_a
     session = subject.session if is_allowed else None
     token = None if session is None else session.get(style)
     if token is None or token.policies != subject.policies or token.ahead_ns != subject.ahead_ns:
-        token = _keep(session, style, _token(subject, style, is_allowed=is_allowed))
+        token = _token(subject, style, is_allowed=is_allowed)
+        if memoryview(token.auth).nbytes <= KEPT_AUTH_BYTES_MAX:
+            _keep(session, style, token)
     request = _request(subject, style, token, hashed)
     shown = Shown(token.auth, request if style.is_jsonx else Raw(encode(request)), request)
     subject.shown[style, is_allowed] = shown

@@ -185,6 +185,7 @@ class Reader(ABC):
                 observer.run(lambda *_, read=read: self._serve(read, batch), read.request, read.done)
             if (ended := now()) - began > BLOCKING_SECONDS_MAX:
                 self._slow_log.ended(read.request, began)
+                break  # That takes a new view, for which a worker's mirror may start again from an older state.
             if (began := ended) - first > SECONDS_MAX:
                 break
 

@@ -71,8 +71,8 @@ class RememberedResponses:
             kept = _Kept(
                 mount, plan.info, nonce, self._cipher.encrypt(nonce, data, None), response.lease, context.used, {}
             )
-            strings = data.count(b'"') // 2 - data.count(b'":')
-            size_bytes = 2 * (len(plan.location.path) + len(data)) + _HASH_BYTES * max(0, strings)
+            strings = data.count(b'"') // 2  # with the keys, which leaves room for a second device
+            size_bytes = 2 * (len(plan.location.path) + len(data)) + _HASH_BYTES * strings
             self._results.keep(view, plan.location.path, kept, reads, size_bytes)
             response.hashed_data = kept.hashed
         return response

@@ -56,7 +56,7 @@ class WorkerReads(Reader):
         local = self._local
         try:
             view = local.view()
-        except NeedsLeader:
+        except Exception:  # noqa: BLE001  # `dispatch` meets it again, and relays each read.
             return None
         self._version = local.generation, local.mirror.resets
         return Batch(view, local.has_read_lease, None if local.recorder is None else local.recorder.styles)

@@ -80,7 +80,9 @@ class Vault:
     def add_token(self, space):
         fields = self.random.choice(TOKENS)
         self.write(f"{space}auth/token/roles/r", {"token_bound_cidrs": fields.get("bound_cidrs", [])})
-        self.tokens[space].append(auth_of(self.write(f"{space}auth/token/create/r", {"policies": ["p"]} | fields)))
+        created = self.write(f"{space}auth/token/create/r", {"policies": ["p"]} | fields)
+        if "is disabled" not in str(created):  # its entity
+            self.tokens[space].append(auth_of(created))
 
     def change_token(self, space):
         auth = self.random.choice(self.tokens[space][-2:])

@@ -575,9 +575,8 @@ class Driver:
         own = [message for message in responses if message.to == self._raft_id]
         if len(own) < len(responses):
             self._outbox.send_all([message for message in responses if message.to != self._raft_id])
-        if own:
-            self._inbox += own
-            self.schedule()
+        self._inbox += own
+        self.schedule()
 
     def _snapshot_offered(self, job: AppendJob) -> None:
         self._observer.snapshot_received(job, self._snapshot_source)

@@ -21,7 +21,7 @@ from msgspec import Raw, Struct
 
 from conclave.core.audit.hashing import Hashers, hidden
 from conclave.core.audit.jsonx import Converted, as_jsonx
-from conclave.core.routing.mounts import AUTH_PREFIX, RUNNING_VERSION, Mount
+from conclave.core.routing.mounts import RUNNING_VERSION, Mount
 from conclave.core.routing.namespaces import ROOT_NAMESPACE, Namespace
 from conclave.core.tokens.store import USES_SPENT, TokenRecord
 from conclave.formats.durations import NANOSECONDS
@@ -39,7 +39,7 @@ from conclave.sdk.errors import (
     kind_of,
 )
 from conclave.sdk.fields.bodies import decode_as_sent
-from conclave.sdk.names import ROOT_NAME
+from conclave.sdk.names import AUTH_PREFIX, ROOT_NAME
 
 T = TypeVar("T")
 

@@ -74,9 +74,9 @@ class Reads(Reader):
             done = partial(self._release, self._node.replica.term, read)
         audit = read.own_audit or self._own_audit()
         done = partial(runner.record, audit, done)
-        if subject is not None:
+        if read.describe is not None:
             try:
-                audit.authorized(lambda _: subject, subject.token)
+                audit.authorized(read.describe, None if subject is None else subject.token)
             except Exception as error:  # noqa: BLE001  # the edge of a request
                 done = partial(_replace, runner.error_of(error, read.request.id), read.done)
         runner.respond(read.request, result, done)

@@ -59,6 +59,7 @@ class Read(Struct):
     is_audited: bool = False
     began_ns: int = 0
     plan: Plan | None = None
+    describe: Describe | None = None
     subject: Subject | None = None
     denial: RequestError | None = None
     own_audit: RequestAudit | None = None
@@ -71,6 +72,7 @@ class Read(Struct):
         return (plan, routed, root.within(old.namespace)) if is_same and not old.namespace.seal_ids else None
 
     def authorized(self, describe: Describe, token: TokenRecord | None) -> None:
+        self.describe = describe
         if self.is_audited:
             self.subject = describe(token)
 
@@ -214,7 +216,7 @@ class Reader(ABC):
             except RequestError as error:
                 forget_frames(error)
                 result = error
-            if read.own_audit is None and fits_batch(read, result):
+            if read.own_audit is None and fits_batch(result, read):
                 batch.add(read, result, read.began_ns)
             else:
                 batch.afterwards.append(partial(copy_context().run, self._finish_alone, read, result))
@@ -258,7 +260,7 @@ class Reader(ABC):
         """Take over a read that needs the leader, or has failed unexpectedly."""
 
 
-def fits_batch(read: Read, result: Outcome | Later) -> TypeGuard[Outcome]:
+def fits_batch(result: Outcome | Later, read: Read) -> TypeGuard[Outcome]:
     """Tell whether a result is complete, and quick to hash."""
     if isinstance(result, Response):
         return read.subject is None or (result.download is None and not is_large_response(result))

@@ -126,7 +126,7 @@ class WorkerReads(Reader):
             except RequestError as error:
                 forget_frames(error)
                 outcome = error
-            if (batch := self._begin()) is None or self._version != version or not fits_batch(read, outcome):
+            if (batch := self._begin()) is None or self._version != version or not fits_batch(outcome, read):
                 self._worker.relay(read.request, read.done)
                 return
             batch.add(read, outcome, batch.view.wall_ns)

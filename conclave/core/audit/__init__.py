@@ -1,6 +1,6 @@
 """The audit log: devices, records, and the hashing of secrets in them.
 
 Start with `broker.py`. `records.py` formats a record, `hashing.py` hashes its secrets, and a `…_device.py` writes it.
-`monitor.py` reports failing devices, and `chain/` makes changes of a log detectable. `batches.py` records reads together,
-and `shared_file.py` lets workers write.
+`monitor.py` reports failing devices, and `chain/` makes changes of a log detectable.
+`shared_file.py` lets workers write.
 """

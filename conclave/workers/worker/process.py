@@ -189,7 +189,7 @@ class Worker:
     def _forget_unused(self) -> None:
         pipeline = self._local.pipeline
         pipeline.caches.forget_unused()
-        self._serving.known_writes.clear()
+        self._serving.known_writes = ()
         routes = pipeline.metrics.routes
         if routes.is_full:  # Mounts may have been deleted. Routes with unreported samples stay.
             routes.drop(routes.mount_labels() - routes.mount_labels(count_min=1))

@@ -43,8 +43,8 @@ from conclave.workers.worker.reads import WorkerReads
 
 log = logging.getLogger(__name__)
 
-KNOWN_WRITES_MAX: Final = 8192
-"""Paths that are relayed without a plan. The main process serves any request, so an outdated one only costs time."""
+KNOWN_WRITES_MAX: Final = 64
+"""Starts of paths that are relayed without a plan. The main process serves any request, so a wrong one only costs time."""
 _RESULTS: Final = {Verdict.DONE: "committed", Verdict.REJECTED: "rejected", Verdict.REDO: "repeated"}
 
 
@@ -61,13 +61,13 @@ class Serving:
         prepares_writes: if not, it prepares only costly writes, beside which the messages matter little.
 
     Attributes:
-        known_writes: hashes of the writes that it never prepares; to be cleared now and then.
+        known_writes: how the writes start that it never prepares, as in `_line_of`; to be emptied now and then.
         uploads: the streamed bodies of relayed requests.
     """
 
     def __init__(self, local: LocalState, channel: Channel, *, prepares_writes: bool = True) -> None:
         self._prepares_writes = prepares_writes
-        self.known_writes: set[int] = set()
+        self.known_writes: tuple[str, ...] = ()
         self.uploads = Offers()
         self._local = local
         self._pipeline = local.pipeline
@@ -85,7 +85,7 @@ class Serving:
 
     def dispatch(self, request: Request, done: Done) -> None:
         """Plan a request, and choose who serves it."""
-        if _hash_of(request) not in self.known_writes and not self._is_for_main(request):
+        if not (_line_of(request).startswith(self.known_writes) or self._is_for_main(request)):
             self.attempt(self._dispatch, request, done)
         elif self._pipeline.observer is None:
             self.relay(request, done)
@@ -169,8 +169,10 @@ class Serving:
     def _prepares(self, plan: Plan, request: Request) -> bool:
         if self._prepares_writes or plan.is_costly:
             return self.preparer.wants(plan, request)
-        if len(self.known_writes) < KNOWN_WRITES_MAX and not (request.wrap_ttl_seconds or request.is_for_leader):
-            self.known_writes.add(_hash_of(request))
+        line, within = _line_of(request), plan.location.relative_path
+        is_typical = line.endswith(within) and not (request.wrap_ttl_seconds or request.is_for_leader)
+        if is_typical and plan.declaration is not None and len(self.known_writes) < KNOWN_WRITES_MAX:
+            self.known_writes += (line.removesuffix(within) + plan.declaration.pattern.partition("{")[0],)
         return False
 
     def _write(self, request: Request, done: Done) -> None:
@@ -225,5 +227,5 @@ class Serving:
         self._channel.request(message, replied)
 
 
-def _hash_of(request: Request) -> int:
-    return hash((request.namespace, request.operation, request.path))
+def _line_of(request: Request) -> str:
+    return request.operation + " " + request.namespace + request.path

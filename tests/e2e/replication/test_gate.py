@@ -9,6 +9,7 @@ from conclave.core.state.role import PATH_DISABLED
 from conclave.system.unseal.migration import ON_SECONDARY
 from tests.e2e.replication.regions import DR, become_primary, dr, local_archive, region
 from tests.support.harness import STATIC_SEAL, conclave, environment, wait_until
+from tests.workers.processes import lines_to
 
 pytestmark = pytest.mark.slow
 
@@ -29,12 +30,13 @@ def test_no_worker_serves_until_the_key_holders_promote(primary, tmp_path):
         return json.loads(subprocess.check_output(command, env=environment(tmp_path, VAULT_ADDR=node.address)))
 
     def read_and_write():
-        requests = [("POST", {"data": {"a": "b"}}), ("GET", None)] * 20
-        return [node.request(method, "secret/data/a", body, primary.token) for method, body in requests]
+        requests = [("POST", {"data": {"a": "b"}}), ("GET", None)]
+        with lines_to(node, primary.token, 3) as lines:
+            return [line.ask(method, "secret/data/a", body) for line in lines for method, body in requests]
 
     assert {status for status, _ in read_and_write()} == {200}
     dr(primary, "primary/demote")
-    assert read_and_write() == [(400, {"errors": [PATH_DISABLED]})] * 40
+    assert read_and_write() == [(400, {"errors": [PATH_DISABLED]})] * 6
 
     begun = generate_root("-init")
     encoded = generate_root(f"-nonce={begun['nonce']}", primary.key)["encoded_token"]

@@ -10,6 +10,7 @@ from tests.e2e.processes.faults import SmallDisk
 from tests.support.harness import ONE_SHARE, STATIC_SEAL, Cluster, wait_until
 from tests.support.stores.postgresql import LOGIN, PostgresStore, storage_block
 from tests.support.ui import Person, links_of, text_of
+from tests.workers.processes import lines_to
 
 pytestmark = pytest.mark.suite("stores")
 BLOCKS = """
@@ -139,9 +140,12 @@ def test_requests_name_the_store_during_an_outage_and_nodes_resume(tmp_path, blo
         with Person(site.nodes[0].address) as person:
             assert "the store" in text_of(person.get("sys/cluster"))
         resume()
-        for number in range(20):  # Each request has a new connection, so every worker gets some.
+        for number in range(20):
             site.insist(site.nodes[number % 2], "POST", "secret/a", {"v": number})
             assert site.get(site.nodes[1 - number % 2], "secret/a") == {"v": number}
+        for node in site.nodes:
+            with lines_to(node, site.token, workers) as lines:
+                assert [line.ok("GET", "secret/a")["data"] for line in lines] == [{"v": 19}] * workers
 
 
 def test_a_second_node_without_ha_enabled_says_what_to_set(tmp_path, block):
@@ -171,11 +175,12 @@ def test_a_standby_without_a_connection_redirects_to_the_leader(tmp_path, block)
         )
         leader, (standby,) = site.leader(), site.standbys()
 
-        # Each request has a new connection, so every worker gets some.
-        requests = [("GET", "secret/a%20b?version=1"), ("PUT", "secret/a"), ("GET", "secret/?list=true")] * 5
+        requests = [("GET", "secret/a%20b?version=1"), ("PUT", "secret/a"), ("GET", "secret/?list=true")]
         for method, path in [*requests, ("PUT", "sys/step-down"), ("GET", "sys/storage/raft/snapshot")]:
-            response = standby.exchange(method, path, {"v": 1} if method == "PUT" else None, site.token)
-            assert (response.status, response.headers.get("location")) == (307, f"{leader.address}/v1/{path}")
+            with lines_to(standby, site.token, 2) as lines:
+                for line in lines:
+                    status, _ = line.ask(method, path, {"v": 1} if method == "PUT" else None)
+                    assert (status, line.headers["location"]) == (307, f"{leader.address}/v1/{path}")
 
         status, health = standby.request("GET", "sys/health?standbyok=true")
         assert (status, health["ha_connection_healthy"]) == (474, False)

@@ -64,7 +64,7 @@ class Headers(Struct, frozen=True):
     is_old: bool  # HTTP/1.0: has no chunks, and keeps a connection open only on request
     expects_continue: bool  # the client sends the body only after a 100 response
     has_repeats: bool  # some name occurs more than once
-    around_token: tuple[bytes, bytes] | None  # the block before and after the token, if another one may take its place
+    around_token: tuple[bytes, bytes] | None = None  # the block before and after a token that may be replaced
 
     def fields(self) -> list[tuple[bytes, bytes]]:
         """Return all headers in order, their names in lower case."""

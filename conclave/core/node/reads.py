@@ -52,7 +52,7 @@ class Reads(Reader):
             return None
         try:
             view = node.pipeline.committed(store.overlay, node.serving_keys().barrier, store.now_ns())
-        except Exception:  # noqa: BLE001  # `dispatch` meets it again, and answers each read.
+        except Exception:  # noqa: BLE001  # `dispatch` meets it again, and rejects each read.
             return None
         return Batch(view, node.replica.has_read_lease(), broker.styles if broker.has_devices else None)
 

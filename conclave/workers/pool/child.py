@@ -25,7 +25,7 @@ class Child:
     Attributes:
         number: its place in the table of `api/load/balance.py`.
         pid: 0 before its start and after its end.
-        is_ready: whether it has answered the last poll in time.
+        is_ready: whether it has replied to the last poll in time.
         in_flight: its open requests, as of its last report.
         shortage, cache_bytes: from the same report.
     """

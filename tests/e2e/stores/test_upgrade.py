@@ -51,11 +51,11 @@ def load(cluster):
             if is_over.wait(PAUSE_SECONDS):
                 return
             status, response = cluster.write(node, str(number), v=number)
-            assert status in (0, 200, 503), response
+            assert status in (0, 200, 307, 503), response  # A standby redirects until it has reached the leader.
             if status == 200:
                 written.add(str(number))
                 reads = [each.request("GET", f"secret/data/{number}", token=cluster.token) for each in cluster.nodes]
-                assert {status for status, _ in reads} <= {0, 200, 503}, reads
+                assert {status for status, _ in reads} <= {0, 200, 307, 503}, reads
 
     with ThreadPoolExecutor(1) as threads:
         working = threads.submit(work)

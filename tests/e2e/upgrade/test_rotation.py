@@ -94,7 +94,8 @@ def test_a_released_snapshot_founds_a_cluster_that_is_rotated(packed, tmp_path):
         rotate_all(cluster)
         restart(cluster, node)
 
-        assert changed(pack, node) == ENDED
+        # A restart within `SERVED_AHEAD_NS` shifts the shown dates for a few seconds.
+        wait_until(lambda: changed(pack, node) == ENDED, "only the batch token has ended")
 
 
 @pytest.mark.parametrize("packed", packs()[2:], ids=name_of)  # Earlier releases have neither.

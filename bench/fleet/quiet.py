@@ -25,9 +25,9 @@ _STEPS: Final[dict[str, Step]] = {"read, ms": read, "write, ms": write, "login, 
 def idle(fleets: Sequence[Fleet], seconds: float) -> Table:
     """Watch all fleets at the same time, after half as long for their deferred work."""
     nodes = _leaders_and_standbys(fleets)
-    time.sleep(seconds / 2)
+    time.sleep(seconds / 2)  # No peer reports the end of its deferred work.
     before = {node: cpu_seconds_of(node) for node in nodes}
-    time.sleep(seconds)
+    time.sleep(seconds)  # the measured period
     figures = {
         "CPU, % of a core": [(cpu_seconds_of(node) - before[node]) / seconds * 100 for node in nodes],
         "memory, MB": [proportional_bytes(node) / 1e6 for node in nodes],

@@ -461,9 +461,8 @@ def _sender(ctx: RequestContext, rekey: Rekey) -> dict[str, str]:
 
 
 def _client_id(ctx: RequestContext) -> str:
-    """An open listener takes any text as the token, or none."""
-    request = ctx.request
-    return ctx.view.barrier.client_id(f"token {request.token}" if request.token else f"from {request.remote_address}")
+    """An open listener takes any text as the token. Without one, there is no id, because clients can share an address."""
+    return ctx.request.token and ctx.view.barrier.client_id(f"token {ctx.request.token}")
 
 
 def _respond_again(
@@ -481,7 +480,8 @@ def _respond_again(
     if response is None:
         return None
     sender, quorum = response.pop(_SENDER, None), response.pop(_QUORUM, "")
-    if sender in (None, _client_id(ctx)) or (ctx.token_record is not None and ctx.token_record.is_root):
+    is_sender = sender is None or (sender and sender == _client_id(ctx))
+    if is_sender or (ctx.token_record is not None and ctx.token_record.is_root):
         return response
     if not hmac.compare_digest(quorum, quorum_digest([share, *map(parse_share, other_keys)])):
         where = f" in the namespace {view.namespace.path}" if view.namespace.id else ""

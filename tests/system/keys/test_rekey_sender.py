@@ -2,6 +2,7 @@
 
 import pytest
 
+from conclave.system.lifecycle import UnsafeOptions
 from conclave.system.routes.rekeying import NEEDS_QUORUM
 from tests.clients import auth_of
 from tests.core.audit.chain.logs import enable
@@ -51,3 +52,18 @@ async def test_without_the_token_of_the_sender_only_root_and_the_whole_quorum_ge
 
         assert [NEEDS_QUORUM.format(PATH) in str(it) for it in denied] == [True, True]
         assert [data_of(it) for it in again] == [data_of(lost)] * 4
+
+
+@on_loop
+async def test_a_sender_without_a_token_needs_the_whole_quorum():
+    async with started_vault(3, 2) as fake:
+        fake.lifecycle.unsafe_options = UnsafeOptions(unauthed_rekey=True)
+        (first, last), path = shares_of(fake)[:2], "sys/rekey/update"
+        body = {"key": last, "nonce": data_of(await fake.write("sys/rekey/init", START))["nonce"]}
+
+        _, lost, denied, again = [
+            await fake.write(path, body | it, token="") for it in ({"key": first}, {}, {}, {"other_keys": [first]})
+        ]
+
+        assert NEEDS_QUORUM.format(path) in str(denied)
+        assert data_of(again) == data_of(lost)

@@ -30,6 +30,8 @@ class Progress(Struct, array_like=True, frozen=True):
     time_ns: int
     is_settled: bool
     is_active: bool
+    applied_index: int = 0
+    reached_ns: int = 0  # the time of that entry
 
 
 class Reading(Struct, array_like=True, frozen=True):

@@ -128,7 +128,7 @@ class VaultNode(Services):
         fakes: Fakes | None = None,
     ) -> None:
         fakes, overlay = fakes or Fakes(), Overlay(state)
-        clock = ClusterClock(runtime.clock_ns, lambda: overlay.now_ns)
+        clock = ClusterClock(runtime.clock_ns, lambda: overlay.now_ns, lambda: overlay.applied_index)
         self.store = ReplicatedState(
             overlay, wall_clock_ns=fakes.time_ns or clock.now_ns, monotonic_seconds=runtime.monotonic, threads=threads
         )

@@ -29,6 +29,7 @@ from tests.system.snapshot_files import pieces_of, restore, saved
 from tests.system.test_timekeeper import Node, move, restart, single
 
 DAY = 24 * HOUR
+PROMOTE = "sys/replication/dr/secondary/promote"
 OWN_ARCHIVE = "sys/storage/raft/snapshot-auto/{}/own"
 KINDS = pytest.mark.parametrize("kind", ["service", "batch"])
 
@@ -416,20 +417,22 @@ async def test_a_secondary_takes_the_time_after_a_pause_but_not_for_a_wrong_or_o
 
 
 @on_loop
-async def test_a_secondary_warns_until_it_can_load_the_time(tmp_path: Path) -> None:
+async def test_a_promotion_without_the_archive_keeps_each_lifetime(tmp_path: Path) -> None:
     async with paired(tmp_path) as (first, second):
         old, new = (Node(World(), each.fake) for each in (first, second))
-        with mock.patch.object(follower, "reload", side_effect=ObjectStoreError("gone")) as reload:
+        with mock.patch.object(follower, "rewind"):
             step(old, DAY)
             await new.wait(DAY + 1)
-            await old.token()
+            token = await old.token()
             await asyncio.sleep(2)
-            status = await second.status()
-        second.fake.clock.advance(follower.FETCH_PAUSE_SECONDS)
-        await asyncio.sleep(2)
+            status, rejected = await second.status(), await second.fake.write(PROMOTE, {})
+        with mock.patch.object(follower.Follower, "catch_up", side_effect=ObjectStoreError("gone")):
+            promoted = await second.fake.write(PROMOTE, {"force": True})
 
-        assert (status["early_expiry_seconds"], len(status["differences"]), reload.call_count) == (DAY, 1, 1)
-        assert (await second.status())["differences"] == []
+        assert (status["early_expiry_seconds"], len(status["differences"])) == (DAY, 1)
+        assert "cannot promote without force=true" in str(rejected)
+        assert "promoted without the archive" in str(promoted.warnings)
+        assert await new.ttl(token) == pytest.approx(HOUR, abs=1)
 
 
 @on_loop

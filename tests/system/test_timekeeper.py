@@ -48,7 +48,7 @@ class Node(Machine):
         super().__init__(world, fake.replica.node_id, wrong)
         self.world, self.fake = world, fake
         exchange(self, *peers)
-        clock = ClusterClock(self.clocks.steady_ns, lambda: fake.overlay.now_ns)
+        clock = ClusterClock(self.clocks.steady_ns, lambda: fake.overlay.now_ns, lambda: fake.overlay.applied_index)
         fake.replica.clocks, fake.store._wall_clock_ns = self.clocks, clock.now_ns
         self.timekeeper = fake.node.timekeeper = Timekeeper(fake.vault, clock, directory)
         fake.vault.subscribe(fake.vault.scope(Level.CREATED), Event.STATE_REPLACED, self.timekeeper.steer)

@@ -226,14 +226,17 @@ class ClusterClock:
         expects_guide: whether the active node will announce its time. Earlier releases do not.
     """
 
-    def __init__(self, steady_ns: Callable[[], int], reached_ns: Callable[[], int]) -> None:
+    def __init__(
+        self, steady_ns: Callable[[], int], reached_ns: Callable[[], int], applied_index: Callable[[], int]
+    ) -> None:
         self._steady_ns = steady_ns
         self._reached_ns = reached_ns
+        self._applied_index = applied_index
         self._counted_ns = steady_ns()
         # These are relative to the steady clock.
         self._base_ns = self._goal_ns = self._estimate_ns = reached_ns() - self._counted_ns
         self._is_settled = self._is_active = self._has_served = False
-        self._rewound_ns: int | None = None
+        self._rewound_index = 0
         self.served_ns = 0
         self.expects_guide = False
 
@@ -263,7 +266,7 @@ class ClusterClock:
 
     def progress(self) -> Progress:
         """Return the time and its reliability, for the other members."""
-        return Progress(self.now_ns(), self._is_settled, self._is_active)
+        return Progress(self.now_ns(), self._is_settled, self._is_active, self._applied_index(), self._reached_ns())
 
     def unsettle(self) -> None:
         """Take the time from the members or the wall clock again, as after a start."""
@@ -271,7 +274,7 @@ class ClusterClock:
 
     def rewind(self) -> None:
         """Start again at the log's time, as after a stop of all nodes."""
-        self._rewound_ns = self._counted_ns = self._steady_ns()
+        self._rewound_index, self._counted_ns = self._applied_index(), self._steady_ns()
         self._base_ns = self._goal_ns = self._estimate_ns = self._reached_ns() - self._counted_ns
         self._is_settled = False
 
@@ -295,9 +298,11 @@ class ClusterClock:
         self._goal_ns = self._estimate_ns if is_near else self._base_ns
 
     def _yields_to(self, guide: Sample) -> bool:
-        if self._rewound_ns is not None and guide.taken_ns < self._rewound_ns + TOLERANCE_NS:
-            return False  # That member may not have applied the entry yet.
         other = guide.reading.progress
+        # A restart forgets the index of a rewind. But only a rewind gives a later entry an earlier time.
+        has_gone_back = other.applied_index < self._applied_index() and other.reached_ns > self._reached_ns()
+        if has_gone_back or other.applied_index < self._rewound_index:
+            return False  # That member has not applied the rewind yet.
         return (other.is_settled, other.is_active) > (self._is_settled, self._is_active)
 
     def _follow(self, guide: Sample) -> None:

@@ -19,10 +19,10 @@ from conclave.core.state.local_records import (
     OWN_RECORDS,
     REPLICATION_DIRECTORY,
     SHARE_BACKUPS,
+    cluster_key,
 )
 from conclave.core.state.role import DEMOTED, ROLE_KEY, read_role
 from conclave.core.state.state_machine import RESTORING, Freeze, ProposalResult, ReplicatedState, result_of
-from conclave.core.state.view import AREA_CLUSTER, area_id
 from conclave.sdk.errors import InternalError, InvalidRequest, Unavailable
 from conclave.storage.barrier.cipher import Barrier
 from conclave.storage.barrier.keyring import Keyring, wrap_keyring
@@ -178,7 +178,7 @@ def own_records(vault: Vault, state: Transaction, keyring: Keyring) -> dict[byte
 
     is_replicated = state.get(ROLE_KEY) is not None
     for name in LOCAL_NAMES if is_replicated else (*OWN_RECORDS, *SHARE_BACKUPS):
-        key, new_key = (each.child_key(area_id(each, AREA_CLUSTER), name.encode()) for each in (old, new))
+        key, new_key = cluster_key(old, name), cluster_key(new, name)
         if is_replicated or name in SHARE_BACKUPS or state.get(key) is not None:
             keep(key, new_key)
     for key in (ARCHIVES_KEY, *state.keys(REPLICATION_DIRECTORY)):

@@ -19,14 +19,13 @@ from typing import Final
 
 from msgspec import structs
 
-from conclave.cluster.features import Feature
 from conclave.cluster.health import Check
 from conclave.core.node.vault import Vault
 from conclave.core.scope import Scope
 from conclave.core.seal.batch_keys import revoke_batch_tokens, term_min
 from conclave.core.seal.rotation import Depth, rotate
-from conclave.core.state.clock import SLEWED_NS_MAX, note_restore
-from conclave.core.state.local_records import ARCHIVES_KEY, store_fixed
+from conclave.core.state.clock import note_restore
+from conclave.core.state.local_records import store_fixed
 from conclave.core.state.role import Mode, Role, read_role, store_role
 from conclave.core.state.view import StateView
 from conclave.storage.archive.bundle import download
@@ -41,7 +40,7 @@ from conclave.system.backup.archiving.history import lacks
 from conclave.system.backup.archiving.locations import open_archive
 from conclave.system.backup.archiving.ownership import has_generations
 from conclave.system.backup.schedule import failure_of
-from conclave.system.replication.loading import compare, fetched, reload
+from conclave.system.replication.loading import compare, fetched, reload, rewind
 from conclave.system.replication.records import (
     AHEAD,
     PROGRESS_KEY,
@@ -58,6 +57,7 @@ from conclave.system.replication.records import (
 from conclave.system.replication.replaying import Replayer
 from conclave.system.replication.settings import (
     ADOPTED_KEY,
+    OFFSET_KEY,
     RECEIVED_KEY,
     UNKNOWN_SETTINGS,
     adopt_settings,
@@ -81,7 +81,7 @@ LIST_SECONDS: Final = 15.0
 RETRY_SECONDS_MAX: Final = 5.0
 """The longest pause after a failure."""
 FETCH_PAUSE_SECONDS: Final = 300.0
-"""Between attempts to fetch the primary's settings or time. Each downloads a base, while the replay waits."""
+"""Between attempts to fetch the primary's settings. Each downloads a base, while the replay waits."""
 UNREACHABLE: Final = (
     "cannot read the archive; the active node's log has the reason. "
     "If the bucket's credentials have changed, pair this cluster again, or write them to its snapshot-auto configuration"
@@ -130,7 +130,6 @@ class Follower:
         self._settings = ArchiveSettings()
         self._listed_seconds = self._tried_seconds = self._fetch_due_seconds = float("-inf")
         self._idle_polls = 0
-        self._loaded_lag_ns: int | None = None
         self._is_comparison_due = False
         self._error: StorageError | None = None  # of the present poll
         self._comparison: asyncio.Task[bool] | None = None
@@ -209,26 +208,16 @@ class Follower:
 
     async def _fetch_settings(self) -> None:
         """Release 0.3.0 has skipped the primary's settings, so only the archive has them."""
-        found: dict[bytes, bytes] = {}
+        found: dict[bytes, bytes | None] = {}
         async with fetched(
             self.vault, self._spool_directory, self.archive, await self.last_segment(), self.keyring, found
         ):
-            await self.replayer.commit(lambda view: receive_settings(view, view.barrier, found[ARCHIVES_KEY]))
+            await self.replayer.commit(lambda view: receive_settings(view, view.barrier, found))
 
     async def follow_time(self) -> None:
-        """Load the state again if the primary's time has fallen behind, because only a load can set this one back."""
-        vault, progress = self.vault, self.replayer.progress
-        lag_ns = progress.until_ns - progress.time_ns
-        if self._loaded_lag_ns is not None and abs(lag_ns - self._loaded_lag_ns) <= SLEWED_NS_MAX:
-            return  # That has not helped: the primary's dates are wrong, or its release records no pause.
-        is_able = self._is_following and vault.membership.cluster_version() >= Feature.REWINDS.version
-        is_due = vault.store.monotonic_seconds() >= self._fetch_due_seconds
-        if is_able and is_due and early_expiry_seconds(self.replayer.view()):
-            loading = self._load(await self.last_segment(), self.keyring, RELOADING)
-            if await failure_of(loading, "cannot take the primary's time"):
-                self._fetch_due_seconds = vault.store.monotonic_seconds() + FETCH_PAUSE_SECONDS
-            else:
-                self._loaded_lag_ns = lag_ns
+        """Take the primary's time if that has fallen behind. This needs no archive."""
+        if early_expiry_seconds(self.replayer.view()):
+            await rewind(self.vault, self.replayer.progress.time_ns)
 
     # -- segments --
 
@@ -368,6 +357,7 @@ class Follower:
         Args:
             claim: this cluster's, if it is stored. Only that proves that nothing has followed a demotion.
         """
+        await self.follow_time()
         progress, followed = self.replayer.progress, self.generation
         progress = structs.replace(progress, is_final=progress.is_final and claim is not None)
         # A demotion that has not reached the archive is only taken back. Repeating that must not outbid a real successor.
@@ -387,7 +377,7 @@ class Follower:
             )
             store_archives(view, read_archives(view) | {role.archive: settings})
             store_role(view, Role(Mode.PRIMARY, role.archive, role.cluster_id))
-            for key in (UPSTREAM_KEY, PROGRESS_KEY, RECEIVED_KEY, ADOPTED_KEY):
+            for key in (UPSTREAM_KEY, PROGRESS_KEY, RECEIVED_KEY, ADOPTED_KEY, OFFSET_KEY):
                 store_fixed(view, key, None)
             if not progress.is_final:
                 note_restore(view)  # The old primary may have got further.

@@ -21,7 +21,7 @@ from conclave.core.node.vault import Vault
 from conclave.core.scope import Scope
 from conclave.core.seal.reencryption import REENCRYPTION_KEY, Reencryption
 from conclave.core.state.clock import ACCEPTED, adopt_offset
-from conclave.core.state.local_records import ARCHIVES_KEY, LocalKeys, cluster_key
+from conclave.core.state.local_records import ARCHIVES_KEY, LocalKeys, cluster_key, read_fixed
 from conclave.core.state.state_machine import ReplicatedState
 from conclave.core.state.view import StateView
 from conclave.storage.archive.bundle import fetch
@@ -30,7 +30,6 @@ from conclave.storage.archive.replay import Replay
 from conclave.storage.archive.segment import Segment
 from conclave.storage.barrier.cipher import Barrier
 from conclave.storage.barrier.keyring import Keyring
-from conclave.storage.barrier.tree import value_in
 from conclave.storage.errors import Corrupt, UnsupportedFormat
 from conclave.storage.snapshot.stream import Pairs
 from conclave.storage.state.store import StateReader
@@ -44,7 +43,7 @@ from conclave.system.backup.staging import (
     replacing_state,
     require_alone,
 )
-from conclave.system.replication.settings import receive_settings
+from conclave.system.replication.settings import OFFSET_KEY, receive_settings
 
 log = logging.getLogger(__name__)
 
@@ -71,16 +70,15 @@ async def reload(
     """
     store, local = vault.store, LocalKeys(Barrier(keyring))
     is_first = keyring.name_key != vault.serving_keys().barrier.keyring.name_key
-    found: dict[bytes, bytes] = {}
+    found: dict[bytes, bytes | None] = {}
     async with fetched(vault, directory, archive, last, keyring, found) as replay:
         with replacing_state(
             vault, changes_keys=is_first, is_reload=True, reason=RELOADING, broken_off=BROKEN_OFF
         ) as staging:
             await staging.settle()
             finish(view := vault.view(vault.serving_keys(), store.writing()))
-            if ARCHIVES_KEY in found:
-                receive_settings(view, Barrier(keyring.for_backups()), found[ARCHIVES_KEY])
-            staging.rewinds = _adopt_time(vault, view, Barrier(keyring.for_backups()), found, replay.result().time_ns)
+            receive_settings(view, Barrier(keyring.for_backups()), found)
+            staging.rewinds = _adopt_time(vault, view, replay.result().time_ns)
             keyring = _keyring_for(keyring, found.get(REENCRYPTION_KEY))
             own = own_records(vault, view.transaction, keyring)
             staging.time_ns = lambda: replay.result().time_ns
@@ -92,10 +90,28 @@ async def reload(
         log.info("loaded the primary's state", extra={"segment": last.header.number, "records": replay.result().count})
 
 
-def _adopt_time(vault: Vault, view: StateView, barrier: Barrier, found: dict[bytes, bytes], time_ns: int) -> bool:
+async def rewind(vault: Vault, time_ns: int) -> None:
+    """Take the primary's time, if its offset confirms that it is behind. That needs a swap, so the state is staged again."""
+    store = vault.store
+    if not _adopt_time(vault, vault.view(vault.serving_keys(), store.writing()), time_ns):
+        return
+    with replacing_state(vault, is_reload=True, reason=RELOADING, broken_off=BROKEN_OFF) as staging:
+        await staging.settle()
+        view = vault.view(vault.serving_keys(), store.writing())
+        staging.rewinds, staging.time_ns = _adopt_time(vault, view, time_ns), lambda: time_ns
+        own, reader = own_records(vault, view.transaction, view.barrier.keyring), await open_state(store)
+        try:
+            records = _replicated(iter(partial(next_chunk, reader.pairs()), []), LocalKeys(view.barrier))
+            await staging.run(portions_of(unpaced(store, records), own))
+        finally:
+            store.in_thread_later(reader.close)
+    await flush_new_state(store)
+    log.info("took the primary's time")
+
+
+def _adopt_time(vault: Vault, view: StateView, time_ns: int) -> bool:
     """Prepare the local records for the primary's time, if that is behind as after a pause; return whether it is."""
-    key = cluster_key(barrier, ACCEPTED)
-    record = value_in(barrier.decrypt_record(key, found[key])) if key in found else None
+    record = read_fixed(view, OFFSET_KEY, bytes)
     if vault.membership.cluster_version() < Feature.REWINDS.version or not adopt_offset(view, record, time_ns):
         return False
     abandon_history(view)
@@ -135,11 +151,12 @@ async def fetched(
     archive: Archive,
     last: Segment,
     keyring: Keyring,
-    found: dict[bytes, bytes] | None = None,
+    found: dict[bytes, bytes | None] | None = None,
 ) -> AsyncIterator[Replay]:
     """Yield the authenticated state at the end of a segment. `found` gets the records that a reload consults."""
     store, header = vault.store, last.header
-    wanted = ARCHIVES_KEY, REENCRYPTION_KEY, cluster_key(Barrier(keyring), ACCEPTED)
+    if found is not None:
+        found.update(dict.fromkeys((ARCHIVES_KEY, REENCRYPTION_KEY, cluster_key(Barrier(keyring), ACCEPTED))))
     if not last.is_authentic(keyring):  # The replay checks another download of it.
         raise Corrupt(f"segment {header.number} has a wrong tag: it was changed, or written with other keys")
     async with contextlib.aclosing(fetch(archive, Plan(header, header.until_ns, header.last.index))) as pieces:
@@ -148,7 +165,7 @@ async def fetched(
         with replaying(vault, file, directory) as replay:
             async for pairs in unpaced(store, replay.records()):
                 if found is not None:
-                    found.update(pair for pair in pairs if pair[0] in wanted)
+                    found.update(pair for pair in pairs if pair[0] in found)
             await store.in_thread(partial(replay.authenticate, keyring))
             if replay.result().version > vault.membership.cluster_version():
                 raise UnsupportedFormat(NEWER)

@@ -15,7 +15,7 @@ from conclave.storage.archive.segment import claim_after
 from conclave.storage.errors import ObjectStoreError, StorageError
 from conclave.system.backup.archiving.ownership import MAY_BE_A_COPY
 from conclave.system.replication.follower import Follower, Unpaired, UnverifiedClaim
-from conclave.system.replication.records import DEMOTING, REVOKED, SUPERSEDED
+from conclave.system.replication.records import DEMOTING, REVOKED, SUPERSEDED, expiry_warnings
 
 RETRY_SECONDS_MAX: Final = 3.0
 """How long a failing store is tried. S3 fails one of two simultaneous claims before the other can be read."""
@@ -45,7 +45,7 @@ async def promote(follower: Follower, *, is_forced: bool, ignores_claim: bool) -
         Unavailable: another attempt may succeed. A claim whose upload has failed can still land, and promote it.
     """
     try:
-        await _keep_claiming(follower)
+        await _keep_claiming(follower, is_forced=is_forced)
     except (_Superseded, UnverifiedClaim) as error:
         if not ignores_claim:
             raise InvalidRequest(str(error)) from error
@@ -60,12 +60,12 @@ async def promote(follower: Follower, *, is_forced: bool, ignores_claim: bool) -
     return ""
 
 
-async def _keep_claiming(follower: Follower) -> None:
+async def _keep_claiming(follower: Follower, *, is_forced: bool) -> None:
     loop = asyncio.get_running_loop()
     end_seconds = loop.time() + RETRY_SECONDS_MAX
     for _ in range(CLAIMS_MAX):
         try:
-            await _claim(follower)
+            await _claim(follower, is_forced=is_forced)
         except ObjectStoreError:
             if loop.time() >= end_seconds:
                 raise
@@ -75,7 +75,7 @@ async def _keep_claiming(follower: Follower) -> None:
     raise Unavailable(CONTENDED)
 
 
-async def _claim(follower: Follower) -> None:
+async def _claim(follower: Follower, *, is_forced: bool) -> None:
     await follower.catch_up()
     if follower.promoted_at is not None:  # by an earlier claim
         return
@@ -90,6 +90,8 @@ async def _claim(follower: Follower) -> None:
         raise Unpaired(MAY_BE_A_COPY)
     if not progress.number:
         raise ObjectStoreError(DEMOTING)
+    if not is_forced and (warnings := expiry_warnings(follower.replayer.view())):
+        raise InvalidRequest(f"cannot promote without force=true: {warnings[0]}")
     claim = claim_after(
         await follower.last_segment(),
         follower.keyring,

@@ -9,7 +9,7 @@ from msgspec import structs
 from conclave.core.node.vault import Vault
 from conclave.core.scope import Scope
 from conclave.core.seal.keys import Keys
-from conclave.core.state.local_records import ARCHIVES_KEY, LocalKeys, store_fixed
+from conclave.core.state.local_records import LocalKeys, store_fixed
 from conclave.core.state.view import StateView
 from conclave.storage.archive.segment import Entry, Segment
 from conclave.storage.barrier.keyring import Keyring, wrap_keyring
@@ -59,14 +59,13 @@ class Replayer:
         for batch in batches:
             if overlay.last_proposed_index - overlay.applied_index >= IN_FLIGHT_MAX:
                 await self.commit()
-            view, (write_set, archives) = self.view(), _merged(batch, local)
+            view, (write_set, changes) = self.view(), _merged(batch, local)
             if batch and len(batch[0].data) > BATCH_BYTES_MAX:
                 # It may fill an entry. If the position after it is lost, it is applied again, which changes nothing.
                 self._store.replay(write_set, lambda _: None)
             else:
                 view.transaction.adopt(write_set.puts, write_set.deletes, ())
-            if archives is not None:
-                receive_settings(view, view.barrier, archives)
+            receive_settings(view, view.barrier, changes)
             progress = (
                 Progress.after(segment) if batch is batches[-1] else structs.replace(before, index=batch[-1].index)
             )
@@ -96,8 +95,8 @@ def _batches(entries: Iterable[Entry]) -> Iterator[list[Entry]]:
     yield batch
 
 
-def _merged(entries: Iterable[Entry], skipped: LocalKeys) -> tuple[WriteSet, bytes | None]:
-    """Return the changes of replicated records, and the settings of the archives if they have changed."""
+def _merged(entries: Iterable[Entry], skipped: LocalKeys) -> tuple[WriteSet, dict[bytes, bytes | None]]:
+    """Return the changes of replicated records, and those of all records."""
     changes: dict[bytes, bytes | None] = {}
     time_ns = 0
     for entry in entries:
@@ -107,4 +106,4 @@ def _merged(entries: Iterable[Entry], skipped: LocalKeys) -> tuple[WriteSet, byt
         time_ns = max(time_ns, write_set.time_ns)
     puts = [(key, value) for key, value in changes.items() if value is not None and key not in skipped]
     deletes = [key for key, value in changes.items() if value is None and key not in skipped]
-    return WriteSet(time_ns, puts, deletes), changes.get(ARCHIVES_KEY)
+    return WriteSet(time_ns, puts, deletes), changes

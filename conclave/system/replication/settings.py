@@ -4,18 +4,23 @@ The primary's settings arrive with its other writes, and are kept beside this cl
 changed is then copied. So a value that only the secondary needs, such as its endpoint, stays. The owner is never copied.
 """
 
+from collections.abc import Mapping
 from typing import Final
 
 from msgspec import msgpack, structs
 
-from conclave.core.state.local_records import ARCHIVES_KEY, read_fixed, replication_key, store_fixed
+from conclave.core.state.clock import ACCEPTED
+from conclave.core.state.local_records import ARCHIVES_KEY, cluster_key, read_fixed, replication_key, store_fixed
 from conclave.core.state.role import read_role
 from conclave.core.state.view import StateView
 from conclave.storage.barrier.cipher import Barrier
+from conclave.storage.barrier.tree import value_in
 from conclave.system.backup.archive_settings import RETAIN_MAX, ArchiveSettings, read_archives, store_archives
 from conclave.system.replication.records import read_upstream
 
 RECEIVED_KEY: Final = replication_key("archives of the primary")
+OFFSET_KEY: Final = replication_key("clock offset of the primary")
+"""With its record `ACCEPTED`, this cluster can take its time without the archive."""
 ADOPTED_KEY: Final = replication_key("adopted settings")
 """The primary's settings when their changes were last copied. A secondary that release 0.3.0 has paired lacks it."""
 UNKNOWN_SETTINGS: Final = (
@@ -34,9 +39,13 @@ _FIELDS: Final = {
 _CREDENTIALS: Final = frozenset({"aws_access_key_id", "aws_secret_access_key", "aws_session_token"})
 
 
-def receive_settings(view: StateView, barrier: Barrier, record: bytes) -> None:
-    """Keep the primary's encrypted record `ARCHIVES_KEY`."""
-    store_fixed(view, RECEIVED_KEY, msgpack.decode(barrier.decrypt_record(ARCHIVES_KEY, record)))
+def receive_settings(view: StateView, barrier: Barrier, records: Mapping[bytes, bytes | None]) -> None:
+    """Keep the primary's archives and clock offset, if its encrypted records include them. None is a deletion."""
+    if archives := records.get(ARCHIVES_KEY):
+        store_fixed(view, RECEIVED_KEY, msgpack.decode(barrier.decrypt_record(ARCHIVES_KEY, archives)))
+    if (key := cluster_key(barrier, ACCEPTED)) in records:
+        offset = records[key]
+        store_fixed(view, OFFSET_KEY, offset and value_in(barrier.decrypt_record(key, offset)))
 
 
 def received_settings(view: StateView) -> dict[str, ArchiveSettings]:

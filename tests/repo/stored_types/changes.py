@@ -82,5 +82,7 @@ CHANGES: Final[dict[str, Change]] = {
     "system.unseal.root_key_rotation:RootKeys.changed_ns": Harmless("Without it, the age of the root key is unknown."),
     "cluster.transport.frames:Announce.authority_serial": Gated(Feature.KEY_EPOCHS, "system.keys.authority"),
     "cluster.transport.frames:Hello.continues": Gated(Feature.KEY_EPOCHS, "system.keys.authority"),
+    "cluster.clocks:Progress.applied_index": Harmless("It matters only after a rewind, which needs upgraded members."),
+    "cluster.clocks:Progress.reached_ns": Harmless("It matters only after a rewind, which needs upgraded members."),
     "storage.state.writeset:Stage.REWIND": Gated(Feature.REWINDS, "system.replication.loading"),
 }

@@ -3,6 +3,10 @@
 import asyncio
 from pathlib import Path
 
+import pytest
+
+from conclave.cluster.clocks import Progress, Reading, Sample
+from conclave.core.state.clock import ClusterClock
 from conclave.system.backup.archive_settings import read_archives
 from conclave.system.backup.archiving.locations import open_archive
 from tests.support.clocks import HOUR, World
@@ -53,3 +57,17 @@ async def test_a_member_takes_the_earlier_time_from_a_snapshot(tmp_path: Path) -
             standby.store.state_replaced()
 
             assert standby.store.now_ns() == second.fake.store.now_ns()
+
+
+@pytest.mark.parametrize(("has_restarted", "its_entry_ns"), [(False, 5), (False, 10**15), (True, 10**15)])
+def test_a_member_gives_its_time_only_after_it_has_applied_the_rewind(has_restarted, its_entry_ns):
+    steady_ns = 0
+    clock = ClusterClock(lambda: steady_ns, lambda: 10, lambda: 7)
+    if not has_restarted:
+        clock.rewind()
+    steady_ns = HOUR * 10**9
+
+    for index, reached_ns in ((6, its_entry_ns), (7, 10)):
+        other = Progress(10**15, is_settled=True, is_active=False, applied_index=index, reached_ns=reached_ns)
+        clock.steer(10, Sample(Reading(0, 0, other, {}), steady_ns, 0), is_agreed=True, is_active=False)
+        assert (clock.now_ns() == other.time_ns) == (index == 7)

@@ -54,7 +54,7 @@ def main() -> None:
     add("--secrets", type=positive, nargs=2, default=[10_000, 100_000], help="few and many %(default)s")
     add("--apps", type=positive, default=500, help="applications (%(default)s)")
     add("--clients", type=positive, default=48, help="each has one request at a time (%(default)s)")
-    add("--seconds", type=positive, default=8, help="of the warm-up, and before and after a rotation (%(default)s)")
+    add("--seconds", type=positive, default=15, help="of the warm-up, and before and after a rotation (%(default)s)")
     arguments = parser.parse_args()
     if not arguments.apps * SECRETS <= arguments.secrets[0] < arguments.secrets[1]:
         parser.error(f"--secrets must ascend, and include the {SECRETS} of each application")

@@ -13,10 +13,11 @@ from conclave.system.backup.archiving.service import Archives
 T = TypeVar("T")
 
 IDLE_FACTOR: Final = 1
-BUSY_FACTOR: Final = 24
-"""A pause is this many times as long as its step. Logging, applying and flushing cost each member about another step."""
+BUSY_FACTOR: Final = 48
+"""A pause is this many times as long as its step. Logging, applying and flushing cost each member about another step,
+and each process then has to renew the cached results of those records."""
 PAUSE_SECONDS_MIN: Final = 0.001
-PAUSE_SECONDS_MAX: Final = 0.1
+PAUSE_SECONDS_MAX: Final = 0.2
 """On a busy machine, most of a step's time is spent waiting for a core."""
 BUSY_PER_SECOND: Final = 50
 """A leader is busy with this rate of reads and of other entries."""

@@ -34,8 +34,9 @@ from conclave.system.unseal.recovery_keys import NO_KEY, Recovery
 from conclave.system.unseal.root_key_rotation import RootKeyWriter
 
 NEEDS_QUORUM: Final = (
-    "the new shares are in effect, and kept for ten minutes; to see them again, use the token that has entered the last "
-    "share, or write nonce=NONCE key=LAST_SHARE other_keys=SHARE,SHARE with all other entered shares to {}"
+    "the new shares are in effect, and kept for ten minutes; to see them again, use a root token or the token that "
+    "has entered the last share, or write nonce=NONCE key=LAST_SHARE other_keys=SHARE,SHARE with all other entered "
+    "shares to {}"
 )
 _SENDER: Final = "sender"
 _QUORUM: Final = "quorum"
@@ -308,7 +309,12 @@ class RekeyOperations(QuorumOperations):
         if body.other_keys and self._rekey(ctx).is_started:
             raise InvalidRequest("other_keys only fetches the response of a finished rekey; enter one share at a time")
         created = self._rekey(ctx).give(
-            body.key, nonce, self._threshold(ctx), lambda key: self._verify_key(ctx, key), ctx.random
+            body.key,
+            nonce,
+            self._threshold(ctx),
+            lambda key: self._verify_key(ctx, key),
+            ctx.random,
+            client_id=_client_id(ctx),
         )
         if created is None:
             return Response(status(ctx), is_bare=is_bare)

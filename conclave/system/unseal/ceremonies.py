@@ -84,6 +84,7 @@ class Rekey:
         self._verification = Progress()
         self._unverified: NewShares | None = None
         self._created: dict[bytes, NewShares] = {}  # by the last share, until they take effect
+        self._sender_id = ""  # of that share
 
     @property
     def is_started(self) -> bool:
@@ -142,11 +143,13 @@ class Rekey:
         """Discard everything."""
         self.__init__()  # type: ignore[misc]  # a new start is what a cancelled one is
 
-    def give(self, text: str, nonce: str, threshold: int, verify_key: VerifyKey, random: Random) -> NewShares | None:
+    def give(
+        self, text: str, nonce: str, threshold: int, verify_key: VerifyKey, random: Random, *, client_id: str
+    ) -> NewShares | None:
         """Enter one of the current shares; return the new ones once the threshold is reached, else None.
 
         Without verification, the caller puts them into effect and then calls `finish`. If that fails, entering the last share
-        again is enough for another attempt.
+        again is enough for another attempt. That needs the same `client_id`, not an empty one: the share may have leaked.
 
         Raises:
             InvalidRequest: none is in progress, the nonce is wrong, or the shares are wrong (then all are discarded).
@@ -158,7 +161,7 @@ class Rekey:
             raise InvalidRequest(f'incorrect nonce supplied; nonce for this rekey operation is "{self.nonce}"')
         if self._unverified is not None:
             raise InvalidRequest("rekey operation already finished; verification must be performed")
-        if share in self._created and not self._progress.count:
+        if client_id and client_id == self._sender_id and share in self._created and not self._progress.count:
             return self._created[share]
         entered = (*self._progress.shares, share)
         key = self._progress.add(share, threshold=threshold)
@@ -167,7 +170,7 @@ class Rekey:
         verify_key(key)
         created = self.create(random)
         if not self.needs_verification:
-            self._created, self.quorum = {share: created}, quorum_digest(entered)
+            self._created, self._sender_id, self.quorum = {share: created}, client_id, quorum_digest(entered)
         return created
 
     def create(self, random: Random) -> NewShares:

@@ -1,9 +1,14 @@
 """Who gets the new shares again."""
 
+import os
+
 import pytest
 
+from conclave.core.seal.shares import encode_share
+from conclave.storage.barrier.seal import SealConfig
 from conclave.system.lifecycle import UnsafeOptions
 from conclave.system.routes.rekeying import NEEDS_QUORUM
+from conclave.system.unseal.ceremonies import Rekey, new_shares
 from tests.clients import auth_of
 from tests.core.audit.chain.logs import enable
 from tests.support.fakes import data_of, on_loop, on_real_loop, started_vault
@@ -67,3 +72,17 @@ async def test_a_sender_without_a_token_needs_the_whole_quorum():
 
         assert NEEDS_QUORUM.format(path) in str(denied)
         assert data_of(again) == data_of(lost)
+
+
+@pytest.mark.parametrize(("sender", "other", "is_enough"), [("a", "a", True), ("a", "b", False), ("", "", False)])
+def test_after_a_failed_attempt_the_last_share_is_enough_only_for_its_sender(sender, other, is_enough):
+    rekey, (first, last) = Rekey(), new_shares(SealConfig(2, 2), os.urandom).shares
+    rekey.start(SealConfig(1, 1), os.urandom)
+
+    _, created, again = (
+        rekey.give(encode_share(share), rekey.nonce, 2, lambda _: None, os.urandom, client_id=client)
+        for share, client in ((first, sender), (last, sender), (last, other))
+    )
+
+    assert created is not None
+    assert again is (created if is_enough else None)

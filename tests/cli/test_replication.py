@@ -150,14 +150,12 @@ async def test_a_repeated_pairing_waits_for_the_load_of_the_first(run, tmp_path,
 
 
 @on_real_loop
-async def test_early_expiry_stops_a_switchover_but_no_promotion(run, tmp_path):
+async def test_early_expiry_stops_a_switchover_before_the_demotion(run, tmp_path):
     async with paired(tmp_path) as both:
         run.edits["west", "status"] = {"early_expiry_seconds": 86_400}
 
-        assert "revoke tokens and leases early" in (await run(both, f"switchover {WEST}")).err
-        assert "Dry run" in (await run(both, f"switchover -ignore-checks -dry-run {WEST}")).out
+        assert "revoke tokens and leases early" in (await run(both, f"switchover -ignore-checks {WEST}")).err
         assert run.changes == []
-        assert (await run(both, f"promote -address={WEST}")).code == 0
 
 
 @on_real_loop

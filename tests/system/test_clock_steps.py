@@ -427,7 +427,7 @@ async def test_a_promotion_without_the_archive_keeps_each_lifetime(tmp_path: Pat
             await asyncio.sleep(2)
             status, rejected = await second.status(), await second.fake.write(PROMOTE, {})
         with mock.patch.object(follower.Follower, "catch_up", side_effect=ObjectStoreError("gone")):
-            promoted = await second.fake.write(PROMOTE, {"force": True})
+            promoted: Any = await second.fake.write(PROMOTE, {"force": True})
 
         assert (status["early_expiry_seconds"], len(status["differences"])) == (DAY, 1)
         assert "cannot promote without force=true" in str(rejected)

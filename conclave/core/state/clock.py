@@ -170,11 +170,21 @@ def accept_clocks(view: StateView, *, revokes: bool = False) -> None:
 
 def adopt_offset(view: StateView, record: bytes | None, time_ns: int) -> bool:
     """Take the record `ACCEPTED` of a state with this time, if its cluster's time is far behind; return whether it is."""
-    it = _Offset() if record is None else msgpack.decode(record, type=_Offset)
+    it = _decoded(record)
     if is_behind := view.now_ns - _resumed_ns(it, time_ns, view.wall_ns) > SLEWED_NS_MAX:
         view.root.area(AREA_CLUSTER).put(ACCEPTED, it)
         view.root.area(AREA_CLUSTER).delete(GAPS)
     return is_behind
+
+
+def recorded_ahead_ns(record: bytes | None) -> int:
+    """Return a cluster's time minus its wall clock, by its record `ACCEPTED`."""
+    it = _decoded(record)
+    return it.ahead_ns - it.unconfirmed_ns
+
+
+def _decoded(record: bytes | None) -> _Offset:
+    return _Offset() if record is None else msgpack.decode(record, type=_Offset)
 
 
 def has_other_pause(copy: StateView, time_ns: int) -> bool:

@@ -24,7 +24,7 @@ from conclave.core.node.vault import Vault
 from conclave.core.scope import Scope
 from conclave.core.seal.batch_keys import revoke_batch_tokens, term_min
 from conclave.core.seal.rotation import Depth, rotate
-from conclave.core.state.clock import note_restore
+from conclave.core.state.clock import SLEWED_NS_MAX, note_restore
 from conclave.core.state.local_records import store_fixed
 from conclave.core.state.role import Mode, Role, read_role, store_role
 from conclave.core.state.view import StateView
@@ -63,7 +63,9 @@ from conclave.system.replication.settings import (
     adopt_settings,
     changed_settings,
     lacks_settings,
+    note_same_time,
     receive_settings,
+    received_offset,
     settings_after_promotion,
 )
 from conclave.system.unseal.root_key_rotation import retire_earlier_root_keys
@@ -81,7 +83,7 @@ LIST_SECONDS: Final = 15.0
 RETRY_SECONDS_MAX: Final = 5.0
 """The longest pause after a failure."""
 FETCH_PAUSE_SECONDS: Final = 300.0
-"""Between attempts to fetch the primary's settings. Each downloads a base, while the replay waits."""
+"""Between attempts to fetch the primary's settings or take its time. Each copies a whole state, while the replay waits."""
 UNREACHABLE: Final = (
     "cannot read the archive; the active node's log has the reason. "
     "If the bucket's credentials have changed, pair this cluster again, or write them to its snapshot-auto configuration"
@@ -128,8 +130,9 @@ class Follower:
         self.warnings: list[str] = []
         self._spool_directory, self._allowed_paths = spool_directory, allowed_paths
         self._settings = ArchiveSettings()
-        self._listed_seconds = self._tried_seconds = self._fetch_due_seconds = float("-inf")
+        self._listed_seconds = self._tried_seconds = self._fetch_due_seconds = self._rewind_due_seconds = float("-inf")
         self._idle_polls = 0
+        self._last_poll = 0, 0  # its start by the steady clock, and the primary's time after it
         self._is_comparison_due = False
         self._error: StorageError | None = None  # of the present poll
         self._comparison: asyncio.Task[bool] | None = None
@@ -158,7 +161,7 @@ class Follower:
             self._report("")
 
     async def _poll(self) -> None:
-        self._error = None
+        self._error, began_ns = None, self.vault.replica.clocks.steady_ns()
         try:
             await self.catch_up()
         except StorageError as error:
@@ -167,10 +170,16 @@ class Follower:
                 await self.follow_settings()  # The last segments may have brought new credentials.
             raise
         await self.follow_settings()
-        await self.follow_time()
+        await self.follow_time(is_primary_live=self._note_poll(began_ns))
         await self.replayer.commit()
         self._report(idle_reason(self.replayer.view()))
         await failure_of(self._compare(), "cannot compare the state with the archive")
+
+    def _note_poll(self, began_ns: int) -> bool:
+        """Note a successful poll; return whether the primary's time has advanced since a recent one."""
+        (last_began_ns, last_time_ns), time_ns = self._last_poll, self.replayer.progress.time_ns
+        self._last_poll = began_ns, time_ns
+        return 0 < last_time_ns < time_ns and self.vault.replica.clocks.steady_ns() - last_began_ns < SLEWED_NS_MAX
 
     def _report(self, fault: str, *, pairing_may_help: bool = False) -> None:
         self.fault, self.pairing_may_help = fault, pairing_may_help
@@ -214,10 +223,23 @@ class Follower:
         ):
             await self.replayer.commit(lambda view: receive_settings(view, view.barrier, found))
 
-    async def follow_time(self) -> None:
-        """Take the primary's time if that has fallen behind. This needs no archive."""
-        if early_expiry_seconds(self.replayer.view()):
-            await rewind(self.vault, self.replayer.progress.time_ns)
+    async def follow_time(self, *, is_primary_live: bool = False) -> None:
+        """Take the primary's time if that is behind. This needs no archive.
+
+        If this cluster's clock is slow, a stopped primary seems to be behind. So it must be live, or have recorded a pause.
+        """
+        view, now_seconds = self.replayer.view(), self.vault.store.monotonic_seconds
+        _, pause_ns = received_offset(view)
+        has_paused = pause_ns > SLEWED_NS_MAX
+        if not early_expiry_seconds(view):
+            if has_paused:
+                await self.replayer.commit(note_same_time)
+            return
+        if now_seconds() < self._rewind_due_seconds or not (has_paused or is_primary_live):
+            return
+        time_ns = max(read_progress(view).time_ns, 0 if is_primary_live else view.now_ns - pause_ns)
+        if await failure_of(rewind(self.vault, time_ns), "cannot take the primary's time"):
+            self._rewind_due_seconds = now_seconds() + FETCH_PAUSE_SECONDS
 
     # -- segments --
 

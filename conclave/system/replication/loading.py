@@ -21,7 +21,7 @@ from conclave.core.node.vault import Vault
 from conclave.core.scope import Scope
 from conclave.core.seal.reencryption import REENCRYPTION_KEY, Reencryption
 from conclave.core.state.clock import ACCEPTED, adopt_offset
-from conclave.core.state.local_records import ARCHIVES_KEY, LocalKeys, cluster_key, read_fixed
+from conclave.core.state.local_records import ARCHIVES_KEY, LocalKeys, cluster_key
 from conclave.core.state.state_machine import ReplicatedState
 from conclave.core.state.view import StateView
 from conclave.storage.archive.bundle import fetch
@@ -43,7 +43,7 @@ from conclave.system.backup.staging import (
     replacing_state,
     require_alone,
 )
-from conclave.system.replication.settings import OFFSET_KEY, receive_settings
+from conclave.system.replication.settings import note_same_time, receive_settings, received_offset
 
 log = logging.getLogger(__name__)
 
@@ -78,7 +78,7 @@ async def reload(
             await staging.settle()
             finish(view := vault.view(vault.serving_keys(), store.writing()))
             receive_settings(view, Barrier(keyring.for_backups()), found)
-            staging.rewinds = _adopt_time(vault, view, replay.result().time_ns)
+            staging.rewinds = is_first and _adopt_time(vault, view, replay.result().time_ns)
             keyring = _keyring_for(keyring, found.get(REENCRYPTION_KEY))
             own = own_records(vault, view.transaction, keyring)
             staging.time_ns = lambda: replay.result().time_ns
@@ -93,7 +93,7 @@ async def reload(
 async def rewind(vault: Vault, time_ns: int) -> None:
     """Take the primary's time, if its offset confirms that it is behind. That needs a swap, so the state is staged again."""
     store = vault.store
-    if not _adopt_time(vault, vault.view(vault.serving_keys(), store.writing()), time_ns):
+    if not _adopt_time(vault, vault.view(vault.serving_keys(), store.writing()), time_ns):  # a trial, never proposed
         return
     with replacing_state(vault, is_reload=True, reason=RELOADING, broken_off=BROKEN_OFF) as staging:
         await staging.settle()
@@ -111,9 +111,10 @@ async def rewind(vault: Vault, time_ns: int) -> None:
 
 def _adopt_time(vault: Vault, view: StateView, time_ns: int) -> bool:
     """Prepare the local records for the primary's time, if that is behind as after a pause; return whether it is."""
-    record = read_fixed(view, OFFSET_KEY, bytes)
+    record, _ = received_offset(view)
     if vault.membership.cluster_version() < Feature.REWINDS.version or not adopt_offset(view, record, time_ns):
         return False
+    note_same_time(view)
     abandon_history(view)
     return True
 

@@ -10,6 +10,7 @@
 import asyncio
 from typing import Final
 
+from conclave.core.state.clock import SLEWED_NS_MAX
 from conclave.sdk.errors import InvalidRequest, Unavailable
 from conclave.storage.archive.segment import claim_after
 from conclave.storage.errors import ObjectStoreError, StorageError
@@ -90,8 +91,10 @@ async def _claim(follower: Follower, *, is_forced: bool) -> None:
         raise Unpaired(MAY_BE_A_COPY)
     if not progress.number:
         raise ObjectStoreError(DEMOTING)
-    if not is_forced and (warnings := expiry_warnings(follower.replayer.view())):
-        raise InvalidRequest(f"cannot promote without force=true: {warnings[0]}")
+    view = follower.replayer.view()
+    is_date_plausible = progress.until_ns <= view.wall_ns + SLEWED_NS_MAX  # Otherwise a clock is wrong.
+    if is_date_plausible and not is_forced and (warnings := expiry_warnings(view)):
+        raise InvalidRequest(f"cannot promote without force=true (-force): {warnings[0]}")
     claim = claim_after(
         await follower.last_segment(),
         follower.keyring,

@@ -33,8 +33,8 @@ DEMOTED: Final = f"this cluster was demoted; promote it again, or {_PAIR_AGAIN}"
 DEMOTING: Final = "this cluster was demoted, and its last writes are not archived yet"
 EARLY_EXPIRY: Final = (
     "the primary's cluster time is about {} seconds behind this cluster's, as after a pause of its machines. "
-    "This cluster takes that time once all nodes of both are upgraded. Before that, a promotion revokes tokens and "
-    "leases up to that much too early; see 'Clocks' in the manual"
+    "Until this cluster has taken that time, a promotion revokes tokens and leases up to that much too early; "
+    "check this cluster's clocks, too, and see 'Clocks' in the manual"
 )
 
 

@@ -24,7 +24,10 @@ MAYBE_LOST: Final = (
 
 class Promotion(Struct):
     force: Annotated[
-        bool, Meta(description="Proceed if the archive cannot be replayed or claimed; its later writes are lost.")
+        bool,
+        Meta(
+            description="Proceed without the archive, whose later writes are then lost, or despite early_expiry_seconds."
+        ),
     ] = False
     ignore_claim: Annotated[
         bool, Meta(description="Proceed if another cluster was promoted, without its writes. Only if that one is lost.")

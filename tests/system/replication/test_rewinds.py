@@ -2,17 +2,21 @@
 
 import asyncio
 from pathlib import Path
+from unittest import mock
 
 import pytest
 
 from conclave.cluster.clocks import Progress, Reading, Sample
 from conclave.core.state.clock import ClusterClock
+from conclave.sdk.errors import Unavailable
+from conclave.storage.errors import ObjectStoreError
 from conclave.system.backup.archive_settings import read_archives
 from conclave.system.backup.archiving.locations import open_archive
+from conclave.system.replication import follower
 from tests.support.clocks import HOUR, World
 from tests.support.fakes import data_of, on_loop, started_standby
 from tests.support.replication import paired
-from tests.system.test_clock_steps import DAY, step
+from tests.system.test_clock_steps import DAY, PROMOTE, step
 from tests.system.test_timekeeper import Node
 
 OWN_ARCHIVE = "sys/storage/raft/snapshot-auto/{}/own"
@@ -71,3 +75,71 @@ def test_a_member_gives_its_time_only_after_it_has_applied_the_rewind(has_restar
         other = Progress(10**15, is_settled=True, is_active=False, applied_index=index, reached_ns=reached_ns)
         clock.steer(10, Sample(Reading(0, 0, other, {}), steady_ns, 0), is_agreed=True, is_active=False)
         assert (clock.now_ns() == other.time_ns) == (index == 7)
+
+
+@on_loop
+async def test_a_secondary_that_has_run_ahead_takes_the_time_of_a_live_primary(tmp_path):
+    async with paired(tmp_path) as (first, second):
+        old, new = Node(World(), first.fake), Node(World(), second.fake, DAY)
+        await new.wait(20)
+        step(new, 0)
+        await new.wait(4)
+        await asyncio.sleep(1)
+        await old.wait(25)
+        await old.token()
+        await asyncio.sleep(2)
+
+        assert second.fake.store.now_ns() == pytest.approx(first.fake.store.now_ns(), abs=10**9)
+
+
+@pytest.mark.parametrize("common_pause", [0, DAY])
+@on_loop
+async def test_a_slow_clock_of_the_secondary_revives_no_token(tmp_path, common_pause):
+    async with paired(tmp_path) as (first, second):
+        old, new = (Node(World(), each.fake) for each in (first, second))
+        for node in (old, new):
+            step(node, common_pause)
+            await node.wait(0)
+        token = await old.token(600)
+        await asyncio.sleep(2)
+        step(new, common_pause - HOUR)
+        await new.wait(1200)
+        await asyncio.sleep(2)
+
+        await second.write(PROMOTE, {})
+
+        assert await new.ttl(token) is None
+
+
+@on_loop
+async def test_a_failing_rewind_is_not_repeated_at_once_and_allows_a_forced_promotion(tmp_path):
+    async with paired(tmp_path) as (first, second):
+        old, new = (Node(World(), each.fake) for each in (first, second))
+        with mock.patch.object(follower, "rewind", side_effect=Unavailable("no room")) as rewind:
+            step(old, DAY)
+            await new.wait(DAY + 1)
+            await old.token()
+            await asyncio.sleep(2)
+            assert rewind.call_count == 1
+
+            promoted = await second.fake.write(PROMOTE, {"force": True})
+
+        assert "too early" in str(promoted.warnings)
+
+
+@on_loop
+async def test_a_pause_that_is_read_late_takes_back_only_its_length(tmp_path):
+    async with paired(tmp_path) as (first, second):
+        old, new = (Node(World(), each.fake) for each in (first, second))
+        await asyncio.sleep(1)
+        with mock.patch.object(follower.Follower, "catch_up", side_effect=ObjectStoreError("gone")):
+            step(old, 120)
+            token = await old.token(HOUR)
+            step(new, -HOUR)
+            await new.wait(120 + 1800)
+            await asyncio.sleep(1)
+        await asyncio.sleep(2)
+
+        await second.write(PROMOTE, {"force": True})
+
+        assert await new.ttl(token) == pytest.approx(1800, abs=1)

@@ -28,6 +28,7 @@ from conclave.core.state.clock import SLEWED_NS_MAX, note_restore
 from conclave.core.state.local_records import store_fixed
 from conclave.core.state.role import Mode, Role, read_role, store_role
 from conclave.core.state.view import StateView
+from conclave.formats.durations import NANOSECONDS
 from conclave.storage.archive.bundle import download
 from conclave.storage.archive.catalog import Archive
 from conclave.storage.archive.epochs import epoch_of, is_authentic_since
@@ -43,6 +44,7 @@ from conclave.system.backup.schedule import failure_of
 from conclave.system.replication.loading import compare, fetched, reload, rewind
 from conclave.system.replication.records import (
     AHEAD,
+    EARLY_EXPIRY,
     PROGRESS_KEY,
     SUPERSEDED,
     UPSTREAM_KEY,
@@ -170,6 +172,7 @@ class Follower:
                 await self.follow_settings()  # The last segments may have brought new credentials.
             raise
         await self.follow_settings()
+        await self._forget_shared_pause()
         await self.follow_time(is_primary_live=self._note_poll(began_ns))
         await self.replayer.commit()
         self._report(idle_reason(self.replayer.view()))
@@ -230,16 +233,24 @@ class Follower:
         """
         view, now_seconds = self.replayer.view(), self.vault.store.monotonic_seconds
         _, pause_ns = received_offset(view)
-        has_paused = pause_ns > SLEWED_NS_MAX
-        if not early_expiry_seconds(view):
-            if has_paused:
-                await self.replayer.commit(note_same_time)
-            return
-        if now_seconds() < self._rewind_due_seconds or not (has_paused or is_primary_live):
+        is_behind = pause_ns > SLEWED_NS_MAX or (is_primary_live and early_expiry_seconds(view))
+        if not is_behind or now_seconds() < self._rewind_due_seconds:
             return
         time_ns = max(read_progress(view).time_ns, 0 if is_primary_live else view.now_ns - pause_ns)
         if await failure_of(rewind(self.vault, time_ns), "cannot take the primary's time"):
             self._rewind_due_seconds = now_seconds() + FETCH_PAUSE_SECONDS
+
+    async def _forget_shared_pause(self) -> None:
+        """Call this only after a whole segment, because its times are stored with its last entry."""
+        view = self.replayer.view()
+        if self._is_following and received_offset(view)[1] > SLEWED_NS_MAX and not early_expiry_seconds(view):
+            await self.replayer.commit(note_same_time)
+
+    def _expiry_warnings(self, view: StateView) -> list[str]:
+        """After a failed rewind, also name a pause in a segment that is only partly applied."""
+        _, pause_ns = received_offset(view)
+        is_missed = pause_ns > SLEWED_NS_MAX and self.vault.store.monotonic_seconds() < self._rewind_due_seconds
+        return [EARLY_EXPIRY.format(pause_ns // NANOSECONDS)] if is_missed else expiry_warnings(view)
 
     # -- segments --
 
@@ -412,7 +423,7 @@ class Follower:
                 revoke_batch_tokens(view, self.keyring.full_term)
 
         before = self.replayer.view()
-        self.warnings = [UNKNOWN_SETTINGS] * lacks_settings(before) + expiry_warnings(before)
+        self.warnings = [UNKNOWN_SETTINGS] * lacks_settings(before) + self._expiry_warnings(before)
         log.info("promoting this cluster", extra={"last_segment": progress.number})
         await self.replayer.commit(change)
         self.promoted_at = progress

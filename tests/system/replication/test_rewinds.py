@@ -8,11 +8,13 @@ import pytest
 
 from conclave.cluster.clocks import Progress, Reading, Sample
 from conclave.core.state.clock import ClusterClock
+from conclave.core.state.local_records import store_fixed
 from conclave.sdk.errors import Unavailable
 from conclave.storage.errors import ObjectStoreError
 from conclave.system.backup.archive_settings import read_archives
 from conclave.system.backup.archiving.locations import open_archive
 from conclave.system.replication import follower
+from conclave.system.replication.records import PROGRESS_KEY, read_progress
 from tests.support.clocks import HOUR, World
 from tests.support.fakes import data_of, on_loop, started_standby
 from tests.support.replication import paired
@@ -143,3 +145,21 @@ async def test_a_pause_that_is_read_late_takes_back_only_its_length(tmp_path):
         await second.write(PROMOTE, {"force": True})
 
         assert await new.ttl(token) == pytest.approx(1800, abs=1)
+
+
+@on_loop
+async def test_a_pause_counts_before_its_segment_is_wholly_applied(tmp_path):
+    async with paired(tmp_path) as (first, second):
+        old, new = (Node(World(), each.fake) for each in (first, second))
+        before = read_progress(second.fake.view())
+        with mock.patch.object(follower, "rewind"):
+            step(old, DAY)
+            await new.wait(DAY + 1)
+            token = await old.token()
+            await asyncio.sleep(1)
+        with mock.patch.object(follower.Follower, "catch_up", side_effect=ObjectStoreError("gone")):
+            store_fixed(view := second.fake.view(), PROGRESS_KEY, before)
+            await second.fake.commit(view)
+            await second.write(PROMOTE, {"force": True})
+
+        assert await new.ttl(token) == pytest.approx(HOUR, abs=1)

@@ -19,6 +19,7 @@ from typing import Final
 
 from msgspec import structs
 
+from conclave.cluster.features import Feature
 from conclave.cluster.health import Check
 from conclave.core.node.vault import Vault
 from conclave.core.scope import Scope
@@ -164,6 +165,7 @@ class Follower:
 
     async def _poll(self) -> None:
         self._error, began_ns = None, self.vault.replica.clocks.steady_ns()
+        number = self.replayer.progress.number
         try:
             await self.catch_up()
         except StorageError as error:
@@ -172,7 +174,8 @@ class Follower:
                 await self.follow_settings()  # The last segments may have brought new credentials.
             raise
         await self.follow_settings()
-        await self._forget_shared_pause()
+        if self.replayer.progress.number != number:
+            await self._forget_shared_pause()
         await self.follow_time(is_primary_live=self._note_poll(began_ns))
         await self.replayer.commit()
         self._report(idle_reason(self.replayer.view()))
@@ -243,14 +246,17 @@ class Follower:
     async def _forget_shared_pause(self) -> None:
         """Call this only after a whole segment, because its times are stored with its last entry."""
         view = self.replayer.view()
-        if self._is_following and received_offset(view)[1] > SLEWED_NS_MAX and not early_expiry_seconds(view):
+        if received_offset(view)[1] > SLEWED_NS_MAX and not early_expiry_seconds(view):
             await self.replayer.commit(note_same_time)
 
     def _expiry_warnings(self, view: StateView) -> list[str]:
-        """After a failed rewind, also name a pause in a segment that is only partly applied."""
-        _, pause_ns = received_offset(view)
-        is_missed = pause_ns > SLEWED_NS_MAX and self.vault.store.monotonic_seconds() < self._rewind_due_seconds
-        return [EARLY_EXPIRY.format(pause_ns // NANOSECONDS)] if is_missed else expiry_warnings(view)
+        """If no rewind was possible, also name a pause in a segment that is only partly applied."""
+        vault, seconds = self.vault, received_offset(view)[1] // NANOSECONDS
+        has_failed = vault.store.monotonic_seconds() < self._rewind_due_seconds
+        is_missed = has_failed or vault.membership.cluster_version() < Feature.REWINDS.version
+        if is_missed and seconds > max(SLEWED_NS_MAX // NANOSECONDS, early_expiry_seconds(view)):
+            return [EARLY_EXPIRY.format(seconds)]
+        return expiry_warnings(view)
 
     # -- segments --
 

@@ -147,8 +147,9 @@ async def test_a_pause_that_is_read_late_takes_back_only_its_length(tmp_path):
         assert await new.ttl(token) == pytest.approx(1800, abs=1)
 
 
+@pytest.mark.parametrize("fails", [False, True])
 @on_loop
-async def test_a_pause_counts_before_its_segment_is_wholly_applied(tmp_path):
+async def test_a_pause_counts_before_its_segment_is_wholly_applied(tmp_path, fails):
     async with paired(tmp_path) as (first, second):
         old, new = (Node(World(), each.fake) for each in (first, second))
         before = read_progress(second.fake.view())
@@ -157,9 +158,15 @@ async def test_a_pause_counts_before_its_segment_is_wholly_applied(tmp_path):
             await new.wait(DAY + 1)
             token = await old.token()
             await asyncio.sleep(1)
-        with mock.patch.object(follower.Follower, "catch_up", side_effect=ObjectStoreError("gone")):
-            store_fixed(view := second.fake.view(), PROGRESS_KEY, before)
-            await second.fake.commit(view)
-            await second.write(PROMOTE, {"force": True})
+            with mock.patch.object(follower.Follower, "catch_up"):  # The archive has lost that segment.
+                store_fixed(view := second.fake.view(), PROGRESS_KEY, before)
+                await second.fake.commit(view)
+                await asyncio.sleep(1)
+        with (
+            mock.patch.object(follower.Follower, "catch_up", side_effect=ObjectStoreError("gone")),
+            mock.patch.object(follower, "rewind", side_effect=Unavailable("no room") if fails else follower.rewind),
+        ):
+            promoted = await second.fake.write(PROMOTE, {"force": True})
 
-        assert await new.ttl(token) == pytest.approx(HOUR, abs=1)
+        assert ("too early" in str(promoted.warnings)) == fails
+        assert await new.ttl(token) == (None if fails else pytest.approx(HOUR, abs=1))

@@ -174,7 +174,7 @@ class Follower:
                 await self.follow_settings()  # The last segments may have brought new credentials.
             raise
         await self.follow_settings()
-        if self.replayer.progress.number != number:
+        if self._is_following and self.replayer.progress.number != number:
             await self._forget_shared_pause()
         await self.follow_time(is_primary_live=self._note_poll(began_ns))
         await self.replayer.commit()

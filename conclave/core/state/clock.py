@@ -17,7 +17,7 @@ Only another cluster's state can bring an earlier time, together with all lifeti
 from collections.abc import Callable
 from typing import Final
 
-from msgspec import Struct, msgpack
+from msgspec import Struct, msgpack, structs
 
 from conclave.cluster.clock_steps import (
     STEP_NS_MIN,
@@ -175,6 +175,24 @@ def adopt_offset(view: StateView, record: bytes | None, time_ns: int) -> bool:
         view.root.area(AREA_CLUSTER).put(ACCEPTED, it)
         view.root.area(AREA_CLUSTER).delete(GAPS)
     return is_behind
+
+
+def align_steps(view: StateView, record: bytes | None, time_ns: int) -> None:
+    """Move the steps to those of another cluster, whose lifetimes this one has received up to `time_ns`.
+
+    Their total length stays. What only this cluster's time has missed shortens all those lifetimes.
+    """
+    if not (own := _accepted(view)).steps:
+        return
+    theirs = _decoded(record).steps
+    own_ns, their_ns = length_since_ns(own.steps, -1), length_since_ns(theirs, -1)
+    behind_ns = recorded_ahead_ns(record) - (own.ahead_ns - own.unconfirmed_ns)
+    common_ns = max(0, min(own_ns, their_ns, own_ns - behind_ns))
+    steps = shortened(theirs, their_ns - common_ns)
+    if own_ns > common_ns:
+        steps = extended(steps, max(view.now_ns, time_ns + 1), own_ns - common_ns)
+    if steps != own.steps:
+        view.root.area(AREA_CLUSTER).put(ACCEPTED, structs.replace(own, steps=steps))
 
 
 def recorded_ahead_ns(record: bytes | None) -> int:

@@ -19,17 +19,15 @@ from typing import Final
 
 from msgspec import structs
 
-from conclave.cluster.features import Feature
 from conclave.cluster.health import Check
 from conclave.core.node.vault import Vault
 from conclave.core.scope import Scope
 from conclave.core.seal.batch_keys import revoke_batch_tokens, term_min
 from conclave.core.seal.rotation import Depth, rotate
-from conclave.core.state.clock import SLEWED_NS_MAX, note_restore
+from conclave.core.state.clock import note_restore
 from conclave.core.state.local_records import store_fixed
 from conclave.core.state.role import Mode, Role, read_role, store_role
 from conclave.core.state.view import StateView
-from conclave.formats.durations import NANOSECONDS
 from conclave.storage.archive.bundle import download
 from conclave.storage.archive.catalog import Archive
 from conclave.storage.archive.epochs import epoch_of, is_authentic_since
@@ -43,15 +41,13 @@ from conclave.system.backup.archiving.locations import open_archive
 from conclave.system.backup.archiving.ownership import has_generations
 from conclave.system.backup.schedule import failure_of
 from conclave.system.replication.loading import compare, fetched, reload, rewind
+from conclave.system.replication.primary_time import OFFSET_KEY, expiry_warnings, receive_time, rewind_ns
 from conclave.system.replication.records import (
     AHEAD,
-    EARLY_EXPIRY,
     PROGRESS_KEY,
     SUPERSEDED,
     UPSTREAM_KEY,
     Progress,
-    early_expiry_seconds,
-    expiry_warnings,
     idle_reason,
     read_progress,
     read_upstream,
@@ -60,15 +56,12 @@ from conclave.system.replication.records import (
 from conclave.system.replication.replaying import Replayer
 from conclave.system.replication.settings import (
     ADOPTED_KEY,
-    OFFSET_KEY,
     RECEIVED_KEY,
     UNKNOWN_SETTINGS,
     adopt_settings,
     changed_settings,
     lacks_settings,
-    note_same_time,
     receive_settings,
-    received_offset,
     settings_after_promotion,
 )
 from conclave.system.unseal.root_key_rotation import retire_earlier_root_keys
@@ -135,7 +128,6 @@ class Follower:
         self._settings = ArchiveSettings()
         self._listed_seconds = self._tried_seconds = self._fetch_due_seconds = self._rewind_due_seconds = float("-inf")
         self._idle_polls = 0
-        self._last_poll = 0, 0  # its start by the steady clock, and the primary's time after it
         self._is_comparison_due = False
         self._error: StorageError | None = None  # of the present poll
         self._comparison: asyncio.Task[bool] | None = None
@@ -164,8 +156,7 @@ class Follower:
             self._report("")
 
     async def _poll(self) -> None:
-        self._error, began_ns = None, self.vault.replica.clocks.steady_ns()
-        number = self.replayer.progress.number
+        self._error = None
         try:
             await self.catch_up()
         except StorageError as error:
@@ -174,18 +165,10 @@ class Follower:
                 await self.follow_settings()  # The last segments may have brought new credentials.
             raise
         await self.follow_settings()
-        if self._is_following and self.replayer.progress.number != number:
-            await self._forget_shared_pause()
-        await self.follow_time(is_primary_live=self._note_poll(began_ns))
+        await self.follow_time()
         await self.replayer.commit()
         self._report(idle_reason(self.replayer.view()))
         await failure_of(self._compare(), "cannot compare the state with the archive")
-
-    def _note_poll(self, began_ns: int) -> bool:
-        """Note a successful poll; return whether the primary's time has advanced since a recent one."""
-        (last_began_ns, last_time_ns), time_ns = self._last_poll, self.replayer.progress.time_ns
-        self._last_poll = began_ns, time_ns
-        return 0 < last_time_ns < time_ns and self.vault.replica.clocks.steady_ns() - last_began_ns < SLEWED_NS_MAX
 
     def _report(self, fault: str, *, pairing_may_help: bool = False) -> None:
         self.fault, self.pairing_may_help = fault, pairing_may_help
@@ -227,36 +210,19 @@ class Follower:
         async with fetched(
             self.vault, self._spool_directory, self.archive, await self.last_segment(), self.keyring, found
         ):
+            await self.replayer.commit(
+                lambda view: receive_time(view, view.barrier, found, read_progress(view).time_ns)
+            )
             await self.replayer.commit(lambda view: receive_settings(view, view.barrier, found))
 
-    async def follow_time(self, *, is_primary_live: bool = False) -> None:
-        """Take the primary's time if that is behind. This needs no archive.
-
-        If this cluster's clock is slow, a stopped primary seems to be behind. So it must be live, or have recorded a pause.
-        """
+    async def follow_time(self) -> None:
+        """Take the primary's time if that is behind. This needs no archive."""
         view, now_seconds = self.replayer.view(), self.vault.store.monotonic_seconds
-        _, pause_ns = received_offset(view)
-        is_behind = pause_ns > SLEWED_NS_MAX or (is_primary_live and early_expiry_seconds(view))
-        if not is_behind or now_seconds() < self._rewind_due_seconds:
+        if not (behind_ns := rewind_ns(view)) or now_seconds() < self._rewind_due_seconds:
             return
-        time_ns = max(read_progress(view).time_ns, 0 if is_primary_live else view.now_ns - pause_ns)
+        time_ns = max(read_progress(view).time_ns, view.now_ns - behind_ns)
         if await failure_of(rewind(self.vault, time_ns), "cannot take the primary's time"):
             self._rewind_due_seconds = now_seconds() + FETCH_PAUSE_SECONDS
-
-    async def _forget_shared_pause(self) -> None:
-        """Call this only after a whole segment, because its times are stored with its last entry."""
-        view = self.replayer.view()
-        if received_offset(view)[1] > SLEWED_NS_MAX and not early_expiry_seconds(view):
-            await self.replayer.commit(note_same_time)
-
-    def _expiry_warnings(self, view: StateView) -> list[str]:
-        """If no rewind was possible, also name a pause in a segment that is only partly applied."""
-        vault, seconds = self.vault, received_offset(view)[1] // NANOSECONDS
-        has_failed = vault.store.monotonic_seconds() < self._rewind_due_seconds
-        is_missed = has_failed or vault.membership.cluster_version() < Feature.REWINDS.version
-        if is_missed and seconds > max(SLEWED_NS_MAX // NANOSECONDS, early_expiry_seconds(view)):
-            return [EARLY_EXPIRY.format(seconds)]
-        return expiry_warnings(view)
 
     # -- segments --
 
@@ -429,7 +395,7 @@ class Follower:
                 revoke_batch_tokens(view, self.keyring.full_term)
 
         before = self.replayer.view()
-        self.warnings = [UNKNOWN_SETTINGS] * lacks_settings(before) + self._expiry_warnings(before)
+        self.warnings = [UNKNOWN_SETTINGS] * lacks_settings(before) + expiry_warnings(before)
         log.info("promoting this cluster", extra={"last_segment": progress.number})
         await self.replayer.commit(change)
         self.promoted_at = progress

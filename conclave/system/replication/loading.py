@@ -20,7 +20,7 @@ from conclave.cluster.features import Feature
 from conclave.core.node.vault import Vault
 from conclave.core.scope import Scope
 from conclave.core.seal.reencryption import REENCRYPTION_KEY, Reencryption
-from conclave.core.state.clock import ACCEPTED, adopt_offset
+from conclave.core.state.clock import ACCEPTED
 from conclave.core.state.local_records import ARCHIVES_KEY, LocalKeys, cluster_key
 from conclave.core.state.state_machine import ReplicatedState
 from conclave.core.state.view import StateView
@@ -43,7 +43,8 @@ from conclave.system.backup.staging import (
     replacing_state,
     require_alone,
 )
-from conclave.system.replication.settings import note_same_time, receive_settings, received_offset
+from conclave.system.replication.primary_time import adopt_time, receive_time
+from conclave.system.replication.settings import receive_settings
 
 log = logging.getLogger(__name__)
 
@@ -77,7 +78,8 @@ async def reload(
         ) as staging:
             await staging.settle()
             finish(view := vault.view(vault.serving_keys(), store.writing()))
-            receive_settings(view, Barrier(keyring.for_backups()), found)
+            receive_settings(view, barrier := Barrier(keyring.for_backups()), found)
+            receive_time(view, barrier, found, replay.result().time_ns)
             staging.rewinds = is_first and _adopt_time(vault, view, replay.result().time_ns)
             keyring = _keyring_for(keyring, found.get(REENCRYPTION_KEY))
             own = own_records(vault, view.transaction, keyring)
@@ -111,10 +113,8 @@ async def rewind(vault: Vault, time_ns: int) -> None:
 
 def _adopt_time(vault: Vault, view: StateView, time_ns: int) -> bool:
     """Prepare the local records for the primary's time, if that is behind as after a pause; return whether it is."""
-    record, _ = received_offset(view)
-    if vault.membership.cluster_version() < Feature.REWINDS.version or not adopt_offset(view, record, time_ns):
+    if vault.membership.cluster_version() < Feature.REWINDS.version or not adopt_time(view, time_ns):
         return False
-    note_same_time(view)
     abandon_history(view)
     return True
 

@@ -16,7 +16,8 @@ from conclave.storage.archive.segment import claim_after
 from conclave.storage.errors import ObjectStoreError, StorageError
 from conclave.system.backup.archiving.ownership import MAY_BE_A_COPY
 from conclave.system.replication.follower import Follower, Unpaired, UnverifiedClaim
-from conclave.system.replication.records import DEMOTING, REVOKED, SUPERSEDED, expiry_warnings
+from conclave.system.replication.primary_time import expiry_warnings
+from conclave.system.replication.records import DEMOTING, REVOKED, SUPERSEDED
 
 RETRY_SECONDS_MAX: Final = 3.0
 """How long a failing store is tried. S3 fails one of two simultaneous claims before the other can be read."""

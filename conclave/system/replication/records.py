@@ -4,11 +4,9 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct
 
-from conclave.core.state.clock import SLEWED_NS_MAX
 from conclave.core.state.local_records import read_fixed, replication_key
 from conclave.core.state.role import read_role
 from conclave.core.state.view import StateView
-from conclave.formats.durations import NANOSECONDS
 from conclave.storage.barrier.keyring import unwrap, wrap
 
 if TYPE_CHECKING:
@@ -31,11 +29,6 @@ AHEAD: Final = (
 )
 DEMOTED: Final = f"this cluster was demoted; promote it again, or {_PAIR_AGAIN}"
 DEMOTING: Final = "this cluster was demoted, and its last writes are not archived yet"
-EARLY_EXPIRY: Final = (
-    "the primary's cluster time is about {} seconds behind this cluster's, as after a pause of its machines. "
-    "Until this cluster has taken that time, a promotion revokes tokens and leases up to that much too early; "
-    "check this cluster's clocks, too, and see 'Clocks' in the manual"
-)
 
 
 class Upstream(Struct, frozen=True, array_like=True):
@@ -118,23 +111,6 @@ def idle_reason(view: StateView) -> str:
     if read_upstream(view) is None:
         return DEMOTED if progress.number else DEMOTING
     return REVOKED if progress.is_revoked else ""
-
-
-def early_expiry_seconds(view: StateView) -> int:
-    """Return how far the primary's cluster time is behind this cluster's; 0 for a difference that adjusts itself.
-
-    A segment ends with a date and a cluster's time, which is at most `MARK_NS` older. So its age does not count.
-    """
-    progress = read_progress(view)
-    if not progress.time_ns or read_upstream(view) is None:
-        return 0
-    behind_ns = min(progress.until_ns + view.ahead_ns, view.now_ns) - progress.time_ns  # That date can be wrong.
-    return behind_ns // NANOSECONDS if behind_ns > SLEWED_NS_MAX else 0
-
-
-def expiry_warnings(view: StateView) -> list[str]:
-    """Describe `early_expiry_seconds`. Clients without a token can read this."""
-    return [EARLY_EXPIRY.format(seconds)] if (seconds := early_expiry_seconds(view)) else []
 
 
 def wrap_private_key(root_key: bytes, private_key: bytes) -> bytes:

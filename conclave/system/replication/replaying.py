@@ -15,6 +15,7 @@ from conclave.storage.archive.segment import Entry, Segment
 from conclave.storage.barrier.keyring import Keyring, wrap_keyring
 from conclave.storage.barrier.seal import KEYRING_KEY
 from conclave.storage.state.writeset import KEY_BYTES_MIN, WriteSet
+from conclave.system.replication.primary_time import receive_time
 from conclave.system.replication.records import PROGRESS_KEY, Progress, read_progress
 from conclave.system.replication.settings import receive_settings
 
@@ -69,6 +70,7 @@ class Replayer:
             progress = (
                 Progress.after(segment) if batch is batches[-1] else structs.replace(before, index=batch[-1].index)
             )
+            receive_time(view, view.barrier, changes, max(write_set.time_ns, progress.time_ns))
             store_fixed(view, PROGRESS_KEY, progress)
             with_position = view.transaction.write_set(write_set.time_ns)
             assert with_position is not None, "the position is a change"

@@ -17,14 +17,8 @@ from conclave.sdk.errors import InvalidRequest
 from conclave.system.backup.archive_settings import read_pairings
 from conclave.system.backup.archiving.service import Archives
 from conclave.system.backup.snapshots import Snapshots
-from conclave.system.replication.records import (
-    Progress,
-    early_expiry_seconds,
-    expiry_warnings,
-    idle_reason,
-    read_progress,
-    read_upstream,
-)
+from conclave.system.replication.primary_time import early_expiry_seconds, expiry_warnings
+from conclave.system.replication.records import Progress, idle_reason, read_progress, read_upstream
 from conclave.system.replication.settings import differences
 
 if TYPE_CHECKING:

@@ -9,18 +9,14 @@ from typing import Final
 
 from msgspec import msgpack, structs
 
-from conclave.core.state.clock import ACCEPTED, recorded_ahead_ns
-from conclave.core.state.local_records import ARCHIVES_KEY, cluster_key, read_fixed, replication_key, store_fixed
+from conclave.core.state.local_records import ARCHIVES_KEY, read_fixed, replication_key, store_fixed
 from conclave.core.state.role import read_role
 from conclave.core.state.view import StateView
 from conclave.storage.barrier.cipher import Barrier
-from conclave.storage.barrier.tree import value_in
 from conclave.system.backup.archive_settings import RETAIN_MAX, ArchiveSettings, read_archives, store_archives
 from conclave.system.replication.records import read_upstream
 
 RECEIVED_KEY: Final = replication_key("archives of the primary")
-OFFSET_KEY: Final = replication_key("clock offset of the primary")
-"""The primary's record `ACCEPTED`, and how many nanoseconds it has gone back since `note_same_time`."""
 ADOPTED_KEY: Final = replication_key("adopted settings")
 """The primary's settings when their changes were last copied. A secondary that release 0.3.0 has paired lacks it."""
 UNKNOWN_SETTINGS: Final = (
@@ -40,23 +36,9 @@ _CREDENTIALS: Final = frozenset({"aws_access_key_id", "aws_secret_access_key", "
 
 
 def receive_settings(view: StateView, barrier: Barrier, records: Mapping[bytes, bytes | None]) -> None:
-    """Keep the primary's archives and clock offset, if its encrypted records include them. None is a deletion."""
+    """Keep the primary's archives, if its encrypted records include them."""
     if archives := records.get(ARCHIVES_KEY):
         store_fixed(view, RECEIVED_KEY, msgpack.decode(barrier.decrypt_record(ARCHIVES_KEY, archives)))
-    if (key := cluster_key(barrier, ACCEPTED)) in records:
-        (old, back_ns), encrypted = received_offset(view), records[key]
-        new = encrypted and value_in(barrier.decrypt_record(key, encrypted))
-        store_fixed(view, OFFSET_KEY, (new, max(0, back_ns + recorded_ahead_ns(old) - recorded_ahead_ns(new))))
-
-
-def received_offset(view: StateView) -> tuple[bytes | None, int]:
-    """Return the record `OFFSET_KEY`."""
-    return read_fixed(view, OFFSET_KEY, tuple[bytes | None, int]) or (None, 0)
-
-
-def note_same_time(view: StateView) -> None:
-    """Record that this cluster's time is not ahead of the primary's."""
-    store_fixed(view, OFFSET_KEY, (received_offset(view)[0], 0))
 
 
 def received_settings(view: StateView) -> dict[str, ArchiveSettings]:

@@ -13,6 +13,7 @@ from conclave.formats.timestamps import rfc3339
 from conclave.sdk.engine import Feature, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.hints import hints
+from conclave.system.replication.primary_time import forget_earlier_ages
 
 
 class ResetClock(Struct, frozen=True):
@@ -50,4 +51,5 @@ class ClockOperations:
         if not self.vault.replica.clocks.compare().has_majority:
             raise InvalidRequest("the members' clocks differ; correct them first")
         accept_clocks(ctx.view, revokes=body.revoke_expired)
+        forget_earlier_ages(ctx.view)
         return Response()

@@ -80,7 +80,7 @@ def test_a_member_gives_its_time_only_after_it_has_applied_the_rewind(has_restar
 
 
 @on_loop
-async def test_a_secondary_that_has_run_ahead_takes_the_time_of_a_live_primary(tmp_path):
+async def test_a_secondary_that_has_run_ahead_takes_the_time_of_its_primary_after_a_reset(tmp_path):
     async with paired(tmp_path) as (first, second):
         old, new = Node(World(), first.fake), Node(World(), second.fake, DAY)
         await new.wait(20)
@@ -89,6 +89,10 @@ async def test_a_secondary_that_has_run_ahead_takes_the_time_of_a_live_primary(t
         await asyncio.sleep(1)
         await old.wait(25)
         await old.token()
+        await asyncio.sleep(2)
+        assert (await second.status())["early_expiry_seconds"] == pytest.approx(DAY, abs=2)
+
+        await second.write("sys/clock/reset", {})
         await asyncio.sleep(2)
 
         assert second.fake.store.now_ns() == pytest.approx(first.fake.store.now_ns(), abs=10**9)
@@ -111,6 +115,83 @@ async def test_a_slow_clock_of_the_secondary_revives_no_token(tmp_path, common_p
         await second.write(PROMOTE, {})
 
         assert await new.ttl(token) is None
+
+
+@pytest.mark.parametrize("common_pause", [0, DAY])
+@on_loop
+async def test_a_late_segment_and_a_slow_clock_revive_no_token(tmp_path, common_pause):
+    async with paired(tmp_path) as (first, second):
+        old, new = (Node(World(), each.fake) for each in (first, second))
+        for node in (old, new):
+            step(node, common_pause)
+            await node.wait(0)
+        token = await old.token(600)
+        await asyncio.sleep(2)
+        step(new, common_pause - HOUR)
+        await new.wait(1200)
+        await asyncio.sleep(5)
+        await old.wait(10)
+        await old.token()
+        await asyncio.sleep(5)
+
+        await second.write(PROMOTE, {"force": True})
+
+        assert await new.ttl(token) is None
+
+
+@on_loop
+async def test_a_common_pause_that_is_read_late_with_a_slow_clock_revives_no_token(tmp_path):
+    async with paired(tmp_path) as (first, second):
+        old, new = (Node(World(), each.fake) for each in (first, second))
+        await asyncio.sleep(1)
+        with mock.patch.object(follower.Follower, "catch_up", side_effect=ObjectStoreError("gone")):
+            for node in (old, new):
+                step(node, DAY)
+                await node.wait(0)
+            await second.write("sys/clock/reset", {})
+            token = await old.token(600)
+            step(new, DAY - HOUR)
+            await new.wait(1200)
+            await asyncio.sleep(1)
+        await asyncio.sleep(5)
+
+        await second.write(PROMOTE, {"force": True})
+
+        assert await new.ttl(token) is None
+
+
+@on_loop
+async def test_a_reset_of_the_secondary_takes_back_no_time_since_the_last_segment(tmp_path):
+    async with paired(tmp_path) as (first, second):
+        old, new = (Node(World(), each.fake) for each in (first, second))
+        tokens = [await old.token(600), await old.token(HOUR)]
+        await asyncio.sleep(2)
+        step(new, -HOUR)
+        await new.wait(1200)
+
+        await second.write("sys/clock/reset", {})
+        await second.write(PROMOTE, {"force": True})
+
+        assert [await new.ttl(each) for each in tokens] == pytest.approx([None, 2400], abs=2)
+
+
+@pytest.mark.parametrize("primary_pause", [0, DAY])
+@on_loop
+async def test_a_pause_of_the_secondary_counts_for_tokens_that_arrive_after_it(tmp_path, primary_pause):
+    async with paired(tmp_path) as (first, second):
+        old, new = (Node(World(), each.fake) for each in (first, second))
+        step(new, DAY)
+        await new.wait(0)
+        await old.wait(20)
+        tokens = [await old.token(HOUR), await old.token(DAY + HOUR)]
+        step(old, primary_pause)
+        tokens.append(await old.token(HOUR))
+        await asyncio.sleep(5)
+
+        await second.write(PROMOTE, {})
+
+        expected = [None, HOUR, HOUR if primary_pause else None]
+        assert [await new.ttl(each) for each in tokens] == pytest.approx(expected, abs=25)
 
 
 @on_loop

@@ -1,0 +1,105 @@
+"""How far the primary's cluster time is behind a secondary's. Pure.
+
+A stopped primary, a late segment and a slow wall clock all look like that. So a secondary that follows takes back no more
+than the two clusters' recorded offsets differ, and no more than the primary's entries were old when they arrived.
+"""
+
+from collections.abc import Mapping
+from typing import Final
+
+from msgspec import Struct
+
+from conclave.core.state.clock import (
+    ACCEPTED,
+    SLEWED_NS_MAX,
+    adopt_offset,
+    align_steps,
+    recorded_ahead_ns,
+    stored_offset_ns,
+    unconfirmed_ns,
+)
+from conclave.core.state.local_records import cluster_key, read_fixed, replication_key, store_fixed
+from conclave.core.state.view import StateView
+from conclave.formats.durations import NANOSECONDS
+from conclave.storage.barrier.cipher import Barrier
+from conclave.storage.barrier.tree import value_in
+from conclave.system.replication.records import read_progress, read_upstream
+
+OFFSET_KEY: Final = replication_key("clock offset of the primary")
+EARLY_EXPIRY: Final = (
+    "the primary's cluster time is about {} seconds behind this cluster's, as after a pause of its machines. "
+    "Until this cluster has taken that time, a promotion revokes tokens and leases up to that much too early; "
+    "check this cluster's clocks, too, and see 'Clocks' in the manual"
+)
+
+
+class _Received(Struct, frozen=True, array_like=True):
+    """The record `OFFSET_KEY`. New fields go last, with defaults.
+
+    Attributes:
+        offset: the primary's record `ACCEPTED`.
+        age_ns: of its last entry, when that arrived.
+        age_ns_min: the least of these ages, plus the primary's later steps.
+    """
+
+    offset: bytes | None
+    age_ns: int = 0
+    age_ns_min: int = 0
+
+
+def receive_time(view: StateView, barrier: Barrier, records: Mapping[bytes, bytes | None], time_ns: int) -> None:
+    """Note a time that the primary has reached, and its offset if the encrypted records include it. None is a deletion."""
+    old, key = read_fixed(view, OFFSET_KEY, _Received), cluster_key(barrier, ACCEPTED)
+    if key in records:
+        offset = (encrypted := records[key]) and value_in(barrier.decrypt_record(key, encrypted))
+    elif old is not None:
+        offset = old.offset
+    else:
+        return
+    age_ns = age_ns_min = max(0, view.now_ns - time_ns)
+    if old is not None:
+        step_ns = max(0, recorded_ahead_ns(old.offset) - recorded_ahead_ns(offset))
+        age_ns_min = min(age_ns, old.age_ns_min + step_ns)
+    store_fixed(view, OFFSET_KEY, _Received(offset, age_ns, age_ns_min))
+    align_steps(view, offset, time_ns)
+
+
+def forget_earlier_ages(view: StateView) -> None:
+    """Judge by the last entry alone, because this cluster's time may have jumped forward since the others."""
+    if received := read_fixed(view, OFFSET_KEY, _Received):
+        store_fixed(view, OFFSET_KEY, _Received(received.offset, received.age_ns, received.age_ns))
+
+
+def rewind_ns(view: StateView) -> int:
+    """Return how much time a rewind may take back; 0 for a difference that adjusts itself."""
+    if (received := read_fixed(view, OFFSET_KEY, _Received)) is None:
+        return 0
+    own_ns = stored_offset_ns(view, ACCEPTED) - unconfirmed_ns(view)
+    behind_ns = min(own_ns - recorded_ahead_ns(received.offset), received.age_ns_min)
+    return behind_ns if behind_ns > SLEWED_NS_MAX else 0
+
+
+def adopt_time(view: StateView, time_ns: int) -> bool:
+    """Take the primary's offset, if a start at this time would be far behind by the wall clock, too; return whether it is."""
+    received = read_fixed(view, OFFSET_KEY, _Received)
+    if received is None or not adopt_offset(view, received.offset, time_ns):
+        return False
+    store_fixed(view, OFFSET_KEY, _Received(received.offset))
+    return True
+
+
+def early_expiry_seconds(view: StateView) -> int:
+    """Return `rewind_ns` in seconds, or a larger difference that only the wall clocks show.
+
+    A segment ends with a date and a cluster's time, which is at most `MARK_NS` older. So its age does not count.
+    """
+    progress = read_progress(view)
+    if not progress.time_ns or read_upstream(view) is None:
+        return 0
+    dated_ns = min(progress.until_ns + view.ahead_ns, view.now_ns) - progress.time_ns  # That date can be wrong.
+    return max(rewind_ns(view), dated_ns if dated_ns > SLEWED_NS_MAX else 0) // NANOSECONDS
+
+
+def expiry_warnings(view: StateView) -> list[str]:
+    """Describe `early_expiry_seconds`. Clients without a token can read this."""
+    return [EARLY_EXPIRY.format(seconds)] if (seconds := early_expiry_seconds(view)) else []

@@ -53,3 +53,9 @@ def shortened(steps: Steps, by_ns: int) -> Steps:
             kept.append((at_ns, length_ns - by_ns))
         by_ns -= length_ns
     return tuple(kept)
+
+
+def newest(steps: Steps, length_ns: int) -> Steps:
+    """Return the newest part of the steps. If they are too short, it begins with one that shortens no lifetime."""
+    surplus_ns = length_since_ns(steps, -1) - length_ns
+    return shortened(steps[::-1], surplus_ns)[::-1] if surplus_ns >= 0 else ((0, -surplus_ns), *steps)

@@ -17,7 +17,7 @@ Only another cluster's state can bring an earlier time, together with all lifeti
 from collections.abc import Callable
 from typing import Final
 
-from msgspec import Struct, msgpack, structs
+from msgspec import Struct, msgpack
 
 from conclave.cluster.clock_steps import (
     STEP_NS_MIN,
@@ -25,6 +25,7 @@ from conclave.cluster.clock_steps import (
     corrected,
     extended,
     length_since_ns,
+    newest,
     shortened,
     uncorrected_ns,
 )
@@ -180,19 +181,23 @@ def adopt_offset(view: StateView, record: bytes | None, time_ns: int) -> bool:
 def align_steps(view: StateView, record: bytes | None, time_ns: int) -> None:
     """Move the steps to those of another cluster, whose lifetimes this one has received up to `time_ns`.
 
-    Their total length stays. What only this cluster's time has missed shortens all those lifetimes.
+    Their total length stays. What only this cluster's time has missed shortens all those lifetimes, but revokes nothing.
     """
     if not (own := _accepted(view)).steps:
         return
-    theirs = _decoded(record).steps
-    own_ns, their_ns = length_since_ns(own.steps, -1), length_since_ns(theirs, -1)
-    behind_ns = recorded_ahead_ns(record) - (own.ahead_ns - own.unconfirmed_ns)
-    common_ns = max(0, min(own_ns, their_ns, own_ns - behind_ns))
-    steps = shortened(theirs, their_ns - common_ns)
-    if own_ns > common_ns:
-        steps = extended(steps, max(view.now_ns, time_ns + 1), own_ns - common_ns)
-    if steps != own.steps:
-        view.root.area(AREA_CLUSTER).put(ACCEPTED, structs.replace(own, steps=steps))
+    total_ns, ahead_ns = length_since_ns(own.steps, -1), recorded_lead_ns(view, record)
+    steps = shortened(_decoded(record).steps, ahead_ns)
+    if only_own_ns := max(0, min(total_ns, -ahead_ns)):
+        steps = extended(steps, max(view.now_ns, time_ns + 1), only_own_ns)
+    new = _Offset(own.ahead_ns, newest(steps, total_ns), own.unconfirmed_ns, max(own.unaccepted_ns, only_own_ns))
+    if new != own:
+        view.root.area(AREA_CLUSTER).put(ACCEPTED, new)
+
+
+def recorded_lead_ns(view: StateView, record: bytes | None) -> int:
+    """Return how far this cluster's time is ahead of another's, by their records `ACCEPTED`."""
+    own = _accepted(view)
+    return own.ahead_ns - own.unconfirmed_ns - recorded_ahead_ns(record)
 
 
 def recorded_ahead_ns(record: bytes | None) -> int:

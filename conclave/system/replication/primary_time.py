@@ -1,7 +1,7 @@
 """How far the primary's cluster time is behind a secondary's. Pure.
 
-A stopped primary, a late segment and a slow wall clock all look like that. So a secondary that follows takes back no more
-than the two clusters' recorded offsets differ, and no more than the primary's entries were old when they arrived.
+A stopped primary, a late segment and a slow wall clock all look like that. So a secondary that follows takes back only the
+difference of the two clusters' recorded offsets, and only if the primary's entries were that old when they arrived.
 """
 
 from collections.abc import Mapping
@@ -15,8 +15,7 @@ from conclave.core.state.clock import (
     adopt_offset,
     align_steps,
     recorded_ahead_ns,
-    stored_offset_ns,
-    unconfirmed_ns,
+    recorded_lead_ns,
 )
 from conclave.core.state.local_records import cluster_key, read_fixed, replication_key, store_fixed
 from conclave.core.state.view import StateView
@@ -29,7 +28,7 @@ OFFSET_KEY: Final = replication_key("clock offset of the primary")
 EARLY_EXPIRY: Final = (
     "the primary's cluster time is about {} seconds behind this cluster's, as after a pause of its machines. "
     "Until this cluster has taken that time, a promotion revokes tokens and leases up to that much too early; "
-    "check this cluster's clocks, too, and see 'Clocks' in the manual"
+    "check this cluster's clocks, write to its sys/clock/reset, and see 'Clocks' in the manual"
 )
 
 
@@ -70,13 +69,20 @@ def forget_earlier_ages(view: StateView) -> None:
         store_fixed(view, OFFSET_KEY, _Received(received.offset, received.age_ns, received.age_ns))
 
 
+def leave_primary(view: StateView) -> None:
+    """Align the steps since the last segment, and forget the primary's offset."""
+    if received := read_fixed(view, OFFSET_KEY, _Received):
+        align_steps(view, received.offset, read_progress(view).time_ns)
+        store_fixed(view, OFFSET_KEY, None)
+
+
 def rewind_ns(view: StateView) -> int:
     """Return how much time a rewind may take back; 0 for a difference that adjusts itself."""
     if (received := read_fixed(view, OFFSET_KEY, _Received)) is None:
         return 0
-    own_ns = stored_offset_ns(view, ACCEPTED) - unconfirmed_ns(view)
-    behind_ns = min(own_ns - recorded_ahead_ns(received.offset), received.age_ns_min)
-    return behind_ns if behind_ns > SLEWED_NS_MAX else 0
+    lead_ns = recorded_lead_ns(view, received.offset)
+    is_confirmed = SLEWED_NS_MAX < lead_ns <= received.age_ns_min + SLEWED_NS_MAX
+    return min(lead_ns, received.age_ns_min) if is_confirmed and received.age_ns_min > SLEWED_NS_MAX else 0
 
 
 def adopt_time(view: StateView, time_ns: int) -> bool:

@@ -5,10 +5,12 @@ from pathlib import Path
 from unittest import mock
 
 import pytest
+from msgspec import msgpack
 
 from conclave.cluster.clocks import Progress, Reading, Sample
-from conclave.core.state.clock import ClusterClock
+from conclave.core.state.clock import ACCEPTED, ClusterClock, _Offset, align_steps
 from conclave.core.state.local_records import store_fixed
+from conclave.core.state.view import AREA_CLUSTER
 from conclave.sdk.errors import Unavailable
 from conclave.storage.errors import ObjectStoreError
 from conclave.system.backup.archive_settings import read_archives
@@ -16,7 +18,7 @@ from conclave.system.backup.archiving.locations import open_archive
 from conclave.system.replication import follower
 from conclave.system.replication.records import PROGRESS_KEY, read_progress
 from tests.support.clocks import HOUR, World
-from tests.support.fakes import data_of, on_loop, started_standby
+from tests.support.fakes import data_of, on_loop, started_standby, started_vault
 from tests.support.replication import paired
 from tests.system.test_clock_steps import DAY, PROMOTE, step
 from tests.system.test_timekeeper import Node
@@ -140,7 +142,7 @@ async def test_a_late_segment_and_a_slow_clock_revive_no_token(tmp_path, common_
 
 
 @on_loop
-async def test_a_common_pause_that_is_read_late_with_a_slow_clock_revives_no_token(tmp_path):
+async def test_a_confirmed_common_pause_that_is_read_late_with_a_slow_clock_revives_no_token(tmp_path):
     async with paired(tmp_path) as (first, second):
         old, new = (Node(World(), each.fake) for each in (first, second))
         await asyncio.sleep(1)
@@ -192,6 +194,57 @@ async def test_a_pause_of_the_secondary_counts_for_tokens_that_arrive_after_it(t
 
         expected = [None, HOUR, HOUR if primary_pause else None]
         assert [await new.ttl(each) for each in tokens] == pytest.approx(expected, abs=25)
+
+
+@on_loop
+async def test_a_common_pause_spares_the_tokens_between_the_two_steps(tmp_path):
+    async with paired(tmp_path) as (first, second):
+        old, new = (Node(World(), each.fake) for each in (first, second))
+        tokens = [await old.token()]
+        step(old, DAY)
+        tokens.append(await old.token())
+        await asyncio.sleep(2)
+        await new.wait(20)
+        step(new, DAY)
+        await new.wait(0)
+
+        await second.write(PROMOTE, {})
+
+        assert [await new.ttl(each) for each in tokens] == pytest.approx([None, HOUR], abs=25)
+
+
+@on_loop
+async def test_a_step_that_arrives_sooner_than_its_length_is_no_pause(tmp_path):
+    async with paired(tmp_path) as (first, second):
+        old, new = (Node(World(), each.fake) for each in (first, second))
+        await new.wait(1200)
+        step(old, 1800)
+        tokens = [await old.token(600), await old.token()]
+        await asyncio.sleep(5)
+
+        await second.write(PROMOTE, {})
+
+        assert [await new.ttl(each) for each in tokens] == pytest.approx([None, 2400], abs=2)
+
+
+@pytest.mark.parametrize(
+    ("their_offset", "steps", "unaccepted"),
+    [
+        ((-10, ()), ((0, 10),), 0),
+        ((-10, ((1, 30), (2, 10))), ((2, 10),), 0),
+        ((-15, ((1, 10), (2, 5))), ((1, 10),), 0),
+        ((-4, ((1, 4),)), ((1, 4), (2**62 + 1, 6)), 6),
+    ],
+)
+@on_loop
+async def test_aligned_steps_keep_their_length_and_revoke_nothing_more(their_offset, steps, unaccepted):
+    async with started_vault() as fake:
+        area = (view := fake.view()).area(AREA_CLUSTER)
+        area.put(ACCEPTED, _Offset(-10, ((5, 10),)))
+
+        align_steps(view, msgpack.encode(their_offset), 2**62)
+
+        assert area.get(ACCEPTED, _Offset) == _Offset(-10, steps, 0, unaccepted)
 
 
 @on_loop

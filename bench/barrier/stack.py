@@ -19,6 +19,7 @@ from bench.harness.load import Target
 from bench.observing.rounds import Side, sample
 from bench.suite.layers import CLIENTS, ROOT, connections, exchange, request_bytes
 from conclave.api.connection import Connection
+from conclave.core.context.request_context import RequestContext
 from conclave.core.leases.revocation import tokens_of
 from conclave.core.state.state_machine import result_of
 from conclave.core.state.view import AREA_TOKENS
@@ -112,7 +113,7 @@ class _Stack:
     def _handle(self, requests: dict[str, Request], transaction: Transaction, path: str) -> None:
         pipeline = self._fake.pipeline
         plan, request, view = pipeline.planner.route(requests[path], self._fake.vault.view(self._keys, transaction))
-        pipeline.perform(plan, request, view, self._token_record)
+        pipeline.run_handler(RequestContext(plan, request, view, self._token_record, pipeline.runtime))
 
     async def _serve(self, requests: dict[str, Request], paths: Sequence[str]) -> None:
         for started in [self._fake.start(requests[path]) for path in paths]:

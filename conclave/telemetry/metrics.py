@@ -159,6 +159,13 @@ class Summary:
         self.count += 1
         self.total += duration
 
+    def observe_many(self, duration: float, count: int) -> None:
+        """Add equal samples."""
+        for number in range(self.count, self.count + count):
+            self._latest[number & self._mask] = duration
+        self.count += count
+        self.total += duration * count
+
     def take(self) -> Samples:
         """Return the samples, and start again without any."""
         samples = Samples(self.name, self.help, self.count, self.total, self._latest[: self.count].tolist())

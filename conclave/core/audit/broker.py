@@ -368,7 +368,7 @@ class AuditBroker:
         """Return the records of a large response, in a thread, for `response`."""
         now_ns = self.now_ns()
         styles = [opened.style for opened in list(self._open.values())]
-        return {style: style.line(response_record(subject, now_ns, style, outcome)) for style in styles}
+        return {style: (response_record(subject, now_ns, style, outcome)) for style in styles}
 
     # -- recording --
 
@@ -390,8 +390,8 @@ class AuditBroker:
         """
         now_ns, metrics = self.now_ns(), self.metrics
         self._write(
-            lambda _path, style: style.line(
-                request_record(subject, now_ns, style, error, self._hashed.get(subject.request, style))
+            lambda _path, style: request_record(
+                subject, now_ns, style, error, self._hashed.get(subject.request, style)
             ),
             metrics.audit_request,
             metrics.audit_request_failure,
@@ -414,8 +414,7 @@ class AuditBroker:
         now_ns, metrics = self.now_ns(), self.metrics
         self._write(
             lambda _path, style: (
-                lines.get(style)
-                or style.line(response_record(subject, now_ns, style, outcome, is_admitted=is_admitted))
+                lines.get(style) or (response_record(subject, now_ns, style, outcome, is_admitted=is_admitted))
             ),
             metrics.audit_response,
             metrics.audit_response_failure,
@@ -513,9 +512,8 @@ class AuditBroker:
 def count_batch(metrics: Metrics, read_count: int, began_seconds: float) -> None:
     """Give each record its share of the time since this value of `time.perf_counter`."""
     milliseconds = (time.perf_counter() - began_seconds) * 1e3 / (2 * read_count)
-    for _ in range(read_count):
-        metrics.audit_request.observe(milliseconds)
-        metrics.audit_response.observe(milliseconds)
+    for times in (metrics.audit_request, metrics.audit_response):
+        times.observe_many(milliseconds, read_count)
 
 
 def _line_at(lines: BatchLines, position: int, path: str, _style: Style) -> bytes:
@@ -585,7 +583,7 @@ def probe(
             device.check(has_failed=False)  # The place of the file is judged before its content.
             check_content(destination(record.type, record.options), record.prefix)
         style = record.style()
-        line = style.line(request_record(subject, now_ns, style))
+        line = request_record(subject, now_ns, style)
         if write_chained is None:
             device.write(line + b"\n")
         else:

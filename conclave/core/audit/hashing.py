@@ -8,17 +8,18 @@ policies and times remain readable. A mount or an operation can exempt keys from
 import hmac
 import re
 from collections.abc import Callable, Collection
-from hashlib import sha256
 from itertools import repeat
 from typing import Any, Final
 
+from cryptography.hazmat.primitives.hashes import SHA256
+from cryptography.hazmat.primitives.hmac import HMAC
 from msgspec import Struct
 
 Hide = Callable[[str], str]
 """A device's function for hashing strings."""
 PREFIX: Final = "hmac-sha256:"
-_BLOCK_BYTES: Final = 64
-"""The block size of SHA-256."""
+_SHORT_BYTES_MAX: Final = 4096
+"""The standard library hashes longer texts, because it lets other threads run meanwhile."""
 _CLEAR_KEYS: Final = frozenset(
     {
         *("created_time", "creation_time", "expiration_time", "expire_time", "issue_time", "last_renewal"),
@@ -40,23 +41,18 @@ class Hashers(Struct, frozen=True, eq=False):
 
 
 def hasher(key: bytes) -> Hide:
-    """Return a function that hashes strings with a device's key: HMAC-SHA256 with precomputed states (RFC 2104, section 4).
-
-    That reduces the time per string to a third; a large batch has tens of thousands.
-    """
-    assert len(key) <= _BLOCK_BYTES, "longer keys need to be hashed first"
-    padded = key.ljust(_BLOCK_BYTES, b"\0")
-    begin = sha256(bytes(byte ^ 0x36 for byte in padded)).copy
-    finish = sha256(bytes(byte ^ 0x5C for byte in padded)).copy
-    of_empty = PREFIX + hmac.digest(key, b"", "sha256").hex()
+    """Return a function that hashes strings with a device's key. Copying a keyed state is faster than a new one."""
+    begin, of_empty = HMAC(key, SHA256()).copy, PREFIX + hmac.digest(key, b"", "sha256").hex()
 
     def hide(text: str) -> str:
         if not text:
             return of_empty
-        inner, outer = begin(), finish()
-        inner.update(text.encode("utf-8", "surrogatepass"))
-        outer.update(inner.digest())
-        return PREFIX + outer.hexdigest()
+        data = text.encode("utf-8", "surrogatepass")
+        if len(data) > _SHORT_BYTES_MAX:
+            return PREFIX + hmac.digest(key, data, "sha256").hex()
+        state = begin()
+        state.update(data)
+        return PREFIX + state.finalize().hex()
 
     return hide
 

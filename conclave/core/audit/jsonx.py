@@ -24,9 +24,13 @@ class Converted(Struct, frozen=True):
     members: bytes
 
 
-def as_jsonx(record: Mapping[str, Any]) -> bytes:
+def as_jsonx(record: Mapping[str, Any] | Struct) -> bytes:
     """Convert a record; it may contain JSON text (`Raw`), `Converted` objects, and structs that omit None."""
-    return b"".join(_members(record))
+    return b"".join(_members(_fields(record) if isinstance(record, Struct) else record))
+
+
+def _fields(value: Struct) -> dict[str, Any]:
+    return {name: each for name, each in structs.asdict(value).items() if each is not None}
 
 
 def _members(value: Mapping[str, Any]) -> Iterator[bytes]:
@@ -38,7 +42,7 @@ def _element(value: Any, attribute: bytes = b"") -> Iterator[bytes]:
     if isinstance(value, Raw):
         value = decode_as_sent(bytes(value))  # A fraction remains `Raw`.
     elif isinstance(value, Struct) and not isinstance(value, Converted):
-        value = {name: each for name, each in structs.asdict(value).items() if each is not None}
+        value = _fields(value)
     if value is None:
         yield b"<json:null%b />" % attribute
     elif isinstance(value, dict | Converted):

@@ -71,10 +71,6 @@ class Style(Hashers, frozen=True, eq=False):
     is_jsonx: bool = False
     is_raw: bool = False
 
-    def line(self, record: dict[str, Any]) -> bytes:
-        """Encode a record, without the line break."""
-        return as_jsonx(record) if self.is_jsonx else encode(record)
-
     def encoded(self, fields: dict[str, Any]) -> Hashed:
         """Encode the hashed fields of a request in advance."""
         if self.is_jsonx:
@@ -144,6 +140,15 @@ class _Response(Struct, omit_defaults=True, gc=False):
     warnings: list[str] | None = None
 
 
+class _Record(Struct, omit_defaults=True, gc=False):
+    time: str
+    type: str
+    auth: Raw | dict[str, Any]
+    request: Raw | _Request
+    response: _Response | None = None
+    error: str | None = None
+
+
 class ShownToken(Struct, frozen=True, gc=False):
     """The parts about a request's token, for one device. They hold while the first two fields match the `Subject`."""
 
@@ -189,9 +194,25 @@ def client_id(token: TokenRecord) -> str:
     return b64encode(sha256(counted.encode()).digest()).decode()
 
 
+def record_pairs(
+    styles: Mapping[str, Style],
+    subject: Subject,
+    outcome: Response | RequestError,
+    began_ns: int,
+    ended_ns: int,
+    denial: RequestError | None = None,
+) -> list[tuple[str, tuple[bytes, bytes]]]:
+    """Return both records of a request that has had no effect yet, after the path of each device."""
+    pairs = []
+    for path, style in styles.items():
+        first = request_record(subject, began_ns, style, denial)
+        pairs.append((path, (first, response_record(subject, ended_ns, style, outcome, is_admitted=denial is None))))
+    return pairs
+
+
 def request_record(
     subject: Subject, now_ns: int, style: Style, error: RequestError | None = None, hashed: Hashed | None = None
-) -> dict[str, Any]:
+) -> bytes:
     """Return the record of a request before it is served, or after it was rejected.
 
     Args:
@@ -200,39 +221,28 @@ def request_record(
         hashed: its fields as hashed for this device, if already computed.
     """
     shown = _shown(subject, style, hashed, is_allowed=error is None)
-    record: dict[str, Any] = {
-        "time": _time(now_ns),
-        "type": "request",
-        "auth": shown.auth,
-        "request": shown.request,
-    }
+    record = _Record(_time(now_ns), "request", shown.auth, shown.request)
     if error is not None:
-        record["error"] = _legible_error(error, style)
-    return record
+        record.error = _legible_error(error, style)
+    return as_jsonx(record) if style.is_jsonx else encode(record)
 
 
 def response_record(
     subject: Subject, now_ns: int, style: Style, outcome: Response | RequestError, *, is_admitted: bool = True
-) -> dict[str, Any]:
+) -> bytes:
     """Return the record of a response before it is sent."""
     shown = subject.shown.get((style, is_admitted)) or _shown(subject, style, is_allowed=is_admitted)
     of = shown.fields
     response = _Response(
         None, of.mount_point, of.mount_type, of.mount_accessor, of.mount_running_version, of.mount_class
     )
-    record: dict[str, Any] = {
-        "time": _time(now_ns),
-        "type": "response",
-        "auth": shown.auth,
-        "request": shown.request,
-        "response": response,
-    }
+    record = _Record(_time(now_ns), "response", shown.auth, shown.request, response)
     clear = (*subject.clear_keys, *subject.mount.audit_non_hmac_response_keys) if subject.mount is not None else ()
     if isinstance(outcome, Response):
         if outcome.auth is not None and outcome.auth.mfa_requirement is None:
             response.auth = _given_auth(outcome.auth, style)
             if subject.token is None:  # after a login: the new identity
-                record["auth"] = response.auth
+                record.auth = response.auth
         if outcome.lease is not None:
             response.secret = {"lease_id": outcome.lease.lease_id} if outcome.lease.lease_id else {}
         if outcome.data is not None:
@@ -248,8 +258,8 @@ def response_record(
             response.warnings = [_warning(each, style) for each in outcome.warnings]
     elif not _is_nothing(outcome):
         response.data = hidden(dict(outcome.data), style, clear) | {"error": style.hide(_error_text(outcome))}
-        record["error"] = _legible_error(outcome, style)
-    return record
+        record.error = _legible_error(outcome, style)
+    return as_jsonx(record) if style.is_jsonx else encode(record)
 
 
 def _warning(text: str, style: Style) -> str:
@@ -317,7 +327,7 @@ def _keep(parts: dict[Style, T] | None, style: Style, part: T) -> T:
 
 def _compact(value: Any) -> Raw:
     """Encode a value for a cache, without the spare room of the encoder's buffer."""
-    return Raw(bytes(memoryview(encode(value))))
+    return Raw(memoryview(encode(value)).tobytes())
 
 
 def _token(subject: Subject, style: Style, *, is_allowed: bool) -> ShownToken:

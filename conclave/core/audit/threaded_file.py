@@ -30,6 +30,8 @@ THREADED_PER_SECOND: Final = 50
 """Each takes 0.1 ms, but a millisecond or more on an overloaded machine."""
 BURST_SECONDS: Final = 1.0
 """The unused part of that rate is saved for this long, and so is an excess."""
+COUNTED_BYTES_MAX: Final = 16 << 10
+"""The records at the start of a batch suffice to tell a high load."""
 SLOW_SECONDS: Final = 0.25
 SLOW_HOLD_SECONDS: Final = 30.0
 """After a slow call, the thread writes every record for this long."""
@@ -75,7 +77,8 @@ class ThreadedFile(Device):
     @override
     def write(self, line: bytes) -> None:
         now_seconds = time.monotonic()
-        if self._rate.is_low(1, now_seconds) or not self._write_directly(line, now_seconds):
+        records = line.count(b"\n", 0, COUNTED_BYTES_MAX) or 1
+        if self._rate.is_low(records, now_seconds) or not self._write_directly(line, now_seconds):
             self._call(lambda file: file.write(line))
 
     def _write_directly(self, line: bytes, now_seconds: float) -> bool:

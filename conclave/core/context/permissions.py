@@ -43,6 +43,8 @@ _ACL_BYTES: Final = 1000
 _RULE_BYTES: Final = 60
 _SEGMENT_BYTES: Final = 200
 """The memory of a policy's name, of an empty ACL, of each of its rules, and of each segment in the index of its patterns."""
+_FREE_SEGMENTS: Final = 16
+"""Few patterns mostly need no index, and requests fill only a part of one."""
 
 
 class Session(Struct, gc=False):
@@ -105,7 +107,7 @@ def _new_grant(view: StateView, key: tuple[str, ...]) -> Grant:
 
 def _size_of_grant(grant: Grant) -> int:
     acl = grant.acl
-    rules_bytes = _RULE_BYTES * acl.size + _SEGMENT_BYTES * acl.segments + acl.characters
+    rules_bytes = _RULE_BYTES * acl.size + _SEGMENT_BYTES * max(0, acl.segments - _FREE_SEGMENTS) + acl.characters
     # A larger entry would not be cached, but compiled for each request. Few requests fill much of such an index.
     rules_bytes = min(rules_bytes, BUDGET.limit_bytes // ENTRY_SHARE // 2)
     return _ACL_BYTES + rules_bytes + _size_of_names(grant.policies)
@@ -186,7 +188,7 @@ def acl_inputs_of(view: StateView, policies: tuple[str, ...], entity_id: str) ->
     if policies == (RESPONSE_WRAPPING,):
         return AclInputs((_WRAPPING_POLICY,))
     store = PolicyStore(view.area(AREA_POLICIES))
-    found = tuple(_after_steps(view, store, each) if each.expires_ns else each for each in store.load_all(policies))
+    found = tuple([_after_steps(view, store, it) if it.expires_ns else it for it in store.load_all(policies)])
     templates = _templates(found)
     if not templates:
         return AclInputs(found)

@@ -30,6 +30,8 @@ from conclave.formats.globs import matches_glob
 from conclave.sdk.engine import Operation
 from conclave.sdk.names import DEFAULT, ROOT
 
+SCANNED_MAX: Final = 16
+"""So few patterns are first tried in order of precedence, which mostly spares the time and memory of an index."""
 _LIST: Final = Operation.LIST
 _SCAN: Final = Operation.SCAN
 """Module-level names, because each request needs them, and enum members are slower."""
@@ -65,6 +67,7 @@ class Acl:
 
     __slots__ = (
         "_exact",
+        "_first",
         "_full_index",
         "_incidental",
         "_index",
@@ -83,6 +86,7 @@ class Acl:
         self._exact = rules.settle().by_path
         self._precedence = rules.patterns
         self._patterns = {path: self._exact.pop(path) for path in rules.patterns}
+        self._first = sorted(rules.patterns.values(), reverse=True) if len(rules.patterns) <= SCANNED_MAX else ()
         self._incidental = rules.incidental
         self._index: RuleIndex | None = None  # of the patterns; created on demand, as the next ones
         self._full_index: RuleIndex | None = None
@@ -267,7 +271,7 @@ class Acl:
     @property
     def segments(self) -> int:
         """The number of segments in all patterns, which bounds the size of their index."""
-        return len(self._patterns) + sum(path.count("/") for path in self._patterns)
+        return len(self._patterns) + "".join(self._patterns).count("/")
 
     def capabilities(self, path: str | Target) -> list[str]:
         """Return the sorted capabilities at a path; ["deny"] for none, ["root"] for all."""
@@ -323,6 +327,11 @@ class Acl:
         exact = self._exact.get(path)
         if exact is not None:
             return exact
+        for length, _, wildcards, _, rule in self._first:
+            if path.startswith(rule[:length]):
+                if wildcards:
+                    break
+                return self._patterns[rule]
         patterns = (self._index or self._pattern_rules()).matches(path)
         if len(patterns) > 1:
             return self._patterns[max(patterns, key=self._precedence.__getitem__)]
@@ -530,12 +539,13 @@ class _Rules(Struct, gc=False):
 
     def add(self, path: str, rule: Rule, *, is_default: bool = False) -> None:
         permissions, before = permissions_of(rule), self.by_path.get(path)
+        self.by_path[path] = permissions
         if before is not None:
             self.repeated.setdefault(path, []).append(before)
-        self.by_path[path] = permissions
-        if before is None and is_pattern(path):
+            return
+        if is_pattern(path):
             self.patterns[path] = precedence(path)
-        if before is None and is_default and rule.is_plain and rule.capabilities == {"read"}:
+        if is_default and rule.is_plain and rule.capabilities == {"read"}:
             self.incidental |= {path}
 
     def extend(self, other: "_Rules") -> None:

@@ -149,6 +149,7 @@ Scalar: TypeAlias = str | int | float | bool
 
 _ENDS_NS: Final = property(attrgetter("expires_ns"))
 """The name of that field in release 0.1.1."""
+_NO_EVENTS: Final[frozenset[str]] = frozenset()  # Each empty set takes 216 bytes.
 
 
 class Rule(Struct, frozen=True, omit_defaults=True, gc=False):
@@ -203,7 +204,7 @@ class Policy(Struct, frozen=True, eq=False, dict=True, weakref=True):
     @cached_property
     def templates(self) -> tuple[str, ...]:
         """The paths with templates."""
-        return tuple(rule.path for rule in self.rules if rule.is_templated)
+        return tuple([rule.path for rule in self.rules if "{{" in rule.path])
 
     @property
     def control_groups(self) -> list[ControlGroup]:
@@ -236,6 +237,7 @@ class StoredPolicy(Struct, frozen=True, array_like=True, dict=True):
             rules = _decode_rules(zlib.decompress(self.packed_rules))
             for rule in rules:
                 structs.force_setattr(rule, "capabilities", _one_of_each(rule.capabilities))
+                structs.force_setattr(rule, "event_types", rule.event_types or _NO_EVENTS)
             return Policy(self.name, rules, self.expires_ns)
         parsed = parse_policy(self.name, self.text, allows_colons=True)
         return structs.replace(parsed, expires_ns=self.expires_ns)
@@ -243,7 +245,7 @@ class StoredPolicy(Struct, frozen=True, array_like=True, dict=True):
     @cached_property
     def weight(self) -> int:
         """The work of its first use, in rules. Each `+` and each template counts as one more."""
-        paths = "\n".join(rule.path for rule in self.parsed.rules)
+        paths = "\n".join([rule.path for rule in self.parsed.rules])
         return max(len(self.parsed.rules) + paths.count("+") + paths.count("{{"), len(self.text) // RULE_CHARACTERS)
 
 

@@ -9,7 +9,7 @@ from msgspec import Struct
 from typing_extensions import override
 
 from conclave.core.audit.large_records import LARGE_BODY_BYTES, is_large_response
-from conclave.core.audit.records import Style, Subject, request_record, response_record
+from conclave.core.audit.records import Style, Subject, record_pairs
 from conclave.core.request.authorization import NeedsLeader
 from conclave.core.request.outcomes import Outcome
 from conclave.core.request.request_audit import Audit, Describe
@@ -62,8 +62,7 @@ class Recorder:
         """
         if isinstance(outcome, Response) and is_large_response(outcome):
             raise NeedsLeader
-        styles = self.styles.items()
-        return RecordPair(
-            {path: style.line(request_record(subject, began_ns, style)) for path, style in styles},
-            {path: style.line(response_record(subject, ended_ns, style, outcome)) for path, style in styles},
-        )
+        records = RecordPair({}, {})
+        for path, pair in record_pairs(self.styles, subject, outcome, began_ns, ended_ns):
+            records.request[path], records.response[path] = pair
+        return records

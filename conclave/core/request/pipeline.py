@@ -144,18 +144,24 @@ class Pipeline:
             NeedsLeader: only a transaction that writes can serve it; nothing was recorded.
         """
         try:
-            token = self._authorize(plan, request, view, audit)
+            token = self.authorize(plan, request, view, audit)
         except NeedsApproval as need:
             if attempt is None:
                 raise
             return self._hold(plan, request, view, audit, need)
+        return self.perform(plan, request, view, token, attempt)
+
+    def perform(
+        self, plan: Plan, request: Request, view: StateView, token: TokenRecord | None, attempt: Attempt | None = None
+    ) -> Response | Later:
+        """Return the complete response to an authorized request: a remembered one, or its handler's."""
         is_special = attempt or request.query or request.body or request.is_from_proxy or request.is_masked
         is_traced = self.observer is not None and self.observer.is_recording(request)
         if plan.declaration is None or not plan.declaration.is_repeatable or is_special or is_traced:
-            return self.perform(plan, request, view, token, attempt)
+            return self.run_handler(RequestContext(plan, request, view, token, self.runtime, attempt))
         began_seconds = time.perf_counter()
         if (response := self.remembered.recall(plan, view)) is None:
-            return self.remembered.compute(RequestContext(plan, request, view, token, self.runtime), self._run)
+            return self.remembered.compute(RequestContext(plan, request, view, token, self.runtime), self.run_handler)
         if plan.times is not None:
             plan.times.observe((time.perf_counter() - began_seconds) * 1e3)
         return response
@@ -170,7 +176,8 @@ class Pipeline:
         except LimitExceeded as error:
             raise TooLarge(str(error)) from error
 
-    def _authorize(self, plan: Plan, request: Request, view: StateView, audit: Audit) -> TokenRecord | None:
+    def authorize(self, plan: Plan, request: Request, view: StateView, audit: Audit) -> TokenRecord | None:
+        """Check the token of a request, and tell the audit; raises like `Authorizer.authorize`."""
         if not plan.is_authenticated and request.path in self.planner.unaudited_paths and not request.wrap_ttl_seconds:
             return None
         authorizer = self.authorizer
@@ -186,13 +193,8 @@ class Pipeline:
         audit.authorized(partial(authorizer.subject, plan, request, view, found), token)
         return token
 
-    def perform(
-        self, plan: Plan, request: Request, view: StateView, token: TokenRecord | None, attempt: Attempt | None = None
-    ) -> Response | Later:
+    def run_handler(self, context: RequestContext) -> Response | Later:
         """Run the handler of an authorized request, and complete its response."""
-        return self._run(RequestContext(plan, request, view, token, self.runtime, attempt))
-
-    def _run(self, context: RequestContext) -> Response | Later:
         plan, request, view = context.plan, context.request, context.view
         if plan.rejection is not None:
             raise plan.rejection()
@@ -272,7 +274,7 @@ class Pipeline:
         """
         assert plan.engine is not None, "a preparable plan has an engine"
         assert plan.declaration is not None, "and a handler"
-        token = self._authorize(plan, request, view, audit)
+        token = self.authorize(plan, request, view, audit)
         context = RequestContext(plan, request, view, token, runtime)
         call = call_handler if self.observer is None else self.observer.call_handler
         result = call(plan.engine, plan.declaration, plan.arguments, request, context)

@@ -1,9 +1,10 @@
 """The one way to read, in the main process and in workers.
 
-    queue ─▶ view ─▶ plans ─▶ read lease or barrier ─▶ `Pipeline.serve` for each ─▶ audit write ─▶ responses
+    queue ─▶ view ─▶ plans ─▶ read lease or barrier ─▶ authorizations ─▶ handlers ─▶ audit write ─▶ responses
 
-The reads of one iteration of the event loop share all steps but `serve`. A read has no effect, so both its audit records can
-follow its handler. No callback runs between the view and the audit write, so keys, state and devices stay the same.
+The reads of one iteration of the event loop take each step together, so its code stays in the processor's caches.
+A read has no effect, so both its audit records can follow its handler. No callback runs between the view and the audit
+write, so keys, state and devices stay the same.
 """
 
 import asyncio
@@ -13,12 +14,12 @@ from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Sized
 from contextvars import copy_context
 from functools import partial
-from typing import ClassVar, Final, TypeGuard
+from typing import ClassVar, Final, TypeGuard, TypeVar
 
-from msgspec import Struct, field
+from msgspec import Raw, Struct, field
 
 from conclave.core.audit.large_records import LARGE_BODY_BYTES, is_large_response
-from conclave.core.audit.records import BatchLines, Style, Subject, request_record, response_record
+from conclave.core.audit.records import BatchLines, Style, Subject, record_pairs
 from conclave.core.context.plans import Plan
 from conclave.core.request.outcomes import Done, Outcome
 from conclave.core.request.pacing import Pacer
@@ -33,9 +34,13 @@ from conclave.sdk.errors import RequestError, forget_frames
 
 log = logging.getLogger(__name__)
 
+T = TypeVar("T")
+
 READS_MAX: Final = 64
 SECONDS_MAX: Final = 0.01
-"""A batch ends at either limit, so that heartbeats stay on time."""
+"""A step ends at either limit, so that heartbeats stay on time. The other reads begin again in the next batch."""
+SMALL_BYTES: Final = 2048
+"""The records of such responses need no time limit."""
 _READ: Final = Operation.READ
 
 
@@ -58,11 +63,12 @@ class Read(Struct):
     is_confirmed: bool = False
     is_audited: bool = False
     began_ns: int = 0
-    plan: Plan | None = None
+    token: TokenRecord | None = None
     describe: Describe | None = None
     subject: Subject | None = None
     denial: RequestError | None = None
     own_audit: RequestAudit | None = None
+    plan: Plan | None = None
 
     def route_in(self, root: StateView) -> tuple[Plan, Request, StateView] | None:
         """Return `route` with a newer view, if it still holds. The keys of a namespace come and go without an entry."""
@@ -94,6 +100,8 @@ class Batch(Struct):
     view: StateView
     is_current: bool
     styles: Mapping[str, Style] | None
+    authorized: deque[Read] = field(default_factory=deque)
+    small: list[tuple[Read, Response]] = []
     lines: BatchLines = {}
     audited: list[tuple[Read, Outcome]] = []
     unaudited: list[tuple[Read, Outcome]] = []
@@ -102,17 +110,16 @@ class Batch(Struct):
 
     def add(self, read: Read, outcome: Outcome, now_ns: int) -> None:
         """Keep an outcome with its records. If this raises, nothing is kept."""
-        subject, denial, formatted = read.subject, read.denial, []
-        if subject is None or self.styles is None:
+        if read.subject is None or self.styles is None:
             self.unaudited.append((read, outcome))
             return
-        for path, style in self.styles.items():
-            first = style.line(request_record(subject, read.began_ns, style, denial))
-            second = style.line(response_record(subject, now_ns, style, outcome, is_admitted=denial is None))
-            formatted.append((path, (first, second)))
-        for path, lines in formatted:
-            self.lines.setdefault(path, []).extend(lines)
+        for path, pair in record_pairs(self.styles, read.subject, outcome, read.began_ns, now_ns, read.denial):
+            self.lines.setdefault(path, []).extend(pair)
         self.audited.append((read, outcome))
+
+    def leave(self, step: Callable[[Read, T], None], read: Read, result: T) -> None:
+        """Let a read go on after the batch, in the context of its trace."""
+        self.afterwards.append(partial(copy_context().run, step, read, result))
 
 
 class Reader(ABC):
@@ -175,25 +182,37 @@ class Reader(ABC):
             self._schedule()
 
     def _fill(self, batch: Batch) -> None:
-        waiting, observer, now = self._waiting, self._pipeline.observer, self._slow_log.now
-        is_audited, wall_ns = batch.styles is not None, batch.view.wall_ns
-        first = began = now()
-        for _ in range(min(len(waiting), READS_MAX)):
-            read = waiting.popleft()
-            read.is_audited, read.began_ns = is_audited, wall_ns
-            if observer is None:
-                self._serve(read, batch)
-            else:
-                observer.run(lambda *_, read=read: self._serve(read, batch), read.request, read.done)
-            if (ended := now()) - began > BLOCKING_SECONDS_MAX:
-                self._slow_log.ended(read.request, began)
-                break  # That takes a new view, for which a worker's mirror may start again from an older state.
-            if (began := ended) - first > SECONDS_MAX:
-                break
+        first_step = self._authorize if self._pipeline.observer is None else self._observe
+        slow = self._step(first_step, self._waiting, batch) + self._step(self._perform, batch.authorized, batch)
+        self._waiting.extendleft(reversed(batch.authorized))
+        for read, response in batch.small:
+            try:
+                batch.add(read, response, read.began_ns)
+            except Exception as error:  # noqa: BLE001  # the edge of a request: the others go on
+                batch.leave(self._fail, read, error)
+        for request, seconds in slow:  # This takes a new view, for which a worker's mirror may start again.
+            self._slow_log.ended(request, self._slow_log.now() - seconds)
 
-    def _serve(self, read: Read, batch: Batch) -> None:
+    def _step(
+        self, step: Callable[[Read, Batch], None], reads: deque[Read], batch: Batch
+    ) -> list[tuple[Request, float]]:
+        """Take reads through one step; return the one that has blocked the event loop, if any, with its seconds."""
+        now = self._slow_log.now
+        first = began = now()
+        for _ in range(min(len(reads), READS_MAX)):
+            step(read := reads.popleft(), batch)
+            if (ended := now()) - first > SECONDS_MAX:
+                return [(read.request, ended - began)] if ended - began > BLOCKING_SECONDS_MAX else []
+            began = ended
+        return []
+
+    def _observe(self, read: Read, batch: Batch) -> None:
+        assert self._pipeline.observer is not None, "the caller has checked that"
+        self._pipeline.observer.run(lambda *_: self._authorize(read, batch), read.request, read.done)
+
+    def _authorize(self, read: Read, batch: Batch) -> None:
         pipeline, request = self._pipeline, read.request
-        result: Outcome | Later
+        read.plan = read.describe = read.subject = None  # of an earlier batch
         try:
             route = (read.route and read.route_in(batch.view)) or pipeline.planner.route(request, batch.view)
             plan, routed, view = route
@@ -203,25 +222,49 @@ class Reader(ABC):
             ):
                 batch.afterwards.append(partial(self._dispatch, request, read.done))
                 return
+            read.route, read.revision = route, view.transaction.revision.number
             if not (batch.is_current or read.is_confirmed):
-                read.route, read.revision = route, view.transaction.revision.number
                 batch.unconfirmed.append(read)
                 return
-            read.plan = plan
+            read.plan, read.is_audited, read.began_ns = plan, batch.styles is not None, view.now_ns - view.ahead_ns
             self._pacer.read_count += 1
             if plan.may_have_effects or len(request.body) > LARGE_BODY_BYTES:
                 read.own_audit = self._own_audit()
             try:
-                result = pipeline.serve(plan, routed, view, read.own_audit or read)
+                read.token = pipeline.authorize(plan, routed, view, read.own_audit or read)
+            except RequestError as error:
+                forget_frames(error)
+                self._finish(read, error, batch)
+                return
+        except Exception as error:  # noqa: BLE001  # the edge of a request: the others go on
+            batch.leave(self._fail, read, error)
+            return
+        if read.own_audit is None and pipeline.observer is None:
+            batch.authorized.append(read)
+        else:  # It has a record or a span now, so it must not begin again.
+            self._perform(read, batch)
+
+    def _perform(self, read: Read, batch: Batch) -> None:
+        assert read.route is not None, "it was authorized"
+        plan, request, view = read.route
+        result: Outcome | Later
+        try:
+            try:
+                result = self._pipeline.perform(plan, request, view, read.token)
             except RequestError as error:
                 forget_frames(error)
                 result = error
-            if read.own_audit is None and fits_batch(result, read):
-                batch.add(read, result, read.began_ns)
-            else:
-                batch.afterwards.append(partial(copy_context().run, self._finish_alone, read, result))
+            self._finish(read, result, batch)
         except Exception as error:  # noqa: BLE001  # the edge of a request: the others go on
-            batch.afterwards.append(partial(copy_context().run, self._fail, read, error))
+            batch.leave(self._fail, read, error)
+
+    def _finish(self, read: Read, result: Outcome | Later, batch: Batch) -> None:
+        if read.own_audit is None and _is_small(result) and not read.request.body:
+            batch.small.append((read, result))
+        elif read.own_audit is None and fits_batch(result, read):
+            batch.add(read, result, read.began_ns)
+        else:
+            batch.leave(self._finish_alone, read, result)
 
     def _end(self, batch: Batch) -> None:
         if batch.unconfirmed:
@@ -258,6 +301,12 @@ class Reader(ABC):
     @abstractmethod
     def _fail(self, read: Read, error: Exception) -> None:
         """Take over a read that needs the leader, or has failed unexpectedly."""
+
+
+def _is_small(result: Outcome | Later) -> TypeGuard[Response]:
+    if not isinstance(result, Response) or result.download is not None:
+        return False
+    return isinstance(result.data, Raw) and memoryview(result.data).nbytes <= SMALL_BYTES
 
 
 def fits_batch(result: Outcome | Later, read: Read) -> TypeGuard[Outcome]:

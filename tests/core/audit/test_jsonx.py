@@ -50,9 +50,7 @@ def test_a_large_request_is_converted_in_advance_with_the_same_result() -> None:
     ahead.add(request, [style])
     hashed = ahead.get(request, style)
 
-    lines = {
-        style.line(request_record(Subject(request, Operation.UPDATE), 1, style, None, each)) for each in (hashed, None)
-    }
+    lines = {(request_record(Subject(request, Operation.UPDATE), 1, style, None, each)) for each in (hashed, None)}
 
     assert isinstance(hashed, Converted)
     assert [[each.text for each in parsed(line).iterfind(".//*[@name='z']/{json}number")] for line in lines] == [

@@ -9,7 +9,7 @@ from hypothesis.strategies import binary, integers, text
 from msgspec import Raw, json, structs
 
 from conclave.core.audit.hashing import PREFIX, hasher, hidden
-from conclave.core.audit.records import Style, Subject, encode, request_record, response_record
+from conclave.core.audit.records import Style, Subject, request_record, response_record
 from conclave.core.login.issue import auth_of
 from conclave.core.request import outcomes
 from conclave.core.tokens.store import USES_SPENT, TokenRecord
@@ -56,9 +56,9 @@ def token_record(**changes: Any) -> TokenRecord:
     return structs.replace(TokenRecord("name", "accessor", ["default"], "auth/token/create", 1), **changes)
 
 
-def shown(record: dict[str, Any]) -> dict[str, Any]:
+def shown(record: bytes) -> dict[str, Any]:
     """What a device writes."""
-    decoded: dict[str, Any] = json.decode(json.encode(record))
+    decoded: dict[str, Any] = json.decode(record)
     return decoded
 
 
@@ -179,13 +179,13 @@ def test_a_rejection_that_may_quote_the_client_is_hashed(error: RequestError) ->
     records = [request_record(about, 1, STYLE, error), response_record(about, 1, STYLE, error)]
 
     assert "typed secret" not in str([shown(record) for record in records])
-    assert records[0]["error"] == f"{type(error).__name__}: {STYLE.hide(error.messages[0])}"
+    assert shown(records[0])["error"] == f"{type(error).__name__}: {STYLE.hide(error.messages[0])}"
 
 
 def test_a_device_that_logs_all_in_clear_shows_the_rejection() -> None:
     record = request_record(subject(token_record(), "default"), 1, raw_style(), InvalidRequest("as it is"))
 
-    assert record["error"] == "as it is"
+    assert shown(record)["error"] == "as it is"
 
 
 def test_headers_are_shown_hashed_or_clear() -> None:
@@ -201,8 +201,8 @@ def test_a_number_that_no_double_holds_is_shown_as_it_was_sent() -> None:
     about = subject(token_record(), "default")
     about.request.body = b'{"a":1e999}'
 
-    request = encode(request_record(about, 1, STYLE))
-    response = encode(response_record(about, 1, STYLE, Response(Raw(b'{"b":1e999}'))))
+    request = request_record(about, 1, STYLE)
+    response = response_record(about, 1, STYLE, Response(Raw(b'{"b":1e999}')))
 
     assert b'"data":{"a":1e999}' in request
     assert b'"data":{"b":1e999}' in response
@@ -211,7 +211,7 @@ def test_a_number_that_no_double_holds_is_shown_as_it_was_sent() -> None:
 def test_json_text_within_a_response_is_hashed() -> None:
     response = Response({"paths": {"get": Raw(b'{"summary":"secret"}')}})
 
-    line = encode(response_record(subject(token_record(), "default"), 1, STYLE, response))
+    line = response_record(subject(token_record(), "default"), 1, STYLE, response)
 
     assert json.decode(line)["response"]["data"]["paths"]["get"]["summary"].startswith(PREFIX)
 
@@ -224,7 +224,7 @@ def test_a_text_is_hashed_by_hmac(key: bytes, text: str) -> None:
 def test_the_words_of_an_unavailable_system_are_hashed() -> None:
     record = response_record(subject(token_record()), 1, STYLE, Unavailable("the broker says canary"))
 
-    assert record["error"] == "Unavailable: " + STYLE.hide("the broker says canary")
+    assert shown(record)["error"] == "Unavailable: " + STYLE.hide("the broker says canary")
 
 
 def test_a_warning_has_no_credential() -> None:

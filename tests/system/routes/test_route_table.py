@@ -117,7 +117,7 @@ class Probes:
         calls = []
         audit = SimpleNamespace(authorized=lambda *_: calls.append(True), denied=lambda *_: calls.append(True))
         with contextlib.suppress(RequestError):
-            self.pipeline._authorize(plan, request, self.view, audit)
+            self.pipeline.authorize(plan, request, self.view, audit)
         return bool(calls)
 
     def is_verification(self, plan, request):

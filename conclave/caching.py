@@ -29,8 +29,8 @@ VICTIM_SHARE: Final = 8
 """This part of a cache is chosen for eviction at once, because choosing visits every key."""
 ADMITTED_SHARE: Final = 16
 """See `Budget.admits`. A frequent key still gets in soon."""
-DECAY_SHARE: Final = 64
-"""The part of each cache that `Budget.decay` drops."""
+DECAY_SHARE: Final = 256
+"""The part of each cache that `Budget.decay` drops. Most entries outlast the five minutes between an agent's reads."""
 
 
 class Budget:

@@ -99,7 +99,7 @@ def test_decay_reaches_the_last_entry():
     budget = Budget()
     cache = filled(budget, 100)
 
-    for _ in range(2000):
+    for _ in range(8000):
         budget.decay()
 
     assert (cache, budget.used_bytes) == ({}, 0)

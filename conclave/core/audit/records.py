@@ -14,6 +14,7 @@ from collections.abc import Collection, Mapping
 from datetime import UTC, datetime
 from functools import lru_cache
 from hashlib import sha256
+from itertools import repeat
 from typing import Any, Final, TypeAlias, TypeVar
 
 import msgspec
@@ -237,7 +238,9 @@ def response_record(
         None, of.mount_point, of.mount_type, of.mount_accessor, of.mount_running_version, of.mount_class
     )
     record = _Record(_time(now_ns), "response", shown.auth, shown.request, response)
-    clear = (*subject.clear_keys, *subject.mount.audit_non_hmac_response_keys) if subject.mount is not None else ()
+    clear = () if subject.mount is None else subject.clear_keys
+    if subject.mount is not None and subject.mount.audit_non_hmac_response_keys:
+        clear = (*clear, *subject.mount.audit_non_hmac_response_keys)
     if isinstance(outcome, Response):
         if outcome.auth is not None and outcome.auth.mfa_requirement is None:
             response.auth = _given_auth(outcome.auth, style)
@@ -344,14 +347,19 @@ def _auth(subject: Subject, text: str, accessor: str | None, *, is_allowed: bool
     if token is None:
         return ({"policy_results": {"allowed": True}} if is_allowed else {}) | {"token_type": "default"}
     policies = subject.policies or token.policies
-    auth = _Auth(text, accessor, token.display_name, policies, token.policies)
-    auth.metadata = token.meta or None
-    auth.entity_id = token.entity_id or None
+    results: dict[str, Any] = {"allowed": is_allowed}
     if is_allowed:
-        granting = [_Policy(name, token.namespace_id or ROOT_NAME) for name in policies]
-        auth.policy_results = {"allowed": True, "granting_policies": granting}
-    else:
-        auth.policy_results = {"allowed": False}
+        results["granting_policies"] = list(map(_Policy, policies, repeat(token.namespace_id or ROOT_NAME)))
+    auth = _Auth(
+        text,
+        accessor,
+        token.display_name,
+        policies,
+        token.policies,
+        token.meta or None,
+        token.entity_id or None,
+        results,
+    )
     if token.num_uses:  # the current use was already subtracted, and is shown as remaining
         auth.remaining_uses = 1 if token.num_uses == USES_SPENT else token.num_uses + is_allowed
     auth.token_type = token.type
@@ -383,19 +391,27 @@ def _given_auth(auth: Auth, style: Style) -> dict[str, Any]:
 def _request(subject: Subject, style: Style, token: ShownToken, hashed: Hashed | None) -> _Request:
     request, mount, namespace = subject.request, subject.mount, subject.namespace
     operation, is_listing = _OPERATIONS[subject.operation]
-    shown = _Request(request.id, operation, token.client_id)
-    if mount is not None:
-        shown.mount_point, shown.mount_type, shown.mount_accessor = mount.path, mount.type, mount.accessor
-        shown.mount_running_version = subject.version
-        shown.mount_class = "auth" if mount.path.startswith(AUTH_PREFIX) else "secret"
-    shown.client_token, shown.client_token_accessor = token.text, token.accessor
-    shown.namespace = {"id": namespace.id, "path": namespace.path} if namespace.id else _ROOT_NAMESPACE
-    shown.path = request.path + "/" if is_listing and not request.path.endswith("/") else request.path
+    shown = _Request(
+        request.id,
+        operation,
+        token.client_id,
+        None if mount is None else mount.path,
+        None if mount is None else mount.type,
+        None if mount is None else mount.accessor,
+        None if mount is None else subject.version,
+        None if mount is None else ("auth" if mount.path.startswith(AUTH_PREFIX) else "secret"),
+        token.text,
+        token.accessor,
+        {"id": namespace.id, "path": namespace.path} if namespace.id else _ROOT_NAMESPACE,
+        request.path + "/" if is_listing and not request.path.endswith("/") else request.path,
+        None,
+        request.wrap_ttl_seconds or None,
+        request.remote_address,
+        request.remote_port,
+    )
     if request.body or request.query:
         clear = mount.audit_non_hmac_request_keys if mount is not None else ()
         shown.data = hashed if hashed is not None and not clear else hidden(request_data(request), style, clear) or None
-    shown.wrap_ttl = request.wrap_ttl_seconds or None
-    shown.remote_address, shown.remote_port = request.remote_address, request.remote_port
     if access := request.snapshot:
         shown.snapshot_id = access.snapshot_id
         shown.recover_source_path = access.source_namespace + access.source_path or None

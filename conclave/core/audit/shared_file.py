@@ -29,7 +29,7 @@ log = logging.getLogger(__name__)
 SLOTS: Final = 32
 """Twice the limit of devices, because a hung worker may hold the slot of a removed one."""
 SLOT_BYTES: Final = 128
-SPINS: Final = 16
+SPINS: Final = 4
 PAUSE_SECONDS: Final = 0.0001
 """A lock cannot have a time limit, so it is polled: at first without a pause, because a write takes microseconds."""
 STEP_SECONDS: Final = 0.025

@@ -6,6 +6,8 @@ Decoded records are cached by the barrier (`Records.recall`), and permissions by
 from collections.abc import Callable
 from typing import Final, TypeAlias
 
+from msgspec import Struct
+
 from conclave.caching import Cache
 from conclave.core.context.plans import Plan
 from conclave.core.routing.router import Router
@@ -21,11 +23,18 @@ PlanKey: TypeAlias = tuple[str, Operation, str, bool]
 """A namespace's id, an operation, a path, and whether that is only the start of the planned path."""
 
 
+class _KeptPlan(Struct, gc=False):
+    plan: Plan
+    areas: tuple[bytes]  # that of the mounts
+    version: int  # of that area
+    revision: int  # of the whole state, when the version was last compared
+
+
 class Caches:
     """The caches of one process; empty and unused while it is sealed."""
 
     def __init__(self) -> None:
-        self.plans: Cache[PlanKey, tuple[Plan, tuple[bytes], int]] = Cache()  # with the mounts' area and its version
+        self.plans: Cache[PlanKey, _KeptPlan] = Cache()
         self._routes = RouterCache()
         self._namespace_routes = NamespaceRouterCache()
         self.reader: StateView | None = None  # see `Pipeline.committed`
@@ -72,15 +81,14 @@ class Caches:
 
     def plan_at(self, key: PlanKey, view: StateView) -> Plan | None:
         """Return a cached plan, unless the namespace or its mounts have changed."""
-        known = self.plans.get(key)
-        if known is None:
+        known, transaction = self.plans.get(key), view.transaction
+        if known is None or known.plan.location.namespace is not view.namespace:
             return None
-        plan, areas, version = known
-        return (
-            plan
-            if plan.location.namespace is view.namespace and view.transaction.version_of(areas) == version
-            else None
-        )
+        if known.revision != transaction.revision.number:
+            if transaction.version_of(known.areas) != known.version:
+                return None
+            known.revision = transaction.revision.number or -1
+        return known.plan
 
     def keep_plan(self, key: PlanKey, view: StateView, plan: Plan) -> None:
         """Cache a plan, unless it lacks an engine, or its path must not outlast the seal of a namespace."""
@@ -94,4 +102,5 @@ class Caches:
             return
         areas = (view.area(AREA_MOUNTS).directory.id,)
         if version := view.transaction.version_of(areas):
-            self.plans.put(key, (plan, areas, version), _PLAN_BYTES + 3 * length + len(key[2]))
+            kept = _KeptPlan(plan, areas, version, view.transaction.revision.number or -1)
+            self.plans.put(key, kept, _PLAN_BYTES + 3 * length + len(key[2]))

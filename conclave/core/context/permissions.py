@@ -43,7 +43,7 @@ _ACL_BYTES: Final = 1000
 _RULE_BYTES: Final = 60
 _SEGMENT_BYTES: Final = 200
 """The memory of a policy's name, of an empty ACL, of each of its rules, and of each segment in the index of its patterns."""
-_FREE_SEGMENTS: Final = 16
+_FREE_SEGMENTS: Final = 24
 """Few patterns mostly need no index, and requests fill only a part of one."""
 
 

@@ -184,7 +184,8 @@ class Reader(ABC):
     def _fill(self, batch: Batch) -> None:
         first_step = self._authorize if self._pipeline.observer is None else self._observe
         slow = self._step(first_step, self._waiting, batch) + self._step(self._perform, batch.authorized, batch)
-        self._waiting.extendleft(reversed(batch.authorized))
+        for read in reversed(batch.authorized):
+            self._waiting.appendleft(Read(read.request, read.done, None, 0, read.is_counted, read.is_confirmed))
         for read, response in batch.small:
             try:
                 batch.add(read, response, read.began_ns)
@@ -212,7 +213,6 @@ class Reader(ABC):
 
     def _authorize(self, read: Read, batch: Batch) -> None:
         pipeline, request = self._pipeline, read.request
-        read.plan = read.describe = read.subject = None  # of an earlier batch
         try:
             route = (read.route and read.route_in(batch.view)) or pipeline.planner.route(request, batch.view)
             plan, routed, view = route
@@ -222,8 +222,9 @@ class Reader(ABC):
             ):
                 batch.afterwards.append(partial(self._dispatch, request, read.done))
                 return
-            read.route, read.revision = route, view.transaction.revision.number
+            read.route = route
             if not (batch.is_current or read.is_confirmed):
+                read.revision = view.transaction.revision.number
                 batch.unconfirmed.append(read)
                 return
             read.plan, read.is_audited, read.began_ns = plan, batch.styles is not None, view.now_ns - view.ahead_ns
@@ -254,14 +255,15 @@ class Reader(ABC):
             except RequestError as error:
                 forget_frames(error)
                 result = error
-            self._finish(read, result, batch)
+            if read.own_audit is None and _is_small(result) and not request.body:
+                batch.small.append((read, result))
+            else:
+                self._finish(read, result, batch)
         except Exception as error:  # noqa: BLE001  # the edge of a request: the others go on
             batch.leave(self._fail, read, error)
 
     def _finish(self, read: Read, result: Outcome | Later, batch: Batch) -> None:
-        if read.own_audit is None and _is_small(result) and not read.request.body:
-            batch.small.append((read, result))
-        elif read.own_audit is None and fits_batch(result, read):
+        if read.own_audit is None and fits_batch(result, read):
             batch.add(read, result, read.began_ns)
         else:
             batch.leave(self._finish_alone, read, result)

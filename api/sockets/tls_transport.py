@@ -21,6 +21,7 @@ PIECE_BYTES: Final = 8 * 1024
 """The size that each of a connection's two buffers reaches."""
 CLOSING_SECONDS_MAX: Final = 30.0
 """How long a client has to read more, or to close. Closing first could cause a reset that cuts the last response off."""
+_RECORD_BYTES_MAX: Final = 16 * 1024
 
 
 class TlsTransport(asyncio.Transport, asyncio.Protocol):
@@ -136,13 +137,11 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         incoming = self._incoming
         incoming.write(piece)
         try:
-            while size := incoming.pending:  # A small buffer is much cheaper than one for any record.
-                record = self._session.read(size)
+            while incoming.pending:
+                record = self._session.read(_RECORD_BYTES_MAX)
                 if not record:
                     return False
                 records.append(record)
-                if len(record) == size and (rest := self._session.pending()):
-                    records.append(self._session.read(rest))
         except ssl.SSLWantReadError:
             return True
         except ssl.SSLZeroReturnError:

@@ -368,7 +368,7 @@ class AuditBroker:
         """Return the records of a large response, in a thread, for `response`."""
         now_ns = self.now_ns()
         styles = [opened.style for opened in list(self._open.values())]
-        return {style: (response_record(subject, now_ns, style, outcome)) for style in styles}
+        return {style: response_record(subject, now_ns, style, outcome) for style in styles}
 
     # -- recording --
 
@@ -414,7 +414,7 @@ class AuditBroker:
         now_ns, metrics = self.now_ns(), self.metrics
         self._write(
             lambda _path, style: (
-                lines.get(style) or (response_record(subject, now_ns, style, outcome, is_admitted=is_admitted))
+                lines.get(style) or response_record(subject, now_ns, style, outcome, is_admitted=is_admitted)
             ),
             metrics.audit_response,
             metrics.audit_response_failure,

@@ -80,7 +80,7 @@ class Dispatcher:
             raise Unavailable(STOPPING)
         else:  # The batch can send it back.
             counted = structs.replace(request, is_counted=True) if self._rate_limiter.has_limits else request
-            self.reads.add(Read(counted, done, (plan, routed, view), view.transaction.revision.number, is_counted=True))
+            self.reads.add(Read(counted, done, (plan, routed, view), view.transaction.revision.number))
 
     def _plan_before_init(self, request: Request) -> Match | None:
         match = self._node.pipeline.planner.plan_before_init(request)

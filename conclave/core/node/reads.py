@@ -86,7 +86,7 @@ class Reads(Reader):
         if self._node.replica.term == term and self._node.replica.has_read_lease():
             read.done(outcome)
         else:
-            self._confirm([Read(read.request, read.done, is_counted=read.is_counted)])
+            self._confirm([Read(read.request, read.done)])
 
     @override
     def _fail(self, read: Read, error: Exception) -> None:

@@ -22,7 +22,6 @@ from conclave.core.prepared.prefetch import Prefetcher
 from conclave.core.prepared.preparer import Basis, Prepared, Preparer
 from conclave.core.prepared.runtime import NeedsPrefetch
 from conclave.core.request.authorization import NeedsLeader
-from conclave.core.request.deferred_audit import Recorder
 from conclave.core.request.outcomes import Done, Outcome
 from conclave.sdk.engine import Feature, Operation, Request, Response
 from conclave.sdk.errors import Redirected, RequestError, Sealed, Unavailable
@@ -96,12 +95,12 @@ class Writes:
         node, broker = self._node, self._runner.broker
         if not (node.store.gate.is_open and self.preparer.wants(plan, request) and self.submissions.is_possible):
             return None
-        recorder = Recorder(broker.styles) if broker.has_devices else None
+        styles = broker.styles if broker.has_devices else None
         self.preparer.clock_shift_ns = self.submissions.clock_shift_ns
         try:
             barrier, rules_id = node.serving_keys().barrier, self._validation.rules_id()
             return self.preparer.prepare(
-                request, Basis(node.store.overlay, barrier, node.store.now_ns(), rules_id, recorder)
+                request, Basis(node.store.overlay, barrier, node.store.now_ns(), rules_id, styles)
             )
         except NeedsPrefetch as need:
             return need

@@ -10,13 +10,19 @@ import conclave
 from conclave.cluster.features import PROTOCOL
 from conclave.core.audit.broker import AuditDevice
 from conclave.core.prepared.read_set import ReadSet
-from conclave.core.request.deferred_audit import RecordPair
 from conclave.core.state.view import Limits
 from conclave.sdk.connectors.resources import Copy, Substitute
 from conclave.storage.barrier.cipher import Barrier
 
 _RULES: Final = b"prepared writes."
 _encode = msgpack.Encoder().encode
+
+
+class RecordPair(Struct, array_like=True, gc=False):
+    """The two audit records of a request, each in the format of every device, by the device's path."""
+
+    request: dict[str, bytes]
+    response: dict[str, bytes]
 
 
 class PreparedWrite(Struct, array_like=True, gc=False):

@@ -5,19 +5,21 @@ the leader executes the request itself. Only handlers in `Engine.preparable` run
 """
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
 
 from conclave.caching import Cache
+from conclave.core.audit.large_records import LARGE_BODY_BYTES, is_large_response
+from conclave.core.audit.records import Style, record_pairs
 from conclave.core.context.plans import Plan
-from conclave.core.prepared.messages import PreparedWrite
+from conclave.core.prepared.messages import PreparedWrite, RecordPair
 from conclave.core.prepared.read_set import WatchedOverlay
 from conclave.core.prepared.receipts import NO_RESULT
 from conclave.core.prepared.runtime import Borrow, PreparingRuntime
 from conclave.core.request.authorization import NeedsLeader
 from conclave.core.request.completion import Completion
-from conclave.core.request.deferred_audit import DeferredAudit, Recorder
 from conclave.core.request.pipeline import Pipeline
+from conclave.core.request.request_audit import DeferredAudit
 from conclave.core.routing.mounts import RUNNING_VERSION
 from conclave.core.state.view import AREA_AUDIT, AREA_TOKENS, StateView, area_id
 from conclave.core.tokens.store import REVOKED_PREFIXES, RevokedPrefixes
@@ -41,7 +43,7 @@ class Basis(NamedTuple):
     barrier: Barrier
     now_ns: int
     rules_id: bytes
-    recorder: Recorder | None
+    styles: Mapping[str, Style] | None  # of the audit devices, if there are any
 
 
 class Prepared(NamedTuple):
@@ -124,21 +126,28 @@ class Preparer:
             self._runtime.forget_copies()
 
     def _execute(self, request: Request, basis: Basis) -> Prepared:
-        pipeline, barrier, recorder, began_seconds = self._pipeline, basis.barrier, basis.recorder, time.perf_counter()
+        pipeline, barrier, styles, began_seconds = self._pipeline, basis.barrier, basis.styles, time.perf_counter()
         now_ns = max(basis.now_ns + self.clock_shift_ns, basis.overlay.now_ns)
         watched = WatchedOverlay(basis.overlay)
         watched.read_set.areas.add(area_id(barrier, AREA_AUDIT))
         root = pipeline.view(Transaction(watched, uncommitted=True), barrier, now_ns)
         plan, request, view = pipeline.planner.route(request, root)
-        if not plan.is_preparable or (recorder is not None and recorder.is_too_large(request)):
+        if not plan.is_preparable or (styles is not None and len(request.body) > LARGE_BODY_BYTES):
             raise NeedsLeader
         # A revocation by prefix compares times, so a lease must not be older than a revocation that precedes it in the log.
         view.area(AREA_TOKENS).recall(REVOKED_PREFIXES, RevokedPrefixes)
-        audit = DeferredAudit(has_devices=recorder is not None)
+        audit = DeferredAudit(is_audited=styles is not None)
         response, login = pipeline.prepare(plan, request, view, audit, self._runtime, self._completion)
         seconds = time.perf_counter() - began_seconds
         changes = view.transaction.write_set(now_ns) or WriteSet(now_ns)
         began_ns, ended_ns = view.wall_ns, view.wall_ns + int(seconds * 1e9)
+        records = None
+        if styles is not None and audit.subject is not None:
+            if is_large_response(response):  # The leader hashes it in a thread.
+                raise NeedsLeader
+            records = RecordPair({}, {})
+            for path, pair in record_pairs(styles, audit.subject, response, began_ns, ended_ns):
+                records.request[path], records.response[path] = pair
         write = PreparedWrite(
             rules_id=basis.rules_id,
             time_ns=now_ns,
@@ -151,9 +160,7 @@ class Preparer:
             borrowed=self._runtime.borrowed,
             plugin=_plugin_of(plan, view),
             tokens=self._tokens,
-            records=recorder.record(audit.subject, response, began_ns, ended_ns)
-            if recorder and audit.subject
-            else None,
+            records=records,
         )
         return Prepared(write, response, plan, seconds * 1e3, self._runtime.uses)
 

@@ -48,9 +48,9 @@ class Pacer:
 
     def __init__(self) -> None:
         self.read_count = 0
-        self.forwarded = _Queue(self, _UsualPace(SLICE_WRITES_MAX))
-        self._usual = _Queue(self, _UsualPace(SLICE_WRITES))
-        self._costly = _Queue(self, _CostlyPace())
+        self.forwarded = _Queue(self, SLICE_WRITES_MAX)
+        self._usual = _Queue(self, SLICE_WRITES)
+        self._costly = _Queue(self, SLICE_COSTLY_WRITES, rests=True)
 
     def admit(self, *, is_costly: bool) -> bool:
         """Count a write for this iteration's slice; return False if it has to be deferred."""
@@ -67,50 +67,21 @@ class Pacer:
         self.forwarded.start_all()
 
 
-class _UsualPace:
-    """The slices of quick writes."""
-
-    def __init__(self, writes: int) -> None:
-        self._writes = writes
-
-    def begin_slice(self, reads: int) -> int:
-        return self._writes + reads
-
-    def end_burst(self) -> float:
-        return 0
-
-
-class _CostlyPace:
-    """The slices of costly writes, and the rests between their bursts."""
-
-    def __init__(self) -> None:
-        self._burst_slices = self._burst_reads = 0
-
-    def begin_slice(self, reads: int) -> int:
-        self._burst_slices += 1
-        self._burst_reads += reads
-        return SLICE_COSTLY_WRITES
-
-    def end_burst(self) -> float:
-        rests = min(self._burst_slices, self._burst_reads // READS_PER_REST)
-        self._burst_slices = self._burst_reads = 0
-        return min(REST_SECONDS_MAX, rests * REST_SECONDS)
-
-
 class _Queue:
     """Writes of one kind, in order. A burst lasts until an iteration finds no waiting write.
 
     Args:
         pacer: counts the reads.
-        pace: returns the size of a slice for the reads since the last one, and the seconds of rest after a burst.
+        writes: of one slice.
+        rests: whether reads cause a rest after a burst, instead of larger slices.
     """
 
-    def __init__(self, pacer: Pacer, pace: _UsualPace | _CostlyPace) -> None:
+    def __init__(self, pacer: Pacer, writes: int, *, rests: bool = False) -> None:
         self._pacer = pacer
-        self._pace = pace
+        self._writes, self._rests = writes, rests
         self._waiting: deque[Callable[[], None]] = deque()
         self._left: int | None = None  # of the current slice
-        self._counted = 0
+        self._counted = self._burst_slices = self._burst_reads = 0
 
     def admit(self) -> bool:
         if self._left is None:
@@ -132,7 +103,10 @@ class _Queue:
     def _begin_slice(self) -> int:
         asyncio.get_running_loop().call_soon(self._next_slice)
         reads, self._counted = self._pacer.read_count - self._counted, self._pacer.read_count
-        return min(SLICE_WRITES_MAX, self._pace.begin_slice(reads) + len(self._waiting) // BACKLOG_PER_WRITE)
+        self._burst_slices += 1
+        self._burst_reads += reads
+        writes = self._writes if self._rests else self._writes + reads
+        return min(SLICE_WRITES_MAX, writes + len(self._waiting) // BACKLOG_PER_WRITE)
 
     def _next_slice(self) -> None:
         if not self._waiting:
@@ -144,7 +118,9 @@ class _Queue:
             self._waiting.popleft()()
 
     def _end_burst(self) -> None:
-        rest_seconds = self._pace.end_burst()
+        rests = min(self._burst_slices, self._burst_reads // READS_PER_REST) if self._rests else 0
+        rest_seconds = min(REST_SECONDS_MAX, rests * REST_SECONDS)
+        self._burst_slices = self._burst_reads = 0
         self._left = 0 if rest_seconds else None
         if rest_seconds:
             asyncio.get_running_loop().call_later(rest_seconds, self._next_slice)

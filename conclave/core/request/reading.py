@@ -14,18 +14,20 @@ from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Sized
 from contextvars import copy_context
 from functools import partial
+from itertools import takewhile
+from operator import attrgetter
 from typing import ClassVar, Final, TypeGuard, TypeVar
 
-from msgspec import Raw, Struct, field
+from msgspec import Struct, field
 
 from conclave.core.audit.large_records import LARGE_BODY_BYTES, is_large_response
-from conclave.core.audit.records import BatchLines, Style, Subject, record_pairs
+from conclave.core.audit.records import BatchLines, Style, record_pairs
 from conclave.core.context.plans import Plan
 from conclave.core.request.outcomes import Done, Outcome
 from conclave.core.request.pacing import Pacer
 from conclave.core.request.pipeline import Pipeline
 from conclave.core.request.planning import is_about_system
-from conclave.core.request.request_audit import Describe, RequestAudit
+from conclave.core.request.request_audit import DeferredAudit, RequestAudit
 from conclave.core.request.slow_log import BLOCKING_SECONDS_MAX, SlowLog
 from conclave.core.state.view import StateView
 from conclave.core.tokens.store import TokenRecord
@@ -39,19 +41,15 @@ T = TypeVar("T")
 READS_MAX: Final = 64
 SECONDS_MAX: Final = 0.01
 """A step ends at either limit, so that heartbeats stay on time. The other reads begin again in the next batch."""
-SMALL_BYTES: Final = 2048
-"""The records of such responses need no time limit."""
 _READ: Final = Operation.READ
 
 
-class Read(Struct):
-    """A request that changes nothing. It is also the `Audit` that keeps the data for its records.
+class Read(DeferredAudit):
+    """A request that changes nothing.
 
     Attributes:
         route: an earlier result of `Planner.route`, for the state with this `revision`.
-        is_counted: whether `dispatch` has applied the rate limits.
         is_confirmed: whether it has passed a read barrier.
-        is_audited: whether there were devices when it was served, at `began_ns`.
         own_audit: has its records instead, because they cannot join a batch.
     """
 
@@ -59,16 +57,12 @@ class Read(Struct):
     done: Done
     route: tuple[Plan, Request, StateView] | None = None
     revision: int = 0
-    is_counted: bool = False
     is_confirmed: bool = False
-    is_audited: bool = False
     began_ns: int = 0
     token: TokenRecord | None = None
-    describe: Describe | None = None
-    subject: Subject | None = None
-    denial: RequestError | None = None
     own_audit: RequestAudit | None = None
     plan: Plan | None = None
+    outcome: Outcome | None = None
 
     def route_in(self, root: StateView) -> tuple[Plan, Request, StateView] | None:
         """Return `route` with a newer view, if it still holds. The keys of a namespace come and go without an entry."""
@@ -77,15 +71,6 @@ class Read(Struct):
         is_same = old.transaction is root.transaction and self.revision == root.transaction.revision.number
         return (plan, routed, root.within(old.namespace)) if is_same and not old.namespace.seal_ids else None
 
-    def authorized(self, describe: Describe, token: TokenRecord | None) -> None:
-        self.describe = describe
-        if self.is_audited:
-            self.subject = describe(token)
-
-    def denied(self, describe: Callable[[], Subject], error: RequestError) -> None:
-        if self.is_audited:
-            self.subject, self.denial = describe(), error
-
 
 class Batch(Struct):
     """The reads of one iteration.
@@ -93,6 +78,7 @@ class Batch(Struct):
     Attributes:
         is_current: whether the read lease has held after the arrival of these reads, for the state of `view`.
         styles: of the audit devices, by their paths; None without any.
+        checked, performed: the reads that wait for the next step. A denied one already has its `outcome`.
         lines: two for each of `audited`.
         afterwards: the steps of reads that leave the batch.
     """
@@ -100,8 +86,8 @@ class Batch(Struct):
     view: StateView
     is_current: bool
     styles: Mapping[str, Style] | None
-    authorized: deque[Read] = field(default_factory=deque)
-    small: list[tuple[Read, Response]] = []
+    checked: deque[Read] = field(default_factory=deque)
+    performed: deque[Read] = field(default_factory=deque)
     lines: BatchLines = {}
     audited: list[tuple[Read, Outcome]] = []
     unaudited: list[tuple[Read, Outcome]] = []
@@ -140,6 +126,7 @@ class Reader(ABC):
         self._dispatch = dispatch
         self._waiting: deque[Read] = deque()
         self.waiting: Sized = self._waiting  # for admission
+        self._reads_max = READS_MAX  # fewer while reads are slow, so that few begin again
         self._is_scheduled = False
 
     def handle(self, request: Request, done: Done) -> None:
@@ -157,10 +144,11 @@ class Reader(ABC):
             self._schedule()
 
     def confirmed(self, reads: list[Read]) -> None:
-        """Serve reads that have passed a barrier, before any others."""
-        for read in reads:
+        """Serve reads that have passed a barrier, after earlier such reads and before any others."""
+        earlier = sum(1 for _ in takewhile(attrgetter("is_confirmed"), self._waiting))
+        for position, read in enumerate(reads, earlier):
             read.is_confirmed = True
-        self._waiting.extendleft(reversed(reads))
+            self._waiting.insert(position, read)
         self._schedule()
 
     def _schedule(self) -> None:
@@ -183,90 +171,84 @@ class Reader(ABC):
 
     def _fill(self, batch: Batch) -> None:
         first_step = self._authorize if self._pipeline.observer is None else self._observe
-        slow = self._step(first_step, self._waiting, batch) + self._step(self._perform, batch.authorized, batch)
-        for read in reversed(batch.authorized):
-            self._waiting.appendleft(Read(read.request, read.done, None, 0, read.is_counted, read.is_confirmed))
-        for read, response in batch.small:
-            try:
-                batch.add(read, response, read.began_ns)
-            except Exception as error:  # noqa: BLE001  # the edge of a request: the others go on
-                batch.leave(self._fail, read, error)
-        for request, seconds in slow:  # This takes a new view, for which a worker's mirror may start again.
-            self._slow_log.ended(request, self._slow_log.now() - seconds)
+        self._step(first_step, self._waiting, batch)
+        self._step(self._perform, batch.checked, batch)
+        self._step(self._format, batch.performed, batch)
+        left, served = batch.performed + batch.checked, len(batch.audited) + len(batch.unaudited)
+        self._reads_max = max(1, served) if left else min(READS_MAX, 2 * self._reads_max)
+        for read in reversed(left):
+            self._waiting.appendleft(Read(read.request, read.done, is_confirmed=read.is_confirmed))
+        self._pacer.read_count += served
 
-    def _step(
-        self, step: Callable[[Read, Batch], None], reads: deque[Read], batch: Batch
-    ) -> list[tuple[Request, float]]:
-        """Take reads through one step; return the one that has blocked the event loop, if any, with its seconds."""
+    def _step(self, step: Callable[[Read, Batch], None], reads: deque[Read], batch: Batch) -> None:
         now = self._slow_log.now
         first = began = now()
-        for _ in range(min(len(reads), READS_MAX)):
-            step(read := reads.popleft(), batch)
-            if (ended := now()) - first > SECONDS_MAX:
-                return [(read.request, ended - began)] if ended - began > BLOCKING_SECONDS_MAX else []
-            began = ended
-        return []
+        for _ in range(min(len(reads), self._reads_max)):
+            try:
+                step(read := reads.popleft(), batch)
+            except Exception as error:  # noqa: BLE001  # the edge of a request: the others go on
+                batch.leave(self._fail, read, error)
+            if (ended := now()) - began > BLOCKING_SECONDS_MAX:  # The log takes a view, which may outdate this one.
+                batch.leave(lambda it, took: self._slow_log.ended(it.request, now() - took), read, ended - began)
+            if (began := ended) - first > SECONDS_MAX:
+                break
 
     def _observe(self, read: Read, batch: Batch) -> None:
         assert self._pipeline.observer is not None, "the caller has checked that"
-        self._pipeline.observer.run(lambda *_: self._authorize(read, batch), read.request, read.done)
+
+        def serve(*_: object) -> None:
+            try:
+                self._authorize(read, batch)
+            except Exception as error:  # noqa: BLE001  # as in `_step`, but within its trace
+                batch.leave(self._fail, read, error)
+
+        self._pipeline.observer.run(serve, read.request, read.done)
 
     def _authorize(self, read: Read, batch: Batch) -> None:
         pipeline, request = self._pipeline, read.request
-        try:
-            route = (read.route and read.route_in(batch.view)) or pipeline.planner.route(request, batch.view)
-            plan, routed, view = route
-            is_other = plan.writes or plan.is_local or plan.is_loading or (plan.rejection and not self.has_all_routes)
-            if is_other or (
-                pipeline.rate_limiter.has_limits and not read.is_counted and pipeline.is_limited(plan, routed, view)
-            ):
-                batch.afterwards.append(partial(self._dispatch, request, read.done))
-                return
-            read.route = route
-            if not (batch.is_current or read.is_confirmed):
-                read.revision = view.transaction.revision.number
-                batch.unconfirmed.append(read)
-                return
-            read.plan, read.is_audited, read.began_ns = plan, batch.styles is not None, view.now_ns - view.ahead_ns
-            self._pacer.read_count += 1
-            if plan.may_have_effects or len(request.body) > LARGE_BODY_BYTES:
-                read.own_audit = self._own_audit()
-            try:
-                read.token = pipeline.authorize(plan, routed, view, read.own_audit or read)
-            except RequestError as error:
-                forget_frames(error)
-                self._finish(read, error, batch)
-                return
-        except Exception as error:  # noqa: BLE001  # the edge of a request: the others go on
-            batch.leave(self._fail, read, error)
+        read.route = (read.route and read.route_in(batch.view)) or pipeline.planner.route(request, batch.view)
+        plan, routed, view = read.route
+        is_other = plan.writes or plan.is_local or plan.is_loading or (plan.rejection and not self.has_all_routes)
+        may_count = pipeline.rate_limiter.has_limits and not request.is_counted
+        if is_other or (may_count and pipeline.is_limited(plan, routed, view)):
+            batch.afterwards.append(partial(self._dispatch, request, read.done))
             return
+        if not (batch.is_current or read.is_confirmed):
+            read.revision = view.transaction.revision.number
+            batch.unconfirmed.append(read)
+            return
+        read.plan, read.is_audited, read.began_ns = plan, batch.styles is not None, view.now_ns - view.ahead_ns
+        if plan.may_have_effects or len(request.body) > LARGE_BODY_BYTES:
+            read.own_audit = self._own_audit()
+        try:
+            read.token = pipeline.authorize(plan, routed, view, read.own_audit or read)
+        except RequestError as error:
+            forget_frames(error)
+            read.outcome = error
         if read.own_audit is None and pipeline.observer is None:
-            batch.authorized.append(read)
+            batch.checked.append(read)
         else:  # It has a record or a span now, so it must not begin again.
             self._perform(read, batch)
 
     def _perform(self, read: Read, batch: Batch) -> None:
-        assert read.route is not None, "it was authorized"
+        assert read.route is not None, "it was planned"
         plan, request, view = read.route
-        result: Outcome | Later
         try:
-            try:
-                result = self._pipeline.perform(plan, request, view, read.token)
-            except RequestError as error:
-                forget_frames(error)
-                result = error
-            if read.own_audit is None and _is_small(result) and not request.body:
-                batch.small.append((read, result))
-            else:
-                self._finish(read, result, batch)
-        except Exception as error:  # noqa: BLE001  # the edge of a request: the others go on
-            batch.leave(self._fail, read, error)
-
-    def _finish(self, read: Read, result: Outcome | Later, batch: Batch) -> None:
-        if read.own_audit is None and fits_batch(result, read):
+            result = self._pipeline.perform(plan, request, view, read.token) if read.outcome is None else read.outcome
+        except RequestError as error:
+            forget_frames(error)
+            result = error
+        if read.own_audit is not None or not fits_batch(result, read):
+            batch.leave(self._finish_alone, read, result)
+        elif read.subject is None or request.body or self._pipeline.observer is not None:
             batch.add(read, result, read.began_ns)
         else:
-            batch.leave(self._finish_alone, read, result)
+            read.outcome = result
+            batch.performed.append(read)
+
+    def _format(self, read: Read, batch: Batch) -> None:
+        assert read.outcome is not None, "it was performed"
+        batch.add(read, read.outcome, read.began_ns)
 
     def _end(self, batch: Batch) -> None:
         if batch.unconfirmed:
@@ -303,12 +285,6 @@ class Reader(ABC):
     @abstractmethod
     def _fail(self, read: Read, error: Exception) -> None:
         """Take over a read that needs the leader, or has failed unexpectedly."""
-
-
-def _is_small(result: Outcome | Later) -> TypeGuard[Response]:
-    if not isinstance(result, Response) or result.download is not None:
-        return False
-    return isinstance(result.data, Raw) and memoryview(result.data).nbytes <= SMALL_BYTES
 
 
 def fits_batch(result: Outcome | Later, read: Read) -> TypeGuard[Outcome]:

@@ -9,6 +9,7 @@ from collections.abc import Callable
 from types import MappingProxyType
 from typing import Protocol, TypeAlias
 
+from msgspec import Struct
 from typing_extensions import override
 
 from conclave.core.audit.broker import AuditBroker, Lines
@@ -32,6 +33,24 @@ class Audit(Protocol):
 
     def denied(self, describe: Callable[[], Subject], error: RequestError) -> None:
         """Record a request whose token was denied, and its response."""
+
+
+class DeferredAudit(Struct, kw_only=True):
+    """The `Audit` of a read or a prepared write. Its handler has no effect, so both records can follow it."""
+
+    is_audited: bool = False
+    describe: Describe | None = None
+    subject: Subject | None = None
+    denial: RequestError | None = None
+
+    def authorized(self, describe: Describe, token: TokenRecord | None) -> None:
+        self.describe = describe
+        if self.is_audited:
+            self.subject = describe(token)
+
+    def denied(self, describe: Callable[[], Subject], error: RequestError) -> None:
+        if self.is_audited:
+            self.subject, self.denial = describe(), error
 
 
 class RequestAudit(Audit):

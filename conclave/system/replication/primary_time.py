@@ -45,6 +45,10 @@ class _Received(Struct, frozen=True, array_like=True):
     age_ns: int = 0
     age_ns_min: int = 0
 
+    def is_plausible(self, view: StateView) -> bool:
+        """Tell whether the primary's steps can be pauses. Otherwise its entries have arrived too soon."""
+        return recorded_lead_ns(view, self.offset) <= self.age_ns_min + SLEWED_NS_MAX
+
 
 def receive_time(view: StateView, barrier: Barrier, records: Mapping[bytes, bytes | None], time_ns: int) -> None:
     """Note a time that the primary has reached, and its offset if the encrypted records include it. None is a deletion."""
@@ -59,8 +63,9 @@ def receive_time(view: StateView, barrier: Barrier, records: Mapping[bytes, byte
     if old is not None:
         step_ns = max(0, recorded_ahead_ns(old.offset) - recorded_ahead_ns(offset))
         age_ns_min = min(age_ns, old.age_ns_min + step_ns)
-    store_fixed(view, OFFSET_KEY, _Received(offset, age_ns, age_ns_min))
-    align_steps(view, offset, time_ns)
+    store_fixed(view, OFFSET_KEY, received := _Received(offset, age_ns, age_ns_min))
+    if received.is_plausible(view):
+        align_steps(view, offset, time_ns)
 
 
 def forget_earlier_ages(view: StateView) -> None:
@@ -72,7 +77,8 @@ def forget_earlier_ages(view: StateView) -> None:
 def leave_primary(view: StateView) -> None:
     """Align the steps since the last segment, and forget the primary's offset."""
     if received := read_fixed(view, OFFSET_KEY, _Received):
-        align_steps(view, received.offset, read_progress(view).time_ns)
+        if received.is_plausible(view):
+            align_steps(view, received.offset, read_progress(view).time_ns)
         store_fixed(view, OFFSET_KEY, None)
 
 
@@ -80,9 +86,8 @@ def rewind_ns(view: StateView) -> int:
     """Return how much time a rewind may take back; 0 for a difference that adjusts itself."""
     if (received := read_fixed(view, OFFSET_KEY, _Received)) is None:
         return 0
-    lead_ns = recorded_lead_ns(view, received.offset)
-    is_confirmed = SLEWED_NS_MAX < lead_ns <= received.age_ns_min + SLEWED_NS_MAX
-    return min(lead_ns, received.age_ns_min) if is_confirmed and received.age_ns_min > SLEWED_NS_MAX else 0
+    lead_ns = min(recorded_lead_ns(view, received.offset), received.age_ns_min)
+    return lead_ns if lead_ns > SLEWED_NS_MAX and received.is_plausible(view) else 0
 
 
 def adopt_time(view: StateView, time_ns: int) -> bool:

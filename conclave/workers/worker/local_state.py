@@ -7,10 +7,10 @@ from typing import Final
 
 from conclave.cluster.clock_steps import STEP_NS_MIN
 from conclave.cluster.clocks import TOLERANCE_NS
+from conclave.core.audit.records import Style
 from conclave.core.prepared.messages import rules_id
 from conclave.core.prepared.preparer import Basis
 from conclave.core.request.authorization import NeedsLeader
-from conclave.core.request.deferred_audit import Recorder
 from conclave.core.request.pipeline import Pipeline
 from conclave.core.state.http_settings import HttpRules
 from conclave.core.state.view import Limits, StateView
@@ -58,7 +58,7 @@ class LocalState:
         self.audit_files = audit_files
         self.generation = 0
         self.barrier: Barrier | None = None
-        self.recorder: Recorder | None = None
+        self.styles: dict[str, Style] | None = None
         self.http_rules = HttpRules()
         self.rate_limits = pipeline.rate_limiter
         self.has_read_lease = self.is_leading = False
@@ -101,7 +101,7 @@ class LocalState:
     def basis(self) -> Basis:
         """Return the same state for a prepared write; raises like `view`."""
         view = self.view()
-        return Basis(self.mirror.overlay, view.barrier, view.now_ns, self._rules_id, self.recorder)
+        return Basis(self.mirror.overlay, view.barrier, view.now_ns, self._rules_id, self.styles)
 
     def follow(self) -> bool:
         """Apply new entries; return whether the state is that of the main process."""
@@ -124,9 +124,7 @@ class LocalState:
         if lifetimes != (pipeline.limits.default_lease_ttl_seconds, pipeline.limits.max_lease_ttl_seconds):
             pipeline.limits = Limits(*lifetimes)
             pipeline.caches.clear()  # plans hold the effective lifetimes of their mount
-        self.recorder = (
-            Recorder({each.path: each.style() for each in rules.audit_devices}) if rules.audit_devices else None
-        )
+        self.styles = {each.path: each.style() for each in rules.audit_devices} or None
         self.audit_files.use(rules.audit_devices, self.barrier)
         self._rules_id = b"" if self.barrier is None else rules_id(self.barrier, pipeline.limits, rules.audit_devices)
         self.rate_limits.apply(rules.rate_limits)

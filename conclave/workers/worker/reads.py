@@ -59,7 +59,7 @@ class WorkerReads(Reader):
         except Exception:  # noqa: BLE001  # `dispatch` meets it again, and relays each read.
             return None
         self._version = local.generation, local.mirror.resets
-        return Batch(view, local.has_read_lease, None if local.recorder is None else local.recorder.styles)
+        return Batch(view, local.has_read_lease, local.styles)
 
     @override
     def _confirm(self, reads: list[Read]) -> None:

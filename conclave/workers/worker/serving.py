@@ -17,6 +17,7 @@ from typing import Any, Final
 
 from msgspec import structs
 
+from conclave.core.audit.large_records import LARGE_BODY_BYTES
 from conclave.core.context.plans import Plan
 from conclave.core.prepared.prefetch import Prefetcher
 from conclave.core.prepared.preparer import Preparer
@@ -138,7 +139,7 @@ class Serving:
             or plan.is_local
             or request.arrived_sealed
             or (routed is not request and self._is_for_main(routed))
-            or (request.body and local.recorder is not None and local.recorder.is_too_large(request))
+            or (local.styles is not None and len(request.body) > LARGE_BODY_BYTES)
             or (plan.writes and not self._prepares(plan, request))
         ):
             self.relay(request, done)
@@ -150,9 +151,7 @@ class Serving:
             write = partial(self.attempt, self._write, request, done)
             self.pacer.defer(write, is_costly=plan.is_costly)
         else:
-            self._reads.add(
-                Read(request, done, (plan, routed, view), view.transaction.revision.number, is_counted=True)
-            )
+            self._reads.add(Read(request, done, (plan, routed, view), view.transaction.revision.number))
 
     # -- rate limits --
 

@@ -7,7 +7,7 @@ A release empties the table.
 from typing import Final
 
 from conclave.cluster.features import Feature
-from tests.repo.stored_types.rules import Change, Gated, Harmless
+from tests.repo.stored_types.rules import Change, Gated, Harmless, Renamed
 
 _LOGIN_GUARD: Final = Harmless(
     "It is stored only in a login that waits for its second factor. An older leader finishes that login with the checks "
@@ -22,6 +22,7 @@ _SWITCHOVER: Final = Harmless("Without it, a promotion counts as unplanned, and 
 _STEPS: Final = Harmless("An older member ends lifetimes by the cluster's time alone, with or without it.")
 
 CHANGES: Final[dict[str, Change]] = {
+    "core.prepared.messages:RecordPair": Renamed("core.request.deferred_audit:RecordPair"),
     "core.state.clock:_Offset.steps": _STEPS,
     "core.state.clock:_Offset.unconfirmed_ns": _STEPS,
     "core.state.clock:_Offset.unaccepted_ns": _STEPS,

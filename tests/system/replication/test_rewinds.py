@@ -248,6 +248,22 @@ async def test_aligned_steps_keep_their_length_and_revoke_nothing_more(their_off
 
 
 @on_loop
+async def test_a_wrong_clock_of_the_primary_does_not_hide_a_pause_of_the_secondary(tmp_path):
+    async with paired(tmp_path) as (first, second):
+        old, new = (Node(World(), each.fake) for each in (first, second))
+        step(old, DAY)
+        tokens = [await old.token(), await old.token(3 * HOUR)]
+        await asyncio.sleep(5)
+        await new.wait(20)
+        step(new, 2 * HOUR)
+        await new.wait(0)
+
+        await second.write(PROMOTE, {})
+
+        assert [await new.ttl(each) for each in tokens] == pytest.approx([None, HOUR], abs=25)
+
+
+@on_loop
 async def test_a_failing_rewind_is_not_repeated_at_once_and_allows_a_forced_promotion(tmp_path):
     async with paired(tmp_path) as (first, second):
         old, new = (Node(World(), each.fake) for each in (first, second))

@@ -137,7 +137,10 @@ class Preparer:
         # A revocation by prefix compares times, so a lease must not be older than a revocation that precedes it in the log.
         view.area(AREA_TOKENS).recall(REVOKED_PREFIXES, RevokedPrefixes)
         audit = DeferredAudit(is_audited=styles is not None)
-        response, login = pipeline.prepare(plan, request, view, audit, self._runtime, self._completion)
+        try:
+            response, login = pipeline.prepare(plan, request, view, audit, self._runtime, self._completion)
+        finally:
+            audit.denial = None  # It refers to this frame. The leader denies the request again, and records that.
         seconds = time.perf_counter() - began_seconds
         changes = view.transaction.write_set(now_ns) or WriteSet(now_ns)
         began_ns, ended_ns = view.wall_ns, view.wall_ns + int(seconds * 1e9)

@@ -174,7 +174,8 @@ class Reader(ABC):
         self._step(first_step, self._waiting, batch)
         self._step(self._perform, batch.checked, batch)
         self._step(self._format, batch.performed, batch)
-        left, served = batch.performed + batch.checked, len(batch.audited) + len(batch.unaudited)
+        left = batch.performed + batch.checked
+        served = len(batch.audited) + len(batch.unaudited) + len(batch.afterwards)
         self._reads_max = max(1, served) if left else min(READS_MAX, 2 * self._reads_max)
         for read in reversed(left):
             self._waiting.appendleft(Read(read.request, read.done, is_confirmed=read.is_confirmed))

@@ -14,6 +14,7 @@ from conclave.core.state.clock import (
     SLEWED_NS_MAX,
     adopt_offset,
     align_steps,
+    postpone_steps,
     recorded_ahead_ns,
     recorded_lead_ns,
 )
@@ -49,6 +50,13 @@ class _Received(Struct, frozen=True, array_like=True):
         """Tell whether the primary's steps can be pauses. Otherwise its entries have arrived too soon."""
         return recorded_lead_ns(view, self.offset) <= self.age_ns_min + SLEWED_NS_MAX
 
+    def place_steps(self, view: StateView, time_ns: int) -> None:
+        """Decide which lifetimes this cluster's steps shorten. In doubt they shorten all, but revoke nothing."""
+        if self.is_plausible(view):
+            align_steps(view, self.offset, time_ns)
+        else:
+            postpone_steps(view, time_ns)
+
 
 def receive_time(view: StateView, barrier: Barrier, records: Mapping[bytes, bytes | None], time_ns: int) -> None:
     """Note a time that the primary has reached, and its offset if the encrypted records include it. None is a deletion."""
@@ -64,8 +72,7 @@ def receive_time(view: StateView, barrier: Barrier, records: Mapping[bytes, byte
         step_ns = max(0, recorded_ahead_ns(old.offset) - recorded_ahead_ns(offset))
         age_ns_min = min(age_ns, old.age_ns_min + step_ns)
     store_fixed(view, OFFSET_KEY, received := _Received(offset, age_ns, age_ns_min))
-    if received.is_plausible(view):
-        align_steps(view, offset, time_ns)
+    received.place_steps(view, time_ns)
 
 
 def forget_earlier_ages(view: StateView) -> None:
@@ -77,8 +84,7 @@ def forget_earlier_ages(view: StateView) -> None:
 def leave_primary(view: StateView) -> None:
     """Align the steps since the last segment, and forget the primary's offset."""
     if received := read_fixed(view, OFFSET_KEY, _Received):
-        if received.is_plausible(view):
-            align_steps(view, received.offset, read_progress(view).time_ns)
+        received.place_steps(view, read_progress(view).time_ns)
         store_fixed(view, OFFSET_KEY, None)
 
 

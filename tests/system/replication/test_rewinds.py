@@ -257,10 +257,13 @@ async def test_a_wrong_clock_of_the_primary_does_not_hide_a_pause_of_the_seconda
         await new.wait(20)
         step(new, 2 * HOUR)
         await new.wait(0)
+        await old.wait(30)
+        tokens.append(await old.token())
+        await asyncio.sleep(5)
 
         await second.write(PROMOTE, {})
 
-        assert [await new.ttl(each) for each in tokens] == pytest.approx([None, HOUR], abs=25)
+        assert [await new.ttl(each) for each in tokens] == pytest.approx([None, HOUR, None], abs=35)
 
 
 @on_loop

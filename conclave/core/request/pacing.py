@@ -2,7 +2,7 @@
 
 Writing clients send in bursts, because one commit releases all their responses. If a burst ran in one iteration of the
 event loop, reads would wait for all of it, and followers and workers would be idle. So each iteration executes a slice
-of about a millisecond. A certificate takes several times as long as other writes, so such writes have their own queue,
+of a few milliseconds. A certificate takes several times as long as other writes, so such writes have their own queue,
 with smaller slices. Beside many reads, that queue rests after each burst. The next burst is larger then, and needs
 fewer commits.
 
@@ -14,7 +14,9 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final
 
-SLICE_WRITES: Final = 6
+FIRST_WRITES: Final = 3
+"""So many of a burst start at once. The others run together once all are received, which takes less processor time."""
+SLICE_WRITES: Final = 10
 """The writes of one iteration; beside reads, an iteration has one more for each read."""
 SLICE_COSTLY_WRITES: Final = 1
 """With more, commits and the writes of workers wait longer, and cores become idle."""
@@ -48,9 +50,9 @@ class Pacer:
 
     def __init__(self) -> None:
         self.read_count = 0
-        self.forwarded = _Queue(self, SLICE_WRITES_MAX)
-        self._usual = _Queue(self, SLICE_WRITES)
-        self._costly = _Queue(self, SLICE_COSTLY_WRITES, rests=True)
+        self.forwarded = _Queue(self, SLICE_WRITES_MAX, SLICE_WRITES_MAX)
+        self._usual = _Queue(self, FIRST_WRITES, SLICE_WRITES)
+        self._costly = _Queue(self, SLICE_COSTLY_WRITES, SLICE_COSTLY_WRITES, rests=True)
 
     def admit(self, *, is_costly: bool) -> bool:
         """Count a write for this iteration's slice; return False if it has to be deferred."""
@@ -72,13 +74,13 @@ class _Queue:
 
     Args:
         pacer: counts the reads.
-        writes: of one slice.
+        first_writes, writes: of the first slice of a burst, and of each later one.
         rests: whether reads cause a rest after a burst, instead of larger slices.
     """
 
-    def __init__(self, pacer: Pacer, writes: int, *, rests: bool = False) -> None:
+    def __init__(self, pacer: Pacer, first_writes: int, writes: int, *, rests: bool = False) -> None:
         self._pacer = pacer
-        self._writes, self._rests = writes, rests
+        self._first_writes, self._writes, self._rests = first_writes, writes, rests
         self._waiting: deque[Callable[[], None]] = deque()
         self._left: int | None = None  # of the current slice
         self._counted = self._burst_slices = self._burst_reads = 0
@@ -86,7 +88,8 @@ class _Queue:
     def admit(self) -> bool:
         if self._left is None:
             self._counted = max(self._counted, self._pacer.read_count - 1)  # most reads are from earlier iterations
-            self._left = self._begin_slice()
+            self._begin_slice()
+            self._left = self._first_writes
         if self._waiting or not self._left:
             return False
         self._left -= 1

@@ -51,7 +51,7 @@ async def sizes_of_slices(count, *, is_costly, reads_per_turn=0):
 )
 @on_loop
 async def test_a_burst_runs_in_slices_and_in_order(is_costly, reads, size):
-    sizes = await sizes_of_slices(4 * size, is_costly=is_costly, reads_per_turn=reads)
+    sizes = await sizes_of_slices(3 * size, is_costly=is_costly, reads_per_turn=reads)
 
     assert sizes[0] <= sizes[1] == sizes[2] == size
 

@@ -175,7 +175,7 @@ class Reader(ABC):
         self._step(self._perform, batch.checked, batch)
         self._step(self._format, batch.performed, batch)
         left = batch.performed + batch.checked
-        served = len(batch.audited) + len(batch.unaudited) + len(batch.afterwards)
+        served = len(batch.audited) + len(batch.unaudited)
         self._reads_max = max(1, served) if left else min(READS_MAX, 2 * self._reads_max)
         for read in reversed(left):
             self._waiting.appendleft(Read(read.request, read.done, is_confirmed=read.is_confirmed))
@@ -240,6 +240,7 @@ class Reader(ABC):
             forget_frames(error)
             result = error
         if read.own_audit is not None or not fits_batch(result, read):
+            self._pacer.read_count += 1
             batch.leave(self._finish_alone, read, result)
         elif read.subject is None or request.body or self._pipeline.observer is not None:
             batch.add(read, result, read.began_ns)

@@ -194,13 +194,6 @@ def align_steps(view: StateView, record: bytes | None, time_ns: int) -> None:
         view.root.area(AREA_CLUSTER).put(ACCEPTED, new)
 
 
-def postpone_steps(view: StateView, time_ns: int) -> None:
-    """Let the steps that revoke nothing shorten all lifetimes up to `time_ns`, too."""
-    if length_ns := (own := _accepted(view)).unaccepted_ns:
-        steps = extended(shortened(own.steps, length_ns), max(view.now_ns, time_ns + 1), length_ns)
-        view.root.area(AREA_CLUSTER).put(ACCEPTED, _Offset(own.ahead_ns, steps, own.unconfirmed_ns, length_ns))
-
-
 def recorded_lead_ns(view: StateView, record: bytes | None) -> int:
     """Return how far this cluster's time is ahead of another's, by their records `ACCEPTED`."""
     own = _accepted(view)

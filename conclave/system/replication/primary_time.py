@@ -14,12 +14,11 @@ from conclave.core.state.clock import (
     SLEWED_NS_MAX,
     adopt_offset,
     align_steps,
-    postpone_steps,
     recorded_ahead_ns,
     recorded_lead_ns,
 )
 from conclave.core.state.local_records import cluster_key, read_fixed, replication_key, store_fixed
-from conclave.core.state.view import StateView
+from conclave.core.state.view import AREA_CLUSTER, StateView
 from conclave.formats.durations import NANOSECONDS
 from conclave.storage.barrier.cipher import Barrier
 from conclave.storage.barrier.tree import value_in
@@ -40,22 +39,20 @@ class _Received(Struct, frozen=True, array_like=True):
         offset: the primary's record `ACCEPTED`.
         age_ns: of its last entry, when that arrived.
         age_ns_min: the least of these ages, plus the primary's later steps.
+        trusted: the last plausible offset before that one; without any, this cluster's own.
     """
 
     offset: bytes | None
     age_ns: int = 0
     age_ns_min: int = 0
+    trusted: bytes | None = None
 
     def is_plausible(self, view: StateView) -> bool:
         """Tell whether the primary's steps can be pauses. Otherwise its entries have arrived too soon."""
         return recorded_lead_ns(view, self.offset) <= self.age_ns_min + SLEWED_NS_MAX
 
-    def place_steps(self, view: StateView, time_ns: int) -> None:
-        """Decide which lifetimes this cluster's steps shorten. In doubt they shorten all, but revoke nothing."""
-        if self.is_plausible(view):
-            align_steps(view, self.offset, time_ns)
-        else:
-            postpone_steps(view, time_ns)
+    def trusted_in(self, view: StateView) -> bytes | None:
+        return self.offset if self.is_plausible(view) else self.trusted
 
 
 def receive_time(view: StateView, barrier: Barrier, records: Mapping[bytes, bytes | None], time_ns: int) -> None:
@@ -71,20 +68,21 @@ def receive_time(view: StateView, barrier: Barrier, records: Mapping[bytes, byte
     if old is not None:
         step_ns = max(0, recorded_ahead_ns(old.offset) - recorded_ahead_ns(offset))
         age_ns_min = min(age_ns, old.age_ns_min + step_ns)
-    store_fixed(view, OFFSET_KEY, received := _Received(offset, age_ns, age_ns_min))
-    received.place_steps(view, time_ns)
+    trusted = view.root.area(AREA_CLUSTER).get(ACCEPTED) if old is None else old.trusted_in(view)
+    store_fixed(view, OFFSET_KEY, received := _Received(offset, age_ns, age_ns_min, trusted))
+    align_steps(view, received.trusted_in(view), time_ns)
 
 
 def forget_earlier_ages(view: StateView) -> None:
     """Judge by the last entry alone, because this cluster's time may have jumped forward since the others."""
     if received := read_fixed(view, OFFSET_KEY, _Received):
-        store_fixed(view, OFFSET_KEY, _Received(received.offset, received.age_ns, received.age_ns))
+        store_fixed(view, OFFSET_KEY, _Received(received.offset, received.age_ns, received.age_ns, received.trusted))
 
 
 def leave_primary(view: StateView) -> None:
     """Align the steps since the last segment, and forget the primary's offset."""
     if received := read_fixed(view, OFFSET_KEY, _Received):
-        received.place_steps(view, read_progress(view).time_ns)
+        align_steps(view, received.trusted_in(view), read_progress(view).time_ns)
         store_fixed(view, OFFSET_KEY, None)
 
 
@@ -101,7 +99,7 @@ def adopt_time(view: StateView, time_ns: int) -> bool:
     received = read_fixed(view, OFFSET_KEY, _Received)
     if received is None or not adopt_offset(view, received.offset, time_ns):
         return False
-    store_fixed(view, OFFSET_KEY, _Received(received.offset))
+    store_fixed(view, OFFSET_KEY, _Received(received.offset, trusted=received.offset))
     return True
 
 

@@ -8,6 +8,7 @@ import pytest
 from conclave.core.request.pacing import (
     BACKLOG_PER_WRITE,
     BUSY_READS,
+    FIRST_WRITES,
     ITEM_NS,
     PATIENCE_NS,
     READING_NS,
@@ -53,7 +54,7 @@ async def sizes_of_slices(count, *, is_costly, reads_per_turn=0):
 async def test_a_burst_runs_in_slices_and_in_order(is_costly, reads, size):
     sizes = await sizes_of_slices(3 * size, is_costly=is_costly, reads_per_turn=reads)
 
-    assert sizes[0] <= sizes[1] == sizes[2] == size
+    assert sizes[:3] == [min(size, FIRST_WRITES), size, size]
 
 
 @on_loop

@@ -248,7 +248,25 @@ async def test_aligned_steps_keep_their_length_and_revoke_nothing_more(their_off
 
 
 @on_loop
-async def test_a_wrong_clock_of_the_primary_does_not_hide_a_pause_of_the_secondary(tmp_path):
+async def test_a_wrong_clock_of_the_primary_does_not_repeat_an_old_pause(tmp_path):
+    async with paired(tmp_path) as (first, second):
+        old, new = (Node(World(), each.fake) for each in (first, second))
+        for node in (old, new):
+            step(node, DAY)
+            await node.wait(0)
+        await asyncio.sleep(5)
+        step(old, DAY + 120)
+        token = await old.token()
+        await asyncio.sleep(5)
+
+        await second.write(PROMOTE, {})
+
+        assert await new.ttl(token) == pytest.approx(HOUR, abs=2)
+
+
+@pytest.mark.parametrize("resets", [0, 1])
+@on_loop
+async def test_a_wrong_clock_of_the_primary_does_not_hide_a_pause_of_the_secondary(tmp_path, resets):
     async with paired(tmp_path) as (first, second):
         old, new = (Node(World(), each.fake) for each in (first, second))
         step(old, DAY)
@@ -257,6 +275,8 @@ async def test_a_wrong_clock_of_the_primary_does_not_hide_a_pause_of_the_seconda
         await new.wait(20)
         step(new, 2 * HOUR)
         await new.wait(0)
+        for _ in range(resets):
+            await second.write("sys/clock/reset", {"revoke_expired": True})
         await old.wait(30)
         tokens.append(await old.token())
         await asyncio.sleep(5)

@@ -47,12 +47,12 @@ class _Received(Struct, frozen=True, array_like=True):
     age_ns_min: int = 0
     trusted: bytes | None = None
 
-    def is_plausible(self, view: StateView) -> bool:
-        """Tell whether the primary's steps can be pauses. Otherwise its entries have arrived too soon."""
-        return recorded_lead_ns(view, self.offset) <= self.age_ns_min + SLEWED_NS_MAX
+    def is_plausible(self, view: StateView, offset: bytes | None) -> bool:
+        """Tell whether the steps of an offset can be pauses. Otherwise the primary's entries have arrived too soon."""
+        return recorded_lead_ns(view, offset) <= self.age_ns_min + SLEWED_NS_MAX
 
-    def trusted_in(self, view: StateView) -> bytes | None:
-        return self.offset if self.is_plausible(view) else self.trusted
+    def trusted_in(self, view: StateView, otherwise: bytes | None = None) -> bytes | None:
+        return next((each for each in (self.offset, self.trusted) if self.is_plausible(view, each)), otherwise)
 
 
 def receive_time(view: StateView, barrier: Barrier, records: Mapping[bytes, bytes | None], time_ns: int) -> None:
@@ -68,9 +68,10 @@ def receive_time(view: StateView, barrier: Barrier, records: Mapping[bytes, byte
     if old is not None:
         step_ns = max(0, recorded_ahead_ns(old.offset) - recorded_ahead_ns(offset))
         age_ns_min = min(age_ns, old.age_ns_min + step_ns)
-    trusted = view.root.area(AREA_CLUSTER).get(ACCEPTED) if old is None else old.trusted_in(view)
+    own = view.root.area(AREA_CLUSTER).get(ACCEPTED)
+    trusted = own if old is None else old.trusted_in(view, own)
     store_fixed(view, OFFSET_KEY, received := _Received(offset, age_ns, age_ns_min, trusted))
-    align_steps(view, received.trusted_in(view), time_ns)
+    align_steps(view, received.trusted_in(view, own), time_ns)
 
 
 def forget_earlier_ages(view: StateView) -> None:
@@ -91,7 +92,7 @@ def rewind_ns(view: StateView) -> int:
     if (received := read_fixed(view, OFFSET_KEY, _Received)) is None:
         return 0
     lead_ns = min(recorded_lead_ns(view, received.offset), received.age_ns_min)
-    return lead_ns if lead_ns > SLEWED_NS_MAX and received.is_plausible(view) else 0
+    return lead_ns if lead_ns > SLEWED_NS_MAX and received.is_plausible(view, received.offset) else 0
 
 
 def adopt_time(view: StateView, time_ns: int) -> bool:

@@ -264,12 +264,17 @@ async def test_a_wrong_clock_of_the_primary_does_not_repeat_an_old_pause(tmp_pat
         assert await new.ttl(token) == pytest.approx(HOUR, abs=2)
 
 
-@pytest.mark.parametrize("resets", [0, 1])
+@pytest.mark.parametrize(("resets", "common_step"), [(0, 0), (1, 0), (0, DAY)])
 @on_loop
-async def test_a_wrong_clock_of_the_primary_does_not_hide_a_pause_of_the_secondary(tmp_path, resets):
+async def test_a_wrong_clock_of_the_primary_does_not_hide_a_pause_of_the_secondary(tmp_path, resets, common_step):
     async with paired(tmp_path) as (first, second):
         old, new = (Node(World(), each.fake) for each in (first, second))
         step(old, DAY)
+        for seconds in (common_step, common_step, 0):
+            step(new, seconds)
+            await new.wait(0)
+            await old.token()
+            await asyncio.sleep(5)
         tokens = [await old.token(), await old.token(3 * HOUR)]
         await asyncio.sleep(5)
         await new.wait(20)

@@ -18,7 +18,7 @@ from conclave.core.state.clock import (
     recorded_lead_ns,
 )
 from conclave.core.state.local_records import cluster_key, read_fixed, replication_key, store_fixed
-from conclave.core.state.view import AREA_CLUSTER, StateView
+from conclave.core.state.view import StateView
 from conclave.formats.durations import NANOSECONDS
 from conclave.storage.barrier.cipher import Barrier
 from conclave.storage.barrier.tree import value_in
@@ -39,20 +39,16 @@ class _Received(Struct, frozen=True, array_like=True):
         offset: the primary's record `ACCEPTED`.
         age_ns: of its last entry, when that arrived.
         age_ns_min: the least of these ages, plus the primary's later steps.
-        trusted: the last plausible offset before that one; without any, this cluster's own.
     """
 
     offset: bytes | None
     age_ns: int = 0
     age_ns_min: int = 0
-    trusted: bytes | None = None
 
-    def is_plausible(self, view: StateView, offset: bytes | None) -> bool:
-        """Tell whether the steps of an offset can be pauses. Otherwise the primary's entries have arrived too soon."""
-        return recorded_lead_ns(view, offset) <= self.age_ns_min + SLEWED_NS_MAX
-
-    def trusted_in(self, view: StateView, otherwise: bytes | None = None) -> bytes | None:
-        return next((each for each in (self.offset, self.trusted) if self.is_plausible(view, each)), otherwise)
+    @property
+    def lead_ns_max(self) -> int:
+        """If the offsets differ by more, some steps of the primary were no pauses: its entries have arrived too soon."""
+        return self.age_ns_min + SLEWED_NS_MAX
 
 
 def receive_time(view: StateView, barrier: Barrier, records: Mapping[bytes, bytes | None], time_ns: int) -> None:
@@ -68,22 +64,20 @@ def receive_time(view: StateView, barrier: Barrier, records: Mapping[bytes, byte
     if old is not None:
         step_ns = max(0, recorded_ahead_ns(old.offset) - recorded_ahead_ns(offset))
         age_ns_min = min(age_ns, old.age_ns_min + step_ns)
-    own = view.root.area(AREA_CLUSTER).get(ACCEPTED)
-    trusted = own if old is None else old.trusted_in(view, own)
-    store_fixed(view, OFFSET_KEY, received := _Received(offset, age_ns, age_ns_min, trusted))
-    align_steps(view, received.trusted_in(view, own), time_ns)
+    store_fixed(view, OFFSET_KEY, received := _Received(offset, age_ns, age_ns_min))
+    align_steps(view, offset, time_ns, received.lead_ns_max)
 
 
 def forget_earlier_ages(view: StateView) -> None:
     """Judge by the last entry alone, because this cluster's time may have jumped forward since the others."""
     if received := read_fixed(view, OFFSET_KEY, _Received):
-        store_fixed(view, OFFSET_KEY, _Received(received.offset, received.age_ns, received.age_ns, received.trusted))
+        store_fixed(view, OFFSET_KEY, _Received(received.offset, received.age_ns, received.age_ns))
 
 
 def leave_primary(view: StateView) -> None:
     """Align the steps since the last segment, and forget the primary's offset."""
     if received := read_fixed(view, OFFSET_KEY, _Received):
-        align_steps(view, received.trusted_in(view), read_progress(view).time_ns)
+        align_steps(view, received.offset, read_progress(view).time_ns, received.lead_ns_max)
         store_fixed(view, OFFSET_KEY, None)
 
 
@@ -91,8 +85,9 @@ def rewind_ns(view: StateView) -> int:
     """Return how much time a rewind may take back; 0 for a difference that adjusts itself."""
     if (received := read_fixed(view, OFFSET_KEY, _Received)) is None:
         return 0
-    lead_ns = min(recorded_lead_ns(view, received.offset), received.age_ns_min)
-    return lead_ns if lead_ns > SLEWED_NS_MAX and received.is_plausible(view, received.offset) else 0
+    lead_ns = recorded_lead_ns(view, received.offset)
+    back_ns = min(lead_ns, received.age_ns_min)
+    return back_ns if back_ns > SLEWED_NS_MAX and lead_ns <= received.lead_ns_max else 0
 
 
 def adopt_time(view: StateView, time_ns: int) -> bool:
@@ -100,7 +95,7 @@ def adopt_time(view: StateView, time_ns: int) -> bool:
     received = read_fixed(view, OFFSET_KEY, _Received)
     if received is None or not adopt_offset(view, received.offset, time_ns):
         return False
-    store_fixed(view, OFFSET_KEY, _Received(received.offset, trusted=received.offset))
+    store_fixed(view, OFFSET_KEY, _Received(received.offset))
     return True
 
 

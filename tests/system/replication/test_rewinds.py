@@ -233,6 +233,10 @@ async def test_a_step_that_arrives_sooner_than_its_length_is_no_pause(tmp_path):
         ((-10, ()), ((0, 10),), 0),
         ((-10, ((1, 30), (2, 10))), ((2, 10),), 0),
         ((-15, ((1, 10), (2, 5))), ((1, 10),), 0),
+        ((0, ((1, 10), (2, 10**12)), 10**12 + 10), ((1, 10),), 0),
+        ((0, ((1, 10**12), (2, 10)), 10**12 + 10), ((2, 10),), 0),
+        ((0, ((1, 10**12),), 10**12), ((2**62 + 1, 10),), 10),
+        ((-(10**12), ((1, 10**12),)), ((5, 10),), 0),
         ((-4, ((1, 4),)), ((1, 4), (2**62 + 1, 6)), 6),
     ],
 )
@@ -242,7 +246,7 @@ async def test_aligned_steps_keep_their_length_and_revoke_nothing_more(their_off
         area = (view := fake.view()).area(AREA_CLUSTER)
         area.put(ACCEPTED, _Offset(-10, ((5, 10),)))
 
-        align_steps(view, msgpack.encode(their_offset), 2**62)
+        align_steps(view, msgpack.encode(their_offset), 2**62, 5)
 
         assert area.get(ACCEPTED, _Offset) == _Offset(-10, steps, 0, unaccepted)
 
@@ -264,13 +268,13 @@ async def test_a_wrong_clock_of_the_primary_does_not_repeat_an_old_pause(tmp_pat
         assert await new.ttl(token) == pytest.approx(HOUR, abs=2)
 
 
-@pytest.mark.parametrize(("resets", "common_step"), [(0, 0), (1, 0), (0, DAY)])
+@pytest.mark.parametrize(("resets", "own_steps"), [(0, ()), (1, ()), (0, (DAY, DAY)), (0, (DAY, DAY, 0))])
 @on_loop
-async def test_a_wrong_clock_of_the_primary_does_not_hide_a_pause_of_the_secondary(tmp_path, resets, common_step):
+async def test_a_wrong_clock_of_the_primary_does_not_hide_a_pause_of_the_secondary(tmp_path, resets, own_steps):
     async with paired(tmp_path) as (first, second):
         old, new = (Node(World(), each.fake) for each in (first, second))
         step(old, DAY)
-        for seconds in (common_step, common_step, 0):
+        for seconds in own_steps:
             step(new, seconds)
             await new.wait(0)
             await old.token()

@@ -3,6 +3,7 @@
 A lifetime that began before a step ends earlier by its length. No stored lifetime changes, so a correction undoes that.
 """
 
+from collections.abc import Iterable
 from typing import Final, TypeAlias
 
 Steps: TypeAlias = tuple[tuple[int, int], ...]
@@ -10,6 +11,8 @@ Steps: TypeAlias = tuple[tuple[int, int], ...]
 
 STEP_NS_MIN: Final = 10**9
 """A smaller change of the wall clock is no step: lifetimes are whole seconds."""
+WRONG_SHARE: Final = 10
+"""A step that is too long by less than this part was a pause nevertheless."""
 STEPS_MAX: Final = 64
 """Beyond this number, the oldest step counts as part of the next one."""
 
@@ -59,3 +62,9 @@ def newest(steps: Steps, length_ns: int) -> Steps:
     """Return the newest part of the steps. If they are too short, it begins with one that shortens no lifetime."""
     surplus_ns = length_since_ns(steps, -1) - length_ns
     return shortened(steps[::-1], surplus_ns)[::-1] if surplus_ns >= 0 else ((0, -surplus_ns), *steps)
+
+
+def likeliest_wrong(steps: Iterable[tuple[int, int]], excess_ns: int) -> tuple[int, int] | None:
+    """Return the step that best explains why all together are too long, if any; of equal ones, the oldest."""
+    possible = [step for step in steps if step[1] < WRONG_SHARE * excess_ns]
+    return min(possible, key=lambda step: abs(step[1] - excess_ns), default=None)

@@ -25,6 +25,7 @@ from conclave.cluster.clock_steps import (
     corrected,
     extended,
     length_since_ns,
+    likeliest_wrong,
     newest,
     shortened,
     uncorrected_ns,
@@ -178,22 +179,19 @@ def adopt_offset(view: StateView, record: bytes | None, time_ns: int) -> bool:
     return is_behind
 
 
-def align_steps(view: StateView, record: bytes | None, time_ns: int, lead_ns_max: int) -> None:
+def align_steps(view: StateView, record: bytes | None, time_ns: int, age_ns: int) -> None:
     """Move the steps to those of another cluster, whose lifetimes this one has received up to `time_ns`.
 
     Their total length stays. What only this cluster's time has missed shortens all those lifetimes, but revokes nothing.
-    Unconfirmed steps that put the other cluster more than `lead_ns_max` behind are wrong clocks, and do not count.
+    The other cluster is at most `age_ns` behind. Steps beyond that were wrong clocks, and do not count.
     """
     if not (own := _accepted(view)).steps:
         return
     total_ns, ahead_ns = length_since_ns(own.steps, -1), recorded_lead_ns(view, record)
-    theirs = _decoded(record)
-    kept, confirmed = list(theirs.steps), len(shortened(theirs.steps, theirs.unconfirmed_ns))
-    while ahead_ns > lead_ns_max:
-        if len(kept) == confirmed:
-            return
-        fitting = [at for at in range(confirmed, len(kept)) if abs(kept[at][1] - ahead_ns) <= SLEWED_NS_MAX]
-        ahead_ns -= kept.pop(max(fitting, default=-1))[1]
+    kept = list(_decoded(record).steps)
+    while (excess_ns := ahead_ns - age_ns) > SLEWED_NS_MAX and (wrong := likeliest_wrong(kept, excess_ns)):
+        kept.remove(wrong)
+        ahead_ns -= wrong[1]
     steps = shortened(tuple(kept), ahead_ns)
     if only_own_ns := max(0, min(total_ns, -ahead_ns)):
         steps = extended(steps, max(view.now_ns, time_ns + 1), only_own_ns)

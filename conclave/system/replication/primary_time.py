@@ -45,11 +45,6 @@ class _Received(Struct, frozen=True, array_like=True):
     age_ns: int = 0
     age_ns_min: int = 0
 
-    @property
-    def lead_ns_max(self) -> int:
-        """If the offsets differ by more, some steps of the primary were no pauses: its entries have arrived too soon."""
-        return self.age_ns_min + SLEWED_NS_MAX
-
 
 def receive_time(view: StateView, barrier: Barrier, records: Mapping[bytes, bytes | None], time_ns: int) -> None:
     """Note a time that the primary has reached, and its offset if the encrypted records include it. None is a deletion."""
@@ -64,8 +59,8 @@ def receive_time(view: StateView, barrier: Barrier, records: Mapping[bytes, byte
     if old is not None:
         step_ns = max(0, recorded_ahead_ns(old.offset) - recorded_ahead_ns(offset))
         age_ns_min = min(age_ns, old.age_ns_min + step_ns)
-    store_fixed(view, OFFSET_KEY, received := _Received(offset, age_ns, age_ns_min))
-    align_steps(view, offset, time_ns, received.lead_ns_max)
+    store_fixed(view, OFFSET_KEY, _Received(offset, age_ns, age_ns_min))
+    align_steps(view, offset, time_ns, age_ns_min)
 
 
 def forget_earlier_ages(view: StateView) -> None:
@@ -77,7 +72,7 @@ def forget_earlier_ages(view: StateView) -> None:
 def leave_primary(view: StateView) -> None:
     """Align the steps since the last segment, and forget the primary's offset."""
     if received := read_fixed(view, OFFSET_KEY, _Received):
-        align_steps(view, received.offset, read_progress(view).time_ns, received.lead_ns_max)
+        align_steps(view, received.offset, read_progress(view).time_ns, received.age_ns_min)
         store_fixed(view, OFFSET_KEY, None)
 
 
@@ -87,7 +82,7 @@ def rewind_ns(view: StateView) -> int:
         return 0
     lead_ns = recorded_lead_ns(view, received.offset)
     back_ns = min(lead_ns, received.age_ns_min)
-    return back_ns if back_ns > SLEWED_NS_MAX and lead_ns <= received.lead_ns_max else 0
+    return back_ns if back_ns > SLEWED_NS_MAX and lead_ns <= back_ns + SLEWED_NS_MAX else 0
 
 
 def adopt_time(view: StateView, time_ns: int) -> bool:

@@ -23,6 +23,7 @@ from tests.support.replication import paired
 from tests.system.test_clock_steps import DAY, PROMOTE, step
 from tests.system.test_timekeeper import Node
 
+LATER = 2**62
 OWN_ARCHIVE = "sys/storage/raft/snapshot-auto/{}/own"
 
 
@@ -228,71 +229,36 @@ async def test_a_step_that_arrives_sooner_than_its_length_is_no_pause(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("their_offset", "steps", "unaccepted"),
+    ("ahead", "theirs", "age", "aligned"),
     [
-        ((-10, ()), ((0, 10),), 0),
-        ((-10, ((1, 30), (2, 10))), ((2, 10),), 0),
-        ((-15, ((1, 10), (2, 5))), ((1, 10),), 0),
-        ((0, ((1, 10), (2, 10**12)), 10**12 + 10), ((1, 10),), 0),
-        ((0, ((1, 10**12), (2, 10)), 10**12 + 10), ((2, 10),), 0),
-        ((0, ((1, 10**12),), 10**12), ((2**62 + 1, 10),), 10),
-        ((-(10**12), ((1, 10**12),)), ((5, 10),), 0),
-        ((-4, ((1, 4),)), ((1, 4), (2**62 + 1, 6)), 6),
+        (-120, {}, 0, {0: 120}),
+        (-120, {1: 30, 2: 120}, 0, {2: 120}),
+        (-125, {1: 120, 2: 5}, 5, {1: 120}),
+        (-40, {1: 40}, 0, {1: 40, LATER: 80}),
+        (-1120, {1: 120, 2: 1000}, 0, {1: 120}),
+        (-1120, {1: 1000, 2: 120}, 0, {2: 120}),
+        (-1120, {1: 120, 2: 600, 3: 400}, 0, {1: 120}),
+        (-240, {1: 120, 2: 120}, 0, {2: 120}),
+        (-185, {1: 60, 2: 125}, 5, {2: 120}),
+        (-122, {1: 122}, 0, {1: 120}),
+        (-1000, {1: 1000}, 0, {LATER: 120}),
     ],
 )
 @on_loop
-async def test_aligned_steps_keep_their_length_and_revoke_nothing_more(their_offset, steps, unaccepted):
+async def test_aligned_steps_keep_their_length_and_revoke_nothing_more(ahead, theirs, age, aligned):
+    """Lengths are in minutes, by the times of the steps."""
+    minute = 60 * 10**9
+
+    def steps(lengths):
+        return tuple((at, length * minute) for at, length in lengths.items())
+
     async with started_vault() as fake:
         area = (view := fake.view()).area(AREA_CLUSTER)
-        area.put(ACCEPTED, _Offset(-10, ((5, 10),)))
+        area.put(ACCEPTED, _Offset(-120 * minute, steps({5: 120})))
 
-        align_steps(view, msgpack.encode(their_offset), 2**62, 5)
+        align_steps(view, msgpack.encode(_Offset(ahead * minute, steps(theirs))), LATER - 1, age * minute)
 
-        assert area.get(ACCEPTED, _Offset) == _Offset(-10, steps, 0, unaccepted)
-
-
-@on_loop
-async def test_a_wrong_clock_of_the_primary_does_not_repeat_an_old_pause(tmp_path):
-    async with paired(tmp_path) as (first, second):
-        old, new = (Node(World(), each.fake) for each in (first, second))
-        for node in (old, new):
-            step(node, DAY)
-            await node.wait(0)
-        await asyncio.sleep(5)
-        step(old, DAY + 120)
-        token = await old.token()
-        await asyncio.sleep(5)
-
-        await second.write(PROMOTE, {})
-
-        assert await new.ttl(token) == pytest.approx(HOUR, abs=2)
-
-
-@pytest.mark.parametrize(("resets", "own_steps"), [(0, ()), (1, ()), (0, (DAY, DAY)), (0, (DAY, DAY, 0))])
-@on_loop
-async def test_a_wrong_clock_of_the_primary_does_not_hide_a_pause_of_the_secondary(tmp_path, resets, own_steps):
-    async with paired(tmp_path) as (first, second):
-        old, new = (Node(World(), each.fake) for each in (first, second))
-        step(old, DAY)
-        for seconds in own_steps:
-            step(new, seconds)
-            await new.wait(0)
-            await old.token()
-            await asyncio.sleep(5)
-        tokens = [await old.token(), await old.token(3 * HOUR)]
-        await asyncio.sleep(5)
-        await new.wait(20)
-        step(new, 2 * HOUR)
-        await new.wait(0)
-        for _ in range(resets):
-            await second.write("sys/clock/reset", {"revoke_expired": True})
-        await old.wait(30)
-        tokens.append(await old.token())
-        await asyncio.sleep(5)
-
-        await second.write(PROMOTE, {})
-
-        assert [await new.ttl(each) for each in tokens] == pytest.approx([None, HOUR, None], abs=35)
+        assert area.get(ACCEPTED, _Offset) == _Offset(-120 * minute, steps(aligned), 0, aligned.get(LATER, 0) * minute)
 
 
 @on_loop

@@ -11,8 +11,8 @@ Steps: TypeAlias = tuple[tuple[int, int], ...]
 
 STEP_NS_MIN: Final = 10**9
 """A smaller change of the wall clock is no step: lifetimes are whole seconds."""
-WRONG_SHARE: Final = 10
-"""A step that is too long by less than this part was a pause nevertheless."""
+ERROR_NS_MAX: Final = 300 * 10**9
+"""A long step that exceeds a pause by no more than this is still that pause."""
 STEPS_MAX: Final = 64
 """Beyond this number, the oldest step counts as part of the next one."""
 
@@ -66,5 +66,5 @@ def newest(steps: Steps, length_ns: int) -> Steps:
 
 def likeliest_wrong(steps: Iterable[tuple[int, int]], excess_ns: int) -> tuple[int, int] | None:
     """Return the step that best explains why all together are too long, if any; of equal ones, the oldest."""
-    possible = [step for step in steps if step[1] < WRONG_SHARE * excess_ns]
+    possible = [step for step in steps if excess_ns > ERROR_NS_MAX or step[1] < 2 * excess_ns]
     return min(possible, key=lambda step: abs(step[1] - excess_ns), default=None)

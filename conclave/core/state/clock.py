@@ -20,6 +20,7 @@ from typing import Final
 from msgspec import Struct, msgpack
 
 from conclave.cluster.clock_steps import (
+    ERROR_NS_MAX,
     STEP_NS_MIN,
     Steps,
     corrected,
@@ -183,15 +184,19 @@ def align_steps(view: StateView, record: bytes | None, time_ns: int, age_ns: int
     """Move the steps to those of another cluster, whose lifetimes this one has received up to `time_ns`.
 
     Their total length stays. What only this cluster's time has missed shortens all those lifetimes, but revokes nothing.
-    The other cluster is at most `age_ns` behind. Steps beyond that were wrong clocks, and do not count.
+    The other cluster is at most `age_ns` behind. Unconfirmed steps beyond that were wrong clocks, and do not count.
+    If they do not explain the difference, nothing moves.
     """
     if not (own := _accepted(view)).steps:
         return
     total_ns, ahead_ns = length_since_ns(own.steps, -1), recorded_lead_ns(view, record)
-    kept = list(_decoded(record).steps)
-    while (excess_ns := ahead_ns - age_ns) > SLEWED_NS_MAX and (wrong := likeliest_wrong(kept, excess_ns)):
+    theirs = _decoded(record)
+    kept, confirmed = list(theirs.steps), len(shortened(theirs.steps, theirs.unconfirmed_ns))
+    while (excess_ns := ahead_ns - age_ns) > SLEWED_NS_MAX and (wrong := likeliest_wrong(kept[confirmed:], excess_ns)):
         kept.remove(wrong)
         ahead_ns -= wrong[1]
+    if excess_ns > ERROR_NS_MAX:
+        return
     steps = shortened(tuple(kept), ahead_ns)
     if only_own_ns := max(0, min(total_ns, -ahead_ns)):
         steps = extended(steps, max(view.now_ns, time_ns + 1), only_own_ns)

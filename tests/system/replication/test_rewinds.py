@@ -23,7 +23,7 @@ from tests.support.replication import paired
 from tests.system.test_clock_steps import DAY, PROMOTE, step
 from tests.system.test_timekeeper import Node
 
-LATER = 2**62
+CONFIRMED, LATER = 10, 2**62
 OWN_ARCHIVE = "sys/storage/raft/snapshot-auto/{}/own"
 
 
@@ -241,6 +241,11 @@ async def test_a_step_that_arrives_sooner_than_its_length_is_no_pause(tmp_path):
         (-240, {1: 120, 2: 120}, 0, {2: 120}),
         (-185, {1: 60, 2: 125}, 5, {2: 120}),
         (-122, {1: 122}, 0, {1: 120}),
+        (-220, {CONFIRMED: 120, 11: 50, 12: 50}, 0, {CONFIRMED: 120}),
+        (-240, {CONFIRMED: 60, 11: 180}, 0, {CONFIRMED: 60, LATER: 60}),
+        (-300, {CONFIRMED: 300}, 0, {5: 120}),
+        (-1000, {}, 0, {5: 120}),
+        (-130, {1: 130}, 0, {LATER: 120}),
         (-1000, {1: 1000}, 0, {LATER: 120}),
     ],
 )
@@ -256,9 +261,56 @@ async def test_aligned_steps_keep_their_length_and_revoke_nothing_more(ahead, th
         area = (view := fake.view()).area(AREA_CLUSTER)
         area.put(ACCEPTED, _Offset(-120 * minute, steps({5: 120})))
 
-        align_steps(view, msgpack.encode(_Offset(ahead * minute, steps(theirs))), LATER - 1, age * minute)
+        unconfirmed = sum(length for at, length in theirs.items() if at != CONFIRMED)
+        offset = _Offset((ahead + unconfirmed) * minute, steps(theirs), unconfirmed * minute)
+
+        align_steps(view, msgpack.encode(offset), LATER - 1, age * minute)
 
         assert area.get(ACCEPTED, _Offset) == _Offset(-120 * minute, steps(aligned), 0, aligned.get(LATER, 0) * minute)
+
+
+@on_loop
+async def test_a_wrong_clock_of_the_primary_does_not_repeat_an_old_pause(tmp_path):
+    async with paired(tmp_path) as (first, second):
+        old, new = (Node(World(), each.fake) for each in (first, second))
+        for node in (old, new):
+            step(node, DAY)
+            await node.wait(0)
+        await asyncio.sleep(5)
+        step(old, DAY + 120)
+        token = await old.token()
+        await asyncio.sleep(5)
+
+        await second.write(PROMOTE, {})
+
+        assert await new.ttl(token) == pytest.approx(HOUR, abs=2)
+
+
+@pytest.mark.parametrize(("resets", "own_steps"), [(0, ()), (1, ()), (0, (DAY, DAY)), (0, (DAY, DAY, 0))])
+@on_loop
+async def test_a_wrong_clock_of_the_primary_does_not_hide_a_pause_of_the_secondary(tmp_path, resets, own_steps):
+    async with paired(tmp_path) as (first, second):
+        old, new = (Node(World(), each.fake) for each in (first, second))
+        step(old, DAY)
+        for seconds in own_steps:
+            step(new, seconds)
+            await new.wait(0)
+            await old.token()
+            await asyncio.sleep(5)
+        tokens = [await old.token(), await old.token(3 * HOUR)]
+        await asyncio.sleep(5)
+        await new.wait(20)
+        step(new, 2 * HOUR)
+        await new.wait(0)
+        for _ in range(resets):
+            await second.write("sys/clock/reset", {"revoke_expired": True})
+        await old.wait(30)
+        tokens.append(await old.token())
+        await asyncio.sleep(5)
+
+        await second.write(PROMOTE, {})
+
+        assert [await new.ttl(each) for each in tokens] == pytest.approx([None, HOUR, None], abs=35)
 
 
 @on_loop

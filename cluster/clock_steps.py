@@ -3,7 +3,7 @@
 A lifetime that began before a step ends earlier by its length. No stored lifetime changes, so a correction undoes that.
 """
 
-from collections.abc import Iterable
+from collections.abc import Container, Sequence
 from typing import Final, TypeAlias
 
 Steps: TypeAlias = tuple[tuple[int, int], ...]
@@ -64,7 +64,12 @@ def newest(steps: Steps, length_ns: int) -> Steps:
     return shortened(steps[::-1], surplus_ns)[::-1] if surplus_ns >= 0 else ((0, -surplus_ns), *steps)
 
 
-def likeliest_wrong(steps: Iterable[tuple[int, int]], excess_ns: int) -> tuple[int, int] | None:
-    """Return the step that best explains why all together are too long, if any; of equal ones, the oldest."""
-    possible = [step for step in steps if excess_ns > ERROR_NS_MAX or step[1] < 2 * excess_ns]
+def likeliest_wrong(steps: Sequence[tuple[int, int]], excess_ns: int, shared: Container[int]) -> tuple[int, int] | None:
+    """Return the step that best explains why all together are too long, if any; of equal ones, the oldest.
+
+    A much longer step is no explanation if the excess is small, or if the step's time is among the `shared` ones.
+    """
+    possible = [it for it in steps if it[1] <= excess_ns + ERROR_NS_MAX]
+    if sum(length_ns for _, length_ns in possible) < excess_ns - ERROR_NS_MAX:
+        possible = [it for it in steps if it[1] < 2 * excess_ns or it[0] not in shared]
     return min(possible, key=lambda step: abs(step[1] - excess_ns), default=None)

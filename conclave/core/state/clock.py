@@ -192,7 +192,9 @@ def align_steps(view: StateView, record: bytes | None, time_ns: int, age_ns: int
     total_ns, ahead_ns = length_since_ns(own.steps, -1), recorded_lead_ns(view, record)
     theirs = _decoded(record)
     kept, confirmed = list(theirs.steps), len(shortened(theirs.steps, theirs.unconfirmed_ns))
-    while (excess_ns := ahead_ns - age_ns) > SLEWED_NS_MAX and (wrong := likeliest_wrong(kept[confirmed:], excess_ns)):
+    while (excess_ns := ahead_ns - age_ns) > SLEWED_NS_MAX:
+        if (wrong := likeliest_wrong(kept[confirmed:], excess_ns, dict(own.steps))) is None:
+            break
         kept.remove(wrong)
         ahead_ns -= wrong[1]
     if excess_ns > ERROR_NS_MAX:

@@ -3,7 +3,7 @@
 A lifetime that began before a step ends earlier by its length. No stored lifetime changes, so a correction undoes that.
 """
 
-from collections.abc import Container, Sequence
+from collections.abc import Container
 from typing import Final, TypeAlias
 
 Steps: TypeAlias = tuple[tuple[int, int], ...]
@@ -64,12 +64,18 @@ def newest(steps: Steps, length_ns: int) -> Steps:
     return shortened(steps[::-1], surplus_ns)[::-1] if surplus_ns >= 0 else ((0, -surplus_ns), *steps)
 
 
-def likeliest_wrong(steps: Sequence[tuple[int, int]], excess_ns: int, shared: Container[int]) -> tuple[int, int] | None:
-    """Return the step that best explains why all together are too long, if any; of equal ones, the oldest.
+def likeliest_wrong(steps: Steps, excess_ns: int, shared: Container[int]) -> Steps:
+    """Return the consecutive steps that best explain why all together are too long, if any; of equal ones, the oldest.
 
-    A much longer step is no explanation if the excess is small, or if the step's time is among the `shared` ones.
+    Much longer ones are no explanation if the excess is small, or if one of their times is among the `shared` ones.
     """
-    possible = [it for it in steps if it[1] <= excess_ns + ERROR_NS_MAX]
-    if sum(length_ns for _, length_ns in possible) < excess_ns - ERROR_NS_MAX:
-        possible = [it for it in steps if it[1] < 2 * excess_ns or it[0] not in shared]
-    return min(possible, key=lambda step: abs(step[1] - excess_ns), default=None)
+    found = []
+    for start in range(len(steps)):
+        total_ns, may_be_longer = 0, excess_ns > ERROR_NS_MAX
+        for end, (at_ns, length_ns) in enumerate(steps[start:], start + 1):
+            total_ns += length_ns
+            may_be_longer &= at_ns not in shared
+            if total_ns < 2 * excess_ns or may_be_longer:
+                found.append((abs(total_ns - excess_ns), start, end))
+    _, start, end = min(found, default=(0, 0, 0))
+    return steps[start:end]

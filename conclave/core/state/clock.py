@@ -193,10 +193,10 @@ def align_steps(view: StateView, record: bytes | None, time_ns: int, age_ns: int
     theirs = _decoded(record)
     kept, confirmed = list(theirs.steps), len(shortened(theirs.steps, theirs.unconfirmed_ns))
     while (excess_ns := ahead_ns - age_ns) > SLEWED_NS_MAX:
-        if (wrong := likeliest_wrong(kept[confirmed:], excess_ns, dict(own.steps))) is None:
+        if not (wrong := likeliest_wrong(tuple(kept[confirmed:]), excess_ns, dict(own.steps))):
             break
-        kept.remove(wrong)
-        ahead_ns -= wrong[1]
+        kept = [step for step in kept if step not in wrong]
+        ahead_ns -= length_since_ns(wrong, -1)
     if excess_ns > ERROR_NS_MAX:
         return
     steps = shortened(tuple(kept), ahead_ns)

@@ -4,6 +4,7 @@ A lifetime that began before a step ends earlier by its length. No stored lifeti
 """
 
 from collections.abc import Container
+from itertools import combinations
 from typing import Final, TypeAlias
 
 Steps: TypeAlias = tuple[tuple[int, int], ...]
@@ -13,6 +14,8 @@ STEP_NS_MIN: Final = 10**9
 """A smaller change of the wall clock is no step: lifetimes are whole seconds."""
 ERROR_NS_MAX: Final = 300 * 10**9
 """A long step that exceeds a pause by no more than this is still that pause."""
+COMPARED_STEPS_MAX: Final = 8
+"""Wrong steps are sought among so many of the newest."""
 STEPS_MAX: Final = 64
 """Beyond this number, the oldest step counts as part of the next one."""
 
@@ -65,17 +68,14 @@ def newest(steps: Steps, length_ns: int) -> Steps:
 
 
 def likeliest_wrong(steps: Steps, excess_ns: int, shared: Container[int]) -> Steps:
-    """Return the consecutive steps that best explain why all together are too long, if any; of equal ones, the oldest.
+    """Return the steps that best explain why all together are too long, if any; of equal ones, the fewest and oldest.
 
     Much longer ones are no explanation if the excess is small, or if one of their times is among the `shared` ones.
     """
     found = []
-    for start in range(len(steps)):
-        total_ns, may_be_longer = 0, excess_ns > ERROR_NS_MAX
-        for end, (at_ns, length_ns) in enumerate(steps[start:], start + 1):
-            total_ns += length_ns
-            may_be_longer &= at_ns not in shared
-            if total_ns < 2 * excess_ns or may_be_longer:
-                found.append((abs(total_ns - excess_ns), start, end))
-    _, start, end = min(found, default=(0, 0, 0))
-    return steps[start:end]
+    for count in range(1, COMPARED_STEPS_MAX + 1):
+        for chosen in combinations(steps[-COMPARED_STEPS_MAX:], count):
+            may_be_longer = excess_ns > ERROR_NS_MAX and not any(at_ns in shared for at_ns, _ in chosen)
+            if (total_ns := length_since_ns(chosen, -1)) < 2 * excess_ns or may_be_longer:
+                found.append((abs(total_ns - excess_ns), count, chosen))
+    return min(found)[-1] if found else ()

@@ -15,7 +15,7 @@ STEP_NS_MIN: Final = 10**9
 ERROR_NS_MAX: Final = 300 * 10**9
 """A long step that exceeds a pause by no more than this is still that pause."""
 COMPARED_STEPS_MAX: Final = 8
-"""Wrong steps are sought among so many of the newest."""
+"""Wrong steps are sought among so many of the longest."""
 STEPS_MAX: Final = 64
 """Beyond this number, the oldest step counts as part of the next one."""
 
@@ -72,9 +72,9 @@ def likeliest_wrong(steps: Steps, excess_ns: int, shared: Container[int]) -> Ste
 
     Much longer ones are no explanation if the excess is small, or if one of their times is among the `shared` ones.
     """
-    found = []
+    longest, found = sorted(sorted(steps, key=lambda step: step[1])[-COMPARED_STEPS_MAX:]), []
     for count in range(1, COMPARED_STEPS_MAX + 1):
-        for chosen in combinations(steps[-COMPARED_STEPS_MAX:], count):
+        for chosen in combinations(longest, count):
             may_be_longer = excess_ns > ERROR_NS_MAX and not any(at_ns in shared for at_ns, _ in chosen)
             if (total_ns := length_since_ns(chosen, -1)) < 2 * excess_ns or may_be_longer:
                 found.append((abs(total_ns - excess_ns), count, chosen))

@@ -204,7 +204,7 @@ class Policy(Struct, frozen=True, eq=False, dict=True, weakref=True):
     @cached_property
     def templates(self) -> tuple[str, ...]:
         """The paths with templates."""
-        return tuple([rule.path for rule in self.rules if "{{" in rule.path])
+        return tuple([rule.path for rule in self.rules if rule.is_templated])
 
     @property
     def control_groups(self) -> list[ControlGroup]:

@@ -25,7 +25,7 @@ Precedence: TypeAlias = tuple[int, bool, int, int, str]
 
 def is_pattern(path: str) -> bool:
     """Whether a rule's path has a wildcard."""
-    return path.endswith("*") or ("+" in path and has_segment_wildcard(path))
+    return path.endswith("*") or has_segment_wildcard(path)
 
 
 def has_segment_wildcard(path: str) -> bool:

@@ -3,8 +3,6 @@
 A lifetime that began before a step ends earlier by its length. No stored lifetime changes, so a correction undoes that.
 """
 
-from collections.abc import Container
-from itertools import combinations
 from typing import Final, TypeAlias
 
 Steps: TypeAlias = tuple[tuple[int, int], ...]
@@ -12,10 +10,6 @@ Steps: TypeAlias = tuple[tuple[int, int], ...]
 
 STEP_NS_MIN: Final = 10**9
 """A smaller change of the wall clock is no step: lifetimes are whole seconds."""
-ERROR_NS_MAX: Final = 300 * 10**9
-"""A long step that exceeds a pause by no more than this is still that pause."""
-COMPARED_STEPS_MAX: Final = 8
-"""Wrong steps are sought among so many of the longest."""
 STEPS_MAX: Final = 64
 """Beyond this number, the oldest step counts as part of the next one."""
 
@@ -67,15 +61,6 @@ def newest(steps: Steps, length_ns: int) -> Steps:
     return shortened(steps[::-1], surplus_ns)[::-1] if surplus_ns >= 0 else ((0, -surplus_ns), *steps)
 
 
-def likeliest_wrong(steps: Steps, excess_ns: int, shared: Container[int]) -> Steps:
-    """Return the steps that best explain why all together are too long, if any; of equal ones, the fewest and oldest.
-
-    Much longer ones are no explanation if the excess is small, or if one of their times is among the `shared` ones.
-    """
-    longest, found = sorted(sorted(steps, key=lambda step: step[1])[-COMPARED_STEPS_MAX:]), []
-    for count in range(1, COMPARED_STEPS_MAX + 1):
-        for chosen in combinations(longest, count):
-            may_be_longer = excess_ns > ERROR_NS_MAX and not any(at_ns in shared for at_ns, _ in chosen)
-            if (total_ns := length_since_ns(chosen, -1)) < 2 * excess_ns or may_be_longer:
-                found.append((abs(total_ns - excess_ns), count, chosen))
-    return min(found)[-1] if found else ()
+def resized(steps: Steps, by_ns: int, now_ns: int) -> Steps:
+    """Return the steps with a new one, or without their newest part if `by_ns` is negative."""
+    return extended(steps, now_ns, by_ns) if by_ns > 0 else shortened(steps, -by_ns)

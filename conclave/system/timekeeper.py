@@ -32,12 +32,14 @@ from conclave.core.state.clock import (
     stored_offset_ns,
     stored_steps,
     unconfirmed_ns,
+    undecided_ns,
     unrecorded_ns,
 )
 from conclave.core.state.state_machine import ProposalResult, result_of
 from conclave.formats.durations import NANOSECONDS
 from conclave.sdk.errors import Unavailable
 from conclave.storage.errors import StorageError
+from conclave.system.replication.primary_time import UNDECIDED
 from conclave.system.time_file import TimeFile
 
 log = logging.getLogger(__name__)
@@ -79,7 +81,7 @@ class Timekeeper:
         self._file = TimeFile(directory) if directory else None
         clock.served_ns = self._file.read_ns() if self._file else 0
         self._clocks = node.replica.clocks
-        self._accepted_ns = self._unconfirmed_ns = 0
+        self._accepted_ns = self._unconfirmed_ns = self._undecided_ns = 0
         self._steps: Steps = ()
         self._set_at_ns = 0  # when the wall clock was last set, by the steady clock
         self._is_in_doubt = False
@@ -129,6 +131,7 @@ class Timekeeper:
                 view = node.view(node.keys, node.store.reading())
                 self._accept(stored_offset_ns(view, ACCEPTED))
                 self._steps, self._unconfirmed_ns = stored_steps(view), unconfirmed_ns(view)
+                self._undecided_ns = undecided_ns(view)
         if was_set := self._gate.take_step():
             self._set_at_ns = clocks.steady_ns()
         began_ns, found = clocks.steady_ns(), clocks.compare()
@@ -209,9 +212,12 @@ class Timekeeper:
     def _time_fault(self, found: Comparison) -> str:
         if not found.has_majority:
             return DISPUTED
+        if self._node.keys is None:
+            return ""
         shift_ns = self._node.store.ahead_ns - self._accepted_ns
-        is_shifted = self._node.keys is not None and abs(shift_ns) > SLEWED_NS_MAX
-        return (SHIFTED if shift_ns > 0 else STEPPED) if is_shifted else ""
+        if shift_ns > SLEWED_NS_MAX:
+            return SHIFTED
+        return UNDECIDED if self._undecided_ns else STEPPED if -shift_ns > SLEWED_NS_MAX else ""
 
     def _report(self, check: Check, message: str) -> None:
         health, now_ns = self._node.health, self._clocks.steady_ns()

@@ -154,7 +154,7 @@ async def test_early_expiry_stops_a_switchover_before_the_demotion(run, tmp_path
     async with paired(tmp_path) as both:
         run.edits["west", "status"] = {"early_expiry_seconds": 86_400}
 
-        assert "revoke tokens and leases early" in (await run(both, f"switchover -ignore-checks {WEST}")).err
+        assert "end tokens and leases early" in (await run(both, f"switchover -ignore-checks {WEST}")).err
         assert run.changes == []
 
 

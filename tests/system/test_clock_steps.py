@@ -29,6 +29,7 @@ from tests.system.snapshot_files import pieces_of, restore, saved
 from tests.system.test_timekeeper import Node, move, restart, single
 
 DAY = 24 * HOUR
+RESET = "sys/clock/reset"
 PROMOTE = "sys/replication/dr/secondary/promote"
 OWN_ARCHIVE = "sys/storage/raft/snapshot-auto/{}/own"
 KINDS = pytest.mark.parametrize("kind", ["service", "batch"])
@@ -386,6 +387,7 @@ async def test_switchovers_after_a_pause_keep_each_lifetime(
 
         for node, sites in ((new, (first, second)), (old, (second, first))):
             await switch_over(*sites)
+            await sites[1].write(RESET, {} if resets else {"primary_paused": True})
             await node.wait(0)
             assert [await node.ttl(each) for each in tokens] == pytest.approx([None, HOUR, HOUR, HOUR], abs=1)
 
@@ -411,7 +413,7 @@ async def test_a_secondary_takes_the_time_after_a_pause_but_not_for_a_wrong_or_o
         await asyncio.sleep(2)
 
         assert (second.fake.overlay.swapped_at > swapped_at) == loads
-        assert (await second.status())["early_expiry_seconds"] == 0
+        assert (await second.status())["early_expiry_seconds"] == DAY * loads
         assert data_of(await second.fake.read(OWN_ARCHIVE.format("status")))["state"] == "running"
         assert read_archives(second.fake.view())["own"].abandoned_ns <= second.fake.store.now_ns()
 
@@ -428,6 +430,7 @@ async def test_a_promotion_without_the_archive_keeps_each_lifetime(tmp_path: Pat
             status, rejected = await second.status(), await second.fake.write(PROMOTE, {})
         with mock.patch.object(follower.Follower, "catch_up", side_effect=ObjectStoreError("gone")):
             promoted: Any = await second.fake.write(PROMOTE, {"force": True})
+        await second.write(RESET, {"primary_paused": True})
 
         assert (status["early_expiry_seconds"], len(status["differences"])) == (DAY, 1)
         assert "cannot promote without force=true" in str(rejected)

@@ -71,9 +71,14 @@ def accepted_until_ns(view: StateView, term: int, granted_ns: int = UNBOUNDED_NS
         return UNBOUNDED_NS
     until_ns = bounds.until_ns.get(_id_of(key), 0)
     if until_ns > view.now_ns and view.ahead_ns:
-        later = (each.install_time_ns for number, each in view.barrier.keyring.terms.items() if number > term)
-        until_ns -= max(0, missed_ns(view, min(later, default=view.now_ns)) - missed_ns(view, granted_ns))
+        until_ns -= max(0, missed_ns(view, replaced_ns(view, term)) - missed_ns(view, granted_ns))
     return max(0, until_ns)
+
+
+def replaced_ns(view: StateView, term: int) -> int:
+    """Return when the next key term began, or `UNBOUNDED_NS`."""
+    later = (each.install_time_ns for number, each in view.barrier.keyring.terms.items() if number > term)
+    return min(later, default=UNBOUNDED_NS)
 
 
 def earlier_until_ns(view: StateView, active: int) -> int:

@@ -17,17 +17,16 @@ Only another cluster's state can bring an earlier time, together with all lifeti
 from collections.abc import Callable
 from typing import Final
 
-from msgspec import Struct, msgpack
+from msgspec import Struct, msgpack, structs
 
 from conclave.cluster.clock_steps import (
-    ERROR_NS_MAX,
     STEP_NS_MIN,
     Steps,
     corrected,
     extended,
     length_since_ns,
-    likeliest_wrong,
     newest,
+    resized,
     shortened,
     uncorrected_ns,
 )
@@ -63,6 +62,26 @@ class _Offset(Struct, array_like=True, frozen=True):
     unconfirmed_ns: int = 0  # the newest part of the steps: since the last reset, so a correction undoes it
     unaccepted_ns: int = 0  # the newest part of the steps that revokes nothing
     knows_steps: bool = False  # only in `NOTIFIED`: its writer records steps
+    received_ns: int = 0  # earlier lifetimes come from a primary; only with the following
+    if_paused: Steps = ()  # replaces the steps until then, if that primary's unconfirmed steps were pauses
+
+    @property
+    def recorded_ahead_ns(self) -> int:
+        return self.ahead_ns - self.unconfirmed_ns
+
+    @property
+    def started_ahead_ns(self) -> int:
+        """The offset before all steps, if that is positive."""
+        return max(0, self.recorded_ahead_ns + length_since_ns(self.steps, -1))
+
+    @property
+    def lenient_steps(self) -> Steps:
+        """The steps with `if_paused` in place."""
+        if not self.if_paused:
+            return self.steps
+        later = tuple(step for step in self.steps if step[0] > self.received_ns)
+        change_ns = length_since_ns(self.steps, -1) - length_since_ns(self.if_paused + later, -1)
+        return resized(self.if_paused, change_ns, self.received_ns) + later
 
 
 class _Gaps(Struct, array_like=True, frozen=True):
@@ -117,9 +136,35 @@ def steps_of(view: StateView) -> Steps:
 
 def accepted_steps(view: StateView) -> Steps:
     """Return the steps by which leases are revoked; none while the wall clock has gone back since they were accepted."""
-    if not (steps := steps_of(view)) or shift_ns(view) > SLEWED_NS_MAX:
+    if not steps_of(view) or shift_ns(view) > SLEWED_NS_MAX:
         return ()
-    return shortened(steps, _accepted(view).unaccepted_ns)
+    own = _accepted(view)
+    return shortened(own.lenient_steps, own.unaccepted_ns)
+
+
+def undecided_ns(view: StateView) -> int:
+    """Return how much too early tokens are rejected if the primary has paused; 0 for a difference that adjusts itself."""
+    if not view.ahead_ns or not (own := _accepted(view)).if_paused:
+        return 0
+    lenient = own.lenient_steps
+    early_ns = max((length_since_ns(own.steps, at) - length_since_ns(lenient, at) for at, _ in lenient), default=0)
+    return early_ns if early_ns > SLEWED_NS_MAX else 0
+
+
+def decide_pause(view: StateView, *, has_paused: bool) -> None:
+    """Declare whether the unconfirmed steps of the former primary were pauses."""
+    old = _accepted(view)
+    _store_steps(view, old.lenient_steps if has_paused else old.steps, received_ns=0, if_paused=())
+
+
+def _store_steps(view: StateView, steps: Steps, **fields: int | Steps) -> None:
+    """Change the record `ACCEPTED`."""
+    old = _accepted(view)
+    new = structs.replace(old, steps=steps, **fields)
+    if not steps or new.lenient_steps == steps:
+        new = structs.replace(new, received_ns=0, if_paused=())
+    if new != old or not steps:  # A reset always leaves a record.
+        view.root.area(AREA_CLUSTER).put(ACCEPTED, new)
 
 
 def missed_ns(view: StateView, since_ns: int) -> int:
@@ -141,17 +186,19 @@ def unrecorded_ns(ahead_ns: int, accepted_ns: int, recorded_ns: int) -> int:
 
 def note_step(view: StateView) -> None:
     """Record a step forward of the majority's wall clock, or its correction."""
-    old, area = _accepted(view), view.root.area(AREA_CLUSTER)
+    old = _accepted(view)
     if change_ns := unrecorded_ns(view.ahead_ns, old.ahead_ns, old.unconfirmed_ns):
         if change_ns > 0:
             steps = extended(old.steps, 0 if _is_inherited(view, change_ns) else view.now_ns, change_ns)
         else:
             steps = corrected(old.steps, -change_ns, old.unconfirmed_ns)
-        new = _Offset(old.ahead_ns, steps, old.unconfirmed_ns + change_ns, old.unaccepted_ns + change_ns)
-        if new == _Offset():
-            area.delete(ACCEPTED)  # A restore takes the snapshot's record only if there is none.
-        else:
-            area.put(ACCEPTED, new)
+        _store_steps(
+            view, steps, unconfirmed_ns=old.unconfirmed_ns + change_ns, unaccepted_ns=old.unaccepted_ns + change_ns
+        )
+        if _accepted(view) == _Offset():
+            view.root.area(AREA_CLUSTER).delete(
+                ACCEPTED
+            )  # A restore takes the snapshot's record only if there is none.
 
 
 def _is_inherited(view: StateView, step_ns: int) -> bool:
@@ -167,7 +214,9 @@ def accept_clocks(view: StateView, *, revokes: bool = False) -> None:
     note_step(view)
     old, back_ns = _accepted(view), max(0, shift_ns(view))
     unaccepted_ns = 0 if revokes else max(0, old.unaccepted_ns - back_ns)
-    view.root.area(AREA_CLUSTER).put(ACCEPTED, _Offset(view.ahead_ns, shortened(old.steps, back_ns), 0, unaccepted_ns))
+    _store_steps(
+        view, shortened(old.steps, back_ns), ahead_ns=view.ahead_ns, unconfirmed_ns=0, unaccepted_ns=unaccepted_ns
+    )
     view.root.area(AREA_CLUSTER).put(GAPS, _Gaps(view.now_ns))
 
 
@@ -180,43 +229,41 @@ def adopt_offset(view: StateView, record: bytes | None, time_ns: int) -> bool:
     return is_behind
 
 
-def align_steps(view: StateView, record: bytes | None, time_ns: int, age_ns: int) -> None:
-    """Move the steps to those of another cluster, whose lifetimes this one has received up to `time_ns`.
+def align_steps(view: StateView, record: bytes | None, received_ns: int, age_ns: int) -> None:
+    """Move the steps to those of a primary, from which all lifetimes before `received_ns` come. Their total length stays.
 
-    Their total length stays. What only this cluster's time has missed shortens all those lifetimes, but revokes nothing.
-    The other cluster is at most `age_ns` behind. Unconfirmed steps beyond that were wrong clocks, and do not count.
-    If they do not explain the difference, nothing moves.
+    A step of this cluster shortens all those lifetimes, except as far as the primary has a confirmed one. No record tells
+    whether its other steps were pauses or wrong clocks. So they count only against revocation, until `decide_pause`.
+
+    Args:
+        record: the primary's `ACCEPTED`.
+        age_ns: how far its time is behind at most. If its confirmed steps contradict that, they count as unconfirmed.
     """
     if not (own := _accepted(view)).steps:
         return
-    total_ns, ahead_ns = length_since_ns(own.steps, -1), recorded_lead_ns(view, record)
-    theirs = _decoded(record)
-    kept, confirmed = list(theirs.steps), len(shortened(theirs.steps, theirs.unconfirmed_ns))
-    while (excess_ns := ahead_ns - age_ns) > SLEWED_NS_MAX:
-        if not (wrong := likeliest_wrong(tuple(kept[confirmed:]), excess_ns, dict(own.steps))):
-            break
-        kept = [step for step in kept if step not in wrong]
-        ahead_ns -= length_since_ns(wrong, -1)
-    if excess_ns > ERROR_NS_MAX:
-        return
-    steps = shortened(tuple(kept), ahead_ns)
-    if only_own_ns := max(0, min(total_ns, -ahead_ns)):
-        steps = extended(steps, max(view.now_ns, time_ns + 1), only_own_ns)
-    new = _Offset(own.ahead_ns, newest(steps, total_ns), own.unconfirmed_ns, max(own.unaccepted_ns, only_own_ns))
-    if new != own:
-        view.root.area(AREA_CLUSTER).put(ACCEPTED, new)
+    theirs, total_ns = _decoded(record), length_since_ns(own.steps, -1)
+    # The primary may have started ahead, too, without a reset that has recorded it.
+    behind_ns = theirs.ahead_ns - own.recorded_ahead_ns + max(0, own.started_ahead_ns - theirs.started_ahead_ns)
+    if -behind_ns > age_ns + SLEWED_NS_MAX:
+        behind_ns = total_ns
+    only_own_ns = min(total_ns, theirs.recorded_ahead_ns - own.recorded_ahead_ns)
+    _store_steps(
+        view,
+        newest(resized(shortened(theirs.steps, theirs.unconfirmed_ns), behind_ns, received_ns), total_ns),
+        if_paused=newest(resized(theirs.lenient_steps, only_own_ns, received_ns), total_ns),
+        received_ns=received_ns,
+        unaccepted_ns=max(own.unaccepted_ns, only_own_ns),
+    )
 
 
 def recorded_lead_ns(view: StateView, record: bytes | None) -> int:
     """Return how far this cluster's time is ahead of another's, by their records `ACCEPTED`."""
-    own = _accepted(view)
-    return own.ahead_ns - own.unconfirmed_ns - recorded_ahead_ns(record)
+    return _accepted(view).recorded_ahead_ns - recorded_ahead_ns(record)
 
 
 def recorded_ahead_ns(record: bytes | None) -> int:
     """Return a cluster's time minus its wall clock, by its record `ACCEPTED`."""
-    it = _decoded(record)
-    return it.ahead_ns - it.unconfirmed_ns
+    return _decoded(record).recorded_ahead_ns
 
 
 def _decoded(record: bytes | None) -> _Offset:

@@ -41,7 +41,13 @@ from conclave.system.backup.archiving.locations import open_archive
 from conclave.system.backup.archiving.ownership import has_generations
 from conclave.system.backup.schedule import failure_of
 from conclave.system.replication.loading import compare, fetched, reload, rewind
-from conclave.system.replication.primary_time import expiry_warnings, leave_primary, receive_time, rewind_ns
+from conclave.system.replication.primary_time import (
+    expiry_warnings,
+    leave_primary,
+    pause_warnings,
+    receive_time,
+    rewind_ns,
+)
 from conclave.system.replication.records import (
     AHEAD,
     PROGRESS_KEY,
@@ -383,6 +389,7 @@ class Follower:
             store_archives(view, read_archives(view) | {role.archive: settings})
             store_role(view, Role(Mode.PRIMARY, role.archive, role.cluster_id))
             leave_primary(view)
+            self.warnings += pause_warnings(view)
             for key in (UPSTREAM_KEY, PROGRESS_KEY, RECEIVED_KEY, ADOPTED_KEY):
                 store_fixed(view, key, None)
             if not progress.is_final:

@@ -16,6 +16,7 @@ from conclave.core.state.clock import (
     align_steps,
     recorded_ahead_ns,
     recorded_lead_ns,
+    undecided_ns,
 )
 from conclave.core.state.local_records import cluster_key, read_fixed, replication_key, store_fixed
 from conclave.core.state.view import StateView
@@ -29,6 +30,11 @@ EARLY_EXPIRY: Final = (
     "the primary's cluster time is about {} seconds behind this cluster's, as after a pause of its machines. "
     "Until this cluster has taken that time, a promotion revokes tokens and leases up to that much too early; "
     "check this cluster's clocks, write to its sys/clock/reset, and see 'Clocks' in the manual"
+)
+UNDECIDED: Final = (
+    "the primary's wall clock has stepped forward, and nobody has confirmed that as a pause. So its tokens are rejected "
+    "early here, but not revoked. Correct the primary's clocks if they are wrong, and write to its sys/clock/reset. "
+    "After a promotion, write to this cluster's sys/clock/reset: primary_paused=true if they were right, or else false"
 )
 
 
@@ -60,7 +66,7 @@ def receive_time(view: StateView, barrier: Barrier, records: Mapping[bytes, byte
         step_ns = max(0, recorded_ahead_ns(old.offset) - recorded_ahead_ns(offset))
         age_ns_min = min(age_ns, old.age_ns_min + step_ns)
     store_fixed(view, OFFSET_KEY, _Received(offset, age_ns, age_ns_min))
-    align_steps(view, offset, time_ns, age_ns_min)
+    align_steps(view, offset, max(view.now_ns, time_ns + 1), age_ns_min)
 
 
 def forget_earlier_ages(view: StateView) -> None:
@@ -72,7 +78,7 @@ def forget_earlier_ages(view: StateView) -> None:
 def leave_primary(view: StateView) -> None:
     """Align the steps since the last segment, and forget the primary's offset."""
     if received := read_fixed(view, OFFSET_KEY, _Received):
-        align_steps(view, received.offset, read_progress(view).time_ns, received.age_ns_min)
+        align_steps(view, received.offset, max(view.now_ns, read_progress(view).time_ns + 1), received.age_ns_min)
         store_fixed(view, OFFSET_KEY, None)
 
 
@@ -91,6 +97,7 @@ def adopt_time(view: StateView, time_ns: int) -> bool:
     if received is None or not adopt_offset(view, received.offset, time_ns):
         return False
     store_fixed(view, OFFSET_KEY, _Received(received.offset))
+    align_steps(view, received.offset, time_ns + 1, 0)
     return True
 
 
@@ -109,3 +116,8 @@ def early_expiry_seconds(view: StateView) -> int:
 def expiry_warnings(view: StateView) -> list[str]:
     """Describe `early_expiry_seconds`. Clients without a token can read this."""
     return [EARLY_EXPIRY.format(seconds)] if (seconds := early_expiry_seconds(view)) else []
+
+
+def pause_warnings(view: StateView) -> list[str]:
+    """Ask for a decision, if tokens are rejected early without one. Clients without a token can read this."""
+    return [UNDECIDED] if undecided_ns(view) else []

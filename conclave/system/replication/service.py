@@ -10,14 +10,16 @@ from conclave.core.local_node import Event
 from conclave.core.node.forwarding import NO_LEADER
 from conclave.core.node.vault import Vault
 from conclave.core.scope import ENDED, Scope
+from conclave.core.state.clock import undecided_ns
 from conclave.core.state.state_machine import result_of
 from conclave.core.state.view import StateView
+from conclave.formats.durations import NANOSECONDS
 from conclave.formats.timestamps import rfc3339
 from conclave.sdk.errors import InvalidRequest
 from conclave.system.backup.archive_settings import read_pairings
 from conclave.system.backup.archiving.service import Archives
 from conclave.system.backup.snapshots import Snapshots
-from conclave.system.replication.primary_time import early_expiry_seconds, expiry_warnings
+from conclave.system.replication.primary_time import early_expiry_seconds, expiry_warnings, pause_warnings
 from conclave.system.replication.records import Progress, idle_reason, read_progress, read_upstream
 from conclave.system.replication.settings import differences
 
@@ -142,8 +144,8 @@ class Replication:
             "pairing_may_help": bool(idle or (self._follower and self._follower.pairing_may_help)),
             "superseded": progress.is_superseded,
             "generation": progress.generation,
-            "differences": differences(view) + expiry_warnings(view),
-            "early_expiry_seconds": early_expiry_seconds(view),
+            "differences": differences(view) + expiry_warnings(view) + pause_warnings(view),
+            "early_expiry_seconds": early_expiry_seconds(view) + undecided_ns(view) // NANOSECONDS,
             "reason": idle or fault,
         }
 

@@ -7,7 +7,7 @@ from msgspec import Meta, Struct
 
 from conclave.core.context.request_context import RequestContext
 from conclave.core.node.vault import Vault
-from conclave.core.state.clock import accept_clocks, shift_ns
+from conclave.core.state.clock import accept_clocks, decide_pause, shift_ns
 from conclave.formats.durations import NANOSECONDS
 from conclave.formats.timestamps import rfc3339
 from conclave.sdk.engine import Feature, Response, Works, operation
@@ -22,6 +22,10 @@ class ResetClock(Struct, frozen=True):
     revoke_expired: Annotated[
         bool, Meta(description="Accept the steps forward: revoke tokens and leases when they end by the wall clock.")
     ] = False
+    primary_paused: Annotated[
+        bool | None,
+        Meta(description="After a promotion: whether the old primary's clocks were right after their steps forward."),
+    ] = None
 
 
 @dataclass
@@ -50,6 +54,12 @@ class ClockOperations:
         ctx.require(Feature.TIME_RESET)
         if not self.vault.replica.clocks.compare().has_majority:
             raise InvalidRequest("the members' clocks differ; correct them first")
+        if body.primary_paused is not None:
+            if self.vault.role.is_secondary:
+                raise InvalidRequest(
+                    "primary_paused needs a promotion first; until then, write to the primary's sys/clock/reset"
+                )
+            decide_pause(ctx.view, has_paused=body.primary_paused)
         accept_clocks(ctx.view, revokes=body.revoke_expired)
         forget_earlier_ages(ctx.view)
         return Response()

@@ -56,6 +56,8 @@ def test_lifetimes_survive_a_pause_a_promotion_and_a_failover(tmp_path):
         dr(east, "primary/demote")
         dr(west, "secondary/promote")
         wait_status(west, mode="primary")
+        assert west.leader().request("GET", "auth/token/lookup-self", token=valid[1])[0] == 403
+        write(west, "sys/clock/reset", primary_paused=True)
 
         check([each for each in west.nodes if each is not absent])
         absent.start()

@@ -28,6 +28,8 @@ CHANGES: Final[dict[str, Change]] = {
     "core.state.clock:_Offset.unaccepted_ns": _STEPS,
     "engines.ssh.passwords:Password.issued_ns": _STEPS,
     "core.state.clock:_Offset.knows_steps": _STEPS,
+    "core.state.clock:_Offset.received_ns": _STEPS,
+    "core.state.clock:_Offset.if_paused": _STEPS,
     "core.tokens.store:TokenRecord.imported_ns": _STEPS,
     "core.leases.store:LeaseRecord.imported_ns": _STEPS,
     "core.policy.policies:StoredPolicy.granted_ns": _STEPS,

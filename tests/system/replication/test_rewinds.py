@@ -5,12 +5,10 @@ from pathlib import Path
 from unittest import mock
 
 import pytest
-from msgspec import msgpack
 
 from conclave.cluster.clocks import Progress, Reading, Sample
-from conclave.core.state.clock import ACCEPTED, ClusterClock, _Offset, align_steps
+from conclave.core.state.clock import ClusterClock
 from conclave.core.state.local_records import store_fixed
-from conclave.core.state.view import AREA_CLUSTER
 from conclave.sdk.errors import Unavailable
 from conclave.storage.errors import ObjectStoreError
 from conclave.system.backup.archive_settings import read_archives
@@ -18,12 +16,11 @@ from conclave.system.backup.archiving.locations import open_archive
 from conclave.system.replication import follower
 from conclave.system.replication.records import PROGRESS_KEY, read_progress
 from tests.support.clocks import HOUR, World
-from tests.support.fakes import data_of, on_loop, started_standby, started_vault
+from tests.support.fakes import data_of, on_loop, started_standby
 from tests.support.replication import paired
-from tests.system.test_clock_steps import DAY, PROMOTE, step
+from tests.system.test_clock_steps import DAY, PROMOTE, RESET, step
 from tests.system.test_timekeeper import Node
 
-CONFIRMED, LATER = 10, 2**62
 OWN_ARCHIVE = "sys/storage/raft/snapshot-auto/{}/own"
 
 
@@ -101,28 +98,10 @@ async def test_a_secondary_that_has_run_ahead_takes_the_time_of_its_primary_afte
         assert second.fake.store.now_ns() == pytest.approx(first.fake.store.now_ns(), abs=10**9)
 
 
+@pytest.mark.parametrize("is_late", [False, True])
 @pytest.mark.parametrize("common_pause", [0, DAY])
 @on_loop
-async def test_a_slow_clock_of_the_secondary_revives_no_token(tmp_path, common_pause):
-    async with paired(tmp_path) as (first, second):
-        old, new = (Node(World(), each.fake) for each in (first, second))
-        for node in (old, new):
-            step(node, common_pause)
-            await node.wait(0)
-        token = await old.token(600)
-        await asyncio.sleep(2)
-        step(new, common_pause - HOUR)
-        await new.wait(1200)
-        await asyncio.sleep(2)
-
-        await second.write(PROMOTE, {})
-
-        assert await new.ttl(token) is None
-
-
-@pytest.mark.parametrize("common_pause", [0, DAY])
-@on_loop
-async def test_a_late_segment_and_a_slow_clock_revive_no_token(tmp_path, common_pause):
+async def test_a_slow_clock_of_the_secondary_revives_no_token(tmp_path, common_pause, is_late):
     async with paired(tmp_path) as (first, second):
         old, new = (Node(World(), each.fake) for each in (first, second))
         for node in (old, new):
@@ -133,11 +112,12 @@ async def test_a_late_segment_and_a_slow_clock_revive_no_token(tmp_path, common_
         step(new, common_pause - HOUR)
         await new.wait(1200)
         await asyncio.sleep(5)
-        await old.wait(10)
-        await old.token()
-        await asyncio.sleep(5)
+        if is_late:
+            await old.wait(10)
+            await old.token()
+            await asyncio.sleep(5)
 
-        await second.write(PROMOTE, {"force": True})
+        await second.write(PROMOTE, {"force": is_late})
 
         assert await new.ttl(token) is None
 
@@ -192,6 +172,7 @@ async def test_a_pause_of_the_secondary_counts_for_tokens_that_arrive_after_it(t
         await asyncio.sleep(5)
 
         await second.write(PROMOTE, {})
+        await second.write(RESET, {"primary_paused": True})
 
         expected = [None, HOUR, HOUR if primary_pause else None]
         assert [await new.ttl(each) for each in tokens] == pytest.approx(expected, abs=25)
@@ -210,6 +191,7 @@ async def test_a_common_pause_spares_the_tokens_between_the_two_steps(tmp_path):
         await new.wait(0)
 
         await second.write(PROMOTE, {})
+        await second.write(RESET, {"primary_paused": True})
 
         assert [await new.ttl(each) for each in tokens] == pytest.approx([None, HOUR], abs=25)
 
@@ -228,56 +210,6 @@ async def test_a_step_that_arrives_sooner_than_its_length_is_no_pause(tmp_path):
         assert [await new.ttl(each) for each in tokens] == pytest.approx([None, 2400], abs=2)
 
 
-@pytest.mark.parametrize(
-    ("ahead", "theirs", "age", "aligned"),
-    [
-        (-120, {}, 0, {0: 120}),
-        (-120, {1: 30, 2: 120}, 0, {2: 120}),
-        (-125, {1: 120, 2: 5}, 5, {1: 120}),
-        (-40, {1: 40}, 0, {1: 40, LATER: 80}),
-        (-1120, {1: 120, 2: 1000}, 0, {1: 120}),
-        (-1120, {1: 1000, 2: 120}, 0, {2: 120}),
-        (-1120, {1: 120, 2: 600, 3: 400}, 0, {1: 120}),
-        (-240, {1: 120, 2: 120}, 0, {2: 120}),
-        (-185, {1: 60, 2: 125}, 5, {2: 120}),
-        (-122, {1: 122}, 0, {1: 120}),
-        (-220, {CONFIRMED: 120, 11: 50, 12: 50}, 0, {CONFIRMED: 120}),
-        (-240, {CONFIRMED: 60, 11: 180}, 0, {CONFIRMED: 60, LATER: 60}),
-        (-300, {CONFIRMED: 300}, 0, {5: 120}),
-        (-130, {5: 130}, 0, {5: 120}),
-        (-220, {1: 50, 2: 50, 3: 120}, 0, {3: 120}),
-        (-220, {1: 120, 2: 50, 3: 50}, 0, {1: 120}),
-        (-260, {1: 70, 2: 70, 3: 120}, 0, {3: 120}),
-        (-122, {CONFIRMED: 116, 11: 6}, 0, {CONFIRMED: 116, 11: 4}),
-        (-220, {1: 50, 2: 120, 3: 50}, 0, {2: 120}),
-        (-260, {1: 70, 2: 120, 3: 70}, 0, {2: 120}),
-        (-240, {1: 60, 2: 60, 3: 120}, 0, {1: 60, 2: 60}),
-        (-1120, {1: 1000} | dict.fromkeys(range(2, 10), 15), 0, dict.fromkeys(range(2, 10), 15)),
-        (-1000, {}, 0, {5: 120}),
-        (-130, {1: 130}, 0, {LATER: 120}),
-        (-1000, {1: 1000}, 0, {LATER: 120}),
-    ],
-)
-@on_loop
-async def test_aligned_steps_keep_their_length_and_revoke_nothing_more(ahead, theirs, age, aligned):
-    """Lengths are in minutes, by the times of the steps."""
-    minute = 60 * 10**9
-
-    def steps(lengths):
-        return tuple((at, length * minute) for at, length in lengths.items())
-
-    async with started_vault() as fake:
-        area = (view := fake.view()).area(AREA_CLUSTER)
-        area.put(ACCEPTED, _Offset(-120 * minute, steps({5: 120})))
-
-        unconfirmed = sum(length for at, length in theirs.items() if at != CONFIRMED)
-        offset = _Offset((ahead + unconfirmed) * minute, steps(theirs), unconfirmed * minute)
-
-        align_steps(view, msgpack.encode(offset), LATER - 1, age * minute)
-
-        assert area.get(ACCEPTED, _Offset) == _Offset(-120 * minute, steps(aligned), 0, aligned.get(LATER, 0) * minute)
-
-
 @on_loop
 async def test_a_wrong_clock_of_the_primary_does_not_repeat_an_old_pause(tmp_path):
     async with paired(tmp_path) as (first, second):
@@ -285,6 +217,7 @@ async def test_a_wrong_clock_of_the_primary_does_not_repeat_an_old_pause(tmp_pat
         for node in (old, new):
             step(node, DAY)
             await node.wait(0)
+        await first.write(RESET, {})
         await asyncio.sleep(5)
         step(old, DAY + 120)
         token = await old.token()
@@ -376,6 +309,7 @@ async def test_a_pause_counts_before_its_segment_is_wholly_applied(tmp_path, fai
             mock.patch.object(follower, "rewind", side_effect=Unavailable("no room") if fails else follower.rewind),
         ):
             promoted = await second.fake.write(PROMOTE, {"force": True})
+        await second.write(RESET, {"primary_paused": True})
 
         assert ("too early" in str(promoted.warnings)) == fails
         assert await new.ttl(token) == (None if fails else pytest.approx(HOUR, abs=1))

@@ -26,6 +26,7 @@ from conclave.core.state.clock import (
     GAP_NS_MIN,
     MARK_NS,
     SLEWED_NS_MAX,
+    UNDECIDED,
     ClusterClock,
     note_gap,
     note_step,
@@ -39,7 +40,6 @@ from conclave.core.state.state_machine import ProposalResult, result_of
 from conclave.formats.durations import NANOSECONDS
 from conclave.sdk.errors import Unavailable
 from conclave.storage.errors import StorageError
-from conclave.system.replication.primary_time import UNDECIDED
 from conclave.system.time_file import TimeFile
 
 log = logging.getLogger(__name__)

@@ -551,3 +551,20 @@ async def test_a_copy_of_a_cluster_rejects_its_snapshot_from_after_a_pause_unles
 
         assert "would end early here" in str(await restore(copy.fake, content))
         assert isinstance(await restore(copy.fake, content, "sys/storage/raft/snapshot-force"), Response)
+
+
+@pytest.mark.parametrize("ttl", [DAY + 300, DAY + 600])
+@on_loop
+async def test_a_correction_undoes_the_limit_of_a_renewal(ttl):
+    async with single() as node:
+        token = await created(node, policies=["default"], ttl=ttl, explicit_max_ttl=DAY + 600)
+        step(node, DAY)
+        for _ in range(2):
+            renewed = await node.fake.write("auth/token/renew-self", {}, token=token)
+            assert renewed.auth.lease_duration == await node.ttl(token) == 599
+        await node.wait(HOUR)
+        assert await node.ttl(token) is None
+
+        step(node, 0)
+
+        assert await node.ttl(token) == DAY + 598 - HOUR

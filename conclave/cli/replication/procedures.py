@@ -173,8 +173,8 @@ def _check_switchover(run: Run, old: Cluster, new: Cluster, source: Status, targ
     problems += [f"the token lacks the capabilities for {path}" for path in old.forbidden(*_SWITCHOVER_ROUTES)]
     if own["cluster_version"] < ready["cluster_version"]:
         problems.append(f"{old.address} could not follow the newer version of {new.address}; upgrade it first")
-    if (status := new.status()).early_expiry_seconds:
-        raise ServerError(". ".join([f"{new.address} would end tokens and leases early", *status.differences]))
+    if new.status().early_expiry_seconds:
+        raise ServerError(f"{new.address} would end tokens and leases early; its replication status says what to do")
     _say_differences(run, new)
     run.say("A switchover loses no write. Requests fail between the demotion and the promotion.")
     if sealed := ready.get("sealed_namespaces"):

@@ -17,6 +17,7 @@ from conclave.core.leases.jobs import JobKind, Jobs
 from conclave.core.leases.store import LeaseKind, LeaseRecord, leases_of, postpone
 from conclave.core.routing.mounts import CUBBYHOLE_PATH, Mount, MountTable
 from conclave.core.routing.namespaces import namespace_id_in, qualified
+from conclave.core.state.clock import renewal_times
 from conclave.core.state.mount_index import unindex_mount
 from conclave.core.state.view import (
     AREA_IDENTITY,
@@ -115,11 +116,11 @@ def lease_of_token(record: TokenRecord, role: str) -> LeaseRecord:
 
 def renew_token(view: StateView, record: TokenRecord, expires_ns: int) -> TokenRecord:
     """Change the expiry of a token and its lease."""
-    leases = leases_of(view)
+    leases, times = leases_of(view), renewal_times(view, record.granted_ns, record.expires_ns, expires_ns)
     lease = leases.lookup(record.lease_id)
     if lease is not None:
-        leases.renew(lease, expires_ns, view.now_ns)
-    return tokens_of(view).renew(view.area(AREA_TOKENS), record, expires_ns, view.now_ns)
+        leases.renew(lease, *times)
+    return tokens_of(view).renew(view.area(AREA_TOKENS), record, *times)
 
 
 def revoke_token(view: StateView, record: TokenRecord) -> None:

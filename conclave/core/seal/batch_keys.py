@@ -15,7 +15,8 @@ from typing import Final
 from msgspec import Struct
 
 from conclave.core.state.clock import missed_ns
-from conclave.core.state.local_records import read_fixed, replication_key
+from conclave.core.state.local_records import RECEIVED_TIME_KEY, read_fixed, replication_key
+from conclave.core.state.role import read_role
 from conclave.core.state.view import AREA_CLUSTER, AREA_TOKENS, StateView
 from conclave.formats.durations import NANOSECONDS
 from conclave.storage.barrier.keyring import DataKey, Keyring
@@ -71,11 +72,19 @@ def accepted_until_ns(view: StateView, term: int, granted_ns: int = UNBOUNDED_NS
         return UNBOUNDED_NS
     until_ns = bounds.until_ns.get(_id_of(key), 0)
     if until_ns > view.now_ns and view.ahead_ns:
-        until_ns -= max(0, missed_ns(view, replaced_ns(view, term)) - missed_ns(view, granted_ns))
+        until_ns -= max(0, missed_ns(view, _replaced_ns(view, term)) - missed_ns(view, granted_ns))
     return max(0, until_ns)
 
 
-def replaced_ns(view: StateView, term: int) -> int:
+def cautious_created_ns(view: StateView, term: int, created_ns: int) -> int:
+    """Return from when steps shorten a batch token. Its issuer's time may have got beyond that of a paused secondary."""
+    if created_ns > (replaced_ns := _replaced_ns(view, term)):
+        created_ns = replaced_ns - 1  # The step of a promotion has the time of its key.
+    received_ns = read_fixed(view, RECEIVED_TIME_KEY, int)  # A promotion by an older release leaves it.
+    return min(created_ns, received_ns) if received_ns and read_role(view).is_secondary else created_ns
+
+
+def _replaced_ns(view: StateView, term: int) -> int:
     """Return when the next key term began, or `UNBOUNDED_NS`."""
     later = (each.install_time_ns for number, each in view.barrier.keyring.terms.items() if number > term)
     return min(later, default=UNBOUNDED_NS)

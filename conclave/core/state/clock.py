@@ -52,6 +52,11 @@ GAP_NS_MIN: Final = 300 * 10**9
 """A shorter period counts at once."""
 GAP_WAIT_NS: Final = 7 * 86_400 * 10**9
 """How long the cluster runs before a gap counts for deletions."""
+UNDECIDED: Final = (
+    "a primary's wall clock has stepped forward, and nobody has confirmed that as a pause. So its tokens are rejected "
+    "early here, but not revoked. Before a promotion, follow the primary's warning cluster_time. After it, write "
+    "primary_paused=true to sys/clock/reset if the clocks of all former primaries were right, or else false"
+)
 
 
 class _Offset(Struct, array_like=True, frozen=True):
@@ -152,9 +157,11 @@ def undecided_ns(view: StateView) -> int:
 
 
 def decide_pause(view: StateView, *, has_paused: bool) -> None:
-    """Declare whether the unconfirmed steps of the former primary were pauses."""
-    old = _accepted(view)
-    _store_steps(view, old.lenient_steps if has_paused else old.steps, received_ns=0, if_paused=())
+    """Declare whether the unconfirmed steps of all former primaries were pauses. That alone revokes nothing."""
+    if (old := _accepted(view)).if_paused and has_paused:
+        _store_steps(view, old.lenient_steps, if_paused=())
+    elif old.if_paused:
+        _store_steps(view, old.steps, if_paused=(), unaccepted_ns=length_since_ns(old.steps, -1))
 
 
 def _store_steps(view: StateView, steps: Steps, **fields: int | Steps) -> None:
@@ -170,6 +177,15 @@ def _store_steps(view: StateView, steps: Steps, **fields: int | Steps) -> None:
 def missed_ns(view: StateView, since_ns: int) -> int:
     """Return how much longer ago a cluster's time is by the wall clock."""
     return view.ahead_ns and length_since_ns(stored_steps(view), since_ns)
+
+
+def renewal_times(view: StateView, granted_ns: int, old_ns: int, new_ns: int) -> tuple[int, int]:
+    """Return the expiry and the time to store for a renewal from one expiry to another.
+
+    If only the steps make the new one earlier, they stay in force, so that a correction still undoes them.
+    """
+    steps_ns = missed_ns(view, granted_ns)
+    return (new_ns + steps_ns, granted_ns) if old_ns - steps_ns <= new_ns < old_ns else (new_ns, view.now_ns)
 
 
 def unconfirmed_ns(view: StateView) -> int:
@@ -195,10 +211,8 @@ def note_step(view: StateView) -> None:
         _store_steps(
             view, steps, unconfirmed_ns=old.unconfirmed_ns + change_ns, unaccepted_ns=old.unaccepted_ns + change_ns
         )
-        if _accepted(view) == _Offset():
-            view.root.area(AREA_CLUSTER).delete(
-                ACCEPTED
-            )  # A restore takes the snapshot's record only if there is none.
+        if _accepted(view) == _Offset():  # A restore takes the snapshot's record only if there is none.
+            view.root.area(AREA_CLUSTER).delete(ACCEPTED)
 
 
 def _is_inherited(view: StateView, step_ns: int) -> bool:

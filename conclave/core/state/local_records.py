@@ -60,6 +60,8 @@ def replication_key(name: str) -> bytes:
 
 CONSENSUS_KEY: Final = replication_key("consensus")
 """See `system/background/lost_writes.py`."""
+RECEIVED_TIME_KEY: Final = replication_key("time of the primary")
+"""On a secondary: the time of the last entry from its primary."""
 
 
 def read_fixed(view: StateView, key: bytes, as_type: type[T]) -> T | None:

@@ -32,7 +32,7 @@ import msgspec
 from msgspec import Struct
 
 from conclave.core.routing.namespaces import namespace_id_in, qualified
-from conclave.core.seal.batch_keys import UNBOUNDED_NS, accepted_until_ns, ended_here, note_issued, replaced_ns
+from conclave.core.seal.batch_keys import UNBOUNDED_NS, accepted_until_ns, cautious_created_ns, ended_here, note_issued
 from conclave.core.state.namespace_view import NamespaceRecords, namespace_id_of
 from conclave.core.state.token_buckets import NAME_ENDINGS, bucket_at, bucketed_digits, bucketed_name, without_mark
 from conclave.core.state.view import AREA_TOKENS, StateView
@@ -276,9 +276,8 @@ class Tokens:
         except (StorageError, msgspec.DecodeError):
             return None
         view, term = self._view, key_term_of(encrypted)
-        # An old primary's time may have got beyond that of the promotion, whose steps must count, too.
-        if view.ahead_ns and record.created_ns > (end_ns := replaced_ns(view, term)):
-            record = msgspec.structs.replace(record, created_ns=end_ns - 1)
+        if view.ahead_ns:
+            record = msgspec.structs.replace(record, created_ns=cautious_created_ns(view, term, record.created_ns))
         until_ns = accepted_until_ns(view, term, record.granted_ns)
         # A forgery that poses as a service token could be renewed, which would store it.
         if not (until_ns and record.is_batch) or record.name or record.accessor or record.is_root:

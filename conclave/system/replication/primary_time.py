@@ -12,13 +12,14 @@ from msgspec import Struct
 from conclave.core.state.clock import (
     ACCEPTED,
     SLEWED_NS_MAX,
+    UNDECIDED,
     adopt_offset,
     align_steps,
     recorded_ahead_ns,
     recorded_lead_ns,
     undecided_ns,
 )
-from conclave.core.state.local_records import cluster_key, read_fixed, replication_key, store_fixed
+from conclave.core.state.local_records import RECEIVED_TIME_KEY, cluster_key, read_fixed, replication_key, store_fixed
 from conclave.core.state.view import StateView
 from conclave.formats.durations import NANOSECONDS
 from conclave.storage.barrier.cipher import Barrier
@@ -30,11 +31,6 @@ EARLY_EXPIRY: Final = (
     "the primary's cluster time is about {} seconds behind this cluster's, as after a pause of its machines. "
     "Until this cluster has taken that time, a promotion revokes tokens and leases up to that much too early; "
     "check this cluster's clocks, write to its sys/clock/reset, and see 'Clocks' in the manual"
-)
-UNDECIDED: Final = (
-    "the primary's wall clock has stepped forward, and nobody has confirmed that as a pause. So its tokens are rejected "
-    "early here, but not revoked. Correct the primary's clocks if they are wrong, and write to its sys/clock/reset. "
-    "After a promotion, write to this cluster's sys/clock/reset: primary_paused=true if they were right, or else false"
 )
 
 
@@ -54,6 +50,7 @@ class _Received(Struct, frozen=True, array_like=True):
 
 def receive_time(view: StateView, barrier: Barrier, records: Mapping[bytes, bytes | None], time_ns: int) -> None:
     """Note a time that the primary has reached, and its offset if the encrypted records include it. None is a deletion."""
+    store_fixed(view, RECEIVED_TIME_KEY, time_ns or None)
     old, key = read_fixed(view, OFFSET_KEY, _Received), cluster_key(barrier, ACCEPTED)
     if key in records:
         offset = (encrypted := records[key]) and value_in(barrier.decrypt_record(key, encrypted))
@@ -76,7 +73,8 @@ def forget_earlier_ages(view: StateView) -> None:
 
 
 def leave_primary(view: StateView) -> None:
-    """Align the steps since the last segment, and forget the primary's offset."""
+    """Align the steps since the last segment, and forget the primary's time and offset."""
+    store_fixed(view, RECEIVED_TIME_KEY, None)
     if received := read_fixed(view, OFFSET_KEY, _Received):
         align_steps(view, received.offset, max(view.now_ns, read_progress(view).time_ns + 1), received.age_ns_min)
         store_fixed(view, OFFSET_KEY, None)

@@ -7,7 +7,7 @@ from msgspec import Meta, Struct
 
 from conclave.core.context.request_context import RequestContext
 from conclave.core.node.vault import Vault
-from conclave.core.state.clock import accept_clocks, decide_pause, shift_ns
+from conclave.core.state.clock import accept_clocks, decide_pause, shift_ns, undecided_ns
 from conclave.formats.durations import NANOSECONDS
 from conclave.formats.timestamps import rfc3339
 from conclave.sdk.engine import Feature, Response, Works, operation
@@ -24,7 +24,7 @@ class ResetClock(Struct, frozen=True):
     ] = False
     primary_paused: Annotated[
         bool | None,
-        Meta(description="After a promotion: whether the old primary's clocks were right after their steps forward."),
+        Meta(description="After a promotion: whether the clocks of all former primaries were right. This is final."),
     ] = None
 
 
@@ -59,6 +59,8 @@ class ClockOperations:
                 raise InvalidRequest(
                     "primary_paused needs a promotion first; until then, write to the primary's sys/clock/reset"
                 )
+            if not undecided_ns(ctx.view):
+                ctx.warnings.append("no step of a primary was waiting for a decision")
             decide_pause(ctx.view, has_paused=body.primary_paused)
         accept_clocks(ctx.view, revokes=body.revoke_expired)
         forget_earlier_ages(ctx.view)

@@ -26,7 +26,7 @@ class Promotion(Struct):
     force: Annotated[
         bool,
         Meta(
-            description="Proceed without the archive, whose later writes are then lost, or despite early_expiry_seconds."
+            description="Proceed without the archive, whose later writes are then lost, or despite early revocations."
         ),
     ] = False
     ignore_claim: Annotated[

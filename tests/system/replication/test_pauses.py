@@ -7,11 +7,11 @@ from unittest import mock
 import pytest
 from msgspec import msgpack
 
-from conclave.core.state.clock import ACCEPTED, _Offset, accepted_steps, align_steps, stored_steps
+from conclave.core.context.permissions import find_token
+from conclave.core.state.clock import ACCEPTED, UNDECIDED, _Offset, accepted_steps, align_steps, stored_steps
 from conclave.core.state.view import AREA_CLUSTER
 from conclave.storage.errors import ObjectStoreError
 from conclave.system.replication.follower import Follower
-from conclave.system.replication.primary_time import UNDECIDED
 from tests.support.clocks import HOUR, World
 from tests.support.fakes import on_loop, started_vault
 from tests.support.replication import paired
@@ -57,6 +57,8 @@ async def test_an_unconfirmed_step_rejects_tokens_and_revokes_none_until_the_dec
         kept = pytest.approx([HOUR, HOUR, DAY + HOUR, HOUR], abs=80)
         assert [await new.ttl(each) for each in tokens] == (kept if has_paused else rejected)
         assert new.conditions == []
+        assert has_paused or not accepted_steps(second.fake.view())
+        assert (await second.fake.write(RESET, {"primary_paused": True})).warnings
 
 
 @pytest.mark.parametrize("seed", range(8))
@@ -101,6 +103,7 @@ async def test_a_pause_of_the_secondary_counts_for_batch_tokens_from_after_the_l
             await new.wait(0)
             await old.wait(HOUR)
             tokens = [await old.token(HOUR, "batch"), await old.token(DAY, "batch")]
+            assert [find_token(second.fake.view(), each) is None for each in tokens] == [True, False]
 
             await second.write(PROMOTE, {"force": True})
 

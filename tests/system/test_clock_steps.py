@@ -553,11 +553,10 @@ async def test_a_copy_of_a_cluster_rejects_its_snapshot_from_after_a_pause_unles
         assert isinstance(await restore(copy.fake, content, "sys/storage/raft/snapshot-force"), Response)
 
 
-@pytest.mark.parametrize("ttl", [DAY + 300, DAY + 600])
 @on_loop
-async def test_a_correction_undoes_the_limit_of_a_renewal(ttl):
+async def test_a_correction_undoes_the_limit_of_a_renewal():
     async with single() as node:
-        token = await created(node, policies=["default"], ttl=ttl, explicit_max_ttl=DAY + 600)
+        token = await created(node, policies=["default"], ttl=DAY + 600, explicit_max_ttl=DAY + 600)
         step(node, DAY)
         for _ in range(2):
             renewed = await node.fake.write("auth/token/renew-self", {}, token=token)
@@ -568,3 +567,26 @@ async def test_a_correction_undoes_the_limit_of_a_renewal(ttl):
         step(node, 0)
 
         assert await node.ttl(token) == DAY + 598 - HOUR
+
+
+@on_loop
+async def test_a_correction_does_not_lengthen_a_renewal_below_the_limit():
+    async with single() as node:
+        token = await node.token(2 * DAY)
+        step(node, DAY)
+        await node.fake.write("auth/token/renew-self", {"increment": 30 * HOUR}, token=token)
+
+        step(node, 0)
+
+        assert await node.ttl(token) == 30 * HOUR - 1
+
+
+@on_loop
+async def test_a_decision_about_a_primary_accepts_no_step_of_this_cluster():
+    async with single() as node:
+        step(node, DAY)
+
+        await node.fake.write(RESET, {"primary_paused": False})
+        await node.wait(8)
+
+        assert node.conditions == ["cluster_time"]

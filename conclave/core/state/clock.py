@@ -158,9 +158,10 @@ def undecided_ns(view: StateView) -> int:
 
 def decide_pause(view: StateView, *, has_paused: bool) -> None:
     """Declare whether the unconfirmed steps of all former primaries were pauses. That alone revokes nothing."""
-    if (old := _accepted(view)).if_paused and has_paused:
+    old = _accepted(view)
+    if has_paused:
         _store_steps(view, old.lenient_steps, if_paused=())
-    elif old.if_paused:
+    else:
         _store_steps(view, old.steps, if_paused=(), unaccepted_ns=length_since_ns(old.steps, -1))
 
 
@@ -182,10 +183,10 @@ def missed_ns(view: StateView, since_ns: int) -> int:
 def renewal_times(view: StateView, granted_ns: int, old_ns: int, new_ns: int) -> tuple[int, int]:
     """Return the expiry and the time to store for a renewal from one expiry to another.
 
-    If only the steps make the new one earlier, they stay in force, so that a correction still undoes them.
+    At the maximum age, it only repeats the end that the steps give. Then nothing changes, so a correction still undoes them.
     """
-    steps_ns = missed_ns(view, granted_ns)
-    return (new_ns + steps_ns, granted_ns) if old_ns - steps_ns <= new_ns < old_ns else (new_ns, view.now_ns)
+    is_repeated = new_ns < old_ns and new_ns == old_ns - missed_ns(view, granted_ns)
+    return (old_ns, granted_ns) if is_repeated else (new_ns, view.now_ns)
 
 
 def unconfirmed_ns(view: StateView) -> int:

@@ -24,7 +24,10 @@ class ResetClock(Struct, frozen=True):
     ] = False
     primary_paused: Annotated[
         bool | None,
-        Meta(description="After a promotion: whether the clocks of all former primaries were right. This is final."),
+        Meta(
+            description="After a promotion: whether the clocks of all former primaries were right. This is final. "
+            "Alone, it declares nothing about this cluster's clocks."
+        ),
     ] = None
 
 
@@ -55,13 +58,16 @@ class ClockOperations:
         if not self.vault.replica.clocks.compare().has_majority:
             raise InvalidRequest("the members' clocks differ; correct them first")
         if body.primary_paused is not None:
-            if self.vault.role.is_secondary:
-                raise InvalidRequest(
-                    "primary_paused needs a promotion first; until then, write to the primary's sys/clock/reset"
-                )
-            if not undecided_ns(ctx.view):
-                ctx.warnings.append("no step of a primary was waiting for a decision")
-            decide_pause(ctx.view, has_paused=body.primary_paused)
-        accept_clocks(ctx.view, revokes=body.revoke_expired)
-        forget_earlier_ages(ctx.view)
+            self._decide(ctx, has_paused=body.primary_paused)
+        if body.primary_paused is None or body.revoke_expired:
+            accept_clocks(ctx.view, revokes=body.revoke_expired)
+            forget_earlier_ages(ctx.view)
         return Response()
+
+    def _decide(self, ctx: RequestContext, *, has_paused: bool) -> None:
+        if self.vault.role.is_secondary:
+            raise InvalidRequest("primary_paused needs a promotion first; until then, reset the primary's clock")
+        if undecided_ns(ctx.view):
+            decide_pause(ctx.view, has_paused=has_paused)
+        else:
+            ctx.warnings.append("no step of a primary was waiting for a decision")

@@ -246,7 +246,7 @@ class AuditBroker:
     @property
     def styles(self) -> dict[str, Style]:
         """The formats of the devices in use, by their paths."""
-        return {path: opened.style for path, opened in self._open.items()}
+        return {path: opened.style for path, opened in self._open.copy().items()}  # Threads ask, too.
 
     def reject_all(self) -> None:
         """Reject every request until the next call of `use`, because the list of devices cannot be read."""
@@ -364,22 +364,7 @@ class AuditBroker:
         """Drop the hashes of a finished request."""
         self._hashed.forget(request)
 
-    def response_lines(self, subject: Subject, outcome: Response) -> Lines:
-        """Return the records of a large response, in a thread, for `response`."""
-        now_ns = self.now_ns()
-        styles = [opened.style for opened in list(self._open.values())]
-        return {style: response_record(subject, now_ns, style, outcome) for style in styles}
-
     # -- recording --
-
-    def rejected(self, subject: Subject, error: RequestError) -> None:
-        """Record a rejected request and its response.
-
-        Raises:
-            InternalError, Unavailable: as for `request`.
-        """
-        self.request(subject, error)
-        self.response(subject, error, is_admitted=False)
 
     def request(self, subject: Subject, error: RequestError | None = None) -> None:
         """Record a request before it is served, or after it was rejected.

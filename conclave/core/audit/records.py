@@ -195,22 +195,6 @@ def client_id(token: TokenRecord) -> str:
     return b64encode(sha256(counted.encode()).digest()).decode()
 
 
-def record_pairs(
-    styles: Mapping[str, Style],
-    subject: Subject,
-    outcome: Response | RequestError,
-    began_ns: int,
-    ended_ns: int,
-    denial: RequestError | None = None,
-) -> list[tuple[str, tuple[bytes, bytes]]]:
-    """Return both records of a request that has had no effect yet, after the path of each device."""
-    pairs = []
-    for path, style in styles.items():
-        first = request_record(subject, began_ns, style, denial)
-        pairs.append((path, (first, response_record(subject, ended_ns, style, outcome, is_admitted=denial is None))))
-    return pairs
-
-
 def request_record(
     subject: Subject, now_ns: int, style: Style, error: RequestError | None = None, hashed: Hashed | None = None
 ) -> bytes:

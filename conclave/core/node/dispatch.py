@@ -23,6 +23,7 @@ from conclave.core.node.writes import Writes
 from conclave.core.quotas.rate_limits import RateLimiter
 from conclave.core.request.outcomes import Done, with_headers
 from conclave.core.request.reading import Read
+from conclave.core.request.request_audit import RequestAudit
 from conclave.core.state.view import StateView
 from conclave.core.tokens.operation_tokens import take_token_field
 from conclave.sdk.engine import Match, Request
@@ -104,6 +105,6 @@ class Dispatcher:
         try:
             return limiter.admit(request, view.now_ns, role, plan.location.mount_path)
         except TooManyRequests as error:
-            if limiter.settings.is_rejection_audited and broker.has_devices:
-                broker.request(pipeline.authorizer.rejected_subject(plan, request, view), error)
+            if limiter.settings.is_rejection_audited:
+                RequestAudit(broker).limited(partial(pipeline.authorizer.rejected_subject, plan, request, view), error)
             raise

@@ -159,7 +159,7 @@ class Runner:
         assert audit.subject is not None, "record() has checked that"
         outcome: Outcome
         try:
-            lines = await self._threads.run(partial(self.broker.response_lines, audit.subject, response), NODE)
+            lines = await self._threads.run(partial(audit.large_lines, response), NODE)
             outcome = audit.recorded(response, lines)
         except Exception as error:  # noqa: BLE001  # as in run()
             outcome = self.error_of(error, audit.subject.request.id)

@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 
 from conclave.caching import Cache
 from conclave.core.audit.large_records import LARGE_BODY_BYTES, is_large_response
-from conclave.core.audit.records import Style, record_pairs
+from conclave.core.audit.records import Style
 from conclave.core.context.plans import Plan
 from conclave.core.prepared.messages import PreparedWrite, RecordPair
 from conclave.core.prepared.read_set import WatchedOverlay
@@ -149,8 +149,8 @@ class Preparer:
             if is_large_response(response):  # The leader hashes it in a thread.
                 raise NeedsLeader
             records = RecordPair({}, {})
-            for path, pair in record_pairs(styles, audit.subject, response, began_ns, ended_ns):
-                records.request[path], records.response[path] = pair
+            for path, style in styles.items():
+                records.request[path], records.response[path] = audit.lines(style, response, began_ns, ended_ns)
         write = PreparedWrite(
             rules_id=basis.rules_id,
             time_ns=now_ns,

@@ -88,8 +88,7 @@ class _Queue:
     def admit(self) -> bool:
         if self._left is None:
             self._counted = max(self._counted, self._pacer.read_count - 1)  # most reads are from earlier iterations
-            self._begin_slice()
-            self._left = self._first_writes
+            self._left = min(self._first_writes, self._begin_slice())
         if self._waiting or not self._left:
             return False
         self._left -= 1

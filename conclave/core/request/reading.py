@@ -21,7 +21,7 @@ from typing import ClassVar, Final, TypeGuard, TypeVar
 from msgspec import Struct, field
 
 from conclave.core.audit.large_records import LARGE_BODY_BYTES, is_large_response
-from conclave.core.audit.records import BatchLines, Style, record_pairs
+from conclave.core.audit.records import BatchLines, Style
 from conclave.core.context.plans import Plan
 from conclave.core.request.outcomes import Done, Outcome
 from conclave.core.request.pacing import Pacer
@@ -99,8 +99,13 @@ class Batch(Struct):
         if read.subject is None or self.styles is None:
             self.unaudited.append((read, outcome))
             return
-        for path, pair in record_pairs(self.styles, read.subject, outcome, read.began_ns, now_ns, read.denial):
-            self.lines.setdefault(path, []).extend(pair)
+        try:
+            for path, style in self.styles.items():
+                self.lines.setdefault(path, []).extend(read.lines(style, outcome, read.began_ns, now_ns))
+        except Exception:
+            for lines in self.lines.values():
+                del lines[2 * len(self.audited) :]
+            raise
         self.audited.append((read, outcome))
 
     def leave(self, step: Callable[[Read, T], None], read: Read, result: T) -> None:

@@ -1,6 +1,7 @@
 """The audit records of one request: one before it is served, and one before its response is sent.
 
-If the request is denied, both records have the reason. `core/audit` has their format and the devices.
+If the request is denied, both records have the reason. Only this module decides which records a request gets.
+`core/audit` has their format, and writes them to the devices.
 """
 
 import contextlib
@@ -13,7 +14,7 @@ from msgspec import Struct
 from typing_extensions import override
 
 from conclave.core.audit.broker import AuditBroker, Lines
-from conclave.core.audit.records import Subject
+from conclave.core.audit.records import Style, Subject, request_record, response_record
 from conclave.core.request.outcomes import Outcome
 from conclave.core.tokens.store import TokenRecord
 from conclave.sdk.engine import Operation, Response
@@ -52,6 +53,12 @@ class DeferredAudit(Struct, kw_only=True):
         if self.is_audited:
             self.subject, self.denial = describe(), error
 
+    def lines(self, style: Style, outcome: Outcome, began_ns: int, ended_ns: int) -> tuple[bytes, bytes]:
+        """Return both records for one device."""
+        assert self.subject is not None, "the caller has checked that"
+        first = request_record(self.subject, began_ns, style, self.denial)
+        return first, response_record(self.subject, ended_ns, style, outcome, is_admitted=self.denial is None)
+
 
 class RequestAudit(Audit):
     """Writes the records of one request to this node's devices.
@@ -76,7 +83,19 @@ class RequestAudit(Audit):
     @override
     def denied(self, describe: Callable[[], Subject], error: RequestError) -> None:
         if self._broker.has_devices:
-            self._broker.rejected(describe(), error)
+            self._broker.request(subject := describe(), error)
+            self._broker.response(subject, error, is_admitted=False)
+
+    def limited(self, describe: Callable[[], Subject], error: RequestError) -> None:
+        """Record a request beyond a rate limit, without its response."""
+        if self._broker.has_devices:
+            self._broker.request(describe(), error)
+
+    def large_lines(self, response: Response) -> Lines:
+        """Return the `lines` for `recorded`, in a thread."""
+        assert self.subject is not None, "the caller has checked that"
+        now_ns, styles = self._broker.now_ns(), self._broker.styles.values()
+        return {style: response_record(self.subject, now_ns, style, response) for style in styles}
 
     def recorded(self, outcome: Outcome, lines: Lines = MappingProxyType({})) -> Outcome:
         """Record an outcome, and return it; or return an error if no device has accepted the record.

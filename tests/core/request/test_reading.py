@@ -13,7 +13,7 @@ from conclave.sdk.engine import Operation, Response
 from tests.support.fakes import on_loop, on_real_loop, request_for, started_standby, started_vault, until
 
 PATH = "secret/data/a"
-STEPS = [(Pipeline, "authorize"), (Pipeline, "perform"), (reading, "record_pairs")]
+STEPS = [(Pipeline, "authorize"), (Pipeline, "perform"), (reading.Read, "lines")]
 
 
 def slow_down(monkeypatch, fake, owner, name):

@@ -526,6 +526,7 @@ async def test_a_lease_is_renewed_only_before_its_end_and_up_to_its_maximum() ->
 
         for seconds, ttl in ((DAY, 0), (HOUR, 2 * HOUR - 2), (0, 3 * HOUR - 3)):
             step(node, seconds)
+            assert seconds or data_of(await fake.write("sys/leases/lookup", lease))["ttl"] == ttl
 
             assert isinstance(await fake.write("sys/leases/renew", lease | {"increment": DAY}), Response) == bool(ttl)
             assert data_of(await fake.write("sys/leases/lookup", lease))["ttl"] == ttl
@@ -553,10 +554,11 @@ async def test_a_copy_of_a_cluster_rejects_its_snapshot_from_after_a_pause_unles
         assert isinstance(await restore(copy.fake, content, "sys/storage/raft/snapshot-force"), Response)
 
 
+@pytest.mark.parametrize("ttl", [DAY + 300, DAY + 600])
 @on_loop
-async def test_a_correction_undoes_the_limit_of_a_renewal():
+async def test_a_correction_undoes_the_limit_of_a_renewal(ttl):
     async with single() as node:
-        token = await created(node, policies=["default"], ttl=DAY + 600, explicit_max_ttl=DAY + 600)
+        token = await created(node, policies=["default"], ttl=ttl, explicit_max_ttl=DAY + 600)
         step(node, DAY)
         for _ in range(2):
             renewed = await node.fake.write("auth/token/renew-self", {}, token=token)

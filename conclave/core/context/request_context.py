@@ -445,7 +445,9 @@ class RequestContext(FeatureGates, MountContext):
         lease = structs.replace(lease, issued_ns=lease.issued_ns - self.missed_ns(lease.arrived_ns))
         ttl = secret_leases.renewed(lease, self.mount, LeaseOptions(ttl_seconds, max_ttl_seconds), self.now_ns)
         self.warnings.extend(ttl.warnings)
-        return Lease(lease.id, ttl.ttl_seconds, renewable=True, expires_ns=ttl.expires_ns)
+        return Lease(
+            lease.id, ttl.ttl_seconds, renewable=True, expires_ns=ttl.expires_ns, is_at_maximum=ttl.is_at_maximum
+        )
 
     # -- tasks and external systems --
 

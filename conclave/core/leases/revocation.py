@@ -114,9 +114,9 @@ def lease_of_token(record: TokenRecord, role: str) -> LeaseRecord:
     )
 
 
-def renew_token(view: StateView, record: TokenRecord, expires_ns: int) -> TokenRecord:
+def renew_token(view: StateView, record: TokenRecord, expires_ns: int, *, is_at_maximum: bool) -> TokenRecord:
     """Change the expiry of a token and its lease."""
-    leases, times = leases_of(view), renewal_times(view, record.granted_ns, record.expires_ns, expires_ns)
+    leases, times = leases_of(view), renewal_times(view, record.arrived_ns, expires_ns, is_at_maximum=is_at_maximum)
     lease = leases.lookup(record.lease_id)
     if lease is not None:
         leases.renew(lease, *times)

@@ -164,9 +164,9 @@ def register(view: StateView, record: LeaseRecord) -> None:
     _emit(view, "lease/issued", record)
 
 
-def renew(view: StateView, record: LeaseRecord, expires_ns: int) -> None:
+def renew(view: StateView, record: LeaseRecord, lease: Lease) -> None:
     """Change the expiry of an active lease."""
-    times = renewal_times(view, record.granted_ns, record.expires_ns, expires_ns)
+    times = renewal_times(view, record.arrived_ns, lease.expires_ns, is_at_maximum=lease.is_at_maximum)
     _emit(view, "lease/renewed", leases_of(view).renew(record, *times))
 
 

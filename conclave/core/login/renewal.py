@@ -127,7 +127,8 @@ def _renewed(
     )
     groups = _follow_groups(ctx, mount, parameters, record)
     rights = rights_for(ctx, record)
-    renewed = renew_token(ctx.view, structs.replace(record, groups=groups), left.expires_ns)
+    record = structs.replace(record, groups=groups)
+    renewed = renew_token(ctx.view, record, left.expires_ns, is_at_maximum=left.is_at_maximum)
     return Response(auth=auth_of(renewed, text, left.ttl_seconds, rights), warnings=list(left.warnings))
 
 

@@ -55,7 +55,8 @@ GAP_WAIT_NS: Final = 7 * 86_400 * 10**9
 UNDECIDED: Final = (
     "a primary's wall clock has stepped forward, and nobody has confirmed that as a pause. So its tokens are rejected "
     "early here, but not revoked. Before a promotion, follow the primary's warning cluster_time. After it, write "
-    "primary_paused=true to sys/clock/reset if the clocks of all former primaries were right, or else false"
+    "primary_paused=true to sys/clock/reset if the clocks of all former primaries were right, or else false. "
+    "Then check this cluster's own clocks"
 )
 
 
@@ -180,13 +181,13 @@ def missed_ns(view: StateView, since_ns: int) -> int:
     return view.ahead_ns and length_since_ns(stored_steps(view), since_ns)
 
 
-def renewal_times(view: StateView, granted_ns: int, old_ns: int, new_ns: int) -> tuple[int, int]:
-    """Return the expiry and the time to store for a renewal from one expiry to another.
+def renewal_times(view: StateView, arrived_ns: int, expires_ns: int, *, is_at_maximum: bool) -> tuple[int, int]:
+    """Return the expiry to store for a renewal, and the time from which steps shorten it.
 
-    At the maximum age, it only repeats the end that the steps give. Then nothing changes, so a correction still undoes them.
+    An end at the maximum age is stored without the steps, so that a correction still undoes them.
     """
-    is_repeated = new_ns < old_ns and new_ns == old_ns - missed_ns(view, granted_ns)
-    return (old_ns, granted_ns) if is_repeated else (new_ns, view.now_ns)
+    steps_ns = missed_ns(view, arrived_ns) if is_at_maximum else 0
+    return expires_ns + steps_ns, arrived_ns if steps_ns else view.now_ns
 
 
 def unconfirmed_ns(view: StateView) -> int:

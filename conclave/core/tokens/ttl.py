@@ -24,6 +24,7 @@ class Lifetime(Struct, frozen=True):
     ttl_seconds: int
     expires_ns: int
     warnings: tuple[str, ...] = ()
+    is_at_maximum: bool = False  # its maximum age has shortened it
 
 
 def lifetime(
@@ -57,7 +58,9 @@ def lifetime(
     if wanted > left:
         warnings.append(_capped("TTL", wanted, left))
     ttl = min(wanted, left)
-    return Lifetime(ttl, min(now_ns + ttl * NANOSECONDS, created_ns + oldest * NANOSECONDS), tuple(warnings))
+    return Lifetime(
+        ttl, min(now_ns + ttl * NANOSECONDS, created_ns + oldest * NANOSECONDS), tuple(warnings), wanted > left
+    )
 
 
 def root_lifetime(parameters: TokenParameters, mount: MountInfo, *, now_ns: int, has_expiring_parent: bool) -> Lifetime:

@@ -74,11 +74,13 @@ class Reads(Reader):
             done = partial(self._release, self._node.replica.term, read)
         audit = read.own_audit or self._own_audit()
         done = partial(runner.record, audit, done)
-        if read.describe is not None:
-            try:
+        try:
+            if read.describe is not None:
                 audit.authorized(read.describe, None if subject is None else subject.token)
-            except Exception as error:  # noqa: BLE001  # the edge of a request
-                done = partial(_replace, runner.error_of(error, read.request.id), read.done)
+            elif read.denial is not None and subject is not None:
+                audit.denied(lambda: subject, read.denial)
+        except Exception as error:  # noqa: BLE001  # the edge of a request
+            done = partial(_replace, runner.error_of(error, read.request.id), read.done)
         runner.respond(read.request, result, done)
 
     def _release(self, term: int, read: Read, outcome: Outcome) -> None:

@@ -3,6 +3,7 @@
 import asyncio
 import json
 from collections import Counter
+from functools import partial
 
 import pytest
 from msgspec import structs
@@ -64,3 +65,29 @@ async def test_slow_reads_at_a_standby_are_served_in_order(monkeypatch):
         await asyncio.gather(*map(client, range(40)))
 
         assert served == [*range(40)] * 4
+
+
+@pytest.mark.parametrize("is_denied", [False, True])
+@on_real_loop
+async def test_a_read_that_a_batch_cannot_format_has_two_records_on_each_device(is_denied, tmp_path, monkeypatch):
+    async with started_vault() as fake:
+        await fake.write(PATH, {"data": {"a": "b"}})
+        for name in "ab":
+            await fake.write(f"sys/audit/{name}", {"type": "file", "options": {"file_path": str(tmp_path / name)}})
+        lines, outcomes = reading.Read.lines, {}
+
+        def failing(read, style, *others):
+            if read.request.id == "1" and style is fake.vault.audit_broker.styles["b/"]:
+                raise MemoryError
+            return lines(read, style, *others)
+
+        monkeypatch.setattr(reading.Read, "lines", failing)
+        for number in "012":
+            request = request_for(Operation.READ, PATH, token="wrong" if is_denied else fake.root)
+            fake.vault.handle(structs.replace(request, id=number), partial(outcomes.__setitem__, number))
+        await until(lambda: len(outcomes) == 3)
+
+    assert [isinstance(outcomes[each], Response) for each in "012"] == [not is_denied, False, not is_denied]
+    for name in "ab":
+        requests = [json.loads(line)["request"] for line in (tmp_path / name).read_text().splitlines()]
+        assert sorted(each["id"] for each in requests if each["path"] == PATH) == list("001122")

@@ -64,3 +64,11 @@ def newest(steps: Steps, length_ns: int) -> Steps:
 def resized(steps: Steps, by_ns: int, now_ns: int) -> Steps:
     """Return the steps with a new one, or without their newest part if `by_ns` is negative."""
     return extended(steps, now_ns, by_ns) if by_ns > 0 else shortened(steps, -by_ns)
+
+
+def renewal_times(arrived_ns: int, renewed_ns: int, expires_ns: int, steps_ns: int) -> tuple[int, int]:
+    """Return the expiry to store for a renewal, and the time from which steps shorten it.
+
+    `steps_ns` have shortened it through its maximum age. It is stored without them, so that a correction undoes them.
+    """
+    return expires_ns + steps_ns, arrived_ns if steps_ns else renewed_ns

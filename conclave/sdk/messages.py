@@ -119,7 +119,7 @@ class Lease(Struct, frozen=True):
     duration_seconds: int
     renewable: bool
     expires_ns: int = 0  # for the engine, which may pass it to the external system
-    is_at_maximum: bool = False  # its maximum age has shortened a renewal; `ctx.renewed` sets it
+    steps_ns: int = 0  # the steps of the wall clock that have shortened a renewal; `ctx.renewed` sets it
 
     def ending(self, expires_ns: int, now_ns: int) -> Lease:
         """Return this lease with an earlier expiry."""

@@ -592,3 +592,28 @@ async def test_a_decision_about_a_primary_accepts_no_step_of_this_cluster():
         await node.wait(8)
 
         assert node.conditions == ["cluster_time"]
+
+
+@pytest.mark.parametrize(("before", "during"), [(0, DAY), (DAY, 0)])
+@on_loop
+async def test_a_step_during_the_renewal_of_a_lease_keeps_its_maximum(before, during):
+    class Slow(Accounts):
+        async def extend_lease(self, ctx, held):
+            renewed = await super().extend_lease(ctx, held)
+            step(node, during)
+            await node.wait(0)
+            return renewed
+
+    async with started_vault(engines={"accounts": Slow()}) as fake:
+        node = Node(World(), fake)
+        await fake.mount("accounts/", "accounts")
+        await fake.write("accounts/roles/a", {"ttl": DAY + HOUR, "max_ttl": DAY + 2 * HOUR})
+        lease = {"lease_id": (await fake.read("accounts/creds/a")).lease.lease_id}
+        step(node, before)
+
+        await fake.write("sys/leases/renew", lease | {"increment": 2 * DAY})
+
+        for seconds in (during, 0):
+            step(node, seconds)
+            ttl = data_of(await fake.write("sys/leases/lookup", lease))["ttl"]
+            assert ttl == pytest.approx(DAY + 2 * HOUR - seconds, abs=5)

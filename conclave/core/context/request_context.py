@@ -442,11 +442,16 @@ class RequestContext(FeatureGates, MountContext):
 
     @override
     def renewed(self, lease: HeldLease, *, ttl_seconds: int = 0, max_ttl_seconds: int = 0) -> Lease:
-        lease = structs.replace(lease, issued_ns=lease.issued_ns - self.missed_ns(lease.arrived_ns))
+        steps_ns = self.missed_ns(lease.arrived_ns)
+        lease = structs.replace(lease, issued_ns=lease.issued_ns - steps_ns)
         ttl = secret_leases.renewed(lease, self.mount, LeaseOptions(ttl_seconds, max_ttl_seconds), self.now_ns)
         self.warnings.extend(ttl.warnings)
         return Lease(
-            lease.id, ttl.ttl_seconds, renewable=True, expires_ns=ttl.expires_ns, is_at_maximum=ttl.is_at_maximum
+            lease.id,
+            ttl.ttl_seconds,
+            renewable=True,
+            expires_ns=ttl.expires_ns,
+            steps_ns=steps_ns if ttl.is_at_maximum else 0,
         )
 
     # -- tasks and external systems --

@@ -9,6 +9,7 @@ from typing import Final
 
 from msgspec import Struct, structs
 
+from conclave.cluster.clock_steps import renewal_times
 from conclave.core.identity.entities import Identities
 from conclave.core.identity.member_index import MemberIndex
 from conclave.core.leases import secret_leases
@@ -17,7 +18,6 @@ from conclave.core.leases.jobs import JobKind, Jobs
 from conclave.core.leases.store import LeaseKind, LeaseRecord, leases_of, postpone
 from conclave.core.routing.mounts import CUBBYHOLE_PATH, Mount, MountTable
 from conclave.core.routing.namespaces import namespace_id_in, qualified
-from conclave.core.state.clock import renewal_times
 from conclave.core.state.mount_index import unindex_mount
 from conclave.core.state.view import (
     AREA_IDENTITY,
@@ -114,9 +114,9 @@ def lease_of_token(record: TokenRecord, role: str) -> LeaseRecord:
     )
 
 
-def renew_token(view: StateView, record: TokenRecord, expires_ns: int, *, is_at_maximum: bool) -> TokenRecord:
-    """Change the expiry of a token and its lease."""
-    leases, times = leases_of(view), renewal_times(view, record.arrived_ns, expires_ns, is_at_maximum=is_at_maximum)
+def renew_token(view: StateView, record: TokenRecord, expires_ns: int, steps_ns: int) -> TokenRecord:
+    """Change the expiry of a token and its lease; `steps_ns` is as for `renewal_times`."""
+    leases, times = leases_of(view), renewal_times(record.arrived_ns, view.now_ns, expires_ns, steps_ns)
     lease = leases.lookup(record.lease_id)
     if lease is not None:
         leases.renew(lease, *times)

@@ -20,12 +20,13 @@ from typing import Final, TypeVar
 import msgspec
 from msgspec import Struct
 
+from conclave.cluster.clock_steps import renewal_times
 from conclave.core.events.emitting import emit, is_recording
 from conclave.core.leases.jobs import Job, JobKind, Jobs
 from conclave.core.leases.store import ID_CHARACTERS, LeaseKind, LeaseRecord, leases_of, postpone
 from conclave.core.routing.locations import Location
 from conclave.core.routing.namespaces import namespace_id_in, qualified
-from conclave.core.state.clock import missed_ns, renewal_times
+from conclave.core.state.clock import missed_ns
 from conclave.core.state.view import AREA_HELD, StateView
 from conclave.core.tokens.store import USES_SPENT, TokenRecord
 from conclave.core.tokens.ttl import Lifetime, lifetime
@@ -164,9 +165,9 @@ def register(view: StateView, record: LeaseRecord) -> None:
     _emit(view, "lease/issued", record)
 
 
-def renew(view: StateView, record: LeaseRecord, lease: Lease) -> None:
-    """Change the expiry of an active lease."""
-    times = renewal_times(view, record.arrived_ns, lease.expires_ns, is_at_maximum=lease.is_at_maximum)
+def renew(view: StateView, record: LeaseRecord, lease: Lease, began_ns: int) -> None:
+    """Change the expiry of an active lease. Steps of the clock count from when the engine began the renewal."""
+    times = renewal_times(record.arrived_ns, began_ns, lease.expires_ns, lease.steps_ns)
     _emit(view, "lease/renewed", leases_of(view).renew(record, *times))
 
 

@@ -118,17 +118,18 @@ def _renewed(
         return Response()
     # That of a login is fixed, whatever the role's later changes; that of a token role follows the role.
     explicit_max = least(record.explicit_max_ttl_seconds, parameters.explicit_max_ttl_seconds if record.role else 0)
+    missed_ns = ctx.missed_ns(record.arrived_ns)
     left = lifetime(
         structs.replace(parameters, explicit_max_ttl_seconds=explicit_max),
         mount,
-        created_ns=record.created_ns - ctx.missed_ns(record.arrived_ns),
+        created_ns=record.created_ns - missed_ns,
         now_ns=ctx.now_ns,
         increment_seconds=increment_seconds,
     )
     groups = _follow_groups(ctx, mount, parameters, record)
     rights = rights_for(ctx, record)
     record = structs.replace(record, groups=groups)
-    renewed = renew_token(ctx.view, record, left.expires_ns, is_at_maximum=left.is_at_maximum)
+    renewed = renew_token(ctx.view, record, left.expires_ns, missed_ns if left.is_at_maximum else 0)
     return Response(auth=auth_of(renewed, text, left.ttl_seconds, rights), warnings=list(left.warnings))
 
 

@@ -181,15 +181,6 @@ def missed_ns(view: StateView, since_ns: int) -> int:
     return view.ahead_ns and length_since_ns(stored_steps(view), since_ns)
 
 
-def renewal_times(view: StateView, arrived_ns: int, expires_ns: int, *, is_at_maximum: bool) -> tuple[int, int]:
-    """Return the expiry to store for a renewal, and the time from which steps shorten it.
-
-    An end at the maximum age is stored without the steps, so that a correction still undoes them.
-    """
-    steps_ns = missed_ns(view, arrived_ns) if is_at_maximum else 0
-    return expires_ns + steps_ns, arrived_ns if steps_ns else view.now_ns
-
-
 def unconfirmed_ns(view: StateView) -> int:
     """Return the length of the recorded steps since the last reset."""
     return _accepted(view).unconfirmed_ns

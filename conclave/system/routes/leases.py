@@ -121,7 +121,7 @@ class LeaseOperations:
             raise Unavailable(str(error) or NO_RESPONSE) from None
 
         def keep(step: RequestContext) -> Response:
-            secret_leases.renew(step.view, _renewable(step, lease_id), renewed)
+            secret_leases.renew(step.view, _renewable(step, lease_id), renewed, context.now_ns)
             return Response(lease=renewed, warnings=context.warnings)
 
         return keep  # type: ignore[return-value]  # built-in engines get a larger context

@@ -30,7 +30,7 @@ CHANGES: Final[dict[str, Change]] = {
     "core.state.clock:_Offset.knows_steps": _STEPS,
     "core.state.clock:_Offset.received_ns": _STEPS,
     "core.state.clock:_Offset.if_paused": _STEPS,
-    "sdk.messages:Lease.is_at_maximum": Harmless("Only the leader reads it, before it sends the response."),
+    "sdk.messages:Lease.steps_ns": Harmless("Only the leader reads it, before it sends the response."),
     "core.tokens.store:TokenRecord.imported_ns": _STEPS,
     "core.leases.store:LeaseRecord.imported_ns": _STEPS,
     "core.policy.policies:StoredPolicy.granted_ns": _STEPS,

@@ -2,7 +2,7 @@
 
 Writing clients send in bursts, because one commit releases all their responses. If a burst ran in one iteration of the
 event loop, reads would wait for all of it, and followers and workers would be idle. So each iteration executes a slice
-of a few milliseconds. A certificate takes several times as long as other writes, so such writes have their own queue,
+of about ten milliseconds. A certificate takes several times as long as other writes, so such writes have their own queue,
 with smaller slices. Beside many reads, that queue rests after each burst. The next burst is larger then, and needs
 fewer commits.
 
@@ -16,7 +16,7 @@ from typing import Final
 
 FIRST_WRITES: Final = 3
 """So many of a burst start at once. The others run together once all are received, which takes less processor time."""
-SLICE_WRITES: Final = 10
+SLICE_WRITES: Final = 32
 """The writes of one iteration; beside reads, an iteration has one more for each read."""
 SLICE_COSTLY_WRITES: Final = 1
 """With more, commits and the writes of workers wait longer, and cores become idle."""

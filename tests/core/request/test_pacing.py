@@ -52,9 +52,11 @@ async def sizes_of_slices(count, *, is_costly, reads_per_turn=0):
 )
 @on_loop
 async def test_a_burst_runs_in_slices_and_in_order(is_costly, reads, size):
-    sizes = await sizes_of_slices(3 * size, is_costly=is_costly, reads_per_turn=reads)
+    expected = [min(size, FIRST_WRITES), size, 1]  # fewer than `BACKLOG_PER_WRITE`
 
-    assert sizes[:3] == [min(size, FIRST_WRITES), size, size]
+    sizes = await sizes_of_slices(sum(expected), is_costly=is_costly, reads_per_turn=reads)
+
+    assert sizes == expected
 
 
 @on_loop

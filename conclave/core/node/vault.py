@@ -152,7 +152,7 @@ class Vault(LocalNode, Owner):
 
         self.threads = threads
         self.http_rules = HttpRules()
-        self.pacer = Pacer()
+        self.pacer = Pacer(self.store.monotonic_seconds)
         self.audit_broker = AuditBroker(forbidden_directories, store.wall_ns, self.health)
         self.audit_broker.new_chain = lambda device: self.audit_chains.writer(device)  # noqa: PLW0108  (imports late)
         self.rate_limiter = RateLimiter()

@@ -24,6 +24,8 @@ BACKLOG_PER_WRITE: Final = 64
 """A slice has one more write for this number of waiting ones, so that a queue cannot grow without limit."""
 SLICE_WRITES_MAX: Final = 64
 """With any number of reads and waiting writes, so that heartbeats stay on time."""
+SLICE_SECONDS_MAX: Final = 0.025
+"""Likewise with large writes."""
 REST_SECONDS: Final = 0.003
 REST_SECONDS_MAX: Final = 0.03
 """The rest after a burst of costly writes: for each of its slices, and in total."""
@@ -48,7 +50,8 @@ class Pacer:
         forwarded: the queue for the requests of standbys.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, now_seconds: Callable[[], float]) -> None:
+        self.now_seconds = now_seconds
         self.read_count = 0
         self.forwarded = _Queue(self, SLICE_WRITES_MAX, SLICE_WRITES_MAX)
         self._usual = _Queue(self, FIRST_WRITES, SLICE_WRITES)
@@ -83,13 +86,14 @@ class _Queue:
         self._first_writes, self._writes, self._rests = first_writes, writes, rests
         self._waiting: deque[Callable[[], None]] = deque()
         self._left: int | None = None  # of the current slice
+        self._end_seconds = 0.0  # likewise
         self._counted = self._burst_slices = self._burst_reads = 0
 
     def admit(self) -> bool:
         if self._left is None:
             self._counted = max(self._counted, self._pacer.read_count - 1)  # most reads are from earlier iterations
             self._left = min(self._first_writes, self._begin_slice())
-        if self._waiting or not self._left:
+        if self._waiting or not self._left or self._pacer.now_seconds() > self._end_seconds:
             return False
         self._left -= 1
         return True
@@ -105,6 +109,7 @@ class _Queue:
     def _begin_slice(self) -> int:
         asyncio.get_running_loop().call_soon(self._next_slice)
         reads, self._counted = self._pacer.read_count - self._counted, self._pacer.read_count
+        self._end_seconds = self._pacer.now_seconds() + SLICE_SECONDS_MAX
         self._burst_slices += 1
         self._burst_reads += reads
         writes = self._writes if self._rests else self._writes + reads
@@ -118,6 +123,8 @@ class _Queue:
         while self._left and self._waiting:
             self._left -= 1
             self._waiting.popleft()()
+            if self._pacer.now_seconds() > self._end_seconds:
+                break
 
     def _end_burst(self) -> None:
         rests = min(self._burst_slices, self._burst_reads // READS_PER_REST) if self._rests else 0

@@ -77,7 +77,7 @@ class Serving:
         self._system_paths = tuple(SYSTEM_PATH + each.pattern.partition("{")[0] for each in system.declarations())
         self.preparer = Preparer(local.pipeline, self._borrow, lambda: local.is_leading)
         self._prefetcher = Prefetcher(self.spawn)
-        self.pacer = Pacer()
+        self.pacer = Pacer(time.monotonic)
         self.slow_log = SlowLog(time.monotonic, self._place_of, local.pipeline.metrics.slow_steps.add)
         self._reads = WorkerReads(self, local, channel)
         self.handle = self._reads.handle

@@ -37,7 +37,7 @@ def test_a_follower_publishes_large_entries_in_small_steps():
 
 @on_loop
 async def test_reads_of_earlier_turns_do_not_enlarge_a_slice():
-    pacer, started = Pacer(), []
+    pacer, started = Pacer(lambda: 0), []
     for _ in range(1000):
         pacer.read_count += 1
         await asyncio.sleep(0)

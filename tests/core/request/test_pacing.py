@@ -16,6 +16,7 @@ from conclave.core.request.pacing import (
     REST_SECONDS,
     REST_SECONDS_MAX,
     SLICE_COSTLY_WRITES,
+    SLICE_SECONDS_MAX,
     SLICE_WRITES,
     SLICE_WRITES_MAX,
     Pacer,
@@ -34,7 +35,7 @@ def start(pacer, write, *, is_costly):
 
 
 async def sizes_of_slices(count, *, is_costly, reads_per_turn=0):
-    pacer, started, sizes = Pacer(), [], []
+    pacer, started, sizes = Pacer(lambda: 0), [], []
     pacer.read_count = reads_per_turn
     for number in range(count):
         start(pacer, partial(started.append, number), is_costly=is_costly)
@@ -69,7 +70,7 @@ async def test_slices_grow_with_the_queue() -> None:
 @on_loop
 async def test_other_writes_do_not_wait_behind_costly_writes() -> None:
     events: list[str] = []
-    pacer = Pacer()
+    pacer = Pacer(lambda: 0)
     pacer.read_count = 1
 
     for name in ("costly", "costly", "usual"):
@@ -81,7 +82,7 @@ async def test_other_writes_do_not_wait_behind_costly_writes() -> None:
 
 async def rest_after_a_burst(count, *, is_costly, reads_per_turn):
     """Return the virtual time that a write waits right after a burst."""
-    pacer, loop, started = Pacer(), asyncio.get_running_loop(), []
+    pacer, loop, started = Pacer(lambda: 0), asyncio.get_running_loop(), []
     for _ in range(count):
         start(pacer, partial(started.append, None), is_costly=is_costly)
     while len(started) < count:
@@ -121,7 +122,7 @@ async def test_a_waiting_write_is_rejected_if_the_node_is_sealed_before_its_turn
 
 
 def test_background_work_is_slowed_only_while_the_leader_is_busy() -> None:
-    pacer = Pacer()
+    pacer = Pacer(lambda: 0)
     throttle, pacer.read_count = Throttle(pacer), BUSY_READS
 
     assert [throttle.share(16, READING_NS + waited) for waited in (0, 3 * ITEM_NS)] == [1, 4]
@@ -131,7 +132,7 @@ def test_background_work_is_slowed_only_while_the_leader_is_busy() -> None:
 
 
 def test_work_that_stays_behind_runs_at_full_speed_until_it_has_caught_up() -> None:
-    pacer, late_ns = Pacer(), READING_NS + PATIENCE_NS
+    pacer, late_ns = Pacer(lambda: 0), READING_NS + PATIENCE_NS
     throttle = Throttle(pacer)
     throttle.share(16, READING_NS)
     pacer.read_count = 10**9
@@ -144,3 +145,15 @@ def test_work_that_stays_behind_runs_at_full_speed_until_it_has_caught_up() -> N
 @on_loop
 async def test_a_slice_is_limited_beside_any_number_of_reads() -> None:
     assert max(await sizes_of_slices(500, is_costly=False, reads_per_turn=1000)) == SLICE_WRITES_MAX
+
+
+@on_loop
+async def test_slow_writes_end_a_slice_early():
+    started = []
+    pacer = Pacer(lambda: len(started) * 0.6 * SLICE_SECONDS_MAX)
+    for number in range(6):
+        start(pacer, partial(started.append, number), is_costly=False)
+
+    for count in (2, 4, 6):
+        assert started == list(range(count))
+        await asyncio.sleep(0)

@@ -21,7 +21,7 @@ SLICE_WRITES: Final = 32
 SLICE_COSTLY_WRITES: Final = 1
 """With more, commits and the writes of workers wait longer, and cores become idle."""
 BACKLOG_PER_WRITE: Final = 64
-"""A slice has one more write for this number of waiting ones, so that a queue cannot grow without limit."""
+"""A slice has one more write for this number of waiting ones, so that a long queue drains faster."""
 SLICE_WRITES_MAX: Final = 64
 """With any number of reads and waiting writes, so that heartbeats stay on time."""
 SLICE_SECONDS_MAX: Final = 0.025

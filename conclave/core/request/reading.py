@@ -102,7 +102,7 @@ class Batch(Struct):
         try:
             for path, style in self.styles.items():
                 self.lines.setdefault(path, []).extend(read.lines(style, outcome, read.began_ns, now_ns))
-        except Exception:
+        except Exception:  # Lines are matched to reads by position, so no device may keep this pair.
             for lines in self.lines.values():
                 del lines[2 * len(self.audited) :]
             raise

@@ -27,6 +27,7 @@ _CONTROL: Final = r"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u20
 HTTP_FLAGS: Final = (
     Flag("address", "Address of the server; https://127.0.0.1:8200 if not set.", variable="ADDR"),
     Flag("agent-address", "Address of an agent in front of the server.", variable="AGENT_ADDR"),
+    Flag("approval-reason", "If a request needs an approval, why you want it. Approvers see this text."),
     Flag("ca-cert", "File with CA certificates (PEM) for the server's certificate.", variable="CACERT"),
     Flag("ca-path", "Directory of such files; -ca-cert has precedence.", variable="CAPATH"),
     Flag("client-cert", "File with the client's certificate (PEM).", variable="CLIENT_CERT"),
@@ -199,7 +200,7 @@ class Call:
         """Print effects, if there are any, and raise `CommandError` unless the user agrees. Scripts use `flag` instead."""
         if not effects:
             return
-        self.warn("\n".join(map(printable, effects)))
+        self.warn("\n".join(map(printable, [f"Server: {self.client.settings.destination}", *effects])))
         if not self.can_prompt:
             raise CommandError(f"Nothing is changed. Confirm this with {flag}, or at a terminal.")
         self.stderr.write("Continue? [y/N] ")

@@ -128,6 +128,7 @@ def server_settings(flags: Values, environment: Mapping[str, str], name: str) ->
         show=show,
         server=name,
         proxy_variables=http_proxy.supported(environment),
+        approval_reason=flags.text("approval-reason").strip(),
     )
 
 

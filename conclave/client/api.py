@@ -18,7 +18,7 @@ from conclave.client.dry_run import curl_command, policy_for
 from conclave.client.errors import NEEDS_APPROVAL, CommandError, Held, Missing, OutputOnly, Rejected, ServerError
 from conclave.client.http_proxy import proxy_for
 from conclave.client.responses import HttpReply, Secret, held_request, json_object, rejection, secret_of
-from conclave.client.settings import NO_APPROVAL, Settings
+from conclave.client.settings import APPROVAL_REASON, NO_APPROVAL, Settings
 from conclave.client.tls import tls_context
 from conclave.formats.documents import compact_json
 from conclave.formats.text import printable
@@ -28,8 +28,6 @@ _REDIRECTS: Final = frozenset({301, 302, 303, 307, 308})
 _PATH_SAFE: Final = "/-._~!$&'()*+,;=:@"
 _UNPRINTABLE: Final = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028\u2029\ud800-\udfff]")
 _HEADER_NAME: Final = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+")
-_PASSWORD: Final = re.compile(r"^(\w+://[^/@:]*):[^/@]*@")
-"""A password in an address; it is neither sent nor shown."""
 
 
 class Client:
@@ -210,7 +208,7 @@ class Client:
         self, method: str, path: str, params: Mapping[str, Any] | None, body: bytes | IO[bytes] | None
     ) -> HttpRequest:
         settings = self.settings
-        base = base_url(_PASSWORD.sub(r"\1:***@", settings.address))
+        base = base_url(settings.shown_address)
         url = f"{base}/v1/{quote(path.lstrip('/'), safe=_PATH_SAFE)}"
         if params:
             url += "?" + urlencode({name: params[name] for name in sorted(params)}, doseq=True)
@@ -221,6 +219,7 @@ class Client:
             "X-Vault-Wrap-Ttl": settings.wrap_ttl or _own_wrap_ttl(method, path),
             "X-Vault-Api-Lock-Unlock-Key": settings.unlock_key,
             "X-Vault-Mfa": ",".join(settings.mfa),
+            APPROVAL_REASON: quote(settings.approval_reason),
         }
         headers = {name: value for name, value in own.items() if value}
         if method == "PATCH":

@@ -1,11 +1,14 @@
 """The settings of a client."""
 
+import re
 from typing import Final, NamedTuple
 
 TIMEOUT_SECONDS: Final = 60.0
 """Time limit of one request, unless BAO_CLIENT_TIMEOUT sets another."""
 NO_APPROVAL: Final = ("X-Conclave-No-Approval", "true")
 """With this header, a request that needs an approval is denied instead of stored."""
+APPROVAL_REASON: Final = "X-Conclave-Approval-Reason"
+"""This header tells approvers why a request is wanted: UTF-8, percent-encoded."""
 
 
 class Settings(NamedTuple):
@@ -45,3 +48,15 @@ class Settings(NamedTuple):
     token_flag: str = ""
     server: str = ""
     proxy_variables: tuple[tuple[str, str], ...] = ()
+    approval_reason: str = ""
+
+    @property
+    def shown_address(self) -> str:
+        """The address without a password, which is neither sent nor shown."""
+        return re.sub(r"^(\w+://[^/@:]*):[^/@]*@", r"\1:***@", self.address)
+
+    @property
+    def destination(self) -> str:
+        """Where requests go, for messages: `staging (https://vault.example:8200), namespace shop/`."""
+        server = f"{self.server} ({self.shown_address})" if self.server else self.shown_address
+        return f"{server}, namespace {self.namespace}" if self.namespace else server

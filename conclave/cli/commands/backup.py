@@ -183,7 +183,7 @@ def restore(call: Call) -> int:
             return EXIT_OK
         if not is_confirmed:
             target = "initializes the node" if is_new else "replaces all data of the cluster"
-            call.confirm([f"This {target} at {call.client.settings.address} with the state of {backup.time}."], "-yes")
+            call.confirm([f"This {target} with the state of {backup.time}."], "-yes")
         _replace_state(call, backup, shown)
     call.out(f"Success! Restored the state of {backup.time}.")
     if is_new:

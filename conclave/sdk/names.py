@@ -1,6 +1,8 @@
 """Names that Vault's API fixes, for engines and the core alike."""
 
-from typing import Final
+import re
+from collections.abc import Iterable, Mapping
+from typing import Any, Final
 
 ROOT: Final = "root"
 """The policy that permits everything."""
@@ -10,6 +12,26 @@ ROOT_NAME: Final = "root"
 """The name and id of the root namespace in responses."""
 AUTH_PREFIX: Final = "auth/"
 """The start of each auth method's path."""
+_GENERATED: Final = re.compile(r"entity[_-][0-9a-f]{8}(?:[0-9a-f-]{28})?(?:\.\w+)?")
+"""The name of an entity that a login has created: here, in Vault or in OpenBao."""
+
+
+def display_name(name: str, aliases: Iterable[Mapping[str, Any]]) -> str:
+    """Return what people call an entity: the name that it was given, or else its first login, as "alice (ldap)".
+
+    Each alias has `name`, `mount_path`, `mount_type` and perhaps `metadata`, as in the API. The result may not be unique.
+    """
+    for alias in aliases if _GENERATED.fullmatch(name) else ():
+        if login := login_name(alias):
+            return f"{login} ({table_path_of(alias['mount_path']).rstrip('/')})"
+    return name
+
+
+def login_name(alias: Mapping[str, Any]) -> str:
+    """Return the name of an alias, if it may be shown. That of an AppRole is its role ID, which can be a whole credential."""
+    if alias.get("mount_type") == "approle":
+        return str((alias.get("metadata") or {}).get("role_name", ""))
+    return str(alias["name"]) if alias.get("mount_type") else ""
 
 
 def table_path_of(path: str) -> str:

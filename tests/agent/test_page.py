@@ -17,19 +17,19 @@ from conclave.agent.templates.functions import FUNCTIONS
 from conclave.client.cloud_logins import CLOUDS, login_type
 from tests.agent.stand import Server
 from tests.support.harness import environment
+from tests.support.manual import administrator, commands_of, shell_for
 
 DOCS = Path(__file__).resolve().parents[2] / "docs"
-PAGE = (DOCS / "guides/clients/agent.md").read_text(encoding="utf-8")
 REFERENCE = (DOCS / "reference/agent.md").read_text(encoding="utf-8")
 
 
 @pytest.mark.servers
 def test_the_commands_work_as_they_stand(server: Server, tmp_path: Path) -> None:
-    script = "\n".join(["set -eu", *re.findall(r"^```sh\n(.*?)^```", PAGE, re.DOTALL | re.MULTILINE), "wait $!"])
-    variables = environment(tmp_path, VAULT_ADDR=server.address, VAULT_TOKEN="root")
+    script = commands_of("guides/clients/agent.md") + "wait $!"
+    variables = environment(tmp_path, VAULT_ADDR=server.address, VAULT_TOKEN=administrator(server.address))
 
     with subprocess.Popen(
-        ["bash", "-c", script], cwd=tmp_path, env=variables, stdout=subprocess.PIPE, text=True, process_group=0
+        shell_for(script, variables), cwd=tmp_path, env=variables, stdout=subprocess.PIPE, text=True, process_group=0
     ) as shell:
         try:
             output = shell.communicate(timeout=110)[0]

@@ -1,6 +1,5 @@
 """The commands of the tutorial "Your own certificate authority", with real OpenSSL, certbot and nginx."""
 
-import re
 import ssl
 from pathlib import Path
 
@@ -9,17 +8,16 @@ import pytest
 from tests.e2e.acme.hosts import Hosts, conclave_with
 from tests.e2e.acme.programs import running, shell
 from tests.support.harness import environment, free_ports, wait_until
+from tests.support.manual import administrator, commands_of
 from tests.support.nginx import nginx_in
 
 pytestmark = pytest.mark.programs("curl", "openssl")
-
-DOCS = Path(__file__).resolve().parents[3] / "docs"
 
 
 @pytest.mark.slow
 def test_the_commands_give_nginx_a_certificate_and_renew_it(hosts: Hosts, tmp_path: Path) -> None:
     api, http, https = free_ports(3)
-    variables = environment(tmp_path, VAULT_ADDR=f"http://127.0.0.1:{api}", VAULT_TOKEN="root")
+    variables = environment(tmp_path, VAULT_ADDR=f"http://127.0.0.1:{api}")
     server = conclave_with(
         {"http": http, "https": https},
         "server",
@@ -27,9 +25,7 @@ def test_the_commands_give_nginx_a_certificate_and_renew_it(hosts: Hosts, tmp_pa
         "-dev-root-token-id=root",
         f"-dev-listen-address=127.0.0.1:{api}",
     )
-    script = "".join(
-        re.findall(r"^```sh\n(.*?)^```", (DOCS / "tutorials/own-ca.md").read_text(), re.DOTALL | re.MULTILINE)
-    )
+    script = commands_of("tutorials/own-ca.md")
     local = {
         "\ncertbot ": '\ncertbot --config-dir le --work-dir le --logs-dir le --server "$VAULT_ADDR/v1/pki/acme/directory" ',
         "\ncurl ": f"\ncurl --connect-to ::127.0.0.1:{https} ",
@@ -49,6 +45,7 @@ def test_the_commands_give_nginx_a_certificate_and_renew_it(hosts: Hosts, tmp_pa
         running(server, tmp_path / "conclave.log", "server started!", variables),
         running(nginx_in(tmp_path), tmp_path / "nginx.log", "start worker process", variables) as nginx,
     ):
+        variables["VAULT_TOKEN"] = administrator(variables["VAULT_ADDR"])
         shown = shell(script, variables | {"NGINX": str(nginx)}, stdin="a long passphrase\n")
 
         assert "Hello over TLS" in shown

@@ -8,6 +8,7 @@ import pytest
 from tests.e2e.backup.archives import fetched, restored, status, wait_archived, write
 from tests.e2e.processes.test_setup_page import converse
 from tests.support.harness import Cluster, environment
+from tests.support.manual import administrator, shell_for
 
 pytestmark = pytest.mark.slow
 GUIDES = Path(__file__).resolve().parents[3] / "docs/guides/operate"
@@ -29,13 +30,14 @@ def cluster(tmp_path):
 @pytest.fixture
 def follow(bucket, cluster, tmp_path):
     """Set up the archive; return a function that runs sections at a terminal, and returns its output."""
+    token = administrator(cluster.leader().address, cluster.token)
 
     def run(*sections, node=cluster.nodes[0], time=""):
         script = "".join(map(blocks, sections)).replace("example-backups", bucket.name)
         script = re.sub(r"2027-03-01T14:30:00Z|10 minutes ago", time, script)
-        typed = {"Key": [cluster.key], "Token": [cluster.token], "Continue": ["y"]}
-        variables = environment(tmp_path, VAULT_ADDR=node.address, VAULT_TOKEN=cluster.token, **bucket.variables)
-        code, shown = converse(["bash", "-euo", "pipefail", "-c", script], typed, env=variables, cwd=tmp_path)
+        typed = {"Key": [cluster.key], "Token": [token], "Continue": ["y"]}
+        variables = environment(tmp_path, VAULT_ADDR=node.address, VAULT_TOKEN=token, **bucket.variables)
+        code, shown = converse(shell_for(script, variables), typed, env=variables, cwd=tmp_path)
         assert code == 0, shown
         return shown
 

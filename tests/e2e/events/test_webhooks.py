@@ -12,6 +12,7 @@ import pytest
 from standardwebhooks import Webhook
 
 from tests.support.harness import Cluster, environment, free_ports, wait_until
+from tests.support.manual import administrator, follow
 from tests.support.receivers import receiving
 from tests.support.stores.postgresql import PostgresStore, storage_block
 
@@ -72,17 +73,18 @@ def is_listening(port):
 def test_the_receiver_of_the_guide_prints_what_the_page_says(cluster, tmp_path):
     (port,) = free_ports(1)
     creation, *others = (code.replace("9000", str(port)) for code in blocks("sh"))
-    variables = environment(tmp_path, VAULT_ADDR=cluster.standbys()[0].address, VAULT_TOKEN=cluster.token)
+    address = cluster.standbys()[0].address
+    variables = environment(tmp_path, VAULT_ADDR=address, VAULT_TOKEN=administrator(address, cluster.token))
     program, printed = blocks("python")[0].replace("9000", str(port)), tmp_path / "printed"
 
-    subprocess.run(["bash", "-euc", creation], check=True, cwd=tmp_path, env=variables)
+    follow(creation, variables)
     with (
         printed.open("w") as out,
         subprocess.Popen([sys.executable, "-c", program], cwd=tmp_path, stdout=out) as process,
     ):
         try:
             wait_until(lambda: is_listening(port), "the receiver listens")
-            subprocess.run(["bash", "-euc", "".join(others)], check=True, cwd=tmp_path, env=variables)
+            follow("".join(others), variables)
             wait_until(lambda: printed.read_text() == blocks("text")[0], "the receiver prints the events")
         finally:
             process.kill()

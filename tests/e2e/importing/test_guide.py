@@ -1,13 +1,13 @@
 """The commands of the guide "Move from Vault or OpenBao", in their order, with the steps that it describes between them."""
 
 import re
-import subprocess
 from pathlib import Path
 
 import pytest
 
 from tests.e2e.importing.moves import Server
 from tests.support.harness import environment, wait_until
+from tests.support.manual import follow
 
 PAGE = Path(__file__).resolve().parents[3] / "docs/guides/operate/migration.md"
 SECTIONS = dict(re.findall(r"^## (.*?)\n(.*?)(?=^## |\Z)", PAGE.read_text("utf-8"), re.DOTALL | re.MULTILINE))
@@ -18,16 +18,12 @@ def blocks(section):
 
 
 def run(move, target, *commands):
-    """Run blocks of the guide between the source and a target, and return their output."""
+    """Run blocks of the guide between the source and a target, and return their output. The guide asks for root tokens."""
     script = "\n".join([f'vault() {{ {move.source.node.program[0]} "$@"; }}', *blocks("Prepare"), *commands])
     for name, server in (("old", move.source), ("new", target)):
         script = script.replace(f"https://{name}.example.com:8200", server.address)
     variables = environment(move.directory, OLD_TOKEN=move.source.token, NEW_TOKEN=target.token)
-    done = subprocess.run(
-        ["bash", "-euc", script], cwd=move.directory, env=variables, capture_output=True, text=True, check=False
-    )
-    assert done.returncode == 0, done.stdout + done.stderr
-    return done.stdout
+    return follow(script, variables).stdout
 
 
 @pytest.fixture(scope="module", autouse=True)

@@ -5,7 +5,6 @@ import json
 import re
 import secrets
 import signal
-import subprocess
 import tempfile
 from pathlib import Path
 
@@ -17,6 +16,7 @@ from conclave.kubernetes.plugins import kms
 from tests.e2e.kubernetes.control_plane import WAIT_SECONDS_MAX, ControlPlane
 from tests.e2e.kubernetes.plugins import Plugin
 from tests.support.harness import wait_until
+from tests.support.manual import follow
 
 pytestmark = pytest.mark.suite("kubernetes")
 PAGE = (Path(__file__).resolve().parents[3] / "docs/guides/operate/kubernetes-secret-encryption.md").read_text()
@@ -48,10 +48,7 @@ class Operator:
             "API_SERVERS": self.plane.address,
             "ETCDCTL_ENDPOINTS": self.plane.etcd_address,
         }
-        words = ["bash", "-eu", "-c", self.local("\n".join([function, *commands]))]
-        done = subprocess.run(words, capture_output=True, text=True, check=False, env=variables, timeout=180)
-        assert done.returncode == exit_code, done.stdout + done.stderr
-        return done.stdout
+        return follow(self.local("\n".join([function, *commands])), variables, exit_code, timeout=180).stdout
 
     def versions(self):
         lines = self.type(*blocks("See what etcd holds")).splitlines()

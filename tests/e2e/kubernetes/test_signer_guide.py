@@ -6,7 +6,6 @@ The tests follow the guide's order, and each continues with the cluster as the o
 import json
 import re
 import shutil
-import subprocess
 import tempfile
 from pathlib import Path
 
@@ -16,6 +15,7 @@ import pytest
 from tests.e2e.kubernetes.control_plane import WAIT_SECONDS_MAX, ControlPlane, Rejected
 from tests.e2e.kubernetes.plugins import Plugin
 from tests.support.harness import wait_until
+from tests.support.manual import follow
 
 pytestmark = pytest.mark.suite("kubernetes")
 PAGE = (Path(__file__).resolve().parents[3] / "docs/guides/operate/kubernetes-signer.md").read_text(encoding="utf-8")
@@ -58,9 +58,7 @@ class Machine:
 
     def shell(self, script):
         variables = self.vault.variables() | {"KUBECONFIG": str(self.plane.kubeconfig)}
-        command = ["bash", "-euo", "pipefail", "-c", self.localized(script)]
-        done = subprocess.run(command, capture_output=True, text=True, check=False, env=variables)
-        assert done.returncode == 0, done.stdout + done.stderr
+        done = follow(self.localized(script), variables)
         assert "WARNING" not in done.stderr
         return done.stdout
 

@@ -5,14 +5,16 @@ import json
 import signal
 import subprocess
 from collections.abc import Iterator
+from functools import cached_property
 from pathlib import Path
 from typing import Any
 
 from tests.support.harness import Cluster, Node, conclave, environment
+from tests.support.manual import administrator
 
 
 class Vault(Cluster):
-    """The nodes, and an operator with the root token."""
+    """The nodes, and the shell of their administrator."""
 
     @property
     def audit_log(self) -> Path:
@@ -23,9 +25,13 @@ class Vault(Cluster):
     def addresses(self) -> list[str]:
         return [node.address for node in self.nodes]
 
+    @cached_property
+    def _administrator(self) -> str:
+        return administrator(self.leader().address, self.token)
+
     def variables(self) -> dict[str, str]:
         """Return the environment of the operator's shell."""
-        return environment(self.directory, VAULT_ADDR=self.leader().address, VAULT_TOKEN=self.token)
+        return environment(self.directory, VAULT_ADDR=self.leader().address, VAULT_TOKEN=self._administrator)
 
     def run(self, *arguments: str) -> str:
         """Return the output of a `conclave` command that must succeed."""

@@ -2,7 +2,6 @@
 
 import re
 import shlex
-import subprocess
 import sys
 from pathlib import Path
 
@@ -10,6 +9,7 @@ import pytest
 
 from tests.agent.stand import dev_server
 from tests.support.harness import conclave, environment
+from tests.support.manual import administrator, follow
 
 pytestmark = pytest.mark.programs("curl")
 
@@ -41,14 +41,7 @@ def test_the_examples_print_what_the_page_says(page: str, tmp_path: Path) -> Non
     expected = [*EXPECTED[page], *(re.sub(" +", " ", text) for kind, text in blocks if kind == "text")]
 
     with dev_server(conclave(), tmp_path) as server:
-        done = subprocess.run(
-            ["bash", "-euo", "pipefail", "-c", "\n".join(commands)],
-            capture_output=True,
-            text=True,
-            check=False,
-            cwd=tmp_path,
-            env=environment(tmp_path, VAULT_ADDR=server.address, VAULT_TOKEN="root"),
-        )
+        variables = environment(tmp_path, VAULT_ADDR=server.address, VAULT_TOKEN=administrator(server.address))
+        done = follow("\n".join(commands), variables)
 
-    assert done.returncode == 0, done.stdout + done.stderr
     assert [part for part in expected if part not in re.sub(" +", " ", done.stdout)] == [], done.stdout

@@ -2,13 +2,13 @@
 
 import re
 import shlex
-import subprocess
 import sys
 from pathlib import Path
 
 import pytest
 
 from tests.support.harness import environment, started
+from tests.support.manual import administrator, commands_of, follow
 
 ROOT = Path(__file__).resolve().parents[3]
 APP = (
@@ -18,17 +18,14 @@ APP = (
 
 @pytest.mark.slow
 def test_the_commands_on_the_page_work(tmp_path: Path) -> None:
-    text = (ROOT / "docs" / "guides/auth/identity.md").read_text(encoding="utf-8")
-    script = "\n".join(re.findall(r"^```sh\n(.*?)^```", text, re.DOTALL | re.MULTILINE))
+    script = commands_of("guides/auth/identity.md")
     script = script.replace("123456", f'$({shlex.join([sys.executable, "-c", APP])} "$URL")')
 
     with started(tmp_path) as cluster:
-        variables = environment(tmp_path, VAULT_ADDR=cluster.standbys()[0].address, VAULT_TOKEN=cluster.token)
-        done = subprocess.run(
-            ["bash", "-euc", script], capture_output=True, text=True, check=False, cwd=ROOT, env=variables
-        )
+        address = cluster.standbys()[0].address
+        variables = environment(tmp_path, VAULT_ADDR=address, VAULT_TOKEN=administrator(address, cluster.token))
+        done = follow(script, variables, cwd=ROOT)
 
-    assert done.returncode == 0, done.stdout + done.stderr
     assert "\nread\n" in done.stdout
     assert re.search(r"^active +true$", done.stdout, re.MULTILINE)
-    assert done.stdout.endswith("alice")
+    assert done.stdout.endswith("carol")

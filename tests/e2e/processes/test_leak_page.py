@@ -11,6 +11,7 @@ import pytest
 from tests.e2e.backup.archives import write
 from tests.e2e.replication.regions import become_primary, local_archive, region, start_secondary, wait_status
 from tests.support.harness import STATIC_SEAL, conclave, environment, started
+from tests.support.manual import administrator, follow
 
 pytestmark = pytest.mark.slow
 ROOT = Path(__file__).resolve().parents[3]
@@ -25,24 +26,15 @@ def as_operator(directory, cluster, node, **more):
     """Return an environment whose `ROTATOR` is a token with only the page's policy."""
     write(cluster, "sys/policies/acl/rotate", policy=blocks("hcl"))
     token = write(cluster, "auth/token/create", policies=["rotate"], no_default_policy=True)["auth"]["client_token"]
-    return environment(
-        directory, PYTHONPATH=str(ROOT), VAULT_ADDR=node.address, VAULT_TOKEN=cluster.token, ROTATOR=token, **more
-    )
+    own = administrator(node.address, cluster.token)
+    return environment(directory, PYTHONPATH=str(ROOT), VAULT_ADDR=node.address, VAULT_TOKEN=own, ROTATOR=token, **more)
 
 
-def run_at_a_terminal(script, directory, variables):
+def run_at_a_terminal(script, variables):
     keyboard, terminal = os.openpty()
     with os.fdopen(keyboard, "wb", buffering=0) as typed, os.fdopen(terminal, "rb") as stdin:
         typed.write(b"y\n")
-        return subprocess.run(
-            ["bash", "-euc", script],
-            cwd=directory,
-            env=variables,
-            stdin=stdin,
-            capture_output=True,
-            text=True,
-            check=False,
-        )
+        return follow(script, variables, stdin=stdin)
 
 
 def test_the_commands_on_the_page_work_through_a_standby(tmp_path):
@@ -64,9 +56,8 @@ def test_the_commands_on_the_page_work_through_a_standby(tmp_path):
         leaked = write(east, "auth/token/create")["auth"]["client_token"]
         variables = as_operator(tmp_path, east, standby, LEAKED_TOKEN=leaked, NODE=stolen.name, SHARE=east.key)
 
-        done = run_at_a_terminal(script, tmp_path, variables)
+        done = run_at_a_terminal(script, variables)
 
-        assert done.returncode == 0, done.stdout + done.stderr
         assert "The new shares are verified and in effect" in done.stdout
         newest, oldest = re.findall(r"^(?:Key|Oldest) Term +(\d+)", done.stdout, re.MULTILINE)[-2:]
         assert newest == oldest

@@ -14,11 +14,11 @@ from tests.support.certificates import CA, LOOPBACK, issue
 from tests.support.harness import conclave, environment, free_ports, wait_until
 from tests.support.identity_provider import IdentityProvider
 from tests.support.kubernetes_cluster import Cluster
+from tests.support.manual import administrator, commands_of, follow
 from tests.support.outside import Asked, HttpResponse, outside_server
 from tests.support.radius_server import SECRET, radius_server
 from tests.support.slapd import ADMIN, BASE, slapd_server
 
-DOCS = Path(__file__).resolve().parents[3] / "docs"
 ROOT = issue("CN=Root", None, CA)
 BROWSER = f"{sys.executable} -c 'import sys, urllib.request as web; web.urlopen(sys.argv[1]).read()' %s &"
 
@@ -28,20 +28,18 @@ class Shell:
 
     def __init__(self, directory: Path, address: str) -> None:
         self._directory = directory
-        self._settings = {"VAULT_ADDR": f"https://{address}", "VAULT_TOKEN": "root", "VAULT_CACERT": "vault-ca.pem"}
+        token = administrator(f"https://{address}", ca_cert=str(directory / "vault-ca.pem"))
+        self._settings = {"VAULT_ADDR": f"https://{address}", "VAULT_TOKEN": token, "VAULT_CACERT": "vault-ca.pem"}
 
     def run(self, page: str, files: dict[str, str], replacements: dict[str, str], **variables: str) -> str:
         """Return the output of a page's commands."""
-        script = "".join(re.findall(r"^```sh\n(.*?)^```", (DOCS / page).read_text("utf-8"), re.DOTALL | re.MULTILINE))
+        script = commands_of(page)
         for name, text in files.items():
             (self._directory / name).write_text(text)
         for example, local in replacements.items():
             assert example in script
             script = script.replace(example, local)
-        env = environment(self._directory, **self._settings, **variables)
-        done = subprocess.run(["bash", "-euc", script], capture_output=True, check=False, cwd=self._directory, env=env)
-        assert done.returncode == 0, (done.stdout + done.stderr).decode()
-        return done.stdout.decode()
+        return follow(script, environment(self._directory, **self._settings, **variables)).stdout
 
 
 @pytest.fixture(scope="module")

@@ -11,10 +11,10 @@ from pathlib import Path
 import pytest
 
 from tests.support.harness import Cluster, Node, environment
+from tests.support.manual import administrator, commands_of, follow
 from tests.support.programs import program
 from tests.support.servers import postgres_server
 
-DOCS = Path(__file__).resolve().parents[3] / "docs"
 SSHD_CONFIG = """\
 Include {home}/etc/sshd_config.d/*.conf
 HostKey {home}/etc/ssh_host_ed25519_key
@@ -43,24 +43,9 @@ def variables(tmp_path: Path) -> Iterator[dict[str, str]]:
     try:
         node.start()
         cluster.initialize()
-        yield environment(tmp_path, VAULT_ADDR=node.address, VAULT_TOKEN=cluster.token)
+        yield environment(tmp_path, VAULT_ADDR=node.address, VAULT_TOKEN=administrator(node.address, cluster.token))
     finally:
         cluster.stop()
-
-
-def commands_of(page: str) -> str:
-    return "".join(
-        re.findall(r"^```sh\n(.*?)^```", (DOCS / page).read_text(encoding="utf-8"), re.DOTALL | re.MULTILINE)
-    )
-
-
-def typed(script: str, variables: dict[str, str]) -> list[str]:
-    words = ["bash", "-euo", "pipefail", "-c", script]
-    done = subprocess.run(
-        words, input="", capture_output=True, text=True, check=False, env=variables, cwd=variables["HOME"]
-    )
-    assert done.returncode == 0, done.stdout + done.stderr
-    return done.stdout.splitlines()
 
 
 def set_up_openssh(home: Path) -> None:
@@ -98,7 +83,7 @@ def test_the_page_about_ssh_leads_to_logins(variables: dict[str, str], tmp_path:
     )
     script = re.sub(r"(?m)^systemctl .*", "", script)
 
-    lines = typed(script, variables | {"PATH": f"{tmp_path}/bin:{variables['PATH']}"})
+    lines = follow(script, variables | {"PATH": f"{tmp_path}/bin:{variables['PATH']}"}).stdout.splitlines()
 
     assert {"logged in", "logged in again", "logged in with the next issuer", "username     admin"} <= set(lines)
 
@@ -110,7 +95,7 @@ def test_the_page_about_encryption_keeps_a_column_readable(variables: dict[str, 
         user, password = database.ADMIN
         access = {"PGHOST": "127.0.0.1", "PGPORT": str(database.port), "PGUSER": user, "PGPASSWORD": password}
 
-        lines = typed(commands_of("tutorials/encryption.md"), variables | access)
+        lines = follow(commands_of("tutorials/encryption.md"), variables | access).stdout.splitlines()
 
         assert {"card: 4111 1111", "card after the rotation: 4111 1111", "found: 7", "Success!"} <= set(lines)
         assert database.ask("SELECT left(card, 9) FROM customers") == "vault:v2:"

@@ -1,7 +1,6 @@
 """The commands of the guide "Replication", with the events that it describes between them."""
 
 import re
-import subprocess
 from pathlib import Path
 
 import pytest
@@ -9,6 +8,7 @@ import pytest
 from tests.e2e.backup.archives import CONFIG, write
 from tests.e2e.replication.regions import catch_up, local_archive, region, status, wait_status
 from tests.support.harness import STATIC_SEAL, environment
+from tests.support.manual import administrator, follow
 
 pytestmark = pytest.mark.slow
 PAGE = Path(__file__).resolve().parents[3] / "docs/guides/operate/replication.md"
@@ -30,15 +30,13 @@ def guide(tmp_path):
 
     def run(script, **more):
         addresses = {"EAST": east.nodes[0].address, "WEST": west.nodes[0].address, "VAULT_ADDR": west.nodes[0].address}
-        variables = environment(tmp_path, **addresses, **{"VAULT_TOKEN": east.token} | more)
-        done = subprocess.run(
-            ["bash", "-euc", script], cwd=tmp_path, env=variables, capture_output=True, text=True, check=False
-        )
-        assert done.returncode == 0, done.stdout + done.stderr
+        variables = environment(tmp_path, **addresses, **{"VAULT_TOKEN": token} | more)
+        done = follow(script, variables)
         return done.stdout + done.stderr
 
     with audited(tmp_path, "east") as east, audited(tmp_path, "west", seal=STATIC_SEAL) as west:
         east.start()
+        token = administrator(east.leader().address, east.token)
         write(east, CONFIG, **local_archive(tmp_path))
         west.form()
         (tmp_path / "west.token").write_text(west.token + "\n")

@@ -14,6 +14,7 @@ import pytest
 from tests.e2e.upgrade.released import SNAPSHOT, packs, unpacked
 from tests.e2e.upgrade.test_upgrade import differing
 from tests.support.harness import Cluster, Node, conclave, environment, free_ports, wait_until
+from tests.support.manual import administrator, follow
 from tests.support.stores.etcd import etcd_cluster
 from tests.support.stores.postgresql import PostgresStore, connection_url, storage_block
 
@@ -359,18 +360,11 @@ def test_both_ways_of_the_guide_work(site, postgres):
     (config,) = (code for kind, code in blocks if kind == "hcl")
     source, url = site.storage("raft"), postgres.new_url()
     old, new = site.founded(source), site.start(site.storage("etcd"))
+    token = administrator(old.address, site.cluster.token)
 
     def run(code, node):
-        keys = {"VAULT_TOKEN": site.cluster.token, "SHARE": site.cluster.key, "OLD": old.address, "NEW": node.address}
-        done = subprocess.run(
-            ["bash", "-euc", code],
-            capture_output=True,
-            text=True,
-            check=False,
-            cwd=site.directory,
-            env=environment(site.directory, **keys),
-        )
-        assert done.returncode == 0, done.stdout + done.stderr
+        keys = {"VAULT_TOKEN": token, "SHARE": site.cluster.key, "OLD": old.address, "NEW": node.address}
+        follow(code, environment(site.directory, **keys))
 
     run(save, new)
     old.end(signal.SIGTERM)

@@ -17,6 +17,7 @@ from tests.e2e.terraform.workspace import Workspace
 from tests.support.certificates import CA, issue
 from tests.support.database_servers import running
 from tests.support.harness import conclave, started
+from tests.support.manual import administrator
 from tests.support.providers import azure
 from tests.support.providers.google_cloud import google_cloud
 from tests.support.providers.moto import moto_server
@@ -113,7 +114,8 @@ def test_the_example_of_the_manual_is_applied_and_leaves_no_changes(tmp_path: Pa
     directory.mkdir()
 
     with dev_server(conclave(), tmp_path) as server:
-        found = Workspace(directory, case, {"address": server.address, "token": "root"}).apply(changed=False)
+        inputs = {"address": server.address, "token": administrator(server.address)}
+        found = Workspace(directory, case, inputs).apply(changed=False)
 
     assert found["vault_approle_auth_backend_role.shop.token_policies.0"] == "shop"
     assert [name for name in found if name.endswith(": planned")] == []

@@ -1,14 +1,28 @@
-"""Finds the secrets of a tree, and deletes them. Commands and pages share this, `copying.py` and `differences.py`."""
+"""Finds the secrets of a tree, deletes and undeletes them. Commands and pages share this, `copying.py` and `differences.py`."""
 
+import time
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
+from typing import Final, NamedTuple
 
 from msgspec import Raw
 
-from conclave.migration.kv.model import Folder
-from conclave.migration.kv.reading import MAY_EXIST, TRY_AGAIN, paths_below, read_current
+from conclave.migration.kv.model import Folder, Version
+from conclave.migration.kv.reading import MAY_EXIST, TRY_AGAIN, paths_below, read_current, read_state, read_version
 from conclave.migration.outcome import Outcome, Report
 from conclave.migration.remote import Refused, Remote, concurrently
+
+RECENT_SECONDS: Final = 3600
+"""By default, a tree's undeletion goes back this far. Older deletions were probably meant."""
+CLOCK_SKEW_SECONDS_MAX: Final = 900
+"""A deletion that is further in the future is only scheduled, whatever the server's clock says."""
+
+
+class Deleted(NamedTuple):
+    """A secret whose newest version can be undeleted."""
+
+    path: str
+    newest: Version
 
 
 def walk(
@@ -52,3 +66,55 @@ def delete(
         return outcome
 
     return concurrently(delete_one, paths, remote)
+
+
+def find_deleted(
+    remote: Remote, folder: Folder, paths: Iterable[str], report: Report, *, since_seconds: float
+) -> Iterator[Deleted]:
+    """Yield the secrets whose newest version was deleted at or after a time since 1970. The report notes earlier ones."""
+
+    def look(path: str) -> tuple[str, Version | Refused | None]:
+        try:
+            return path, _deleted_version(remote, folder, path)
+        except Refused as error:
+            return path, error
+
+    for path, found in concurrently(look, paths, remote):
+        if isinstance(found, Refused):
+            report.skip(folder.shown(path), str(found), found.remedy(TRY_AGAIN))
+        elif found and found.destroyed:
+            report.note(folder.shown(path), "Its newest version is destroyed.")
+        elif found and found.deletion_seconds < since_seconds:
+            report.note(folder.shown(path), f"It was deleted earlier, at {found.deletion_time}, and stays deleted.")
+        elif found:
+            yield Deleted(path, found)
+
+
+def _deleted_version(remote: Remote, folder: Folder, path: str) -> Version | None:
+    """Return the newest version if it is deleted or destroyed."""
+    state = read_state(remote, folder, path)
+    if state is None or (about := (state.versions or {}).get(state.current_version)) is None:
+        return None
+    newest = Version(state.current_version, about.created_time, about.deletion_time, about.destroyed)
+    left_seconds = newest.deletion_seconds - time.time()
+    if newest.destroyed or left_seconds <= 0:
+        return newest
+    is_live = left_seconds > CLOCK_SKEW_SECONDS_MAX or read_version(remote, folder, path, newest.version)
+    return None if is_live else newest
+
+
+def undelete(
+    remote: Remote, folder: Folder, secrets: Iterable[Deleted], *, is_dry_run: bool = False
+) -> Iterator[Outcome]:
+    """Undelete the versions that `find_deleted` has found."""
+
+    def undelete_one(secret: Deleted) -> Outcome:
+        outcome = Outcome(folder.shown(secret.path), "undeleted")
+        try:
+            if not is_dry_run:
+                remote.write(folder.api_path("undelete", secret.path), {"versions": [secret.newest.version]})
+        except Refused as error:
+            outcome.fail(str(error), error.remedy(TRY_AGAIN))
+        return outcome
+
+    return concurrently(undelete_one, secrets, remote)

@@ -2,19 +2,29 @@
 
 The server knows the mount of a path, and whether it is versioned; it denies this query to tokens without permissions
 there.
+
+Policies have `secret/data/app`, so people type that, too. It is the key `data/app`, as in Vault, unless only `app` exists. Then
+a read takes `app`, and a change stops. With -mount, a key is always literal.
 """
 
 import posixpath
-from typing import TYPE_CHECKING, Final, NamedTuple
+from collections.abc import Callable
+from contextlib import closing, suppress
+from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
 
 from conclave.cli.command import Call
 from conclave.cli.flags import Flag
-from conclave.client.errors import Rejected, ServerError, UsageError
-from conclave.client.responses import mount_in
+from conclave.client.errors import NEEDS_APPROVAL, Missing, Rejected, ServerError, UsageError
+from conclave.client.responses import json_object, mount_in
+from conclave.formats.text import printable
 
 if TYPE_CHECKING:
+    from conclave.client.api import Client
     from conclave.migration.kv.model import Folder
 
+T = TypeVar("T")
+
+_FAMILIES: Final = frozenset({"data", "metadata", "delete", "undelete", "destroy", "subkeys"})
 _KV_TYPES: Final = frozenset({"kv", "generic", "cubbyhole", "ns_cubbyhole"})
 MOUNT: Final = Flag("mount", "Mount path of the engine; the argument is then only the key.")
 
@@ -23,7 +33,7 @@ class KvPath(NamedTuple):
     """A key of an engine.
 
     Attributes:
-        mount: without a trailing slash.
+        mount: without a trailing slash; it starts with the namespace if the typed path does.
         key: below the mount, may be "".
         is_versioned: whether the engine has versions.
         engine_type: the type of the mount.
@@ -36,83 +46,238 @@ class KvPath(NamedTuple):
     engine_type: str = "kv"
     has_unlimited_uses: bool | None = None
 
+    @property
+    def is_kv(self) -> bool:
+        """Whether the engine stores what clients write; a cubbyhole does, too."""
+        return self.engine_type in _KV_TYPES
+
+    @property
+    def shown(self) -> str:
+        """The path as users write it, for messages."""
+        return printable(f"{self.mount}/{self.key}")
+
     def api_path(self, family: str = "data") -> str:
         """Return the API path. Versioned engines have several families of paths: "data", "metadata", "delete"..."""
         parts = (self.mount, family, self.key) if self.is_versioned else (self.mount, self.key)
         return "/".join(part for part in parts if part)
 
 
-def kv_path(call: Call, position: int = 0, *, with_uses: bool = False) -> KvPath:
-    """Query the server for the mount of an argument's key.
+def resolve(
+    client: "Client",
+    typed: str,
+    warn: Callable[[str], None],
+    *,
+    mount: str = "",
+    is_change: bool = False,
+    is_tree: bool = False,
+    with_uses: bool = False,
+) -> KvPath:
+    """Return the place that a typed path means, in any engine. With `is_tree`, it may be a folder.
 
     Raises:
         Rejected: the token has no permissions there, or there is no such mount.
+        UsageError: the path is invalid, or a change would probably miss its secret.
     """
-    named, mount = _clean(call.argument(position)), call.flags.text("mount").strip("/ ")
-    path = mount or named
-    client = call.client.replaced(show="", wrap_ttl="")
-    params = {"uses": "true"} if with_uses else None
+    literal = _locate(client, _clean(typed, is_change=is_change), mount, warn, with_uses=with_uses)
+    other = None if mount else _as_in_policy(literal, is_tree=is_tree)
+    if other is None:
+        return literal
+    has_literal, has_other = (_exists(client, each, is_tree=is_tree) for each in (literal, other))
+    if has_other and not has_literal:
+        if is_change:
+            raise UsageError(
+                f"Nothing is changed: {literal.shown} is spelt as in a policy. {_spellings(literal, other)}"
+            )
+        warn(_other_note(literal, other))
+        return other
+    if not has_literal or has_other is not False:
+        warn(_literal_warning(literal, other))
+    return literal
+
+
+def read_resolved(
+    client: "Client",
+    typed: str,
+    warn: Callable[[str], None],
+    read: Callable[[KvPath], T],
+    *,
+    mount: str = "",
+    version: int = 0,
+) -> T:
+    """Return `read(resolve(…))`. The read itself tells what exists, so this needs no further right, use or approval.
+
+    `read` must raise the `Rejected` or `Missing` of its request, which is for this `version`.
+    """
+    if version or client.settings.show or client.settings.wrap_ttl:  # Such a read does not tell it.
+        return read(resolve(client, typed, warn, mount=mount))
+    literal = _locate(client, _clean(typed), mount, warn)
+    other = None if mount else _as_in_policy(literal)
+    if other is None:
+        return read(literal)
     try:
-        response = client.fetch("GET", f"sys/internal/ui/mounts/{path}", params=params).get("data") or {}
+        result = read(literal)
     except Rejected as error:
-        if error.status != 404:
+        if not _may_be_absent(error):
             raise
-        # A server without this endpoint has only unversioned engines; then the first segment of the path is the mount.
-        first, _, rest = path.partition("/")
-        return KvPath(mount or first, named if mount else rest, is_versioned=False)
-    found = mount_in(path, str(response.get("path") or "")).strip("/")
-    is_versioned = str((response.get("options") or {}).get("version") or "") == "2"
-    key = named if mount else named.removeprefix(found).strip("/")
-    is_unlimited = response.get("conclave_unlimited_uses")
-    return KvPath(found or mount, key, is_versioned, str(response.get("type") or "kv"), is_unlimited)
+        try:
+            result = read(other)
+        except Rejected as second:
+            raise (error if _may_be_absent(second) and error.status == second.status else second) from None
+        warn(_other_note(literal, other))
+    else:
+        if not literal.has_unlimited_uses or _exists(client, other) is not False:
+            warn(_literal_warning(literal, other))
+    return result
 
 
-def kv_folder(call: Call, position: int = 0) -> "Folder":
+def _clean(path: str, *, is_change: bool = False) -> str:
+    """Remove empty and dot segments, as the server's redirect would."""
+    inner = path.strip().strip("/")
+    cleaned = posixpath.normpath(inner) if inner else ""
+    if ".." in (inner if is_change else cleaned).split("/") or (is_change and cleaned == "."):
+        raise UsageError('A path cannot be "." or contain ".."; write it in full')
+    return "" if cleaned == "." else cleaned
+
+
+def _locate(
+    client: "Client", named: str, mount: str, warn: Callable[[str], None], *, with_uses: bool = False
+) -> KvPath:
+    """Query the server for the mount, and take the key literally."""
+    mount = _clean(mount)
+    path = mount or named
+    params = {"uses": "true"} if with_uses or _FAMILIES.intersection(path.split("/")) else None
+    try:
+        response = client.replaced(show="", wrap_ttl="").fetch("GET", f"sys/internal/ui/mounts/{path}", params=params)
+    except Missing:  # A server without this endpoint has only unversioned engines.
+        response = {}
+    about = response.get("data") or {}
+    reported = mount_in(path, str(about.get("path") or "")).strip("/") or mount or path.partition("/")[0]
+    namespace, found, rest = f"/{path}/".partition(f"/{reported}/")
+    place = KvPath(
+        (namespace + found).strip("/"),
+        named if mount else rest.strip("/"),
+        str((about.get("options") or {}).get("version") or "") == "2",
+        str(about.get("type") or "kv"),
+        about.get("conclave_unlimited_uses"),
+    )
+    if mount and rest:
+        raise UsageError(f"-mount must be {place.mount}, without a folder; start the key with {rest}")
+    if mount and named.startswith(f"{mount}/"):
+        warn(f"Warning: this is {place.shown}, because the key repeats the mount. For {named}, leave out -mount.")
+    return place
+
+
+def _as_in_policy(literal: KvPath, *, is_tree: bool = False) -> KvPath | None:
+    family, _, key = literal.key.partition("/")
+    return literal._replace(key=key) if literal.is_versioned and family in _FAMILIES and (key or is_tree) else None
+
+
+def _exists(client: "Client", place: KvPath, *, is_tree: bool = False) -> bool | None:
+    """Tell whether there is a secret, or with `is_tree` a folder; None if the token cannot find out, or has a use limit."""
+    from conclave.migration.kv.model import Folder
+    from conclave.migration.kv.trees import exists
+    from conclave.migration.remote import Refused, Remote
+
+    if place.has_unlimited_uses is False:
+        return None
+    with closing(Remote(client.settings._replace(show="", wrap_ttl=""), is_read_only=True)) as remote:
+        with suppress(Refused):
+            if is_tree and remote.names(place.api_path("metadata") + "/"):
+                return True
+        return exists(remote, Folder(place.mount, place.key, place.is_versioned))
+
+
+def _may_be_absent(error: Rejected) -> bool:
+    if isinstance(error, Missing):
+        return not json_object(error.body).get("data")  # A deleted version has its metadata there.
+    return error.status == 403 and NEEDS_APPROVAL not in error.cause
+
+
+def _other_note(literal: KvPath, other: KvPath) -> str:
+    return f"Note: using {other.shown}; only policies and the API spell it {literal.shown}."
+
+
+def _literal_warning(literal: KvPath, other: KvPath) -> str:
+    return f"Warning: {literal.shown} is taken literally, not as in a policy. {_spellings(literal, other)}"
+
+
+def _spellings(literal: KvPath, other: KvPath) -> str:
+    return printable(
+        f'Write {other.shown}, or for a folder named "{literal.key.partition("/")[0]}": -mount={literal.mount} {literal.key}'
+    )
+
+
+# -- the arguments of kv commands --
+
+
+def kv_path(
+    call: Call, position: int = 0, *, is_change: bool = False, is_tree: bool = False, with_uses: bool = False
+) -> KvPath:
+    """Resolve an argument, with the flag -mount."""
+    typed, mount = call.argument(position), call.flags.text("mount")
+    place = resolve(
+        call.client, typed, call.warn, mount=mount, is_change=is_change, is_tree=is_tree, with_uses=with_uses
+    )
+    check_engine(call, place)
+    return place
+
+
+def check_engine(call: Call, place: KvPath) -> None:
+    """Warn of an engine of another type, and raise `UsageError` for a flag that the engine would ignore."""
+    if not place.is_kv:
+        call.warn(f"Warning: {_not_kv(place)}; its commands are read, write, list and delete.")
+    flags = call.flags
+    asked = {
+        "cas": flags.is_given("cas") and flags.integer("cas") >= 0,
+        "version": flags.integer("version") > 1,
+        "versions": flags.is_given("versions"),
+    }
+    if not place.is_versioned and (name := next(filter(asked.get, asked), "")):
+        raise UsageError(f"-{name} needs a versioned key/value engine (version 2); {place.mount}/ has no versions")
+
+
+def kv_folder(call: Call, position: int = 0, *, is_change: bool = False) -> "Folder":
     """Like `kv_path`, for commands on trees.
 
     Raises:
         UsageError: the argument is no path in a key/value engine.
     """
-    from conclave.migration.kv.model import Folder, is_addressable
+    from conclave.migration.kv.model import Folder
 
     mount = call.flags.text("mount").strip("/ ")
     if not call.path_argument(position) and not mount:
         raise UsageError("Name a path, or a mount with -mount")
-    place = kv_path(call, position)
-    if place.engine_type not in _KV_TYPES:
-        raise UsageError(f"{place.mount}/ is not a key/value engine, but of type {place.engine_type}")
-    if mount.startswith(f"{place.mount}/"):  # The command would work on more than is meant.
-        raise UsageError(f"-mount must be {place.mount}, without a folder")
-    if place.key and not is_addressable(place.key):
-        raise UsageError('A path cannot start with "." or ".."')
+    place = resolve(call.client, call.argument(position), call.warn, mount=mount, is_change=is_change, is_tree=True)
+    if not place.is_kv:
+        raise UsageError(_not_kv(place))
     return Folder(place.mount, place.key, place.is_versioned)
 
 
-def _clean(path: str) -> str:
-    """Remove empty and dot segments, as the server's redirect would."""
-    inner = path.strip().strip("/")
-    return posixpath.normpath(inner) if inner else ""
+def _not_kv(place: KvPath) -> str:
+    return f"{place.mount}/ is not a key/value engine, but of type {place.engine_type}"
 
 
-def versioned(call: Call, position: int = 0, *, with_uses: bool = False) -> KvPath:
-    """Like `kv_path`, for commands that need versions.
+def versioned(call: Call, *, is_change: bool = False, with_uses: bool = False) -> KvPath:
+    """Like `kv_path`, for commands that need versions."""
+    place = kv_path(call, is_change=is_change, with_uses=with_uses)
+    require_versions(place)
+    return place
 
-    Raises:
-        UsageError: the engine is not versioned.
-    """
-    found = kv_path(call, position, with_uses=with_uses)
-    if not found.is_versioned:
+
+def require_versions(place: "KvPath | Folder") -> None:
+    if not place.is_versioned:
         raise UsageError("This command needs a versioned key/value engine (version 2)")
-    return found
 
 
 def version_numbers(call: Call) -> list[str]:
     """Return the version numbers of -versions.
 
     Raises:
-        UsageError: there are none, or one is not a number.
+        UsageError: the flag is empty, or one is not a number.
     """
     numbers = [part.strip() for text in call.flags.strings("versions") for part in text.split(",") if part.strip()]
+    if call.flags.is_given("versions") and not numbers:  # `-versions=$UNSET` must not mean the newest
+        raise UsageError("No versions provided: -versions is empty")
     wrong = next((number for number in numbers if not (number.isascii() and number.isdigit())), None)
     if wrong is not None:
         raise UsageError(f'"{wrong}" in -versions is not a version number')

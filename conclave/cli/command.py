@@ -22,6 +22,9 @@ if TYPE_CHECKING:
 
 ANY_NUMBER: Final = 1 << 30
 """The upper bound of commands that accept any number of arguments."""
+_DECISIVE: Final = frozenset(
+    {"address", "agent-address", "namespace", "mount", "path", "cas", "remove-data", "snapshot-id", "wrap-ttl"}
+)
 _CONTROL: Final = r"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]|\r(?!\n)"
 
 HTTP_FLAGS: Final = (
@@ -175,14 +178,16 @@ class Call:
         return format_named(self.flags.text("format") or "table")
 
     def out(self, text: str, end: str = "\n") -> None:
-        """Print to stdout. A terminal gets escapes for control characters, except in a document or a single field."""
-        if self.stdout.isatty() and self.flags.text("format").lower() in ("", "table") and not self.flags.text("field"):
-            text = for_terminal(text)
+        """Print to stdout. A terminal gets escapes for control characters; a pipe gets the exact text."""
+        if self.stdout.isatty():
+            exact, text = text, for_terminal(text, is_json=self.flags.text("format").lower() in ("json", "raw"))
+            if text != exact and self.flags.text("field"):
+                self.warn("Control characters are shown as escapes. A file or a pipe gets the exact value.")
         self.stdout.write(text + end)
 
     def warn(self, text: str) -> None:
-        """Print to stderr."""
-        self.stderr.write((for_terminal(text) if self.stderr.isatty() else text) + "\n")
+        """Print to stderr, with escapes for control characters: people read logs at terminals, too."""
+        self.stderr.write(for_terminal(text) + "\n")
 
     def argument(self, position: int) -> str:
         """Return an argument; "" if it is missing."""
@@ -228,9 +233,9 @@ class Call:
             raise CommandError("\nthe input is not UTF-8") from None
 
 
-def for_terminal(text: str) -> str:
+def for_terminal(text: str, *, is_json: bool = False) -> str:
     """Escape the characters with which a stored text could control a terminal or reorder a line. Lines and tabs stay."""
-    return re.sub(_CONTROL, lambda found: ascii(found[0])[1:-1], text)
+    return re.sub(_CONTROL, lambda found: f"\\u{ord(found[0]):04x}" if is_json else ascii(found[0])[1:-1], text)
 
 
 def format_named(name: str) -> str:
@@ -241,7 +246,7 @@ def format_named(name: str) -> str:
     """
     known = {"table": "table", "json": "json", "yaml": "yaml", "yml": "yaml", "raw": "raw", "pretty": "pretty"}
     if name.lower() not in known:
-        raise UsageError(f"Invalid output format: {name}")
+        raise UsageError(f"Invalid output format: {name}\nUse table, json or yaml.")
     return known[name.lower()]
 
 
@@ -276,10 +281,26 @@ def parse_call(declared: Command, words: Sequence[str], environment: Mapping[str
     if has_format and call.flags.text("format").lower() not in declared.own_formats:
         _ = call.format
     if parsed.overlooked:
-        late = " ".join(parsed.overlooked)
-        call.warn(f"Flags must precede the arguments. These are treated as arguments: [{late}]")
-    check_count(declared.arguments, len(parsed.arguments))
+        _check_overlooked(call, declared, parsed.overlooked)
+    try:
+        check_count(declared.arguments, len(parsed.arguments))
+    except UsageError as error:
+        raise UsageError(f"{error}\nUsage: conclave {declared.usage}") from None
     return call
+
+
+def _check_overlooked(call: Call, declared: Command, words: Sequence[str]) -> None:
+    """Vault takes a flag after the arguments as data. Stop if the command would then act elsewhere, or without its guard."""
+    decisive = {
+        name: flag for flag in declared.all_flags if flag.name in _DECISIVE for name in (flag.name, *flag.aliases)
+    }
+    for name, _, value in (word.lstrip("-").partition("=") for word in words):
+        if name in decisive and value != call.flags.text(decisive[name].name):
+            raise UsageError(
+                f'Flags must precede the arguments: move -{name}. If it is data, put "--" before the arguments.'
+            )
+    late = " ".join(word.partition("=")[0] for word in words)
+    call.warn(f"Flags must precede the arguments. These are treated as arguments: [{late}]")
 
 
 def check_count(bounds: tuple[int, int], count: int) -> None:

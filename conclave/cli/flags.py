@@ -10,6 +10,7 @@ from collections.abc import Mapping, Sequence
 from enum import Enum
 from typing import Final, NamedTuple, TypeAlias
 
+from conclave.cli.spelling import did_you_mean
 from conclave.client.errors import UsageError
 from conclave.formats.durations import parse_strict_duration_ns
 from conclave.formats.text import variable
@@ -50,7 +51,9 @@ class Flag(NamedTuple):
 
 
 # These are also accepted after the arguments, because people append them to the previous command line.
-TRAILING: Final = frozenset({"format", "output-curl-string", "output-policy", "server"})
+TRAILING: Final = frozenset(
+    {"format", "output-curl-string", "output-policy", "server", "approval-reason", "wait-for-approval"}
+)
 
 
 class Values:
@@ -175,7 +178,8 @@ def _take(by_name: Mapping[str, Flag], words: list[str], values: dict[str, Value
         raise UsageError(f"bad flag syntax: {word}")
     flag = by_name.get(name)
     if flag is None:
-        raise UsageError(f"flag provided but not defined: -{name}")
+        advice = did_you_mean(f"-{name}", (f"-{each}" for each in by_name)) or "\nAdd -h to see the command's flags."
+        raise UsageError(f"flag provided but not defined: -{name}{advice}")
     if not has_value:
         if flag.kind is Kind.BOOLEAN:
             text = "true"

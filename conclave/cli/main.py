@@ -9,9 +9,9 @@ import io
 import os
 import sys
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
-from conclave.cli.registry import ABSENT, REGISTRY, find, load
+from conclave.cli.command import Command, for_terminal, parse_call
+from conclave.cli.registry import ABSENT, NEEDS_LINUX, REGISTRY, find, load
 from conclave.client.errors import (
     EXIT_INTERRUPTED,
     EXIT_LOCAL,
@@ -22,12 +22,11 @@ from conclave.client.errors import (
     Held,
     OutputOnly,
     Rejected,
+    ServerError,
 )
 from conclave.formats.text import TextError
 
-if TYPE_CHECKING:
-    from conclave.cli.command import Command
-
+_INSTALL = "run `pipx install .` in Conclave's source, or install the wheel of a release."
 _HELP = frozenset({"-h", "-help", "--help"})
 _VERSION = frozenset({"-v", "-version", "--version"})
 
@@ -54,26 +53,38 @@ def main(arguments: Sequence[str] | None = None) -> int:
 def _dispatch(words: list[str]) -> int:
     if words and words[0] in _VERSION:
         words = ["version", *words[1:]]
-    name, rest = find(words)
+    if words and words[0] == "help":
+        name, rest = find(words[1:])
+        rest = ["-h"] if name in REGISTRY else [*rest, "-h"]
+    else:
+        name, rest = find(words)
     unknown = " ".join([*name.split(), *rest[:1]]).replace("--", "-", 1)
     if unknown in ABSENT:
-        sys.stderr.write(f"`conclave {unknown}` is not supported: {ABSENT[unknown]}\n")
-        return EXIT_LOCAL
-    if name in REGISTRY:
-        declared = load(name)
-        if any(word in _HELP for word in _flags_in_front(rest)):
-            from conclave.cli.usage import command_help
+        _report(f"`conclave {unknown}` is not supported: {ABSENT[unknown]}")
+    elif name not in REGISTRY:
+        return _show_group(name, rest)
+    elif name in NEEDS_LINUX and not sys.platform.startswith("linux"):
+        _report(f"`conclave {name}` runs only on Linux: install the package conclave-vault there, or use a container.")
+    else:
+        try:
+            return _run(load(name), rest)
+        except ImportError as error:
+            _report(f"This use of `conclave {name}` needs the full package ({error.name} is missing): {_INSTALL}")
+    return EXIT_LOCAL
 
-            sys.stdout.write(command_help(declared))
-            return EXIT_OK
-        return _run(declared, rest)
-    from conclave.cli.usage import group_help
 
-    wants_help = bool(rest) and rest[0] in _HELP
-    (sys.stdout if wants_help else sys.stderr).write(group_help(name))
-    if wants_help:
+def _show_group(name: str, words: list[str]) -> int:
+    from conclave.cli.usage import group_help, unknown_command
+
+    if words and words[0] in {*_HELP, "help"}:
+        sys.stdout.write(group_help(name))
         return EXIT_OK
+    _report(unknown_command(name, words) if words else group_help(name).rstrip())
     return EXIT_LOCAL if name else EXIT_UNKNOWN_COMMAND
+
+
+def _report(message: str) -> None:
+    sys.stderr.write(for_terminal(message) + "\n")
 
 
 def _flags_in_front(words: Sequence[str]) -> list[str]:
@@ -82,29 +93,32 @@ def _flags_in_front(words: Sequence[str]) -> list[str]:
     return list(words[:end])
 
 
-def _run(declared: "Command", words: list[str]) -> int:
+def _run(declared: Command, words: list[str]) -> int:
+    if any(word in _HELP for word in _flags_in_front(words)):
+        from conclave.cli.usage import command_help
+
+        sys.stdout.write(command_help(declared))
+        return EXIT_OK
     try:
         return _call(declared, words)
     except OutputOnly as shown:
-        sys.stdout.write(f"{shown}\n")
+        sys.stdout.write(f"{for_terminal(str(shown), is_json=True) if sys.stdout.isatty() else shown}\n")
         return shown.exit_code
     except CommandError as error:
-        sys.stderr.write(f"{error}\n")
+        _report(str(error))
         return declared.usage_exit_code if error.exit_code == EXIT_LOCAL else error.exit_code
     except TextError as error:
-        sys.stderr.write(f"Error reading {error}\n")
-    except BrokenPipeError:
+        _report(f"Error reading {error}")
+    except (BrokenPipeError, ImportError):
         raise
     except UnicodeEncodeError:
-        sys.stderr.write("Error: an argument or a value is not valid UTF-8\n")
+        _report("Error: an argument or a value is not valid UTF-8")
     except Exception as error:  # noqa: BLE001  # the edge of the program: a traceback could show a secret
-        sys.stderr.write(f"{_fault(error)}\n")
+        _report(_fault(error))
     return declared.usage_exit_code
 
 
-def _call(declared: "Command", words: list[str]) -> int:
-    from conclave.cli.command import parse_call
-
+def _call(declared: Command, words: list[str]) -> int:
     call = parse_call(declared, words)
     try:
         return declared.run(call)
@@ -112,9 +126,14 @@ def _call(declared: "Command", words: list[str]) -> int:
         from conclave.cli.output import show_held
 
         return show_held(call, declared, held)
-    except Rejected as error:
-        if error.cause.endswith(NEEDS_APPROVAL) and not call.flags.boolean("wait-for-approval"):
+    except ServerError as error:
+        from conclave.cli.advice import advice_for
+
+        is_guarded = isinstance(error, Rejected) and error.cause.endswith(NEEDS_APPROVAL)
+        if is_guarded and not call.flags.boolean("wait-for-approval"):
             error.args = (f"{error}\nAdd -wait-for-approval to ask for one.",)
+        elif advice := advice_for(error):
+            error.args = (f"{str(error).rstrip()}\n{advice}",)
         raise
 
 
@@ -134,7 +153,7 @@ def _fault(error: Exception) -> str:
 
 
 def _open_streams() -> None:
-    """Write UTF-8 in any locale, as Vault's client does, so that a pipe gets all characters of a secret.
+    """Write UTF-8 and plain line ends everywhere, as Vault's client does, so that a pipe gets the exact secret.
 
     A stream that was closed at the start (`>&-`) is replaced by one that discards everything.
     """
@@ -144,4 +163,4 @@ def _open_streams() -> None:
             setattr(sys, name, open(nowhere, mode, encoding="utf-8", closefd=False))  # noqa: SIM115  (for the whole run)
     for stream in (sys.stdout, sys.stderr):
         if isinstance(stream, io.TextIOWrapper):
-            stream.reconfigure(encoding="utf-8", errors="replace")
+            stream.reconfigure(encoding="utf-8", errors="replace", newline="\n")

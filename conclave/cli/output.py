@@ -1,18 +1,20 @@
 """Output of responses: as a table, JSON or YAML, or a single field.
 
-The server's warnings go to stderr, but only with tables; JSON contains them. A single field is printed without a newline if
+The server's warnings go to stderr, unless a document contains them. A single field is printed without a newline if
 stdout is not a terminal, so that it can be piped.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final
 
 from conclave.cli import table
 from conclave.cli.command import Call, Command
+from conclave.cli.spelling import did_you_mean
 from conclave.client.errors import EXIT_OK, EXIT_SERVER, CommandError, Held, ServerError, UsageError
 from conclave.client.responses import Secret, secret_of
 from conclave.formats.documents import Fields, cell, compact_json, pretty_json, quoted_list, scalar, yaml_document
 from conclave.formats.durations import format_short
+from conclave.formats.text import shortened
 
 _TOKEN_FIELDS: Final = {
     "token": "client_token",
@@ -31,10 +33,7 @@ _WRAPPING_FIELDS: Final = {
     "wrapping_token_creation_path": "creation_path",
     "wrapped_accessor": "wrapped_accessor",
 }
-_SINGLE_REQUESTS: Final = (
-    *("read", "write", "patch", "delete", "list", "scan", "token create", "kv metadata"),
-    *("kv get", "kv put", "kv patch", "kv delete", "kv undelete", "kv destroy", "kv list", "kv scan"),
-)
+_READS: Final = ("read", "list", "scan", "kv get", "kv list", "kv scan", "kv metadata get")
 """As in OpenBao, these commands succeed with a wrapping token, which scripts then unwrap."""
 
 
@@ -59,7 +58,9 @@ def show_secret(call: Call, secret: Secret) -> int:
     """Print a response in the selected format."""
     field = call.flags.text("field")
     if field:
-        return show_field(call, field_of(secret, field), missing=f'Field "{field}" not present in secret')
+        show_warnings(call, secret.warnings)
+        names = (name.rstrip(":") for name, _ in secret_rows(secret))
+        return show_field(call, field_of(secret, field), missing=f'Field "{field}" not present in secret', names=names)
     if show_document(call, secret.document()):
         return EXIT_OK
     rows = secret_rows(secret)
@@ -69,14 +70,16 @@ def show_secret(call: Call, secret: Secret) -> int:
     return EXIT_OK
 
 
-def show_field(call: Call, value: Any, *, missing: str) -> int:
+def show_field(call: Call, value: Any, *, missing: str, names: Iterable[str] = ()) -> int:
     """Print a single value.
 
     Raises:
-        CommandError: it does not exist; the message is `missing`.
+        CommandError: it does not exist; the message is `missing`, with the nearest of `names`.
     """
     if value is None:
-        raise CommandError(missing)
+        known = sorted(names)
+        others = f"\nIts fields: {shortened(', '.join(known), 400)}" if known else ""
+        raise CommandError(missing + (did_you_mean(call.flags.text("field"), known) or others))
     if call.format == "json":
         call.out(pretty_json(value), end="")
     elif call.format == "yaml":
@@ -205,21 +208,25 @@ def show_rows(call: Call, rows: Sequence[Sequence[str]]) -> int:
 def show_written(call: Call, secret: Secret | None, done: str) -> int:
     """Print the response to a write; if it is empty, tables show the message `done`."""
     if secret is None or not (secret.data is not None or secret.auth or secret.wrap_info or secret.lease_id):
+        show_warnings(call, secret.warnings if secret is not None else None)
         if not call.flags.text("field") and call.format == "table":
-            show_warnings(call, secret.warnings if secret is not None else None)
             call.out(done)
         return EXIT_OK
     return show_secret(call, secret)
 
 
 def show_held(call: Call, declared: Command, held: Held) -> int:
-    """Print the wrapping token of a request in place of a command's result."""
+    """Print the wrapping token of a request in place of a command's result.
+
+    A change has not happened, so its command fails, unless the script has asked for a wrapping token.
+    """
     call.warn(f"{held}\nThen `conclave unwrap WRAPPING_TOKEN` runs it. With -wait-for-approval, a command waits.")
     if call.flags.text("format").lower() in ("raw", "pretty", *declared.own_formats):
         call.out(compact_json(held.response))
     else:
         show_secret(call, secret_of(held.response)._replace(warnings=None))
-    return EXIT_OK if declared.usage.startswith(_SINGLE_REQUESTS) else EXIT_SERVER
+    wants_token = call.flags.text("field").startswith("wrapping_") or call.flags.is_typed("wrap-ttl")
+    return EXIT_OK if wants_token or declared.usage.startswith(_READS) else EXIT_SERVER
 
 
 def change(call: Call, method: str, path: str, body: Any = None) -> None:

@@ -198,6 +198,14 @@ REGISTRY: Final = {
 }
 """The full name of each command, and the place of its declaration as "module:attribute"."""
 
+NEEDS_LINUX: Final = frozenset(
+    {
+        *("server", "agent", "proxy", "injector", "kubernetes kms", "kubernetes signer", "backup drill"),
+        *("operator diagnose", "operator migrate", "operator raft recover"),
+    }
+)
+"""The commands that run a service, or open a node's files."""
+
 _BUILT_IN: Final = "all engines and auth methods are built in; `conclave plugin list` shows them"
 ABSENT: Final = {
     "-autocomplete-install": (

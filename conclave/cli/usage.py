@@ -1,13 +1,27 @@
 """Help texts, generated from the declarations of commands, groups and the program."""
 
+from collections.abc import Sequence
 from typing import Final
 
 from conclave.cli.command import HTTP_FLAGS, Command
 from conclave.cli.flags import Flag, Kind
 from conclave.cli.registry import COMMON, GROUPS, REGISTRY, load
+from conclave.cli.spelling import nearest
 from conclave.cli.table import wrapped
 
 PROGRAM: Final = "conclave"
+_WORD_CHARACTERS_MAX: Final = 24
+"""A longer word is not repeated: it may be a token or a key share."""
+_SYNONYMS: Final = (
+    ("list", "ls"),
+    ("move", "mv", "rename"),
+    ("copy", "cp"),
+    ("delete", "remove", "disable", "revoke", "rm", "del"),
+    ("get", "read", "lookup", "show", "cat"),
+    ("put", "write", "create", "add", "enable", "set"),
+    ("use", "switch"),
+    ("run", "exec"),
+)
 
 
 def command_help(declared: Command) -> str:
@@ -40,7 +54,27 @@ def members(group: str) -> list[str]:
 
 def synopsis(name: str) -> str:
     """Return the summary of a command or group."""
-    return GROUPS[name] if name in GROUPS else load(name).synopsis
+    try:
+        return GROUPS[name] if name in GROUPS else load(name).synopsis
+    except ImportError:
+        return "(needs the full package)"
+
+
+def unknown_command(group: str, words: Sequence[str]) -> str:
+    """Return the error for words that name no member of a group, with the command that was probably meant."""
+    word, start = words[0], f"{PROGRAM} {group}".strip()
+    if word.startswith("-"):
+        flag = word.partition("=")[0]
+        return f"Error: the flag {flag} must follow the whole name of a command.\n`{start} -h` lists the commands."
+    own = {name.rpartition(" ")[2]: name for name in members(group)}
+    synonyms = [own[each] for family in _SYNONYMS if word in family for each in family if each in own]
+    below = sorted(
+        (name for name in (*REGISTRY, *GROUPS) if name.startswith(group) and name.endswith(f" {word}")), key=len
+    )
+    meant = next(iter((synonyms + below) if group else (below + synonyms)), "") or own.get(nearest(word, own))
+    advice = f" Did you mean `{PROGRAM} {meant}`?" if meant else ""
+    named = f' "{word}"' if len(word) <= _WORD_CHARACTERS_MAX else ""
+    return f"Error: unknown command{named}.{advice}\n`{start} -h` lists the commands."
 
 
 def _listing(entries: list[tuple[str, str]]) -> str:

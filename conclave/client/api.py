@@ -9,13 +9,23 @@ Source: Vault's pages "HTTP API" and "Commands (CLI)"; its environment variables
 
 import re
 import time
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import contextmanager
 from typing import IO, Any, Final
 from urllib.parse import quote, urlencode
 
 from conclave.client.connection import COPY_BYTES, Exchange, HttpRequest, Reply, Transport, base_url
 from conclave.client.dry_run import curl_command, policy_for
-from conclave.client.errors import NEEDS_APPROVAL, CommandError, Held, Missing, OutputOnly, Rejected, ServerError
+from conclave.client.errors import (
+    NEEDS_APPROVAL,
+    Attempt,
+    CommandError,
+    Held,
+    Missing,
+    OutputOnly,
+    Rejected,
+    ServerError,
+)
 from conclave.client.http_proxy import proxy_for
 from conclave.client.responses import HttpReply, Secret, held_request, json_object, rejection, secret_of
 from conclave.client.settings import APPROVAL_REASON, NO_APPROVAL, Settings
@@ -140,7 +150,8 @@ class Client:
         data = body if body is None or isinstance(body, bytes) else compact_json(body).encode()
         sent = self._build(method, path, params, data)
         self._show(sent, path)
-        reply = self._retried(sent)
+        with self._attempting(sent, path):
+            reply = self._retried(sent)
         held = held_request(path, reply.body, wants_wrapping=bool(self.settings.wrap_ttl))
         if held is None:
             return reply
@@ -149,6 +160,14 @@ class Client:
         if self._wait is None:
             raise held
         return self._wait(self.settings, held)
+
+    @contextmanager
+    def _attempting(self, sent: HttpRequest, path: str) -> Iterator[None]:
+        try:
+            yield
+        except ServerError as error:
+            error.attempt = Attempt(self.settings, sent.method, path.strip("/"), sent.url)
+            raise
 
     def _retried(self, sent: HttpRequest) -> HttpReply:
         for attempt in range(self.settings.retries_max):
@@ -175,9 +194,10 @@ class Client:
         sent = self._build("GET", path, params, None)
         self._show(sent, path)
         sent.headers.update([NO_APPROVAL])
-        reply = self._transport.request(sent, _REDIRECTS, lambda head: head.status < 300)
-        if reply.stream is None:
-            raise rejection(HttpReply(reply.status, reply.body, "GET", sent.url), self.settings.namespace)
+        with self._attempting(sent, path):
+            reply = self._transport.request(sent, _REDIRECTS, lambda head: head.status < 300)
+            if reply.stream is None:
+                raise rejection(HttpReply(reply.status, reply.body, "GET", sent.url), self.settings.namespace)
         return reply.stream
 
     def upload(
@@ -187,7 +207,8 @@ class Client:
         sent = self._build("POST", path, params, source)
         sent.headers.update([NO_APPROVAL, ("Content-Length", str(length_bytes))])
         self._reject_dry_run()
-        return self._checked(sent, self._send(sent))
+        with self._attempting(sent, path):
+            return self._checked(sent, self._send(sent))
 
     def stream(self, path: str, pieces: Iterable[bytes], params: Mapping[str, Any] | None = None) -> HttpReply:
         """Send pieces as the body of a POST, and wait as long as the server works. Nothing is sent twice.

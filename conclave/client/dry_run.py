@@ -42,6 +42,13 @@ def _for_shells(text: str) -> str:
 
 def policy_for(method: str, path: str, url: str) -> str:
     """Return a policy that allows a request."""
+    names = ", ".join(f'"{name}"' for name in capabilities_for(method, path, url))
+    name = path.strip("/").replace("\\", r"\\").replace('"', r"\"")
+    return f'path "{name}" {{\n  capabilities = [{names}]\n}}'
+
+
+def capabilities_for(method: str, path: str, url: str) -> list[str]:
+    """Return the capabilities that allow a request."""
     query = urlsplit(url).query
     if method == "GET":
         granted = next((verb for verb in ("list", "scan") if f"{verb}=true" in query.split("&")), "read")
@@ -50,11 +57,7 @@ def policy_for(method: str, path: str, url: str) -> str:
         capabilities = ["recover"]
     else:
         capabilities = {"DELETE": ["delete"], "PATCH": ["patch"]}.get(method, ["create", "update"])
-    if is_protected(path):
-        capabilities.append("sudo")
-    names = ", ".join(f'"{name}"' for name in capabilities)
-    name = path.strip("/").replace("\\", r"\\").replace('"', r"\"")
-    return f'path "{name}" {{\n  capabilities = [{names}]\n}}'
+    return [*capabilities, "sudo"] if is_protected(path) else capabilities
 
 
 _SUDO: Final = (

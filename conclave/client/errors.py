@@ -5,7 +5,9 @@ that rejected the request or cannot be reached.
 """
 
 from collections.abc import Sequence
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
+
+from conclave.client.settings import Settings
 
 EXIT_OK: Final = 0
 EXIT_LOCAL: Final = 1
@@ -14,6 +16,15 @@ EXIT_UNKNOWN_COMMAND: Final = 127
 EXIT_INTERRUPTED: Final = 130
 NEEDS_APPROVAL: Final = "this request needs an approval"
 """The server's words, in a denial and in the warning of a held request."""
+
+
+class Attempt(NamedTuple):
+    """A request that has failed, for advice."""
+
+    settings: Settings
+    method: str
+    path: str
+    url: str
 
 
 class CommandError(Exception):
@@ -30,6 +41,7 @@ class ServerError(CommandError):
     """The server rejected the request, sent an invalid response, or was unreachable."""
 
     exit_code = EXIT_SERVER
+    attempt: Attempt | None = None
 
 
 class Rejected(ServerError):

@@ -9,6 +9,7 @@ import pytest
 
 from conclave.cli.main import main
 from tests.support.fake_api import FakeServer
+from tests.support.harness import Cluster, Node, wait_until
 
 
 class Run(NamedTuple):
@@ -58,3 +59,28 @@ def server() -> Iterator[FakeServer]:
 @pytest.fixture
 def shell(monkeypatch: pytest.MonkeyPatch, tmp_path: Path, server: FakeServer) -> Shell:
     return Shell(monkeypatch, tmp_path, server)
+
+
+@pytest.fixture(scope="module")
+def single(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    """Yield a node with a versioned and an unversioned key/value engine."""
+    directory = tmp_path_factory.mktemp("single")
+    cluster = Cluster(directory)
+    cluster.nodes = [Node(directory, "a", is_forked=True)]
+    try:
+        cluster.nodes[0].start()
+        cluster.initialize()
+        for name, version in (("one", "1"), ("two", "2")):
+            mount = {"type": "kv", "options": {"version": version}}
+            assert cluster.nodes[0].request("POST", f"sys/mounts/{name}", mount, cluster.token)[0] == 204
+        wait_until(lambda: cluster.nodes[0].request("GET", "two/config", token=cluster.token)[0] == 200, "it serves")
+        yield cluster
+    finally:
+        cluster.stop()
+
+
+@pytest.fixture
+def served(shell: Shell, single: Cluster) -> Shell:
+    """Return a shell whose client asks the node."""
+    shell.set(BAO_ADDR=single.nodes[0].address, BAO_TOKEN=single.token)
+    return shell

@@ -1,5 +1,6 @@
 """What a command prints to a terminal."""
 
+import json
 from io import StringIO
 
 import pytest
@@ -39,6 +40,24 @@ def test_a_list_of_mounts_escapes_them(on_terminal, server):
     assert ESCAPED in on_terminal("secrets", "list")
 
 
-def test_a_single_field_and_a_pipe_get_the_stored_text(on_terminal, shell):
-    assert on_terminal("read", "-field=key", "a") == STORED + "\n"
+@pytest.mark.parametrize("flag", ["-field=key", "-field=nope", "-format=json", "-format=yaml", "-format=raw"])
+def test_no_format_lets_stored_text_control_the_terminal(on_terminal, flag):
+    assert not set(on_terminal("read", flag, "a")) & set("\x1b\x9b\u202e")
+
+
+def test_json_at_a_terminal_keeps_its_meaning(on_terminal):
+    assert json.loads(on_terminal("read", "-format=json", "a"))["data"]["key"] == STORED
+
+
+def test_an_error_of_the_server_cannot_control_the_terminal(on_terminal, server):
+    server.respond("GET /v1/b", 400, body={"errors": [STORED]})
+
+    assert ESCAPED in on_terminal("read", "b")
+
+
+@pytest.mark.usefixtures("on_terminal")
+def test_a_pipe_gets_the_stored_text_and_warnings_go_to_stderr(shell):
+    done = shell("read", "-field=key", "a")
+
+    assert (done.out, "WARNING!" in done.err) == (STORED, True)
     assert STORED in shell("read", "a").out

@@ -83,7 +83,37 @@ def test_an_unknown_command_is_127(shell: Shell) -> None:
     run = shell("frobnicate")
 
     assert run.code == 127
-    assert run.err.startswith("Usage: conclave <command> [args]")
+    assert run.err == 'Error: unknown command "frobnicate".\n`conclave -h` lists the commands.\n'
+
+
+@pytest.mark.parametrize(
+    ("typed", "advice"),
+    [
+        ("stauts", "`conclave status`?"),
+        ("kv mv a b", "`conclave kv move`?"),
+        ("kv gte a", "`conclave kv get`?"),
+        ("policy get a", "`conclave policy read`?"),
+        ("unseal", "`conclave operator unseal`?"),
+        ("operator snapshot save", "`conclave operator raft snapshot`?"),
+        ("-address=http://a kv get", "the flag -address must follow"),
+        ("kv get -feild=a b", '"-field"?'),
+        ("kv get", "Usage: conclave kv get [options] KEY"),
+        ("hvs." + "x" * 24, "unknown command.\n"),
+    ],
+)
+def test_a_mistyped_line_gets_the_next_step(shell: Shell, typed: str, advice: str) -> None:
+    run = shell(*typed.split())
+
+    assert (bool(run.code), run.out, advice in run.err) == (True, "", True), run.err
+
+
+def test_a_command_without_its_modules_says_what_to_install(shell: Shell, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(sys.modules, "conclave.cli.commands.server", None)
+
+    run = shell("server", "-dev")
+
+    assert (run.code, run.err.count("\n"), "pipx install" in run.err) == (1, 1, True)
+    assert "needs the full package" in shell("-h").out
 
 
 def test_a_group_alone_prints_its_usage(shell: Shell) -> None:
@@ -93,7 +123,18 @@ def test_a_group_alone_prints_its_usage(shell: Shell) -> None:
     assert run.err.startswith("Usage: conclave kv <subcommand>")
 
 
-@pytest.mark.parametrize("words", [["-h"], ["kv", "-h"], ["kv", "get", "-h"], ["kv", "get", "--help"]])
+@pytest.mark.parametrize(
+    "words",
+    [
+        ["-h"],
+        ["help"],
+        ["help", "kv", "put", "a/b", "c=d"],
+        ["kv", "help"],
+        ["kv", "-h"],
+        ["kv", "get", "-h"],
+        ["kv", "get", "--help"],
+    ],
+)
 def test_help_goes_to_stdout(shell: Shell, words: list[str]) -> None:
     run = shell(*words)
 
@@ -130,9 +171,11 @@ def test_help_is_no_flag_of_data(shell: Shell) -> None:
         (["read", "-nope", "x"], "flag provided but not defined: -nope"),
         (["kv", "put", "secret/x"], "Must supply data"),
         (["kv", "get", "-format=zz", "secret/x"], "Invalid output format: zz"),
+        (["kv", "put", "secret/x", "a=1", "-cas=0"], "Flags must precede the arguments: move -cas."),
+        (["write", "a/b", "c=1", "-ns=shop"], "Flags must precede the arguments: move -ns."),
         (["write", "sys/x"], "Must supply data or use -force"),
         (["read", "-header=X-Vault-Token=x", "a"], "-header must not set X-Vault-Token"),
-        (["kv", "undelete", "secret/x"], "No versions provided: use -versions"),
+        (["kv", "destroy", "secret/x"], "No versions provided: use -versions"),
         (["lease", "revoke", "-force", "x"], "-force needs -prefix"),
         (["token", "revoke"], "Not enough arguments (expected 1 without -self, got 0)"),
         (["operator", "unseal"], "stdin is not a terminal"),
@@ -145,26 +188,6 @@ def test_wrong_usage_is_1_and_asks_no_server(shell: Shell, words: list[str], mes
     assert (run.code, run.out) == (1, "")
     assert run.err.startswith(message)
     assert shell.server.seen == []
-
-
-@pytest.mark.parametrize("name", ["bash", "zsh", "fish"])
-def test_a_completion_names_commands_and_flags(shell: Shell, name: str) -> None:
-    run = shell("completion", name)
-
-    assert run.code == 0
-    assert "enable-versioning" in run.out
-    assert "output-curl-string" in run.out
-
-
-def test_the_completion_of_bash_is_accepted_by_it(shell: Shell) -> None:
-    script = shell("completion", "bash").out
-    typed = 'COMP_WORDS=(conclave kv g); COMP_CWORD=2; _conclave; echo "${COMPREPLY[@]}"'
-    flags = 'COMP_WORDS=(conclave kv get secret/x -outp); COMP_CWORD=4; _conclave; echo "${COMPREPLY[@]}"'
-
-    shown = subprocess.run(["bash", "-c", f"{script}\n{typed}\n{flags}"], capture_output=True, text=True, check=True)
-
-    assert shown.stdout == "get\n-output-curl-string -output-policy\n"
-    assert shown.stderr == ""
 
 
 def test_the_token_of_the_environment_comes_before_the_file(shell: Shell) -> None:

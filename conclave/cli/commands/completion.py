@@ -1,90 +1,96 @@
-"""`completion`: a shell script that completes commands and flags, generated from the registry."""
+"""`completion`: a shell script that asks this program at each Tab, and the response to it.
 
+The line travels in the environment, because it can hold secrets, and other users can read a program's arguments.
+"""
+
+import re
+import shlex
+from contextlib import suppress
 from typing import Final
 
 from conclave.cli.command import Call, command
-from conclave.cli.registry import REGISTRY, load
-from conclave.cli.usage import PROGRAM, members, synopsis
+from conclave.cli.flags import Flag, Kind
 from conclave.client.errors import EXIT_OK, UsageError
 
-_BASH: Final = """\
-# bash completion for {program}; load it with: source <({program} completion bash)
-_{program}() {{
-    local current="${{COMP_WORDS[COMP_CWORD]}}" path="" word
-    for word in "${{COMP_WORDS[@]:1:COMP_CWORD-1}}"; do
-        [[ "$word" == -* ]] || path="${{path:+$path }}$word"
-    done
-    local choices=""
-    while true; do
-        case "$path" in
-{cases}
-        esac
-        # Arguments follow the name of a command: use the flags of the longest matching name.
-        if [[ -n "$choices" || "$path" != *" "* ]]; then break; fi
-        path="${{path% *}}"
-    done
-    COMPREPLY=($(compgen -W "$choices" -- "$current"))
-    [[ ${{#COMPREPLY[@]}} -gt 0 ]] || COMPREPLY=($(compgen -f -- "$current"))
-}}
-complete -o filenames -F _{program} {program}"""
+_EXIT_FILES: Final = 3
+"""Tells the script to complete the names of files."""
+_SCRIPTS: Final = {
+    "bash": """\
+# bash completion for conclave; load it with: source <(conclave completion bash)
+_conclave() {
+    local line="${COMP_LINE:0:COMP_POINT}" words word
+    words=$(CONCLAVE_LINE="${line:-${COMP_WORDS[*]:0:COMP_CWORD+1}}" conclave completion -words bash 2>/dev/null)
+    [[ $? == 3 ]] || compopt +o default 2>/dev/null
+    COMPREPLY=()
+    while IFS= read -r word; do [[ -z "$word" ]] || COMPREPLY+=("$word"); done <<<"$words"
+    [[ "${COMPREPLY[0]-}" != */ ]] || compopt -o nospace 2>/dev/null || true
+}
+complete -o default -F _conclave conclave""",
+    "zsh": """\
+#compdef conclave
+# zsh completion for conclave; after compinit, load it with: source <(conclave completion zsh)
+_conclave() {
+    local -a found
+    found=(${(f)"$(CONCLAVE_LINE="${words[1,CURRENT]}" conclave completion -words zsh 2>/dev/null)"})
+    if (( $? == 3 )); then compset -P '*[=@]'; _files; return; fi
+    compadd -S '' -- ${(M)found:#*/}
+    compadd -- ${found:#*/}
+    (( $#found ))
+}
+if [[ $funcstack[1] == _conclave ]]; then _conclave; else compdef _conclave conclave; fi""",
+    "fish": """\
+# fish completion for conclave; load it with: conclave completion fish | source
+function __conclave_words
+    set -lx CONCLAVE_LINE (commandline -cp)
+    conclave completion -words fish 2>/dev/null
+    if test $status = 3
+        complete -C "__conclave_files "(commandline -ct)
+    end
+end
+complete -c conclave -f -a '(__conclave_words)'""",
+}
 
-_ZSH: Final = """\
-#compdef {program}
-# zsh completion for {program}; load it with: source <({program} completion zsh)
-autoload -U +X bashcompinit && bashcompinit
-{bash}"""
 
-
-@command("completion bash|zsh|fish", arguments=(1, 1), is_http=False)
+@command(
+    "completion bash|zsh|fish",
+    Flag("words", "For the script: print the words that complete the line in CONCLAVE_LINE.", Kind.BOOLEAN),
+    arguments=(1, 1),
+    is_http=False,
+)
 def completion(call: Call) -> int:
-    """Print a shell script that completes commands and flags.
+    """Print a shell script that completes commands, flags, paths, mounts, policies and servers.
 
     $ source <(conclave completion bash)
     """
     shell = call.argument(0)
     if shell not in _SCRIPTS:
         raise UsageError(f"no completion for {shell}; supported shells are bash, zsh and fish")
-    call.out(_SCRIPTS[shell]())
-    return EXIT_OK
+    if not call.flags.boolean("words"):
+        call.out(_SCRIPTS[shell])
+        return EXIT_OK
+    from conclave.cli.completing import completions
+
+    line = call.environment.get("CONCLAVE_LINE", "")
+    words, quote = _split(line)
+    found = completions(words[1:-1], words[-1], call.environment)
+    for word in found or ():
+        call.out(_for_bash(line, word.removeprefix(words[-1]), quote) if shell == "bash" else word)
+    return _EXIT_FILES if found is None else EXIT_OK
 
 
-def _bash() -> str:
-    lines = []
-    for name in ["", *_groups()]:
-        words = " ".join(member.rpartition(" ")[2] for member in members(name))
-        lines.append(f'            "{name}") choices="{words}" ;;')
-    for name in REGISTRY:
-        words = " ".join(f"-{flag.name}" for flag in load(name).all_flags)
-        lines.append(f'            "{name}") choices="{words or "-h"}" ;;')
-    return _BASH.format(program=PROGRAM, cases="\n".join(lines))
+def _split(line: str) -> tuple[list[str], str]:
+    """Return the words of a line, of which the last may be empty, and the quotation mark that is still open."""
+    for quote in ("", "'", '"'):
+        with suppress(ValueError):
+            *words, last = shlex.split(f"{line}.{quote}")
+            return [*words, last[:-1]], quote
+    raise AssertionError("at most one quotation mark is open")
 
 
-def _groups() -> list[str]:
-    return sorted({" ".join(name.split()[:end]) for name in REGISTRY for end in range(1, len(name.split()))})
-
-
-def _zsh() -> str:
-    return _ZSH.format(program=PROGRAM, bash=_bash())
-
-
-def _fish() -> str:
-    lines = [
-        f"# fish completion for {PROGRAM}; load it with: {PROGRAM} completion fish | source",
-        f"complete -c {PROGRAM} -f",
-    ]
-    for group in ["", *_groups()]:
-        seen = "".join(f"; and __fish_seen_subcommand_from {word}" for word in group.split())
-        for member in members(group):
-            word, text = member.rpartition(" ")[2], synopsis(member).replace("'", "")
-            siblings = " ".join(other.rpartition(" ")[2] for other in members(group))
-            condition = f"not __fish_seen_subcommand_from {siblings}{seen}"
-            lines.append(f"complete -c {PROGRAM} -n '{condition}' -a {word} -d '{text}'")
-    for name in REGISTRY:
-        condition = "; and ".join(f"__fish_seen_subcommand_from {word}" for word in name.split())
-        for flag in load(name).all_flags:
-            text = flag.help.replace("'", "")
-            lines.append(f"complete -c {PROGRAM} -n '{condition}' -o {flag.name} -d '{text}'")
-    return "\n".join(lines)
-
-
-_SCRIPTS: Final = {"bash": _bash, "zsh": _zsh, "fish": _fish}
+def _for_bash(line: str, rest: str, quote: str) -> str:
+    """Return what replaces the end of the line. Bash inserts it as it is, so a stored name must not become a command."""
+    if quote:
+        return "" if re.search(r"""[$`!\\'"]""", rest) else line.rpartition(quote)[2] + rest
+    if (len(line) - len(line.rstrip("\\"))) % 2:
+        return ""  # The typed backslash would undo the first escape.
+    return re.split(r"(?<!\\)[\s=:]", line)[-1] + re.sub(r"[^\w/.,+-]", r"\\\g<0>", rest)

@@ -1,13 +1,13 @@
 """Commands for any path, without knowledge of its engine: read, write, patch, delete, list, scan, unwrap, path-help."""
 
-from typing import Final
+from typing import Any, Final
 
 from conclave.cli.command import ANY_NUMBER, FORMAT, OUTPUT_FLAGS, Call, command, doing
 from conclave.cli.flags import Flag, Kind
 from conclave.cli.login.mfa import requirement_of, show_requirement, with_codes
 from conclave.cli.output import show_document, show_names, show_secret, show_written
 from conclave.cli.values import parse_data, parse_params
-from conclave.client.errors import EXIT_OK, CommandError, ServerError, UsageError
+from conclave.client.errors import EXIT_OK, CommandError, Rejected, ServerError, UsageError
 from conclave.client.responses import Secret, secret_of
 
 _FORCE: Final = Flag("force", "Write without data.", Kind.BOOLEAN, aliases=("f",))
@@ -38,7 +38,9 @@ def read(call: Call) -> int:
             return EXIT_OK
         secret = call.client.read(path, params)
     if secret is None:
-        raise ServerError(f"No value found at {path}")
+        from conclave.cli.advice import mount_advice
+
+        raise ServerError(f"No value found at {path}{mount_advice(call.client.settings, path)}")
     return show_secret(call, secret)
 
 
@@ -56,7 +58,7 @@ def write(call: Call) -> int:
     if not data and not call.flags.boolean("force"):
         raise UsageError("Must supply data or use -force")
     with doing(f"Error writing data to {path}"):
-        secret = call.client.write(path, data or None)
+        secret = _send_fields(call, "PUT", path, data or None)
     if secret is not None:
         secret = with_codes(call, secret)
         if requirement_of(secret):
@@ -75,8 +77,27 @@ def patch(call: Call) -> int:
     if not data and not call.flags.boolean("force"):
         raise UsageError("Must supply data or use -force")
     with doing(f"Error patching data at {path}"):
-        secret = call.client.patch(path, data)
+        secret = _send_fields(call, "PATCH", path, data)
     return show_written(call, secret, f"Success! Data written to: {path}")
+
+
+def _send_fields(call: Call, method: str, path: str, data: dict[str, Any] | None) -> Secret | None:
+    """Send a user's fields. If the server rejects or ignores some, suggest the right names."""
+
+    def advice() -> str:
+        from conclave.cli.advice import field_advice
+
+        return field_advice(call.client.settings, path, data) if data else ""
+
+    try:
+        secret = call.client.write(path, data, method=method)
+    except Rejected as error:
+        if error.status == 400:
+            error.args = (f"{error}{advice()}",)
+        raise
+    if secret and any("unrecognized parameters" in each for each in secret.warnings or ()) and (lines := advice()):
+        call.warn(lines.lstrip())
+    return secret
 
 
 @command("delete [options] PATH [K=V...]", *OUTPUT_FLAGS, arguments=(1, ANY_NUMBER))
@@ -117,6 +138,11 @@ def _list(call: Call, verb: str) -> int:
         params["limit"] = str(call.flags.integer("limit"))
     with doing(f"Error {verb}ning {path}" if verb == "scan" else f"Error {verb}ing {path}"):
         secret = call.client.list_names(path, params, verb=verb)
+    if secret is None:
+        from conclave.cli.advice import mount_advice
+
+        if lines := mount_advice(call.client.settings, path):
+            call.warn(lines.lstrip())
     return show_names(call, secret, path)
 
 

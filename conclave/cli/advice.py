@@ -1,0 +1,148 @@
+"""The next step after a failed request.
+
+Scripts match the server's words, so these stay, and advice follows them on stderr. Each function returns further lines, each
+with a line end in front, or "". Advice spends no use of a token that may have few, and a failed probe makes it vaguer.
+"""
+
+import os
+import re
+import shlex
+from collections.abc import Iterable
+from contextlib import suppress
+from http import HTTPStatus
+from typing import Final
+
+from conclave.cli.probes import Probe
+from conclave.cli.spelling import did_you_mean, nearest
+from conclave.client.dry_run import capabilities_for
+from conclave.client.errors import Attempt, CommandError, NoResponse, Rejected, ServerError
+from conclave.client.settings import Settings
+from conclave.formats.text import variable
+
+FIELDS_MAX: Final = 100
+_PREFLIGHT: Final = "sys/internal/ui/mounts/"
+_LOGIN: Final = re.compile(r"(auth/.+?/)(login|oidc/auth_url)(/.*)?")
+_PLAIN_DENIAL: Final = re.compile(r"(permission denied|invalid token|missing client token)$|preflight capability")
+
+
+def advice_for(error: ServerError) -> str:
+    """Return the next step after an error, or after the one that caused it."""
+    if error.attempt is None:
+        return advice_for(error.__cause__) if isinstance(error.__cause__, ServerError) else ""
+    if isinstance(error, NoResponse):
+        return _after_no_response(error, error.attempt.settings)
+    return _after_rejection(error, error.attempt) if isinstance(error, Rejected) else ""
+
+
+def mount_advice(settings: Settings, path: str) -> str:
+    """Tell if a path has no mount."""
+    return _unmounted(Probe(settings), path)
+
+
+def field_advice(settings: Settings, path: str, typed: Iterable[str]) -> str:
+    """Name the fields of a path that were probably meant. Other words are not repeated: they may be parts of a secret."""
+    probe = Probe(settings)
+    with suppress(CommandError):
+        if settings.token and probe.has_unlimited_uses:
+            known = probe.fields(path)
+            meant = {name: nearest(name, known) for name in sorted(set(typed) - known)[:FIELDS_MAX]}
+            return "".join(
+                f'\nThere is no field "{name}". Did you mean "{near}"?' for name, near in meant.items() if near
+            )
+    return ""
+
+
+def _after_no_response(error: NoResponse, settings: Settings) -> str:
+    if "HTTP response to HTTPS client" in error.reason:
+        return f"\nThis server has no TLS. Use the address {settings.shown_address.replace('https:', 'http:', 1)}."
+    if "failed to verify certificate" in error.reason:
+        if "mismatch" in error.reason:
+            return "\nUse an address that the server's certificate names, or give such a name with -tls-server-name."
+        if "expired" in error.reason or "not yet valid" in error.reason:
+            return "\nCheck this machine's clock, and the dates of the server's certificate."
+        lasting = "`conclave servers add`" if settings.server else "VAULT_CACERT"
+        return f"\nGive the certificate of the server's CA with -ca-cert, or with {lasting}."
+    if not error.reason.startswith("dial "):
+        return ""
+    if settings.address == Settings().address and not settings.server:
+        return "\nThis is the default address. Set VAULT_ADDR, or name your server with `conclave servers add`."
+    return f"\nCheck that {settings.destination} is the right server, and that it runs."
+
+
+def _after_rejection(error: Rejected, attempt: Attempt) -> str:
+    settings, cause = attempt.settings, error.cause
+    if _PLAIN_DENIAL.search(cause):
+        return _after_denial(attempt)
+    if error.status == HTTPStatus.SERVICE_UNAVAILABLE and "Vault is sealed" in cause:
+        return f"\n{_command(settings, 'status')} shows whether it waits for `operator init` or `operator unseal`."
+    if "HTTP request to an HTTPS server" in str(error):
+        return f"\nThis server needs TLS. Use the address {settings.shown_address.replace('http:', 'https:', 1)}."
+    if "no handler for route" in cause:
+        return mount_advice(settings, attempt.path)
+    if cause.endswith(("unsupported path", "unsupported operation")):
+        with suppress(CommandError):
+            if mount := Probe(settings).mount_of(attempt.path):
+                return f"\n{_command(settings, 'path-help', mount)} lists the paths of this mount."
+    return ""
+
+
+def _after_denial(attempt: Attempt) -> str:
+    settings, path = attempt.settings, attempt.path
+    if login := _LOGIN.fullmatch(path):
+        return f"\nCheck the credentials, and that {settings.destination} has this auth method at {login[1]}."
+    log_in = f"Log in with {_command(settings, 'login')}; add -method=userpass, ldap or oidc to use an account."
+    if not settings.token:
+        return f"\nYou have no token for {settings.destination}. {log_in}"
+    probe = Probe(settings)
+    try:
+        _ = probe.mounts
+    except CommandError as error:
+        if isinstance(error, Rejected) and error.status == HTTPStatus.FORBIDDEN:
+            name, token = variable(os.environ, "BAO_TOKEN", "VAULT_TOKEN")
+            if token == settings.token:  # It would hide the token of the next login.
+                log_in = f"It comes from {name}; unset that. {log_in}"
+            return f"\nThe token has expired, or is not valid at {settings.destination}. {log_in}"
+    if path.startswith(_PREFLIGHT):
+        return _unmounted(probe, path.removeprefix(_PREFLIGHT))
+    return _missing_capability(probe, attempt) + _unmounted(probe, path)
+
+
+def _unmounted(probe: Probe, path: str) -> str:
+    """A hidden mount and a missing one get the same words."""
+    with suppress(CommandError):
+        if not path.startswith(("sys/", "identity/", "auth/token/", "cubbyhole/")) and not probe.reaches(path):
+            is_auth = path.startswith("auth/")
+            typed = "/".join(path.split("/")[: 2 if is_auth else 1]) + "/"
+            others = sorted(each for each in probe.mounts if each.startswith("auth/") == is_auth)
+            some = f" It can use: {', '.join(others[:10])}" if others else ""
+            return f"\nNothing is mounted at {typed} that this token can use.{did_you_mean(typed, others) or some}"
+    return ""
+
+
+def _missing_capability(probe: Probe, attempt: Attempt) -> str:
+    needed = capabilities_for(attempt.method, attempt.path, attempt.url)
+    path = attempt.path + ("/" if needed[0] in ("list", "scan") else "")
+    with suppress(CommandError):
+        if probe.has_unlimited_uses:
+            held = probe.capabilities(path)
+            if "root" in held:
+                return ""
+            if missing := [each for each in needed if each not in held]:
+                return f"\nThe token lacks the capability {_listed(missing)} at {path}. A policy must grant that."
+            return (
+                f"\nThe token has {_listed(needed)} at {path}, so the request fails on another condition, such as "
+                '"sudo" or a rule about parameters. `conclave policy explain` shows the rule.'
+            )
+    shown = _command(attempt.settings, "token capabilities", path)
+    return f"\nThis needs the capability {_listed(needed)} at {path}. {shown} shows what the token has."
+
+
+def _listed(capabilities: list[str]) -> str:
+    return " and ".join(f'"{each}"' for each in capabilities).replace('"create" and "update"', '"create" or "update"')
+
+
+def _command(settings: Settings, name: str, *arguments: str) -> str:
+    """Return a command that reaches the same server, whatever the environment says."""
+    flags = [f"-server={settings.server}" if settings.server else f"-address={settings.shown_address}"]
+    flags += [f"-namespace={settings.namespace}"] if settings.namespace else []
+    return f"`conclave {name} {shlex.join([*flags, *arguments])}`"

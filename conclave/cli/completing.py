@@ -1,0 +1,148 @@
+"""The words that can complete a command line: commands, flags, paths, mounts, policies and servers."""
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import Final
+
+from conclave.cli.command import Command
+from conclave.cli.flags import Kind, Values, parse_flags
+from conclave.cli.probes import Probe
+from conclave.cli.registry import REGISTRY, find, load
+from conclave.cli.settings import client_settings
+from conclave.cli.usage import members
+from conclave.client.named_servers import NamedServers
+
+_KV_TYPES: Final = ("kv", "generic", "cubbyhole", "ns_cubbyhole")
+
+
+def completions(words: Sequence[str], typed: str, environment: Mapping[str, str]) -> list[str] | None:
+    """Return the words that start with `typed`, and can follow `words`; None where a file's name may follow.
+
+    Raises:
+        CommandError: the line is wrong, or the server does not tell.
+    """
+    name, rest = find(words[1:] if words and words[0] == "help" else words)
+    found: Iterable[str] | None
+    if name not in REGISTRY or (members(name) and not rest and not typed.startswith("-")):
+        found = [] if rest else [each.rpartition(" ")[2] for each in members(name)]
+    else:
+        found = _of_command(name, load(name), rest, typed, environment)
+    return None if found is None else sorted({each for each in found if each.startswith(typed) and each.isprintable()})
+
+
+def _of_command(
+    name: str, declared: Command, words: list[str], typed: str, environment: Mapping[str, str]
+) -> Iterable[str] | None:
+    if typed.startswith("-") and "=" not in typed:
+        return [f"-{each.name}" for each in declared.all_flags]
+    with_values = {
+        alias for each in declared.all_flags if each.kind is not Kind.BOOLEAN for alias in (each.name, *each.aliases)
+    }
+    flag = start = ""
+    if typed.startswith("-"):
+        flag, _, typed = typed.partition("=")
+        start = f"{flag}="
+    elif words and words[-1].startswith("-") and words[-1].lstrip("-") in with_values:
+        *words, flag = words
+    parsed = parse_flags(declared.all_flags, words, environment, passes_arguments=declared.passes_arguments)
+    if flag:
+        source = _FLAGS.get(f"{name} -{flag.lstrip('-')}") or _FLAGS.get(f"-{flag.lstrip('-')}")
+    else:
+        sources = _ARGUMENTS.get(name, _ARGUMENTS.get(name.partition(" ")[0], ()))
+        source = sources[len(parsed.arguments)] if len(parsed.arguments) < len(sources) else None
+    return [start + each for each in source(_Line(parsed.values, environment, typed))] if source else None
+
+
+class _Line:
+    """The sources of names, for the server that a line's flags choose."""
+
+    def __init__(self, flags: Values, environment: Mapping[str, str], typed: str) -> None:
+        self._flags = flags
+        self._environment = environment
+        self._typed = typed
+
+    def servers(self) -> Iterable[str]:
+        return NamedServers(self._environment).names()
+
+    def engines(self) -> Iterable[str]:
+        return [each for each in self._probe().mounts if not each.startswith("auth/")]
+
+    def methods(self) -> Iterable[str]:
+        return [each.removeprefix("auth/") for each in self._probe().mounts if each.startswith("auth/")]
+
+    def policies(self) -> Iterable[str]:
+        return _listed(self._probe(), "sys/policies/acl")
+
+    def namespaces(self) -> Iterable[str]:
+        return _listed(self._probe(), "sys/namespaces")
+
+    def secrets(self) -> Iterable[str]:
+        """Paths as the kv commands take them."""
+        return self.readable(_KV_TYPES)
+
+    def readable(self, types: Sequence[str] = ()) -> Iterable[str]:
+        """Paths as `run` takes them: those of kv engines have no `data/`."""
+        probe, folder = self._probe(), self._folder()
+        path = f"{self._flags.text('mount').strip('/')}/{folder}".lstrip("/")
+        if not (mount := probe.mount_of(path)):
+            return [name for name, each in probe.mounts.items() if not types or each.get("type") in types]
+        if _is_versioned(probe, mount):
+            path = f"{mount}metadata/{path.removeprefix(mount)}"
+        return [folder + each for each in _listed(probe, path)]
+
+    def paths(self) -> Iterable[str]:
+        """Paths of the API."""
+        probe, folder = self._probe(), self._folder()
+        if not (mount := probe.mount_of(folder)):
+            return probe.mounts
+        if not _is_versioned(probe, mount):
+            return [folder + each for each in _listed(probe, folder)]
+        family, _, below = folder.removeprefix(mount).partition("/")
+        names = _listed(probe, f"{mount}metadata/{below}") if family else ["config", "data/", "metadata/"]
+        return [folder + each for each in names]
+
+    def _folder(self) -> str:
+        return self._typed[: self._typed.rfind("/") + 1]
+
+    def _probe(self) -> Probe:
+        return Probe(client_settings(self._flags, self._environment, lambda _: None))
+
+
+def _is_versioned(probe: Probe, mount: str) -> bool:
+    return bool((probe.mounts[mount].get("options") or {}).get("version") == "2")
+
+
+def _listed(probe: Probe, path: str) -> list[str]:
+    """A key press must not use up a token. Engines list the names for `creds/` at `roles/`."""
+    if probe.has_unlimited_uses is False:
+        return []
+    mount = probe.mount_of(path)
+    if path in (f"{mount}creds/", f"{mount}static-creds/") and probe.mounts[mount].get("type") not in _KV_TYPES:
+        path = path.removesuffix("creds/") + "roles/"
+    return probe.names(path)
+
+
+_Source = Callable[[_Line], Iterable[str]]
+_FLAGS: Final[dict[str, _Source]] = {
+    **dict.fromkeys(("-namespace", "-ns"), _Line.namespaces),
+    "-format": lambda _: ("json", "table", "yaml"),
+    "-mount": _Line.engines,
+    "-policy": _Line.policies,
+    "-server": _Line.servers,
+    "kv find -path": _Line.secrets,
+    "run -path": _Line.readable,
+}
+_ARGUMENTS: Final[dict[str, tuple[_Source, ...]]] = {
+    **dict.fromkeys(("read", "write", "patch", "delete", "list", "scan"), (_Line.paths,)),
+    **dict.fromkeys(("path-help", "recover", "token capabilities"), (_Line.paths,)),
+    **dict.fromkeys(("auth disable", "auth tune"), (_Line.methods,)),
+    **dict.fromkeys(("kv copy", "kv diff", "kv move"), (_Line.secrets, _Line.secrets)),
+    **dict.fromkeys(("policy delete", "policy read", "policy write"), (_Line.policies,)),
+    **dict.fromkeys(("secrets disable", "secrets move", "secrets tune", "pki health-check"), (_Line.engines,)),
+    **dict.fromkeys(("servers remove", "servers use"), (_Line.servers,)),
+    "auth move": (lambda line: [f"auth/{each}" for each in line.methods()],),
+    "completion": (lambda _: ("bash", "fish", "zsh"),),
+    "kv": (_Line.secrets,),
+    "namespace": (_Line.namespaces,),
+    "policy explain": (lambda _: ("create", "delete", "list", "patch", "read", "scan", "update"), _Line.paths),
+}
+"""The source of each argument, by the name of the command or of its group."""

@@ -1,0 +1,73 @@
+"""Asks the server what a token can see, for advice and completion.
+
+The user has not asked for these requests. So they are short, change nothing, and ask for no approval. They use the token's
+own rights, and reveal nothing that it may not know.
+"""
+
+from contextlib import suppress
+from functools import cached_property
+from typing import Any, Final
+
+from conclave.client.api import Client
+from conclave.client.errors import CommandError
+from conclave.client.settings import Settings
+
+TIMEOUT_SECONDS: Final = 2.0
+_MOUNTS: Final = "sys/internal/ui/mounts"
+"""This route spends no use of a token."""
+
+
+class Probe:
+    """One token's view of a server. All requests can raise `CommandError`."""
+
+    def __init__(self, settings: Settings) -> None:
+        plain = settings._replace(show="", wrap_ttl="", mfa=(), retries_max=0, timeout_seconds=TIMEOUT_SECONDS)
+        self.client = Client(plain).without_approvals()
+
+    @cached_property
+    def mounts(self) -> dict[str, dict[str, Any]]:
+        """The mounts in which the token has any capability, by path: `secret/`, `auth/userpass/`."""
+        data = self.client.fetch("GET", _MOUNTS).get("data") or {}
+        return (data.get("secret") or {}) | {f"auth/{path}": each for path, each in (data.get("auth") or {}).items()}
+
+    def mount_of(self, path: str) -> str:
+        """Return the visible mount of a path; "" if there is none."""
+        return next((each for each in self.mounts if f"{path}/".startswith(each)), "")
+
+    def reaches(self, path: str) -> bool:
+        """Tell whether a path is in a visible mount, also of a child namespace."""
+        if self.mount_of(path):
+            return True
+        with suppress(CommandError):
+            return bool(self.client.fetch("GET", f"{_MOUNTS}/{path}"))
+        return False
+
+    @cached_property
+    def has_unlimited_uses(self) -> bool | None:
+        """Whether further requests cost the token nothing; None if unknown. Only Conclave tells that."""
+        if not self.mounts:
+            return None
+        data = self.client.fetch("GET", f"{_MOUNTS}/{min(self.mounts)}", params={"uses": "true"}).get("data") or {}
+        is_unlimited: bool | None = data.get("conclave_unlimited_uses")
+        return is_unlimited
+
+    def names(self, path: str) -> list[str]:
+        """List a path. This spends a use."""
+        listed = self.client.list_names(path)
+        return [str(name) for name in (listed.data or {}).get("keys") or ()] if listed else []
+
+    def capabilities(self, path: str) -> list[str]:
+        """Return the token's capabilities at a path. This spends a use."""
+        data = self.client.fetch("PUT", "sys/capabilities-self", {"paths": [path]}).get("data") or {}
+        return [str(each) for each in data.get("capabilities") or ()]
+
+    def fields(self, path: str) -> set[str]:
+        """Return the fields of a write to a path, from its help. This spends a use."""
+        document = self.client.fetch("GET", path, params={"help": "1"}).get("openapi") or {}
+        schemas = (document.get("components") or {}).get("schemas") or {}
+        return {
+            field
+            for name, each in schemas.items()
+            if name.endswith("Request")
+            for field in each.get("properties") or ()
+        }

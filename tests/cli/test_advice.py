@@ -1,0 +1,88 @@
+"""The next step after a failed request, with a real server."""
+
+import pytest
+
+from tests.support.servers import free_port
+
+pytestmark = pytest.mark.servers
+POLICY = """
+path "two/data/*" { capabilities = ["read"] }
+path "two/metadata/*" { capabilities = ["list"] }
+path "two/config" { capabilities = ["create", "update"], denied_parameters = { max_versions = [] } }
+"""
+
+
+def limit(served, *flags):
+    served("policy", "write", "reader", "-", stdin=POLICY)
+    served.set(BAO_TOKEN=served("token", "create", "-policy=reader", "-field=token", *flags).out)
+
+
+@pytest.mark.parametrize("line", ["kv get tow/web", "read tow/web", "list tow", "write tow/web a=1"])
+def test_a_mistyped_mount_gets_the_nearest_one(served, line):
+    done = served(*line.split())
+
+    assert done.code == 2
+    assert 'Nothing is mounted at tow/ that this token can use.\nDid you mean "two/"?' in done.err
+
+
+def test_a_hidden_mount_is_neither_suggested_nor_told_from_a_missing_one(served):
+    limit(served)
+
+    hidden, missing = (served("kv", "get", f"{name}/a").err for name in ("one", "oen"))
+
+    assert (hidden.replace("one", "oen"), "one/" in missing) == (missing, False)
+
+
+@pytest.mark.parametrize(("token", "advice"), [("", "You have no token"), ("hvs.old", "It comes from BAO_TOKEN")])
+@pytest.mark.parametrize("line", ["kv get two/web", "token lookup", "operator raft snapshot save -"])
+def test_a_user_without_a_valid_token_learns_where_to_log_in(served, single, token, advice, line, tmp_path):
+    served.set(BAO_TOKEN=token)
+
+    done = served(*line.replace(" -", f" {tmp_path}/file").split())
+
+    assert (done.code, "permission denied" in done.err, advice in done.err) == (2, True, True)
+    assert f"`conclave login -address={single.nodes[0].address}`" in done.err
+
+
+@pytest.mark.parametrize(
+    ("line", "advice"),
+    [
+        ("kv scan two", 'lacks the capability "scan" at two/metadata/.'),
+        ("kv put two/web a=1", 'lacks the capability "create" or "update" at two/data/web.'),
+        ("recover -snapshot-id=1 two/data/web", 'lacks the capability "recover" at two/data/web.'),
+        ("audit list", 'lacks the capability "read" and "sudo" at sys/audit.'),
+        ("write two/config max_versions=1", "a rule about parameters"),
+        ("login -method=userpass username=a password=b", "has this auth method at auth/userpass/"),
+    ],
+)
+def test_a_denial_names_its_cause(served, line, advice):
+    limit(served)
+
+    assert advice in served(*line.split()).err
+
+
+def test_advice_spends_no_use_of_a_token(served):
+    limit(served, "-use-limit=2")
+
+    assert 'needs the capability "scan"' in served("kv", "scan", "two").err
+    assert served("token", "lookup").code == 0
+
+
+@pytest.mark.parametrize(
+    ("line", "advice"),
+    [
+        ("write auth/token/roles/a alowed_policies=b", 'Did you mean "allowed_policies"?'),
+        ("write sys/policies/acl/a polcy=b", 'Did you mean "policy"?'),
+        ("token create -field=token_acessor", 'Did you mean "token_accessor"?'),
+        ("write auth/token/rolse/a b=c", "auth/token/` lists the paths"),
+    ],
+)
+def test_a_mistyped_field_or_route_gets_advice(served, line, advice):
+    assert advice in served(*line.split()).err
+
+
+def test_a_wrong_address_gets_advice(served, single):
+    address = single.nodes[0].address
+
+    assert f"Use the address {address}" in served("read", f"-address={address.replace('http', 'https')}", "a").err
+    assert "is the right server" in served("status", f"-address=http://127.0.0.1:{free_port()}").err

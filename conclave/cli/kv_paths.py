@@ -3,8 +3,8 @@
 The server knows the mount of a path, and whether it is versioned; it denies this query to tokens without permissions
 there.
 
-Policies have `secret/data/app`, so people type that, too. It is the key `data/app`, as in Vault, unless only `app` exists. Then
-a read takes `app`, and a change stops. With -mount, a key is always literal.
+Policies have `secret/data/app`, so people type that, too. It is the key `data/app`, as in Vault, unless only `app` exists.
+Then a read takes `app`, and a change stops. With -mount, a key is always literal.
 """
 
 import posixpath

@@ -1,16 +1,17 @@
 """The result for one secret or object. A thread fills it, and the main thread adds it to the report."""
 
-from msgspec import Struct
+from dataclasses import dataclass, field
 
 from conclave.core.importing.report import Finding
 from conclave.core.importing.report import Report as Report  # noqa: PLC0414  (for the commands)
 
 
-class Outcome(Struct):
+@dataclass
+class Outcome:
     """What happened at one path.
 
     Attributes:
-        result: "created", "updated", "unchanged" or "deleted"; "" if it is left out.
+        result: "created", "updated", "unchanged", "deleted" or "undeleted"; "" if it is left out.
         is_failure: whether the command must exit with an error.
         is_conflict: whether the target of a copy or move has a different secret, overwritten or not.
     """
@@ -19,8 +20,8 @@ class Outcome(Struct):
     result: str = ""
     is_failure: bool = False
     is_conflict: bool = False
-    skipped: list[Finding] = []
-    notes: list[Finding] = []
+    skipped: list[Finding] = field(default_factory=list)
+    notes: list[Finding] = field(default_factory=list)
 
     def fail(self, reason: str, remedy: str) -> None:
         """Leave it out, although the API could have carried it."""

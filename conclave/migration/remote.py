@@ -12,14 +12,14 @@ from http import HTTPStatus
 from itertools import count
 from typing import Any, Final, Protocol, TypeVar
 
-import msgspec
-
 from conclave.client.api import Client
 from conclave.client.errors import NEEDS_APPROVAL, Missing, NoResponse, Rejected, ServerError
-from conclave.client.responses import HttpReply
+from conclave.client.responses import HttpReply, json_object
 from conclave.client.settings import NO_APPROVAL, Settings
 from conclave.core.importing.values import without_values
+from conclave.formats import typed_json
 from conclave.formats.backoff import backoff_seconds
+from conclave.formats.typed_json import Raw
 
 T = TypeVar("T")
 R = TypeVar("R")
@@ -47,6 +47,7 @@ class Refused(ServerError):
         said = said.removeprefix("1 error occurred: * ")
         super().__init__(f"{method} {path}: status {error.status}: {said[:MESSAGE_CHARACTERS_MAX] or 'no message'}")
         self.status = error.status
+        self.body = error.body if isinstance(error, Missing) else b""
         self.needs_approval = NEEDS_APPROVAL in said
         # The status is also 404 at the wrong path of a kv mount, and in a mount whose plugin does not run.
         self.is_absent = self.status == HTTPStatus.NOT_FOUND and not warnings and "backend is nil" not in said
@@ -92,8 +93,10 @@ class Remote:
         """Let all threads that wait for another attempt fail at once."""
         self._is_stopping.set()
 
-    def read(self, path: str, as_type: type[T], params: Mapping[str, str] | None = None) -> T | None:
-        """Return the `data` of a path; None if it does not exist.
+    def read(
+        self, path: str, as_type: type[T], params: Mapping[str, str] | None = None, *, with_deleted: bool = False
+    ) -> T | None:
+        """Return the `data` of a path; None if it does not exist. A deleted version has some, which `with_deleted` returns.
 
         Raises:
             Refused, ServerError: see above; the same holds for all methods here.
@@ -101,15 +104,13 @@ class Remote:
         try:
             reply = self._send("GET", path, params, None)
         except Refused as error:
+            if with_deleted and json_object(error.body).get("data"):
+                return _data_of(error.body, as_type, path)
             # With other parameters, a warning may only say that the server ignores them.
             if error.is_absent or (error.status == HTTPStatus.NOT_FOUND and params not in (None, _LISTING)):
                 return None
             raise
-        try:
-            data = msgspec.json.decode(reply.body or b"{}", type=dict[str, msgspec.Raw]).get("data", b"null")
-            return None if bytes(data) == b"null" else msgspec.json.decode(data, type=as_type)
-        except (ValueError, RecursionError):
-            raise ServerError(f"the response of {reply.url} is not one of Vault's API") from None
+        return _data_of(reply.body, as_type, reply.url)
 
     def fields(self, path: str) -> dict[str, Any] | None:
         """Return the fields at a path; None if it does not exist."""
@@ -163,7 +164,7 @@ class Remote:
         is_needed: Callable[[], bool] | None = None,
     ) -> HttpReply:
         assert method == "GET" or not self._is_read_only, "a source is only read, and so is the target of a dry run"
-        body = None if fields is None else msgspec.json.encode(fields)
+        body = None if fields is None else typed_json.encode(fields)
         for attempt in count():
             if is_needed and not is_needed():
                 return HttpReply(HTTPStatus.NO_CONTENT, b"", method, path)
@@ -194,10 +195,18 @@ class Remote:
         return RETRIES_MAX if is_upgrading or _is_unavailable(error) else 0
 
 
+def _data_of(body: bytes, as_type: type[T], source: str) -> T | None:
+    try:
+        data = typed_json.decode(body or b"{}", dict[str, Raw]).get("data", b"null")
+        return None if data == b"null" else typed_json.decode(data, as_type)
+    except (ValueError, RecursionError):
+        raise ServerError(f"the response of {source} is not one of Vault's API") from None
+
+
 def _warnings_of(error: Rejected) -> list[str]:
     try:
-        return [str(each) for each in msgspec.json.decode(error.body)["warnings"]] if isinstance(error, Missing) else []
-    except (ValueError, LookupError, TypeError, RecursionError):
+        return [str(each) for each in json_object(error.body)["warnings"]] if isinstance(error, Missing) else []
+    except (LookupError, TypeError):
         return []
 
 

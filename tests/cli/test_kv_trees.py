@@ -643,3 +643,16 @@ def test_a_name_that_ends_in_a_space_never_means_its_neighbour(kv, line):
 
     assert (refused.code, "white space" in refused.err, exact.code) == (1, True, 0)
     assert (kv.values(f"{old}/db"), kv.values(f"{old} /db") != [B]) == ([A], True)
+
+
+@pytest.mark.parametrize("fill", [only_metadata, plain, deleted])
+def test_a_copy_of_the_current_data_needs_no_right_to_read_metadata(kv, fill):
+    old, new = kv.new("two", "two")
+    kv.put(f"{old}/a", C)
+    kv.put(f"{old}/b", C)
+    fill(kv, f"{new}/a")
+    token = kv.token({"two/data/*": ALL, "two/metadata/*": "list"})
+
+    run = kv.run("copy", "-current-only", "-recursive", "-force", old, new, token=token)
+
+    assert (run.code, kv.get(f"{new}/a"), kv.get(f"{new}/b")) == (0, C, C)

@@ -83,7 +83,7 @@ def _keys(difference: "Difference", *, with_values: bool) -> dict[str, Any]:
     return {
         "keys": [
             {"key": key, "change": change}
-            | {side: parse_json(bytes(data[key])) for side, data in sides.items() if key in data}
+            | {side: parse_json(data[key]) for side, data in sides.items() if key in data}
             for key, change in difference.keys()  # noqa: SIM118  (it is no mapping)
             if change != "equal"
         ]

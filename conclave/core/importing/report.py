@@ -1,16 +1,17 @@
 """The result of an import or of a dry run: counts by kind, and everything that needs the operator's attention."""
 
 from collections import Counter
+from dataclasses import dataclass
 from typing import Any, Final
 
-import msgspec
-from msgspec import Struct
+from conclave.formats import typed_json
 
 FINDINGS_MAX: Final = 20_000
 """Of each list; further ones are only counted."""
 
 
-class Finding(Struct, frozen=True):
+@dataclass(frozen=True, slots=True)
+class Finding:
     path: str  # in the API, from the root namespace
     reason: str
     remedy: str
@@ -48,8 +49,8 @@ class Report:
     def describe(self) -> dict[str, Any]:
         return {
             "counts": dict(sorted(self.counts.items())),
-            "skipped": msgspec.to_builtins(self.skipped),
-            "changed": msgspec.to_builtins(self.changed),
+            "skipped": [typed_json.members(each) for each in self.skipped],
+            "changed": [typed_json.members(each) for each in self.changed],
             "notices": self.notices,
             "unlisted": self.unlisted_count,
         }

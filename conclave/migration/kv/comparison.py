@@ -10,11 +10,10 @@ from collections.abc import Callable
 from enum import Enum, auto
 from typing import Any, Final, TypeAlias
 
-from msgspec import Raw
-
+from conclave.formats.typed_json import Raw
 from conclave.migration.kv.model import Metadata, Secret, Version
 
-PLACEHOLDER: Final = Raw(b"{}")
+PLACEHOLDER: Final = b"{}"
 MARK: Final = "incomplete_import_from_version"
 
 SameData: TypeAlias = Callable[[Raw, Raw], bool]
@@ -54,7 +53,7 @@ def is_same_data(one: Raw, other: Raw, number: Callable[[str], Any] = str.encode
     """Compare JSON without regard to white space, escapes and the order of keys; numbers must have the same digits."""
     if one == other or not (one and other):
         return one == other
-    first, second = (json.loads(bytes(each), parse_int=number, parse_float=number) for each in (one, other))
+    first, second = (json.loads(each, parse_int=number, parse_float=number) for each in (one, other))
     return bool(first == second)
 
 

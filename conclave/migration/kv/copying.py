@@ -6,16 +6,15 @@ a versioned secret only adds versions. A source is removed only if the target re
 
 import time
 from collections.abc import Iterable, Iterator
+from dataclasses import replace
 from typing import Final
-
-from msgspec.structs import replace
 
 from conclave.client.errors import UsageError
 from conclave.migration.kv import comparison, histories, moving
 from conclave.migration.kv.comparison import Relation, first_marked_version
 from conclave.migration.kv.model import Folder, Secret, is_addressable
 from conclave.migration.kv.moving import Changed
-from conclave.migration.kv.reading import TOO_LARGE, TRY_AGAIN, TooLarge, read_current, read_secret
+from conclave.migration.kv.reading import TOO_LARGE, TRY_AGAIN, TooLarge, read_current, read_newest, read_secret
 from conclave.migration.kv.trees import exists
 from conclave.migration.kv.writing import Existing, Writer
 from conclave.migration.outcome import Outcome
@@ -268,7 +267,7 @@ class Transfer:
 
     def _read_target(self, path: str) -> Secret:
         """Return the target's secret; one without data and metadata if there is none."""
-        return read_secret(self._remote, self._target, path) or Secret(path)
+        return (read_secret if self._has_history else read_newest)(self._remote, self._target, path) or Secret(path)
 
     def _may_write(self, outcome: Outcome, is_conflict: bool) -> bool:
         outcome.is_conflict = is_conflict

@@ -5,9 +5,8 @@ from collections.abc import Iterable, Iterator
 from itertools import groupby
 from typing import NamedTuple
 
-import msgspec
-from msgspec import Raw
-
+from conclave.formats import typed_json
+from conclave.formats.typed_json import Raw
 from conclave.migration.kv.comparison import is_same_data
 from conclave.migration.kv.model import Folder
 from conclave.migration.kv.reading import read_current
@@ -51,7 +50,9 @@ def compare(remote: Remote, left: Folder, right: Folder, paths: Iterable[str]) -
 
     def values(folder: Folder, path: str) -> dict[str, Raw] | None:
         secret = read_current(remote, folder, path) if folder.key or path else None
-        return None if secret is None else msgspec.json.decode(secret.data, type=dict[str, Raw] | None) or {}
+        if secret is None:
+            return None
+        return {} if secret.data == b"null" else typed_json.decode(secret.data, dict[str, Raw])
 
     def compare_one(path: str) -> Difference:
         try:

@@ -3,17 +3,15 @@
 The format is documented in docs/guides/secrets/kv.md. A change that older programs would misread needs a new `VERSION`.
 """
 
-import re
 from collections.abc import Iterable, Iterator
 from datetime import datetime
 from itertools import pairwise
 from typing import Final, TypeVar
 
-import msgspec
-from msgspec import Raw
-
 from conclave.core.importing.report import Report
+from conclave.formats import typed_json
 from conclave.formats.durations import parse_seconds
+from conclave.formats.typed_json import Raw
 from conclave.migration.kv.json_stream import JsonStream
 from conclave.migration.kv.model import Metadata, Secret, is_addressable
 
@@ -23,7 +21,6 @@ FORMAT: Final = "conclave-kv"
 VERSION: Final = 1
 KEYS: Final = ("format", "version", "secrets", "unreadable")
 _NOT_AN_EXPORT: Final = "does not belong to a file of `conclave kv export`"
-_QUOTED_VALUE: Final = re.compile(r"(?<=unknown field) `.*`(?= - at|$)", re.DOTALL)
 
 
 def encode(secrets: Iterable[Secret], report: Report) -> Iterator[bytes]:
@@ -31,9 +28,9 @@ def encode(secrets: Iterable[Secret], report: Report) -> Iterator[bytes]:
     yield f'{{"format": "{FORMAT}", "version": {VERSION}, "secrets": ['.encode()
     separator = b"\n"
     for secret in secrets:
-        yield separator + msgspec.json.encode(secret)
+        yield separator + typed_json.encode(secret)
         separator = b",\n"
-    yield b'\n], "unreadable": ' + msgspec.json.encode([each.path for each in report.skipped]) + b"}\n"
+    yield b'\n], "unreadable": ' + typed_json.encode([each.path for each in report.skipped]) + b"}\n"
 
 
 def decode(stream: JsonStream, report: Report) -> Iterator[tuple[int, Secret]]:
@@ -81,9 +78,9 @@ def _typed(stream: JsonStream, as_type: type[T]) -> T:
     line = stream.line
     text = stream.value()
     try:
-        return msgspec.json.decode(text, type=as_type)
-    except msgspec.ValidationError as error:
-        raise stream.error(f"is invalid: {_QUOTED_VALUE.sub('', str(error))}", line) from None
+        return typed_json.decode(text, as_type, is_strict=True)
+    except typed_json.Mismatch as error:
+        raise stream.error(f"is invalid: {error}", line) from None
     except (ValueError, RecursionError):
         raise stream.error("is not valid JSON", line) from None
 
@@ -95,6 +92,8 @@ def _problem_of(secret: Secret) -> str:
         'with both "data" and "metadata" or "versions"': secret.data and (secret.metadata or versions),
         'without "data", "metadata" and "versions"': not (secret.data or secret.metadata or versions),
         "whose data is not a JSON object": not all(map(_is_object, [secret.data, *(each.data for each in versions)])),
+        "with a version below 1": any(each.version < 1 for each in versions),
+        "with a negative max_versions": secret.metadata and secret.metadata.max_versions < 0,
         "whose versions are not consecutive": any(new.version != old.version + 1 for old, new in pairwise(versions)),
         "with data in a destroyed version": any(each.data and each.destroyed for each in versions),
         "with a version that has no data, but is neither deleted nor destroyed": not all(
@@ -107,7 +106,7 @@ def _problem_of(secret: Secret) -> str:
 
 
 def _is_object(data: Raw) -> bool:
-    return not data or bytes(data).startswith((b"{", b"null"))  # a server stores null, too
+    return not data or data.startswith((b"{", b"null"))  # a server stores null, too
 
 
 def _has_valid_times(secret: Secret) -> bool:

@@ -5,16 +5,15 @@ neither secret loses one. Unlike in an import, deleted versions count with their
 """
 
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import Final
 
-from msgspec import Raw
-from msgspec.structs import replace
-
+from conclave.formats.typed_json import Raw
 from conclave.migration.kv import comparison
 from conclave.migration.kv.comparison import MARK, Relation, first_marked_version
 from conclave.migration.kv.model import LONG_AGO, Metadata, Secret
 
-UNKNOWN: Final = Raw(b'"unknown"')
+UNKNOWN: Final = b'"unknown"'
 """In place of the data of a deleted version that has not been read. It matches any data."""
 
 

@@ -5,16 +5,14 @@ like a file, and memory does not grow with the data.
 """
 
 import hashlib
+import os
 import re
 from collections.abc import Iterator
 from itertools import chain, islice
 from typing import IO, Final
 
-import msgspec
-from cryptography.hazmat.primitives.ciphers.aead import AESGCM
-from msgspec import Raw
-
 from conclave.core.importing.report import Report
+from conclave.formats import typed_json
 from conclave.formats.text import TextError, decode_pieces
 from conclave.migration.kv import export_file
 from conclave.migration.kv.env_file import EnvFile
@@ -26,6 +24,7 @@ TEXT_CHARACTERS_MAX: Final = 32 << 20
 """Of manifests, which are in memory at once; an export has no limit."""
 PIECE_BYTES: Final = 1 << 18
 _LENGTH_BYTES: Final = 4
+_KEY_BYTES: Final = 32
 _NONCE_BYTES: Final = 12
 _EXPORT_START: Final = re.compile(rf'\s*\{{\s*"(?:{"|".join(export_file.KEYS)})"')
 _FIRST_STATEMENT: Final = re.compile(r"[^\s#]|#[^\r\n]*")
@@ -69,7 +68,7 @@ def read_secrets(
             if _RESOLVED_LATER.match(value):
                 warning = f'The value of "{key}" looks like a ciphertext, or a reference to another store.'
                 report.note(path or source, warning, CHECK_VALUE)
-        yield line, Secret(path, Raw(msgspec.json.encode(values)))
+        yield line, Secret(path, typed_json.encode(values))
 
 
 def _variables(text: str, source: str, report: Report) -> dict[str, str]:
@@ -114,7 +113,7 @@ class Spool:
     def __init__(self, file: IO[bytes], source: str) -> None:
         self._file = file
         self._source = source
-        self._cipher = AESGCM(AESGCM.generate_key(256))
+        self._key = os.urandom(_KEY_BYTES)
         self._lines: dict[bytes, int] = {}  # by the hash of a path
 
     def __len__(self) -> int:
@@ -133,7 +132,7 @@ class Spool:
                 f"the secrets in lines {self._lines[digest]} and {line} have the same path; "
                 "remove one, or use -by-namespace for Secrets of several namespaces",
             )
-        sealed = self._cipher.encrypt(len(self).to_bytes(_NONCE_BYTES), msgspec.json.encode(secret), None)
+        sealed = self._crypt(len(self), typed_json.encode(secret))
         self._file.write(len(sealed).to_bytes(_LENGTH_BYTES) + sealed)
         self._lines[digest] = line
 
@@ -141,4 +140,12 @@ class Spool:
         self._file.seek(0)
         for number in range(len(self)):
             sealed = self._file.read(int.from_bytes(self._file.read(_LENGTH_BYTES)))
-            yield msgspec.json.decode(self._cipher.decrypt(number.to_bytes(_NONCE_BYTES), sealed, None), type=Secret)
+            yield typed_json.decode(self._crypt(number, sealed), Secret)
+
+    def _crypt(self, number: int, text: bytes) -> bytes:
+        """Encrypt or decrypt a record, with SHAKE256 (FIPS 202) as the key stream: the standard library has no AES.
+
+        This protects what stays on the disk. It needs no tag, because only this process has the file.
+        """
+        stream = hashlib.shake_256(self._key + number.to_bytes(_NONCE_BYTES)).digest(len(text))
+        return (int.from_bytes(text) ^ int.from_bytes(stream)).to_bytes(len(text))

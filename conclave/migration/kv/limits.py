@@ -1,26 +1,41 @@
-"""Fits a secret into Conclave's limits before its first write, so that one version or setting does not fail it. Pure."""
+"""Fits a secret into Conclave's limits before its first write, so that one version or setting does not fail it.
 
-from typing import Final
+Pure. The client in one file has no engine, so the limits are repeated here; a test compares them with the engine's.
+"""
 
-from msgspec import Raw, structs
+import json
+from dataclasses import replace
+from typing import Any, Final
 
-from conclave.engines.kv.records import VERSIONS_MAX
-from conclave.engines.kv.v2 import check_custom_metadata
+from conclave.formats.documents import Literal, compact_json
+from conclave.formats.typed_json import Raw
 from conclave.migration.kv.model import Secret, Version
 from conclave.migration.outcome import Outcome
-from conclave.sdk.errors import RequestError
-from conclave.sdk.fields.bodies import VALUE_BYTES_MAX
-from conclave.sdk.fields.values import stored_json
 
+VALUE_BYTES_MAX: Final = 1 << 20
+SENT_BYTES_MAX: Final = 4 * VALUE_BYTES_MAX
+DEPTH_MAX: Final = 128
+VERSIONS_MAX: Final = 4096
+CUSTOM_KEYS_MAX: Final = 64
+CUSTOM_KEY_CHARACTERS_MAX: Final = 128
+CUSTOM_VALUE_CHARACTERS_MAX: Final = 512
 TOO_LARGE: Final = f"more than {VALUE_BYTES_MAX >> 20} MiB, or is nested too deeply"
 
 
 def is_storable(data: Raw) -> bool:
-    try:
-        stored_json(bytes(data) or b"{}")
-    except RequestError:
+    if len(data) > SENT_BYTES_MAX:
         return False
-    return True
+    try:
+        value = json.loads(data or b"{}", parse_int=Literal, parse_float=Literal)
+        return _depth(value) <= DEPTH_MAX and len(compact_json(value).encode()) <= VALUE_BYTES_MAX
+    except (ValueError, RecursionError):
+        return False
+
+
+def _depth(value: Any) -> int:
+    if not isinstance(value, dict | list):
+        return 0
+    return 1 + max(map(_depth, value.values() if isinstance(value, dict) else value), default=0)
 
 
 def fitted_history(secret: Secret, outcome: Outcome) -> Secret:
@@ -34,19 +49,17 @@ def fitted_history(secret: Secret, outcome: Outcome) -> Secret:
         if not is_storable(each.data):
             outcome.skip(f"Version {each.version} is destroyed, because it has {TOO_LARGE}.", "Keep an export of it.")
             versions[index] = Version(each.version, destroyed=True)
-    metadata = structs.replace(
-        secret.metadata, custom_metadata=_valid_entries(secret.metadata.custom_metadata, outcome)
-    )
-    return structs.replace(secret, metadata=metadata, versions=versions)
+    metadata = replace(secret.metadata, custom_metadata=_valid_entries(secret.metadata.custom_metadata, outcome))
+    return replace(secret, metadata=metadata, versions=versions)
 
 
 def _valid_entries(custom: dict[str, str], outcome: Outcome) -> dict[str, str]:
     kept: dict[str, str] = {}
     for key, value in custom.items():
-        try:
-            check_custom_metadata(kept | {key: value})
+        fits = 0 < len(key) <= CUSTOM_KEY_CHARACTERS_MAX and 0 < len(value) <= CUSTOM_VALUE_CHARACTERS_MAX
+        if fits and (key + value).isprintable() and len(kept) < CUSTOM_KEYS_MAX:
             kept[key] = value
-        except RequestError:
+        else:
             reason = f'Its custom_metadata lacks "{key}", which exceeds a limit or has unprintable characters.'
             outcome.skip(reason, "Store that entry in the secret's data.")
     return kept

@@ -1,22 +1,25 @@
 """A secret with its history, as an export file has it, and its place on a server. Pure."""
 
+from dataclasses import dataclass, field
 from datetime import datetime
-from typing import Annotated, Any, Final, NamedTuple
-
-from msgspec import UNSET, Meta, Raw, Struct, UnsetType
+from typing import Any, ClassVar, Final, NamedTuple
 
 from conclave.formats.durations import parse_seconds
 from conclave.formats.timestamps import parse_deadline
+from conclave.formats.typed_json import Raw
 
-NO_DATA: Final = Raw(b"")
+NO_DATA: Final = b""
 LONG_AGO: Final = "1970-01-01T00:00:01Z"
 """The `deletion_time` of a version that is deleted, whatever the clocks of server and client say."""
 
 
-class Version(Struct, omit_defaults=True, forbid_unknown_fields=True):
+@dataclass
+class Version:
     """One version. It has no data if it is deleted or destroyed."""
 
-    version: Annotated[int, Meta(ge=1)]
+    omits_defaults: ClassVar[bool] = True
+
+    version: int
     created_time: str = ""
     deletion_time: str = ""  # may be in the future
     destroyed: bool = False
@@ -33,17 +36,18 @@ class Version(Struct, omit_defaults=True, forbid_unknown_fields=True):
         return not self.destroyed and (not self.data or self.deletion_time == LONG_AGO)
 
 
-class Metadata(Struct, forbid_unknown_fields=True):
-    """The settings of a secret, with the names of the API. Only Conclave has the last three; unset, they stay as they are."""
+@dataclass
+class Metadata:
+    """The settings of a secret, with the names of the API. Only Conclave has the last three; None leaves them as they are."""
 
-    max_versions: Annotated[int, Meta(ge=0)] = 0
+    max_versions: int = 0
     cas_required: bool = False
     delete_version_after: str = "0s"
     metadata_cas_required: bool = False
-    custom_metadata: dict[str, str] = {}
-    owner: str | UnsetType = UNSET
-    expire_time: str | UnsetType = UNSET
-    rotation_period: str | UnsetType = UNSET
+    custom_metadata: dict[str, str] = field(default_factory=dict)
+    owner: str | None = None
+    expire_time: str | None = None
+    rotation_period: str | None = None
 
     def comparable(self) -> tuple[Any, ...]:
         """Return what all servers show alike; Vault has no `metadata_cas_required`."""
@@ -63,13 +67,16 @@ class Metadata(Struct, forbid_unknown_fields=True):
         return {name: value for name, value in fields.items() if value}
 
 
-class Secret(Struct, omit_defaults=True, forbid_unknown_fields=True):
+@dataclass
+class Secret:
     """A secret with `data` alone, or a versioned one with `metadata` and consecutive `versions`, oldest first."""
+
+    omits_defaults: ClassVar[bool] = True
 
     path: str  # below the folder; "" for the secret that has the folder's own path
     data: Raw = NO_DATA
     metadata: Metadata | None = None
-    versions: list[Version] = []
+    versions: list[Version] = field(default_factory=list)
 
     @property
     def current_version(self) -> int:

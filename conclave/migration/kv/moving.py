@@ -5,12 +5,11 @@ Meanwhile the custom metadata has its number (`UNDELETED_MARK`), so that it stil
 """
 
 from contextlib import suppress
+from dataclasses import dataclass
 from typing import Final, NamedTuple
 
-import msgspec
-from msgspec import Raw, Struct
-
-from conclave.engines.kv import revisions
+from conclave.formats import typed_json
+from conclave.formats.typed_json import Raw
 from conclave.migration.kv import histories
 from conclave.migration.kv.model import Folder, Secret
 from conclave.migration.kv.reading import (
@@ -33,26 +32,30 @@ class Changed(Exception):
 
 
 class Seen(NamedTuple):
-    """A secret at one moment: its metadata, or its data if it has no versions. Only Conclave tells a revision."""
+    """A secret at one moment: its metadata, or its data if it has no versions.
+
+    Only Conclave tells a revision (`engines/kv/revisions.py`).
+    """
 
     content: State | Raw
     revision: str = ""
 
 
-class _Revised(Struct):
-    revision: str = msgspec.field(name=revisions.FIELD)
-    data: Raw = Raw(b"")
+@dataclass
+class _Revised:
+    conclave_revision: str
+    data: Raw = b""
 
 
 def look(remote: Remote, folder: Folder, path: str) -> Seen | None:
     """Return the state of a secret; None if there is none. The parameter also keeps a proxy's cache from responding."""
-    content = remote.read(folder.api_path("metadata", path), Raw, {revisions.PARAMETER: "true"})
+    content = remote.read(folder.api_path("metadata", path), Raw, {"revision": "true"})
     if content is None:
         return None
     revised = _Revised("", content)
-    with suppress(msgspec.ValidationError):
-        revised = msgspec.json.decode(content, type=_Revised)
-    return Seen(msgspec.json.decode(content, type=State) if folder.is_versioned else revised.data, revised.revision)
+    with suppress(typed_json.Mismatch):
+        revised = typed_json.decode(content, _Revised)
+    return Seen(typed_json.decode(content, State) if folder.is_versioned else revised.data, revised.conclave_revision)
 
 
 def read_seen(remote: Remote, folder: Folder, path: str, seen: Seen) -> Secret:
@@ -114,7 +117,7 @@ def touch(remote: Remote, folder: Folder, path: str) -> None:
         version = content.current_metadata_version or 0
         remote.write(api_path, {"custom_metadata": content.custom_metadata, "metadata_cas": version})
     else:
-        remote.write(api_path, content, {revisions.PARAMETER: seen.revision})
+        remote.write(api_path, content, {"revision": seen.revision})
 
 
 def remove(remote: Remote, folder: Folder, path: str, seen: Seen) -> None:
@@ -130,5 +133,5 @@ def remove(remote: Remote, folder: Folder, path: str, seen: Seen) -> None:
             raise Changed
         return now is not None
 
-    params = {revisions.PARAMETER: seen.revision} if seen.revision else None
+    params = {"revision": seen.revision} if seen.revision else None
     remote.delete(folder.api_path("metadata", path), params, is_needed)

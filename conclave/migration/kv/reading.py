@@ -1,11 +1,11 @@
 """Reads secrets with their versions from a server. Everything that the token may not read is reported."""
 
 from collections.abc import Iterable, Iterator
+from dataclasses import dataclass, replace
 from typing import Final
 
-from msgspec import UNSET, Raw, Struct, UnsetType
-
 from conclave.core.importing.report import Report
+from conclave.formats.typed_json import Raw
 from conclave.migration.kv.model import LONG_AGO, NO_DATA, Folder, Metadata, Secret, Version, is_addressable
 from conclave.migration.remote import ONLY_LISTED, Refused, Remote, concurrently
 
@@ -18,13 +18,15 @@ UNDELETED_MARK: Final = "incomplete_move_undeleted_versions"
 """In custom metadata: versions that count as deleted, although a move has undeleted them (`moving.py`)."""
 
 
-class _VersionState(Struct):
+@dataclass
+class _VersionState:
     created_time: str = ""
     deletion_time: str = ""
     destroyed: bool = False
 
 
-class State(Struct):
+@dataclass
+class State:
     """The response of `metadata/`."""
 
     current_version: int
@@ -35,9 +37,9 @@ class State(Struct):
     custom_metadata: dict[str, str] | None = None
     metadata_cas_required: bool = False
     current_metadata_version: int | None = None  # Vault has none, nor the following
-    owner: str | UnsetType = UNSET
-    expire_time: str | UnsetType = UNSET
-    rotation_period: str | UnsetType = UNSET
+    owner: str | None = None
+    expire_time: str | None = None
+    rotation_period: str | None = None
 
     @property
     def own_metadata(self) -> dict[str, str]:
@@ -45,8 +47,15 @@ class State(Struct):
         return {name: value for name, value in (self.custom_metadata or {}).items() if name != UNDELETED_MARK}
 
 
-class _Content(Struct):
+@dataclass
+class _Content:
     data: Raw = NO_DATA
+
+
+@dataclass
+class _Newest:
+    metadata: Version
+    data: Raw | None = None
 
 
 class TooLarge(Exception):
@@ -135,6 +144,18 @@ def read_current(remote: Remote, folder: Folder, path: str) -> Secret | None:
     """Return a secret without its history, which needs no right to its metadata; None if it has no current data."""
     data = read_version(remote, folder, path) if folder.is_versioned else remote.read(folder.api_path("", path), Raw)
     return Secret(path, data) if data else None
+
+
+def read_newest(remote: Remote, folder: Folder, path: str) -> Secret | None:
+    """Like `read_current`, but with the number that check-and-set needs, also if that version is deleted."""
+    if not folder.is_versioned:
+        return read_current(remote, folder, path)
+    found = remote.read(folder.api_path("data", path), _Newest, with_deleted=True)
+    if found is None:
+        return None
+    # The data of a live version may be null, too.
+    absent = NO_DATA if found.metadata.destroyed or found.metadata.deletion_time else b"null"
+    return Secret(path, versions=[replace(found.metadata, data=found.data or absent)])
 
 
 def read_version(remote: Remote, folder: Folder, path: str, number: int = 0) -> Raw:

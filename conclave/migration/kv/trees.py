@@ -1,12 +1,11 @@
-"""Finds the secrets of a tree, deletes and undeletes them. Commands and pages share this, `copying.py` and `differences.py`."""
+"""Finds, deletes and undeletes secrets of a tree. Commands and pages share this, `copying.py` and `differences.py`."""
 
 import time
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from typing import Final, NamedTuple
 
-from msgspec import Raw
-
+from conclave.formats.typed_json import Raw
 from conclave.migration.kv.model import Folder, Version
 from conclave.migration.kv.reading import MAY_EXIST, TRY_AGAIN, paths_below, read_current, read_state, read_version
 from conclave.migration.outcome import Outcome, Report

@@ -9,18 +9,17 @@ import math
 import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
+from dataclasses import dataclass, replace
 from enum import Enum, auto
 from typing import Any, Final
 
-import msgspec
-from msgspec import Raw, Struct
-
 from conclave.core.importing.report import Report
-from conclave.engines.kv.records import VERSIONS_MAX
+from conclave.formats import typed_json
+from conclave.formats.typed_json import Raw
 from conclave.migration.kv import comparison, limits
 from conclave.migration.kv.comparison import MARK, PLACEHOLDER, Relation
 from conclave.migration.kv.model import Folder, Metadata, Secret, Version
-from conclave.migration.kv.reading import TooLarge, read_secret, read_state
+from conclave.migration.kv.reading import TooLarge, read_newest, read_secret, read_state
 from conclave.migration.outcome import Outcome
 from conclave.migration.remote import Refused, Remote, concurrently
 
@@ -42,7 +41,8 @@ class Existing(Enum):
     REPLACE = auto()  # it is removed with all its versions
 
 
-class Writer(Struct):
+@dataclass
+class Writer:
     """Writes into one folder.
 
     Attributes:
@@ -88,10 +88,11 @@ class Writer(Struct):
             report.note(f"{self.folder.mount}/", text, "Use a mount of version 2 to keep them.")
 
     def _write(self, secret: Secret) -> Outcome:
+        read = read_secret if secret.metadata or self.existing is Existing.REPLACE else read_newest
         for _ in range(ATTEMPTS_MAX):
             outcome = Outcome(self.folder.shown(secret.path))
             try:
-                self.write_over(secret, read_secret(self.remote, self.folder, secret.path), outcome)
+                self.write_over(secret, read(self.remote, self.folder, secret.path), outcome)
             except TooLarge:
                 outcome.fail("The target's secret is too large to compare.", "Destroy some of its old versions.")
             except Refused as error:
@@ -140,7 +141,7 @@ class Writer(Struct):
                 self._verify_current(secret, outcome)
 
     def _verify_current(self, secret: Secret, outcome: Outcome) -> None:
-        stored = read_secret(self.remote, self.folder, secret.path)
+        stored = read_newest(self.remote, self.folder, secret.path)
         if stored is None or not self.is_same(secret.current_data, stored.current_data):
             outcome.fail("It was written, but the target returns other data.", _BY_HAND)
         elif not comparison.is_same_data(secret.current_data, stored.current_data):
@@ -155,8 +156,8 @@ class Writer(Struct):
     def _write_history(self, secret: Secret, found: Secret | None, outcome: Outcome) -> None:
         if not self.is_conclave and secret.metadata is not None and secret.metadata.upkeep():
             outcome.note("The target does not support owner, expire_time and rotation_period.")
-            plain = msgspec.structs.replace(secret.metadata, **dict.fromkeys(secret.metadata.upkeep(), msgspec.UNSET))
-            secret = msgspec.structs.replace(secret, metadata=plain)
+            plain = replace(secret.metadata, owner=None, expire_time=None, rotation_period=None)
+            secret = replace(secret, metadata=plain)
         relation = comparison.relation(secret, found, time.time(), self.is_same)
         if relation is Relation.SAME:
             outcome.result = "unchanged"
@@ -231,16 +232,15 @@ class Writer(Struct):
     def _append_marked(self, secret: Secret, first: int, marked: int) -> None:
         """Write versions under temporary settings, so that the server prunes and deletes the same ones as the source."""
         path, by_number = secret.path, {each.version: each for each in secret.versions}
-        kept = (
-            VERSIONS_MAX if 1 in by_number else 0
-        )  # If none must be pruned, another client's write prunes none either.
+        # If none must be pruned, another client's write prunes none either.
+        kept = limits.VERSIONS_MAX if 1 in by_number else 0
         temporary = Metadata(max_versions=max(kept, len(by_number)), custom_metadata={MARK: str(marked)})
         stored = None
         for number in range(first, secret.current_version + 1):
             version = by_number.get(number, Version(number))
             left_seconds = version.deletion_seconds - time.time() if version.data else math.inf
             lifetime = f"{math.ceil(left_seconds) if 0 < left_seconds < math.inf else 0}s"
-            if stored != (wanted := msgspec.structs.replace(temporary, delete_version_after=lifetime)):
+            if stored != (wanted := replace(temporary, delete_version_after=lifetime)):
                 self._set_metadata(path, stored := wanted)
             self._put(path, version.data or PLACEHOLDER, number - 1)
         state = read_state(self.remote, self.folder, path)
@@ -257,7 +257,7 @@ class Writer(Struct):
 
     def _set_metadata(self, path: str, metadata: Metadata | None) -> None:
         state = read_state(self.remote, self.folder, path)
-        fields: dict[str, Any] = msgspec.to_builtins(metadata or Metadata())
+        fields: dict[str, Any] = typed_json.members(metadata or Metadata())
         fields["metadata_cas"] = (state and state.current_metadata_version) or 0  # Vault ignores it
         self.remote.write(self.folder.api_path("metadata", path), fields)
 

@@ -7,6 +7,7 @@ the target already has is not changed, unless it has only defaults.
 
 import sys
 from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
 from functools import partial
 from http import HTTPStatus
 from typing import Any, Final, TypeVar
@@ -47,6 +48,7 @@ _BUILT_IN: Final[dict[str, Fields]] = {
 """The objects of a new namespace, with their settings that are not empty."""
 
 
+@dataclass
 class Copied(Outcome):
     """The outcome for an object.
 

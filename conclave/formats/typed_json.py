@@ -1,0 +1,140 @@
+"""JSON as dataclasses, with the standard library alone: the client in one file has no msgspec.
+
+Pure. A type is a dataclass, `list[T]`, `dict[str, T]`, `dict[int, T]`, `T | None`, `str`, `int`, `bool`, `Any` or `Raw`.
+Errors never quote the text.
+"""
+
+import json
+import re
+from collections.abc import Iterator
+from dataclasses import MISSING, Field, fields, is_dataclass
+from types import UnionType
+from typing import Any, Final, NoReturn, TypeAlias, TypeVar, cast, get_args, get_origin
+
+T = TypeVar("T")
+
+Raw: TypeAlias = bytes
+"""The unchanged text of a JSON value, so that numbers keep their digits."""
+
+
+class Mismatch(ValueError):
+    """A value does not have its declared type."""
+
+
+def _reject(_text: str = "") -> NoReturn:
+    raise ValueError("it is not JSON")
+
+
+_VALUES: Final = json.JSONDecoder(parse_constant=_reject)
+_ENDS: Final = json.JSONDecoder(parse_int=len, parse_float=len, parse_constant=_reject)  # converts no number
+_NOT_SPACE: Final = re.compile(r"[^ \t\r\n]")
+_NOUNS: Final = {str: "a string", int: "a whole number", bool: "true or false"}
+
+
+def decode(text: str | bytes, as_type: type[T], *, is_strict: bool = False) -> T:
+    """Read one document. Unknown fields are ignored, unless it `is_strict`.
+
+    Raises:
+        ValueError: it is not JSON, or a `Mismatch`.
+        RecursionError: it is nested too deeply.
+    """
+    reader = _Reader(text if isinstance(text, str) else text.decode(), is_strict=is_strict)
+    value = reader.read(as_type, "the value")
+    if reader.peek():
+        _reject()
+    return cast("T", value)
+
+
+def encode(value: Any) -> bytes:
+    """Write one document without white space."""
+    if isinstance(value, Raw):
+        return value
+    if is_dataclass(value):
+        value = members(value)
+    if isinstance(value, dict):
+        return b"{%b}" % b",".join(encode(str(name)) + b":" + encode(each) for name, each in value.items())
+    if isinstance(value, list | tuple):
+        return b"[%b]" % b",".join(map(encode, value))
+    return json.dumps(value, ensure_ascii=False).encode()
+
+
+def members(record: Any) -> dict[str, Any]:
+    """Return the fields of a dataclass without None, and without defaults if the class sets `omits_defaults`."""
+    omits_defaults = getattr(record, "omits_defaults", False)
+    return {
+        field.name: value
+        for field in fields(record)
+        if (value := getattr(record, field.name)) != (_default(field) if omits_defaults else None)
+    }
+
+
+def _default(field: Field[Any]) -> Any:
+    return field.default if field.default_factory is MISSING else field.default_factory()
+
+
+class _Reader:
+    """A position in a document."""
+
+    def __init__(self, text: str, *, is_strict: bool) -> None:
+        self._text, self._position, self._is_strict = text, 0, is_strict
+
+    def peek(self) -> str:
+        """Skip white space, and return the next character; "" at the end."""
+        found = _NOT_SPACE.search(self._text, self._position)
+        self._position = found.start() if found else len(self._text)
+        return found[0] if found else ""
+
+    def read(self, kind: Any, name: str) -> Any:
+        """Return the next value; `name` is for errors."""
+        first, origin, inner = self.peek(), get_origin(kind), get_args(kind)
+        if origin is UnionType:
+            return self.read(Any if first == "n" else inner[0], name)
+        if origin is list:
+            return [self.read(inner[0], f"an item of {name}") for _ in self._items("[]", name)]
+        if origin is dict:
+            return {inner[0](self._key()): self.read(inner[1], f"an entry of {name}") for _ in self._items("{}", name)}
+        if is_dataclass(kind):
+            return self._record(kind, name)
+        start = self._position
+        value, self._position = (_ENDS if kind is Raw else _VALUES).raw_decode(self._text, start)
+        if kind is Raw:
+            return self._text[start : self._position].encode()
+        if kind is not Any and type(value) is not kind:
+            raise Mismatch(f"{name} must be {_NOUNS[kind]}")
+        if kind is str:
+            value.encode()  # This rejects half of a surrogate pair.
+        return value
+
+    def _record(self, kind: Any, name: str) -> Any:
+        declared, values = {field.name: field for field in fields(kind)}, {}
+        for _ in self._items("{}", name):
+            if (key := self._key()) in declared:
+                values[key] = self.read(declared[key].type, f'"{key}"')
+            elif self._is_strict:
+                raise Mismatch(f"{name} has an unknown field")
+            else:
+                self.read(Raw, name)
+        for key, field in declared.items():
+            if key not in values and _default(field) is MISSING:
+                raise Mismatch(f'{name} lacks "{key}"')
+        return kind(**values)
+
+    def _items(self, brackets: str, name: str) -> Iterator[None]:
+        """Yield once before each member; the caller reads it."""
+        if not self._take(brackets[0]):
+            raise Mismatch(f"{name} must be {'a list' if brackets == '[]' else 'an object'}")
+        if self.peek() != brackets[1]:
+            yield
+            while self._take(","):
+                yield
+        if not self._take(brackets[1]):
+            _reject()
+
+    def _key(self) -> str:
+        key: str = self.read(str, "a key")
+        return key if self._take(":") else _reject()
+
+    def _take(self, character: str) -> bool:
+        is_next = self.peek() == character
+        self._position += is_next
+        return is_next

@@ -25,9 +25,9 @@ _LOGIN: Final = re.compile(r"(auth/.+?/)(login|oidc/auth_url)(/.*)?")
 _PLAIN_DENIAL: Final = re.compile(r"(permission denied|invalid token|missing client token)$|preflight capability")
 
 
-def advice_for(error: ServerError) -> str:
+def advice_for(error: CommandError) -> str:
     """Return the next step after an error, or after the one that caused it."""
-    if error.attempt is None:
+    if not isinstance(error, ServerError) or error.attempt is None:
         return advice_for(error.__cause__) if isinstance(error.__cause__, ServerError) else ""
     if isinstance(error, NoResponse):
         return _after_no_response(error, error.attempt.settings)

@@ -22,7 +22,7 @@ from conclave.client.errors import (
     Held,
     OutputOnly,
     Rejected,
-    ServerError,
+    UsageError,
 )
 from conclave.formats.text import TextError
 
@@ -126,7 +126,9 @@ def _call(declared: Command, words: list[str]) -> int:
         from conclave.cli.output import show_held
 
         return show_held(call, declared, held)
-    except ServerError as error:
+    except UsageError:
+        raise
+    except CommandError as error:
         from conclave.cli.advice import advice_for
 
         is_guarded = isinstance(error, Rejected) and error.cause.endswith(NEEDS_APPROVAL)

@@ -4,6 +4,7 @@ The user has not asked for these requests. So they are short, change nothing, an
 own rights, and reveal nothing that it may not know.
 """
 
+import re
 from contextlib import suppress
 from functools import cached_property
 from typing import Any, Final
@@ -62,12 +63,6 @@ class Probe:
         return [str(each) for each in data.get("capabilities") or ()]
 
     def fields(self, path: str) -> set[str]:
-        """Return the fields of a write to a path, from its help. This spends a use."""
-        document = self.client.fetch("GET", path, params={"help": "1"}).get("openapi") or {}
-        schemas = (document.get("components") or {}).get("schemas") or {}
-        return {
-            field
-            for name, each in schemas.items()
-            if name.endswith("Request")
-            for field in each.get("properties") or ()
-        }
+        """Return the fields that Conclave's help has for a path."""
+        text = self.client.fetch("GET", path, params={"help": "1"}).get("help") or ""
+        return set(re.findall(r"^ +(\w+) \([^()\n]*\)$", text, re.MULTILINE))

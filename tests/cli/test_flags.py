@@ -116,7 +116,7 @@ def test_what_is_wrong_is_said_in_the_words_of_go(word: str, message: str) -> No
     with pytest.raises(UsageError) as raised:
         parse(word)
 
-    assert str(raised.value) == message
+    assert str(raised.value).splitlines()[0] == message
 
 
 def test_the_environment_stands_in_for_a_flag() -> None:

@@ -5,7 +5,7 @@ from typing import Any
 from conclave.cli.command import FORMAT, OUTPUT_FLAGS, Call, command
 from conclave.cli.output import record, show_document, show_field, show_rows, show_warnings
 from conclave.cli.table import table
-from conclave.client.errors import EXIT_LOCAL, EXIT_OK, EXIT_SERVER, Rejected, ServerError, UsageError
+from conclave.client.errors import EXIT_OK, EXIT_SERVER, CommandError, Rejected, ServerError, UsageError
 from conclave.formats.documents import Fields, cell, scalar
 
 
@@ -20,8 +20,7 @@ def status(call: Call) -> int:
     try:
         seal = call.client.fetch("GET", "sys/seal-status")
     except ServerError as error:
-        call.warn(f"Error checking seal status: {error}")
-        return EXIT_LOCAL
+        raise CommandError(f"Error checking seal status: {error}") from error
     show_seal_status(call, seal)
     return EXIT_SERVER if seal.get("sealed") else EXIT_OK
 
@@ -35,7 +34,7 @@ def show_seal_status(call: Call, seal: dict[str, Any]) -> None:
     shown = seal_document(seal, _leadership(call))
     field = call.flags.text("field")
     if field:
-        show_field(call, shown.get(field), missing=f'Field "{field}" not present in secret')
+        show_field(call, shown.get(field), missing=f'Field "{field}" not present in secret', names=shown)
     elif not show_document(call, shown):
         show_rows(call, status_rows(shown))
         show_warnings(call, seal.get("warnings"))

@@ -20,6 +20,7 @@ from conclave.sdk.engine.declarations import (
     shape_of,
     shapes_of,
 )
+from conclave.sdk.engine.previews import Preview
 from conclave.sdk.engine.recoverable import Recoverable
 from conclave.sdk.engine.reports import Reported
 from conclave.sdk.engine.responses import IssuedToken, Renewal
@@ -194,6 +195,17 @@ class Engine:
 
     def exists(self, ctx: Context, path: str) -> bool | None:
         """Tell whether a write to this path would update a record; None if create and update are the same."""
+        del ctx, path
+        return None
+
+    def preview_change(self, ctx: Context, path: str) -> Preview | None:
+        """Tell approvers what `ctx.request` would do to a secret, without doing it; None if it changes none.
+
+        The approved request runs only while the secret has the same revision.
+
+        Raises:
+            RequestError: the request is malformed, so it has no preview.
+        """
         del ctx, path
         return None
 

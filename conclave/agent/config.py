@@ -5,6 +5,8 @@ from typing import Annotated, Final, Literal, NewType, TypeAlias
 
 from msgspec import Meta, Struct, field
 
+from conclave.agent.intervals import STATIC_SECONDS, THRESHOLD
+
 SERVICE_ACCOUNT_FILE: Final = "/var/run/secrets/kubernetes.io/serviceaccount/token"
 
 Verbatim = NewType("Verbatim", str)
@@ -16,7 +18,7 @@ Place = NewType("Place", str)
 """An address, which may have templates such as `{{ GetPrivateIP }}`."""
 AutoAuthMode: TypeAlias = Literal["false", "true", "force"]
 Interval: TypeAlias = Annotated[float, Meta(ge=0.01)]
-RENEWAL_THRESHOLD: Final = Share(0.9)
+RENEWAL_THRESHOLD: Final = Share(THRESHOLD)
 
 
 class Retry(Struct, frozen=True):
@@ -205,7 +207,7 @@ class TemplateConfig(Struct, frozen=True):
     """`template_config`. Templates share one connection, which meets every `max_connections_per_host`."""
 
     exit_on_retry_failure: bool = False
-    static_seconds: Interval = field(default=300.0, name="static_secret_render_interval")
+    static_seconds: Interval = field(default=STATIC_SECONDS, name="static_secret_render_interval")
     lease_renewal_threshold: Share = RENEWAL_THRESHOLD
     max_connections_per_host: int = 10
 

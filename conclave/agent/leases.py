@@ -8,9 +8,8 @@ it expires.
 import logging
 import random
 import time
+from dataclasses import dataclass, replace
 from typing import Final
-
-from msgspec import Struct, field, structs
 
 from conclave.agent.errors import is_final, is_outage
 from conclave.agent.upstream import Document, Upstream
@@ -22,8 +21,9 @@ RESERVE_SHARE: Final = 0.2
 RETRY_SECONDS_MAX: Final = 30.0
 
 
-class Lease(Struct, frozen=True):
-    """The lifetime of a token or secret.
+@dataclass(frozen=True)
+class Lease:
+    """The lifetime of a token or secret. The persistent cache stores it with these names.
 
     Attributes:
         token: the token itself, or the one that obtained the secret.
@@ -37,7 +37,7 @@ class Lease(Struct, frozen=True):
     lease_id: str
     namespace: str | None
     seconds: float
-    expires_at: float = field(default=0.0, name="ends_at")  # the name in the persistent cache
+    ends_at: float = 0.0
     due_at: float = 0.0
     is_renewable: bool = False
 
@@ -52,14 +52,20 @@ def lease_of(response: Document, token: str, now: float, namespace: str | None =
     return extended(lease, response, now)
 
 
+def look_up(upstream: Upstream, token: str) -> Document:
+    """Describe an existing token in the form of a login's response."""
+    data = upstream.call("GET", "auth/token/lookup-self", token).get("data") or {}
+    seconds = data.get("ttl") or (1 if data.get("expire_time") else 0)  # 0 also stands for its last second
+    auth = {"client_token": token, "accessor": data.get("accessor"), "renewable": data.get("renewable")}
+    return {"auth": {**auth, "lease_duration": seconds}}
+
+
 def extended(lease: Lease, response: Document, now: float) -> Lease:
     """Return a lease with the times that a response grants."""
     granted = response.get("auth") or response
     seconds = granted.get("lease_duration") or 0
     renew_at = now + seconds * random.uniform(0.6, 2 / 3)
-    return _scheduled(
-        structs.replace(lease, expires_at=now + seconds, is_renewable=bool(granted.get("renewable"))), renew_at
-    )
+    return _scheduled(replace(lease, ends_at=now + seconds, is_renewable=bool(granted.get("renewable"))), renew_at)
 
 
 def renewed(lease: Lease, upstream: Upstream) -> Lease | None:
@@ -73,14 +79,14 @@ def renewed(lease: Lease, upstream: Upstream) -> Lease | None:
     except CommandError as error:
         log.warning("renewal failed", extra={"reason": str(error)})
         retry_at = time.time() + min(lease.seconds / 30, RETRY_SECONDS_MAX)
-        if is_outage(error) and retry_at < lease.expires_at:
-            return structs.replace(lease, due_at=retry_at)
+        if is_outage(error) and retry_at < lease.ends_at:
+            return replace(lease, due_at=retry_at)
         return None if is_final(error) else _scheduled(lease, retry_at)
     return extended(lease, response, now)
 
 
 def _scheduled(lease: Lease, renew_at: float) -> Lease:
-    replace_at = lease.expires_at - lease.seconds * RESERVE_SHARE
+    replace_at = lease.ends_at - lease.seconds * RESERVE_SHARE
     if lease.is_renewable and renew_at < replace_at:
-        return structs.replace(lease, due_at=renew_at)
-    return structs.replace(lease, due_at=replace_at, is_renewable=False)
+        return replace(lease, due_at=renew_at)
+    return replace(lease, due_at=replace_at, is_renewable=False)

@@ -63,7 +63,7 @@ class AutoAuth(Worker):
 
     def resume(self, token: str, accessor: str, lease: Lease | None) -> None:
         """Continue with the token of an earlier agent if it is still valid; before the start."""
-        if (lease is None or lease.expires_at > time.time()) and not self._is_revoked(token):
+        if (lease is None or lease.ends_at > time.time()) and not self._is_revoked(token):
             self._adopt(token, accessor, lease)
 
     @override

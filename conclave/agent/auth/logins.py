@@ -12,6 +12,7 @@ from urllib.parse import quote
 
 from conclave.agent import config, files
 from conclave.agent.errors import AgentError
+from conclave.agent.leases import look_up
 from conclave.agent.threads import NEVER
 from conclave.agent.upstream import Document, Upstream
 from conclave.client.cloud_logins import CloudLogin, login_body
@@ -163,11 +164,3 @@ class Login:
         if not data.get("secret_id"):
             raise AgentError("the wrapped response has no secret_id")
         return str(data["secret_id"])
-
-
-def look_up(upstream: Upstream, token: str) -> Document:
-    """Describe an existing token in the form of a login's response."""
-    data = upstream.call("GET", "auth/token/lookup-self", token).get("data") or {}
-    seconds = data.get("ttl") or (1 if data.get("expire_time") else 0)  # 0 also stands for its last second
-    auth = {"client_token": token, "accessor": data.get("accessor"), "renewable": data.get("renewable")}
-    return {"auth": {**auth, "lease_duration": seconds}}

@@ -135,7 +135,7 @@ class Cache(Worker):
     def resume(self, entries: Iterable[Entry]) -> None:
         """Continue with the entries of an earlier agent; before the start."""
         self._entries = {entry.key: entry for entry in entries}
-        self._evict(lambda entry: entry.lease.expires_at <= time.time() or not self._manages(entry.parent))
+        self._evict(lambda entry: entry.lease.ends_at <= time.time() or not self._manages(entry.parent))
 
     @override
     def step(self) -> float:
@@ -157,7 +157,7 @@ class Cache(Worker):
 
     def _cached(self, key: bytes) -> Reply | None:
         entry, now = self._entries.get(key), time.time()
-        if entry is None or entry.lease.expires_at <= now or not self._manages(entry.parent):
+        if entry is None or entry.lease.ends_at <= now or not self._manages(entry.parent):
             return None
         return hit(self._metrics, entry.body, entry.stored_at)
 

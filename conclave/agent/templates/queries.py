@@ -4,7 +4,6 @@ Source: "Renewals and updating secrets" in the documentation of Vault Agent's te
 """
 
 import logging
-import random
 import time
 from collections.abc import Callable
 from pathlib import Path
@@ -15,6 +14,7 @@ from msgspec import Struct, field
 from conclave.agent.config import TemplateConfig
 from conclave.agent.errors import AgentError, is_final
 from conclave.agent.failover import Failover
+from conclave.agent.intervals import current_seconds, varied
 from conclave.agent.leases import Lease, lease_of
 from conclave.agent.mounts import Mount, Subject
 from conclave.agent.templates.certificates import rendered_certificate
@@ -87,14 +87,17 @@ class Fetcher:
         if lease and lease.is_renewable:
             return Result(response, lease.due_at, lease)
         is_static = mount.is_kv and query.kind != "write"
-        return Result(response, now + current_seconds(response, self._settings, now, is_static=is_static), lease)
+        seconds = current_seconds(
+            response, now, self._settings.static_seconds, self._settings.lease_renewal_threshold, is_static=is_static
+        )
+        return Result(response, now + seconds, lease)
 
     def _rendered(self, query: Query, now: float) -> Result | None:
         found = rendered_certificate(query.destination)
         if found is None:
             return None
         data, starts_at = found
-        due_at = starts_at + (data["expiration"] - starts_at) * _share(self._settings)
+        due_at = starts_at + (data["expiration"] - starts_at) * varied(self._settings.lease_renewal_threshold)
         is_usable = now < due_at and ("private_key" in data or not query.needs_key)
         return Result({"data": data}, due_at) if is_usable else None
 
@@ -125,29 +128,6 @@ class Fetcher:
             if query.kind == "list":
                 return {}
             raise AgentError(f"no secret exists at {target}") from error
-
-
-def current_seconds(response: Document, settings: TemplateConfig, now: float, *, is_static: bool) -> float:
-    """Return the time until a secret that cannot be renewed is fetched again; `is_static` is for key/value secrets."""
-    data = response.get("data") or {}
-    numbers = {name: float(value) for name, value in data.items() if isinstance(value, int | float)}
-    seconds = float((response.get("auth") or response).get("lease_duration") or 0)
-    if is_static:  # version 1 reports 32 days, too long to wait
-        seconds = min(seconds, settings.static_seconds)
-    elif not response.get("lease_id"):
-        if "ttl" in numbers and ("rotation_period" in data or "rotation_schedule" in data):
-            return max(numbers["ttl"], 0) + 1
-        if "certificate" in data and "expiration" in numbers:
-            seconds = numbers["expiration"] - now
-        elif "secret_id" in data:
-            seconds = numbers.get("secret_id_ttl", 0)
-    return (seconds if seconds > 0 else settings.static_seconds) * _share(settings)
-
-
-def _share(settings: TemplateConfig) -> float:
-    """Vary the threshold, so that agents that started together do not all fetch at once."""
-    share = settings.lease_renewal_threshold + random.uniform(-0.05, 0.05)
-    return share if 0 < share < 1 else settings.lease_renewal_threshold
 
 
 def _file_text(path: str) -> str:

@@ -128,7 +128,7 @@ class Sources:
     def resume(self, results: Iterable[tuple[Query, Result]]) -> None:
         """Continue with the leases of an earlier agent that had the same token; before the start."""
         for query, result in results:
-            if result.lease and result.lease.expires_at > time.time():
+            if result.lease and result.lease.ends_at > time.time():
                 # A renewal at once reveals a lease that was revoked meanwhile.
                 self._entries[query] = _Entry(
                     result, self._auth.token, 0 if result.lease.is_renewable else result.due_at

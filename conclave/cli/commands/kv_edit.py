@@ -7,10 +7,8 @@ unless the file has changes that the server has not stored.
 import json
 import os
 import re
-import shlex
 import shutil
 import signal
-import subprocess
 import sys
 import tempfile
 from collections import Counter
@@ -22,7 +20,7 @@ from typing import Any, Final, NamedTuple, NoReturn
 from conclave.cli.command import OUTPUT_FLAGS, Call, command, doing
 from conclave.cli.commands.kv import show_version
 from conclave.cli.kv_paths import MOUNT, KvPath, kv_folder
-from conclave.cli.run.program import handling
+from conclave.cli.run.program import ENDING_SIGNALS, KEYBOARD_SIGNALS, handling
 from conclave.cli.settings import bulk_settings
 from conclave.client.connection import RESPONSE_BYTES_MAX
 from conclave.client.errors import EXIT_OK, CommandError, Held, Missing, Rejected, ServerError, UsageError
@@ -30,7 +28,7 @@ from conclave.client.responses import Secret
 from conclave.formats.documents import Literal, compact_json, pretty_json
 from conclave.formats.text import TextError, decode_text, printable, read_file, variable, without_last_commas
 
-_ENDING_SIGNALS: Final = (signal.SIGTERM, signal.SIGHUP)
+_ENDING_SIGNALS: Final = ENDING_SIGNALS - KEYBOARD_SIGNALS
 _ESCAPE_OR_NOT_ASCII: Final = re.compile(r"\\u00(?:26|3c|3e)|\\.|[^\0-~]")
 
 
@@ -50,19 +48,20 @@ class _Conflict(ServerError):
 def edit(call: Call) -> int:
     """Change or create a secret in your editor.
 
-    The editor is $EDITOR, else $VISUAL, else vi. It gets the secret as JSON. An unchanged or empty file writes nothing, and
-    somebody else's change is not overwritten. After an error, you can edit again, or the file is kept.
+    The editor is $EDITOR, else $VISUAL, else vi, or notepad on Windows. It gets the secret as JSON. An unchanged or empty
+    file writes nothing, and somebody else's change is not overwritten. After an error, edit again, or the file is kept.
+
+    The file is in a private directory below $TMPDIR, $XDG_RUNTIME_DIR or /dev/shm, and is removed at the end. On macOS
+    ($TMPDIR) and Windows (%TEMP%), that directory is on the disk.
 
         $ conclave kv edit -mount=secret app
         $ EDITOR="code --wait" conclave kv edit secret/app
     """
     bulk_settings(call.client.settings)
-    editor, place = _editor(call), KvPath(*kv_folder(call))
+    editor, place = _editor(call), KvPath(*kv_folder(call, is_change=True))
     if not place.key or call.argument(0).endswith("/"):
         raise UsageError("kv edit needs the path of one secret, not of a folder")
     base = _read(call, place)
-    if place.is_versioned and not base.number and place.key.startswith("data/") and not call.flags.text("mount"):
-        raise UsageError('Leave out "data/", which belongs to the API\'s paths. For a folder of that name, use -mount.')
     if not base.data:
         call.warn(f"{place.api_path()} has no current value; the editor starts with an empty secret.")
     with (
@@ -70,7 +69,7 @@ def edit(call: Call) -> int:
         _draft(call, place, base) as file,
     ):
         while True:
-            _run_editor(call, [*editor, str(file)])
+            _run_editor(call, editor, file)
             try:
                 data = _typed(file)
                 if data is None or compact_json(data) == compact_json(base.data):
@@ -150,7 +149,9 @@ def _answer(call: Call, question: str) -> str:
 @contextmanager
 def _draft(call: Call, place: KvPath, base: _Version) -> Iterator[Path]:
     """Yield a private file with a secret; in memory, if the system has a place for that and TMPDIR names no other."""
-    places = (call.environment.get("TMPDIR"), call.environment.get("XDG_RUNTIME_DIR"), "/dev/shm")  # noqa: S108  (for mkdtemp)
+    from conclave.cli.run.platforms import native
+
+    places = (call.environment.get("TMPDIR"), call.environment.get("XDG_RUNTIME_DIR"), *native.MEMORY_DIRECTORIES)
     parent = next((each for each in places if each and os.access(each, os.W_OK)), None)
     file = Path(tempfile.mkdtemp(prefix="conclave-edit-", dir=parent)) / "secret.json"
     content, is_kept = _document(base.data), False
@@ -164,7 +165,7 @@ def _draft(call: Call, place: KvPath, base: _Version) -> Iterator[Path]:
             cas = f" -cas={base.number}" if place.is_versioned else ""
             call.warn(
                 f"Your text is kept in {file}\nRemove its directory when you are done. This replaces the secret with it:\n"
-                f"  conclave kv put{cas} {shlex.join([*_where(call), f'{place.mount}/{place.key}', f'@{file}'])}"
+                f"  conclave kv put{cas} {native.shell_line([*_where(call), f'{place.mount}/{place.key}', f'@{file}'])}"
             )
         raise
     finally:
@@ -220,22 +221,24 @@ def _word(word: str) -> NoReturn:
 # --- the editor ---
 
 
-def _editor(call: Call) -> list[str]:
+def _editor(call: Call) -> str:
     """Return the editor's command line."""
-    name, text = variable(call.environment, "EDITOR", "VISUAL")
-    if not text and (call.flags.boolean("non-interactive") or not call.stdin.isatty()):
-        raise CommandError("Error: vi needs a person at a terminal; set EDITOR, or use `kv patch`")
-    line = shlex.quote(text) if shutil.which(text) else text or "vi"
-    line = f"env {line}" if re.match(r"\w+=", line) else line  # as in "TERM=xterm vim"
-    return ["/bin/sh", "-c", f'exec {line} "$1"', name or "EDITOR"]
+    from conclave.cli.run.platforms import native
+
+    _, line = variable(call.environment, "EDITOR", "VISUAL")
+    if not line and (call.flags.boolean("non-interactive") or not call.stdin.isatty()):
+        raise CommandError(f"Error: {native.EDITOR} needs a person at a terminal; set EDITOR, or use `kv patch`")
+    return line or native.EDITOR
 
 
-def _run_editor(call: Call, words: list[str]) -> None:
+def _run_editor(call: Call, editor: str, file: Path) -> None:
     """Wait for the editor. Ctrl+C reaches it too, and is left to it."""
+    from conclave.cli.run.platforms import native
+
     postponed: list[int] = []
-    with handling((signal.SIGINT, signal.SIGQUIT), lambda _: None), ExitStack() as stack:
+    with handling(KEYBOARD_SIGNALS, lambda _: None), ExitStack() as stack:
         with handling(_ENDING_SIGNALS, postponed.append):  # An exit during the start would leave the editor running.
-            process = stack.enter_context(subprocess.Popen(words, env=call.environment))  # noqa: S603  (the user's own)
+            process = stack.enter_context(native.start_editor(editor, file, call.environment))
             stack.callback(process.terminate)
         for number in postponed:
             signal.raise_signal(number)

@@ -1,13 +1,12 @@
 """`run`: starts a program with secrets in its environment. The work is in `cli/run/`."""
 
-import signal
 import sys
 from typing import TYPE_CHECKING, Final
 
 from conclave.cli.command import ANY_NUMBER, Call, command
 from conclave.cli.flags import Flag, Kind
-from conclave.cli.run.program import ENDING_SIGNALS, become, handling, original
-from conclave.cli.run.variables import inherited
+from conclave.cli.run.program import ENDING_SIGNALS, handling
+from conclave.cli.run.variables import inherited, original
 from conclave.cli.settings import bulk_settings
 from conclave.client.errors import UsageError
 from conclave.formats.durations import NANOSECONDS
@@ -41,6 +40,7 @@ def run(call: Call) -> int:
         $ conclave run -path=secret/shop/web -- ./shop serve
         $ conclave run -watch -mask -path=secret/shop/web -path=database/creds/shop -- npm start
     """
+    from conclave.cli.run.platforms import native
     from conclave.cli.run.sources import Sources
 
     paths, watch_seconds = call.flags.strings("path"), _watch_seconds(call)
@@ -56,13 +56,11 @@ def run(call: Call) -> int:
                 code = _run_program(call, sources, watch_seconds)
         finally:
             sources.revoke(sources.lease_ids)
-    if code == -signal.SIGINT:  # A shell ends its loop or script only if the command has died of this signal.
-        signal.signal(signal.SIGINT, signal.SIG_DFL)
-        signal.raise_signal(signal.SIGINT)
-    return code if code >= 0 else 128 - code
+    return native.exit_code(code)
 
 
 def _run_program(call: Call, sources: "Sources", watch_seconds: float) -> int:
+    from conclave.cli.run.platforms import native
     from conclave.cli.run.sources import merged
 
     environment = inherited(
@@ -70,7 +68,7 @@ def _run_program(call: Call, sources: "Sources", watch_seconds: float) -> int:
     )
     masks = call.flags.boolean("mask")
     if not (masks or watch_seconds or sources.lease_ids):
-        become(call.arguments, environment | merged(sources.readings))
+        native.become(call.arguments, environment | merged(sources.readings))
     from conclave.cli.run.supervisor import Supervisor
 
     return Supervisor(call.arguments, environment, sources, watch_seconds, masks=masks).run()

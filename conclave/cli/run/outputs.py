@@ -1,16 +1,14 @@
 """Carries the program's stdout and stderr through the mask. Where ours is a terminal, the program gets one, too."""
 
 import os
-import select
-import termios
 import threading
 import time
-import tty
 from collections.abc import Iterator
 from contextlib import suppress
 from typing import Final
 
 from conclave.cli.run.masking import MASKED_BYTES_MIN, Masker
+from conclave.cli.run.platforms import native
 
 PIECE_BYTES: Final = 1 << 16
 IDLE_SECONDS: Final = 0.2
@@ -38,14 +36,13 @@ class MaskedOutputs:
         self._is_closed = False
         self._threads: list[threading.Thread] = []
         self.descriptors[1] = self._open(1)
-        self.descriptors[2] = self.descriptors[1] if os.path.sameopenfile(1, 2) else self._open(2)
+        self.descriptors[2] = self.descriptors[1] if native.has_one_output() else self._open(2)
         self.resize()
 
     def resize(self) -> None:
         """Give the program's terminals the size of ours."""
         for target, descriptor in self.descriptors.items():
-            with suppress(termios.error):
-                termios.tcsetwinsize(descriptor, termios.tcgetwinsize(target))
+            native.resize(descriptor, target)
 
     def close(self) -> None:
         """Write the remaining output, after the program's exit."""
@@ -59,9 +56,7 @@ class MaskedOutputs:
             thread.join()
 
     def _open(self, target: int) -> int:
-        source, descriptor = os.openpty() if os.isatty(target) else os.pipe()
-        if os.isatty(descriptor):
-            tty.setraw(descriptor)  # our own terminal converts the line ends
+        source, descriptor = native.open_channel(target)
         self._threads.append(threading.Thread(target=self._relay, args=(source, target), daemon=True))
         self._threads[-1].start()
         return descriptor
@@ -71,10 +66,10 @@ class MaskedOutputs:
         try:
             for piece in self._pieces(source):
                 if piece:
-                    _write(target, masker.feed(piece, self.patterns))
+                    native.write(target, masker.feed(piece, self.patterns))
                 elif 0 < masker.held_bytes < MASKED_BYTES_MIN and os.isatty(target):  # a prompt, or an echoed key
-                    _write(target, masker.flush(self.patterns))
-            _write(target, masker.flush(self.patterns))
+                    native.write(target, masker.flush(self.patterns))
+            native.write(target, masker.flush(self.patterns))
         except OSError as error:
             self.failure = self.failure if isinstance(error, BrokenPipeError) else error
         finally:
@@ -86,7 +81,7 @@ class MaskedOutputs:
         with suppress(OSError):  # a terminal ends with EIO
             while left:
                 was_closed = self._is_closed
-                is_ready = select.select([source], [], [], IDLE_SECONDS)[0]
+                is_ready = native.is_readable(source, IDLE_SECONDS)
                 piece = os.read(source, PIECE_BYTES) if is_ready else b""
                 if is_ready and not piece:
                     return
@@ -95,11 +90,3 @@ class MaskedOutputs:
                 left -= was_closed
                 yield piece
             self.is_cut_off = True
-
-
-def _write(target: int, data: bytes) -> None:
-    while data:
-        try:
-            data = data[os.write(target, data) :]
-        except BlockingIOError:  # the program shares our terminal as its stdin, and may change that mode
-            select.select([], [target], [])

@@ -11,14 +11,16 @@ from typing import Final
 
 from conclave.cli.run.masking import MASKED_BYTES_MIN, patterns_of
 from conclave.cli.run.outputs import MaskedOutputs
-from conclave.cli.run.program import ENDING_SIGNALS, STOP_SECONDS_MAX, Program, handling
+from conclave.cli.run.platforms import native
+from conclave.cli.run.program import CHILD_SIGNALS, ENDING_SIGNALS, STOP_SECONDS_MAX, handling, signals_named
 from conclave.cli.run.sources import Reading, Sources, merged
 from conclave.client.errors import CommandError
 from conclave.formats.text import printable
 
 TICK_SECONDS: Final = 0.2
 """The pause between looks at the readings. The upkeep starts after the first, which spares a short program its imports."""
-_FORWARDED: Final = (*ENDING_SIGNALS, signal.SIGUSR1, signal.SIGUSR2, signal.SIGALRM, signal.SIGWINCH, signal.SIGCONT)
+_RESIZING: Final = signals_named("WINCH", "CONT")
+"""With -mask, the program needs these again after its own terminal has the new size."""
 _SHUTDOWN_SECONDS: Final[dict[int, float]] = {signal.SIGTERM: math.inf, signal.SIGINT: STOP_SECONDS_MAX}
 """How long a signal holds back restarts, which would undo a shutdown. An interactive program survives Ctrl+C."""
 
@@ -57,7 +59,7 @@ class Supervisor:
         with ExitStack() as cleanup:
             if self._outputs:
                 cleanup.callback(self._outputs.close)
-            with handling((*_FORWARDED, signal.SIGCHLD), self._signals.put):
+            with handling(native.FORWARDED_SIGNALS | CHILD_SIGNALS, self._signals.put):
                 code = self._supervise(cleanup)
         if self._outputs and self._outputs.is_cut_off:
             self._sources.warn(
@@ -70,7 +72,8 @@ class Supervisor:
     def _supervise(self, cleanup: ExitStack) -> int:
         program, restart_at = self._start(), 0.0
         upkeep_at = time.monotonic() + TICK_SECONDS if self._watch_seconds or self._sources.lease_ids else math.inf
-        while (code := program.poll()) is None:
+        # Signals come first: `poll` may suspend this process, and a Ctrl+Z from before that is then outdated.
+        while (code := program.poll() if self._signals.empty() else None) is None:
             if time.monotonic() >= upkeep_at:
                 from conclave.cli.run.upkeep import upkeep
 
@@ -83,8 +86,8 @@ class Supervisor:
                     if (number := self._next_signal()) in ENDING_SIGNALS:
                         return -number
                 program = self._start()
-            elif (number := self._next_signal()) in _FORWARDED:
-                program.forward(number)
+            elif (number := self._next_signal()) in native.FORWARDED_SIGNALS:
+                program.forward(number, is_repeated=bool(self._outputs) and number in _RESIZING)
                 if number in _SHUTDOWN_SECONDS:
                     restart_at = max(restart_at, time.monotonic() + _SHUTDOWN_SECONDS[number])
         return code
@@ -94,7 +97,7 @@ class Supervisor:
         number = 0
         with suppress(Empty):
             number = self._signals.get(timeout=TICK_SECONDS)
-        if self._outputs and number in (signal.SIGWINCH, signal.SIGCONT):
+        if self._outputs and number in _RESIZING:
             self._outputs.resize()
         return number
 
@@ -102,7 +105,7 @@ class Supervisor:
         readings = self._sources.readings
         return readings != self._applied and _compared(readings) != _compared(self._applied)
 
-    def _start(self) -> Program:
+    def _start(self) -> native.Program:
         before, self._applied = self._applied, list(self._sources.readings)
         variables = merged(self._applied)
         if self._outputs:  # The last output of the previous program may still be on its way.
@@ -112,7 +115,7 @@ class Supervisor:
             if short := b", ".join(name for name, value in variables.items() if 0 < len(value) < MASKED_BYTES_MIN):
                 self._sources.warn(printable(f"Warning: too short to be masked: {short.decode()}"))
         outputs = self._outputs.descriptors if self._outputs else {}
-        program = Program(self._command, {**self._inherited, **variables}, outputs)
+        program = native.Program(self._command, {**self._inherited, **variables}, outputs)
         if replaced := {each.lease_id for each in before} - {each.lease_id for each in self._applied}:
             threading.Thread(target=self._sources.revoke, args=(replaced,), daemon=True).start()
         return program

@@ -11,11 +11,9 @@ from typing import Final
 
 from typing_extensions import override
 
-from conclave.agent.auth.logins import look_up
-from conclave.agent.config import TemplateConfig
 from conclave.agent.errors import is_final
-from conclave.agent.leases import Lease, lease_of, renewed
-from conclave.agent.templates.queries import current_seconds
+from conclave.agent.intervals import current_seconds
+from conclave.agent.leases import Lease, lease_of, look_up, renewed
 from conclave.agent.threads import NEVER, Worker
 from conclave.agent.upstream import TlsContextCache, Upstream
 from conclave.cli.run.sources import Reading, Sources
@@ -113,12 +111,12 @@ class _Secret(Worker):
         if reading.is_stored or reading.mount.subject(reading.path):  # also static credentials
             return self._watch_seconds
         # Other paths may create a new value with each read.
-        return current_seconds(reading.response, TemplateConfig(), reading.read_at, is_static=False)
+        return current_seconds(reading.response, reading.read_at, is_static=False)
 
 
 def _renewed_or_warn(lease: Lease, upstream: Upstream, name: str) -> Lease | None:
     longer = renewed(lease, upstream)
     if longer is None:
-        seconds = max(lease.expires_at - time.time(), 0)
+        seconds = max(lease.ends_at - time.time(), 0)
         log.warning("no further renewal", extra={"reason": f"{name} expires within {seconds:.0f}s"})
     return longer

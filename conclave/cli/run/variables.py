@@ -7,6 +7,8 @@ loaders, shells, interpreters and clients obey are rejected. No such list is com
 import os
 import re
 from collections.abc import Collection, Mapping
+from contextlib import suppress
+from pathlib import Path
 from typing import Any, Final
 
 from conclave.cli.settings import SERVER_VARIABLES
@@ -104,6 +106,14 @@ def _effect(name: str) -> str:
         if (name.startswith(start) and name.endswith(end)) if star else name == pattern:
             return effect
     return ""
+
+
+def original(environment: Mapping[str, str]) -> Mapping[str, str]:
+    """Return this process's environment without the LC_CTYPE that Python adds in the C locale (PEP 538)."""
+    with suppress(OSError):
+        if b"\0LC_CTYPE=" not in b"\0" + Path("/proc/self/environ").read_bytes():
+            return {name: value for name, value in environment.items() if name != "LC_CTYPE"}
+    return environment
 
 
 def inherited(environment: Mapping[str, str], settings: Settings, *, passes_token: bool) -> dict[bytes, bytes]:

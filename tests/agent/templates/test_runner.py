@@ -9,9 +9,9 @@ import pytest
 from conclave.agent import config
 from conclave.agent.auth.auto_auth import AutoAuth
 from conclave.agent.errors import AgentError
+from conclave.agent.intervals import current_seconds
 from conclave.agent.metrics import Metrics
 from conclave.agent.templates.programs import Commands
-from conclave.agent.templates.queries import current_seconds
 from conclave.agent.templates.runner import Templates
 from conclave.agent.templates.sources import Sources
 from tests.agent.stand import upstream
@@ -151,6 +151,4 @@ def test_a_failed_command_is_an_error(world: World, command: str, seconds: float
     ],
 )
 def test_each_kind_of_secret_has_its_interval(response: dict[str, Any], is_static: bool, seconds: int) -> None:
-    assert current_seconds(response, config.TemplateConfig(), 100, is_static=is_static) == pytest.approx(
-        seconds, rel=0.06
-    )
+    assert current_seconds(response, 100, is_static=is_static) == pytest.approx(seconds, rel=0.06)

@@ -1,0 +1,51 @@
+"""Finds the descendants of processes: in /proc, or else with `ps`, as on macOS."""
+
+import os
+import subprocess
+from collections.abc import Iterable
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+PS_SECONDS_MAX: Final = 5.0
+_PROC: Final = Path("/proc")
+
+
+def with_descendants(pids: Iterable[int]) -> list[int]:
+    """Return the living ones of these processes, and then their descendants."""
+    known = parents()
+    family = [pid for pid in pids if pid in known]
+    while children := [pid for pid, parent in known.items() if parent in family and pid not in family]:
+        family += children
+    return family
+
+
+def parents() -> dict[int, int]:
+    """Return the parent of each living process; nothing if the system does not tell."""
+    try:
+        if int((_PROC / "self/stat").read_bytes().split()[0]) != os.getpid():  # It is that of another namespace.
+            return {}
+        entries = list(_PROC.iterdir())
+    except OSError:
+        return _parents_by_ps()
+    found = {}
+    for entry in entries:
+        with suppress(OSError, ValueError):
+            pid = int(entry.name)
+            state, parent, *_ = (entry / "stat").read_bytes().rpartition(b")")[2].split()
+            if state != b"Z":
+                found[pid] = int(parent)
+    return found
+
+
+def _parents_by_ps() -> dict[int, int]:
+    try:
+        table = subprocess.check_output(
+            ("/bin/ps", "-A", "-o", "pid=", "-o", "ppid=", "-o", "stat="),
+            stderr=subprocess.DEVNULL,
+            timeout=PS_SECONDS_MAX,
+        )
+        rows = map(bytes.split, table.splitlines())
+        return {int(pid): int(parent) for pid, parent, state in rows if not state.startswith(b"Z")}
+    except (OSError, ValueError, subprocess.SubprocessError):
+        return {}

@@ -1,0 +1,218 @@
+"""Starts a program on Linux or macOS, in place of this process or as its child.
+
+A child stays in this process group, so that the terminal, pipelines and job control work as they do without `run`.
+"""
+
+import errno
+import os
+import re
+import select
+import shlex
+import shutil
+import signal
+import subprocess
+import termios
+import time
+import tty
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import Any, Final
+
+from conclave.cli.run.platforms.family import parents, with_descendants
+from conclave.cli.run.platforms.witness import Witness
+from conclave.cli.run.program import STOP_SECONDS_MAX, NotStarted, signals_named
+
+KEPT_SIGNALS: Final = signals_named("KILL", "STOP", "CHLD", "PIPE", "XFSZ", "SEGV", "BUS", "FPE", "ILL", "TRAP", "SYS")
+"""These cannot be handled, or report on this process's own children, writes and faults."""
+FORWARDED_SIGNALS: Final = frozenset(map(int, signal.valid_signals())) - KEPT_SIGNALS
+IGNORES_CASE: Final[bool] = False
+"""Whether `path` and `PATH` are the same variable."""
+EDITOR: Final = "vi"
+MEMORY_DIRECTORIES: Final = ("/dev/shm",)  # noqa: S108  (for mkdtemp)
+
+
+def become(command: Sequence[str], environment: Mapping[bytes, bytes]) -> None:
+    """Replace this process with the program, if the system can.
+
+    Raises:
+        NotStarted: it cannot start.
+    """
+    for number in (signal.SIGPIPE, signal.SIGXFSZ):  # Python ignores these, and the program would inherit that.
+        signal.signal(number, lambda *_: None)
+    _started(lambda words: os.execvpe(words[0], words, environment), command)  # noqa: S606  (the user's own command)
+
+
+def exit_code(code: int) -> int:
+    """Return our exit code for a result of `Program.poll`, or die as the program has."""
+    if code == -signal.SIGINT:  # A shell ends its loop or script only if the command has died of this signal.
+        _obey(signal.SIGINT)
+    return code if code >= 0 else 128 - code
+
+
+class Program:
+    """A running child.
+
+    Args:
+        outputs: the descriptors that replace 1 and 2.
+
+    Raises:
+        NotStarted: it cannot start.
+    """
+
+    def __init__(self, command: Sequence[str], environment: Mapping[bytes, bytes], outputs: Mapping[int, int]) -> None:
+        self._modes = _at_terminal(termios.tcgetattr) if _is_in_foreground() else None
+        self._strangers = set(parents())
+        # Without a list of processes, only a group can name the descendants. But it would not have the terminal.
+        self._has_group = not self._strangers and _at_terminal(os.tcgetpgrp) is None
+        start = partial(
+            subprocess.Popen,
+            env=environment,
+            stdout=outputs.get(1),
+            stderr=outputs.get(2),
+            close_fds=False,
+            process_group=0 if self._has_group else None,
+        )
+        self._process: subprocess.Popen[Any] = _started(start, command)
+        self._witness = Witness(self._process.pid, FORWARDED_SIGNALS)
+        self._strangers.add(self._witness.pid)
+
+    def poll(self) -> int | None:
+        """Return the exit code, or the negative number of a fatal signal; None while the program runs.
+
+        It reaps all other children too: process 1 inherits every orphan.
+        """
+        with suppress(ChildProcessError):
+            while (child := os.waitpid(-1, os.WNOHANG | os.WUNTRACED))[0]:
+                pid, status = child
+                if pid == self._process.pid and os.WIFSTOPPED(status):
+                    _suspend(os.WSTOPSIG(status))
+                elif pid == self._process.pid:
+                    self._process.returncode = os.waitstatus_to_exitcode(status)
+                    self._witness.close()
+        return self._process.returncode
+
+    def forward(self, number: int, *, is_repeated: bool) -> None:
+        """Pass on a signal that this process has received, unless the program has received it too and needs no repeat."""
+        with suppress(ProcessLookupError, PermissionError):
+            if not self._witness.has_seen(number) or is_repeated or os.getpgid(self._process.pid) != os.getpgrp():
+                os.kill(self._process.pid, number)
+
+    def stop(self) -> None:
+        """End the program and its descendants, and restore the terminal's modes.
+
+        A script does not pass SIGTERM on, and its server would keep the port.
+        """
+        family, deadline = self._family([]), time.monotonic() + STOP_SECONDS_MAX
+        _send(family, signal.SIGTERM)
+        while (family := self._family(family)) and time.monotonic() < deadline:
+            time.sleep(0.05)
+        _send(family, signal.SIGKILL)
+        self._process.wait()
+        self._witness.close()
+        if (modes := self._modes) and _is_in_foreground():
+            _at_terminal(lambda terminal: termios.tcsetattr(terminal, termios.TCSANOW, modes))
+
+    def _family(self, known: list[int]) -> list[int]:
+        """Return the program's living processes, with the orphans that we have inherited; a group is negative."""
+        own = [self._process.pid] if self.poll() is None else []
+        if self._has_group:
+            return _send([-self._process.pid], 0) or own
+        children = {pid for pid, parent in parents().items() if parent == os.getpid()} - self._strangers
+        return with_descendants({*own, *known, *children}) or own
+
+
+def start_editor(line: str, file: Path, environment: Mapping[str, str]) -> subprocess.Popen[bytes]:
+    """Start an editor, which is the name of a program or a line for the shell."""
+    line = shlex.quote(line) if shutil.which(line) else line
+    line = f"env {line}" if re.match(r"\w+=", line) else line  # as in "TERM=xterm vim"
+    return subprocess.Popen(["/bin/sh", "-c", f'exec {line} "$1"', "EDITOR", file], env=environment)  # noqa: S603  (the user's own)
+
+
+def shell_line(words: Sequence[str]) -> str:
+    """Return words as a person types them."""
+    return shlex.join(words)
+
+
+def _started(start: Callable[[list[str]], Any], command: Sequence[str]) -> Any:
+    try:
+        return start(list(command))
+    except OSError as error:
+        if error.errno == errno.ENOEXEC and command[0] != "/bin/sh":  # A shell runs a script without "#!" itself.
+            return _started(start, ["/bin/sh", "-c", 'exec "$0" "$@"', *command])
+        raise NotStarted(command[0], error) from error
+
+
+def _send(pids: Iterable[int], number: int) -> list[int]:
+    """Return the processes that the signal has reached."""
+    reached = []
+    for pid in pids:
+        with suppress(ProcessLookupError, PermissionError):
+            os.kill(pid, number)
+            reached.append(pid)
+    return reached
+
+
+def _obey(number: int) -> None:
+    handler = signal.signal(number, signal.SIG_DFL)
+    signal.raise_signal(number)
+    signal.signal(number, handler)
+
+
+# --- the terminal ---
+
+
+def _suspend(number: int) -> None:
+    """Stop as the program has, if a shell may be waiting for that: it only watches this process."""
+    if number != signal.SIGSTOP and _at_terminal(os.tcgetpgrp) is not None:
+        _obey(number)
+    elif _is_in_foreground():  # Some programs handle Ctrl+Z, and then send themselves SIGSTOP.
+        _obey(signal.SIGTSTP)
+
+
+def _is_in_foreground() -> bool:
+    return bool(_at_terminal(os.tcgetpgrp) == os.getpgrp())
+
+
+def _at_terminal(function: Callable[[int], Any]) -> Any:
+    """Call a function with the controlling terminal; None without one."""
+    with suppress(OSError, termios.error), Path("/dev/tty").open("rb", buffering=0) as terminal:
+        return function(terminal.fileno())
+    return None
+
+
+# --- masked outputs ---
+
+
+def open_channel(target: int) -> tuple[int, int]:
+    """Return our end and the program's end of a channel; a terminal if the target is one."""
+    ours, theirs = os.openpty() if os.isatty(target) else os.pipe()
+    if os.isatty(theirs):
+        tty.setraw(theirs)  # our own terminal converts the line ends
+    return ours, theirs
+
+
+def resize(channel: int, target: int) -> None:
+    """Give a channel the size of its target, if they are terminals."""
+    with suppress(termios.error):
+        termios.tcsetwinsize(channel, termios.tcgetwinsize(target))
+
+
+def has_one_output() -> bool:
+    """Tell whether stdout and stderr go to the same place."""
+    return os.path.sameopenfile(1, 2)
+
+
+def is_readable(source: int, seconds: float) -> bool:
+    """Wait until a channel has bytes or has ended."""
+    return bool(select.select([source], [], [], seconds)[0])
+
+
+def write(target: int, data: bytes) -> None:
+    """Write all bytes."""
+    while data:
+        try:
+            data = data[os.write(target, data) :]
+        except BlockingIOError:  # the program shares our terminal as its stdin, and may change that mode
+            select.select([], [target], [])

@@ -1,0 +1,71 @@
+"""An idle process in our process group, which tells whether a signal was for the whole group.
+
+Such a signal, for example Ctrl+C, has reached the program already, and a second one often means "abort the shutdown".
+No system call tells it from a signal for this process alone. The witness also passes on SIGKILL, which closes its input.
+"""
+
+import os
+import select
+import signal
+import subprocess
+import sys
+from collections.abc import Collection
+from contextlib import suppress
+from typing import Final
+
+WAKE_SECONDS: Final = 1.0
+"""A witness that is silent for this long may have received SIGSTOP."""
+# It takes another name, because a signal for all processes with ours would look like one for the group.
+_SCRIPT: Final = """
+import os, signal, sys
+pid, *numbers = map(int, sys.argv[1:])
+seen = set()
+for number in numbers:
+    signal.signal(number, lambda received, _: seen.add(received))
+signal.pthread_sigmask(signal.SIG_UNBLOCK, numbers)
+try:
+    os.write(os.open("/proc/self/comm", os.O_WRONLY), b"witness")
+except OSError:
+    pass
+while asked := os.read(0, 1):
+    was_seen = asked[0] in seen
+    seen.discard(asked[0])
+    os.write(1, b"%d" % was_seen)
+os.kill(pid, signal.SIGKILL)
+"""
+
+
+class Witness:
+    """The witness of one program. If it cannot start or has died, it has seen nothing."""
+
+    def __init__(self, program_pid: int, numbers: Collection[int]) -> None:
+        self._process: subprocess.Popen[bytes] | None = None
+        before = signal.pthread_sigmask(signal.SIG_BLOCK, numbers)  # until it has its handlers
+        with suppress(OSError):
+            self._process = subprocess.Popen(  # noqa: S603  (our own script)
+                (os.path.realpath(sys.executable), "-ISc", _SCRIPT, *map(str, (program_pid, *numbers))),
+                bufsize=0,
+                env={name: value for name, value in os.environ.items() if name.endswith("LIBRARY_PATH")},
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                stderr=subprocess.DEVNULL,
+            )
+        signal.pthread_sigmask(signal.SIG_SETMASK, before)
+        self.pid = self._process.pid if self._process else 0
+
+    def has_seen(self, number: int) -> bool:
+        """Tell whether it has received a signal since the last such question."""
+        with suppress(BrokenPipeError):
+            if (process := self._process) and process.stdin and process.stdout:
+                process.stdin.write(bytes([number]))
+                while not select.select([process.stdout], [], [], WAKE_SECONDS)[0]:
+                    process.send_signal(signal.SIGCONT)
+                return process.stdout.read(1) == b"1"
+        return False
+
+    def close(self) -> None:
+        """End it, without an effect on the program."""
+        if self._process:
+            with self._process:
+                self._process.kill()
+        self._process = None

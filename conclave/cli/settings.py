@@ -1,10 +1,12 @@
 """The client's settings from flags, environment, named servers and the stored token.
 
 Flags have precedence over BAO_ variables, and these over VAULT_ variables. A named server replaces all variables that
-describe a server, so that the credentials of two servers never mix.
+describe a server, so that the credentials of two servers never mix. A contradiction stops the command, or warns if a flag
+decides it.
 """
 
 import json
+import re
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from typing import Final
@@ -20,6 +22,8 @@ from conclave.formats.text import clean_value, variable
 
 DECISIVE_VARIABLES: Final = ("ADDR", "AGENT_ADDR", "TOKEN", "NAMESPACE")
 """These say where a request goes, and as whom. Only the flag -server overrides them."""
+NO_SERVER: Final = "-"
+"""As the value of CONCLAVE_SERVER, it turns the default server off."""
 SERVER_VARIABLES: Final = (
     *DECISIVE_VARIABLES,
     *("TOKEN_PATH", "HEADERS", "CACERT", "CACERT_BYTES", "CAPATH"),
@@ -38,10 +42,11 @@ def client_settings(
     Raises:
         CommandError: a variable, header or name is invalid, or the token helper has failed.
     """
-    name = _chosen_server(flags, environment)
+    name = chosen_server(flags, environment, warn)
     settings = server_settings(flags, environment, name)
-    if name and not setting(environment, "ADDR") and (unused := set_variables(environment, SERVER_VARIABLES)):
-        warn(f'Warning: the server "{name}" has its own settings and token, and ignores: {unused}')
+    warn_of_conflicts(flags, environment, settings, warn)
+    if flags.is_typed("address") and _comparable(clean_value(flags.text("address"))) != _comparable(settings.address):
+        warn(f"Warning: -address is ignored; requests go to {settings.shown_address}")
     if unused := set_variables(environment, _UNSUPPORTED_VARIABLES):
         warn(f"Warning: not supported, and ignored: {unused}")
     if settings.address.startswith("http://") and (unused := variable(environment, *http_proxy.OWN_VARIABLES)[0]):
@@ -60,23 +65,84 @@ def client_settings(
     return settings._replace(token=token)
 
 
-def _chosen_server(flags: Values, environment: Mapping[str, str]) -> str:
-    """Return the name of the command's server; "" if an address chooses it."""
+def chosen_server(flags: Values, environment: Mapping[str, str], warn: Callable[[str], None]) -> str:
+    """Return the name of the command's server; "" if an address chooses it.
+
+    Raises:
+        UsageError: the environment contradicts a name that is not on the command line.
+    """
     if flags.is_given("server"):
         if not flags.text("server"):  # `-server=$UNSET` must not reach the default server
             raise UsageError("-server needs the name of a server")
         return flags.text("server")
     if flags.is_typed("address") or flags.is_typed("agent-address"):
         return ""
-    name = variable(environment, SERVER_VARIABLE)[1]
-    if not (name or flags.text("address") or flags.text("agent-address")):
-        name = NamedServers(environment).default()
-    if name and (others := set_variables(environment, DECISIVE_VARIABLES)):
+    name = variable(environment, SERVER_VARIABLE)[1] or NamedServers(environment).default()
+    if name in ("", NO_SERVER):
+        return ""
+    named = server_settings(flags, environment, name)
+    others = _contradicting(flags, environment, named)
+    # Variables with the same address and namespace describe the same server, and may have their own login for it.
+    is_same = (
+        bool(flags.text("address") or flags.text("agent-address"))
+        and clean_value(flags.text("namespace")).strip("/ ") == named.namespace.strip("/")
+        and all(each.endswith("_TOKEN") for each in others)
+    )
+    if is_same:
+        has_login = TokenStore(environment, named).is_stored()
+        if has_login and others:
+            warn(f'Warning: {others[0]} is used instead of your login at the server "{name}"')
+        return name if has_login and not setting(environment, "TOKEN") else ""
+    if others:
         raise UsageError(
-            f'The server "{name}" has its own address, namespace and token. '
-            f"Run `unset {others}`, or choose with -server={name} or -address."
+            f"The chosen server is {named.destination}, but the environment has another address, namespace or token.\n"
+            f"To use {name}, run `unset {' '.join(others)}`, or add -server={name}. "
+            f"To use the variables, set {SERVER_VARIABLE}={NO_SERVER}, or add -address."
         )
     return name
+
+
+def _contradicting(flags: Values, environment: Mapping[str, str], named: Settings) -> list[str]:
+    """Return the decisive variables that differ from a named server's settings."""
+    own = {"ADDR": named.address, "AGENT_ADDR": named.address, "TOKEN": "", "NAMESPACE": named.namespace}
+    if setting(environment, "TOKEN") and (store := TokenStore(environment, named)).is_stored():
+        with suppress(ForeignToken):
+            own["TOKEN"] = store.read()
+    if flags.is_typed("namespace"):
+        del own["NAMESPACE"]
+    return [
+        full
+        for name, value in own.items()
+        for full in set_variables(environment, [name]).split()
+        if _comparable(variable(environment, full)[1]) != _comparable(value)
+    ]
+
+
+def warn_of_conflicts(
+    flags: Values, environment: Mapping[str, str], settings: Settings, warn: Callable[[str], None]
+) -> None:
+    """Warn of the variables that others override. Values are not shown, because some are tokens."""
+    if settings.server:
+        unused = _contradicting(flags, environment, settings)
+        if not setting(environment, "ADDR"):  # Otherwise they belong to that address.
+            unused += set_variables(environment, SERVER_VARIABLES[len(DECISIVE_VARIABLES) :]).split()
+        if unused:
+            warn(
+                f'Warning: the server "{settings.server}" has its own settings and token, and ignores: {" ".join(unused)}'
+            )
+        return
+    for name, flag in zip(DECISIVE_VARIABLES, ("address", "agent-address", "dr-token", "namespace"), strict=True):
+        values = {_comparable(variable(environment, full)[1]) for full in set_variables(environment, [name]).split()}
+        if len(values) > 1 and not flags.is_typed(flag):
+            warn(f"Warning: BAO_{name} and VAULT_{name} differ; BAO_{name} is used")
+
+
+def _comparable(value: str) -> str:
+    """Return an address or a namespace without the differences in spelling that do not matter."""
+    if url := re.fullmatch(r"(?i)(https?)://([^/]*)(.*)", value):
+        scheme = url[1].lower()
+        value = f"{scheme}://{url[2].lower().removesuffix(':443' if scheme == 'https' else ':80')}{url[3]}"
+    return value.strip("/ ")
 
 
 def set_variables(environment: Mapping[str, str], names: Iterable[str]) -> str:

@@ -88,6 +88,7 @@ def test_each_server_has_its_own_token_and_namespace(named, server, other):
 @pytest.mark.parametrize("way", ["-address", "-agent-address", "VAULT_ADDR", "BAO_AGENT_ADDR"])
 def test_another_address_does_not_get_the_token(named, other, way):
     flags = [f"{way}={other.address}"] if way.startswith("-") else named.set(**{way: other.address}) or []
+    named.set(CONCLAVE_SERVER="-")
 
     named("read", *flags, "a")
     named("read", "-server=prod", *flags, "a")
@@ -169,7 +170,7 @@ def test_a_curl_command_has_the_token_and_authority_of_its_own_server(named, oth
     monkeypatch.chdir(named.home)
     (named.home / "my ca").touch()
     named("servers", "add", "-force", "-ca-cert=my ca", "test", other.address)
-    named.set(VAULT_ADDR=other.address, VAULT_TOKEN="hvs.plain", VAULT_SKIP_VERIFY="1")
+    named.set(VAULT_ADDR=other.address, VAULT_TOKEN="hvs.plain", VAULT_SKIP_VERIFY="1", CONCLAVE_SERVER="-")
 
     own, plain = (named("read", *flags, "-output-curl-string", "a").out for flags in (["-server=test"], []))
 
@@ -337,3 +338,36 @@ def test_another_kind_of_proxy_is_ignored_with_a_warning(shell, scheme):
 
     assert "https://vault.invalid/v1/a" in result.out
     assert "VAULT_PROXY_ADDR is ignored" in result.err
+
+
+@pytest.mark.parametrize("line", ["kv put secret/x a=1", "login hvs.new", "print token", "status"])
+@pytest.mark.parametrize("name", ["VAULT_ADDR", "BAO_AGENT_ADDR"])
+def test_an_address_that_contradicts_the_default_server_stops_the_command(named, server, other, name, line):
+    named.set(**{name: other.address})
+
+    run = named(*line.split())
+
+    assert (run.code, run.out, f"unset {name}" in run.err, server.seen, other.seen) == (1, "", True, [], [])
+    assert f"unset {name}" in named("servers", "use", "prod").err
+    assert f"ignores: {name}" in named("read", "-server=prod", "a").err
+
+
+@pytest.mark.parametrize("more", [{}, {"VAULT_NAMESPACE": "shop/"}, {"VAULT_TOKEN": "hvs.prod"}])
+def test_variables_that_agree_with_the_server_cause_no_warning(named, server, more):
+    named.set(VAULT_ADDR=server.address.upper() + "/", **more)
+
+    assert [named(*each.split()).err for each in ("read a", "read -server=prod a", "servers list")] == [""] * 3
+    assert (sent(server), sent(server, "Namespace")) == (["hvs.prod"] * 2, ["shop/"] * 2)
+
+
+def test_another_token_for_the_same_server_is_used_with_a_warning(named, server):
+    named.set(VAULT_ADDR=server.address, VAULT_NAMESPACE="shop", VAULT_TOKEN="hvs.job")
+
+    assert ("VAULT_TOKEN is used" in named("read", "a").err, sent(server)) == (True, ["hvs.job"])
+
+
+def test_an_overridden_variable_or_address_gets_a_warning(shell, server, other):
+    shell.set(VAULT_ADDR=server.address + "/", BAO_TOKEN="hvs.a", VAULT_TOKEN="hvs.b", VAULT_AGENT_ADDR=server.address)
+
+    assert shell("read", "a").err == "Warning: BAO_TOKEN and VAULT_TOKEN differ; BAO_TOKEN is used\n"
+    assert "-address is ignored" in shell("read", f"-address={other.address}", "a").err

@@ -64,7 +64,7 @@ def _run(name: str, call: Call) -> int:
 def run_process(name: str, call: Call, run: "Callable[[Options], int]", overrides: dict[str, object]) -> int:
     """Run an agent or one of its relatives with the options of a command that has `CONFIG_FLAG` and `LOG_FLAGS`."""
     from conclave.agent.options import Options
-    from conclave.cli.settings import server_settings
+    from conclave.cli.settings import server_settings, warn_of_conflicts
 
     flags = call.flags
     paths = [Path(path) for path in flags.strings("config") if path]
@@ -74,6 +74,7 @@ def run_process(name: str, call: Call, run: "Callable[[Options], int]", override
         flag.name.replace("-", "_"): value for flag in LOG_FLAGS if (value := flags.text(flag.name))
     }
     client = server_settings(flags, call.environment, flags.text("server"))  # a default server would override the files
+    warn_of_conflicts(flags, call.environment, client, call.warn)
     if client.show or client.wrap_ttl:
         raise CommandError("Error: -output-curl-string, -output-policy and -wrap-ttl do not apply to this command")
     address = client.address if client.server else flags.text("address").strip()  # VAULT_AGENT_ADDR names this agent

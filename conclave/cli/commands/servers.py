@@ -5,11 +5,11 @@ import shutil
 from pathlib import Path
 
 from conclave.cli.command import FORMAT, HTTP_FLAGS, Call, command
-from conclave.cli.flags import Flag, Kind
+from conclave.cli.flags import Flag, Kind, parse_flags
 from conclave.cli.output import show_document
-from conclave.cli.settings import DECISIVE_VARIABLES, set_variables
+from conclave.cli.settings import chosen_server
 from conclave.cli.table import table
-from conclave.client.errors import EXIT_OK, UsageError
+from conclave.client.errors import EXIT_OK, CommandError, UsageError
 from conclave.client.http_proxy import is_address
 from conclave.client.named_servers import FILE_FLAGS, FLAGS, SERVER_VARIABLE, NamedServers
 from conclave.client.settings import Settings
@@ -94,7 +94,8 @@ def list_servers(call: Call) -> int:
 def use(call: Call) -> int:
     """Make a named server the default.
 
-    It applies in all shells, unless -server, -address, CONCLAVE_SERVER or VAULT_ADDR chooses another one.
+    It applies in all shells, unless -server, -address or CONCLAVE_SERVER chooses another one. If VAULT_ADDR names another
+    server, commands stop.
 
         $ conclave servers use staging
     """
@@ -133,7 +134,11 @@ def _settings(call: Call, name: str) -> Settings:
 
 
 def _warn_of_variables(call: Call) -> None:
-    environment = call.environment
-    names = SERVER_VARIABLE if environment.get(SERVER_VARIABLE) else set_variables(environment, DECISIVE_VARIABLES)
-    if names and NamedServers(environment).default():
-        call.warn(f"Warning: the default server is not used in this shell until you run: unset {names}")
+    environment, default = call.environment, NamedServers(call.environment).default()
+    if default and (environment.get(SERVER_VARIABLE) or default) != default:
+        call.warn(f"Warning: the default server is not used in this shell until you run: unset {SERVER_VARIABLE}")
+        return
+    try:
+        chosen_server(parse_flags(HTTP_FLAGS, [], environment).values, environment, call.warn)
+    except (CommandError, TextError) as error:
+        call.warn(f"Warning: commands stop in this shell. {error}")

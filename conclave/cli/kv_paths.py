@@ -78,7 +78,7 @@ def resolve(
         Rejected: the token has no permissions there, or there is no such mount.
         UsageError: the path is invalid, or a change would probably miss its secret.
     """
-    literal = _locate(client, _clean(typed, is_change=is_change), mount, warn, with_uses=with_uses)
+    literal = _locate(client, _clean(typed, is_strict=is_change and is_tree), mount, warn, with_uses=with_uses)
     other = None if mount else _as_in_policy(literal, is_tree=is_tree)
     if other is None:
         return literal
@@ -130,11 +130,11 @@ def read_resolved(
     return result
 
 
-def _clean(path: str, *, is_change: bool = False) -> str:
-    """Remove empty and dot segments, as the server's redirect would."""
+def _clean(path: str, *, is_strict: bool = False) -> str:
+    """Remove empty and dot segments, as the server's redirect would. The change of a tree must not grow by that."""
     inner = path.strip().strip("/")
     cleaned = posixpath.normpath(inner) if inner else ""
-    if ".." in (inner if is_change else cleaned).split("/") or (is_change and cleaned == "."):
+    if ".." in (inner if is_strict else cleaned).split("/") or (is_strict and cleaned == "."):
         raise UsageError('A path cannot be "." or contain ".."; write it in full')
     return "" if cleaned == "." else cleaned
 

@@ -79,7 +79,7 @@ def test_kv_get_shows_one_field_without_a_newline(kv: Shell) -> None:
     kv.server.respond("GET /v1/secret/data/app", body=envelope(data={"data": {"user": "bob"}, "metadata": METADATA}))
 
     assert kv("kv", "get", "-mount=secret", "-field=user", "app").out == "bob"
-    assert kv("kv", "get", "-field=zz", "secret/app") == (1, "", 'Field "zz" not present in map\n')
+    assert kv("kv", "get", "-field=zz", "secret/app") == (1, "", 'Field "zz" not present in map\nIts fields: user\n')
 
 
 def test_kv_get_takes_data_for_all_of_it_unless_that_is_a_name(kv: Shell) -> None:
@@ -94,7 +94,11 @@ def test_kv_get_of_a_deleted_version_shows_what_is_left(kv: Shell) -> None:
     kv.server.respond("GET /v1/secret/data/app", 404, envelope(data={"data": None, "metadata": METADATA}))
 
     assert kv("kv", "get", "secret/app").code == 0
-    assert kv("kv", "get", "-field=a", "secret/app") == (2, "", "No data found at secret/data/app\n")
+    assert kv("kv", "get", "-field=a", "secret/app") == (
+        2,
+        "",
+        "Version 1 is deleted; `conclave kv undelete` restores it.\nNo data found at secret/data/app\n",
+    )
 
 
 def test_kv_get_of_nothing_is_2(kv: Shell) -> None:

@@ -31,7 +31,7 @@ WORDS = {
     "kv metadata delete": [["-recursive", "p/x"]],
     "kv destroy": [["-versions=1", "p/x"]],
     "kv rollback": [["-version=1", "p/x"]],
-    "kv undelete": [["-versions=1", "p/x"]],
+    "kv undelete": [["-versions=1", "p/x"], ["-recursive", "p/x"]],
     "login": [["hvs.x"], ["-method=userpass", "username=a", "password=b"]],
     "operator generate-root": [["-init"], ["x"]],
     "operator migrate": [["-config=missing.hcl"]],

@@ -47,6 +47,8 @@ def served_in_memory():
         try:
             translate.take_body(request, sent.body or b"")
             with lock:
+                if sent.method == "DELETE":  # Deletions differ in their times.
+                    server.advance(0.001)
                 response = envelope.respond(request, server._respond(request))
         except RequestError as error:
             response = envelope.rejection(error)

@@ -1,5 +1,8 @@
 """Audit devices: enable, disable, list; and the verification of their logs."""
 
+from functools import partial
+
+from conclave.cli.absence import missing_mount, noting_absence
 from conclave.cli.command import ANY_NUMBER, FORMAT, Call, command, doing
 from conclave.cli.flags import Flag, Kind
 from conclave.cli.output import change, show_document
@@ -43,7 +46,7 @@ def disable(call: Call) -> int:
     $ conclave audit disable file/
     """
     path = call.path_argument()
-    with doing("Error disabling audit device"):
+    with doing("Error disabling audit device"), noting_absence(call, partial(missing_mount, "sys/audit", path)):
         call.client.request("DELETE", f"sys/audit/{path}")
     call.out(f"Success! Disabled audit device (if it was enabled) at: {path}/")
     return EXIT_OK

@@ -1,12 +1,22 @@
 """Secrets of the key/value engine: put, get, patch, list, delete, undelete, destroy, rollback."""
 
 from collections.abc import Mapping
+from functools import partial
 from typing import Any, Final
 
 from conclave.cli.command import ANY_NUMBER, FIELD, FORMAT, OUTPUT_FLAGS, Call, command, doing
-from conclave.cli.commands.kv_trees import TREE_FLAGS, delete_tree, is_tree_deletion, noting_folder
+from conclave.cli.commands.kv_trees import TREE_FLAGS, delete_tree, is_tree_deletion, undelete_tree
 from conclave.cli.flags import Flag, Kind
-from conclave.cli.kv_paths import MOUNT, KvPath, kv_path, nothing_at, version_numbers, versioned
+from conclave.cli.kv_paths import (
+    MOUNT,
+    KvPath,
+    check_engine,
+    kv_path,
+    nothing_at,
+    read_resolved,
+    version_numbers,
+    versioned,
+)
 from conclave.cli.output import (
     change,
     field_of,
@@ -19,8 +29,8 @@ from conclave.cli.output import (
 )
 from conclave.cli.table import data_width, heading, key_value_table, rows_of
 from conclave.cli.values import parse_data
-from conclave.client.errors import EXIT_OK, Rejected, ServerError, UsageError
-from conclave.client.responses import Secret
+from conclave.client.errors import EXIT_OK, Missing, Rejected, ServerError, UsageError
+from conclave.client.responses import Secret, json_object, secret_of
 
 _VERSIONS: Final = Flag("versions", "The versions, separated by commas.", Kind.STRINGS)
 
@@ -41,7 +51,7 @@ def put(call: Call) -> int:
     data = parse_data(call.arguments[1:], call.stdin, call.warn)
     if not data:
         raise UsageError("Must supply data")
-    place = kv_path(call)
+    place = kv_path(call, is_change=True)
     options = {"cas": call.flags.integer("cas")} if call.flags.integer("cas") >= 0 else {}
     with doing(f"Error writing data to {place.api_path()}"):
         body = {"data": data, "options": options} if place.is_versioned else data
@@ -82,20 +92,55 @@ def get(call: Call) -> int:
     $ conclave kv get -mount=secret app
     $ conclave kv get -mount=secret -field=user app
     """
-    place = kv_path(call)
-    path, version = place.api_path(), call.flags.integer("version")
-    with doing(f"Error reading {path}"):
-        secret = call.client.read(path, {"version": str(version)} if version and place.is_versioned else None)
-    if secret is None:
-        raise nothing_at(path)
+    place, secret = _read(call)
     if secret.wrap_info is not None:
         return show_secret(call, secret)
     if call.flags.text("field"):
+        show_warnings(call, secret.warnings)
         return _show_kv_field(call, secret, place)
     if show_document(call, secret.document()):
         return EXIT_OK
     show_warnings(call, secret.warnings)
     return _show_tables(call, secret, place)
+
+
+def _read(call: Call) -> tuple[KvPath, Secret]:
+    """Read the argument's secret. A deleted version has only metadata."""
+    version = call.flags.integer("version")
+    tried: list[KvPath] = []
+
+    def read(place: KvPath) -> tuple[KvPath, Secret]:
+        check_engine(call, place)
+        tried.append(place)
+        params = {"version": str(version)} if version and place.is_versioned else None
+        try:
+            with doing(f"Error reading {place.api_path()}"):
+                response = call.client.fetch("GET", place.api_path(), params=params)
+        except Missing as error:
+            response = json_object(error.body)
+            if not (response.get("data") or response.get("warnings")):
+                raise
+            if about := (response.get("data") or {}).get("metadata"):
+                state = "destroyed" if about.get("destroyed") else "deleted; `conclave kv undelete` restores it"
+                call.warn(f"Version {about.get('version')} is {state}.")
+        if not response:
+            raise nothing_at(place.api_path())
+        return place, secret_of(response)
+
+    try:
+        return read_resolved(
+            call.client, call.argument(0), call.warn, read, mount=call.flags.text("mount"), version=version
+        )
+    except Missing:
+        raise nothing_at(tried[0].api_path() + advice_at(call, tried[0])) from None
+
+
+def advice_at(call: Call, place: KvPath) -> str:
+    """Return a further line for a secret that is not found, or ""."""
+    from conclave.cli.absence import probed
+    from conclave.cli.commands.kv_matches import missing_advice
+
+    return probed(call, partial(missing_advice, place, call.flags.integer("version")))
 
 
 def _show_kv_field(call: Call, secret: Secret, place: KvPath) -> int:
@@ -105,7 +150,7 @@ def _show_kv_field(call: Call, secret: Secret, place: KvPath) -> int:
         raise ServerError(f"No data found at {place.api_path()}")
     whole = "map" if place.is_versioned else "secret"
     value = inner if name == "data" and place.is_versioned and name not in inner else inner.get(name)
-    return show_field(call, value, missing=f'Field "{name}" not present in {whole}')
+    return show_field(call, value, missing=f'Field "{name}" not present in {whole}', names=inner)
 
 
 def _show_tables(call: Call, secret: Secret, place: KvPath) -> int:
@@ -143,7 +188,7 @@ def patch(call: Call) -> int:
     method = call.flags.text("method")
     if method not in ("", "patch", "rw"):
         raise UsageError(f'the method "{method}" is neither "patch" nor "rw"')
-    place = versioned(call)
+    place = versioned(call, is_change=True)
     secret = _merge_here(call, place, data) if method == "rw" else _merge_there(call, place, data)
     return show_version(call, secret, place)
 
@@ -195,7 +240,7 @@ def scan(call: Call) -> int:
 def _list(call: Call, verb: str) -> int:
     if not call.arguments and not call.flags.text("mount"):
         raise UsageError("Not enough arguments (expected 1, got 0)")
-    path = kv_path(call).api_path("metadata")
+    path = kv_path(call, is_tree=True).api_path("metadata")
     with doing(f"Error listing {path}"):
         secret = call.client.list_names(path, verb=verb)
     return show_names(call, secret, path)
@@ -208,25 +253,37 @@ def delete(call: Call) -> int:
     $ conclave kv delete -mount=secret -versions=3,4 app
     $ conclave kv delete -recursive secret/shop
     """
+    from conclave.cli.commands.kv_matches import matching
+
     if is_tree_deletion(call):
         return delete_tree(call, is_permanent=False)
-    place = kv_path(call, with_uses=True)
+    place = kv_path(call, is_change=True, with_uses=True)
     numbers = version_numbers(call)
     path = place.api_path()
-    with doing(f"Error deleting {path}"), noting_folder(call, place):
-        if numbers and place.is_versioned:
-            secret = call.client.write(place.api_path("delete"), {"versions": numbers})
-        else:
-            secret = call.client.delete(path)
+    with doing(f"Error deleting {path}"), matching(call, place, "delete", numbers):
+        secret = (
+            call.client.write(place.api_path("delete"), {"versions": numbers}) if numbers else call.client.delete(path)
+        )
     return show_written(call, secret, f"Success! Data deleted (if it existed) at: {path}")
 
 
-@command("kv undelete [options] KEY", FORMAT, MOUNT, _VERSIONS, arguments=(1, 1))
+@command(
+    "kv undelete [options] KEY",
+    FORMAT,
+    MOUNT,
+    _VERSIONS,
+    *TREE_FLAGS,
+    Flag("since", 'Only deletions since this time: 10m, "2 days ago" or RFC 3339. For a tree, 1h by default.'),
+    arguments=(1, 1),
+)
 def undelete(call: Call) -> int:
-    """Restore deleted versions of a secret.
+    """Restore the newest version of a secret, or some versions.
 
     $ conclave kv undelete -mount=secret -versions=3 app
+    $ conclave kv undelete -recursive -since=10m secret/shop
     """
+    if is_tree_deletion(call) or call.flags.is_given("since"):
+        return undelete_tree(call)
     return _change_versions(call, "undelete")
 
 
@@ -240,14 +297,33 @@ def destroy(call: Call) -> int:
 
 
 def _change_versions(call: Call, family: str) -> int:
+    from conclave.cli.commands.kv_matches import matching
+
     numbers = version_numbers(call)
-    if not numbers:
+    if not numbers and family == "destroy":
         raise UsageError(f"No versions provided: use -versions to select the versions to {family}")
-    place = versioned(call, with_uses=True)
+    place = versioned(call, is_change=True, with_uses=True)
+    numbers = numbers or [_newest_deleted(call, place)]
     path = place.api_path(family)
-    with doing(f"Error writing data to {path}"), noting_folder(call, place):
+    with doing(f"Error writing data to {path}"), matching(call, place, family, numbers):
         secret = call.client.write(path, {"versions": numbers})
     return show_written(call, secret, f"Success! Data written to: {path}")
+
+
+def _newest_deleted(call: Call, place: KvPath) -> str:
+    path = place.api_path("metadata")
+    with doing(f"Error reading {path}, which is needed without -versions"):
+        found = call.client.replaced(show="", wrap_ttl="").needing_results().read(path)
+    if found is None or not found.data:
+        raise nothing_at(path + advice_at(call, place))
+    number = str(found.data["current_version"])
+    about = (found.data["versions"] or {}).get(number, {})
+    if about.get("destroyed") or not about.get("deletion_time"):
+        state = "destroyed" if about.get("destroyed") else "not deleted"
+        raise ServerError(
+            f"Nothing matched. The newest version of {place.shown} is {state}; name others with -versions."
+        )
+    return number
 
 
 @command(
@@ -265,7 +341,7 @@ def rollback(call: Call) -> int:
     wanted = call.flags.integer("version")
     if wanted <= 0:
         raise UsageError(f"Invalid version number {wanted}, must be greater than 0")
-    path = versioned(call).api_path()
+    path = versioned(call, is_change=True).api_path()
     client = call.client.replaced(show="", wrap_ttl="").needing_results()
     with doing(f"Error doing pre-read at {path}"):
         newest, old = client.read(path), client.read(path, {"version": str(wanted)})

@@ -3,8 +3,9 @@
 from typing import Any, Final
 
 from conclave.cli.command import FORMAT, Call, command, doing
-from conclave.cli.commands.kv import path_heading, section
-from conclave.cli.commands.kv_trees import TREE_FLAGS, delete_tree, is_tree_deletion, noting_folder
+from conclave.cli.commands.kv import advice_at, path_heading, section
+from conclave.cli.commands.kv_matches import matching
+from conclave.cli.commands.kv_trees import TREE_FLAGS, delete_tree, is_tree_deletion
 from conclave.cli.flags import Flag, Kind, Values
 from conclave.cli.kv_paths import MOUNT, nothing_at, versioned
 from conclave.cli.output import show_document, show_written
@@ -30,11 +31,12 @@ def get(call: Call) -> int:
 
     $ conclave kv metadata get -mount=secret app
     """
-    path = versioned(call).api_path("metadata")
+    place = versioned(call)
+    path = place.api_path("metadata")
     with doing(f"Error reading {path}"):
         secret = call.client.read(path)
     if secret is None:
-        raise nothing_at(path)
+        raise nothing_at(path + advice_at(call, place))
     if show_document(call, secret.document()):
         return EXIT_OK
     if not isinstance(secret.data, dict):
@@ -54,7 +56,7 @@ def put(call: Call) -> int:
 
     $ conclave kv metadata put -mount=secret -max-versions=5 -owner=ops -rotation-period=90d app
     """
-    path = versioned(call).api_path("metadata")
+    path = versioned(call, is_change=True).api_path("metadata")
     with doing(f"Error writing data to {path}"):
         secret = call.client.write(path, settings_body(call.flags))
     return show_written(call, secret, f"Success! Data written to: {path}")
@@ -66,7 +68,7 @@ def patch(call: Call) -> int:
 
     $ conclave kv metadata patch -mount=secret -custom-metadata=team=blue app
     """
-    path = versioned(call).api_path("metadata")
+    path = versioned(call, is_change=True).api_path("metadata")
     with doing(f"Error writing data to {path}"):
         secret = call.client.patch(path, settings_body(call.flags))
     return show_written(call, secret, f"Success! Data written to: {path}")
@@ -98,10 +100,10 @@ def delete(call: Call) -> int:
     $ conclave kv metadata delete -mount=secret app
     $ conclave kv metadata delete -recursive secret/shop
     """
-    place = versioned(call, with_uses=True)
     if is_tree_deletion(call):
         return delete_tree(call, is_permanent=True)
+    place = versioned(call, is_change=True, with_uses=True)
     path = place.api_path("metadata")
-    with doing(f"Error deleting {path}"), noting_folder(call, place):
+    with doing(f"Error deleting {path}"), matching(call, place, "metadata"):
         secret = call.client.delete(path)
     return show_written(call, secret, f"Success! Data deleted (if it existed) at: {path}")

@@ -7,7 +7,7 @@ from io import BytesIO
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Final
 
-from conclave.cli.command import FORMAT, Call, command, doing
+from conclave.cli.command import FORMAT, Call, command, doing, for_terminal
 from conclave.cli.commands.kv_trees import list_findings, tree_settings
 from conclave.cli.flags import Flag, Kind
 from conclave.cli.importing.import_report import show_report
@@ -47,7 +47,10 @@ def export(call: Call) -> int:
         with_itself = bool(folder.key) and not call.argument(0).endswith("/")
         secrets = _counted(read_tree(remote, folder, report, with_itself=with_itself), report)
         with _output(call, call.argument(1)) as file:
-            file.writelines(export_file.encode(secrets, report))
+            pieces = export_file.encode(secrets, report)
+            file.writelines(
+                (for_terminal(each.decode(), is_json=True).encode() for each in pieces) if file.isatty() else pieces
+            )
             if not report.counts["secrets"]:
                 list_findings(call, report)
                 raise ServerError("no secret could be read") if report.skipped else nothing_at(folder.shown(""))
@@ -119,7 +122,7 @@ def import_secrets(call: Call) -> int:
         closing(Remote(tree_settings(call))) as remote,
         tempfile.TemporaryFile() as scratch,
     ):
-        folder = kv_folder(call)
+        folder = kv_folder(call, is_change=True)
         with _input(call, call.argument(1)) as (file, source):
             spool = Spool(scratch, source)
             for line, secret in read_secrets(file, source, flags.text("type"), report, by_namespace=by_namespace):

@@ -1,5 +1,6 @@
-"""Trees of secrets on one server: copy, move, and the recursive deletions. The work is in `migration/kv/`."""
+"""Trees of secrets on one server: copy, move, delete and undelete. The work is in `migration/kv/`."""
 
+import time
 from collections.abc import Iterable, Iterator
 from contextlib import closing, contextmanager, suppress
 from functools import partial
@@ -8,10 +9,10 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 from conclave.cli.command import FORMAT, Call, command, doing
 from conclave.cli.flags import Flag, Kind
-from conclave.cli.kv_paths import MOUNT, KvPath, kv_folder, nothing_at
+from conclave.cli.kv_paths import MOUNT, KvPath, kv_folder, nothing_at, require_versions
 from conclave.cli.output import show_document
 from conclave.cli.settings import bulk_settings
-from conclave.client.errors import EXIT_OK, EXIT_SERVER, Rejected, UsageError
+from conclave.client.errors import EXIT_OK, EXIT_SERVER, Rejected, ServerError, UsageError
 from conclave.client.settings import Settings
 from conclave.formats.text import printable
 
@@ -27,9 +28,10 @@ NAMED_MAX: Final = 10
 RECURSIVE: Final = Flag("recursive", "Include all secrets below the path.", Kind.BOOLEAN, aliases=("r",))
 TREE_FLAGS: Final = (
     Flag("dry-run", "Change nothing; list what would be done.", Kind.BOOLEAN),
-    Flag("force", "Overwrite and delete without a question.", Kind.BOOLEAN, aliases=("f",)),
+    Flag("force", "Do not ask for a confirmation.", Kind.BOOLEAN, aliases=("f",)),
     RECURSIVE,
 )
+_EARLIER: Final = 'For earlier deletions, use a flag such as -since="2 days ago".'
 _CURRENT_ONLY: Final = Flag(
     "current-only", "Take only the current data; a move discards older versions and metadata.", Kind.BOOLEAN
 )
@@ -69,7 +71,7 @@ def _transfer(call: Call, remote: "Remote", report: "Report", *, is_move: bool) 
     from conclave.migration.kv.copying import Transfer
 
     is_recursive, is_dry_run, is_forced = map(call.flags.boolean, ("recursive", "dry-run", "force"))
-    source, target = _exact_folder(call, 0), _exact_folder(call, 1)
+    source, target = _exact_folder(call, 0, is_change=is_move), _exact_folder(call, 1)
     if not is_recursive and (call.argument(1).endswith("/") or not target.key):
         target = target._replace(key=f"{target.key}/{source.key.rpartition('/')[2]}".strip("/"))
     options = {"is_move": is_move, "is_recursive": is_recursive, "is_current_only": call.flags.boolean("current-only")}
@@ -124,6 +126,8 @@ def delete_tree(call: Call, *, is_permanent: bool) -> int:
         raise UsageError("-versions and -field cannot be used with -recursive or -dry-run")
     with connected(call, "Error deleting") as (remote, report):
         folder, is_dry_run = _exact_folder(call, 0), call.flags.boolean("dry-run")
+        if is_permanent:
+            require_versions(folder)
         is_permanent |= not folder.is_versioned
         paths = _paths(call, remote, folder, report, is_deletion=True)
         if not (paths or report.skipped):
@@ -135,25 +139,52 @@ def delete_tree(call: Call, *, is_permanent: bool) -> int:
         done = list(with_progress(call, "Deleting", outcomes, len(paths)))
     if paths and not is_permanent:
         report.notices.append("They stay listed, and can be undeleted. `kv metadata delete -recursive` removes them.")
+        if not is_dry_run:
+            call.warn("`conclave kv undelete -recursive` undoes this.")
     return _show(call, "deleted", done, report)
 
 
-@contextmanager
-def noting_folder(call: Call, place: KvPath) -> Iterator[None]:
-    """Warn if the secret of a change is a folder. It may have been a secret, too, so a repeated deletion must succeed.
+def undelete_tree(call: Call) -> int:
+    """Undelete the newest versions at and below the argument that were deleted recently."""
+    from conclave.migration.kv.trees import find_deleted, undelete
 
-    Raises:
-        UsageError: the argument can only mean a folder.
-    """
-    if place.has_unlimited_uses or not place.key:
-        _check_folder(call, place, is_allowed=True)
-    yield
-    # The listing would spend a use. If the server does not say whether they are limited, the change at least comes first.
-    if place.has_unlimited_uses is None and place.key:
-        _check_folder(call, place, is_allowed=True, is_changed=True)
+    if call.flags.is_given("versions"):
+        raise UsageError("-versions cannot be used with -recursive, -since or -dry-run")
+    since_seconds, is_asked = _since_seconds(call), call.flags.boolean("recursive") and not call.flags.boolean("force")
+    with connected(call, "Error undeleting") as (remote, report):
+        folder, is_dry_run = _exact_folder(call, 0), call.flags.boolean("dry-run")
+        require_versions(folder)
+        paths = _paths(call, remote, folder, report)
+        if not (paths or report.skipped):
+            raise nothing_at(folder.shown(""))
+        checked = with_progress(call, "Checking", paths, len(paths))
+        found = list(find_deleted(remote, folder, checked, report, since_seconds=since_seconds))
+        if not (found or report.skipped):
+            list_findings(call, report)
+            raise ServerError(f"Nothing matched. No secret there was deleted recently. {_EARLIER}")
+        if is_asked and not is_dry_run:
+            _confirm(call, _effect("undeletes the newest version of", folder, [each.path for each in found]))
+        done = list(
+            with_progress(call, "Undeleting", undelete(remote, folder, found, is_dry_run=is_dry_run), len(found))
+        )
+    if report.changed:
+        report.notices.append(_EARLIER)
+    return _show(call, "undeleted", done, report)
 
 
-def _check_folder(call: Call, place: KvPath, *, is_allowed: bool, is_changed: bool = False) -> None:
+def _since_seconds(call: Call) -> float:
+    from conclave.formats.timestamps import parse_moment
+    from conclave.migration.kv.trees import RECENT_SECONDS
+
+    if not call.flags.is_given("since"):
+        return time.time() - RECENT_SECONDS if call.flags.boolean("recursive") else 0
+    for text in (call.flags.text("since"), call.flags.text("since") + " ago"):
+        with suppress(ValueError):
+            return parse_moment(text, time.time_ns()) // 1000 / 1e6  # Times of deletion are cut to microseconds, too.
+    raise UsageError('-since must look like 10m, "2 days ago" or 2027-03-01T14:30:00Z')
+
+
+def check_folder(call: Call, place: KvPath, *, is_allowed: bool, is_changed: bool = False) -> None:
     """Warn if the first argument of a command without -recursive is a folder.
 
     Args:
@@ -238,7 +269,7 @@ def _paths(call: Call, remote: "Remote", folder: "Folder", report: "Report", *, 
     from conclave.migration.kv.trees import exists, walk
 
     if not call.flags.boolean("recursive"):
-        _check_folder(call, KvPath(*folder), is_allowed=is_deletion)
+        check_folder(call, KvPath(*folder), is_allowed=is_deletion)
         return [] if exists(remote, folder) is False else [""]
     found = walk(remote, folder, report, with_itself=not call.argument(0).endswith("/"))
     return list(with_progress(call, "Listing", found))
@@ -286,10 +317,10 @@ def _secrets(count: int) -> str:
     return "1 secret" if count == 1 else f"{count} secrets"
 
 
-def _exact_folder(call: Call, position: int) -> "Folder":
+def _exact_folder(call: Call, position: int, *, is_change: bool = True) -> "Folder":
     """Like `kv_folder`, but never trim the argument: "shop " and "shop" can be two trees."""
     if (typed := call.argument(position)) != typed.strip():
         raise UsageError(
             f"The path {typed!r} starts or ends with white space. Remove that, or write ./NAME/. if the name has it."
         )
-    return kv_folder(call, position)
+    return kv_folder(call, position, is_change=is_change)

@@ -1,7 +1,9 @@
 """Leases: lookup, renew, revoke."""
 
+from functools import partial
 from typing import Any
 
+from conclave.cli.absence import missing_lease, missing_leases, noting_absence
 from conclave.cli.command import FORMAT, Call, command, doing
 from conclave.cli.flags import Flag, Kind
 from conclave.cli.output import change, show_written
@@ -56,7 +58,10 @@ def revoke(call: Call) -> int:
     if force and not prefix:
         raise UsageError("-force needs -prefix")
     path, body, done = revocation(lease_id, force=force, prefix=prefix, sync=sync)
-    with doing(f"Error revoking {'leases with prefix' if prefix else 'lease'} {lease_id}"):
+    with (
+        doing(f"Error revoking {'leases with prefix' if prefix else 'lease'} {lease_id}"),
+        noting_absence(call, partial(missing_leases if prefix else missing_lease, lease_id)),
+    ):
         change(call, "PUT", path, body)
     call.out(done)
     return EXIT_OK

@@ -1,9 +1,11 @@
 """Policies: write, read, list, delete, and `fmt`."""
 
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import IO, Any
 
+from conclave.cli.absence import missing_policy, noting_absence
 from conclave.cli.command import FORMAT, Call, command, doing
 from conclave.cli.flags import Flag, Kind
 from conclave.cli.output import change, show_document, show_warnings
@@ -84,7 +86,7 @@ def list_policies(call: Call) -> int:
 def delete(call: Call) -> int:
     """Delete a policy; tokens with this policy lose its permissions at once."""
     name = call.argument(0).strip().lower()
-    with doing(f"Error deleting {name}"):
+    with doing(f"Error deleting {name}"), noting_absence(call, partial(missing_policy, name)):
         call.client.request("DELETE", f"sys/policies/acl/{name}")
     call.out(f"Success! Deleted policy: {name}")
     return EXIT_OK

@@ -1,7 +1,10 @@
 """Tokens: create, look up, renew, revoke, capabilities."""
 
+from contextlib import nullcontext
+from functools import partial
 from typing import Any, Final
 
+from conclave.cli.absence import missing_leases, missing_token, noting_absence
 from conclave.cli.command import FORMAT, OUTPUT_FLAGS, Call, command, doing
 from conclave.cli.flags import Flag, Kind
 from conclave.cli.output import change, show_document, show_secret
@@ -146,8 +149,10 @@ def revoke(call: Call) -> int:
         raise UsageError("-self cannot be combined with an argument, -accessor or -mode")
     if not is_self and not token:
         raise UsageError("Not enough arguments (expected 1 without -self, got 0)")
-    with doing("Error revoking token"):
-        path, body = _revocation(token, mode, is_accessor=is_accessor, is_self=is_self)
+    path, body = _revocation(token, mode, is_accessor=is_accessor, is_self=is_self)
+    look = partial(missing_leases if mode == "path" else missing_token, token)
+    # The server itself warns of an unknown accessor.
+    with doing("Error revoking token"), nullcontext() if is_self or is_accessor else noting_absence(call, look):
         change(call, "PUT", path, body)
     call.out("Success! Revoked token (if it existed)")
     return EXIT_OK

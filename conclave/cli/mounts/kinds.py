@@ -4,8 +4,10 @@
 """
 
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Any, Final, NamedTuple
 
+from conclave.cli.absence import missing_mount, noting_absence
 from conclave.cli.command import Call, doing
 from conclave.cli.mounts.flags import enable_body, tune_body
 from conclave.cli.output import change, show_document
@@ -59,7 +61,10 @@ class MountKind(NamedTuple):
     def disable(self, call: Call) -> int:
         """Unmount the given path."""
         path = call.path_argument()
-        with doing(f"Error disabling {self.noun} at {path}/"):
+        with (
+            doing(f"Error disabling {self.noun} at {path}/"),
+            noting_absence(call, partial(missing_mount, self.api_path, path)),
+        ):
             change(call, "DELETE", f"{self.api_path}/{path}")
         call.out(f"Success! Disabled the {self.noun} (if it existed) at: {path}/")
         return EXIT_OK

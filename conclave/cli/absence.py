@@ -1,0 +1,74 @@
+"""Warns that a deletion or a revocation matches nothing. The API reports success for a misspelt name, too.
+
+The client looks with the token's own rights, so this reveals nothing, and works with any server. The change is always sent.
+"""
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+
+from conclave.cli.command import Call
+from conclave.cli.probes import Probe
+from conclave.cli.spelling import did_you_mean
+from conclave.client.errors import CommandError, Rejected
+
+
+def may_probe(call: Call, *, has_unlimited_uses: bool | None) -> bool:
+    """Tell whether a command may spend uses of its token. If the server does not say, only a person's may."""
+    return not call.client.settings.show and (call.can_prompt if has_unlimited_uses is None else has_unlimited_uses)
+
+
+def probed(call: Call, look: Callable[[Probe], str]) -> str:
+    """Return what `look` finds; "" if the token cannot find out."""
+    probe = Probe(call.client.settings)
+    with suppress(CommandError):
+        if not call.client.settings.show and may_probe(call, has_unlimited_uses=probe.has_unlimited_uses):
+            return look(probe)
+    return ""
+
+
+@contextmanager
+def noting_absence(call: Call, look: Callable[[Probe], str]) -> Iterator[None]:
+    """Warn after a change if `look` has named something missing before it."""
+    missing = probed(call, look)
+    yield
+    if missing:
+        call.warn(f"Nothing matched: {missing}")
+
+
+def missing_mount(table: str, path: str, probe: Probe) -> str:
+    """Look in `sys/mounts`, `sys/auth` or `sys/audit`."""
+    known = probe.client.fetch("GET", table).get("data") or {}
+    return "" if f"{path}/" in known else f"{path}/ is not enabled.{did_you_mean(f'{path}/', known)}"
+
+
+def missing_policy(name: str, probe: Probe) -> str:
+    if probe.client.read(f"sys/policies/acl/{name}"):
+        return ""
+    known = []
+    with suppress(Rejected):
+        known = probe.names("sys/policies/acl")
+    return f'there is no policy "{name}".{did_you_mean(name, known)}'
+
+
+def missing_lease(lease_id: str, probe: Probe) -> str:
+    is_unknown = _is_unknown(probe, "sys/leases/lookup", {"lease_id": lease_id})
+    return "there is no such lease. For all leases below a path, add -prefix." if is_unknown else ""
+
+
+def missing_leases(prefix: str, probe: Probe) -> str:
+    """A prefix can also be the whole id of a lease."""
+    has_some = probe.names(f"sys/leases/lookup/{prefix.strip('/')}/") or not missing_lease(prefix, probe)
+    return "" if has_some else "there is no lease with this prefix."
+
+
+def missing_token(token: str, probe: Probe) -> str:
+    is_unknown = _is_unknown(probe, "auth/token/lookup", {"token": token})
+    return "there is no such token. For an accessor, add -accessor." if is_unknown else ""
+
+
+def _is_unknown(probe: Probe, path: str, body: dict[str, str]) -> bool:
+    try:
+        probe.client.request("PUT", path, body=body)
+    except Rejected as error:
+        return error.cause.endswith(("invalid lease", "bad token"))
+    return False

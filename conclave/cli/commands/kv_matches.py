@@ -1,0 +1,112 @@
+"""Tells why a kv command finds or changes nothing: a misspelt name, a folder, a version that is gone. It reads no values."""
+
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
+from typing import Any
+
+from conclave.cli.absence import may_probe
+from conclave.cli.command import Call
+from conclave.cli.commands.kv_trees import check_folder
+from conclave.cli.kv_paths import KvPath
+from conclave.cli.probes import Probe
+from conclave.cli.spelling import did_you_mean, nearest
+from conclave.client.errors import CommandError, Rejected, ServerError
+
+
+@contextmanager
+def matching(call: Call, place: KvPath, family: str, numbers: Sequence[str] = ()) -> Iterator[None]:
+    """Check what a change matches. A deletion only warns, because it must be repeatable.
+
+    Args:
+        family: "delete", "undelete", "destroy", or "metadata" for the removal of a secret.
+
+    Raises:
+        UsageError: the argument can only mean a folder.
+        ServerError: nothing is destroyed or undeleted.
+    """
+    problems: list[str] = []
+    is_early = may_probe(call, has_unlimited_uses=place.has_unlimited_uses)
+    if is_early or not place.key:
+        check_folder(call, place, is_allowed=True)
+        problems = _problems(call, place, family, numbers, is_changed=False)
+    yield
+    # Probes spend uses. If the server does not say whether they are limited, the change at least comes first.
+    if place.has_unlimited_uses is None and place.key and not is_early:
+        check_folder(call, place, is_allowed=True, is_changed=True)
+        if place.is_versioned and family != "metadata":
+            problems = _problems(call, place, family, numbers, is_changed=True)
+    if any(problems):
+        text = " ".join(["Nothing matched." if all(problems) else "Warning:", *filter(None, problems)])
+        if all(problems) and family in ("destroy", "undelete"):
+            raise ServerError(text)
+        call.warn(text)
+
+
+def _problems(call: Call, place: KvPath, family: str, numbers: Sequence[str], *, is_changed: bool) -> list[str]:
+    """Return a sentence for each target that is missed, and "" for the others; none if the token cannot find out."""
+    if not (place.key and place.is_kv):
+        return []
+    probe = Probe(call.client.settings)
+    try:
+        metadata = _metadata(probe, place)
+    except CommandError:
+        if family == "destroy":
+            call.warn(f"Warning: these versions may not exist; the check needs to read {place.api_path('metadata')}.")
+        return []
+    if metadata is None:
+        return [f"There is no secret {place.shown}.{_nearest_path(probe, place)}"]
+    if not metadata or family == "metadata":
+        return []
+    problems = []
+    for number in numbers or [str(metadata.get("current_version"))]:
+        about = (metadata.get("versions") or {}).get(number.lstrip("0"))
+        if about is None:
+            problems.append(f"{place.shown} has no version {number}; the newest is {metadata.get('current_version')}.")
+        elif about.get("destroyed") and not (is_changed and family == "destroy"):
+            problems.append(f"Version {number} is already destroyed.")
+        else:
+            problems.append("")
+            if family == "undelete" and not (is_changed or about.get("deletion_time")):
+                call.warn(f"Warning: version {number} is not deleted.")
+    return problems
+
+
+def _metadata(probe: Probe, place: KvPath) -> dict[str, Any] | None:
+    """Return the metadata of a secret: empty if only its name is known, None if it does not exist."""
+    if place.is_versioned:
+        with suppress(Rejected):
+            found = probe.client.read(place.api_path("metadata"))
+            return found.data if found else None
+    folder, _, name = place.key.rpartition("/")
+    if name in (names := _names(probe, place, folder)):
+        return {}
+    # A policy can shorten a listing.
+    more = probe.client.list_names(place._replace(key=folder).api_path("metadata"), {"after": max(names, default="")})
+    return {} if more and set((more.data or {}).get("keys") or ()).difference(names) else None
+
+
+def missing_advice(place: KvPath, version: int, probe: Probe) -> str:
+    """Return a further line for "No value found"."""
+    with suppress(Rejected):
+        if _names(probe, place, place.key) and not version:
+            return "\nThis is a folder; `conclave kv list` shows its names."
+    if version and (metadata := _metadata(probe, place)):
+        return f"\nIt has no version {version}; the newest is {metadata.get('current_version')}."
+    return _nearest_path(probe, place)
+
+
+def _nearest_path(probe: Probe, place: KvPath) -> str:
+    """Suggest a name in the deepest folder of the path that exists."""
+    segments = place.key.split("/")
+    with suppress(CommandError):
+        for depth in reversed(range(len(segments))):
+            if names := [name.rstrip("/") for name in _names(probe, place, "/".join(segments[:depth]))]:
+                if segments[depth] in names or not (near := nearest(segments[depth], names)):
+                    break
+                segments[depth] = near
+                return did_you_mean(place.shown, ["/".join([place.mount, *segments])])
+    return ""
+
+
+def _names(probe: Probe, place: KvPath, folder: str) -> list[str]:
+    return probe.names(place._replace(key=folder).api_path("metadata"))

@@ -144,6 +144,31 @@ def test_the_last_method_is_remembered_without_the_user(site, person):
     assert 'name="token"' in visitor.get("sys/login?with=token").text
 
 
+def test_one_menu_offers_all_types_and_does_not_tell_which_are_enabled(site, person):
+    namespace, visitor = new_namespace(site), person()
+    addresses = [f"sys/login?namespace={namespace}&with={each}" for each in ("", "ldap", "staff/")]
+    before = [visitor.get(each).text for each in addresses]
+
+    site.write(f"{namespace}/sys/auth/staff", type="ldap")
+
+    assert [visitor.get(each).text for each in addresses] == before
+    assert [each.count("with=ldap") for each in before] == [1, 1, 1]
+
+
+def test_a_listed_method_is_remembered_by_its_name(site, person):
+    mount, visitor = new_userpass(site, "", {"listing_visibility": "unauth"}), person()
+    log_in(visitor, mount)
+
+    assert f"Method {mount}" in text_of(visitor.submit("sys/login", "logout"))
+
+
+def test_the_cluster_is_named_also_after_a_rejection(site, person):
+    heading, visitor = f"Sign in to {site.api('GET', 'sys/seal-status')['cluster_name']}", person()
+
+    assert heading in text_of(visitor.get("sys/login?namespace=nowhere"))
+    assert heading in text_of(visitor.sign_in("wrong"))
+
+
 def send_codes(visitor, methods, **codes):
     fields = {f"code.{methods[name][0]}": code or code_of(methods[name][1]) for name, code in codes.items()}
     return visitor.submit("sys/login", "mfa", **fields)

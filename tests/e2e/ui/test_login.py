@@ -24,8 +24,9 @@ from tests.support.slapd import slapd_server
 
 
 def choose(page, kind, mount):
+    page.get_by_text("Method", exact=True).click()
     page.get_by_role("link", name=kind, exact=True).click()
-    expect(page.get_by_role("link", name=kind, exact=True)).to_have_attribute("aria-current", "page")
+    expect(page.locator(".login-methods > summary")).to_contain_text(kind)
     page.get_by_text("More options").click()
     page.get_by_label("Path").fill(mount)
 
@@ -69,7 +70,8 @@ def test_ldap_is_offered_by_name(site, new_page):
         page.get_by_text("More options").click()
         page.get_by_label("Namespace").fill(namespace)
         page.get_by_role("button", name="Show its methods").click()
-        page.get_by_role("link", name="Other").click()
+        expect(page.get_by_text(f"in the namespace {namespace}")).to_be_visible()
+        page.get_by_text("Method", exact=True).click()
         expect(page.get_by_role("link", name="RADIUS")).to_be_visible()
         assert faults_of(page) == []
         page.get_by_role("link", name=mount).click()

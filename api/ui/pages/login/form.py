@@ -79,13 +79,13 @@ async def blank(ctx: PageContext, problem: RequestError | None = None) -> Respon
         kind = offers[mount].kind if mount in offers else _ALIASES.get(mount, mount)
     if kind in KINDS and kind != BY_TOKEN:
         attempt = structs.replace(attempt, kind=kind, mount=mount or kind, role=role)
-    return _render(ctx, attempt, offers, problem or unavailable, is_by_type=wanted in KINDS)
+    return await _render(ctx, attempt, offers, problem or unavailable, is_by_type=wanted in KINDS)
 
 
 async def rejected(ctx: PageContext, attempt: Attempt, error: RequestError) -> Response:
     """Return the page with an error, and with all that was typed except passwords and tokens."""
     offers, _ = await _offers(ctx, attempt)
-    return _render(ctx, attempt, offers, error, is_by_type=ctx.form.get("with", "") in KINDS)
+    return await _render(ctx, attempt, offers, error, is_by_type=ctx.form.get("with", "") in KINDS)
 
 
 def explained(error: RequestError) -> str:
@@ -112,7 +112,15 @@ async def _offers(ctx: PageContext, attempt: Attempt) -> tuple[dict[str, Offer],
     return offers, None
 
 
-def _render(
+async def _cluster_name(ctx: PageContext) -> str:
+    """Return the name that any client may know; empty if the listener hides it."""
+    try:
+        return str((await ctx.api.using(token="", namespace="").read("sys/seal-status")).get("cluster_name", ""))
+    except RequestError:
+        return ""
+
+
+async def _render(
     ctx: PageContext, attempt: Attempt, offers: dict[str, Offer], error: RequestError | None, *, is_by_type: bool
 ) -> Response:
     offer = None if is_by_type else offers.get(attempt.mount)
@@ -120,6 +128,7 @@ def _render(
         "login/login.html",
         status=STATUS[kind_of(error)] if error else 200,
         attempt=attempt,
+        cluster_name=await _cluster_name(ctx),
         offers=offers,
         offer=offer if offer and offer.kind == attempt.kind else None,
         kinds=KINDS,

@@ -52,6 +52,7 @@ def test_sealing_is_offered_only_with_sudo(site, person):
 
     assert "Leader Voter" in text_of(shown)
     assert actions_of(shown) == set()
+    assert "To seal a node, your token needs the capabilities update and sudo at sys/seal" in text_of(shown)
 
 
 def test_the_page_works_from_within_a_namespace(site, admin, person):

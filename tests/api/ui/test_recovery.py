@@ -238,6 +238,16 @@ def test_a_token_that_cannot_recover_learns_what_it_needs(vault, past):
         assert "recover at two/data/team/*" in text_of(reader.get(past + "two/team/"))
 
 
+@pytest.mark.parametrize(
+    ("allowed", "path", "needed"),
+    [("old/*", "old/one/", "sys/mounts/old/one"), ("sys/mounts/*", "two/", "two/data/*")],
+)
+def test_one_way_to_recover_does_not_hide_what_the_fitting_one_needs(vault, past, allowed, path, needed):
+    rules = f'path "*" {{ capabilities = ["read", "list"] }}\npath "{allowed}" {{ capabilities = ["recover"] }}'
+    with holder_of(vault, rules) as person:
+        assert f"recover at {needed}" in text_of(person.get(past + path))
+
+
 def test_the_proposed_time_is_one_that_the_archive_has(vault, admin, past):
     del past
     young = Inputs(admin.get(START)).values["time"]

@@ -20,7 +20,7 @@ from conclave.api.ui.context import PageContext
 from conclave.api.ui.failures import SignedOut
 from conclave.api.ui.pages.cluster.picture import picture_of
 from conclave.api.ui.pages.cluster.problems import problems_of
-from conclave.api.ui.pages.cluster.reading import public_status, rights_of, with_details
+from conclave.api.ui.pages.cluster.reading import RIGHTS, public_status, rights_of, with_details
 from conclave.api.ui.pages.cluster.status import Status
 from conclave.api.ui.routing import page
 from conclave.sdk.errors import PermissionDenied, Sealed, Unavailable
@@ -29,6 +29,15 @@ CLUSTER_PATH: Final = "sys/cluster"
 UNCHECKED: Final = "unchecked"
 """Among the rights: the page was rendered without checking the session, and is loaded again when that is possible."""
 
+_PURPOSES: Final = {
+    "snapshot": "download a snapshot",
+    "backups": "set up backups",
+    "recovery": "recover secrets from a backup",
+    "step-down": "let the leader step down",
+    "remove": "remove a node",
+    "seal": "seal a node",
+}
+"""The rights whose absence the page explains."""
 _LONE_SIDEBAR: Final = {"System": [entry for entry in navigation.SECTIONS["System"] if entry.path == CLUSTER_PATH]}
 """No other page works then."""
 
@@ -51,7 +60,12 @@ async def cluster_page(ctx: PageContext) -> Response:
         rights = {UNCHECKED}
         ctx.sidebar = _LONE_SIDEBAR if ctx.session else {}
     status = await with_details(api, status, rights)
-    return ctx.render("cluster/page.html", **_values(ctx, status, rights))
+    actions = [
+        (name in rights, _PURPOSES[name], needed, path)
+        for name, (path, needed) in RIGHTS.items()
+        if name in _PURPOSES and UNCHECKED not in rights
+    ]
+    return ctx.render("cluster/page.html", actions=actions, **_values(ctx, status, rights))
 
 
 @page(CLUSTER_PATH, view="live", authenticated=False, while_sealed=True)

@@ -359,11 +359,11 @@ def test_two_folders_are_compared_and_a_key_is_copied_across(site, page):
     page.goto(f"{site.address}/ui/{mount}/metadata/staging/")
     open_menu(page)
     link(page, "Compare").click()
-    page.get_by_label("Compare with").fill(f"{mount}/production")
+    page.get_by_label(f"{mount}/production/").check()
     button(page, "Compare").click()
-    expect(page.get_by_text("Equal: 0 of 1 secret")).to_be_visible()
+    expect(page.get_by_text("Missing keys 1")).to_be_visible()
     assert faults_of(page) == []
-    link(page, "db").click()
+    link(page, "B").click()
     expect(page.get_by_text("missing left")).to_be_visible()
     assert faults_of(page) == []
 

@@ -1,7 +1,6 @@
-"""Compares two secrets or two folders, and copies a key from one secret to the other. No page here has a value."""
+"""Compares two secrets, and copies a key from one to the other. No page here has a value."""
 
-from itertools import islice
-from typing import Any, Final
+from typing import Any
 
 from starlette.responses import Response
 
@@ -9,9 +8,9 @@ from conclave.api.ui import filters
 from conclave.api.ui.client import PAGE_NAMES
 from conclave.api.ui.context import PageContext
 from conclave.api.ui.pages.kv.draft import fingerprint
+from conclave.api.ui.pages.kv.environments import compare_folder
 from conclave.api.ui.pages.kv.form import fingerprint_key, new_salt
 from conclave.api.ui.pages.kv.places import Place, place_at
-from conclave.api.ui.pages.kv.remote import with_remote
 from conclave.api.ui.pages.kv.store import (
     Outdated,
     Secret,
@@ -23,19 +22,15 @@ from conclave.api.ui.pages.kv.store import (
     secret_page,
 )
 from conclave.api.ui.pages.kv.values import compared_keys, key_in
-from conclave.migration.kv.differences import Difference, compare, walk_both
-from conclave.migration.outcome import Report
-from conclave.migration.remote import Remote
 from conclave.sdk.errors import InvalidRequest
-
-PAGE_SECRETS: Final = 500
-"""Paths that one page compares."""
 
 
 @secret_page("compare")
 async def compare_paths(ctx: PageContext, name: str) -> Response:
     """Compare with the path in the query's `with`."""
     left, typed = Place(Store(ctx), name), ctx.query.get("with", "")
+    if is_folder(name):
+        return await compare_folder(ctx, left)
     crumbs = await left.store.crumbs_below(name)
     values: dict[str, Any] = {"left": left, "typed": typed, "crumbs": crumbs, "error": ""}
     if not typed:
@@ -44,33 +39,7 @@ async def compare_paths(ctx: PageContext, name: str) -> Response:
         right = (await place_at(ctx, typed)).like(left)
     except InvalidRequest as error:
         return ctx.render("kv/compare.html", status=400, **values | {"error": filters.message(error)})
-    if is_folder(name):
-        return ctx.render("kv/compare_folders.html", right=right, **values, **await _folders(ctx, left, right))
     return ctx.render("kv/compare_secrets.html", right=right, **values, **await _secrets(ctx, left, right))
-
-
-async def _folders(ctx: PageContext, left: Place, right: Place) -> dict[str, Any]:
-    report = Report(PAGE_NAMES)
-
-    def work(remote: Remote) -> tuple[list[str], list[dict[str, Any]]]:
-        found = walk_both(remote, left.tree, right.tree, report, with_itself=False, after=ctx.query.get("after"))
-        paths = list(islice(found, PAGE_SECRETS + 1))
-        results = compare(remote, left.tree, right.tree, paths[:PAGE_SECRETS])
-        return paths, [_row(each) for each in results if each != Difference(each.path)]  # else neither side has data
-
-    paths, rows = await with_remote(ctx, work)
-    return {
-        "rows": rows,
-        "findings": report.skipped + report.changed,
-        "next_after": paths[PAGE_SECRETS - 1] if len(paths) > PAGE_SECRETS else "",
-    }
-
-
-def _row(found: Difference) -> dict[str, Any]:
-    """Drop the values, so that a page holds only a few secrets at once."""
-    keys = [key for key, change in found.keys() if change != "equal"]  # noqa: SIM118  (not a mapping)
-    change = "unknown" if found.problem else found.change
-    return {"path": found.path, "change": change, "problem": found.problem, "key_names": keys}
 
 
 async def _secrets(ctx: PageContext, *places: Place) -> dict[str, Any]:

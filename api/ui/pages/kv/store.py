@@ -167,6 +167,20 @@ class Store:
         above = self.crumbs(await self.ctx.api.permissions(self.paths_above(name)), name)
         return [*above, (last_part(name), self.url(name))] if name else above
 
+    async def read(self, api: ApiClient, area: str, name: str, version: int = 0) -> Snapshot:
+        """Return a version from the area "data", or its keys from "subkeys"."""
+        found = await _get(api, self.path(area, name), version)
+        if self.is_versioned:
+            return _snapshot(found.get("metadata"), found.get(area), are_values_known=area == "data")
+        return Snapshot("live", found) if found else Snapshot("missing")
+
+    async def glance(self, name: str) -> Snapshot:
+        """Return as much of the newest version as the token may read without an approval. This counts as no use."""
+        for area in ("data", "subkeys") if self.is_versioned else ("data",):
+            with suppress(Denied):
+                return await self.read(self.probe.masked(), area, name)
+        return Snapshot("unknown")
+
     async def secret(self, name: str, *more_paths: str) -> "Secret":
         """Return a secret; its `permissions` also cover `more_paths`."""
         paths = [*self.paths_of(name), *self.paths_above(name), self.path("metadata", f"{name}/"), *more_paths]
@@ -232,38 +246,20 @@ class Secret:
         Raises:
             PermissionDenied: the token may not read them.
         """
-        found = await self._get(self._api.masked() if is_masked else self._api, "data", version)
-        if self.store.is_versioned:
-            return self._snapshot(found.get("metadata"), found.get("data"), are_values_known=True)
-        return Snapshot("live", found) if found else Snapshot("missing")
+        return await self.store.read(self._api.masked() if is_masked else self._api, "data", self.name, version)
 
     async def _subkeys(self, version: int) -> Snapshot | None:
         if self.may.subkeys:
             with suppress(Denied):  # an approval is needed, or the token may not query its capabilities
-                found = await self._get(self.store.probe, "subkeys", version)
-                return self._snapshot(found.get("metadata"), found.get("subkeys"), are_values_known=False)
+                return await self.store.read(self.store.probe, "subkeys", self.name, version)
             self.may = self.may._replace(subkeys=False)
         return None
-
-    async def _get(self, api: ApiClient, area: str, version: int = 0) -> dict[str, Any]:
-        try:
-            return await api.read(self.path(area), version=version or "")
-        except NotFound:
-            return {}
-
-    @staticmethod
-    def _snapshot(about: dict[str, Any] | None, data: dict[str, Any] | None, *, are_values_known: bool) -> Snapshot:
-        if about is None:
-            return Snapshot("missing", version=0)
-        if data is None:
-            return Snapshot(state_of(about), {}, about["version"], about)
-        return Snapshot("live", data if are_values_known else dict.fromkeys(data, UNKNOWN), about["version"], about)
 
     async def metadata(self) -> dict[str, Any]:
         """Return the metadata; empty if there is none, or the token may not read it."""
         if self.may.read_metadata:
             with suppress(Denied):
-                return await self._get(self.store.probe, "metadata")
+                return await _get(self.store.probe, self.path("metadata"))
             self.may = self.may._replace(read_metadata=False)
         return {}
 
@@ -324,6 +320,22 @@ async def open_secret(ctx: PageContext, name: str) -> Secret:
     if is_folder(name):
         raise NotFound("this is the path of a folder, not of a secret")
     return await Store(ctx).secret(name)
+
+
+async def _get(api: ApiClient, path: str, version: int = 0) -> dict[str, Any]:
+    try:
+        return await api.read(path, version=version or "")
+    except NotFound:
+        return {}
+
+
+def _snapshot(about: dict[str, Any] | None, data: dict[str, Any] | None, *, are_values_known: bool) -> Snapshot:
+    if about is None:
+        return Snapshot("missing", version=0)
+    if data is None:  # The API has decided that a deletion is due; this node's clock may be behind.
+        state = "destroyed" if about["destroyed"] else "deleted" if about["deletion_time"] else "live"
+        return Snapshot(state, {}, about["version"], about)
+    return Snapshot("live", data if are_values_known else dict.fromkeys(data, UNKNOWN), about["version"], about)
 
 
 def state_of(about: Mapping[str, Any]) -> str:

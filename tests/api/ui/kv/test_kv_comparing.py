@@ -1,9 +1,8 @@
-"""Comparing two secrets or folders, and copying a key across."""
+"""Comparing two secrets, and copying a key across."""
 
 import pytest
 
-from conclave.api.ui.pages.kv import comparing
-from tests.support.ui import links_of, text_of
+from tests.support.ui import text_of
 from tests.support.ui_kv import VALUE, forms_of, policy, put
 
 ADDRESS = "apps/data/staging/db?view=compare&with=old/one/db"
@@ -65,18 +64,6 @@ def test_a_token_that_sees_only_keys_does_not_learn_which_values_are_equal(limit
     assert forms_of(page, "copy-key") == []
 
 
-def test_folders_are_compared_page_by_page(vault, root, monkeypatch):
-    monkeypatch.setattr(comparing, "PAGE_SECRETS", 2)
-    put(vault, "apps/data/staging/a", "old/one/a", "old/one/x/y")
-
-    first = root.get("apps/data/staging/?view=compare&with=old/one")
-    second = root.get(first.url.join(next(link for link in links_of(first) if "after=" in link)))
-
-    assert "db different flag , new , old a equal" in text_of(first)
-    assert "x/y missing in apps/staging/" in text_of(second)
-    assert "/ui/old/one/x/y?view=copy&to=apps/staging/x/y" in links_of(second)
-
-
 def test_an_existing_name_is_compared_even_if_it_could_not_be_created_here(vault, root):
     put(vault, "old/one/a /b", same=VALUE)
 
@@ -86,5 +73,4 @@ def test_an_existing_name_is_compared_even_if_it_could_not_be_created_here(vault
 def test_an_unreadable_secret_is_not_called_equal_or_missing(limited):
     person = limited(policy("apps", {"*": "read list"}) + policy("old/one", {"*": "list"}))
 
-    assert "db not compared" in text_of(person.get("apps/data/staging/?view=compare&with=old/one"))
     assert person.get(ADDRESS).status_code == 403

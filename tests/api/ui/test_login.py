@@ -2,6 +2,11 @@
 
 import pytest
 
+from conclave.api.listener_context import ListenerContext
+from conclave.api.restrictions import Restrictions, Rules
+from conclave.system.routes.redaction import CLUSTER_NAME
+from tests.clients import client
+from tests.support import pages
 from tests.support.logins import PASSWORD, code_of, enforce_mfa, new_namespace, new_userpass
 from tests.support.ui import links_of, text_of
 
@@ -167,6 +172,15 @@ def test_the_cluster_is_named_also_after_a_rejection(site, person):
 
     assert heading in text_of(visitor.get("sys/login?namespace=nowhere"))
     assert heading in text_of(visitor.sign_in("wrong"))
+
+
+def test_a_listener_can_hide_the_name_of_the_cluster(monkeypatch):
+    def redacting(handler, metrics, **more):
+        return ListenerContext(Restrictions(handler, Rules(redacted=CLUSTER_NAME)), metrics, **more)
+
+    monkeypatch.setattr(pages, "ListenerContext", redacting)
+    with client() as vault, pages.signed_in(vault) as visitor:
+        assert "Sign in Method" in text_of(visitor.get("sys/login"))
 
 
 def send_codes(visitor, methods, **codes):

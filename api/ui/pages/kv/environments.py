@@ -1,6 +1,6 @@
 """Compares folders, such as those of environments, in a table of keys against folders. The page gets no value.
 
-Each path that any folder lists is read in all of them. So only the API's "not found" makes a secret missing; a denial never does.
+Each path that any folder lists is read in all of them. Only the API's "not found" makes a secret missing, never a denial.
 """
 
 import asyncio
@@ -8,7 +8,6 @@ import heapq
 from collections.abc import Sequence
 from contextlib import suppress
 from itertools import groupby, islice
-from os.path import commonprefix
 from string import ascii_uppercase
 from typing import Any, Final, NamedTuple
 from urllib.parse import urlencode
@@ -21,7 +20,7 @@ from conclave.api.ui.context import PageContext
 from conclave.api.ui.pages.kv.folders import EXAMINED_NAMES_MAX
 from conclave.api.ui.pages.kv.places import Place, place_at
 from conclave.api.ui.pages.kv.remote import with_remote
-from conclave.api.ui.pages.kv.store import Snapshot, Store, folder_of, is_folder, secret_page
+from conclave.api.ui.pages.kv.store import Snapshot, Store, folder_of, folders_above, is_folder, secret_page
 from conclave.api.ui.pages.kv.values import UNKNOWN, canonical
 from conclave.migration.kv.trees import walk
 from conclave.migration.outcome import Report
@@ -145,7 +144,7 @@ async def _table(ctx: PageContext, folders: list[Place]) -> dict[str, Any]:
     first_url = f"{ctx.url(ctx.path, view=ctx.query['view'])}&{urlencode({'with': names}, doseq=True, safe='/')}"
     return {
         "folders": folders,
-        "shared": folder_of(commonprefix([each.removesuffix("/") for each in names])),
+        "shared": max(set(folders_above(names[0])).intersection(*map(folders_above, names)), key=len),
         "secrets": secrets,
         "counts": {verdict: sum(len(each.rows[verdict]) for each in secrets) for verdict in VERDICTS},
         "keys_max": SECRET_KEYS_MAX,

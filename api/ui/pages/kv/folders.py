@@ -26,7 +26,7 @@ from conclave.sdk.errors import InvalidRequest, PermissionDenied
 EXAMINED_NAMES_MAX: Final = 10 * PAGE_NAMES
 """Names that one page checks against the token's policies; with many hidden ones, the page is shorter."""
 
-_ANY_NAME: Final = "new-secret"
+ANY_NAME: Final = "new-secret"
 """A name to ask for the rights at secrets of a folder in general."""
 
 
@@ -40,11 +40,9 @@ async def folder_page(ctx: PageContext, folder: str) -> Response:
     store = Store(ctx)
     store.follow(folder)
     list_path = store.path("metadata", folder)
-    permissions = await ctx.api.permissions(
-        [list_path, *store.paths_above(folder), *store.paths_of(folder + _ANY_NAME)]
-    )
+    permissions = await ctx.api.permissions([list_path, *store.paths_above(folder), *store.paths_of(folder + ANY_NAME)])
     rules = await rules_below(store, folder)
-    may = store.rights(permissions, folder + _ANY_NAME)
+    may = store.rights(permissions, folder + ANY_NAME)
     after = ctx.query.get("after", "")
     listing = None
     if store.may_list(permissions, folder) or (
@@ -100,7 +98,7 @@ async def _entries(store: Store, folder: str, listing: Listing, rules: Iterable[
     entries: list[Entry] = []
     for start in range(0, len(listing.names), PAGE_NAMES + 1):
         names = listing.names[start : start + PAGE_NAMES + 1]
-        probes = (folder + name + ending for name in names for ending in {"", _ANY_NAME * is_folder(name)})
+        probes = (folder + name + ending for name in names for ending in {"", ANY_NAME * is_folder(name)})
         permissions = await store.ctx.api.permissions(path for probe in probes for path in store.paths_of(probe))
         entries += filter(None, (_entry(store, permissions, folder, name, ways) for name in names))
         if len(entries) > PAGE_NAMES:
@@ -113,7 +111,7 @@ def _entry(store: Store, permissions: Permissions, folder: str, name: str, ways:
     full = folder + name
     is_listable = store.may_list(permissions, full)
     if is_folder(name):
-        is_usable = is_listable or name in ways or "+/" in ways or any(store.rights(permissions, full + _ANY_NAME))
+        is_usable = is_listable or name in ways or "+/" in ways or any(store.rights(permissions, full + ANY_NAME))
         return Entry(name, store.url(full), is_listable) if is_usable else None
     if any(store.rights(permissions, full)):
         return Entry(name, store.url(full))

@@ -1,10 +1,11 @@
-"""Copies, moves and deletes secrets and folders, with the code of the commands: first as a preview, and then in fact.
+"""Copies, moves, deletes and undeletes secrets and folders with the commands' code: first as a preview, then in fact.
 
 One request handles one batch. The form has the position, so any node can take the next batch. Only secrets that the preview
-has found are overwritten or deleted; so if such a batch fails halfway, the rest needs a new preview.
+has found are overwritten, deleted or undeleted; so if such a batch fails halfway, the rest needs a new preview.
 """
 
 import hashlib
+import time
 from collections.abc import Iterable
 from contextlib import suppress
 from functools import partial
@@ -18,10 +19,13 @@ from starlette.responses import Response
 from conclave.api.ui import filters
 from conclave.api.ui.context import PageContext
 from conclave.api.ui.forms import check_confirmed
+from conclave.api.ui.pages.kv.folders import ANY_NAME
 from conclave.api.ui.pages.kv.places import Place, place_at
 from conclave.api.ui.pages.kv.remote import with_remote
-from conclave.api.ui.pages.kv.store import Store, is_folder, secret_action, secret_page
+from conclave.api.ui.pages.kv.store import VERSIONED, Store, is_folder, secret_action, secret_page
 from conclave.api.ui.pages.kv.values import DAMAGED
+from conclave.api.ui.routing import page
+from conclave.formats.timestamps import parse_moment, rfc3339
 from conclave.migration.kv import trees
 from conclave.migration.kv.reading import read_state
 from conclave.migration.outcome import Outcome, Report
@@ -39,12 +43,13 @@ class Job(Struct):
     Attributes:
         after: the last path of the last batch.
         total: the number of secrets in the preview.
-        previewed: a digest of the paths that each batch of the preview would overwrite or delete.
+        previewed: a digest of the paths that each batch of the preview would overwrite, delete or undelete.
         counts: by result: that of an `Outcome`, "conflict", "failed" or "skipped".
         listed: the first paths of each result, with their remarks.
+        since: the time from which deletions are undone. Other jobs have that of their preview.
     """
 
-    verb: Literal["copy", "move", "delete"]
+    verb: Literal["copy", "move", "delete", "undelete"]
     target: str = ""
     is_current_only: bool = False
     is_permanent: bool = False
@@ -57,6 +62,7 @@ class Job(Struct):
     previewed: set[str] = set()
     counts: dict[str, int] = {}
     listed: dict[str, list[tuple[str, str]]] = {}
+    since: str = ""
 
     def add(self, outcome: Outcome) -> None:
         result = "failed" if outcome.is_failure else "conflict" if outcome.is_conflict else outcome.result or "skipped"
@@ -66,7 +72,7 @@ class Job(Struct):
         self.listed[result] = sorted(rows, key=lambda row: not row[1])[:LISTED_MAX]
 
     def check(self, endangered: Iterable[str]) -> None:
-        """Record the paths that a batch overwrites or deletes; after the preview, reject others."""
+        """Record the paths that a batch overwrites, deletes or undeletes; after the preview, reject others."""
         paths = list(endangered)
         digest = hashlib.sha256(msgspec.json.encode(paths)).hexdigest()[:16]
         if self.is_preview:
@@ -80,6 +86,7 @@ class Job(Struct):
 @secret_page("copy")
 @secret_page("move")
 @secret_page("delete")
+@page("data/{name...}", view="undelete", engine=VERSIONED)
 async def ask(ctx: PageContext, name: str) -> Response:
     source = Place(Store(ctx), name)
     return await _render("kv/transfer.html", source, _new_job(ctx, ctx.query.get("to", source.full_name)))
@@ -106,8 +113,11 @@ async def go_on(ctx: PageContext, name: str) -> Response:
 
 
 def _new_job(ctx: PageContext, target: str) -> Job:
+    verb, recently = ctx.query.get("view"), f"{filters.duration(trees.RECENT_SECONDS)} ago"
+    since = ctx.form.get("since", ctx.query.get("since", recently))
     fields = {
-        "verb": ctx.query.get("view"),
+        "verb": verb,
+        "since": since if verb == "undelete" else rfc3339(time.time_ns()),
         "target": target,
         "is_current_only": "current_only" in ctx.form,
         "is_permanent": "permanent" in ctx.form or not Store(ctx).is_versioned,
@@ -129,14 +139,15 @@ def _decoded(text: str | bytes) -> Job:
 async def _advance(ctx: PageContext, name: str, job: Job) -> Response:
     source = Place(Store(ctx), name)
     try:
-        target = source if job.verb == "delete" else await _target(job, source)
+        target = source if job.verb in ("delete", "undelete") else await _target(job, source)
         await with_remote(ctx, partial(_run_batch, job, source, target))
     except InvalidRequest as error:
         return await _render("kv/transfer.html", source, job, status=400, error=filters.message(error))
     if job.target and not job.is_preview:
         target.store.note_write()
     state = msgspec.json.encode(job).decode()
-    return await _render("kv/transfer_progress.html", source, job, target=target, state=state)
+    may = (await source.store.secret(name + ANY_NAME * is_folder(name))).may
+    return await _render("kv/transfer_progress.html", source, job, target=target, state=state, may=may)
 
 
 async def _target(job: Job, source: Place) -> Place:
@@ -159,6 +170,8 @@ def _run_batch(job: Job, source: Place, target: Place, remote: Remote) -> None:
         outcomes = list(
             trees.delete(remote, source.tree, paths, is_permanent=job.is_permanent, is_dry_run=job.is_preview)
         )
+    elif job.verb == "undelete":
+        outcomes = _undelete(job, source, remote, paths, report)
     else:
         outcomes = _transfer(job, source, target, remote, paths)
     outcomes += [Outcome(each.path, is_failure=True, skipped=[each]) for each in report.skipped]
@@ -175,6 +188,19 @@ def _with_version(remote: Remote, source: Place, path: str) -> str:
         if state := read_state(remote, source.tree, path):
             return f"{path} {state.current_version}"
     return path
+
+
+def _undelete(job: Job, source: Place, remote: Remote, paths: list[str], report: Report) -> list[Outcome]:
+    if not source.store.is_versioned:
+        raise InvalidRequest("this engine keeps no deleted secrets")
+    try:
+        since_ns = parse_moment(job.since, time.time_ns())
+        job.since = rfc3339(since_ns)  # "1 hour ago" must not move between the preview and the last batch.
+    except (ValueError, OverflowError) as error:
+        raise InvalidRequest(f"invalid time: {error}") from None
+    found = list(trees.find_deleted(remote, source.tree, paths, report, since_seconds=since_ns / 1e9))
+    job.check(f"{each.path} {each.newest.version}" for each in found)
+    return list(trees.undelete(remote, source.tree, found, is_dry_run=job.is_preview))
 
 
 def _transfer(job: Job, source: Place, target: Place, remote: Remote, paths: list[str]) -> list[Outcome]:

@@ -1,12 +1,16 @@
-"""Copying, moving and deleting secrets and folders."""
+"""Copying, moving, deleting and undeleting secrets and folders."""
+
+from types import SimpleNamespace
 
 import pytest
 
 from conclave.api.ui.pages.kv import transfers
+from conclave.migration.kv import trees
 from tests.support.ui import links_of, text_of
 from tests.support.ui_kv import VALUE, forms_of, policy, put
 
 NAMES = ["a", "b/<b> ?", "b/d", "c", "größe"]
+UNDELETE = "apps/data/shop/?view=undelete"
 
 
 @pytest.fixture(autouse=True)
@@ -161,3 +165,67 @@ def test_a_wrong_target_comes_back_with_its_error(root, target):
 @pytest.mark.parametrize("action", ["preview", "start", "continue"])
 def test_a_damaged_form_is_rejected(root, action):
     assert root.submit("apps/data/shop/", action, job="{}").status_code == 400
+
+
+@pytest.fixture
+def mistake(vault, root, monkeypatch):
+    """Return the result page of a folder's deletion, ten minutes after that of one secret in it."""
+    clock = SimpleNamespace(time_ns=vault.fake.store.wall_ns, time=lambda: vault.fake.store.wall_ns() / 1e9)
+    for module in (transfers, trees):
+        monkeypatch.setattr(module, "time", clock)
+    vault.delete("apps/data/shop/a")
+    vault.fake.clock.advance(600)
+    page = preview(root, "apps/data/shop/?view=delete")
+    vault.fake.clock.advance(1)
+    return start(root, page)
+
+
+def test_the_result_of_a_deletion_undeletes_only_what_it_has_deleted(vault, root, mistake):
+    page = finish(root, root.post(UNDELETE, data=forms_of(mistake, "preview")[0]))
+    assert "4 secrets would be undeleted" in text_of(page)
+    assert vault.data("apps/data/shop/c")["data"] is None
+
+    assert "Undeleted 4 secrets" in text_of(start(root, page))
+    assert [bool(vault.data(f"apps/data/shop/{name}")["data"]) for name in NAMES] == [False, True, True, True, True]
+
+
+@pytest.mark.usefixtures("mistake")
+def test_a_folder_offers_to_undelete_the_hour_before_the_preview(vault, root):
+    assert f"/ui/{UNDELETE}" in links_of(root.get("apps/metadata/shop/"))
+    page = preview(root, UNDELETE)
+    vault.fake.clock.advance(3300)
+
+    assert "Undeleted 5 secrets" in text_of(start(root, page))
+
+
+@pytest.mark.usefixtures("mistake")
+def test_a_version_that_was_deleted_after_the_preview_stays_deleted(vault, root):
+    page = preview(root, UNDELETE)
+    put(vault, "apps/data/shop/a")
+    vault.delete("apps/data/shop/a")
+
+    assert "changed since the preview" in text_of(start(root, page))
+    assert vault.data("apps/data/shop/a")["data"] is None
+
+
+@pytest.mark.parametrize(
+    "since", ["", "soon", "9999 years ago", "0001-01-01T00:00:00+23:00", "9999-12-31T23:59:59-23:00"]
+)
+def test_a_wrong_time_is_explained(root, since):
+    assert "Invalid time" in text_of(preview(root, UNDELETE, since=since))
+
+
+def test_a_token_that_could_not_undelete_learns_that_before_it_deletes(limited):
+    person = limited(policy("apps", {"data/*": "delete", "metadata/*": "list read"}))
+
+    page = preview(person, "apps/data/shop/?view=delete")
+
+    assert "update at apps/undelete/shop/*" in text_of(page)
+    assert forms_of(start(person, page), "preview") == []
+
+
+@pytest.mark.parametrize(("verb", "target"), [("delete", ""), ("move", "apps/store")])
+def test_the_last_question_names_the_cluster(vault, root, verb, target):
+    name = vault.data("sys/seal-status")["cluster_name"]
+
+    assert f"On {name}" in text_of(preview(root, f"apps/data/shop/?view={verb}", target=target))

@@ -9,7 +9,7 @@ from functools import partial
 import msgspec
 from typing_extensions import override
 
-from conclave.engines.kv import reports, revisions, search
+from conclave.engines.kv import previews, reports, revisions, search
 from conclave.sdk import (
     Context,
     InvalidRequest,
@@ -23,6 +23,7 @@ from conclave.sdk import (
     operation,
     scan_names,
 )
+from conclave.sdk.engine.previews import Preview
 from conclave.sdk.engine.recovery import SecretStore
 from conclave.sdk.fields.values import SENT_BYTES_MAX, stored_object
 from conclave.sdk.formats import parse_seconds
@@ -43,6 +44,10 @@ class KvV1(SecretStore):
     @override
     def exists(self, ctx: Context, path: str) -> bool | None:
         return bool(path) and not path.endswith("/") and ctx.storage.exists(f"data/{path}")
+
+    @override
+    def preview_change(self, ctx: Context, path: str) -> Preview | None:
+        return previews.unversioned(ctx, path)
 
     @override
     def summarize(self, storage: Storage, directory: str, path: str, record: bytes) -> Summary:

@@ -16,7 +16,7 @@ import msgspec
 from msgspec import Meta, Raw, Struct
 from typing_extensions import override
 
-from conclave.engines.kv import reports, revisions, search, upgrade
+from conclave.engines.kv import previews, reports, revisions, search, upgrade
 from conclave.engines.kv.authors import describe_author
 from conclave.engines.kv.records import (
     REMOVED_MAX,
@@ -55,6 +55,7 @@ from conclave.sdk import (
     operation,
     unsupported_operation,
 )
+from conclave.sdk.engine.previews import Preview
 from conclave.sdk.engine.recovery import SecretStore
 from conclave.sdk.fields.bodies import bounded, merge_patch
 from conclave.sdk.fields.values import SENT_BYTES_MAX, stored_json
@@ -186,6 +187,10 @@ class Kv(SecretStore):
         if area not in ("data", "metadata") or not name or name.endswith("/"):
             return None
         return exists(ctx, name)
+
+    @override
+    def preview_change(self, ctx: Context, path: str) -> Preview | None:
+        return previews.versioned(ctx, path)
 
     @override
     def summarize(self, storage: Storage, directory: str, path: str, record: bytes) -> Summary:

@@ -12,6 +12,7 @@ from contextlib import suppress
 from typing import Final
 
 from conclave.cli.flags import Values, setting
+from conclave.cli.spelling import did_you_mean
 from conclave.client import http_proxy
 from conclave.client.errors import UsageError
 from conclave.client.named_servers import FLAGS, SERVER_VARIABLE, NamedServers
@@ -161,6 +162,7 @@ def server_settings(flags: Values, environment: Mapping[str, str], name: str) ->
     if name:
         if flags.is_typed("address") or flags.is_typed("agent-address"):
             raise UsageError("-server excludes -address and -agent-address: its token goes only to its own address")
+        check_server_name(environment, name)
         flags = flags.with_defaults(
             {**dict.fromkeys([*FLAGS, "agent-address"]), **NamedServers(environment).read(name)}
         )
@@ -196,6 +198,15 @@ def server_settings(flags: Values, environment: Mapping[str, str], name: str) ->
         proxy_variables=http_proxy.supported(environment),
         approval_reason=flags.text("approval-reason").strip(),
     )
+
+
+def check_server_name(environment: Mapping[str, str], name: str) -> None:
+    """Raise `UsageError`, with the nearest name, unless a server has this one."""
+    servers = NamedServers(environment)
+    try:
+        servers.check_known(name)
+    except UsageError as error:
+        raise UsageError(f"{error}{did_you_mean(name, servers.names())}") from None
 
 
 def bulk_settings(settings: Settings) -> Settings:

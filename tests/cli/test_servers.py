@@ -371,3 +371,8 @@ def test_an_overridden_variable_or_address_gets_a_warning(shell, server, other):
 
     assert shell("read", "a").err == "Warning: BAO_TOKEN and VAULT_TOKEN differ; BAO_TOKEN is used\n"
     assert "-address is ignored" in shell("read", f"-address={other.address}", "a").err
+
+
+@pytest.mark.parametrize("line", ["servers use prdo", "servers remove prdo", "status -server=prdo"])
+def test_a_misspelt_server_gets_the_nearest_name(named, line):
+    assert 'Did you mean "prod"?' in named(*line.split()).err

@@ -7,7 +7,7 @@ from pathlib import Path
 from conclave.cli.command import FORMAT, HTTP_FLAGS, Call, command
 from conclave.cli.flags import Flag, Kind, parse_flags
 from conclave.cli.output import show_document
-from conclave.cli.settings import chosen_server
+from conclave.cli.settings import check_server_name, chosen_server
 from conclave.cli.table import table
 from conclave.client.errors import EXIT_OK, CommandError, UsageError
 from conclave.client.http_proxy import is_address
@@ -102,6 +102,8 @@ def use(call: Call) -> int:
     name = call.argument(0)
     if bool(name) == call.flags.boolean("none"):
         raise UsageError("Give either the name of a server or -none")
+    if name:
+        check_server_name(call.environment, name)
     NamedServers(call.environment).set_default(name)
     call.out(f'Success! The default server is "{name}".' if name else "Success! There is no default server.")
     _warn_of_variables(call)
@@ -115,6 +117,7 @@ def remove(call: Call) -> int:
     The token stays valid; `conclave token revoke -server=NAME -self` revokes it first.
     """
     servers, name = NamedServers(call.environment), call.argument(0)
+    check_server_name(call.environment, name)
     TokenStore(call.environment, _settings(call, name)).erase()
     if servers.default() == name:
         servers.set_default("")

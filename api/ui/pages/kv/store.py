@@ -15,7 +15,7 @@ from conclave.api.ui.mounts import Mount
 from conclave.api.ui.navigation import LOADED_SNAPSHOTS, RECOVERY_PATH
 from conclave.api.ui.pages.kv.values import UNKNOWN, canonical, patch_between
 from conclave.api.ui.routing import H, action, page
-from conclave.sdk.errors import InvalidRequest, NotFound
+from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied
 from conclave.sdk.fields.bodies import merge_patch
 
 VERSIONED: Final = "kv-v2"
@@ -177,7 +177,7 @@ class Store:
     async def glance(self, name: str) -> Snapshot:
         """Return as much of the newest version as the token may read without an approval. This counts as no use."""
         for area in ("data", "subkeys") if self.is_versioned else ("data",):
-            with suppress(Denied):
+            with suppress(PermissionDenied):
                 return await self.read(self.probe.masked(), area, name)
         return Snapshot("unknown")
 

@@ -195,9 +195,11 @@ def _undelete(job: Job, source: Place, remote: Remote, paths: list[str], report:
         raise InvalidRequest("this engine keeps no deleted secrets")
     try:
         since_ns = parse_moment(job.since, time.time_ns())
-        job.since = rfc3339(since_ns)  # "1 hour ago" must not move between the preview and the last batch.
-    except (ValueError, OverflowError) as error:
+    except ValueError as error:
         raise InvalidRequest(f"invalid time: {error}") from None
+    if not 0 <= since_ns / 1e9 <= time.time() + trees.CLOCK_SKEW_SECONDS_MAX:
+        raise InvalidRequest("invalid time: it must be between 1970 and now")
+    job.since = rfc3339(since_ns)  # "1 hour ago" must not move between the preview and the last batch.
     found = list(trees.find_deleted(remote, source.tree, paths, report, since_seconds=since_ns / 1e9))
     job.check(f"{each.path} {each.newest.version}" for each in found)
     return list(trees.undelete(remote, source.tree, found, is_dry_run=job.is_preview))

@@ -47,6 +47,15 @@ def test_a_folder_is_compared_with_one_in_another_mount(vault, root):
     assert "Copy old/one/x/<b> ?" in text_of(follow(root, page, "view=copy&to=apps/shop/dev/x/"))
 
 
+def test_every_link_of_the_table_opens(vault, root):
+    put(vault, *(f"apps/data/shop/dev/{name}" for name in ("größe 漢字", "50%off", "a#b?c=d&e", "<b>bold<b>")))
+    page = root.get(ALL)
+
+    statuses = {root.get(page.url.join(link)).status_code for link in links_of(page) if "/shop/" in link}
+
+    assert statuses == {200}
+
+
 def test_deleted_and_empty_secrets_count_unless_no_folder_has_them(vault, root):
     put(vault, "apps/data/shop/dev/gone")
     vault.write("apps/data/shop/dev/empty", {"data": {}})

@@ -135,7 +135,7 @@ class _Block:
                 continue
             if self._items[key] and key not in ("factor", "identity"):
                 remarks.append(f'"{key}" is set again on line {item.line}; the stricter reading applies')
-            self._items[key].append(structs.replace(item, key=key))
+            self._items[key].append(hcl.Item(key, item.labels, item.value, item.line))
 
     def all(self, key: str) -> tuple[hcl.Item, ...]:
         return tuple(self._items[key])

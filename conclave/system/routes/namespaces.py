@@ -47,7 +47,9 @@ class NamespaceWrite(Struct):
 class NamespacePatch(Struct):
     """Changes of a namespace's metadata."""
 
-    custom_metadata: Annotated[dict[str, Any] | None, Meta(description="Entries to set; null removes one.")] = None
+    custom_metadata: Annotated[dict[str, Any] | None, Meta(description="Entries to set; null removes one, or all.")] = (
+        None
+    )
     seal: Annotated[str, Meta(description="Must be empty: only a new namespace can get a seal."), HIDDEN] = ""
     pgp_keys: Annotated[list[str] | None, Meta(description="Must be empty, like `seal`."), HIDDEN] = None
 
@@ -134,7 +136,8 @@ class NamespaceOperations:
             raise InvalidRequest(NOT_FOUND)
         if body.seal or body.pgp_keys:
             raise InvalidRequest("seal and pgp_keys can only be given when a namespace is created")
-        merged = namespace.metadata | (body.custom_metadata or {})
+        is_cleared = ctx.request.parameters().get("custom_metadata", {}) is None
+        merged = {} if is_cleared else namespace.metadata | (body.custom_metadata or {})
         return _with_metadata(
             ctx, namespace, _checked({name: text for name, text in merged.items() if text is not None})
         )

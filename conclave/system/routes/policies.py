@@ -316,6 +316,12 @@ def _patch(name: str, body: PolicyPatch, ctx: RequestContext, text: str | Docume
         text = Document(before.text, before.parsed.rules, before.packed_rules)
     if body.cas is None and not before.cas_required:
         body = structs.replace(body, cas=before.version)
+    unset = {field for field, value in ctx.request.parameters().items() if value is None}
+    if "cas_required" in unset:
+        body = structs.replace(body, cas_required=False)
+    if before.expires_ns and unset & {"ttl", "expiration"} and not _expiry_of(ctx, body):
+        # As in OpenBao, so that a client's null cannot make temporary access permanent.
+        ctx.warn("a patch cannot remove the expiration; write the policy again without one")
     return _write(ctx, name, text, body, _expiry_of(ctx, body) or _end_ns(ctx, before))
 
 

@@ -243,6 +243,17 @@ def test_a_patch_changes_what_it_names_and_leaves_the_rest() -> None:
         assert "check-and-set parameter required" in rejection(vault.patch("sys/policies/acl/app", {"policy": READ_X}))
 
 
+def test_null_in_a_patch_resets_cas_required_but_keeps_the_expiration() -> None:
+    with client() as vault:
+        vault.write("sys/policies/acl/app", {"policy": READ_X, "ttl": "1h", "cas_required": True, "cas": -1})
+
+        outcome = vault.patch("sys/policies/acl/app", {"cas_required": None, "ttl": None, "cas": 1})
+
+        shown = vault.data("sys/policies/acl/app")
+        assert (shown["cas_required"], "expiration" in shown) == (False, True)
+        assert "cannot remove the expiration" in str(getattr(outcome, "warnings", ""))
+
+
 def test_what_is_not_there_cannot_be_patched() -> None:
     with client() as vault:
         assert rejection(vault.patch("sys/policies/acl/none", {"cas_required": True})) == (

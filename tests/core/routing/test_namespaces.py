@@ -402,3 +402,20 @@ async def test_the_first_namespace_waits_for_the_upgrade_of_all_nodes() -> None:
 @pytest.mark.parametrize("fields", [{"seal": 'seal "shamir" { shares = 1 threshold = 1 }'}, {"pgp_keys": ["a"]}])
 def test_a_patch_cannot_give_a_namespace_a_seal(teams: Teams, fields: dict[str, Any]) -> None:
     assert "when a namespace is created" in rejection(teams.vault.patch("sys/namespaces/team", fields))
+
+
+@pytest.mark.parametrize(
+    ("fields", "kept"),
+    [
+        ({}, "ab"),
+        ({"custom_metadata": {}}, "ab"),
+        ({"custom_metadata": {"a": None}}, "b"),
+        ({"custom_metadata": None}, ""),
+    ],
+)
+def test_null_in_a_patch_removes_metadata(teams: Teams, fields: dict[str, Any], kept: str) -> None:
+    teams.vault.write("sys/namespaces/team", {"custom_metadata": {"a": "1", "b": "1"}})
+
+    teams.vault.patch("sys/namespaces/team", fields)
+
+    assert teams.vault.data("sys/namespaces/team")["custom_metadata"] == dict.fromkeys(kept, "1")

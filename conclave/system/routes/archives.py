@@ -44,6 +44,11 @@ IN_USE: Final = (
     "disable replication first"
 )
 FOLLOWED: Final = "this cluster is a DR secondary; it writes to this archive only after a promotion"
+_UNSUPPORTED_TYPES: Final = {
+    "azure-blob": '"local" with a shared directory, or "aws-s3" with another provider',
+    "google-gcs": '"aws-s3" with an HMAC key, aws_s3_endpoint=storage.googleapis.com and aws_s3_region=auto',
+}
+"""Vault's other storage types, and what replaces each."""
 _SECRETS: Final = ("aws_secret_access_key", "aws_session_token")
 
 
@@ -301,6 +306,8 @@ def _changed_aws(before: ArchiveSettings, body: ArchiveWrite) -> dict[str, str |
 
 
 def _validate(settings: ArchiveSettings) -> None:
+    if remedy := _UNSUPPORTED_TYPES.get(settings.storage_type):
+        raise InvalidRequest(f'storage_type "{settings.storage_type}" is not supported; use {remedy}')
     if settings.storage_type not in {"local", "aws-s3"}:
         raise InvalidRequest('storage_type must be "local" or "aws-s3"')
     if not 1 <= settings.interval_seconds <= INTERVAL_SECONDS_MAX:

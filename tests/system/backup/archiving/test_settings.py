@@ -141,3 +141,16 @@ async def test_a_bucket_that_ignores_conditions_gets_only_bases(tmp_path, bucket
         await node.next_base()
 
         assert "conditional writes" in str(await node.fake.write(CONFIG, {"sync_interval": "1s"}))
+
+
+@pytest.mark.parametrize(
+    ("kind", "remedy"), [("google-gcs", "storage.googleapis.com"), ("azure-blob", "shared directory")]
+)
+@on_loop
+async def test_a_storage_type_that_only_vault_has_is_rejected_with_a_remedy(kind, remedy):
+    fields = {"storage_type": kind, "interval": "1h", "google_gcs_bucket": "a", "azure_container_name": "a"}
+    async with started_vault() as fake:
+        outcome = await fake.write(CONFIG, fields)
+
+    assert isinstance(outcome, InvalidRequest)
+    assert remedy in str(outcome)

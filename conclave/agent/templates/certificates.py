@@ -3,6 +3,7 @@
 import datetime as dt
 import re
 import ssl
+from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -16,23 +17,43 @@ _VALIDITY: Final = re.compile(rb"\x30[\x1e\x20\x22]" + rb"(?:\x17\x0d|\x18\x0f)(
 """A DER sequence of two times, with years of two or four digits (RFC 5280, section 4.1.2.5)."""
 
 
-def rendered_certificate(path: str) -> tuple[Document, float] | None:
+def rendered_certificate(path: str, side_paths: Sequence[str] = ()) -> tuple[Document, float] | None:
     """Return a file's certificate with the fields of pki/issue, and the start of its validity.
 
-    The result is None unless the file has exactly one certificate that is not an authority.
+    The result is None unless the file has exactly one certificate that is not an authority. The key and the authorities may
+    be in the files of `writeToFile`. All files must exist and agree: an agent may have stopped between writing two.
     """
     try:
-        content = read_file(Path(path))
-        strings = _CERTIFICATE.findall(pem.certificates(content, path))
-        chain = [text for text in strings if _is_authority(text)]
-        (leaf,) = set(strings) - set(chain)
+        contents = [read_file(Path(each)) for each in (path, *side_paths)]
+        found = [_certificates(each) for each in contents]
+        chains = [[text for text in each if _is_authority(text)] for each in found]
+        chain = max(chains, key=len)
+        (leaf,) = set(found[0]) - set(chain)
         starts_at, expires_at = _validity(leaf)
     except (ValueError, ssl.SSLError):
         return None
+    if any(each != chain[: len(each)] for each in chains):
+        return None
     data = {"certificate": leaf, "issuing_ca": chain[0] if chain else "", "ca_chain": chain, "expiration": expires_at}
-    with suppress(ValueError):
-        data["private_key"] = pem.private_key(content, path)
+    for content in contents:
+        with suppress(ValueError, OSError):
+            data["private_key"] = _key_of(leaf, content)
     return data, starts_at
+
+
+def _certificates(content: bytes) -> list[str]:
+    """Return the distinct certificates of a file, in order."""
+    with suppress(ValueError):
+        return list(dict.fromkeys(_CERTIFICATE.findall(pem.certificates(content, "a rendered file"))))
+    return []
+
+
+def _key_of(certificate: str, content: bytes) -> str:
+    """Return the key in a file. Raises `ValueError` if there is none, and `SSLError` if it is another certificate's."""
+    key = pem.private_key(content, "a rendered file")
+    with pem.as_file(f"{certificate}\n{key}") as both:
+        ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_cert_chain(both)
+    return key
 
 
 def _is_authority(text: str) -> bool:

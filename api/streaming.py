@@ -116,7 +116,8 @@ class Streaming:
     ) -> None:
         try:
             framing = await _websocket(headers) if is_websocket else _EventStream(response.content_type, headers)
-            head = structs.replace(framing.head, headers=(*framing.head.headers, *envelope.encoded(response.headers)))
+            added = (*envelope.encoded(response.headers), *envelope.warning_headers(response.warnings))
+            head = structs.replace(framing.head, headers=(*framing.head.headers, *added))
             self._framing = framing
             self._write(head_of(head) + b"\r\n" + head.body)
             if not framing.is_over:

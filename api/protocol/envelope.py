@@ -97,9 +97,7 @@ def respond(request: Request, outcome: Outcome) -> HttpResponse:
     if outcome.is_bare:
         return HttpResponse(outcome.status or 200, _bare(outcome.data), headers=headers)
     if outcome.data is None and _has_nothing_beside_data(outcome):
-        if outcome.warnings:
-            headers = (*headers, (WARNINGS_HEADER, _advice(outcome.warnings)))
-        return HttpResponse(outcome.status or 204, headers=headers)
+        return HttpResponse(outcome.status or 204, headers=headers + warning_headers(outcome.warnings))
     return HttpResponse(outcome.status or 200, _envelope(request, outcome), JSON, headers)
 
 
@@ -189,6 +187,11 @@ def _has_nothing_beside_data(outcome: Response) -> bool:
         and outcome.wrap_info is None
         and (not outcome.warnings or outcome.has_only_advice)
     )
+
+
+def warning_headers(warnings: Sequence[str]) -> tuple[tuple[bytes, bytes], ...]:
+    """Return the header for the warnings of a stream, or of a response without a body."""
+    return ((WARNINGS_HEADER, _advice(warnings)),) if warnings else ()
 
 
 def _advice(warnings: Sequence[str]) -> bytes:

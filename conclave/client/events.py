@@ -115,6 +115,9 @@ class Subscription:
         on_failure: called with each temporary failure.
         cursor: start after this event; empty: with the next one.
         query: `path`, `namespaces` and `filter`.
+
+    Attributes:
+        warnings: those of the server about the current connection.
     """
 
     def __init__(
@@ -127,6 +130,7 @@ class Subscription:
     ) -> None:
         headers = (*client.settings.headers, ("Accept", EVENT_STREAM))
         self._client = client.replaced(headers=headers, timeout_seconds=SILENCE_SECONDS_MAX)
+        self.warnings: list[str] = []
         self._path = EVENTS_PATH + event_type
         self._query = query
         self._on_failure = on_failure
@@ -144,7 +148,9 @@ class Subscription:
             query = {name: value for name, value in (self._query | {"cursor": self._reader.cursor}).items() if value}
             frame_count = self._reader.frame_count
             try:
-                yield from self._reader.read(self._client.feed(self._path, query), lambda: not self._closed.is_set())
+                stream = self._client.feed(self._path, query)
+                self.warnings = _warnings_of(stream)
+                yield from self._reader.read(stream, lambda: not self._closed.is_set())
             except ServerError as error:
                 if self._closed.is_set():
                     return
@@ -158,6 +164,12 @@ class Subscription:
         """End the iteration; any thread may call this."""
         self._closed.set()
         self._reader.interrupt()
+
+
+def _warnings_of(stream: Exchange) -> list[str]:
+    header = stream.response.getheader("X-Conclave-Warnings", "")
+    found = json_object(b'{"warnings":%b}' % header.encode()).get("warnings")
+    return [str(each) for each in found] if isinstance(found, list) else []
 
 
 def _is_temporary(error: ServerError) -> bool:

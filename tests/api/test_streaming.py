@@ -198,6 +198,20 @@ async def test_the_client_reports_a_cursor_that_is_too_old():
 
 
 @on_real_loop
+async def test_the_command_says_why_it_would_stay_silent():
+    async with served() as fake:
+        environment = {"VAULT_ADDR": f"http://127.0.0.1:{fake.port}", "VAULT_TOKEN": await new_token(fake, ROUTE)}
+        out, err = io.StringIO(), InterruptedAfter(2)
+        values = parse_flags(subscribe.all_flags, ["-timeout=10s"], environment)[0]
+        call = Call(values, ["kv"], environment=environment, stdin=io.StringIO(), stdout=out, stderr=err)
+
+        assert await asyncio.to_thread(subscribe.run, call) == 0
+
+    assert out.getvalue() == ""
+    assert all(each in err.getvalue() for each in ('mean "kv*"', 'capability "subscribe"', "subscribe_event_types"))
+
+
+@on_real_loop
 async def test_the_command_prints_a_line_for_each_event():
     async with served() as fake:
         async with websocket(fake) as first:
@@ -222,9 +236,11 @@ class InterruptedAfter(io.StringIO):
         super().__init__()
         self._lines = lines
 
-    def flush(self):
+    def write(self, text):
+        count = super().write(text)
         if self.getvalue().count("\n") == self._lines:
             raise KeyboardInterrupt
+        return count
 
 
 def test_frames_may_be_split_anywhere():

@@ -25,7 +25,7 @@ def subscribe(call: Call) -> int:
 
     TYPE is a pattern, in which `*` matches any characters. After a lost connection, the command reconnects
     with its cursor, so it prints each event once and in order. It fails if the token is revoked, or if the
-    cursor is too old.
+    cursor is too old. It warns of an unknown type, and if the token's policies permit no such events.
 
     $ conclave events subscribe 'kv*'
     $ conclave events subscribe -path='secret/data/shop/*' kv-v2/data-write
@@ -49,9 +49,13 @@ def subscribe(call: Call) -> int:
         timer.start()
     try:
         with doing("Error subscribing to events"):
-            for change in filter(None, subscription):
-                call.out(change.text)
-                call.stdout.flush()
+            for change in subscription:
+                if change is None:
+                    for warning in subscription.warnings:
+                        call.warn(f"Warning: {printable(warning)}")
+                else:
+                    call.out(change.text)
+                    call.stdout.flush()
     except KeyboardInterrupt:
         subscription.close()
     finally:

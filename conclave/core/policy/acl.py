@@ -258,6 +258,10 @@ class Acl:
             self._subscribed = ["*"] if self.is_root else [path for path, each in rules if each.has_events]
         return self._subscribed
 
+    def subscribed_types(self, rule_path: str) -> Collection[str]:
+        """Return the `subscribe_event_types` of one of the `subscribed_paths`; not for a root token."""
+        return (self._exact.get(rule_path) or self._patterns[rule_path]).event_types
+
     @property
     def size(self) -> int:
         """The number of rules."""

@@ -4,6 +4,7 @@ Each row imports only lower ones:
 
     operations.py   the paths below `sys/events/`; it imports the rest at the first subscription
     hub.py          one reader of the log for all subscribers of a node
+    advice.py       warns of a subscription that would stay silent; `catalog.py` has the event types
     subscriber.py   the stream of one subscriber
     access.py       what a token may see, and the records that decide it
     formats.py      an event as JSON, and as a frame of server-sent events; `binary.py` has Vault's protobuf form

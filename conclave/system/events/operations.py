@@ -75,17 +75,22 @@ class EventOperations:
         stream = self._checked_stream(ctx)
         if self._event_hub is None:
             await _load("hub")
+            await _load("advice")
         wish = _wish_of(ctx, stream, event_type, body)
         if ctx.attempt is not None:  # The leader only counts the token's use; see `LocalOperations`.
             return Response()
         if wish.is_binary:
             await _load("binary")
+        from conclave.system.events.advice import warnings_for  # noqa: PLC0415  (imported in a thread before)
         from conclave.system.events.hub import Hub  # noqa: PLC0415  (imported in a thread before)
 
+        has_plugins = bool(ctx.view.engines.plugins or ctx.view.methods.plugins)
         self._event_hub = self._event_hub or Hub(self.vault)
         subscriber = await self._event_hub.subscribe(wish)
         headers = {CURSOR_HEADER: str(subscriber.start)}
-        return Response(download=subscriber, content_type="text/event-stream", headers=headers)
+        namespace = ctx.plan.location.namespace.path
+        warnings = warnings_for(wish.selection, subscriber.access, namespace, has_plugins=has_plugins)
+        return Response(download=subscriber, content_type="text/event-stream", headers=headers, warnings=warnings)
 
     def _checked_stream(self, ctx: RequestContext) -> Stream:
         stream = ctx.request.stream

@@ -10,6 +10,7 @@ import pytest
 import conclave
 from conclave.sdk import Context, Engine, InternalError, InvalidRequest, MountContext, Response, operation
 from conclave.sdk.testing import Event, Server
+from conclave.system.events.catalog import EVENT_TYPES
 from tests.plugins.sample import Folder
 
 
@@ -350,4 +351,4 @@ def test_the_reference_lists_exactly_the_types_in_the_source():
         each for cell in re.findall(r"^\| (.+?) \|", page, re.MULTILINE) for each in re.findall(r"`(\S+/\S+)`", cell)
     }
 
-    assert listed == emitted
+    assert listed == emitted == EVENT_TYPES

@@ -1,0 +1,78 @@
+"""Explains why a subscription would stay silent. Pure.
+
+These are warnings, because a change of policies applies to an open stream. They depend only on the request and on the
+token's own rules. In doubt, there is no warning.
+"""
+
+import re
+from collections.abc import Iterator
+from difflib import get_close_matches
+from typing import Final
+
+from conclave.formats.globs import matches_glob
+from conclave.system.events.access import RULES_MAX, Access
+from conclave.system.events.catalog import EVENT_TYPES
+from conclave.system.events.selection import Selection
+
+EXAMINED_MAX: Final = 4
+"""Only the first patterns of each kind are examined, because each is compared with all types and rules."""
+_COMPARED_CHARACTERS_MAX: Final = 64
+"""The search for a similar type takes quadratic time."""
+_WILDCARD: Final = re.compile(r"[*+]")
+_NEEDED: Final = 'a policy needs the capability "subscribe" on their paths, and their types in subscribe_event_types'
+
+
+def warnings_for(selection: Selection, access: Access, namespace: str, *, has_plugins: bool) -> list[str]:
+    """Return the warnings for a subscription in the namespace with this path. Plugins can have any event types."""
+    found = [text for each in selection.types[:EXAMINED_MAX] if (text := _unknown(each, has_plugins=has_plugins))]
+    return found + [f"this token receives no {what}: {_NEEDED}" for what in _withheld(selection, access, namespace)]
+
+
+def _unknown(pattern: str, *, has_plugins: bool) -> str:
+    if any(matches_glob(pattern, each) for each in EVENT_TYPES):
+        return ""
+    near = [each for each in (f"{pattern}*", f"*{pattern}") if any(matches_glob(each, it) for it in EVENT_TYPES)]
+    choices = {f"{each.partition('/')[0]}/*" for each in EVENT_TYPES} if "*" in pattern else EVENT_TYPES
+    near = near or get_close_matches(pattern[:_COMPARED_CHARACTERS_MAX].lower(), choices, 1, 0.8)
+    if has_plugins and not near:
+        return ""
+    hint = f'did you mean "{near[0]}"?' if near else 'types look like "kv-v2/data-write", and "*" selects all'
+    return f'no built-in event type matches "{pattern}"; {hint}'
+
+
+def _withheld(selection: Selection, access: Access, namespace: str) -> Iterator[str]:
+    """Describe the selected events that no rule permits."""
+    acl = access.acl
+    if acl.is_root or len(acl.subscribed_paths) > RULES_MAX:
+        return
+    between = namespace.removeprefix(access.home)
+    rules = [each for each in acl.subscribed_paths if _paths_may_meet(each, f"{between}*")]
+    if not rules:
+        yield "events"
+        return
+    if selection.paths and not selection.namespaces:
+        for path in selection.paths[:EXAMINED_MAX]:
+            if not any(_paths_may_meet(each, between + path) for each in rules):
+                yield f'events of the path "{path}"'
+        if len(selection.paths) <= EXAMINED_MAX:
+            rules = [each for each in rules if any(_paths_may_meet(each, between + path) for path in selection.paths)]
+    permitted = [acl.subscribed_types(each) for each in rules]
+    if 0 < sum(map(len, permitted)) <= RULES_MAX:
+        for pattern in selection.types[:EXAMINED_MAX]:
+            if not any(_globs_meet(pattern, each) for types in permitted for each in types):
+                yield f'events of the type "{pattern}"'
+
+
+def _paths_may_meet(*patterns: str) -> bool:
+    """Compare two patterns up to their first wildcards."""
+    one, other = (each[: found.start()] + "*" if (found := _WILDCARD.search(each)) else each for each in patterns)
+    return _globs_meet(one, other)
+
+
+def _globs_meet(one: str, other: str) -> bool:
+    """Whether some string matches both patterns."""
+    if "*" not in one or "*" not in other:
+        return matches_glob(one, other) or matches_glob(other, one)
+    starts = sorted((each.partition("*")[0] for each in (one, other)), key=len)
+    ends = sorted((each.rpartition("*")[2] for each in (one, other)), key=len)
+    return starts[1].startswith(starts[0]) and ends[1].endswith(ends[0])

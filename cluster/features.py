@@ -80,6 +80,7 @@ class Feature(Enum):
     GOOGLE_ARCHIVES = 7, "a continuous archive in Google Cloud Storage"
     REWINDS = 7, "taking the time of another cluster"
     KEY_EPOCHS = 7, "replacing these keys"
+    APPROVAL_REVIEWS = 7, "require_reason in a control group"
 
     def __init__(self, version: int, subject: str) -> None:
         assert version <= PROTOCOL, "a feature needs a protocol that exists"

@@ -19,6 +19,7 @@ import base64
 import binascii
 import re
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from typing import Final
 from urllib.parse import parse_qsl, unquote_to_bytes
 
@@ -28,6 +29,7 @@ from msgspec import Struct
 from conclave.api.protocol.head import Headers
 from conclave.core.request import namespace_routing
 from conclave.formats.durations import NANOSECONDS, parse_duration_ns
+from conclave.formats.text import printable
 from conclave.sdk.body_check import check_body
 from conclave.sdk.engine import AuditedHeader, Operation, Request
 from conclave.sdk.engine.recovery import NOT_IN_SNAPSHOTS
@@ -42,7 +44,7 @@ from conclave.sdk.errors import (
     unsupported_operation,
 )
 from conclave.sdk.fields.bodies import FIELDS_BYTES_MAX
-from conclave.sdk.messages import SnapshotAccess, Stream
+from conclave.sdk.messages import REASON_CHARACTERS_MAX, SnapshotAccess, Stream
 from conclave.system.routes.whole import PLACES
 
 PREFIX: Final = b"/v1/"
@@ -126,6 +128,7 @@ class RequestHeaders(Struct, frozen=True):
     is_approval_unwanted: bool = False
     is_jwt_wrapping_wanted: bool = False
     is_from_go: bool = False  # Vault Proxy does not name itself when it checks the capabilities of a token.
+    approval_reason: str = ""
 
 
 def request_of(
@@ -184,6 +187,8 @@ def request_of(
         is_approval_unwanted=request_headers.is_approval_unwanted,
         is_jwt_wrapping_wanted=request_headers.is_jwt_wrapping_wanted,
     )
+    if request_headers.approval_reason:
+        request.approval_reason = checked_reason(request_headers.approval_reason)
     if request_headers.namespace:
         request.namespace = namespace_routing.selected(_text(request_headers.namespace), path, operation, PLACES)
     if query and not _SNAPSHOT_FIELDS.isdisjoint(query):
@@ -395,7 +400,23 @@ def request_headers_of(headers: Mapping[bytes, bytes]) -> RequestHeaders:
         implied_query=implied_query,
         is_approval_unwanted=headers.get(b"x-conclave-no-approval") == b"true",
         is_from_go=agent.startswith(b"Go-http-client/"),
+        approval_reason=_unquoted(reason) if (reason := headers.get(b"x-conclave-approval-reason")) else "",
     )
+
+
+def _unquoted(value: bytes) -> str:
+    """Decode percent-encoded UTF-8. Plain text, such as "disk at 95%", stays as it is."""
+    with suppress(UnicodeDecodeError):
+        return unquote_to_bytes(value).decode()
+    return _text(value)
+
+
+def checked_reason(text: str) -> str:
+    """Return the reason for an approval as one printable line; raises `InvalidRequest` if it is too long."""
+    line = printable(" ".join(text.split())[: REASON_CHARACTERS_MAX + 1])
+    if len(line) > REASON_CHARACTERS_MAX:
+        raise InvalidRequest(f"the reason for an approval has at most {REASON_CHARACTERS_MAX} characters")
+    return line
 
 
 def _stream(headers: Mapping[bytes, bytes]) -> Stream | None:

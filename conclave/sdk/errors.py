@@ -11,6 +11,7 @@ from conclave.formats.redaction import redacted
 
 T = TypeVar("T")
 
+NEEDS_REASON: Final = "give a reason with -approval-reason or the header X-Conclave-Approval-Reason"
 NEEDS_APPROVAL: Final = "this request needs an approval"
 """Clients match these words, in a denial and in the warning of a stored request."""
 

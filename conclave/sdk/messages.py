@@ -12,6 +12,8 @@ from conclave.sdk.body_check import decode_object
 
 REQUEST_SECONDS_MAX: Final = 90
 """Vault's default for `max_request_duration`. It is also the time limit of a job."""
+REASON_CHARACTERS_MAX: Final = 1024
+"""Of the reason for a request, and of an approver's comment. Events and audit records repeat the reason."""
 ALL_HEADERS: Final = ":all"
 """In a set of header names, stands for every header; no real one has such a name."""
 
@@ -97,6 +99,7 @@ class Request(Struct, omit_defaults=True):
     """Its head was read while the node was sealed, so without the settings for CORS and for audited and passed headers."""
     typed_path: str = ""  # as the client spelled it, if its route has several spellings; older nodes ignore it
     is_jwt_wrapping_wanted: bool = False  # X-Vault-Wrap-Format: jwt; only the node that responds uses it, for a warning
+    approval_reason: str = ""  # X-Conclave-Approval-Reason, as one printable line; older nodes ignore it
 
     @property
     def is_forwarding_refused(self) -> bool:

@@ -37,6 +37,7 @@ from conclave.storage.errors import StorageError
 from conclave.storage.snapshot.stream import Pairs
 from conclave.storage.state.overlay import Overlay
 from conclave.storage.state.store import StateStore
+from conclave.system.background.approval_history import trim_approval_history
 from conclave.system.background.declared_audit import DeclaredAudit
 from conclave.system.background.gauges import Gauges
 from conclave.system.background.lost_writes import notice_lost_writes
@@ -232,6 +233,7 @@ class VaultNode(Services):
             Work(Level.JOBS, "seal check", lambda _: seals.housekeeping.wake(), survives_restore=True),
             Work(Level.JOBS, "old records", lambda scope: reencrypt_records(vault, self.archives, scope)),
             Work(Level.JOBS, "loaded snapshots", self.recovery.start),
+            Work(Level.JOBS, "history of approvals", lambda scope: trim_approval_history(vault, scope)),
             Work(Level.JOBS, "webhooks", self.webhooks.start),
         ]
 

@@ -59,8 +59,10 @@ class Office:
         except Rejected:
             return None
 
-    def guard(self, path="", controlled=ALL, approvals=1, more=""):
+    def guard(self, path="", controlled=ALL, approvals=1, more="", *, requires_reason=False):
         rule = guarded_rule(path or f"{self.name}/*", controlled, self.name, approvals)
+        if requires_reason:
+            rule = rule.replace("ttl =", "require_reason = true\n    ttl =")
         review = 'path "sys/control-group/*" { capabilities = ["update"] }\n'
         self.root.write(f"sys/policies/acl/{self.name}", {"policy": rule + review + more})
 

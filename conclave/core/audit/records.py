@@ -124,6 +124,7 @@ class _Request(Struct, omit_defaults=True, gc=False):
     headers: dict[str, list[str]] | None = None
     snapshot_id: str | None = None
     recover_source_path: str | None = None  # from the root namespace
+    approval_reason: str | None = None
 
 
 class _Response(Struct, omit_defaults=True, gc=False):
@@ -399,6 +400,8 @@ def _request(subject: Subject, style: Style, token: ShownToken, hashed: Hashed |
     if access := request.snapshot:
         shown.snapshot_id = access.snapshot_id
         shown.recover_source_path = access.source_namespace + access.source_path or None
+    if request.approval_reason:
+        shown.approval_reason = redacted(request.approval_reason)
     if headers := request.headers:
         shown.headers = {}
         for name in sorted(headers):

@@ -2,6 +2,7 @@
 
     control_group = {
         ttl = "4h"
+        require_reason = true
         factor "leads" {
             controlled_capabilities = ["update"]
             identity { group_names = ["leads"], approvals = 2 }
@@ -24,7 +25,7 @@ from msgspec import Struct, structs
 from conclave.formats import hcl
 from conclave.formats.durations import parse_seconds
 from conclave.formats.text import shortened
-from conclave.sdk.engine import Operation
+from conclave.sdk.engine import Feature, Operation
 
 TTL_SECONDS_DEFAULT: Final = 24 * 3600
 """As in Vault. OpenBao has no default, and drops the request."""
@@ -66,6 +67,7 @@ class ControlGroup(Struct, frozen=True, omit_defaults=True):
     ttl_seconds: int
     asks_self_approval: bool = False  # only for the warning
     remarks: tuple[str, ...] = ()  # about the parts of its text that have no effect
+    requires_reason: bool = False
 
     def of(self, operation: Operation) -> "ControlGroup | None":
         """Return the part that guards an operation; None if no factor does."""
@@ -78,9 +80,13 @@ class ControlGroup(Struct, frozen=True, omit_defaults=True):
         return any(SUBSCRIBE in each.capabilities for each in self.factors)
 
     @property
-    def needs_defaults(self) -> bool:
-        """Whether programs before `Feature.CONTROL_GROUP_DEFAULTS` would misread it."""
-        return any(each.guards_all or each.group_ids for each in self.factors)
+    def feature(self) -> Feature:
+        """What every member needs to enforce it."""
+        if self.requires_reason:
+            return Feature.APPROVAL_REVIEWS
+        if any(each.guards_all or each.group_ids for each in self.factors):
+            return Feature.CONTROL_GROUP_DEFAULTS
+        return Feature.CONTROL_GROUPS
 
     def warnings(self) -> Iterator[str]:
         """Yield the ways in which it does not do what its text says."""
@@ -103,13 +109,17 @@ def combined(one: ControlGroup | None, other: ControlGroup | None) -> ControlGro
     """Return the stricter of both in every respect, so that no further policy removes a guard."""
     if one is None or other is None:
         return one or other
-    return ControlGroup(tuple(dict.fromkeys(one.factors + other.factors)), min(one.ttl_seconds, other.ttl_seconds))
+    return ControlGroup(
+        tuple(dict.fromkeys(one.factors + other.factors)),
+        min(one.ttl_seconds, other.ttl_seconds),
+        requires_reason=one.requires_reason or other.requires_reason,
+    )
 
 
 def parse_control_group(items: Sequence[hcl.Item]) -> ControlGroup:
     """Parse all `control_group` blocks of a rule; raises `HclError`."""
     remarks: list[str] = []
-    blocks = [_Block([item], remarks, "ttl", "self_auth_allowed", "factor") for item in items]
+    blocks = [_Block([item], remarks, "ttl", "self_auth_allowed", "require_reason", "factor") for item in items]
     by_name: dict[str, list[hcl.Item]] = {}
     for named in (named for block in blocks for item in block.all("factor") for named in _content(item)):
         by_name.setdefault(named.key, []).append(named)
@@ -118,7 +128,10 @@ def parse_control_group(items: Sequence[hcl.Item]) -> ControlGroup:
         raise hcl.HclError("requires at least one factor but had none", items[0].line)
     ttl_seconds = min(_ttl_seconds(block, remarks) for block in blocks)
     asks_self_approval = any(_is_set(each) for block in blocks for each in block.all("self_auth_allowed"))
-    return ControlGroup(tuple(dict.fromkeys(factors)), ttl_seconds, asks_self_approval, tuple(dict.fromkeys(remarks)))
+    requires_reason = any(_is_set(each) for block in blocks for each in block.all("require_reason"))
+    return ControlGroup(
+        tuple(dict.fromkeys(factors)), ttl_seconds, asks_self_approval, tuple(dict.fromkeys(remarks)), requires_reason
+    )
 
 
 class _Block:

@@ -39,7 +39,14 @@ from conclave.core.state.view import AREA_TOKENS, StateView
 from conclave.core.tokens.operation_tokens import OPERATION_TOKEN, is_operation_token
 from conclave.core.tokens.store import TokenRecord, is_valid
 from conclave.sdk.engine import Declaration, Operation, Request
-from conclave.sdk.errors import NEEDS_APPROVAL, InvalidRequest, PermissionDenied, invalid_token, permission_denied
+from conclave.sdk.errors import (
+    NEEDS_APPROVAL,
+    NEEDS_REASON,
+    InvalidRequest,
+    PermissionDenied,
+    invalid_token,
+    permission_denied,
+)
 
 USES_NOT_COUNTED: Final = "a DR secondary cannot count uses, so it needs a token without a use limit"
 _CANNOT_WAIT: Final = "operations on one node, a loaded snapshot or a DR secondary cannot wait for one"
@@ -106,7 +113,8 @@ class Authorizer:
         if not self._is_permitted(plan, request, view, record, grant):
             self._check_guarded(plan, request, view, record, grant)
         elif request.approval:  # Its control group was removed meanwhile.
-            use_approval(view, request.approval, self._operation(plan, request, view, record), None)
+            context = RequestContext(plan, request, view, record, self._runtime)
+            use_approval(context, self._operation(plan, request, view, record), None)
         is_left = plan.only_creates and not view.transaction.is_writable
         if is_left and not self._exists(plan, request, view, record):
             raise NeedsLeader
@@ -176,11 +184,12 @@ class Authorizer:
         group = grant.acl_in(view, record.namespace_id).control_group(target, operation)
         assert group is not None, "nothing else depends on is_approved"
         if request.approval:
-            use_approval(view, request.approval, operation, group)
+            use_approval(RequestContext(plan, request, view, record, self._runtime), operation, group)
         elif plan.is_local or request.snapshot is not None or self._planner.is_secondary:
             raise PermissionDenied(f"permission denied: {NEEDS_APPROVAL}, but {_CANNOT_WAIT}")
-        elif request.is_approval_unwanted:
-            raise PermissionDenied(f"permission denied: {NEEDS_APPROVAL}")
+        elif request.is_approval_unwanted:  # Clients match the end of this message.
+            advice = f"{NEEDS_REASON}, because " if group.requires_reason and not request.approval_reason else ""
+            raise PermissionDenied(f"permission denied: {advice}{NEEDS_APPROVAL}")
         else:
             raise NeedsApproval(record, operation, group)
 

@@ -172,7 +172,7 @@ class Pipeline:
         if plan.rejection is not None:
             raise plan.rejection()
         try:
-            return hold(view, request, token, need.operation, need.group)
+            return hold(RequestContext(plan, request, view, token, self.runtime), need.operation, need.group)
         except LimitExceeded as error:
             raise TooLarge(str(error)) from error
 

@@ -30,7 +30,6 @@ from conclave.core.policy.policies import (
 from conclave.core.routing.mounts import SYSTEM_PATH, MountTable
 from conclave.core.state.view import AREA_MOUNTS, AREA_POLICIES
 from conclave.formats import hcl
-from conclave.sdk.engine import Feature
 from conclave.sdk.errors import InvalidRequest, Unavailable
 from conclave.sdk.fields.bodies import VALUE_BYTES_MAX
 from conclave.sdk.importing import Record
@@ -79,8 +78,7 @@ def import_policies(namespace: NamespaceImport, obstacles: Obstacles) -> None:
 
 def _check_rules(namespace: NamespaceImport, path: str, policy: Policy) -> None:
     for group in policy.control_groups:
-        feature = Feature.CONTROL_GROUP_DEFAULTS if group.needs_defaults else Feature.CONTROL_GROUPS
-        if namespace.run.runtime.cluster_version < feature.version:  # An older node would not guard anything.
+        if namespace.run.runtime.cluster_version < group.feature.version:  # An older node would not guard anything.
             raise Unavailable(
                 f"{path} has a control group, and can be imported once every node of the cluster is upgraded"
             )

@@ -6,39 +6,37 @@ need none, so that OpenBao's policies are sufficient. `sudo` on `requests` lists
 Source: OpenBao's page "Control groups"; responses recorded from a real server. Vault's API page "sys/config/control-group".
 """
 
-from functools import cached_property
-from typing import Annotated, Any, Final
+from collections.abc import Iterable
+from typing import Annotated, Final
 
 from msgspec import Meta, Raw, Struct, structs
 
-from conclave.core.context.permissions import acl_of
 from conclave.core.context.request_context import RequestContext
-from conclave.core.context.targets import target_at
-from conclave.core.policy.control_groups import APPROVALS_MAX, Factor
+from conclave.core.request.approvals import history
 from conclave.core.request.approvals.approvers import Approvers
-from conclave.core.request.approvals.holding import token_hash
-from conclave.core.request.approvals.records import ROUTES, Decision, HeldRequest, accessors, find_request
-from conclave.core.request.namespace_routing import check_open
+from conclave.core.request.approvals.changes import OUTDATED
+from conclave.core.request.approvals.records import Decision, Ending, HeldRequest, accessors, find_request
+from conclave.core.request.approvals.review import DENIED, Find, Review, reviews
 from conclave.core.request.outcomes import json_text
 from conclave.core.state.cluster_settings import ControlGroupSettings, Settings
 from conclave.core.state.view import AREA_SETTINGS
 from conclave.formats.duration_fields import Seconds
-from conclave.formats.text import clean_value
-from conclave.formats.timestamps import rfc3339
 from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine import Feature, Later, Response, Works, operation
-from conclave.sdk.errors import InvalidRequest, PermissionDenied, RequestError, permission_denied
-from conclave.sdk.fields.bodies import canonical_object
+from conclave.sdk.errors import InvalidRequest, PermissionDenied, permission_denied
 from conclave.sdk.hints import hints
 from conclave.sdk.listing import Page, list_details
+from conclave.sdk.messages import REASON_CHARACTERS_MAX
 
-REASON_CHARACTERS_MAX: Final = 1024
 LISTED_AT_ONCE: Final = 32
-_DENIED: Final = "this request was denied"
 
 
 class WhichRequest(Struct):
     accessor: Annotated[str, Meta(description="The accessor of the request's wrapping token.")] = ""
+
+
+class Authorization(WhichRequest):
+    comment: Annotated[str, Meta(description="Shown to the requester and the other approvers.")] = ""
 
 
 class Denial(WhichRequest):
@@ -80,27 +78,43 @@ class ControlGroupOperations:
     @operation("control-group/requests", list=Page, is_granted=True, works=Works.IN_NAMESPACES)
     def list_held_requests(self, ctx: RequestContext, body: Page) -> Later:
         """List the client's own requests and those that it may approve, the oldest first."""
-        return _list(ctx, body)
+        return _list(ctx, body, accessors(ctx.view), find_request)
+
+    @operation("control-group/history", list=Page, is_granted=True, works=Works.IN_NAMESPACES)
+    def list_ended_requests(self, ctx: RequestContext, body: Page) -> Later:
+        """List the ended requests of the client, and those that it could approve, the oldest first."""
+        return _list(ctx, body, history.accessors(ctx.view), history.find_ended)
+
+    @operation("control-group/history", update=WhichRequest, writes=False, is_granted=True, works=Works.IN_NAMESPACES)
+    def read_ended_request(self, ctx: RequestContext, body: WhichRequest) -> Response:
+        """Show a request that has run, was denied or withdrawn, or has expired; without its data."""
+        review = Review(ctx, body.accessor, history.find_ended)
+        if not review.is_listed:
+            raise InvalidRequest("invalid accessor")
+        return Response(review.summary())
 
     @operation("control-group/request", update=WhichRequest, writes=False, is_granted=True, works=Works.IN_NAMESPACES)
     def read_held_request(self, ctx: RequestContext, body: WhichRequest) -> Response:
-        """Show a request and its approvals."""
-        review = _Review(ctx, body.accessor)
+        """Show a request, the keys that it changes, and its approvals."""
+        review = Review(ctx, body.accessor)
         if not (review.is_own or review.may_decide or review.has("update", "request")):
             raise permission_denied()
         data = review.summary() | review.content() | {"request_entity": review.entity()}
+        data |= {"changes": review.changes(), "is_outdated": review.is_outdated}
         return Response(Raw(json_text(data)))  # Numbers keep their digits.
 
-    @operation("control-group/authorize", update=WhichRequest, works=Works.IN_NAMESPACES)
-    def approve_request(self, ctx: RequestContext, body: WhichRequest) -> Response:
+    @operation("control-group/authorize", update=Authorization, works=Works.IN_NAMESPACES)
+    def approve_request(self, ctx: RequestContext, body: Authorization) -> Response:
         """Approve a request, as a member of one of its groups."""
-        review = _Review(ctx, body.accessor)
+        review = Review(ctx, body.accessor)
         if (obstacle := review.obstacle()) is not None:
             raise obstacle
         if not review.is_member:  # OpenBao reports no error either.
             ctx.warn("nothing was approved: your entity is in none of the groups that can approve this request")
             return Response({"approved": review.approvers.is_approved})
-        decision = Decision(review.token.entity_id, review.token.display_name)
+        if review.is_outdated:
+            raise InvalidRequest(OUTDATED)
+        decision = _decision(review, body.comment)
         held = _changed(review.held, authorizations=(*review.held.approval.authorizations, decision))
         is_approved = Approvers(held).is_approved
         held.emit("control-group/authorize", approver=decision.display_name, approved=str(is_approved).lower())
@@ -109,23 +123,22 @@ class ControlGroupOperations:
     @operation("control-group/deny", update=Denial, is_granted=True, works=Works.IN_NAMESPACES)
     def deny_request(self, ctx: RequestContext, body: Denial) -> Response:
         """Deny a request for good, even an approved one that has not run yet."""
-        review = _Review(ctx, body.accessor)
+        review = Review(ctx, body.accessor)
         if not review.may_decide:
             raise PermissionDenied("permission denied: only an approver of this request can deny it")
         if review.held.approval.denial is not None:
-            raise InvalidRequest(_DENIED)
-        if len(body.reason) > REASON_CHARACTERS_MAX:
-            raise InvalidRequest(f"a reason has at most {REASON_CHARACTERS_MAX} characters")
-        decision = Decision(review.token.entity_id, review.token.display_name, body.reason)
+            raise InvalidRequest(DENIED)
+        decision = _decision(review, body.reason)
         _changed(review.held, denial=decision).emit("control-group/deny", approver=decision.display_name)
         return Response()
 
     @operation("control-group/withdraw", update=WhichRequest, is_granted=True, works=Works.IN_NAMESPACES)
     def withdraw_request(self, ctx: RequestContext, body: WhichRequest) -> Response:
         """Remove one of the client's own requests."""
-        review = _Review(ctx, body.accessor)
+        review = Review(ctx, body.accessor)
         if not (review.is_own or review.has("sudo", "requests/")):
             raise PermissionDenied("permission denied: only the requester can withdraw a request")
+        history.note(review.held, Ending.WITHDRAWN)
         review.held.remove()
         review.held.emit("control-group/withdraw")
         return Response()
@@ -135,142 +148,26 @@ def _settings(ctx: RequestContext) -> Settings:
     return Settings(ctx.view.area(AREA_SETTINGS))
 
 
-async def _list(ctx: RequestContext, page: Page) -> Response:
+async def _list(ctx: RequestContext, page: Page, listed: Iterable[str], find: Find) -> Response:
     found = []
-    async for accessor in cooperatively(
-        sorted(each for each in accessors(ctx.view) if each > page.after), LISTED_AT_ONCE
-    ):
-        try:
-            review = _Review(ctx, accessor)
-        except RequestError:  # It has ended, or its namespace is elsewhere or locked.
-            continue
-        if review.is_own or review.may_decide:
-            found.append((review.held.token.created_ns, accessor, review.summary()))
+    wanted = sorted(each for each in listed if each > page.after)
+    async for review in cooperatively(reviews(ctx, wanted, find), LISTED_AT_ONCE):
+        if review is not None:
+            found.append((review.held.token.created_ns, review.held.token.accessor, review.summary()))
             if len(found) == page.limit:
                 break
     summaries = {accessor: summary for _, accessor, summary in sorted(found)}
     return list_details(summaries, page)
 
 
+def _decision(review: Review, text: str) -> Decision:
+    if len(text) > REASON_CHARACTERS_MAX:
+        raise InvalidRequest(f"a comment or a reason has at most {REASON_CHARACTERS_MAX} characters")
+    return Decision(review.token.entity_id, review.token.display_name, text)
+
+
 def _changed(held: HeldRequest, **changes: object) -> HeldRequest:
-    approval = structs.replace(held.approval, **changes)
-    held.put("approval", approval)
-    return structs.replace(held, approval=approval)
-
-
-class _Review:
-    """What one client may see of a request, and do with it.
-
-    Raises:
-        RequestError: no open namespace at or below the client's has a request with this accessor.
-    """
-
-    def __init__(self, ctx: RequestContext, accessor: str) -> None:
-        assert ctx.token_record is not None, "these operations are authenticated"
-        held = find_request(ctx.view, clean_value(accessor))
-        if held is None or not held.view.namespace.is_within(ctx.view.namespace.id):
-            raise InvalidRequest("invalid accessor" if accessor else "missing accessor")  # Clients match these words.
-        check_open(held.view)
-        self.held = held
-        self.token = ctx.token_record
-        self.approvers = Approvers(held)
-        self.is_member = self.approvers.is_member(self.token)
-        is_same_token = token_hash(ctx.request) == held.approval.requester.token_hash
-        self.is_own = is_same_token or self.approvers.is_requester(self.token)
-        self._entity = self.approvers.identities.resolve_entity(held.approval.requester.entity_id)
-        self._acl = acl_of(ctx.view, self.token)
-
-    def has(self, capability: str, route: str) -> bool:
-        """Tell whether the client has a capability on one of these routes."""
-        return self._acl.is_root or capability in self._acl.capabilities(ROUTES + route)
-
-    @cached_property
-    def is_approver(self) -> bool:
-        return self.is_member and self.has("update", "authorize")
-
-    @cached_property
-    def may_decide(self) -> bool:
-        return self.is_approver or self.has("sudo", "requests/")
-
-    def obstacle(self) -> RequestError | None:
-        """Return why the client cannot approve, whatever its groups are."""
-        if self.is_own or self.approvers.is_excluded(self.token):
-            return PermissionDenied("token owner cannot be approver: nobody can approve their own request")
-        if not self.token.entity_id:
-            return PermissionDenied(
-                "a token without an entity cannot approve; log in as a member of an approving group"
-            )
-        if self.held.approval.denial is not None:
-            return InvalidRequest(_DENIED)
-        if self.approvers.has_approved(self.token):
-            return InvalidRequest("approver has already authorized")
-        if len(self.held.approval.authorizations) >= APPROVALS_MAX:
-            return InvalidRequest(f"a request has at most {APPROVALS_MAX} approvals")
-        return None
-
-    def summary(self) -> dict[str, Any]:
-        """Describe the request without its values."""
-        view, token, approval = self.held.view, self.held.token, self.held.approval
-        is_approved, denial = self.approvers.is_approved, approval.denial
-        return {
-            "accessor": token.accessor,
-            "approved": is_approved,
-            "status": "denied" if denial else "approved" if is_approved else "pending",
-            "namespace": view.namespace.path,
-            "request_path": token.path,
-            "request_operation": approval.operation,
-            "requester": approval.requester.display_name,
-            "requester_entity": self._entity.name if self._entity else "",  # A requester can choose the display name.
-            "creation_time": rfc3339(view.to_wall(token.created_ns)),
-            "expire_time": rfc3339(view.to_wall(token.expires_ns)),
-            "factors": [
-                {
-                    "name": factor.name,
-                    "group_names": self._group_names(factor),
-                    "approvals": factor.approvals,
-                    "approved": self.approvers.count(factor),
-                }
-                for factor in approval.factors
-            ],
-            "authorizations": [_author(each) for each in approval.authorizations],
-            "denial": denial and _author(denial) | {"reason": denial.reason},
-            "is_own": self.is_own,
-            "can_approve": self.is_approver and self.obstacle() is None,
-            "can_deny": self.may_decide and not self.is_own and denial is None,
-        }
-
-    def _group_names(self, factor: Factor) -> list[str]:
-        """Name the groups of a factor; an id stands for a group that does not exist."""
-        groups = {each: self.approvers.identities.groups.head(each) for each in factor.group_ids}
-        return [*factor.group_names, *(each if group is None else group.name for each, group in groups.items())]
-
-    def content(self) -> dict[str, Any]:
-        """Return the request's values: for approvers, root, and those of the requester's tokens that could send it."""
-        held, query = self.held, self.held.approval.query
-        could_send = held.approval.operation in acl_of(held.view, self.token).capabilities(
-            target_at(held.view, held.token.path)
-        )
-        if not (self._acl.is_root or (could_send if self.is_own else self.is_approver)):
-            return {"request_data": None}
-        body = held.get("body")
-        if not body:
-            return {"request_data": query or None}
-        return {"request_data": Raw(canonical_object(body))} | ({"request_query": query} if query else {})
-
-    def entity(self) -> dict[str, Any]:
-        """Describe the requester's entity with OpenBao's names; empty if there is none."""
-        identities, home, entity = self.approvers.identities, self.held.home, self._entity
-        if entity is None:
-            return {}
-        place = {"namespace_id": home.namespace.shown_id}
-        mounts = home.router.auth_mounts
-        aliases = [
-            {"ID": each.id, "name": each.name, "mount_accessor": each.mount_accessor, "mount_type": mount.type} | place
-            for each in identities.aliases_of(entity)
-            if (mount := mounts.get(each.mount_accessor))
-        ]
-        return {"ID": entity.id, "name": entity.name, "aliases": aliases} | place
-
-
-def _author(decision: Decision) -> dict[str, str]:
-    return {"entity_id": decision.entity_id, "entity_name": decision.display_name}
+    held = structs.replace(held, approval=structs.replace(held.approval, **changes))
+    held.put("approval", held.approval)
+    history.note(held, Ending.DENIED if held.approval.denial else Ending.EXPIRED)
+    return held

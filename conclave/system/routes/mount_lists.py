@@ -7,15 +7,17 @@ Source: Vault's API pages "sys/mounts", "sys/auth", "sys/internal/ui/mounts"; re
 
 from collections.abc import Iterable, Iterator
 from heapq import merge
-from itertools import groupby, islice
+from itertools import chain, groupby, islice
 from operator import attrgetter
 from typing import Annotated, Any, Final, Literal
 
 from msgspec import Meta
 
-from conclave.core.context.caller import acl_of_caller
+from conclave.core.context.caller import acl_of_caller, usable_token
 from conclave.core.context.request_context import RequestContext
 from conclave.core.policy.acl import Acl
+from conclave.core.request.approvals.records import accessors
+from conclave.core.request.approvals.review import could_approve, reviews
 from conclave.core.routing.mounts import Mount
 from conclave.core.routing.router import Router
 from conclave.sdk.cooperative import cooperatively
@@ -26,6 +28,8 @@ from conclave.system.routes.preflight import described_for_clients
 
 DESCRIBED_AT_ONCE: Final = 128
 """How many mounts are described before yielding to the event loop: about 2 ms."""
+APPROVALS_COUNTED_MAX: Final = 10
+"""The menu shows "10+", so that a full inbox does not slow down every page."""
 _FOLDERS: Final = {"auth": AUTH_PREFIX, "secret": ""}
 """The start of the paths in each table."""
 _UNNAMED: Final = "\0/"
@@ -41,6 +45,9 @@ class VisibleMounts(Page):
         ""
     )
     path: Annotated[str, Meta(description="Only the mount that this path belongs to.")] = ""
+    approvals: Annotated[
+        bool, Meta(description="Also count the requests that wait for the client's approval, up to 10.")
+    ] = False
 
 
 class MountListOperations:
@@ -79,7 +86,20 @@ class MountListOperations:
                 yield
 
         wanted = [body.table] if body.table else list(_FOLDERS)
-        return _after((step for each in wanted for step in steps(tables[each], _FOLDERS[each])), Response(tables))
+        listing = (step for each in wanted for step in steps(tables[each], _FOLDERS[each]))
+        if body.approvals and (token := usable_token(ctx.view, ctx.request)) and could_approve(ctx.view, token):
+            return _with_approvals(RequestContext(ctx.plan, ctx.request, ctx.view, token, ctx.runtime), listing, tables)
+        return _after(listing, Response(tables))
+
+
+async def _with_approvals(ctx: RequestContext, listing: Iterator[None], tables: dict[str, dict[str, Any]]) -> Response:
+    """Add the count for the menu. Every page sends this request, so the count adds no audit record."""
+    waiting = 0
+    async for review in cooperatively(chain(listing, reviews(ctx, accessors(ctx.view))), DESCRIBED_AT_ONCE):
+        waiting += review is not None and review.can_approve and not review.approvers.is_approved
+        if waiting == APPROVALS_COUNTED_MAX:
+            break
+    return Response({**tables, "approvals": waiting})
 
 
 def _describe_table(ctx: RequestContext, folder: str, page: Page) -> Response | Later:

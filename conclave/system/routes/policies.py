@@ -348,10 +348,8 @@ def _write(
         raise InvalidRequest(NOT_UPGRADED.format("one without an expiration" if expires_ns else PLAINER))
     if not ctx.supports(Feature.VAULT_POLICIES) and needs_vault_policies(written.parsed, written.text):
         ctx.require(Feature.VAULT_POLICIES)
-    if groups := written.parsed.control_groups:
-        ctx.require(Feature.CONTROL_GROUPS)
-        if any(each.needs_defaults for each in groups):
-            ctx.require(Feature.CONTROL_GROUP_DEFAULTS)
+    for group in written.parsed.control_groups:
+        ctx.require(group.feature)
     for warning in written.parsed.warnings():
         ctx.warn(warning)
     emit(ctx.view, "policy/write", f"sys/policies/acl/{written.name}", name=written.name, version=written.version)

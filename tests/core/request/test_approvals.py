@@ -167,13 +167,14 @@ def test_a_token_with_one_use_starts_only_one_of_several_simultaneous_coroutines
 
 
 def test_a_release_that_fails_without_an_effect_keeps_the_approval(team: Team) -> None:
-    info = team.approved(team.alice.write(SECRET, {"data": {}, "options": {"cas": 2}}))
+    team.server.write("secret/config", {"cas_required": True})
+    info = team.approved(team.alice.write(SECRET, {"data": {}}))
     with pytest.raises(InvalidRequest, match="check-and-set"):
         team.unwrap(info)
 
-    team.server.write(SECRET, {"data": {}})
+    team.server.write("secret/config", {"cas_required": False})
 
-    assert team.unwrap(info).data["version"] == 3
+    assert team.unwrap(info).data["version"] == 2
 
 
 @pytest.mark.parametrize(
@@ -407,9 +408,10 @@ def test_the_groups_are_those_of_the_requesters_namespace(team: Team) -> None:
 @pytest.mark.parametrize(
     "accessor", ["", "x", "a/../b", "x" * 24, "x" * 24 + ".abcdef", "\0" * 24, "x" * 70_000], ids=len
 )
-def test_a_wrong_accessor_is_rejected(team: Team, accessor: str) -> None:
+@pytest.mark.parametrize("route", ["authorize", "history"])
+def test_a_wrong_accessor_is_rejected(team: Team, accessor: str, route: str) -> None:
     with pytest.raises(InvalidRequest, match="accessor"):
-        team.bob.write("sys/control-group/authorize", {"accessor": accessor})
+        team.bob.write(f"sys/control-group/{route}", {"accessor": accessor})
 
 
 # -- values --
@@ -537,7 +539,7 @@ def test_an_approval_has_this_layout() -> None:
 
     layout = ["read", {"q": "1"}, ["n", "h", "d", "e", ["c"]], [factor], 3, [["e", "d", "r"]], ["e", "d", "r"]]
 
-    assert msgpack.encode(approval) == msgpack.encode(layout)
+    assert msgpack.encode(approval) == msgpack.encode([*layout, "", None])
 
 
 @pytest.mark.parametrize("controlled", [("create", "update"), ("create",)])

@@ -1,7 +1,9 @@
 """An approval is used exactly once in a real cluster with workers: at all nodes at once, and while leaders are killed."""
 
 from concurrent.futures import ThreadPoolExecutor
+from itertools import product
 
+import httpx
 import pytest
 
 from tests.support.approvals import Office
@@ -49,6 +51,19 @@ def test_each_approved_write_runs_exactly_once(tmp_path):
         for kills in (False, True, True):
             check_round(cluster, kills=kills)
         assert "Traceback" not in cluster.logs()
+
+
+def test_a_reason_reaches_the_leader_from_every_process(tmp_path):
+    with started(tmp_path, workers=2) as cluster:
+        office = Office(cluster.leader().address, cluster.token)
+        office.guard(requires_reason=True)
+        headers = {"X-Vault-Token": office.alice, "X-Conclave-Approval-Reason": "St%C3%B6rung"}
+
+        for node, method in product(cluster.nodes * 3, ("GET", "POST")):
+            url = f"{node.address}/v1/{office.secret}"
+            httpx.request(method, url, headers=headers, json={"data": {}}, trust_env=False)
+
+        assert [office.decide(each, "request").data["reason"] for each in office.inbox()] == ["Störung"] * 18
 
 
 def test_no_process_serves_a_secret_that_it_has_served_before_its_guard(tmp_path):

@@ -20,6 +20,7 @@ _OWNERSHIP: Final = Harmless(
 _BEHIND: Final = Harmless("An older leader does not notice that a primary's state has gone back, with or without it.")
 _SWITCHOVER: Final = Harmless("Without it, a promotion counts as unplanned, and ends the open approvals.")
 _STEPS: Final = Harmless("An older member ends lifetimes by the cluster's time alone, with or without it.")
+_REASON: Final = Harmless("An older leader drops it, but no policy can require a reason until all are upgraded.")
 
 CHANGES: Final[dict[str, Change]] = {
     "core.prepared.messages:RecordPair": Renamed("core.request.deferred_audit:RecordPair"),
@@ -56,7 +57,15 @@ CHANGES: Final[dict[str, Change]] = {
     "core.audit.chain.links:Checkpoint.epoch": Harmless("It is empty until the keyring has an epoch, which is gated."),
     "core.audit.chain.links:Checkpoint.is_final": Harmless("Without it, a run is judged like that of a killed node."),
     "core.policy.control_groups:ControlGroup.remarks": Harmless("They only become warnings for the policy's writer."),
-    "core.policy.control_groups:Factor.group_ids": Gated(Feature.CONTROL_GROUP_DEFAULTS, "system.routes.policies"),
+    "core.policy.control_groups:Factor.group_ids": Gated(Feature.CONTROL_GROUP_DEFAULTS, "core.policy.control_groups"),
+    "core.policy.control_groups:ControlGroup.requires_reason": Gated(
+        Feature.APPROVAL_REVIEWS, "core.policy.control_groups"
+    ),
+    "core.request.approvals.records:Approval.revision": Gated(
+        Feature.APPROVAL_REVIEWS, "core.request.approvals.holding"
+    ),
+    "core.request.approvals.records:Approval.reason": _REASON,
+    "sdk.messages:Request.approval_reason": _REASON,
     "core.routing.namespaces:NamespaceSeal.public_key": Harmless("If it is dropped, the next unsealing adds it."),
     "core.routing.namespaces:NamespaceSeal.term": Harmless("No full epoch starts while a member would drop it."),
     "core.routing.namespaces:NamespaceSeal.fingerprint": Gated(Feature.KEY_EPOCHS, "system.keys.namespaces"),

@@ -41,6 +41,7 @@ def test_only_the_members_of_a_group_that_is_named_by_its_id_approve(team):
     "write",
     [
         guard,
+        lambda team: team.guard(more="require_reason = true"),
         lambda team: guard(team, controlled='controlled_capabilities = ["sudo"]'),
         lambda team: guard(team, 'group_ids = ["a"]', 'controlled_capabilities = ["read"]'),
         lambda team: team.server.write(CONFIG, {"max_ttl": 60}),

@@ -1,6 +1,9 @@
 """Approvals: a request that a control group guards is stored instead of run, and runs once after its approval.
 
 * `holding`: stores a request, releases it, and uses up its approval
+* `review`: what one client may see of a request, and do with it
+* `changes`: the keys of a secret that a request changes
+* `history`: ended requests
 * `approvers`: who may approve a request, and whose approvals still count
 * `records`: the stored requests and their limits
 

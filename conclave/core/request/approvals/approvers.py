@@ -56,6 +56,10 @@ class Approvers:
     def has_approved(self, token: TokenRecord) -> bool:
         return bool(self._current([token.entity_id]) & self._approver_ids)
 
+    def has_denied(self, token: TokenRecord) -> bool:
+        denial = self._approval.denial
+        return denial is not None and bool(self._current([token.entity_id]) & self._current([denial.entity_id]))
+
     def _current(self, entity_ids: Iterable[str]) -> set[str]:
         """Return the ids that these entities have after all merges, without deleted ones."""
         return {entity.id for entity in map(self.identities.resolve_entity, entity_ids) if entity is not None}

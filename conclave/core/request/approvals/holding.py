@@ -14,10 +14,13 @@ from msgspec import msgpack, structs
 from conclave.core.context.request_context import RequestContext
 from conclave.core.policy.control_groups import ControlGroup
 from conclave.core.request import wrapping
+from conclave.core.request.approvals import history
 from conclave.core.request.approvals.approvers import Approvers
+from conclave.core.request.approvals.changes import OUTDATED, preview_of, revision_of
 from conclave.core.request.approvals.records import (
     BODY_BYTES_MAX,
     Approval,
+    Ending,
     HeldRequest,
     Requester,
     add_to_index,
@@ -30,8 +33,8 @@ from conclave.core.state.view import AREA_SETTINGS, AREA_TOKENS, StateView
 from conclave.core.tokens.store import USES_SPENT, TokenRecord, name_of
 from conclave.crypto.primitives import hash_text
 from conclave.formats.text import clean_value
-from conclave.sdk.engine import Operation, Request, Response
-from conclave.sdk.errors import NEEDS_APPROVAL, InvalidRequest, PermissionDenied, TooLarge
+from conclave.sdk.engine import Feature, Operation, Request, Response
+from conclave.sdk.errors import NEEDS_APPROVAL, NEEDS_REASON, InvalidRequest, PermissionDenied, TooLarge
 from conclave.sdk.fields.bodies import canonical_object
 from conclave.storage.barrier import keyring
 
@@ -39,12 +42,16 @@ _HELD: Final = f"{NEEDS_APPROVAL} and has not run yet; once it is approved, unwr
 _PURPOSE: Final = b"held request"
 
 
-def hold(view: StateView, request: Request, token: TokenRecord, operation: Operation, group: ControlGroup) -> Response:
-    """Store a request that the policies of `token` permit after an approval.
+def hold(ctx: RequestContext, operation: Operation, group: ControlGroup) -> Response:
+    """Store a request that the policies of its token permit after an approval.
 
     Raises:
-        RequestError: it exceeds a limit, or could never be shown or released.
+        RequestError: it lacks a required reason, exceeds a limit, or could never be shown or released.
     """
+    view, request, token = ctx.view, ctx.request, ctx.token_record
+    assert token is not None, "only policies have control groups"
+    if group.requires_reason and not request.approval_reason:
+        raise InvalidRequest(f"{NEEDS_APPROVAL}; {NEEDS_REASON}")
     if len(request.body) > BODY_BYTES_MAX:
         raise TooLarge(f"a request that needs an approval has at most {BODY_BYTES_MAX} bytes")
     if token.num_uses == USES_SPENT:
@@ -60,9 +67,21 @@ def hold(view: StateView, request: Request, token: TokenRecord, operation: Opera
     requester = Requester(
         token.namespace_id, token_hash(request), token.display_name, token.entity_id, token.creator_ids
     )
-    approval = Approval(operation.value, request.query, requester, group.factors, last_restore(view).time_ns)
+    is_tracked = ctx.supports(Feature.APPROVAL_REVIEWS)  # An older leader checks no revision, and records no end.
+    approval = Approval(
+        operation.value,
+        request.query,
+        requester,
+        group.factors,
+        last_restore(view).time_ns,
+        reason=request.approval_reason,
+        revision=revision_of(preview_of(ctx)) if is_tracked else None,
+    )
     held = HeldRequest(view, record, approval)
-    add_to_index(held, _counted_as(view, token) or requester.token_hash)
+    counted_as = _counted_as(view, token) or requester.token_hash
+    add_to_index(held, counted_as)
+    if is_tracked:
+        history.add(held, counted_as)
     held.put("approval", approval)
     held.put("body", request.body)
     held.put("request", keyring.wrap(_key(info.token), _PURPOSE, msgpack.encode(structs.replace(request, body=b""))))
@@ -135,17 +154,18 @@ def release(ctx: RequestContext, held: HeldRequest, text: str) -> Response:
         is_for_leader=True,
         is_from_proxy=False,  # so that no cache keeps the response
         approval=held.token.accessor,
+        approval_reason=held.approval.reason,
     )
     return Response()
 
 
-def use_approval(view: StateView, accessor: str, operation: Operation, current: ControlGroup | None) -> None:
+def use_approval(ctx: RequestContext, operation: Operation, current: ControlGroup | None) -> None:
     """Use up the approval of a released request, which must also satisfy the control group that guards it now.
 
     Raises:
-        RequestError: it is used already, not sufficient, or was given for another operation.
+        RequestError: it is used already, not sufficient, or was given for another operation or revision.
     """
-    held = _approved(view, accessor)
+    held = _approved(ctx.view, ctx.request.approval)
     if operation.value != held.approval.operation:
         raise PermissionDenied(
             f"permission denied: the request was approved as {held.approval.operation}, "
@@ -153,5 +173,10 @@ def use_approval(view: StateView, accessor: str, operation: Operation, current: 
         )
     if current is not None and not Approvers(held).satisfy(current.factors):
         raise PermissionDenied("permission denied: the request needs other approvals now; send it again")
+    if current is not None and current.requires_reason and not held.approval.reason:
+        raise PermissionDenied("permission denied: the request needs a reason now; send it again")
+    if held.approval.revision is not None and held.approval.revision != revision_of(preview_of(ctx)):
+        raise InvalidRequest(OUTDATED)
+    history.note(held, Ending.RAN)
     held.remove()
     held.emit("control-group/release")

@@ -11,6 +11,7 @@ The area `tokens` of the requester's namespace has the index `approval/<accessor
 """
 
 from collections.abc import Iterator
+from enum import StrEnum
 from typing import Final
 
 from msgspec import Struct
@@ -24,6 +25,7 @@ from conclave.core.state.view import AREA_TOKENS, StateView
 from conclave.core.tokens.cubbyholes import cubbyhole_of
 from conclave.core.tokens.ends import unless_ended
 from conclave.core.tokens.store import TokenRecord
+from conclave.formats.redaction import redacted
 from conclave.sdk.errors import TooManyRequests
 
 ROUTES: Final = "sys/control-group/"
@@ -51,7 +53,7 @@ class Decision(Struct, array_like=True, frozen=True):
 
     entity_id: str
     display_name: str
-    reason: str = ""
+    reason: str = ""  # or the comment of an approval
 
 
 class Approval(Struct, array_like=True, frozen=True):
@@ -64,6 +66,17 @@ class Approval(Struct, array_like=True, frozen=True):
     restored_ns: int  # the cluster's last restore before the request
     authorizations: tuple[Decision, ...] = ()
     denial: Decision | None = None
+    reason: str = ""  # the requester's
+    revision: str | None = None  # of the secret that it changes; see `changes.py`
+
+
+class Ending(StrEnum):
+    """How a request has ended."""
+
+    RAN = "ran"
+    DENIED = "denied"
+    WITHDRAWN = "withdrawn"
+    EXPIRED = "expired"  # or has ended with its requester's token, its mount, or a restore
 
 
 class HeldRequest(Struct, frozen=True):
@@ -72,6 +85,8 @@ class HeldRequest(Struct, frozen=True):
     view: StateView  # of the request's namespace
     token: TokenRecord  # the wrapping token; its path is the request's
     approval: Approval
+    ending: Ending | None = None  # only in the history, where it has no records
+    ended_ns: int = 0  # 0 if it has expired
 
     @property
     def home(self) -> StateView:
@@ -103,6 +118,7 @@ class HeldRequest(Struct, frozen=True):
             requester=approval.requester.display_name,
             entity_id=approval.requester.entity_id,
             groups=",".join(sorted({name for factor in approval.factors for name in factor.groups})),
+            reason=redacted(approval.reason),
             **metadata,
         )
 

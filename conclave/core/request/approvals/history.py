@@ -1,0 +1,99 @@
+"""The history of requests: who has asked for what, and what was decided. It has no body, query or result.
+
+A request can end without any step of its own, so its entry is written when it is held, and says "expired" until then.
+The entry lies in the request's namespace, under that namespace's key, and the index in the requester's. In the area `tokens`:
+
+    approval-history/<accessor>                          the `Entry`
+    approval-times/<expiry> <requester> <accessor>       nothing; the names alone decide what is dropped
+"""
+
+from collections import Counter
+from collections.abc import Iterator
+from typing import Final
+
+from msgspec import Struct, structs
+
+from conclave.core.request.approvals.records import Approval, Ending, HeldRequest, find_request
+from conclave.core.state.view import AREA_TOKENS, StateView
+from conclave.core.tokens.store import TokenRecord
+from conclave.crypto.primitives import hash_text
+from conclave.formats.durations import NANOSECONDS
+
+KEPT_DAYS: Final = 30
+"""After the end of a request's `ttl`. The audit log is the lasting record."""
+ENTRIES_MAX: Final = 1024
+"""By the tokens of one namespace; a listing reads them all."""
+DROPPED_AT_ONCE: Final = 64
+_KEPT_NS: Final = KEPT_DAYS * 86_400 * NANOSECONDS
+_ENTRIES: Final = "approval-history/"
+_INDEX: Final = "approval-times/"
+
+
+class Entry(Struct, array_like=True, frozen=True):
+    """The last state of a request. New fields go last, with defaults."""
+
+    token: TokenRecord
+    approval: Approval
+    ending: Ending = Ending.EXPIRED
+    ended_ns: int = 0
+
+
+def add(held: HeldRequest, requester: str) -> None:
+    """Record a new request. A full history drops the oldest entry of its busiest requester, so nobody displaces others."""
+    home, token = held.home, held.token
+    names = home.area(AREA_TOKENS).list(_INDEX)
+    if len(names) >= ENTRIES_MAX:
+        counts = Counter(name.split()[1] for name in names)
+        names.sort(key=lambda name: -counts[name.split()[1]])
+        _drop(home, next((name for name in names if find_request(home, _accessor_in(name)) is None), names[0]))
+    whose = hash_text(requester, "conclave-held")[:16]
+    home.area(AREA_TOKENS).put(f"{_INDEX}{token.expires_ns:020} {whose} {token.accessor}", b"")
+    held.view.area(AREA_TOKENS).put(_ENTRIES + token.accessor, Entry(token, structs.replace(held.approval, query={})))
+
+
+def note(held: HeldRequest, ending: Ending = Ending.EXPIRED) -> None:
+    """Record a decision, or the end of a request. The first end is final."""
+    area, name = held.view.area(AREA_TOKENS), _ENTRIES + held.token.accessor
+    entry = area.get(name, Entry)
+    if entry is not None and entry.ending is Ending.EXPIRED:
+        ended_ns = 0 if ending is Ending.EXPIRED else held.view.now_ns
+        area.put(name, Entry(held.token, structs.replace(held.approval, query={}), ending, ended_ns))
+
+
+def find_ended(view: StateView, accessor: str) -> HeldRequest | None:
+    """Return an ended request of any namespace; None if it is open or unknown, or its namespace is sealed."""
+    owner = view.view_of_id(accessor)
+    if owner is None or owner.is_sealed or not accessor.replace(".", "").isalnum():
+        return None
+    entry = owner.area(AREA_TOKENS).get(_ENTRIES + accessor, Entry)
+    if entry is None or (entry.ending is Ending.EXPIRED and find_request(view, accessor) is not None):
+        return None
+    return HeldRequest(owner, entry.token, entry.approval, entry.ending, entry.ended_ns)
+
+
+def accessors(view: StateView) -> Iterator[str]:
+    """Yield the accessors of the entries by the tokens of a namespace and of its ancestors; some may be open."""
+    for namespace_id in (*view.namespace.ancestors, view.namespace.id):
+        yield from map(_accessor_in, view.above(namespace_id).area(AREA_TOKENS).list(_INDEX))
+
+
+def overdue(home: StateView) -> list[str]:
+    """Return some of the entries whose time has passed; this works in a sealed namespace, too."""
+    oldest = home.area(AREA_TOKENS).list(_INDEX, limit=DROPPED_AT_ONCE)
+    return [name for name in oldest if int(name.split()[0]) + _KEPT_NS <= home.now_ns]
+
+
+def drop_overdue(namespace_id: str, root: StateView) -> None:
+    if (home := root.of(namespace_id)) is not None:
+        for name in overdue(home):
+            _drop(home, name)
+
+
+def _drop(home: StateView, name: str) -> None:
+    home.area(AREA_TOKENS).delete(_INDEX + name)
+    if (owner := home.view_of_id(_accessor_in(name))) is not None:
+        owner.area(AREA_TOKENS).delete(_ENTRIES + _accessor_in(name))
+
+
+def _accessor_in(name: str) -> str:
+    return name.split()[2]

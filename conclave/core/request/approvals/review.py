@@ -1,0 +1,239 @@
+"""What one client may see of a request, and do with it."""
+
+from collections.abc import Callable, Iterable, Iterator
+from functools import cached_property
+from typing import Any, Final, TypeAlias
+
+from msgspec import Raw, structs
+
+from conclave.core.context.equivalents import permits
+from conclave.core.context.permissions import acl_of
+from conclave.core.context.request_context import RequestContext
+from conclave.core.context.targets import target_at
+from conclave.core.identity.entities import Identities
+from conclave.core.policy.control_groups import APPROVALS_MAX, Factor
+from conclave.core.request.approvals.approvers import Approvers
+from conclave.core.request.approvals.changes import changed_keys, preview_of, revision_of
+from conclave.core.request.approvals.holding import token_hash
+from conclave.core.request.approvals.records import ROUTES, Decision, Ending, HeldRequest, find_request
+from conclave.core.request.namespace_routing import check_open
+from conclave.core.state.view import AREA_IDENTITY, StateView
+from conclave.core.tokens.store import TokenRecord
+from conclave.formats.text import clean_value
+from conclave.formats.timestamps import rfc3339
+from conclave.sdk.engine import Operation
+from conclave.sdk.engine.previews import Preview
+from conclave.sdk.errors import InvalidRequest, PermissionDenied, RequestError
+from conclave.sdk.fields.bodies import canonical_object
+from conclave.sdk.names import display_name
+
+DENIED: Final = "this request was denied"
+Find: TypeAlias = Callable[[StateView, str], HeldRequest | None]
+
+
+class Review:
+    """An open request as its client sees it; with `history.find_ended`, an ended one.
+
+    Raises:
+        RequestError: no open namespace at or below the client's has a request with this accessor.
+    """
+
+    def __init__(self, ctx: RequestContext, accessor: str, find: Find = find_request) -> None:
+        assert ctx.token_record is not None, "these operations are authenticated"
+        held = find(ctx.view, clean_value(accessor))
+        if held is None or not held.view.namespace.is_within(ctx.view.namespace.id):
+            raise InvalidRequest("invalid accessor" if accessor else "missing accessor")  # Clients match these words.
+        check_open(held.view)
+        self._ctx = ctx
+        self.held = held
+        self.token = ctx.token_record
+        self.approvers = Approvers(held)
+        self.is_member = self.approvers.is_member(self.token)
+        is_same_token = token_hash(ctx.request) == held.approval.requester.token_hash
+        self.is_own = is_same_token or self.approvers.is_requester(self.token)
+        self._entity = self.approvers.identities.resolve_entity(held.approval.requester.entity_id)
+        self._acl = acl_of(ctx.view, self.token)
+
+    def has(self, capability: str, route: str) -> bool:
+        """Tell whether the client has a capability on one of these routes."""
+        return self._acl.is_root or capability in self._acl.capabilities(ROUTES + route)
+
+    @cached_property
+    def is_approver(self) -> bool:
+        return self.is_member and self.has("update", "authorize")
+
+    @cached_property
+    def may_decide(self) -> bool:
+        return self.is_approver or self.has("sudo", "requests/")
+
+    @property
+    def is_listed(self) -> bool:
+        """Whether the client's lists have it. The history is only for the requester and the approvers."""
+        if self.held.ending is None:
+            return self.is_own or self.may_decide
+        return self.is_own or self.is_approver or self.approvers.has_denied(self.token)
+
+    @property
+    def can_approve(self) -> bool:
+        return self.held.ending is None and self.is_approver and self.obstacle() is None
+
+    def obstacle(self) -> RequestError | None:
+        """Return why the client cannot approve, whatever its groups are."""
+        if self.is_own or self.approvers.is_excluded(self.token):
+            return PermissionDenied("token owner cannot be approver: nobody can approve their own request")
+        if not self.token.entity_id:
+            return PermissionDenied(
+                "a token without an entity cannot approve; log in as a member of an approving group"
+            )
+        if self.held.approval.denial is not None:
+            return InvalidRequest(DENIED)
+        if self.approvers.has_approved(self.token):
+            return InvalidRequest("approver has already authorized")
+        if len(self.held.approval.authorizations) >= APPROVALS_MAX:
+            return InvalidRequest(f"a request has at most {APPROVALS_MAX} approvals")
+        return None
+
+    def summary(self) -> dict[str, Any]:
+        """Describe the request without its values."""
+        view, token, approval = self.held.view, self.held.token, self.held.approval
+        ending, denial = self.held.ending, approval.denial
+        is_approved = self.approvers.is_approved if ending is None else ending is Ending.RAN
+        return {
+            "accessor": token.accessor,
+            "approved": is_approved,
+            "status": ending.value if ending else "denied" if denial else "approved" if is_approved else "pending",
+            "namespace": view.namespace.path,
+            "request_path": token.path,
+            "request_operation": approval.operation,
+            "requester": approval.requester.display_name,
+            "requester_entity": self._entity.name if self._entity else "",  # A requester can choose the display name.
+            "requester_name": self._name_of(approval.requester.entity_id)
+            or f"{approval.requester.display_name} (no entity)",
+            "reason": approval.reason,
+            "creation_time": rfc3339(view.to_wall(token.created_ns)),
+            "expire_time": rfc3339(view.to_wall(token.expires_ns)),
+            "end_time": rfc3339(view.to_wall(self.held.ended_ns)) if self.held.ended_ns else None,
+            "factors": [
+                {
+                    "name": factor.name,
+                    "group_names": self._group_names(factor),
+                    "approvals": factor.approvals,
+                    "approved": self.approvers.count(factor),
+                }
+                for factor in approval.factors
+                if ending is None  # Today's groups say nothing about an earlier decision.
+            ],
+            "authorizations": [self._author(each) | {"comment": each.reason} for each in approval.authorizations],
+            "denial": denial and self._author(denial) | {"reason": denial.reason},
+            "is_own": self.is_own,
+            "can_approve": self.can_approve,
+            "can_deny": self.may_decide and not self.is_own and denial is None and ending is None,
+        }
+
+    def _author(self, decision: Decision) -> dict[str, str]:
+        name = self._name_of(decision.entity_id) or decision.display_name
+        return {"entity_id": decision.entity_id, "entity_name": decision.display_name, "name": name}
+
+    def _name_of(self, entity_id: str) -> str:
+        """Return what people call an entity; empty if there is none."""
+        identities, mounts = self.approvers.identities, self.held.home.router.auth_mounts
+        if (entity := identities.resolve_entity(entity_id)) is None:
+            return ""
+        aliases = (
+            {"name": each.name, "mount_path": mount.path, "mount_type": mount.type, "metadata": each.metadata}
+            for each in identities.aliases_of(entity)
+            if (mount := mounts.get(each.mount_accessor))
+        )
+        return display_name(entity.name, aliases)
+
+    def _group_names(self, factor: Factor) -> list[str]:
+        """Name the groups of a factor; an id stands for a group that does not exist."""
+        groups = {each: self.approvers.identities.groups.head(each) for each in factor.group_ids}
+        return [*factor.group_names, *(each if group is None else group.name for each, group in groups.items())]
+
+    @cached_property
+    def _sees_values(self) -> bool:
+        """True for approvers, root, and those of the requester's tokens that could send the request."""
+        held = self.held
+        granted = acl_of(held.view, self.token).capabilities(target_at(held.view, held.token.path))
+        return self._acl.is_root or (held.approval.operation in granted if self.is_own else self.is_approver)
+
+    def content(self) -> dict[str, Any]:
+        """Return the request's values, if the client may see them."""
+        held, query = self.held, self.held.approval.query
+        if not self._sees_values:
+            return {"request_data": None}
+        body = held.get("body")
+        if not body:
+            return {"request_data": query or None}
+        return {"request_data": Raw(canonical_object(body))} | ({"request_query": query} if query else {})
+
+    @property
+    def is_outdated(self) -> bool:
+        """Whether its secret has changed, so that it cannot run."""
+        return self.held.approval.revision != revision_of(self._preview)
+
+    def changes(self) -> dict[str, Any] | None:
+        """Return the keys that it changes, if the client may know them.
+
+        Only a client that may read the secret without an approval learns whether a value stays the same. Other approvers
+        get the names, but the requester does not, under any of their tokens.
+        """
+        if self._preview is None or self.is_outdated or not self._sees_values:
+            return None
+        may_read = permits(self._held_context, self._preview.read_path, Operation.READ)
+        if not may_read and (self.is_own or self.approvers.is_excluded(self.token)):
+            return None
+        return {**changed_keys(self._preview, compares_values=may_read), "values_compared": may_read}
+
+    @cached_property
+    def _preview(self) -> Preview | None:
+        return None if self.held.approval.revision is None else preview_of(self._held_context)
+
+    @cached_property
+    def _held_context(self) -> RequestContext:
+        """The context of the held request, with the client's token."""
+        ctx, held, operation = self._ctx, self.held, Operation(self.held.approval.operation)
+        request = structs.replace(
+            ctx.request,
+            operation=Operation.UPDATE if operation is Operation.CREATE else operation,
+            namespace=held.view.namespace.path,
+            path=held.token.path,
+            body=held.get("body"),
+            query=held.approval.query,
+        )
+        return RequestContext(ctx.plan, request, held.view, self.token, ctx.runtime)
+
+    def entity(self) -> dict[str, Any]:
+        """Describe the requester's entity with OpenBao's names; empty if there is none."""
+        identities, home, entity = self.approvers.identities, self.held.home, self._entity
+        if entity is None:
+            return {}
+        place = {"namespace_id": home.namespace.shown_id}
+        mounts = home.router.auth_mounts
+        aliases = [
+            {"ID": each.id, "name": each.name, "mount_accessor": each.mount_accessor, "mount_type": mount.type} | place
+            for each in identities.aliases_of(entity)
+            if (mount := mounts.get(each.mount_accessor))
+        ]
+        return {"ID": entity.id, "name": entity.name, "aliases": aliases} | place
+
+
+def reviews(ctx: RequestContext, accessors: Iterable[str], find: Find = find_request) -> Iterator[Review | None]:
+    """Yield a result for each accessor, so that the caller can pause; None if the client's lists do not have it."""
+    for accessor in accessors:
+        try:
+            review = Review(ctx, accessor, find)
+        except RequestError:  # It is not there, or its namespace is elsewhere or locked.
+            yield None
+        else:
+            yield review if review.is_listed else None
+
+
+def could_approve(view: StateView, token: TokenRecord) -> bool:
+    """Tell whether a token has the rule for approvers and any group. This reads no request."""
+    if not token.entity_id or {"root", "update"}.isdisjoint(acl_of(view, token).capabilities(f"{ROUTES}authorize")):
+        return False
+    identities = Identities(view.above(token.namespace_id).area(AREA_IDENTITY), view.random, view.now_ns)
+    entity = identities.resolve_entity(token.entity_id)
+    return entity is not None and bool(identities.direct_group_ids(entity.id))

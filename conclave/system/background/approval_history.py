@@ -1,0 +1,40 @@
+"""Drops old entries from the history of approvals, in every namespace."""
+
+import asyncio
+from contextlib import suppress
+from functools import partial
+from itertools import chain
+from typing import Final
+
+from conclave.cluster.errors import ClusterError
+from conclave.core.local_node import LocalNode
+from conclave.core.request.approvals import history
+from conclave.core.scope import Scope
+from conclave.core.state.view import StateView
+from conclave.sdk.cooperative import cooperatively
+from conclave.sdk.errors import RequestError
+
+PAUSE_SECONDS: Final = 3600
+NAMESPACES_AT_ONCE: Final = 32
+
+
+async def trim_approval_history(node: LocalNode, scope: Scope) -> None:
+    """Run until the scope ends."""
+    while True:
+        await asyncio.sleep(PAUSE_SECONDS)
+        with suppress(RequestError, ClusterError):  # during a restore, or under overload
+            await trim(node, scope)
+
+
+async def trim(node: LocalNode, scope: Scope) -> None:
+    """Visit each namespace once."""
+    root = _committed(node)
+    namespaces = chain([root.namespace], root.namespaces.descendants(root.namespace))
+    async for namespace in cooperatively(namespaces, NAMESPACES_AT_ONCE):
+        while (home := _committed(node).of(namespace.id)) is not None and history.overdue(home):
+            if not await node.commit(scope, partial(history.drop_overdue, namespace.id)):
+                return
+
+
+def _committed(node: LocalNode) -> StateView:
+    return node.view(node.serving_keys(), node.store.reading())

@@ -14,6 +14,7 @@ from conclave.client.errors import Rejected
 from tests.agent.stand import BAO, dev_server, upstream
 from tests.support.approvals import Office, guarded_rule
 from tests.support.harness import conclave
+from tests.support.programs import program
 
 pytestmark = pytest.mark.servers
 on_both = pytest.mark.parametrize("office", ["ours", "openbao"], indirect=True)
@@ -55,7 +56,7 @@ def meanwhile(monkeypatch):
 
 def filed(shell, *words):
     done = shell(*words, "-format=json")
-    assert done.code == 0
+    assert done.code == (0 if {"read", "get"} & set(words) else 2)
     assert "has not run yet" in done.err
     info = json.loads(done.out)["wrap_info"]
     return info["accessor"], info["token"]
@@ -209,6 +210,40 @@ def test_the_inbox_shows_requests_without_control_characters(shell, office):
 
     assert [line.split()[:2] for line in shell("approval", "list").out.splitlines()[2:]] == [[first, "denied"]]
     assert shell("approval", "read", first).out.replace("\n", "").isprintable()
+
+
+def test_a_request_shows_its_reason_and_keys_and_stays_in_the_history(shell, office):
+    accessor, token = filed(shell, "kv", "put", "-approval-reason=Störung: 100%25", f"{office.name}/db", "a, b=new")
+    shell.set(BAO_TOKEN=office.bob)
+
+    assert "Störung: 100%25" in shell("approval", "list").out
+    assert re.search(r'Adds +"a, b"\nRemoves +password', shell("approval", "read", accessor).out)
+    assert shell("approval", "list", "-history").out == "No ended requests.\n"
+    shell("approval", "approve", "-comment=go on", accessor)
+    shell("unwrap", token)
+    assert re.search(rf"{accessor} +ran +alice", shell("approval", "list", "-history").out)
+    assert re.search(r"ran.*bob: go on", shell("approval", "read", accessor).out, re.DOTALL)
+
+
+@pytest.mark.parametrize("office", ["openbao"], indirect=True)
+def test_openbao_approves_without_the_comment_and_has_no_history(shell, office):
+    accessor, _ = filed(shell, "read", "-approval-reason=why", office.secret)
+    shell.set(BAO_TOKEN=office.bob)
+
+    done = shell("approval", "approve", "-comment=fine", accessor)
+
+    assert (done.code, done.err) == (0, "This server stores no comments.\n")
+    shell.set(BAO_TOKEN="root")
+    assert "does not support this command" in shell("approval", "list", "-history").err
+
+
+@pytest.mark.programs("vault")
+def test_a_vault_without_control_groups_is_named_as_the_cause(shell, tmp_path):
+    with dev_server([program("vault")], tmp_path) as vault:
+        shell.set(BAO_ADDR=vault.address, BAO_TOKEN="root")
+        for line in ("list", "read x", "approve x", "deny x", "withdraw x"):
+            done = shell("approval", *line.split())
+            assert (done.code, "does not support this command" in done.err) == (2, True), done.err
 
 
 def test_the_tools_for_policies_know_control_groups(shell, office, tmp_path):

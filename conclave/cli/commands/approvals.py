@@ -1,51 +1,76 @@
 """Requests that need approvals: list, read, approve, deny, withdraw."""
 
+from contextlib import suppress
 from typing import Any, Final
 
 from conclave.cli import table
 from conclave.cli.command import FORMAT, Call, command, doing
-from conclave.cli.flags import Flag
+from conclave.cli.flags import Flag, Kind
 from conclave.cli.output import show_document, show_rows
 from conclave.client.approvals import ROUTES
-from conclave.client.errors import EXIT_OK, Missing, ServerError
+from conclave.client.errors import EXIT_OK, Missing, Rejected, ServerError
 from conclave.formats.documents import compact_json
 from conclave.formats.text import clean_value, printable
 
-_COLUMNS: Final = ("Accessor", "Status", "Requester", "Entity", "Operation", "Path", "Expires")
+_COLUMNS: Final = ("Accessor", "Status", "Requester", "Entity", "Operation", "Path", "Expires", "Request reason")
+_HISTORY_COLUMNS: Final = (
+    "Accessor",
+    "Status",
+    "Person",
+    "Operation",
+    "Path",
+    "Requested",
+    "Approved by",
+    "Denied by",
+    "Request reason",
+)
+_OF_OPENBAO: Final = ("request", "authorize")
+_NO_ROUTE: Final = ("unsupported path", "unsupported operation", "enterprise-only", "no handler for route")
 
 
-@command("approval list [options]", FORMAT)
+@command(
+    "approval list [options]",
+    FORMAT,
+    Flag("history", "List the requests that have run, were denied or withdrawn, or have expired.", Kind.BOOLEAN),
+)
 def list_requests(call: Call) -> int:
     """List the requests that you can approve, and your own."""
+    is_history = call.flags.boolean("history")
     with doing("Error listing requests"):
         try:
-            found = call.client.replaced(wrap_ttl="").fetch("GET", ROUTES + "requests", params={"list": "true"})["data"]
+            found = _fetch(call, "history" if is_history else "requests")["data"]
             requests = [found["key_info"][accessor] for accessor in found["keys"]]
         except Missing as error:
             if error.messages:
                 raise
             requests = []
     if not show_document(call, requests):
-        rows = [[facts[name] for name in _COLUMNS] for facts in map(_facts, requests)]
-        call.out(table.table(_COLUMNS, rows) if rows else "No open requests.")
+        columns, nothing = (_HISTORY_COLUMNS, "No ended requests.") if is_history else (_COLUMNS, "No open requests.")
+        rows = [[facts[name] for name in columns] for facts in map(_facts, requests)]
+        call.out(table.table(columns, rows) if rows else nothing)
     return EXIT_OK
 
 
 @command("approval read [options] ACCESSOR", FORMAT, arguments=(1, 1))
 def read(call: Call) -> int:
-    """Show a request with its data, which may be secret, and its approvals."""
-    found = _send(call, "request", "reading")["data"]
+    """Show a request: its reason, the keys that it changes, its data, which may be secret, and the decisions."""
+    with doing("Error reading the request"):
+        found = _open_or_ended(call, {"accessor": clean_value(call.argument(0))})["data"]
+    if found.get("is_outdated"):
+        call.warn("The secret has changed since this request was sent, so it cannot run. It must be sent again.")
     if show_document(call, found):
         return EXIT_OK
     return show_rows(call, [[name, text] for name, text in _facts(found).items() if text])
 
 
-@command("approval approve [options] ACCESSOR", arguments=(1, 1))
+@command("approval approve [options] ACCESSOR", Flag("comment", "Shown to the requester."), arguments=(1, 1))
 def approve(call: Call) -> int:
     """Approve somebody else's request; `approval read` shows what it does."""
-    response = _send(call, "authorize", "approving")
-    if response.get("warnings"):
-        raise ServerError(f"Error approving the request: {'; '.join(response['warnings'])}")
+    response = _send(call, "authorize", "approving", comment=call.flags.text("comment"))
+    for warning in response.get("warnings") or ():
+        if "unrecognized parameters" not in warning:
+            raise ServerError(f"Error approving the request: {warning}")
+        call.warn("This server stores no comments.")
     is_approved = response["data"]["approved"]
     call.out("Success! The request is approved." if is_approved else "The request needs further approvals.")
     return EXIT_OK
@@ -68,30 +93,73 @@ def withdraw(call: Call) -> int:
 
 
 def _send(call: Call, route: str, verb: str, **fields: str) -> dict[str, Any]:
-    body = {"accessor": clean_value(call.argument(0)), **fields}
+    body = {"accessor": clean_value(call.argument(0)), **{name: text for name, text in fields.items() if text}}
     with doing(f"Error {verb} the request"):
-        return call.client.replaced(wrap_ttl="").fetch("PUT", ROUTES + route, body)
+        return _fetch(call, route, body)
+
+
+def _open_or_ended(call: Call, which: dict[str, str]) -> dict[str, Any]:
+    try:
+        return _fetch(call, "request", which)
+    except Rejected as error:
+        if "invalid accessor" in error.cause:
+            with suppress(Rejected):  # Other servers have no history.
+                return _fetch(call, "history", which)
+        raise
+
+
+def _fetch(call: Call, route: str, body: dict[str, str] | None = None) -> dict[str, Any]:
+    """Send a body to a route, or else list it."""
+    client, path = call.client.replaced(wrap_ttl=""), ROUTES + route
+    try:
+        return client.fetch("PUT", path, body) if body else client.fetch("GET", path, params={"list": "true"})
+    except Rejected as error:
+        if any(words in error.cause for words in _NO_ROUTE):
+            needed = (
+                "Conclave, OpenBao with control groups, or Vault Enterprise"
+                if route in _OF_OPENBAO
+                else "a current version of Conclave"
+            )
+            error.args = (f"{error}\nThis server does not support this command. It needs {needed}.",)
+        raise
 
 
 def _facts(found: dict[str, Any]) -> dict[str, str]:
     """Describe a request; OpenBao has fewer fields. The requester's text must not control the approver's terminal."""
-    denial = found.get("denial")
+    denial, changes, approvals = found.get("denial"), found.get("changes") or {}, found.get("authorizations") or ()
+    changed = "Changes" if changes.get("values_compared") else "Overwrites"
     facts = {
         "Accessor": found.get("accessor"),
         "Status": found.get("status", "approved" if found["approved"] else "pending"),
         "Requester": "you" if found.get("is_own") else found.get("requester"),
         "Entity": found.get("requester_entity") or (found.get("request_entity") or {}).get("name"),
-        "Operation": found["request_operation"],
+        "Person": found.get("requester_name"),
+        "Operation": found.get("request_operation"),
         "Path": found.get("namespace", "") + found["request_path"],
+        "Request reason": found.get("reason"),
+        "Adds": _names(changes.get("added")),
+        changed: _names(changes.get("changed")),
+        "Removes": _names(changes.get("removed")),
         "Query": found.get("request_query") and compact_json(found["request_query"]),
         "Data": found.get("request_data") and compact_json(found["request_data"]),
-        "Expires": found.get("expire_time") and found["expire_time"][:19] + "Z",
+        "Requested": _time(found.get("creation_time")),
+        "Expires": "" if found.get("end_time") else _time(found.get("expire_time")),
+        "Ended": _time(found.get("end_time")),
         "Approvals": "; ".join(
             f"{each['approved']} of {each['approvals']} from {' or '.join(each['group_names'])}"
             for each in found.get("factors", ())
         ),
-        "Approved by": ", ".join(each["entity_name"] for each in found.get("authorizations") or ()),
+        "Approved by": ", ".join(each["entity_name"] for each in approvals),
+        "Comments": "; ".join(f"{each['entity_name']}: {each['comment']}" for each in approvals if each.get("comment")),
         "Denied by": denial and denial["entity_name"],
         "Reason": denial and denial["reason"],
     }
     return {name: printable(text or "") for name, text in facts.items()}
+
+
+def _names(keys: list[str] | None) -> str:
+    return ", ".join(key if key.isidentifier() else compact_json(key) for key in keys or ())
+
+
+def _time(text: str | None) -> str:
+    return f"{text[:19]}Z" if text else ""

@@ -6,7 +6,7 @@ audit, quotas, namespaces and forwarding apply, and a page sees the JSON that an
 
 import asyncio
 import time
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from decimal import Decimal, InvalidOperation
 from typing import Annotated, Any, Final, NamedTuple, Self
 from urllib.parse import quote, urlencode
@@ -20,6 +20,7 @@ from conclave.api.protocol import envelope, translate
 from conclave.sdk.engine import Download, Request, Response
 from conclave.sdk.errors import (
     NEEDS_APPROVAL,
+    NEEDS_REASON,
     InvalidReference,
     InvalidRequest,
     NotFound,
@@ -95,13 +96,22 @@ class ApiCall(Struct, frozen=True):
     wrap_ttl_seconds: Annotated[int, Meta(ge=0, le=1 << 32)]
 
 
+class Offer(NamedTuple):
+    """What a person can do about a guarded call: file it, or open the request that this browser has filed."""
+
+    encrypted_call: str = ""
+    address: str = ""
+    is_approved: bool = False
+
+
 class Guarded(Denied):
     """A call that needs an approval. None was requested; a page that does not handle this offers that."""
 
-    def __init__(self, operation: str, call: ApiCall, *, is_preparation: bool) -> None:
+    def __init__(self, operation: str, call: ApiCall, *, needs_reason: bool) -> None:
         super().__init__(operation, call.path, call.namespace)
         self.call = call
-        self.is_preparation = is_preparation  # in an action, its result is not what the person has asked for
+        self.needs_reason = needs_reason
+        self.offer: Offer | None = None
 
 
 class Listing(NamedTuple):
@@ -148,6 +158,7 @@ class ApiClient:
         self._snapshot_id = ""
         self._is_masked = False
         self.withheld: dict[str, Guarded] = {}  # the page's guarded reads by their paths; the layout names them
+        self.find_offer: Callable[[ApiCall], Awaitable[Offer]] | None = None  # for each of those
 
     def masked(self) -> "ApiClient":
         """Return a client for reads whose values the page does not show. Reports do not count them as uses."""
@@ -167,7 +178,7 @@ class ApiClient:
         client = ApiClient(
             self._listener, self._caller, token, self.namespace if namespace is None else namespace, home
         )
-        client.withheld = self.withheld
+        client.withheld, client.find_offer = self.withheld, self.find_offer
         return client
 
     async def read(self, path: str, **query: str | int) -> dict[str, Any]:
@@ -243,20 +254,22 @@ class ApiClient:
         encoded = None if body is None else encode_json(body)
         return await self.send(ApiCall(self.namespace, method, path, query or {}, encoded, wrap_ttl_seconds))
 
-    async def send(self, call: ApiCall, *, may_be_held: bool = False) -> Reply:
+    async def send(self, call: ApiCall, *, may_be_held: bool = False, reason: str = "") -> Reply:
         """Like `call`. With `may_be_held`, a guarded call is stored for approval, and the reply has its wrapping token."""
         request = self._request(call.method, call.path, call.query, call.wrap_ttl_seconds)
         request.is_approval_unwanted = not may_be_held
+        request.approval_reason = translate.checked_reason(reason)
         self._add_body(request, call.body)
         try:
             return await self._send(request, call.path)
         except PermissionDenied as error:
-            if not "".join(error.messages).endswith(NEEDS_APPROVAL):
+            if not (message := "".join(error.messages)).endswith(NEEDS_APPROVAL):
                 raise
         if call.method == "LIST":  # An approval is for one response, so that must have all names.
             call = msgspec.structs.replace(call, query={})
-        guarded = Guarded(request.operation.value, call, is_preparation=self._is_masked or call.method == "LIST")
+        guarded = Guarded(request.operation.value, call, needs_reason=NEEDS_REASON in message)
         if call.method in ("GET", "LIST"):
+            guarded.offer = await self.find_offer(call) if self.find_offer else None
             self.withheld[call.path] = guarded
         raise guarded
 

@@ -59,6 +59,7 @@ class PageContext:
         subject: the mount that the page is about.
         tabs: those of the subject that the token may open.
         changes_address: the stream of the page's events; empty if it does not follow any.
+        is_polled: whether the open page is fetched again from time to time.
     """
 
     def __init__(self, listener: ListenerContext, request: HttpRequest) -> None:
@@ -81,6 +82,7 @@ class PageContext:
         self.subject: Mount | None = None
         self.tabs: list[Tab] = []
         self.changes_address = ""
+        self.is_polled = False
         self._may_subscribe = False
 
     def _browser_origin(self, *, has_tls: bool) -> str:
@@ -115,13 +117,19 @@ class PageContext:
         )
         self._may_subscribe = bool(navigation.events_route(permissions))
         self.tabs = [tab for tab in tabs if tab.is_allowed(permissions)]
-        self.sidebar = navigation.sidebar(self.mounts.first, permissions, is_in_root=not self.namespace)
+        self.sidebar = navigation.sidebar(
+            self.mounts.first, permissions, is_in_root=not self.namespace, approvals=self.mounts.approvals or 0
+        )
 
     def follow(self, *patterns: str) -> None:
         """Have the open page updated after the events of some paths. The result of an action is never replaced."""
         if self._may_subscribe and not self.is_post:
             query = urlencode([("path", each) for each in (*patterns, *navigation.MOUNT_EVENTS)])
             self.changes_address = self.url(navigation.CHANGES_PATH) + ("&" if self.namespace else "?") + query
+
+    def poll(self) -> None:
+        """Have the open page updated without events, which few requesters and approvers may subscribe to."""
+        self.is_polled = not self.is_post
 
     def note_dependent(self, name: str, *, exists: bool = True) -> None:
         """Have the sign-out ask first, because it would revoke these credentials."""

@@ -75,7 +75,11 @@ class Cookies:
 
     def get(self, name: str, as_type: type[S]) -> S | None:
         """Return a record; None if it is missing, expired, changed, from another cluster, or has an ended key."""
-        epoch, _, text = self.get_text(name + self._suffix).rpartition(".")
+        return self.decrypt(name, self.get_text(name + self._suffix), as_type)
+
+    def decrypt(self, name: str, encrypted: str, as_type: type[S]) -> S | None:
+        """Return a record from `encrypt`, or None like `get`."""
+        epoch, _, text = encrypted.rpartition(".")
         key = keys.by_epoch.get(epoch) if text and (keys := self.keys) else None
         if key is None:
             return None
@@ -93,14 +97,20 @@ class Cookies:
         Raises:
             TooLarge: it does not fit into a cookie.
         """
+        text = self.encrypt(name, record, seconds_max)
+        if len(text) > VALUE_CHARACTERS_MAX:
+            raise TooLarge(f"the {name} is too large for a cookie of {VALUE_CHARACTERS_MAX} characters")
+        if text:
+            self.set_text(name + self._suffix, text)
+
+    def encrypt(self, name: str, record: Struct, seconds_max: float) -> str:
+        """Return a record as text for a cookie or a hidden field; empty on a sealed node."""
         if (keys := self.keys) is None:
-            return
+            return ""
         nonce, plaintext = os.urandom(_NONCE_BYTES), msgspec.msgpack.encode((time.time() + seconds_max, record))
         data = nonce + AESGCM(keys.newest).encrypt(nonce, plaintext, name.encode())
         text = base64.urlsafe_b64encode(data).rstrip(b"=").decode()
-        if len(text) > VALUE_CHARACTERS_MAX:
-            raise TooLarge(f"the {name} is too large for a cookie of {VALUE_CHARACTERS_MAX} characters")
-        self.set_text(name + self._suffix, f"{keys.epoch}.{text}" if keys.epoch else text)
+        return f"{keys.epoch}.{text}" if keys.epoch else text
 
     def delete(self, name: str) -> None:
         """Remove a record. A sealed node does not know its fingerprint, and removes the records of all clusters."""

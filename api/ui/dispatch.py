@@ -2,6 +2,7 @@
 
 import logging
 from contextlib import suppress
+from functools import partial
 from typing import Final
 
 from starlette.requests import ClientDisconnect
@@ -10,7 +11,7 @@ from starlette.responses import RedirectResponse, Response
 
 from conclave.api.listener_context import ListenerContext
 from conclave.api.protocol import envelope, translate
-from conclave.api.ui import assets, csrf, pages, routing, session, submission
+from conclave.api.ui import assets, csrf, held_requests, pages, routing, session, submission
 from conclave.api.ui.addresses import LOGIN_PATH, ROOT, VAULT_PREFIX, address_of
 from conclave.api.ui.context import PageContext
 from conclave.api.ui.failures import NoMount, SignedOut, failure_page
@@ -72,6 +73,7 @@ async def _catch_up(ctx: PageContext) -> None:
 
 
 async def _page_or_failure(ctx: PageContext) -> Response:
+    ctx.api.find_offer = partial(held_requests.offer_for, ctx)
     try:
         return await _page(ctx)
     except Redirected as unclean:
@@ -83,6 +85,8 @@ async def _page_or_failure(ctx: PageContext) -> Response:
     except Exception:  # our own fault: the traceback belongs in the log, not on the page
         log.exception("a page failed")
         return await failure_page(ctx, InternalError("this page has a fault; the server's log has the details"))
+    finally:
+        ctx.api.find_offer = None  # It refers to the context: leave no cycle.
 
 
 async def _page(ctx: PageContext) -> Response:

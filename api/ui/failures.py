@@ -9,7 +9,7 @@ from conclave.api.ui import csrf, session
 from conclave.api.ui.addresses import LOGIN_PATH, UNSEAL_PATH
 from conclave.api.ui.client import Denied, Guarded
 from conclave.api.ui.context import PageContext
-from conclave.api.ui.held_requests import file_request
+from conclave.api.ui.held_requests import offer_for
 from conclave.core.request.namespace_routing import NAMESPACE_LOCKED
 from conclave.core.state.namespace_view import NAMESPACE_SEALED
 from conclave.core.state.role import PATH_DISABLED
@@ -84,19 +84,15 @@ def _render(ctx: PageContext, status: int, title: str, **values: Any) -> Respons
 
 
 async def _approval_page(ctx: PageContext, guarded: Guarded) -> Response:
-    """Offer to request an approval. An action requests it at once, because no page may hold the secrets of its body."""
+    """Offer to request an approval, or lead to the open request."""
     ctx.api.withheld.clear()
     try:
-        address = await file_request(ctx, guarded.call) if ctx.is_post and not guarded.is_preparation else ""
+        guarded.offer = guarded.offer or await offer_for(ctx, guarded.call)
     except RequestError as error:
         return await failure_page(ctx, error)
-    if not isinstance(address, str):
-        changed = Unavailable(
-            f"the policy has just changed, so the request for {guarded.path} has run without approval"
-        )
-        return _render(ctx, 409, "The action was interrupted", error=changed)
-    status = 403 if ctx.is_post else 200
-    return ctx.render("approvals/needed.html", status=status, guarded=guarded, address=address, current_tab="")
+    response = ctx.render("approvals/needed.html", status=403 if ctx.is_post else 200, guarded=guarded, current_tab="")
+    response.headers["x-approval-needed"] = "true"  # see static/approvals.js
+    return response
 
 
 async def _denial_page(ctx: PageContext, denied: Denied) -> Response:

@@ -63,13 +63,15 @@ class Mounts:
 
     def __init__(self, api: ApiClient) -> None:
         self.first: list[Mount] = []  # of each table
+        self.approvals: int | None = None  # the requests that wait for the token; None if it is no approver's
         self._api = api
         self._known: list[Mount] = []
         self._are_all_known = True
 
     async def load(self) -> None:
-        """Fetch the first mounts."""
-        tables = await self._api.read(_VISIBLE, limit=FIRST_MOUNTS)
+        """Fetch the first mounts, and the count for the menu."""
+        tables = await self._api.read(_VISIBLE, limit=FIRST_MOUNTS, approvals="true")
+        self.approvals = tables.get("approvals")
         self.first = mounts_of(tables)
         self._known = list(self.first)
         self._are_all_known = len(tables["auth"]) < FIRST_MOUNTS and len(tables["secret"]) < FIRST_MOUNTS

@@ -5,6 +5,7 @@ from typing import Final, NamedTuple
 
 from conclave.api.ui.client import Permissions
 from conclave.api.ui.mounts import Mount
+from conclave.system.routes.mount_lists import APPROVALS_COUNTED_MAX
 
 MOUNTS_SHOWN_MAX: Final = 10
 """The start page lists all."""
@@ -34,9 +35,20 @@ class Entry(NamedTuple):
     needs: tuple[tuple[str, str], ...] = ()
     covers: tuple[str, ...] = ()  # other paths below which it is the current entry
     is_only_in_root: bool = False  # namespaces do not have it
+    badge: str = ""
 
 
+APPROVALS: Final = Entry("Approvals", "check", "sys/control-group/requests/")
 SECTIONS: Final = {
+    "Tasks": (
+        APPROVALS,
+        Entry(
+            "Guided setups",
+            "plus",
+            "sys/guides",
+            tuple((path, "update") for path in ("identity/group", "sys/auth/oidc", "sys/mounts/pki", NEW_ARCHIVE)),
+        ),
+    ),
     "Access": (
         Entry("Policies", "shield", "sys/policies/acl/", (("sys/policies/acl/", "list"),), ("sys/policies/",)),
         Entry("Auth methods", "door", "sys/auth", (("sys/auth", "read"),), ("auth/",)),
@@ -74,14 +86,7 @@ SECTIONS: Final = {
         Entry("Cluster", "cluster", "sys/cluster", is_only_in_root=True),
         Entry("Recovery", "history", RECOVERY_PATH, ((LOADED_SNAPSHOTS, "list"),), is_only_in_root=True),
         Entry("Namespaces", "layers", "sys/namespaces/", (("sys/namespaces/", "list"),)),
-        Entry("Approvals", "check", "sys/control-group/requests/"),
         Entry("Report", "file", "sys/reports/findings", covers=("sys/reports/",)),
-        Entry(
-            "Guided setups",
-            "plus",
-            "sys/guides",
-            tuple((path, "update") for path in ("identity/group", "sys/auth/oidc", "sys/mounts/pki", NEW_ARCHIVE)),
-        ),
         Entry("Tools", "tool", "sys/tools", covers=("sys/wrapping/",)),
         Entry("Settings", "sliders", "sys/", (("sys/mounts", "read"),)),
     ),
@@ -114,14 +119,20 @@ def icon_of(mount: Mount) -> str:
     return "door" if mount.is_auth else _ICONS.get(mount.kind, "box")
 
 
-def sidebar(mounts: Sequence[Mount], permissions: Permissions, *, is_in_root: bool) -> dict[str, list[Entry]]:
-    """Return the entries of each section that has any."""
+def sidebar(
+    mounts: Sequence[Mount], permissions: Permissions, *, is_in_root: bool, approvals: int = 0
+) -> dict[str, list[Entry]]:
+    """Return the entries of each section that has any. `approvals` requests wait for the person."""
+    badge = f"{approvals}+" if approvals >= APPROVALS_COUNTED_MAX else str(approvals or "")
     shown = secrets_engines(mounts)[:MOUNTS_SHOWN_MAX]
     start = Entry("All engines", "grid", "", covers=("sys/mounts/", "sys/search/"))
-    sections = {"Secrets": [start, *(Entry(m.path, icon_of(m), m.path, covers=(m.tuning_path,)) for m in shown)]}
+    sections = {
+        "Tasks": [],
+        "Secrets": [start, *(Entry(m.path, icon_of(m), m.path, covers=(m.tuning_path,)) for m in shown)],
+    }
     for title, entries in SECTIONS.items():
         sections[title] = [
-            entry
+            entry._replace(badge=badge) if entry is APPROVALS else entry
             for entry in entries
             if (is_in_root or not entry.is_only_in_root)
             and (not entry.needs or any(permissions.allows(*need) for need in entry.needs))

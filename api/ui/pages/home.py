@@ -1,17 +1,21 @@
-"""The start page: the secrets that the person has opened last, and the secrets engines that the token sees."""
+"""The start page: open requests for approval, first steps on a new server, recent secrets, and the secrets engines."""
 
-from typing import Final, NamedTuple
+from contextlib import suppress
+from typing import Any, Final, NamedTuple
 
 import msgspec
 from msgspec import Struct
 from starlette.responses import Response
 
-from conclave.api.ui import navigation
-from conclave.api.ui.client import PAGE_NAMES
+from conclave.api.ui import held_requests, navigation
+from conclave.api.ui.client import PAGE_NAMES, Permissions
 from conclave.api.ui.context import PageContext
 from conclave.api.ui.routing import page
+from conclave.formats.text import printable
 from conclave.sdk.errors import RequestError
 
+REQUESTS_MAX: Final = 5
+"""Of each kind; the inbox has all."""
 RECENT_MAX: Final = 6
 RECENT_BYTES_MAX: Final = 700
 """All cookies of a response must fit into a proxy's buffer, which is often 4 KiB."""
@@ -32,12 +36,28 @@ class Row(NamedTuple):
     changed: str  # empty if the token may not know
 
 
+class Step(NamedTuple):
+    label: str
+    icon: str
+    path: str
+    view: str
+    written_path: str  # the token needs `update` there
+
+
+_ENGINE: Final = Step("Create a place for secrets", "key", "sys/mounts", "new", "sys/mounts/new")
+_LOGIN: Final = Step("Let people and applications log in", "door", "sys/auth", "new", "sys/auth/new")
+_TEAM: Final = Step("Give a team its own folder", "people", "sys/guides/team", "", "identity/group")
+_BACKUPS: Final = Step("Back up this server", "history", navigation.BACKUPS_PATH, "", navigation.NEW_ARCHIVE)
+
+
 @page("")
 async def home(ctx: PageContext) -> Response:
     ctx.follow()
     fetched = await ctx.mounts.page("secret", ctx.query.get("after", ""), PAGE_NAMES + 1 + len(navigation.HIDDEN_KINDS))
     mounts = navigation.secrets_engines(fetched)
-    permissions = await ctx.api.permissions(["sys/mounts", "sys/mounts/new"])
+    permissions = await ctx.api.permissions(
+        ["sys/mounts", *(step.written_path for step in (_ENGINE, _LOGIN, _TEAM, _BACKUPS))]
+    )
     can_list, can_enable = permissions.allows("sys/mounts", "read"), permissions.allows("sys/mounts/new", "update")
     return ctx.render(
         "home.html",
@@ -46,7 +66,36 @@ async def home(ctx: PageContext) -> Response:
         recent=[] if ctx.query.get("after") else await _rows(ctx),
         can_list=can_list,
         can_enable=can_enable,
+        requests=await _requests(ctx),
+        requests_max=REQUESTS_MAX,
+        printable=printable,
+        steps=_first_steps(ctx, permissions) if can_enable and permissions.is_known else [],
     )
+
+
+async def _requests(ctx: PageContext) -> list[dict[str, Any]]:
+    """Return the requests that wait for the person, and their own. Most people have none, and need no call."""
+    found: list[dict[str, Any]] = []
+    if ctx.mounts.approvals or held_requests.has_filed(ctx):
+        with suppress(RequestError):  # The page works without them.
+            found = await held_requests.open_requests(ctx)
+    shown = [each for each in found if each["is_own"] or (each["can_approve"] and not each["approved"])]
+    if shown or ctx.mounts.approvals is not None:
+        ctx.poll()
+    return shown
+
+
+def _first_steps(ctx: PageContext, permissions: Permissions) -> list[Step]:
+    """Return what the token can set up, while the namespace lacks a secrets engine or an auth method."""
+    has_engine = any(mount.kind != "cubbyhole" for mount in navigation.secrets_engines(ctx.mounts.first))
+    has_login = any(mount.is_auth and mount.path != "auth/token/" for mount in ctx.mounts.first)
+    is_due = {
+        _ENGINE: not has_engine,
+        _LOGIN: not has_login and permissions.allows_with_sudo(_LOGIN.written_path, "update"),
+        _TEAM: has_engine and permissions.allows(_TEAM.written_path, "update"),
+        _BACKUPS: not ctx.namespace and permissions.allows_with_sudo(_BACKUPS.written_path, "update"),
+    }
+    return [step for step in is_due if is_due[step]] if is_due[_ENGINE] or is_due[_LOGIN] else []
 
 
 def note_recent(ctx: PageContext, *, exists: bool = True) -> None:

@@ -16,9 +16,11 @@ function onContent(handler) {
 }
 
 /** Send a form in the background. Rejects if the node is unreachable. */
-function post(form, submitter = null) {
+async function post(form, submitter = null) {
   const body = new URLSearchParams(new FormData(form, submitter));
-  return fetch(form.getAttribute("action"), { method: "POST", body, headers: { "X-Requested-With": "fetch" } });
+  const response = await fetch(form.getAttribute("action"), { method: "POST", body, headers: { "X-Requested-With": "fetch" } });
+  if (response.headers.has("X-Approval-Needed")) await offerApproval(form, response.clone());
+  return response;
 }
 
 async function documentOf(response) {

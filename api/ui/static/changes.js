@@ -1,22 +1,37 @@
 // Keeps a page with `data-changes` current: after an event from that stream, it fetches the page and applies the differences.
 // A hidden tab follows nothing; visible ones share a stream (streams.js). Each new stream begins with a refresh.
+// A page with `data-polled` is also fetched without events, ever more rarely, because each fetch leaves audit records.
 {
   const START_MILLISECONDS = 750; // a page that is left at once needs no stream
   const PAUSE_MILLISECONDS = 1000; // between refreshes; it grows while the changes go on
   const PAUSE_MILLISECONDS_MAX = 5000;
+  const POLL_MILLISECONDS = 3000;
+  const POLL_MILLISECONDS_MAX = 30_000;
   const RETRY_MILLISECONDS_MAX = 60_000;
   const RESPONSE_MILLISECONDS_MAX = 10_000;
   const ANNOUNCEMENT_PAUSE_MILLISECONDS = 10_000;
   const IN_USE = "#main form.value:not(.masked), #main form.editor, #main dialog[open], #main :popover-open, #main [aria-busy], #session-ended";
-  let unfollow, connectTimer, refreshTimer;
+  let unfollow, connectTimer, refreshTimer, pollTimer;
   let [failures, announcedAt, isDue, hasEvent] = [0, -Infinity, false, false];
 
-  const main = () => document.querySelector("main[data-changes]");
+  const main = () => document.querySelector("main[data-address]");
 
   onContent(() => connectIn(START_MILLISECONDS));
   document.addEventListener("visibilitychange", () => connectIn(0));
   window.addEventListener("pageshow", (event) => event.persisted && connectIn(0));
   window.addEventListener("pagehide", disconnect);
+  onContent(() => pollIn(POLL_MILLISECONDS));
+  document.addEventListener("visibilitychange", () => pollIn(0));
+  window.addEventListener("focus", () => pollIn(START_MILLISECONDS));
+
+  function pollIn(milliseconds) {
+    clearTimeout(pollTimer);
+    pollTimer = setTimeout(() => {
+      if (document.hidden || !main()?.hasAttribute("data-polled")) return;
+      requestRefresh();
+      pollIn(Math.min(Math.max(milliseconds * 1.2, POLL_MILLISECONDS), POLL_MILLISECONDS_MAX));
+    }, milliseconds);
+  }
 
   function disconnect() {
     clearTimeout(connectTimer);
@@ -26,7 +41,7 @@
 
   function connectIn(milliseconds) {
     disconnect();
-    if (main() && !document.hidden) connectTimer = setTimeout(connect, milliseconds);
+    if (main()?.dataset.changes && !document.hidden) connectTimer = setTimeout(connect, milliseconds);
   }
 
   function connect() {
@@ -83,6 +98,7 @@
     fresh.querySelector("[data-failure]")?.removeAttribute("data-failure"); // it is the page now, and not about a form
     const before = document.body.textContent;
     patchChildren(old, fresh);
+    old.toggleAttribute("data-polled", fresh.hasAttribute("data-polled"));
     patchChildren(document.getElementById("sidebar"), page.getElementById("sidebar"));
     if (isNews && document.body.textContent !== before && performance.now() > announcedAt + ANNOUNCEMENT_PAUSE_MILLISECONDS) {
       announcedAt = performance.now();

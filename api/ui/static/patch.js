@@ -1,7 +1,7 @@
 // Applies only the differences between a part of the page and its fresh version, so that focus and selections stay.
 // So do open dialogs, forms that somebody has typed in, the results of actions, and elements with `data-live-keep`.
 
-on("input", "main[data-changes] form", (form) => form.classList.add("typed-in"));
+on("input", "main[data-address] form", (form) => form.classList.add("typed-in"));
 
 function patch(old, fresh) {
   if (old.nodeType !== Node.ELEMENT_NODE) {

@@ -1,14 +1,12 @@
 """Pages that meet a control group, and the inbox."""
 
 import re
-from html import unescape
 
 import pytest
 
-from conclave.api.ui.client import ApiCall
-from conclave.api.ui.filters import pretty_json
 from conclave.api.ui.held_requests import BROWSER_REQUESTS_MAX, INBOX
 from tests.support.approvals import ALL, Office, guarded_rule
+from tests.support.pages import submit
 from tests.support.ui import links_of, text_of
 
 pytestmark = pytest.mark.servers
@@ -19,10 +17,13 @@ def office(site):
     return Office(site.address, site.root_token)
 
 
-def request_from(who, path):
-    """Press the button of a guarded page."""
-    call = re.search(r'name="call" value="([^"]*)"', who.get(path).text)[1]
-    return who.submit(INBOX, "file", call=unescape(call))
+def accept(who, offer, reason=""):
+    """Press the button of a page that offers to request an approval."""
+    return who.submit(INBOX, "file", call=re.search(r'name="call" value="([^"]*)"', offer.text)[1], reason=reason)
+
+
+def request_from(who, path, reason=""):
+    return accept(who, who.get(path), reason)
 
 
 def test_opening_a_guarded_page_says_so_and_files_nothing(office, person):
@@ -37,12 +38,15 @@ def test_an_approved_read_is_shown_once(office, person):
     alice, bob = person(office.alice), person(office.bob)
     address = request_from(alice, office.secret).url
 
-    assert request_from(alice, office.secret).url == address
+    assert address.path in links_of(alice.get(office.secret))
     assert [alice.submit(address, each).status_code for each in ("approve", "release")] == [403, 400]
     assert "Waits for you" in text_of(bob.get(INBOX))
     bob.submit(address, "approve")
     assert bob.submit(address, "release").status_code == 400
-    assert "hunter2" in alice.submit(address, "release").text
+    assert "is approved. It runs once. Run the request" in text_of(alice.get(office.secret))
+    result = text_of(alice.submit(address, "release"))
+    assert f"Result of {office.secret}" in result
+    assert "hunter2" in result
     assert alice.submit(address, "release").status_code == 404
 
 
@@ -50,9 +54,11 @@ def test_a_guarded_action_is_filed_once_and_its_data_is_shown_only_on_request(of
     office.guard("sys/tools/hash")
     alice, bob = person(office.alice), person(office.bob)
 
-    for _ in range(2):
-        assert "Your request" in text_of(alice.submit("sys/tools/hash", "hash", {"input": "abcdef"}))
+    offer = alice.submit("sys/tools/hash", "hash", {"input": "abcdef"})
 
+    assert ("YWJjZGVm" in offer.text, office.inbox()) == (False, [])
+    assert accept(bob, offer).status_code == 400
+    assert accept(alice, offer).url == accept(alice, offer).url
     (accessor,) = office.inbox()
     assert "YWJjZGVm" not in bob.get(INBOX + accessor).text
     assert "YWJjZGVm" in bob.submit(INBOX + accessor, "reveal").text
@@ -63,8 +69,7 @@ def test_a_sign_out_asks_before_it_revokes_approved_credentials(site, office, pe
     mount, ann = site.auth("userpass"), person()
     site.write(f"auth/{mount}/users/ann", password="secret", token_policies=[office.name])
     ann.submit("sys/login", "userpass", mount=mount, username="ann", password="secret")
-    call = ApiCall("", "POST", "auth/token/create", {}, b"{}", 0)
-    address = ann.submit(INBOX, "file", call=pretty_json(call)).url
+    address = accept(ann, submit(ann, ann.get("auth/token/create"))).url
     office.decide(*office.inbox())
 
     assert "when you sign out" in text_of(ann.submit(address, "release"))
@@ -77,8 +82,49 @@ def test_a_denied_request_shows_the_reason_and_can_be_sent_again(office, person)
 
     person(office.bob).submit(address, "deny", reason="<b>no</b>")
 
-    assert "bob: <b>no</b>" in text_of(alice.get(address))
+    assert f"bob{office.name} (token): <b>no</b>" in text_of(alice.get(address))
     assert request_from(alice, office.secret).url != address
+
+
+def test_a_required_reason_leads_the_approvers_start_page_and_stays_in_the_history(office, person):
+    office.guard(requires_reason=True)
+    alice, bob = person(office.alice), person(office.bob)
+    assert "(optional)" not in text_of(alice.get(office.secret))
+    assert "needs a reason" in text_of(request_from(alice, office.secret, " "))
+
+    address = request_from(alice, office.secret, "<b>outage</b>").url
+
+    assert re.match(rf"Waiting for you .* <b>outage</b> From alice{office.name} ", text_of(bob.get("")))
+    assert 'title="Waiting for you">1<' in bob.get("sys/tools").text
+    bob.submit(address, "approve", comment="<i>fine</i>")
+    assert "Waiting for you" not in bob.get("").text
+    assert re.match(r"Your requests .* Approved", text_of(alice.get("")))
+    alice.submit(address, "release")
+    for who in alice, bob:
+        assert address.path in links_of(who.get(f"{INBOX}?view=history"))
+        assert re.search(r"Ran .*<b>outage</b>.*<i>fine</i>", text_of(who.get(address)))
+    assert person(office.carol).get(address).status_code == 404
+
+
+def test_a_write_shows_its_keys_until_the_secret_changes(site, office, person):
+    site.api("POST", office.secret, {"data": {"<b>": "1"}}, office.alice)
+    bob, address = person(office.bob), INBOX + office.inbox()[0]
+
+    assert "Adds 1 key <b> Removes 1 key password" in text_of(bob.get(address))
+    site.write(office.secret, data={"c": "2"})
+    assert "The secret has changed" in text_of(bob.get(address))
+    assert 'value="approve"' not in bob.get(address).text
+
+
+def test_first_steps_are_shown_until_there_are_an_engine_and_a_login(site, admin, person):
+    team = site.name("team")
+    site.write(f"sys/namespaces/{team}")
+
+    assert text_of(admin.get(f"?namespace={team}")).startswith("First steps Create a place for secrets Let people")
+    assert "First steps" not in text_of(person(site.token()).get(""))
+    site.write(f"{team}/sys/mounts/kv", type="kv")
+    site.write(f"{team}/sys/auth/userpass", type="userpass")
+    assert "First steps" not in text_of(admin.get(f"?namespace={team}"))
 
 
 def test_the_next_user_of_a_browser_cannot_run_a_request(office, person):

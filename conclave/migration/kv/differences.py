@@ -38,10 +38,10 @@ class Difference(NamedTuple):
 
 
 def walk_both(
-    remote: Remote, left: Folder, right: Folder, report: Report, *, with_itself: bool = True, after: str | None = None
+    remote: Remote, left: Folder, right: Folder, report: Report, *, with_itself: bool = True
 ) -> Iterator[str]:
     """Yield the paths that are in either tree, like `walk`."""
-    both = (walk(remote, folder, report, with_itself=with_itself, after=after) for folder in (left, right))
+    both = (walk(remote, folder, report, with_itself=with_itself) for folder in (left, right))
     return (path for path, _ in groupby(heapq.merge(*both)))
 
 

@@ -1,11 +1,13 @@
 """`kv export` and `kv import` with a fake server: input files, failures, and retries."""
 
 import json
+from io import BytesIO
 
 import pytest
 
 from conclave.migration import remote
 from conclave.migration.kv import inputs, manifests
+from conclave.migration.kv.model import Secret
 
 SECRET = "apiVersion: v1\nkind: Secret\nmetadata:\n  name: db\n"
 EXPORT = '{"format": "conclave-kv", "version": 1, "secrets": [\n{"path": "a", "data": {"k": "hunter2"}},\n%s\n]}\n'
@@ -235,3 +237,14 @@ def test_another_engine_is_not_read(shell, server):
     server.respond("GET /v1/sys/internal/ui/mounts/db/creds", body={"data": {"path": "db/", "type": "database"}})
 
     assert "not a key/value engine" in shell("kv", "export", "db/creds").err
+
+
+def test_a_large_import_waits_encrypted_and_keeps_its_order(monkeypatch):
+    monkeypatch.setattr(inputs, "MEMORY_BYTES_MAX", 100)
+    spool = inputs.Spool(file := BytesIO(), "file")
+    secrets = [Secret(str(number), b'{"a":"hidden"}') for number in range(9)]
+
+    for secret in secrets:
+        spool.add(1, secret)
+
+    assert (list(spool), bool(file.getvalue()), b"hidden" in file.getvalue()) == (secrets, True, False)

@@ -60,10 +60,15 @@ def _problems(call: Call, place: KvPath, family: str, numbers: Sequence[str], *,
     problems = []
     for number in numbers or [str(metadata.get("current_version"))]:
         about = (metadata.get("versions") or {}).get(number.lstrip("0"))
-        if about is None:
+        is_gone = about.get("destroyed") if about else 0 < float(number) < (metadata.get("current_version") or 0)
+        if is_gone and family == "destroy":  # That is what the user wants, so a repetition succeeds.
+            problems.append("")
+            if not is_changed:
+                call.warn(f"Warning: version {number} is already destroyed.")
+        elif is_gone:
+            problems.append(f"Version {number} is destroyed.")
+        elif about is None:
             problems.append(f"{place.shown} has no version {number}; the newest is {metadata.get('current_version')}.")
-        elif about.get("destroyed") and not (is_changed and family == "destroy"):
-            problems.append(f"Version {number} is already destroyed.")
         else:
             problems.append("")
             if family == "undelete" and not (is_changed or about.get("deletion_time")):

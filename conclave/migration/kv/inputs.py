@@ -1,15 +1,15 @@
 """Reads the input of `kv import` completely, before anything is written: an export, a `.env` file or Kubernetes manifests.
 
-The secrets then wait in a temporary file without a name, encrypted with a key that is only in memory. So a pipe is validated
-like a file, and memory does not grow with the data.
+The first secrets then wait in memory, and the others in a temporary file without a name, encrypted with a key that is only in
+memory. So a pipe is validated like a file, and memory is bounded.
 """
 
 import hashlib
-import os
 import re
 from collections.abc import Iterator
+from functools import cached_property
 from itertools import chain, islice
-from typing import IO, Final
+from typing import IO, TYPE_CHECKING, Final
 
 from conclave.core.importing.report import Report
 from conclave.formats import typed_json
@@ -20,11 +20,15 @@ from conclave.migration.kv.json_stream import JsonStream
 from conclave.migration.kv.manifests import CHECK_VALUE, Manifests
 from conclave.migration.kv.model import Secret
 
+if TYPE_CHECKING:
+    from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+
 TEXT_CHARACTERS_MAX: Final = 32 << 20
 """Of manifests, which are in memory at once; an export has no limit."""
 PIECE_BYTES: Final = 1 << 18
+MEMORY_BYTES_MAX: Final = 32 << 20
+"""An import of up to this size needs no cipher, which the client in one file lacks."""
 _LENGTH_BYTES: Final = 4
-_KEY_BYTES: Final = 32
 _NONCE_BYTES: Final = 12
 _EXPORT_START: Final = re.compile(rf'\s*\{{\s*"(?:{"|".join(export_file.KEYS)})"')
 _FIRST_STATEMENT: Final = re.compile(r"[^\s#]|#[^\r\n]*")
@@ -108,12 +112,13 @@ def _whole(pieces: Iterator[str], source: str) -> str:
 
 
 class Spool:
-    """Secrets with different paths, in a temporary file."""
+    """Secrets with different paths, in their order."""
 
     def __init__(self, file: IO[bytes], source: str) -> None:
         self._file = file
         self._source = source
-        self._key = os.urandom(_KEY_BYTES)
+        self._first: list[bytes] = []
+        self._size_bytes = 0
         self._lines: dict[bytes, int] = {}  # by the hash of a path
 
     def __len__(self) -> int:
@@ -132,20 +137,25 @@ class Spool:
                 f"the secrets in lines {self._lines[digest]} and {line} have the same path; "
                 "remove one, or use -by-namespace for Secrets of several namespaces",
             )
-        sealed = self._crypt(len(self), typed_json.encode(secret))
-        self._file.write(len(sealed).to_bytes(_LENGTH_BYTES) + sealed)
+        record = typed_json.encode(secret)
+        self._size_bytes += len(record)
+        if self._size_bytes <= MEMORY_BYTES_MAX:
+            self._first.append(record)
+        else:
+            sealed = self._cipher.encrypt(len(self).to_bytes(_NONCE_BYTES), record, None)
+            self._file.write(len(sealed).to_bytes(_LENGTH_BYTES) + sealed)
         self._lines[digest] = line
 
     def __iter__(self) -> Iterator[Secret]:
+        for record in self._first:
+            yield typed_json.decode(record, Secret)
         self._file.seek(0)
-        for number in range(len(self)):
+        for number in range(len(self._first), len(self)):
             sealed = self._file.read(int.from_bytes(self._file.read(_LENGTH_BYTES)))
-            yield typed_json.decode(self._crypt(number, sealed), Secret)
+            yield typed_json.decode(self._cipher.decrypt(number.to_bytes(_NONCE_BYTES), sealed, None), Secret)
 
-    def _crypt(self, number: int, text: bytes) -> bytes:
-        """Encrypt or decrypt a record, with SHAKE256 (FIPS 202) as the key stream: the standard library has no AES.
+    @cached_property
+    def _cipher(self) -> "AESGCM":
+        from cryptography.hazmat.primitives.ciphers.aead import AESGCM  # noqa: PLC0415  (only for a large import)
 
-        This protects what stays on the disk. It needs no tag, because only this process has the file.
-        """
-        stream = hashlib.shake_256(self._key + number.to_bytes(_NONCE_BYTES)).digest(len(text))
-        return (int.from_bytes(text) ^ int.from_bytes(stream)).to_bytes(len(text))
+        return AESGCM(AESGCM.generate_key(256))

@@ -8,6 +8,9 @@ from typing import Any, Final, NamedTuple
 
 from conclave.client.responses import mount_in
 
+STATIC_SECTIONS: Final = ("static-cred", "static-creds")
+"""Where engines have credentials that a read does not change."""
+
 
 class Subject(NamedTuple):
     """Something whose changes have events.
@@ -59,7 +62,7 @@ class Mount(NamedTuple):
         """Return the subject of a complete path; None unless it is that of key/value secrets or a static credential."""
         rest = self._below(path)
         section, _, name = rest.partition("/")
-        if not self.path or not (self.is_kv or (section in ("static-cred", "static-creds") and not is_list)):
+        if not self.path or not (self.is_kv or (section in STATIC_SECTIONS and not is_list)):
             return None
         if self.is_versioned or not self.is_kv:
             rest = f"+/{name}"

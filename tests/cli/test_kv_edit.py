@@ -4,7 +4,6 @@ import json
 import shlex
 import signal
 import subprocess
-from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, given, settings
@@ -40,8 +39,7 @@ def edit(script, monkeypatch):
     """Edit with functions from the old text to the new one, one for each start of the editor."""
 
     def run(path, *changes, answers=None, encoding="utf-8"):
-        def editor(_call, words):
-            file = Path(words[-1])
+        def editor(_call, _line, file):
             file.write_text(left.pop(0)(file.read_text("utf-8")), encoding)
 
         left = list(changes)
@@ -226,6 +224,12 @@ def test_the_editor_s_line_may_start_with_variables(kv, shell):
     assert (shell("kv", "edit", path).code, kv.get(path)) == (0, {"k": "new"})
 
 
-@pytest.mark.parametrize("path", ["two", "two/a/", "two/data/a", "sys/mounts"])
+@pytest.mark.parametrize("path", ["two", "two/a/", "sys/mounts"])
 def test_only_a_secret_can_be_edited(script, path):
     assert script(path, "true").code == 1
+
+
+def test_a_path_that_is_spelt_as_in_a_policy_starts_no_editor(script, kv):
+    done = script(stored(kv, {"a": "b"}).replace("two/", "two/data/"), "exit 9")
+
+    assert (done.code, "spelt as in a policy" in done.err) == (1, True)

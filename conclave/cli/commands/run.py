@@ -6,7 +6,6 @@ from typing import TYPE_CHECKING, Final
 from conclave.cli.command import ANY_NUMBER, Call, command
 from conclave.cli.flags import Flag, Kind
 from conclave.cli.run.program import ENDING_SIGNALS, handling
-from conclave.cli.run.variables import inherited, original
 from conclave.cli.settings import bulk_settings
 from conclave.client.errors import UsageError
 from conclave.formats.durations import NANOSECONDS
@@ -20,11 +19,12 @@ WATCH_SECONDS_MIN: Final = 0.1
 
 @command(
     "run [options] -path=PATH... -- PROGRAM [ARGUMENT...]",
-    Flag("path", "A key/value secret, or another path to read. Can be repeated; a later one wins.", Kind.STRINGS),
+    Flag("path", "A secret or other path to read, with its options. Can be repeated; a later one wins.", Kind.STRINGS),
+    Flag("template", "NAME=TEXT: build a variable from the others, with a Go template. Can be repeated.", Kind.STRINGS),
     Flag("mount", "Mount path of the engine; each -path is then below it."),
     Flag("allow", "Let a secret set this dangerous variable, such as PATH. Can be repeated.", Kind.STRINGS),
     Flag("pass-token", "Give the program the token and its server, as VAULT_TOKEN and VAULT_ADDR.", Kind.BOOLEAN),
-    Flag("mask", "Replace the values in the program's output with *****.", Kind.BOOLEAN),
+    Flag("mask", "Replace the values and their secret parts in the program's output with *****.", Kind.BOOLEAN),
     Flag("watch", "Restart the program when a secret changes, or a lease cannot be renewed.", Kind.BOOLEAN),
     Flag("interval", "The time between the reads of -watch; 5s if not set.", Kind.DURATION),
     arguments=(1, ANY_NUMBER),
@@ -33,42 +33,63 @@ WATCH_SECONDS_MIN: Final = 0.1
 def run(call: Call) -> int:
     """Run a program with secrets as environment variables.
 
-    Each key becomes a variable of the same name; values other than text become JSON. Leases are renewed, and revoked at the
-    end. Signals, the terminal and the exit code pass through. Nothing starts if a secret is missing, or has a key that
-    changes which code runs, such as LD_PRELOAD.
+    Each key becomes a variable; values other than text become JSON. Leases are renewed, and revoked at the end. Signals,
+    the terminal and the exit code pass through. Nothing starts if a secret is missing, or if a variable changes which code
+    runs, such as LD_PRELOAD.
 
         $ conclave run -path=secret/shop/web -- ./shop serve
         $ conclave run -watch -mask -path=secret/shop/web -path=database/creds/shop -- npm start
+
+    A path can have options, joined by "&": prefix, rename, names=upper, version and override=true. `FOLDER/*` reads all
+    secrets below a folder. A template escapes the values in the login and the query of an address.
+
+        $ conclave run -path='secret/shop/web?version=3&prefix=SHOP_' -path='secret/shared/*?names=upper' -- ./shop
+        $ conclave run -path='database/creds/shop?rename=username:PGUSER,password:PGPASSWORD' -- psql
+        $ conclave run -path=database/creds/shop -template='URL=postgres://{{.username}}:{{.password}}@db/shop' -- ./shop
     """
-    from conclave.cli.run.platforms import native
+    with handling(ENDING_SIGNALS, _exit):  # Process 1 receives no signal without a handler.
+        from conclave.cli.run.platforms import native
+        from conclave.cli.run.selections import selection_of
+
+        selections = [selection_of(each, call.flags.text("mount")) for each in call.flags.strings("path")]
+        if not (selections and call.argument(0)):
+            raise UsageError("Name a secret and a program, as in: conclave run -path=secret/app -- ./app")
+        watch_seconds, sources = _watch_seconds(call), _sources(call)
+        try:
+            sources.read_all(selections)
+            code = _run_program(call, sources, watch_seconds)
+        finally:
+            with handling(ENDING_SIGNALS, lambda _: None):  # A second Ctrl+C must not leave an account behind.
+                sources.revoke(sources.lease_ids)
+    return native.exit_code(code)
+
+
+def _exit(number: int) -> None:
+    sys.exit(128 + number)
+
+
+def _sources(call: Call) -> "Sources":
     from conclave.cli.run.sources import Sources
 
-    paths, watch_seconds = call.flags.strings("path"), _watch_seconds(call)
-    if not (paths and all(path.strip("/ ") for path in paths) and call.argument(0)):
-        raise UsageError("Name a secret and a program, as in: conclave run -path=secret/app -- ./app")
+    allowed, templates = ",".join(call.flags.strings("allow")).split(","), []
+    for text in call.flags.strings("template"):
+        from conclave.cli.run.templates import VariableTemplate
+
+        templates.append(VariableTemplate(text, allowed))
     bulk_settings(call.client.settings)
-    sources = Sources(call.client, ",".join(call.flags.strings("allow")).split(","), call.warn)
-    with handling(ENDING_SIGNALS, lambda _: None):  # A second Ctrl+C must not leave an account behind.
-        try:
-            with handling(ENDING_SIGNALS, lambda number: sys.exit(128 + number)):
-                for path in paths:
-                    sources.add(f"{call.flags.text('mount').strip()}/{path.strip()}")
-                code = _run_program(call, sources, watch_seconds)
-        finally:
-            sources.revoke(sources.lease_ids)
-    return native.exit_code(code)
+    return Sources(call.client, allowed, call.warn, templates)
 
 
 def _run_program(call: Call, sources: "Sources", watch_seconds: float) -> int:
     from conclave.cli.run.platforms import native
-    from conclave.cli.run.sources import merged
+    from conclave.cli.run.variables import inherited, merged, original
 
     environment = inherited(
         original(call.environment), call.client.settings, passes_token=call.flags.boolean("pass-token")
     )
     masks = call.flags.boolean("mask")
     if not (masks or watch_seconds or sources.lease_ids):
-        native.become(call.arguments, environment | merged(sources.readings))
+        native.become(call.arguments, merged(sources.variables(sources.readings), environment))
     from conclave.cli.run.supervisor import Supervisor
 
     return Supervisor(call.arguments, environment, sources, watch_seconds, masks=masks).run()

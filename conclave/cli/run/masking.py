@@ -5,6 +5,7 @@ from collections.abc import Collection, Iterator
 from typing import Any, Final
 from urllib.parse import quote, quote_plus
 
+from conclave.cli.run.secret_parts import secret_parts
 from conclave.cli.run.variables import text_of
 from conclave.formats.documents import compact_json
 
@@ -13,23 +14,35 @@ MASKED_BYTES_MIN: Final = 4
 """Shorter values, such as 1 or "on", occur in any output. Their masks would garble it, and thereby reveal them."""
 
 
-def patterns_of(value: Any) -> set[bytes]:
-    """Return the forms in which a program may print a value."""
-    return {pattern for text in _forms(value) if len(pattern := text.encode()) >= MASKED_BYTES_MIN}
+def patterns_of(value: Any) -> tuple[set[bytes], bool]:
+    """Return the forms in which a program may print a value or its secret parts, and whether all parts were found."""
+    parts, is_complete = secret_parts(text_of(value))
+    # An escape within JSON text can be half a character.
+    texts = {each.encode(errors="replace").decode() for each in (*_texts(value), *parts)}
+    patterns = {form.encode() for text in texts for form in _forms(text)}
+    return {each for each in patterns if len(each) >= MASKED_BYTES_MIN}, is_complete
 
 
-def _forms(value: Any) -> Iterator[str]:
+def _texts(value: Any) -> Iterator[str]:
     if value is None or isinstance(value, bool):  # as for short values
         return
-    text = text_of(value)
-    yield from (text, quote(text), quote(text, safe=""), quote_plus(text))
-    yield text.replace("'", "'\\''")  # as in the trace of a shell
-    yield from (
-        each[1:-1] for each in (json.dumps(text), json.dumps(text, ensure_ascii=False), compact_json(text), repr(text))
-    )
-    yield from (line.strip() for line in text.splitlines())
+    yield text_of(value)
     for inner in value.values() if isinstance(value, dict) else value if isinstance(value, list) else ():
-        yield from _forms(inner)
+        yield from _texts(inner)
+
+
+def _forms(text: str) -> Iterator[str]:
+    yield from (text, quote(text), quote(text, safe=""), quote_plus(text))
+    yield from (quote(text, safe="!'()*"), quote(text, safe="$&+,;="))  # as by JavaScript, and by Go in a login
+    yield text.replace("'", "'\\''")  # as in the trace of a shell
+    for quoted in (json.dumps(text), json.dumps(text, ensure_ascii=False), compact_json(text), repr(text)):
+        escaped = quoted[1:-1]
+        yield from (
+            escaped,
+            escaped.replace("/", "\\/"),
+            json.dumps(escaped)[1:-1],
+        )  # also by PHP, and within a JSON log
+    yield from (line.strip() for line in text.splitlines())
 
 
 class Masker:

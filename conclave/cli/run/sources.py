@@ -1,114 +1,181 @@
 """Reads the secrets of a program, and revokes their leases."""
 
+import threading
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
-from typing import Any, Final, NamedTuple
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from conclave.agent.errors import is_final
-from conclave.agent.mounts import Mount
 from conclave.cli.command import doing
-from conclave.cli.kv_paths import nothing_at
-from conclave.cli.run.variables import variables_of
+from conclave.cli.kv_paths import KvPath, nothing_at, read_resolved
+from conclave.cli.run.selections import Selection, unknown_option
+from conclave.cli.run.variables import Variable, check, warnings_about
+from conclave.cli.spelling import did_you_mean
 from conclave.client.api import Client
-from conclave.client.errors import NEEDS_APPROVAL, CommandError, Missing, Rejected, ServerError
+from conclave.client.errors import NEEDS_APPROVAL, CommandError, Missing, Rejected, ServerError, UsageError
 from conclave.client.responses import json_object
+from conclave.formats.text import printable
 
+if TYPE_CHECKING:
+    from conclave.cli.run.templates import VariableTemplate
+
+FOLDER_NAMES_MAX: Final = 256
+"""The secrets and folders below one -path. Each takes a request, with -watch in every interval."""
 REVOKE_SECONDS_MAX: Final = 10.0
 """Long enough for an election. A lease that is not revoked still expires."""
 RETRY_SECONDS: Final = 0.5
 
 
 class Reading(NamedTuple):
-    """A secret as it was read at one time.
+    """A -path as it was read at one time; the response of a folder is empty."""
 
-    Attributes:
-        path: in the API.
-        fields: the secret's own data.
-    """
-
-    path: str
-    mount: Mount
+    selection: Selection
+    place: KvPath
     response: dict[str, Any]
     read_at: float
-    fields: dict[str, Any]
-    variables: dict[bytes, bytes]
+    variables: list[Variable]
 
     @property
     def lease_id(self) -> str:
         return str(self.response.get("lease_id") or "")
-
-    @property
-    def is_stored(self) -> bool:
-        """Whether a client has written it, as opposed to an engine."""
-        return self.mount.is_kv or self.mount.path == "cubbyhole/"
 
 
 class Sources:
     """The secrets of one command.
 
     Args:
-        allowed: the dangerous names that keys may have.
+        allowed: the dangerous names that variables may have.
 
     Attributes:
         client: for later requests, which neither ask nor wait for an approval.
-        readings: the newest usable one of each path, in the order of the flags. Other threads replace them.
+        readings: the newest usable one of each path, in the order of the flags. Other threads replace the list.
         lease_ids: those that are still to be revoked, also of secrets that were not usable.
     """
 
-    def __init__(self, client: Client, allowed: list[str], warn: Callable[[str], None]) -> None:
+    def __init__(
+        self,
+        client: Client,
+        allowed: list[str],
+        warn: Callable[[str], None],
+        templates: Sequence["VariableTemplate"] = (),
+    ) -> None:
         self.client = client.without_approvals()
         self._first_client = client.needing_results()
         self.warn = warn
         self.readings: list[Reading] = []
         self.lease_ids: set[str] = set()
         self._allowed = allowed
+        self._templates = templates
+        self._warned: set[str] = set()
+        self._replacing = threading.Lock()
 
-    def add(self, typed: str) -> None:
-        """Read a path as `kv get` takes it, or else as the API has it.
-
-        Raises:
-            CommandError: the secret is missing, or cannot become variables.
-        """
-        path, mount = "/".join(filter(None, typed.split("/"))), Mount()
-        with doing(f"Error reading {path}"), suppress(Missing):  # a server without this route has no versions
-            mount = Mount.of(self.client.fetch("GET", f"sys/internal/ui/mounts/{path}"), path)
-        namespace, found, key = f"/{path}/".partition(f"/{mount.path}")
-        literal = f"{namespace}{found}data/{key}".strip("/") if mount.is_versioned else path
-        try:
-            reading = self.read(self._first_client, literal, mount)
-        except Rejected as error:
-            is_absent = error.status in (403, 404) and NEEDS_APPROVAL not in error.cause
-            if not (is_absent and mount.is_versioned and key.startswith("data/")):
-                raise
-            reading = self.read(self._first_client, path, mount)
-        for each in self.readings:  # An approval can take hours.
-            if each.lease_id and 0 < each.response["lease_duration"] < reading.read_at - each.read_at:
-                raise ServerError(
-                    f"The lease of {each.path} has expired during the wait for {path}; name that path first"
-                )
-        self.readings.append(reading)
-
-    def read(self, client: Client, path: str, mount: Mount) -> Reading:
-        """Read a path of the API; from any thread.
+    def read_all(self, selections: Sequence[Selection]) -> None:
+        """Read each path for the first time.
 
         Raises:
-            CommandError: as for `add`.
+            CommandError: a secret is missing, or cannot become variables.
         """
+        found: dict[int, Reading] = {}
+        # A "?" in a path may be a misspelt option, which must fail before an account is created.
+        for position, selection in sorted(enumerate(selections), key=lambda each: "?" not in each[1].path):
+            found[position] = reading = self._first(selection)
+            for each in found.values():  # An approval can take hours.
+                if each.lease_id and 0 < each.response["lease_duration"] < reading.read_at - each.read_at:
+                    raise ServerError(
+                        f"The lease of {each.place.shown} has expired during the wait for {reading.place.shown}; "
+                        "name that path first"
+                    )
+        self._adopt([found[position] for position in sorted(found)])
+
+    def read_again(self, position: int) -> Reading:
+        """Replace a reading; from any thread.
+
+        Raises:
+            CommandError: as for `read_all`; the old reading stays.
+        """
+        old = self.readings[position]
+        new = self._read(self.client, old.selection, old.place)
+        with self._replacing:
+            self._adopt([new if each is old else each for each in self.readings])
+        return new
+
+    def variables(self, readings: Iterable[Reading]) -> list[Variable]:
+        """Return the variables of readings, and then those of the templates."""
+        variables = [variable for each in readings for variable in each.variables]
+        for template in self._templates:
+            variables.append(template.render({each.name: each.text for each in variables}))
+        return variables
+
+    def warn_once(self, text: str) -> None:
+        """Warn of something that each restart would find again."""
+        if text not in self._warned:
+            self._warned.add(text)
+            self.warn(text)
+
+    def _adopt(self, readings: list[Reading]) -> None:
+        for warning in warnings_about(self.variables(readings)):
+            self.warn_once(warning)
+        self.readings = readings
+
+    def _first(self, selection: Selection) -> Reading:
+        path, read = selection.path, partial(self._read, self._first_client, selection)
         try:
             with doing(f"Error reading {path}"):
-                response = client.fetch("GET", path)
+                return read_resolved(self.client, path, self.warn, read, version=selection.version)
+        except Rejected as error:
+            if "?" in path and is_final(error) and NEEDS_APPROVAL not in error.cause:
+                wrong = unknown_option(path, path.rpartition("?")[2].partition("=")[0])
+                raise UsageError(
+                    f"{wrong}\nNo secret of that name can be read either (status {error.status})."
+                ) from None
+            raise
+
+    def _read(self, client: Client, selection: Selection, place: KvPath) -> Reading:
+        if selection.version and not place.is_versioned:
+            raise UsageError(f"{place.shown} has no versions; only a key/value engine of version 2 has them")
+        if selection.is_folder:
+            response: dict[str, Any] = {}
+            variables = self._of_folder(client, selection, place)
+        else:
+            response = self._fetch(client, place, selection.version)
+            variables = _variables(selection, place, response)
+        keys = {each.key for each in variables}
+        for key in sorted(selection.renames.keys() - keys):
+            raise CommandError(
+                printable(f'Error: {place.shown} has no key "{key}" to rename') + did_you_mean(key, keys)
+            )
+        check(variables, self._allowed)
+        return Reading(selection, place, response, time.time(), variables)
+
+    def _of_folder(self, client: Client, selection: Selection, place: KvPath) -> list[Variable]:
+        if not place.is_kv:  # Each read could create an account.
+            raise UsageError(f"{place.shown}: only a key/value engine has folders")
+        folder, variables = place._replace(key=place.key.removesuffix("*")), []
+        for name in _secrets_in(client, folder):
+            secret = folder._replace(key=folder.key + name)
+            with suppress(Missing):  # A list has deleted secrets, too.
+                variables += _variables(selection, secret, self._fetch(client, secret), name)
+        if not variables:
+            raise nothing_at(place.shown)
+        return variables
+
+    def _fetch(self, client: Client, place: KvPath, version: int = 0) -> dict[str, Any]:
+        try:
+            response = client.fetch("GET", place.api_path(), params={"version": version} if version else None)
         except Missing as error:
             if json_object(error.body).get("data"):
-                raise ServerError(f"{nothing_at(path)}: its newest version is deleted") from None
-            error.args = error.args if error.messages else (f"{nothing_at(path)}: it is missing, or is a folder",)
+                reason = f"version {version} is deleted" if version else "its newest version is deleted"
+            else:
+                reason = (
+                    f"it has no version {version}" if version else f"it is missing. A folder is written {place.shown}/*"
+                )
+            error.args = error.args if error.messages else (f"{nothing_at(place.api_path())}: {reason}",)
             raise
         if response.get("lease_id"):
             self.lease_ids.add(response["lease_id"])
-        fields = (response.get("data") or {}).get("data") if mount.is_versioned else response.get("data")
-        if not isinstance(fields, dict):
-            raise nothing_at(path)
-        return Reading(path, mount, response, time.time(), fields, variables_of(path, fields, self._allowed))
+        return response
 
     def revoke(self, lease_ids: Iterable[str]) -> None:
         """Revoke leases, and warn of those that remain; from any thread."""
@@ -125,9 +192,36 @@ class Sources:
                 self.warn(f"Warning: the lease {lease_id} is not revoked, and lasts until it expires: {reason}")
 
 
-def merged(readings: Iterable[Reading]) -> dict[bytes, bytes]:
-    """Return the variables of all readings; a later one wins."""
-    return {name: value for each in readings for name, value in each.variables.items()}
+def _variables(selection: Selection, place: KvPath, response: dict[str, Any], secret: str = "") -> list[Variable]:
+    fields = (response.get("data") or {}).get("data") if place.is_versioned else response.get("data")
+    if not isinstance(fields, dict):
+        raise nothing_at(place.api_path())
+    return [
+        Variable(selection.name_of(key, secret), value, key, place.shown, selection.overrides)
+        for key, value in fields.items()
+    ]
+
+
+def _secrets_in(client: Client, folder: KvPath) -> list[str]:
+    """Return the sorted paths below a folder; only "*" if a secret has that very name."""
+    names: list[str] = []
+    waiting = [""]
+    while waiting:
+        inner = waiting.pop()
+        path = folder._replace(key=folder.key + inner).api_path("metadata")
+        try:
+            listed = client.fetch("GET", path, params={"list": "true"}).get("data") or {}
+        except Missing as error:
+            error.args = (f"{nothing_at(path)}: the folder is missing",)
+            raise
+        found = [inner + key for key in listed.get("keys") or ()]
+        if "*" in found:
+            return ["*"]
+        names += found
+        waiting += [each for each in found if each.endswith("/")]
+        if len(names) > FOLDER_NAMES_MAX:
+            raise UsageError(f"{folder.shown} has more than {FOLDER_NAMES_MAX} secrets and folders; name a smaller one")
+    return sorted(each for each in names if not each.endswith("/"))
 
 
 def _revoke(client: Client, lease_id: str) -> CommandError | None:

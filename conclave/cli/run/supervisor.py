@@ -13,7 +13,8 @@ from conclave.cli.run.masking import MASKED_BYTES_MIN, patterns_of
 from conclave.cli.run.outputs import MaskedOutputs
 from conclave.cli.run.platforms import native
 from conclave.cli.run.program import CHILD_SIGNALS, ENDING_SIGNALS, STOP_SECONDS_MAX, handling, signals_named
-from conclave.cli.run.sources import Reading, Sources, merged
+from conclave.cli.run.sources import Reading, Sources
+from conclave.cli.run.variables import Variable, merged
 from conclave.client.errors import CommandError
 from conclave.formats.text import printable
 
@@ -49,6 +50,7 @@ class Supervisor:
         self._outputs = MaskedOutputs() if masks else None
         self._signals: SimpleQueue[int] = SimpleQueue()
         self._applied: list[Reading] = []
+        self._patterns: set[bytes] = set()
 
     def run(self) -> int:
         """Run the program, and return its exit code, or the negative number of the signal that ended it.
@@ -106,23 +108,31 @@ class Supervisor:
         return readings != self._applied and _compared(readings) != _compared(self._applied)
 
     def _start(self) -> native.Program:
-        before, self._applied = self._applied, list(self._sources.readings)
-        variables = merged(self._applied)
+        before, self._applied = self._applied, self._sources.readings
+        variables = self._sources.variables(self._applied)
         if self._outputs:  # The last output of the previous program may still be on its way.
-            values = [value for each in (*before, *self._applied) for value in each.fields.values()]
-            values.append(self._inherited.get(b"VAULT_TOKEN", b"").decode())
-            self._outputs.patterns = {pattern for value in values for pattern in patterns_of(value)}
-            if short := b", ".join(name for name, value in variables.items() if 0 < len(value) < MASKED_BYTES_MIN):
-                self._sources.warn(printable(f"Warning: too short to be masked: {short.decode()}"))
+            previous, self._patterns = self._patterns, self._patterns_of(variables)
+            self._outputs.patterns = previous | self._patterns
         outputs = self._outputs.descriptors if self._outputs else {}
-        program = native.Program(self._command, {**self._inherited, **variables}, outputs)
+        program = native.Program(self._command, merged(variables, self._inherited), outputs)
         if replaced := {each.lease_id for each in before} - {each.lease_id for each in self._applied}:
             threading.Thread(target=self._sources.revoke, args=(replaced,), daemon=True).start()
         return program
 
+    def _patterns_of(self, variables: list[Variable]) -> set[bytes]:
+        patterns, _ = patterns_of(self._inherited.get(b"VAULT_TOKEN", b"").decode())
+        for each in variables:
+            found, is_complete = patterns_of(each.value)
+            patterns |= found
+            if not is_complete:
+                self._sources.warn_once(printable(f"Warning: {each.name} has too many parts to mask each by itself"))
+        if short := b", ".join(name for name, value in merged(variables).items() if 0 < len(value) < MASKED_BYTES_MIN):
+            self._sources.warn_once(printable(f"Warning: too short to be masked: {short.decode()}"))
+        return patterns
+
 
 def _compared(readings: list[Reading]) -> dict[bytes, bytes]:
     """Return the variables without the `ttl` of static credentials, which counts down to their next rotation."""
-    return {
-        name: value for each in readings for name, value in each.variables.items() if name != b"ttl" or each.is_stored
-    }
+    return merged(
+        each for reading in readings for each in reading.variables if each.key != "ttl" or reading.place.is_kv
+    )

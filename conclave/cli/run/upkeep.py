@@ -14,6 +14,7 @@ from typing_extensions import override
 from conclave.agent.errors import is_final
 from conclave.agent.intervals import current_seconds
 from conclave.agent.leases import Lease, lease_of, look_up, renewed
+from conclave.agent.mounts import STATIC_SECTIONS
 from conclave.agent.threads import NEVER, Worker
 from conclave.agent.upstream import TlsContextCache, Upstream
 from conclave.cli.run.sources import Reading, Sources
@@ -86,10 +87,10 @@ class _Secret(Worker):
     def step(self) -> float:
         reading = self._sources.readings[self._position]
         if self._lease and time.time() >= self._lease.due_at:
-            self._lease = _renewed_or_warn(self._lease, self._upstream, f"the lease of {reading.path}")
+            self._lease = _renewed_or_warn(self._lease, self._upstream, f"the lease of {reading.place.shown}")
         if not self._lease and time.time() >= self._read_at:
             try:
-                self._adopt(self._sources.read(self._sources.client, reading.path, reading.mount))
+                self._adopt(self._sources.read_again(self._position))
             except CommandError as error:
                 is_guarded = NEEDS_APPROVAL in str(error)  # OpenBao would store a request for each attempt.
                 self._read_at = NEVER if is_guarded else time.time() + self._watch_seconds
@@ -99,7 +100,7 @@ class _Secret(Worker):
         return self._lease.due_at if self._lease else self._read_at
 
     def _adopt(self, reading: Reading) -> None:
-        self._sources.readings[self._position], self._failure = reading, ""
+        self._failure = ""
         self._lease = lease_of(reading.response, self._upstream.settings.token, reading.read_at)
         self._read_at = reading.read_at + self._pause_seconds(reading)
 
@@ -108,7 +109,7 @@ class _Secret(Worker):
             return NEVER
         if self._lease:
             return 0  # as soon as it cannot be renewed
-        if reading.is_stored or reading.mount.subject(reading.path):  # also static credentials
+        if reading.place.is_kv or reading.place.key.partition("/")[0] in STATIC_SECTIONS:
             return self._watch_seconds
         # Other paths may create a new value with each read.
         return current_seconds(reading.response, reading.read_at, is_static=False)

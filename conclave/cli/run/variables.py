@@ -6,11 +6,13 @@ loaders, shells, interpreters and clients obey are rejected. No such list is com
 
 import os
 import re
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
+from conclave.cli.run.platforms import native
+from conclave.cli.run.selections import shell_name
 from conclave.cli.settings import SERVER_VARIABLES
 from conclave.client.errors import CommandError
 from conclave.client.http_proxy import OWN_VARIABLES
@@ -25,10 +27,11 @@ TOKEN_CHARACTERS_MIN: Final = 16
 """A shorter token, such as "root" in development, also occurs in variables that have nothing to do with it."""
 
 _DANGEROUS: Final = {
-    "decides which programs, libraries or settings are loaded": """
+    "decides which programs, libraries or settings are loaded": f"""
         PATH HOME TMPDIR XDG_* LD_* DYLD_* LIBPATH SHLIB_PATH GLIBC_TUNABLES GCONV_PATH GETCONF_DIR LOCPATH NLSPATH MALLOC_*
         TERMINFO* TERMCAP OPENSSL_* GTK_MODULES GTK_PATH GIO_EXTRA_MODULES GIO_MODULE_DIR QT_PLUGIN_PATH SASL_PATH KRB5_CONFIG
-        GNUPGHOME KUBECONFIG DOCKER_CONFIG AWS_CONFIG_FILE AWS_SHARED_CREDENTIALS_FILE CURL_HOME WGETRC PSQLRC""",
+        GNUPGHOME KUBECONFIG DOCKER_CONFIG AWS_CONFIG_FILE AWS_SHARED_CREDENTIALS_FILE CURL_HOME WGETRC PSQLRC
+        {native.LOADER_VARIABLES}""",
     "changes what a shell runs": """
         SHELL ENV BASH_* BASHOPTS SHELLOPTS IFS CDPATH FPATH GLOBIGNORE HISTFILE INPUTRC MAILPATH PROMPT_COMMAND
         PS0 PS1 PS2 PS3 PS4 ZDOTDIR""",
@@ -60,21 +63,74 @@ _EFFECTS: Final = {pattern: effect for effect, patterns in _DANGEROUS.items() fo
 _PREFIXES: Final = ("VAULT_", "BAO_")
 
 
-def variables_of(path: str, fields: Mapping[str, Any], allowed: Collection[str]) -> dict[bytes, bytes]:
-    """Return a variable for each key: text as UTF-8, other types as JSON.
+class Variable(NamedTuple):
+    """A variable for the program.
 
-    Raises:
-        CommandError: it names all keys that are dangerous, or that an environment cannot hold.
+    Attributes:
+        value: as the secret has it.
+        path: of the secret; "" for a template.
+        overrides: whether it is meant to replace an earlier one.
     """
-    texts = {key: text_of(value) for key, value in fields.items()}
+
+    name: str
+    value: Any
+    key: str = ""
+    path: str = ""
+    overrides: bool = False
+
+    @property
+    def text(self) -> str:
+        return text_of(self.value)
+
+    @property
+    def origin(self) -> str:
+        return f'key "{self.key}" of {self.path}' if self.path else "template"
+
+
+def check(variables: Iterable[Variable], allowed: Collection[str]) -> None:
+    """Raise a `CommandError` that names all variables that are dangerous, or that an environment cannot hold."""
     problems = [
-        printable(f'The key "{key}" of {path} {problem}')
-        for key, text in texts.items()
-        if (problem := _problem(key, text, allowed))
+        printable(f"The {each.origin}{'' if each.name == each.key else f', as {each.name},'} {problem}")
+        for each in variables
+        if (problem := _problem(_folded(each.name), each.text, set(map(_folded, allowed))))
     ]
     if problems:
         raise CommandError("\n".join(problems))
-    return {key.encode(): text.encode() for key, text in texts.items()}
+
+
+def merged(variables: Iterable[Variable], base: Mapping[bytes, bytes] | None = None) -> dict[bytes, bytes]:
+    """Return an environment with the variables: text as UTF-8, other types as JSON. A later one wins."""
+    last = {_folded(each.name): each for each in variables}
+    kept = {name: value for name, value in (base or {}).items() if _folded(os.fsdecode(name)) not in last}
+    return kept | {each.name.encode(): each.text.encode() for each in last.values()}
+
+
+def warnings_about(variables: Iterable[Variable]) -> Iterator[str]:
+    """Yield a warning for the variables that may not arrive: a later one has their name, or a shell drops it."""
+    last: dict[str, Variable] = {}
+    dropped: dict[str, list[str]] = {}
+    for each in variables:
+        earlier = last.get(_folded(each.name), each)
+        last[_folded(each.name)] = each
+        if earlier.text != each.text and not each.overrides:
+            remedy = (
+                f"rename={each.key}:NAME" if earlier.path == each.path else "prefix=NAME_ (for a folder, ?prefix=*_)"
+            )
+            yield printable(
+                f"Warning: in {each.name}, the {each.origin} replaces the {earlier.origin}. "
+                f"To keep both, end the path with ?{remedy}. If you mean it, with ?override=true."
+            )
+        if each.path and not (each.name.isascii() and each.name.isidentifier()):
+            dropped.setdefault(each.path, []).append(each.name)
+    for path, names in dropped.items():
+        yield printable(
+            f"Warning: a shell may drop these variables of {path}: {', '.join(names)}. "
+            f"End the path with ?names=upper for names such as {shell_name(names[0])}, or with ?rename=KEY:NAME."
+        )
+
+
+def _folded(name: str) -> str:
+    return name.upper() if native.IGNORES_CASE else name
 
 
 def text_of(value: Any) -> str:
@@ -97,7 +153,7 @@ def _problem(key: str, text: str, allowed: Collection[str]) -> str:
     except UnicodeEncodeError:
         return "is not valid Unicode"
     effect = "" if key in allowed else _effect(key) or _effect(key.lower())
-    return effect and f"{effect}. If you trust everybody who may write this secret, add -allow={key}"
+    return effect and f"{effect}. Rename it; or, if you trust everybody who may write the secret, add -allow={key}"
 
 
 def _effect(name: str) -> str:

@@ -38,7 +38,7 @@ def test_exactly_the_bytes_of_values_are_masked_wherever_the_stream_is_cut(piece
     ],
 )
 def test_lines_parts_and_escaped_forms_of_a_value_are_masked(value, printed, shown):
-    assert masked([printed], patterns_of(value)) == shown
+    assert masked([printed], patterns_of(value)[0]) == shown
 
 
 def test_only_the_start_of_a_value_is_held_back_and_its_rest_is_masked_after_a_flush():

@@ -1,6 +1,8 @@
 import pytest
 
-from conclave.cli.run.sources import Sources, merged
+from conclave.cli.run.selections import selection_of
+from conclave.cli.run.sources import Sources
+from conclave.cli.run.variables import merged
 from conclave.client.api import Client
 from conclave.client.settings import Settings
 
@@ -9,11 +11,10 @@ NO_PROGRAM = "/no/such/program"
 """Starting it has an exit code of its own, and does not replace the process of the tests."""
 
 
-def read(runs, *paths):
-    sources = Sources(Client(Settings(runs.server.address)), [], pytest.fail)
-    for path in paths:
-        sources.add(path)
-    return merged(sources.readings)
+def read(runs, *paths, warn=lambda _: None):
+    sources = Sources(Client(Settings(runs.server.address)), [], warn)
+    sources.read_all([selection_of(path) for path in paths])
+    return merged(sources.variables(sources.readings))
 
 
 @pytest.mark.parametrize("path", ["secret/app", "/secret//app/", "secret/data/app"])
@@ -91,3 +92,78 @@ def test_either_right_revokes_and_a_missing_one_is_named(runs, shell, status, wa
 )
 def test_wrong_flags_send_no_request(shell, flags):
     assert (shell("run", *flags.split(), NO_PROGRAM).code, shell.server.seen) == (1, [])
+
+
+@pytest.mark.parametrize(
+    ("options", "names"),
+    [
+        ("prefix=A_", b"A_db.url A_2fa"),
+        ("names=upper", b"DB_URL _2FA"),
+        ("prefix=a-&names=upper&rename=2fa:code", b"A_DB_URL code"),
+        ("rename=db.url:A,2fa:B", b"A B"),
+        ("rename=db.url:A&rename=2fa:B", b"A B"),
+    ],
+)
+def test_options_name_the_variables(runs, options, names):
+    runs.secret("app", **{"db.url": "", "2fa": ""})
+
+    assert list(read(runs, f"secret/app?{options}")) == names.split()
+
+
+@pytest.mark.parametrize(
+    ("flag", "message"),
+    [
+        ("-path=secret/app?prefx=A_", 'Did you mean "prefix"'),
+        ("-path=secret/app?prefix=A_&verson=1", 'Did you mean "version"'),
+        ("-path=secret/app?prefix=A_,version=1", '"&" between options'),
+        ("-path=secret/app?version=-1", "version=3"),
+        ("-path=secret/app?version", "version=3"),
+        ("-path=secret/app?rename=a=b", "username:PGUSER"),
+        ("-path=secret/app?rename=a:B,a:C", "given twice"),
+        ("-path=secret/*?version=1", "a folder has no version"),
+        ("-path=secret/app?prefix=*_", "needs a folder"),
+        ("-template=URL", "NAME=TEXT"),
+        ("-template=URL={{password}}", "{{.name}}"),
+        ("-template=PATH={{.username}}", "-allow=PATH"),
+    ],
+)
+def test_wrong_syntax_creates_no_account(runs, shell, flag, message):
+    done = shell("run", "-path=db/creds/app", flag, NO_PROGRAM)
+
+    assert (done.code, runs.count("db/creds/app")) == (1, 0)
+    assert message in done.err
+
+
+@pytest.mark.parametrize(
+    ("key", "options", "message"),
+    [
+        ("PRELOAD", "prefix=LD_", "-allow=LD_PRELOAD"),
+        ("ld.preload", "names=upper", "-allow=LD_PRELOAD"),
+        ("PATH", "rename=PATH:PLACE", "Error starting"),
+        ("password", "rename=pasword:A", 'Did you mean "password"'),
+    ],
+)
+def test_names_are_judged_after_renaming(runs, shell, key, options, message):
+    runs.secret("app", **{key: "x"})
+
+    assert message in shell("run", f"-path=secret/app?{options}", NO_PROGRAM).err
+
+
+def test_a_collision_and_a_name_that_shells_drop_get_warnings_without_values(runs):
+    runs.secret("other", **{"PASSWORD": "hunter3", "db-key": "hunter4"})
+    warnings = []
+
+    read(runs, "secret/app", "secret/other", warn=warnings.append)
+    read(runs, "secret/app", "secret/app", "secret/other?override=true&names=upper", warn=pytest.fail)
+
+    assert 'of secret/other replaces the key "PASSWORD" of secret/app' in warnings[0]
+    assert "db-key. End the path with ?names=upper" in warnings[1]
+    assert "hunter" not in str(warnings)
+
+
+@pytest.mark.parametrize(("engine", "message"), [("kv", "more than 256"), ("database", "only a key/value engine")])
+def test_a_huge_folder_or_one_of_accounts_is_rejected(runs, shell, engine, message):
+    runs.set("GET sys/internal/ui/mounts/db/creds/*", {"data": {"path": "db/", "type": engine}})
+    runs.set("GET db/creds/", {"data": {"keys": ["app"] * 257}})
+
+    assert message in shell("run", "-path=db/creds/*", NO_PROGRAM).err

@@ -1,6 +1,7 @@
 import pytest
 
-from conclave.cli.run.variables import VARIABLE_BYTES_MAX, inherited, variables_of
+from conclave.cli.run.platforms import native
+from conclave.cli.run.variables import VARIABLE_BYTES_MAX, Variable, check, inherited, merged, warnings_about
 from conclave.client.errors import CommandError
 from conclave.client.settings import Settings
 from conclave.formats.documents import parse_json
@@ -8,6 +9,22 @@ from conclave.formats.documents import parse_json
 TOKEN = "hvs.0123456789abcdefghij"
 DANGEROUS = """PATH LD_PRELOAD LD_AUDIT DYLD_INSERT_LIBRARIES BASH_ENV BASH_FUNC_ls%% IFS PYTHONPATH NODE_OPTIONS PERL5OPT
     _JAVA_OPTIONS GIT_SSH_COMMAND SSH_ASKPASS https_proxy HTTPS_PROXY NPM_CONFIG_SCRIPT_SHELL SSL_CERT_FILE VAULT_ADDR"""
+
+
+def variables_of(path, fields, allowed):
+    variables = [Variable(key, value, key, path) for key, value in fields.items()]
+    check(variables, allowed)
+    return merged(variables)
+
+
+def test_names_that_differ_in_case_are_one_variable_on_windows(monkeypatch):
+    monkeypatch.setattr(native, "IGNORES_CASE", True)
+    variables = [Variable(name, name, name, "p") for name in ("Username", "username")]
+
+    assert merged(variables, {b"USERNAME": b"me"}) == {b"username": b"username"}
+    assert "rename=username:NAME" in next(warnings_about(variables))
+    with pytest.raises(CommandError, match="-allow=PATH"):
+        variables_of("p", {"path": "."}, [])
 
 
 def test_other_types_become_json_with_all_digits():

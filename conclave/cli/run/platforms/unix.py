@@ -29,6 +29,8 @@ KEPT_SIGNALS: Final = signals_named("KILL", "STOP", "CHLD", "PIPE", "XFSZ", "SEG
 FORWARDED_SIGNALS: Final = frozenset(map(int, signal.valid_signals())) - KEPT_SIGNALS
 IGNORES_CASE: Final[bool] = False
 """Whether `path` and `PATH` are the same variable."""
+LOADER_VARIABLES: Final = ""
+"""The names that decide which code runs only on this system."""
 EDITOR: Final = "vi"
 MEMORY_DIRECTORIES: Final = ("/dev/shm",)  # noqa: S108  (for mkdtemp)
 

@@ -1,0 +1,150 @@
+"""Finds the secret parts of a text with a well-known structure, because programs parse their settings and log the parts.
+
+It knows JSON, addresses, connection strings, lines of .env, INI and YAML files, XML, PEM and HTTP credentials, also within
+each other. Nothing is validated, as the parsers in `formats/` would: where dialects differ, every reading counts.
+
+A field is secret if its name says so, or if neither its name nor its value looks harmless. Pure; each pattern is linear.
+"""
+
+import base64
+import html
+import json
+import re
+from collections import deque
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import Any, Final, TypeAlias
+from urllib.parse import unquote, unquote_plus
+
+PARTS_MAX: Final = 1000
+"""Of one value. Each is searched in all output."""
+CHARACTERS_MAX: Final = 1 << 20
+"""Of the fields of one value together, at all depths."""
+
+_Fields: TypeAlias = Iterator[tuple[str, str]]
+_SECRET: Final = "secret"  # noqa: S105  (the name for a field that is secret by its place)
+_SECRET_NAME: Final = re.compile(
+    r"pass|pwd|secret|token|credential|private|keys?\b|\b(?:pw|pin|psk|salt|sig|signature|auth)\b"
+)
+_HARMLESS_NAME: Final = re.compile(
+    r"\b(?:(?:user|host|db|file)?name|user|uid|login|email|host|server|addr|address|port|domain|endpoint|url|uri|path|file|dir"
+    r"|database|db|catalog|schema|source|driver|bucket|region|zone|project|(?<!secret )(?<!session )id|type|kind|version"
+    r"|(?:ssl)?mode|method|mechanism|protocol|algorithm|charset|encoding|timezone|timeout|ttl|level|scope|suffix|env)s?$"
+)
+_HARMLESS_VALUE: Final = re.compile(r"[A-Z]?[a-z]{1,12}|[A-Z]{1,8}|[\d.]{1,5}[a-z]{0,2}")
+_CONSTANTS: Final = frozenset({"true", "false", "null", "none"})
+
+_NAME: Final = r"""(?<![\w.-])([\w.-]{1,128}+)["']?[ \t]*+(?:=>?|:(?=[ \t"']))[ \t]*+"""
+_ASSIGNMENTS: Final = tuple(
+    re.compile(pattern, re.MULTILINE | re.DOTALL)
+    for pattern in (
+        _NAME + r"""("(?:[^"\\]|\\.|"")*+"|'(?:[^'\\]|\\.|'')*+'|\{(?:[^{}]|\}\})*+\}|[^\s;&,]++)""",
+        _NAME + r"((?:\\.|\S)++)",  # libpq
+        r"(?:^|;)[ \t]*+" + _NAME + r"([^;\r\n]++)",  # ODBC, JDBC and .NET
+        r"^[ \t-]*+(?:export )?" + _NAME + r"([^\r\n]++)",  # files
+        r"[?&#]([\w.-]++)=([^\s&#]++)",
+        r"<([\w.:-]++)>([^<]++)(?=</)",
+        r"(?:^|\s|--)(password|requirepass) ++([^\s=]\S*+)",  # .netrc, Redis and command lines
+    )
+)
+_LOGINS: Final = (re.compile(r"([^\s/@]*+)@"), re.compile(r"([^\s/:@]*+:(?!\d*/[\w/.-]*[?@]|//)\S*)@"))
+"""The second allows "@" and "/" in a password."""
+_RANDOM: Final = re.compile(r"(?=.*\d|.*[a-z][A-Z])[\w:-]{16,}")
+_PEM: Final = re.compile(r"-----BEGIN [A-Z0-9 ]++-----((?:[^-]|-(?!----))++)")
+
+
+def secret_parts(text: str) -> tuple[set[str], bool]:
+    """Return the parts, as written and decoded, and whether the search was complete."""
+    parts: set[str] = set()
+    waiting, seen, left = deque([text]), {text}, CHARACTERS_MAX
+    while waiting:
+        for name, value in _fields(waiting.popleft()):
+            left -= len(value) + 1
+            if left < 0 or len(parts) >= PARTS_MAX:
+                return parts, False
+            if _is_secret(name, value):
+                parts.add(value)
+            if value not in seen:
+                seen.add(value)
+                waiting.append(value)
+    return parts, True
+
+
+def _is_secret(name: str, value: str) -> bool:
+    words = _words(name)
+    if value.lower() in _CONSTANTS or _HARMLESS_NAME.search(words):
+        return False
+    return bool(_SECRET_NAME.search(words)) or not _HARMLESS_VALUE.fullmatch(value)
+
+
+def _words(name: str) -> str:
+    return re.sub(r"[\W_\d]+|(?<=[a-z])(?=[A-Z])", " ", name[-128:]).strip().lower()
+
+
+def _fields(text: str) -> _Fields:
+    """Yield the names and values at the top level of a text."""
+    if (start := text.lstrip("\ufeff \t\r\n")).startswith(("{", "[", '"')):
+        with suppress(ValueError, RecursionError):
+            yield from _members(
+                "", json.loads(start, parse_int=str, parse_float=str, object_pairs_hook=tuple, strict=False)
+            )
+            return
+    yield from _of_addresses(text)
+    for pattern in _ASSIGNMENTS:
+        for name, written in pattern.findall(text):
+            yield from ((name, each) for each in _readings(written))
+    for body in _PEM.findall(text):  # Its line ends may have become spaces or "\n", or be missing.
+        lines = re.sub(r"\\+[rn]", " ", body).split()
+        yield from ((_SECRET, line[at : at + 64]) for line in lines for at in range(0, len(line), 64))
+    if found := re.fullmatch(r"(?:Bearer|Basic|Token) (\S+)", text, re.IGNORECASE):
+        yield _SECRET, found[1]
+    with suppress(ValueError):  # HTTP's Basic, and "auth" in Docker's configuration
+        if found := re.fullmatch(r"[\w.@$+-]+:(.+)", base64.b64decode(text, validate=True).decode(), re.DOTALL):
+            yield _SECRET, found[1]
+
+
+def _members(name: str, value: Any) -> _Fields:
+    """Objects are tuples of pairs. All members of "passwords" are secret, and "credentials" may have a "user"."""
+    if isinstance(value, str):
+        yield name, value
+    elif isinstance(value, list):
+        for each in value:
+            yield from _members(name, each)
+    elif isinstance(value, tuple):
+        are_secret = _words(name).endswith(("passwords", "secrets", "tokens", "keys"))
+        for key, each in value:
+            yield from _members(_SECRET if are_secret else f"{name[-64:]} {key}", each)
+
+
+def _of_addresses(text: str) -> _Fields:
+    """The text's start counts too: Go's MySQL driver has no scheme."""
+    for position, rest in enumerate(text.split("://")):
+        for login in (found[1] for pattern in _LOGINS if (found := pattern.match(rest))):
+            user, _, password = login.partition(":")
+            if user == "jdbc":  # jdbc:oracle:thin:user/password@host
+                password = password.partition("/")[2]
+            yield from ((_SECRET, each) for each in _readings(password))
+            if position and (not password or _RANDOM.fullmatch(user)):  # a token in place of the user
+                yield from (("", each) for each in _readings(user))
+        if position:  # A webhook has its token in the path.
+            segments = re.split(r"[\s?#]", rest, maxsplit=1)[0].split("/")[1:]
+            yield from ((_SECRET, each) for each in segments if _RANDOM.fullmatch(each))
+
+
+def _readings(written: str) -> set[str]:
+    """Return what a value may mean: without its quotes, escapes or comment."""
+    text = written.strip()
+    texts = {text, re.split(r"\s[#;]", text, maxsplit=1)[0].rstrip()}
+    if text[:1] + text[-1:] in ('""', "''", "{}"):
+        texts = {text[1:-1], text[1:-1].replace(text[-1] * 2, text[-1])}
+    with suppress(ValueError):
+        if text.startswith('"'):
+            texts.add(json.loads(text, strict=False))
+    with suppress(ValueError):  # a character reference with too many digits
+        texts |= {html.unescape(each) for each in texts}
+    return {
+        form
+        for each in texts
+        for form in (each, unquote(each), unquote_plus(each), re.sub(r"\\(.)", r"\1", each))
+        if form
+    }

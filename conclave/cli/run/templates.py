@@ -1,0 +1,90 @@
+"""-template: a variable that a Go template builds from the others. Pure.
+
+A missing variable is an error. A bare variable in the login or the query of an address is escaped: otherwise the address
+would work until a password happens to have "@" or "/".
+"""
+
+import re
+from collections.abc import Collection, Mapping
+from typing import Any, Final
+from urllib.parse import quote
+
+from conclave.cli.run.variables import VARIABLE_BYTES_MAX, Variable, check
+from conclave.cli.spelling import did_you_mean
+from conclave.client.errors import CommandError, UsageError
+from conclave.formats.gotemplate import Template, TemplateError
+from conclave.formats.gotemplate.budget import Budget
+from conclave.formats.text import printable
+
+BUDGET: Final = Budget(tokens=16_384, steps=100_000, value_characters=VARIABLE_BYTES_MAX, characters=16 << 20)
+_ACTION: Final = re.compile(r"\s*\{\{-\s.*?(?:\s-\}\}\s*|\}\})|\{\{.*?(?:\s-\}\}\s*|\}\})", re.DOTALL)
+_BARE: Final = re.compile(r'\{\{-?\s*(?:[$.]+\w*|index\s+[$.]\s+"[^"]*")(?=\s*-?\}\})')
+_ESCAPED_PLACE: Final = re.compile(r"(?<=://)[^\s/?;]*@|[?&][\w.-]+=[^\s&]*")
+
+
+class VariableTemplate:
+    """One -template.
+
+    Raises:
+        CommandError: its syntax is wrong, or its name is dangerous.
+    """
+
+    def __init__(self, flag: str, allowed: Collection[str]) -> None:
+        self._name, mark, text = flag.partition("=")
+        self._allowed = allowed
+        if not (mark and re.fullmatch(r"[\w.-]+", self._name)):
+            raise UsageError(
+                "Write -template as NAME=TEXT, such as 'URL=postgres://{{.username}}:{{.password}}@db/shop'"
+            )
+        self._variable(text)
+        functions = {"index": _index, "urlquery": _urlquery}
+        try:
+            self._template = Template.parse(_escaping(text), functions, name=self._name, is_strict=True, budget=BUDGET)
+        except TemplateError as error:
+            advice = '\nA variable is written {{.name}}, or {{index . "other-name"}}.'
+            raise UsageError(printable(f"Error in -{error}") + advice) from None
+
+    def render(self, texts: Mapping[str, str]) -> Variable:
+        """Return the variable, given the others by name.
+
+        Raises:
+            CommandError: the template fails, or an environment cannot hold its result.
+        """
+        try:
+            return self._variable(self._template.render(dict(texts)))
+        except TemplateError as error:
+            problem, advice = str(error), ""
+        if quoting := re.search("range can't iterate|non-comparable type", problem):  # A value follows.
+            problem = problem[: quoting.end()]
+        elif missing := re.search('no entry for key "(.*)"', problem):
+            problem = f'template {self._name}: no path sets "{missing[1]}"; the variables are {", ".join(texts)}'
+            advice = did_you_mean(missing[1], texts)
+        raise CommandError(printable(f"Error in -{problem}") + advice)
+
+    def _variable(self, text: str) -> Variable:
+        variable = Variable(self._name, text, overrides=True)
+        check([variable], self._allowed)
+        return variable
+
+
+def _escaping(text: str) -> str:
+    """Add `urlquery` to each bare variable in the login or the query of an address."""
+    outline = _ACTION.sub(lambda action: "x" * len(action[0]), text)
+    places = [
+        range(*place.span())
+        for address in re.finditer(r"://\S*", outline)
+        for place in _ESCAPED_PLACE.finditer(outline, *address.span())
+    ]
+    return _BARE.sub(lambda bare: bare[0] + " | urlquery" * any(bare.start() in each for each in places), text)
+
+
+def _urlquery(*texts: str) -> str:
+    """Go's function writes a space as "+", which is a plus sign in a login."""
+    return quote("".join(texts), safe="")
+
+
+def _index(texts: dict[str, Any], name: str) -> Any:
+    """Go's function returns nothing for a missing key, even in a strict template."""
+    if name not in texts:
+        raise ValueError(f'map has no entry for key "{name}"')
+    return texts[name]

@@ -19,7 +19,7 @@ from typing import Any, Final, NamedTuple, NoReturn
 
 from conclave.cli.command import OUTPUT_FLAGS, Call, command, doing
 from conclave.cli.commands.kv import show_version
-from conclave.cli.kv_paths import MOUNT, KvPath, kv_folder
+from conclave.cli.kv_paths import MOUNT, KvPath, kv_path
 from conclave.cli.run.program import ENDING_SIGNALS, KEYBOARD_SIGNALS, handling
 from conclave.cli.settings import bulk_settings
 from conclave.client.connection import RESPONSE_BYTES_MAX
@@ -58,9 +58,9 @@ def edit(call: Call) -> int:
         $ EDITOR="code --wait" conclave kv edit secret/app
     """
     bulk_settings(call.client.settings)
-    editor, place = _editor(call), KvPath(*kv_folder(call, is_change=True))
-    if not place.key or call.argument(0).endswith("/"):
-        raise UsageError("kv edit needs the path of one secret, not of a folder")
+    editor, place = _editor(call), kv_path(call, is_change=True)
+    if not (place.is_kv and place.key) or call.argument(0).endswith("/"):
+        raise UsageError("kv edit needs the path of one key/value secret, not of a folder")
     base = _read(call, place)
     if not base.data:
         call.warn(f"{place.api_path()} has no current value; the editor starts with an empty secret.")

@@ -31,6 +31,10 @@ _HARMLESS_NAME: Final = re.compile(
     r"|database|db|catalog|schema|source|driver|bucket|region|zone|project|(?<!secret )(?<!session )id|type|kind|version"
     r"|(?:ssl)?mode|method|mechanism|protocol|algorithm|charset|encoding|timezone|timeout|ttl|level|scope|suffix|env)s?$"
 )
+_PASSWORD_OF: Final = re.compile(
+    r"(?:pass|password|pwd|secret|token|key) (?:db|database|user|login|email|server|project)$"
+)
+"""PASSWORD_DB only ends like a harmless name."""
 _HARMLESS_VALUE: Final = re.compile(r"[A-Z]?[a-z]{1,12}|[A-Z]{1,8}|[\d.]{1,5}[a-z]{0,2}")
 _CONSTANTS: Final = frozenset({"true", "false", "null", "none"})
 
@@ -72,7 +76,7 @@ def secret_parts(text: str) -> tuple[set[str], bool]:
 
 def _is_secret(name: str, value: str) -> bool:
     words = _words(name)
-    if value.lower() in _CONSTANTS or _HARMLESS_NAME.search(words):
+    if value.lower() in _CONSTANTS or (_HARMLESS_NAME.search(words) and not _PASSWORD_OF.search(words)):
         return False
     return bool(_SECRET_NAME.search(words)) or not _HARMLESS_VALUE.fullmatch(value)
 

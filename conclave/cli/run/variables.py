@@ -13,7 +13,7 @@ from typing import Any, Final, NamedTuple
 
 from conclave.cli.run.platforms import native
 from conclave.cli.run.selections import shell_name
-from conclave.cli.settings import SERVER_VARIABLES
+from conclave.cli.settings import NO_SERVER, SERVER_VARIABLES
 from conclave.client.errors import CommandError
 from conclave.client.http_proxy import OWN_VARIABLES
 from conclave.client.named_servers import SERVER_VARIABLE
@@ -175,11 +175,12 @@ def original(environment: Mapping[str, str]) -> Mapping[str, str]:
 def inherited(environment: Mapping[str, str], settings: Settings, *, passes_token: bool) -> dict[bytes, bytes]:
     """Return the caller's variables without any that holds a token; or with the token, and the settings of its server."""
     if passes_token:  # No inherited setting may send the token elsewhere.
-        dropped = {SERVER_VARIABLE, *(prefix + name for prefix in _PREFIXES for name in SERVER_VARIABLES)}
+        dropped = {prefix + name for prefix in _PREFIXES for name in SERVER_VARIABLES}
         if not settings.address.startswith("https://"):  # Vault's clients would show the token to this proxy.
             dropped.update(OWN_VARIABLES)
         login = {prefix + name: value for prefix in _PREFIXES for name, value in _login(settings).items() if value}
         added = {name: value for name, value in login.items() if name.startswith("VAULT_") or name in environment}
+        added[SERVER_VARIABLE] = NO_SERVER
     else:
         tokens = {settings.token, *(environment.get(f"{prefix}TOKEN", "").strip() for prefix in _PREFIXES)} - {""}
         dropped = {name for name, value in environment.items() for token in tokens if _holds(name, value, token)}

@@ -27,7 +27,7 @@ class Runs:
 
     def secret(self, key, /, **fields):
         mount = {"path": "secret/", "type": "kv", "options": {"version": "2"}}
-        for spelling in (key, f"data/{key}"):
+        for spelling in (key, f"data/{key}?uses=true"):
             self.set(f"GET sys/internal/ui/mounts/secret/{spelling}", {"data": mount})
         self.set(f"GET secret/data/{key}", {"data": {"data": fields}})
 

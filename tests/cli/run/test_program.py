@@ -19,7 +19,7 @@ PLAIN, LEASED, MASKED = "-path=secret/app", "-path=db/creds/app", "-mask -path=s
 in_each_mode = pytest.mark.parametrize("flags", [PLAIN, LEASED, MASKED])
 REPORTER = f"""exec {shlex.quote(sys.executable)} -ISuc '
 import os, signal
-wanted = [signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGUSR1, signal.SIGTERM]
+wanted = signal.valid_signals()
 signal.pthread_sigmask(signal.SIG_BLOCK, wanted)
 print("ready")
 while (number := signal.sigwait(wanted)) != signal.SIGTERM:
@@ -76,17 +76,20 @@ def test_a_fatal_signal_is_reported_after_the_revocation(runs, name, code):
 
 
 @pytest.mark.parametrize("send", [os.kill, os.killpg])
-@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGQUIT, signal.SIGHUP])
-def test_a_signal_arrives_once_also_if_it_is_for_the_whole_group(runs, send, number):
-    process = runs.start(LEASED, REPORTER)
+def test_each_signal_arrives_once_also_if_it_is_for_the_whole_group(runs, send):
+    names = "INT QUIT HUP USR1 ABRT TSTP TTIN TTIN TTOU CONT WINCH URG PWR RTMIN"
+    process, expected = runs.start(LEASED, REPORTER), "ready\n"
     runs.wait_for("ready")
     wait_until(lambda: runs.count("auth/token/lookup-self"), "the supervision has begun")
 
-    send(process.pid, number)
-    runs.wait_for(",")
+    for number in (signal.Signals[f"SIG{name}"] for name in names.split()):
+        send(process.pid, number)
+        runs.wait_for(expected := f"{expected}{number:d},")
+        process.send_signal(signal.SIGRTMIN + 1)  # Its arrival shows that the command has handled the other.
+        runs.wait_for(expected := f"{expected}{signal.SIGRTMIN + 1},")
     process.terminate()
 
-    assert (process.wait(60), runs.output, runs.revoked) == (0, f"ready\n{number:d},", ["1"])
+    assert (process.wait(60), runs.output, runs.revoked) == (0, expected, ["1"])
 
 
 def test_the_program_does_not_outlive_a_killed_command(runs):
@@ -176,3 +179,21 @@ def test_the_program_has_the_terminal_and_obeys_job_control(runs, terminal, flag
     terminal("echo code $?\n", "code 130")
 
     assert ("hunter2" in shown) == (flags == PLAIN)
+
+
+def test_a_restart_restores_the_modes_of_the_terminal(runs, terminal):
+    script = "stty -a; stty -echo; echo $PASSWORD; read line"
+    terminal(shlex.join(conclave("run", "-watch", "-interval=100ms", PLAIN, "sh", "-c", script)) + "\n", "hunter2")
+
+    runs.secret("app", PASSWORD="second")
+
+    assert "echo" in terminal("", "second").split()
+    terminal("\n", "bash-")
+
+
+def test_parts_of_values_and_of_templates_are_masked(runs):
+    runs.secret("app", ACCOUNT='{"user": "billing", "password": "sesame"}', HALF="abcdefgh")
+
+    runs.start(MASKED + " -template=URL=pg://me:{{.HALF}}-more@db", "echo billing sesame abcdefgh-more").wait(60)
+
+    assert runs.output == "billing ***** *****\n"

@@ -13,6 +13,7 @@ from conclave.client.api import Client
 from conclave.client.settings import Settings
 from tests.agent.stand import BAO, dev_server
 from tests.support.harness import conclave, environment, wait_until
+from tests.support.manual import administrator, commands_of, follow
 from tests.support.outside import outside_server
 from tests.support.programs import program
 
@@ -34,6 +35,7 @@ def real(request, tmp_path_factory):
     with dev_server({"conclave": conclave(), "bao": [BAO]}.get(request.param) or [program("vault")], home) as server:
         server.write("sys/mounts/old/kv", type="kv")
         server.environment = environment(home, VAULT_ADDR=server.address, VAULT_TOKEN="root", LC_ALL="C")
+        server.is_conclave = request.param == "conclave"
         yield server
 
 
@@ -55,11 +57,24 @@ def test_any_value_arrives_unchanged(real, fields, mount, watches):
 
 
 def test_the_commands_of_the_guide_work_as_they_stand(real):
-    script = "".join(re.findall(r"^```sh\n(.*?)^```", PAGE, re.DOTALL | re.MULTILINE))
+    token = administrator(real.address) if real.is_conclave else ""  # The others reject the tutorial's policy.
+    script = ("" if token else "export VAULT_TOKEN=root\n") + commands_of("guides/clients/run.md")
 
-    printed = subprocess.check_output(["bash", "-ec", script], env=real.environment, text=True)
+    done = follow(script, real.environment | {"VAULT_TOKEN": token})
 
-    assert printed.endswith("postgres://db/shop\nmy-own-key\nthe key is *****\n")
+    assert done.stdout.endswith("shop\nshared-key\n" * 2 + "postgres://shop:p%40ss%2Fword@db/shop\nthe key is *****\n")
+    assert done.stderr == ""
+
+
+def test_an_old_version_and_a_folder_without_its_deleted_secrets_are_read(real):
+    for key, value in (("a", "1"), ("a", "2"), ("sub/b-c", "3"), ("gone", "4")):
+        real.write(f"secret/data/tree/{key}", data={"k": value})
+    real.upstream.call("DELETE", "secret/data/tree/gone", "root")
+    real.write("old/kv/tree/d", k="5")
+    paths = ("secret/tree/a?version=1", "secret/tree/*?prefix=*_", "old/kv/tree/*?prefix=*_")
+    command = conclave("run", *(f"-path={each}" for each in paths), "sh", "-c", "echo $k $a_k $sub_b_c_k $gone_k $d_k")
+
+    assert subprocess.check_output(command, env=real.environment) == b"1 2 3 5\n"
 
 
 def test_an_account_lasts_as_long_as_the_program_with_the_policy_of_the_guide(real):

@@ -30,6 +30,7 @@ HARMLESS = "billing db.example.com 5432 verify-full service_account production t
         (r"host=db.example.com password = 'it\'s mine' dbname=shop", "it's mine"),
         ("user=billing password=a;b&c port=5432", "a;b&c"),
         ("Server=db.example.com;User Id=billing;Password=open sesame;Encrypt=true", "open sesame"),
+        ("PASSWORD_DB=sesame\nTOKEN_TYPE=service_account", "sesame"),
         ("UID=billing;PWD={a;b}}c}", "a;b}c"),
         ('STAGE=production\r\nexport API_KEY="a b\\nc" # new\r\n', "a b\nc"),
         ("[shop]\nuser = billing\naws_secret_access_key = open sesame ; old", "open sesame"),

@@ -164,6 +164,6 @@ def test_a_collision_and_a_name_that_shells_drop_get_warnings_without_values(run
 @pytest.mark.parametrize(("engine", "message"), [("kv", "more than 256"), ("database", "only a key/value engine")])
 def test_a_huge_folder_or_one_of_accounts_is_rejected(runs, shell, engine, message):
     runs.set("GET sys/internal/ui/mounts/db/creds/*", {"data": {"path": "db/", "type": engine}})
-    runs.set("GET db/creds/", {"data": {"keys": ["app"] * 257}})
+    runs.set("GET db/creds/?list=true", {"data": {"keys": ["app"] * 257}})
 
     assert message in shell("run", "-path=db/creds/*", NO_PROGRAM).err

@@ -90,7 +90,7 @@ def test_an_approved_secret_starts_the_program_and_is_not_polled(runs):
 def test_a_countdown_or_an_overridden_value_restarts_nothing(runs):
     runs.set("GET sys/internal/ui/mounts/db/static-creds/app", {"data": {"path": "db/", "type": "database"}})
     runs.set("GET db/static-creds/app", {"data": {"PASSWORD": "static", "ttl": 60}})
-    runs.start(f"{WATCH} -path=secret/app -path=db/static-creds/app", APP)
+    runs.start(f"{WATCH} -path=secret/app -path=db/static-creds/app?override=true", APP)
     runs.wait_for("started")
 
     runs.secret("app", PASSWORD="second")
@@ -119,3 +119,15 @@ def test_a_program_that_ignores_the_restart_is_killed(runs):
     runs.secret("app", PASSWORD="second")
 
     runs.wait_for("started second")
+
+
+def test_a_template_is_rendered_again_and_a_missing_key_keeps_the_program(runs):
+    runs.start(WATCH + " -path=secret/app?prefix=A_ -template=PASSWORD=<{{.A_PASSWORD}}>", APP)
+    runs.wait_for("started <hunter2>")
+
+    runs.secret("app", OTHER="x")
+    runs.wait_for('no path sets "A_PASSWORD"')
+    runs.secret("app", PASSWORD="second")
+    runs.wait_for("started <second>")
+
+    assert runs.output.count("started") == 2

@@ -77,6 +77,7 @@ def test_a_passed_token_comes_with_its_own_server_only():
         b"BAO_ADDR": b"https://own",
         b"VAULT_TOKEN": b"t",
         b"BAO_TOKEN": b"t",
+        b"CONCLAVE_SERVER": b"-",
     }
 
 

@@ -20,6 +20,9 @@ MIXED = {
     "tree": {"leaf": "x", "deep": {"er": 1}}, "rows": [{"a": 1}, {"a": 2}],
 }  # fmt: skip
 CERTIFICATE = '{{ with pkiCert "pki/issue/web" "common_name=web" %s }}%s{{ end }}'
+SIDE_FILES = (
+    '{{ .Key | writeToFile (print (env "COLOUR") ".key") "" "" "0600" }}{{ .CA | writeToFile "ca" "" "" "0644" }}'
+)
 
 
 def test_templates_render_as_in_the_real_agent(peer: Server, agents: Agents) -> None:
@@ -66,14 +69,28 @@ def test_a_certificate_of_the_real_agent_is_kept(peer: Server, agents: Agents) -
     assert agents.text("all.pem") == before
 
 
-def test_a_restart_does_not_empty_a_key_in_another_file(peer: Server, agents: Agents) -> None:
-    contents = CERTIFICATE % ("", '{{ .Cert }}{{ .Key | writeToFile "key.pem" "" "" "0600" }}')
+@pytest.mark.parametrize("parts", [SIDE_FILES, "{{ if .Key }}" + SIDE_FILES + "{{ end }}"], ids=["always", "if"])
+def test_a_restart_keeps_a_certificate_with_parts_in_other_files(peer: Server, agents: Agents, parts: str) -> None:
+    template = {"contents": CERTIFICATE % ("", "{{ .Cert }}" + parts), "destination": "c", "command": "echo a >> runs"}
+    agents.once(vault=peer.block, template=[template])
+    before = {name: agents.text(name) for name in ("c", "blue.key", "ca", "runs")}
 
-    for _ in range(2):
-        agents.once(vault=peer.block, template=[{"contents": contents, "destination": "cert.pem"}])
+    agents.once(vault=peer.block, template=[template])
 
-    assert "PRIVATE KEY" in agents.text("key.pem")
-    ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(agents.directory / "cert.pem", agents.directory / "key.pem")
+    assert all(before.values())
+    assert {name: agents.text(name) for name in before} == before
+
+
+@pytest.mark.parametrize("name", ["blue.key", "ca"])
+def test_a_restart_replaces_a_certificate_with_a_wrong_part(peer: Server, agents: Agents, name: str) -> None:
+    template = {"contents": CERTIFICATE % ("", "{{ .Cert }}" + SIDE_FILES), "destination": "c"}
+    agents.once(vault=peer.block, template=[template])
+    (agents.directory / name).write_text(peer.write("pki/issue/web", common_name="other")["data"]["private_key"])
+
+    agents.once(vault=peer.block, template=[template])
+
+    assert "CERTIFICATE" in agents.text("ca")
+    ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(agents.directory / "c", agents.directory / "blue.key")
 
 
 def test_a_short_certificate_is_replaced(peer: Server, agents: Agents) -> None:

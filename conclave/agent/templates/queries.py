@@ -37,6 +37,8 @@ class Query(Struct, frozen=True):
         fields: the body of a write.
         destination: the file that may hold the certificate already.
         needs_key: that certificate is only of use with its private key.
+        side_paths: the files of `writeToFile` that get its key or its authorities.
+        needs_authority: it is only of use with its authority.
     """
 
     kind: Literal["read", "write", "list", "certificate", "file"]
@@ -44,6 +46,8 @@ class Query(Struct, frozen=True):
     fields: tuple[tuple[str, str], ...] = ()
     destination: str = ""
     needs_key: bool = False
+    side_paths: tuple[str, ...] = ()
+    needs_authority: bool = False
 
 
 class Result(Struct, frozen=True):
@@ -93,13 +97,14 @@ class Fetcher:
         return Result(response, now + seconds, lease)
 
     def _rendered(self, query: Query, now: float) -> Result | None:
-        found = rendered_certificate(query.destination)
+        found = rendered_certificate(query.destination, query.side_paths)
         if found is None:
             return None
         data, starts_at = found
         due_at = starts_at + (data["expiration"] - starts_at) * varied(self._settings.lease_renewal_threshold)
-        is_usable = now < due_at and ("private_key" in data or not query.needs_key)
-        return Result({"data": data}, due_at) if is_usable else None
+        lacks_key = query.needs_key and "private_key" not in data
+        is_complete = not lacks_key and (data["ca_chain"] or not query.needs_authority)
+        return Result({"data": data}, due_at) if now < due_at and is_complete else None
 
     def _mount(self, path: str, token: str) -> Mount:
         try:

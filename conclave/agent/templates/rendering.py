@@ -8,6 +8,7 @@ import dataclasses
 import os
 import re
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import Any, Final, NamedTuple
@@ -27,6 +28,13 @@ from conclave.formats.gotemplate.values import Number, Receiver, bytes_of
 
 _QUOTED_VALUE: Final = re.compile(r"(range can't iterate over|non-comparable type) .*", re.DOTALL)
 """Go's messages that end with a value, which may be a secret."""
+_PLACEHOLDER: Final = "PART-OF-A-CERTIFICATE"
+_TRIAL: Final = {
+    "certificate": "-",
+    "private_key": _PLACEHOLDER,
+    "issuing_ca": _PLACEHOLDER,
+    "ca_chain": [_PLACEHOLDER],
+}
 
 
 class _SideFile(NamedTuple):
@@ -53,6 +61,7 @@ class Rendering:
         self._text = text
         self._get = get
         self._side_files: dict[Path, _SideFile] = {}
+        self._side_paths: tuple[str, ...] | None = None if "writeToFile" in text else ()
 
     def render(self) -> bytes:
         """Return the output.
@@ -129,7 +138,17 @@ class Rendering:
             for each in self.used
         )
         destination = self._settings.destination if is_first and isinstance(self._settings, FileTemplate) else ""
-        query = Query("certificate", _clean(path), _fields(pairs), destination, needs_key=".Key" in self._text)
+        if destination and self._side_paths is None:
+            self._side_paths = self._find_side_paths()
+        query = Query(
+            "certificate",
+            _clean(path),
+            _fields(pairs),
+            destination,
+            needs_key=".Key" in self._text,
+            side_paths=(self._side_paths or ()) if destination else (),
+            needs_authority=".CA" in self._text,
+        )
         data = self._respond(query).get("data") or {}
         if not data.get("certificate"):
             raise ValueError("the response has no certificate")
@@ -139,6 +158,21 @@ class Rendering:
             CA=_pem(data.get("issuing_ca")),
             CAChain=[_pem(each) for each in data.get("ca_chain") or ()],
         )
+
+    def _find_side_paths(self) -> tuple[str, ...]:
+        """Return the files that get the key or the authorities of the first certificate.
+
+        A template can compute their names, so it runs with placeholders. That sends no request, and writes no file.
+        """
+
+        def get(query: Query) -> Document:
+            return self._get(query) if query in self.used else {"data": _TRIAL if query.destination else {}}
+
+        trial = Rendering(self._settings, self._text, get)
+        trial._side_paths = ()
+        with suppress(AgentError):  # If a part is not found, a new certificate is issued.
+            trial.render()
+        return tuple(str(path) for path, file in trial._side_files.items() if _PLACEHOLDER.encode() in file.content)
 
     def _file(self, path: str) -> str:
         return str(self._respond(Query("file", self._in_sandbox(path.strip())))["text"]) if path else ""

@@ -131,10 +131,11 @@ def test_a_change_of_versions_that_matches_nothing_fails(kv, web, verb):
     runs = [
         kv.run(verb, "-versions=1", web + "s"),
         kv.run(verb, "-versions=2", web),
-        kv.run(verb, "-versions=1", web, answer=""),
+        kv.run("undelete", "-versions=1", web, answer=""),
     ]
 
     assert {(run.code, run.out, "Nothing matched" in run.err) for run in runs} == {(2, "", True)}
+    assert kv.run("destroy", "-versions=1", web, answer="")[::2] == (0, "Warning: version 1 is already destroyed.\n")
 
 
 def test_a_token_that_may_not_look_learns_nothing(kv, web):

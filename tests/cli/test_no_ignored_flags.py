@@ -27,6 +27,7 @@ VALUES = {
     Kind.PAIRS: "a=b",
 }
 WORDS = {
+    "completion": [["bash"]],
     "kv delete": [["p/x"], ["-recursive", "p/x"]],
     "kv metadata delete": [["-recursive", "p/x"]],
     "kv destroy": [["-versions=1", "p/x"]],

@@ -286,6 +286,15 @@ def test_a_wait_survives_outages_and_repeats_a_release_only_on_conclave(
     assert sum("wrapping/unwrap" in str(each) for each in server.seen) == unwraps
 
 
+def test_an_edit_reports_a_conflict_if_the_secret_changes_after_the_approval(shell, office, meanwhile):
+    office.guard(controlled=["update"])
+    shell.set(EDITOR="sed -i s/hunter2/new/")
+    meanwhile(lambda accessor: (office.decide(accessor), office.root.write(office.secret, {"data": {"a": "b"}})))
+
+    assert "changed while you edited it" in shell("kv", "edit", WAIT, f"{office.name}/db").err
+    assert office.stored() == {"a": "b"}
+
+
 def test_an_edit_waits_for_its_read_and_its_write(shell, office, meanwhile):
     shell.set(EDITOR="sed -i s/hunter2/new/")
     meanwhile(office.decide)

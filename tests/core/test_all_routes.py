@@ -115,11 +115,13 @@ OPEN: Final = {
 }
 """What takes no token; each checks for itself what its caller knows: a share, a password, a token in its body."""
 GRANTED: Final = {
+    "list sys/control-group/history",
     "list sys/control-group/requests",
     "read sys/internal/ui/namespaces",
     "read sys/reports/findings",
     "read sys/search",
     "update sys/control-group/deny",
+    "update sys/control-group/history",
     "update sys/control-group/request",
     "update sys/control-group/withdraw",
     "update sys/policies/check",

@@ -16,8 +16,7 @@ from msgspec import Meta
 from conclave.core.context.caller import acl_of_caller, usable_token
 from conclave.core.context.request_context import RequestContext
 from conclave.core.policy.acl import Acl
-from conclave.core.request.approvals.records import accessors
-from conclave.core.request.approvals.review import could_approve, reviews
+from conclave.core.request.approvals.review import approving_groups, awaited
 from conclave.core.routing.mounts import Mount
 from conclave.core.routing.router import Router
 from conclave.sdk.cooperative import cooperatively
@@ -87,16 +86,18 @@ class MountListOperations:
 
         wanted = [body.table] if body.table else list(_FOLDERS)
         listing = (step for each in wanted for step in steps(tables[each], _FOLDERS[each]))
-        if body.approvals and (token := usable_token(ctx.view, ctx.request)) and could_approve(ctx.view, token):
-            return _with_approvals(RequestContext(ctx.plan, ctx.request, ctx.view, token, ctx.runtime), listing, tables)
+        token = usable_token(ctx.view, ctx.request) if body.approvals else None
+        if token is not None and (groups := approving_groups(ctx.view, token)):
+            as_approver = RequestContext(ctx.plan, ctx.request, ctx.view, token, ctx.runtime)
+            return _with_approvals(chain(listing, awaited(as_approver, groups)), tables)
         return _after(listing, Response(tables))
 
 
-async def _with_approvals(ctx: RequestContext, listing: Iterator[None], tables: dict[str, dict[str, Any]]) -> Response:
+async def _with_approvals(steps: Iterator[bool | None], tables: dict[str, dict[str, Any]]) -> Response:
     """Add the count for the menu. Every page sends this request, so the count adds no audit record."""
     waiting = 0
-    async for review in cooperatively(chain(listing, reviews(ctx, accessors(ctx.view))), DESCRIBED_AT_ONCE):
-        waiting += review is not None and review.can_approve and not review.approvers.is_approved
+    async for is_waiting in cooperatively(steps, DESCRIBED_AT_ONCE):
+        waiting += bool(is_waiting)
         if waiting == APPROVALS_COUNTED_MAX:
             break
     return Response({**tables, "approvals": waiting})

@@ -1,6 +1,7 @@
 """Pages that meet a control group, and the inbox."""
 
 import re
+from html import unescape
 
 import pytest
 
@@ -123,6 +124,9 @@ def test_first_steps_are_shown_until_there_are_an_engine_and_a_login(site, admin
     assert text_of(admin.get(f"?namespace={team}")).startswith("First steps Create a place for secrets Let people")
     assert "First steps" not in text_of(person(site.token()).get(""))
     site.write(f"{team}/sys/mounts/kv", type="kv")
+    steps = re.search(r'id="first-steps".*?</section>', admin.get(f"?namespace={team}").text, re.DOTALL)[0]
+    links = re.findall(r'href="([^"]*)"', unescape(steps))
+    assert [admin.get(site.address + each).status_code for each in links] == [200, 200]
     site.write(f"{team}/sys/auth/userpass", type="userpass")
     assert "First steps" not in text_of(admin.get(f"?namespace={team}"))
 

@@ -17,6 +17,7 @@ SECRET = "the-secret-value"
 QUERIES = {
     "auth/token/lookup-accessor",
     "sys/capabilities-self",
+    "sys/control-group/history",
     "sys/control-group/request",
     "sys/leases/lookup",
     "sys/policies/check",

@@ -18,7 +18,7 @@ EXPECTED = {
     "../reference/kubernetes-signer.md": ['"state": "pending"', "state signing"],
     "auth/approle.md": ["correct-horse", "the old secret id is rejected"],
     "auth/policies.md": ['path "secret/data/app/db" {', "3 of 3 results are as expected"],
-    "auth/temporary-access.md": ["correct-horse", "explicit_max_ttl 1h", "ran dana (userpass)", "access has ended"],
+    "auth/temporary-access.md": ["correct-horse", "creation_ttl 1h", "ran dana (userpass)", "access has ended"],
     "auth/tokens.md": ["revoked on every node", "hvb.", "s3cret", "ssh/creds/otp/"],
     "clients/terraform.md": ["correct-horse", '"key":"abc"'],
     "operate/quotas.md": ["max_leases 5000"],

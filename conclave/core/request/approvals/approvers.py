@@ -7,6 +7,7 @@ It is never the requester's entity, or one that has created the requester's toke
 from collections.abc import Iterable, Sequence
 
 from conclave.core.identity.entities import Identities
+from conclave.core.identity.groups import GroupHead
 from conclave.core.policy.control_groups import Factor
 from conclave.core.request.approvals.records import HeldRequest
 from conclave.core.state.view import AREA_IDENTITY
@@ -68,6 +69,11 @@ class Approvers:
         entity = self.identities.resolve_entity(entity_id)
         if entity is None or entity.is_disabled:
             return False
-        names = {name.lower() for factor in factors for name in factor.group_names}
-        ids = {each for factor in factors for each in factor.group_ids}
-        return any(group.id in ids or group.name.lower() in names for group in self.identities.groups_of(entity.id))
+        return names_any(factors, self.identities.groups_of(entity.id))
+
+
+def names_any(factors: Sequence[Factor], groups: Iterable[GroupHead]) -> bool:
+    """Tell whether a factor names one of these groups."""
+    names = {name.lower() for factor in factors for name in factor.group_names}
+    ids = {each for factor in factors for each in factor.group_ids}
+    return any(group.id in ids or group.name.lower() in names for group in groups)

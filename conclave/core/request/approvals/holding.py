@@ -176,7 +176,8 @@ def use_approval(ctx: RequestContext, operation: Operation, current: ControlGrou
     if current is not None and current.requires_reason and not held.approval.reason:
         raise PermissionDenied("permission denied: the request needs a reason now; send it again")
     if held.approval.revision is not None and held.approval.revision != revision_of(preview_of(ctx)):
-        raise InvalidRequest(OUTDATED)
+        # Clients recognize a conflict by Vault's words.
+        raise InvalidRequest(f"{OUTDATED} (check-and-set parameter did not match the current version)")
     history.note(held, Ending.RAN)
     held.remove()
     held.emit("control-group/release")

@@ -12,6 +12,7 @@ The area `tokens` of the requester's namespace has the index `approval/<accessor
 
 from collections.abc import Iterator
 from enum import StrEnum
+from functools import cache
 from typing import Final
 
 from msgspec import Struct
@@ -20,6 +21,7 @@ from conclave.core.events.emitting import emit
 from conclave.core.leases.revocation import revoke_token, tokens_of
 from conclave.core.policy.control_groups import Factor
 from conclave.core.request import wrapping
+from conclave.core.routing.namespaces import namespace_id_in
 from conclave.core.state.clock import last_restore
 from conclave.core.state.view import AREA_TOKENS, StateView
 from conclave.core.tokens.cubbyholes import cubbyhole_of
@@ -27,6 +29,7 @@ from conclave.core.tokens.ends import unless_ended
 from conclave.core.tokens.store import TokenRecord
 from conclave.formats.redaction import redacted
 from conclave.sdk.errors import TooManyRequests
+from conclave.sdk.records import Records
 
 ROUTES: Final = "sys/control-group/"
 REQUESTER_REQUESTS_MAX: Final = 64
@@ -144,6 +147,20 @@ def accessors(view: StateView) -> Iterator[str]:
     """Yield the accessors of the requests by the tokens of a namespace and of its ancestors; some may have ended."""
     for namespace_id in (*view.namespace.ancestors, view.namespace.id):
         yield from view.above(namespace_id).area(AREA_TOKENS).list(_INDEX)
+
+
+def listed_factors(view: StateView) -> Iterator[tuple[str, tuple[Factor, ...]]]:
+    """Yield each of `accessors` with its factors, if it still has any. This checks no token, and so costs little."""
+
+    @cache
+    def storage_of(namespace_id: str) -> Records | None:
+        owner = view.of(namespace_id)
+        return None if owner is None or owner.is_sealed or owner.namespace.is_deleting else wrapping.cubbyholes(owner)
+
+    for accessor in accessors(view):
+        storage = storage_of(namespace_id_in(accessor))
+        approval = None if storage is None else storage.get(f"{cubbyhole_of(accessor)}/approval", Approval)
+        yield accessor, () if approval is None else approval.factors
 
 
 def add_to_index(held: HeldRequest, counted_as: str) -> None:

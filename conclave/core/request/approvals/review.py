@@ -11,11 +11,12 @@ from conclave.core.context.permissions import acl_of
 from conclave.core.context.request_context import RequestContext
 from conclave.core.context.targets import target_at
 from conclave.core.identity.entities import Identities
+from conclave.core.identity.groups import GroupHead
 from conclave.core.policy.control_groups import APPROVALS_MAX, Factor
-from conclave.core.request.approvals.approvers import Approvers
+from conclave.core.request.approvals.approvers import Approvers, names_any
 from conclave.core.request.approvals.changes import changed_keys, preview_of, revision_of
 from conclave.core.request.approvals.holding import token_hash
-from conclave.core.request.approvals.records import ROUTES, Decision, Ending, HeldRequest, find_request
+from conclave.core.request.approvals.records import ROUTES, Decision, Ending, HeldRequest, find_request, listed_factors
 from conclave.core.request.namespace_routing import check_open
 from conclave.core.state.view import AREA_IDENTITY, StateView
 from conclave.core.tokens.store import TokenRecord
@@ -230,10 +231,17 @@ def reviews(ctx: RequestContext, accessors: Iterable[str], find: Find = find_req
             yield review if review.is_listed else None
 
 
-def could_approve(view: StateView, token: TokenRecord) -> bool:
-    """Tell whether a token has the rule for approvers and any group. This reads no request."""
+def approving_groups(view: StateView, token: TokenRecord) -> list[GroupHead]:
+    """Return the groups of a token that has the rule for approvers; otherwise none."""
     if not token.entity_id or {"root", "update"}.isdisjoint(acl_of(view, token).capabilities(f"{ROUTES}authorize")):
-        return False
+        return []
     identities = Identities(view.above(token.namespace_id).area(AREA_IDENTITY), view.random, view.now_ns)
     entity = identities.resolve_entity(token.entity_id)
-    return entity is not None and bool(identities.direct_group_ids(entity.id))
+    return [] if entity is None else identities.groups_of(entity.id)
+
+
+def awaited(ctx: RequestContext, groups: list[GroupHead]) -> Iterator[bool]:
+    """Yield for each request whether it waits for the client. Only those that name one of its groups are reviewed."""
+    for accessor, factors in listed_factors(ctx.view):
+        review = next(reviews(ctx, [accessor])) if names_any(factors, groups) else None
+        yield review is not None and review.can_approve and not review.approvers.is_approved

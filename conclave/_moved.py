@@ -63,6 +63,7 @@ MODULES = {
 }
 """The current module for each documented one."""
 NAMES: dict[str, dict[str, object]] = {
+    "conclave.core.base64_text": {name: f"conclave.sdk.formats:{name}" for name in ("DATA_KIND", "Data")},
     "conclave.core.bodies": {"decode_object": "conclave.sdk.body_check:decode_object", "refuse_long": "reject_long"},
     "conclave.core.contract": {"Ending": "JobResult", "Open": "Resource"},
     "conclave.core.directory": {"DirectoryRefusal": "DirectoryRejection"},
@@ -100,8 +101,9 @@ class Finder:
 
     def find_spec(self, name: str, path: Sequence[str] | None = None, _target: object = None) -> ModuleSpec | None:
         """Claim a documented name, a name below a documented package, or a module with renamed members."""
-        if name in _OLD_NAMES and (spec := PathFinder.find_spec(name, path)) and spec.origin:
-            spec.loader = _Loader(name, spec.origin)
+        if name in _OLD_NAMES and (spec := PathFinder.find_spec(name, path)):
+            if isinstance(spec.loader, SourceFileLoader):  # not in conclave.pyz, which runs no engines
+                spec.loader = _Loader(name, spec.loader.path)
             return spec
         return ModuleSpec(name, self) if _current_name(name) else None  # type: ignore[arg-type]  # importlib.abc is slow to import
 

@@ -2,13 +2,7 @@
 
 import base64
 import binascii
-from typing import Annotated, Final, TypeAlias
-
-from msgspec import Meta
-
-DATA_KIND: Final = "data"
-Data: TypeAlias = Annotated[str, Meta(extra={"kind": DATA_KIND})]
-"""A field for data of any length, in base64."""
+from typing import Final
 
 _ALPHANUMERIC: Final = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789"
 _ALPHABET: Final = "+/"

@@ -1,16 +1,21 @@
 """The parts of `conclave.formats` for engines: times, Base64, PEM, HCL, TLS, addresses, patterns, templates and text."""
 
 import pkgutil
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Annotated, Final, TypeAlias
+
+from msgspec import Meta
 
 from conclave.formats import base64_text, hcl, pem
-from conclave.formats.base64_text import DATA_KIND, Data
 from conclave.formats.duration_fields import SECONDS_KIND, Seconds, SignedSeconds
 from conclave.formats.durations import NANOSECONDS, format_duration, parse_duration_ns, parse_seconds
 from conclave.formats.globs import matches_glob
 from conclave.formats.redaction import shown_address
 from conclave.formats.text import TextError, clean_value, decode_text, one_word, read_file, variable
 from conclave.formats.timestamps import parse_deadline, rfc3339
+
+DATA_KIND: Final = "data"
+Data: TypeAlias = Annotated[str, Meta(extra={"kind": DATA_KIND})]
+"""A field for data of any length, in base64."""
 
 _ON_DEMAND: Final = {
     "client_tls": "conclave.formats.client_tls",

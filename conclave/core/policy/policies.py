@@ -423,7 +423,7 @@ def _control_group(path: str, items: Sequence[hcl.Item], *, is_denied: bool) -> 
         if is_denied:  # Vault does not look at it, and no request can reach it.
             return NO_FACTORS
         problem = f"control_group on line {error.line}: {error.problem}"
-        _reject(path, structs.replace(blocks[0], line=error.line), problem)
+        _reject(path, hcl.Item(blocks[0].key, blocks[0].labels, blocks[0].value, error.line), problem)
 
 
 def _is_unused(path: str, item: hcl.Item) -> bool:

@@ -8,12 +8,10 @@ in Python calls `spend`. Templates that a function renders share the budget of t
 from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
-from typing import Final
-
-from msgspec import Struct
+from typing import Final, NamedTuple
 
 
-class Budget(Struct, frozen=True):
+class Budget(NamedTuple):
     """The limits of one template.
 
     Attributes:

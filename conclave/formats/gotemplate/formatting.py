@@ -7,9 +7,7 @@ Not supported: `%p`.
 
 import re
 from collections.abc import Iterator, Sequence
-from typing import Any, Final
-
-from msgspec import Struct
+from typing import Any, Final, NamedTuple
 
 from conclave.formats.gotemplate.budget import reserve, spend
 from conclave.formats.gotemplate.values import MISSING, Record, bytes_of, float_text, joined, printed, type_name
@@ -24,7 +22,7 @@ _BASES: Final = {"b": "b", "o": "o", "O": "o", "d": "d", "x": "x", "X": "X"}
 _PREFIXES: Final = {"b": "0b", "o": "0", "x": "0x", "X": "0X"}
 
 
-class _Form(Struct, frozen=True):
+class _Form(NamedTuple):
     """The format of one value; a precision of -1 means none."""
 
     verb: str

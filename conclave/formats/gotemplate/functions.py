@@ -10,10 +10,8 @@ times larger than its arguments, it calls `budget.reserve` first.
 import inspect
 from collections.abc import Callable, Mapping
 from types import CodeType
-from typing import Any, Final, get_origin
+from typing import Any, Final, NamedTuple, get_origin
 from urllib.parse import quote_plus
-
-from msgspec import Struct, structs
 
 from conclave.formats.gotemplate.budget import reserve
 from conclave.formats.gotemplate.formatting import sprint, sprintf
@@ -42,7 +40,7 @@ _ESCAPES_JS: Final = str.maketrans(
 )
 
 
-class Declared(Struct, frozen=True):
+class Declared(NamedTuple):
     """A function with the types of its parameters.
 
     Attributes:
@@ -71,7 +69,7 @@ def _declared(function: Callable[..., Any]) -> Declared:
     declared = _DECLARED.get(code) or _inspected(function)
     if code is not None:
         _DECLARED[code] = declared
-    return structs.replace(declared, call=function)
+    return declared._replace(call=function)
 
 
 def _inspected(function: Callable[..., Any]) -> Declared:

@@ -7,9 +7,7 @@ adjacent white space of the text. Comments produce no token.
 import re
 from collections.abc import Iterator
 from enum import Enum, auto
-from typing import Final
-
-from msgspec import Struct
+from typing import Final, NamedTuple
 
 SPACES: Final = " \t\r\n"
 _ONE_SPACE: Final = frozenset(SPACES)
@@ -32,7 +30,7 @@ class Kind(Enum):
     END = auto()
 
 
-class Token(Struct, frozen=True):
+class Token(NamedTuple):
     """A token and its position in characters."""
 
     kind: Kind

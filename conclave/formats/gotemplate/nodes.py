@@ -1,9 +1,10 @@
 """The parts of a parsed template. `str(node)` is its source in the form for error messages."""
 
-from msgspec import Struct
+from dataclasses import dataclass
 
 
-class Dot(Struct, frozen=True):
+@dataclass(frozen=True, slots=True)
+class Dot:
     """The current value, `.`."""
 
     at: int
@@ -12,7 +13,8 @@ class Dot(Struct, frozen=True):
         return "."
 
 
-class Nil(Struct, frozen=True):
+@dataclass(frozen=True, slots=True)
+class Nil:
     """The constant `nil`."""
 
     at: int
@@ -21,7 +23,8 @@ class Nil(Struct, frozen=True):
         return "nil"
 
 
-class Constant(Struct, frozen=True):
+@dataclass(frozen=True, slots=True)
+class Constant:
     """A number, boolean or string."""
 
     at: int
@@ -32,7 +35,8 @@ class Constant(Struct, frozen=True):
         return self.source
 
 
-class Field(Struct, frozen=True):
+@dataclass(frozen=True, slots=True)
+class Field:
     """Fields of the current value: `.a.b`."""
 
     at: int
@@ -42,7 +46,8 @@ class Field(Struct, frozen=True):
         return "".join(f".{name}" for name in self.names)
 
 
-class Variable(Struct, frozen=True):
+@dataclass(frozen=True, slots=True)
+class Variable:
     """A variable, and fields of its value: `$x.a`."""
 
     at: int
@@ -53,7 +58,8 @@ class Variable(Struct, frozen=True):
         return ".".join((self.name, *self.names))
 
 
-class Function(Struct, frozen=True):
+@dataclass(frozen=True, slots=True)
+class Function:
     at: int
     name: str
 
@@ -61,7 +67,8 @@ class Function(Struct, frozen=True):
         return self.name
 
 
-class Pipe(Struct, frozen=True):
+@dataclass(frozen=True, slots=True)
+class Pipe:
     """Commands, each with the result of the previous one as its last argument.
 
     Attributes:
@@ -80,7 +87,8 @@ class Pipe(Struct, frozen=True):
         return names + " | ".join(map(str, self.commands))
 
 
-class Chain(Struct, frozen=True):
+@dataclass(frozen=True, slots=True)
+class Chain:
     """Fields of the value of a pipeline in parentheses: `(f x).a`."""
 
     at: int
@@ -95,7 +103,8 @@ class Chain(Struct, frozen=True):
 Operand = Dot | Nil | Constant | Field | Variable | Function | Pipe | Chain
 
 
-class Command(Struct, frozen=True):
+@dataclass(frozen=True, slots=True)
+class Command:
     """An operand, or a function with its arguments."""
 
     at: int
@@ -105,19 +114,22 @@ class Command(Struct, frozen=True):
         return " ".join(f"({each})" if isinstance(each, Pipe) else str(each) for each in self.operands)
 
 
-class Text(Struct, frozen=True):
+@dataclass(frozen=True, slots=True)
+class Text:
     """Text between actions."""
 
     text: str
 
 
-class Action(Struct, frozen=True):
+@dataclass(frozen=True, slots=True)
+class Action:
     """A pipeline whose value is written, unless it sets variables."""
 
     pipe: Pipe
 
 
-class If(Struct, frozen=True):
+@dataclass(frozen=True, slots=True)
+class If:
     """`if`: one of two bodies."""
 
     pipe: Pipe
@@ -125,7 +137,8 @@ class If(Struct, frozen=True):
     otherwise: "Body"
 
 
-class With(Struct, frozen=True):
+@dataclass(frozen=True, slots=True)
+class With:
     """`with`: as `if`, and in the first body the value is the dot."""
 
     pipe: Pipe
@@ -133,7 +146,8 @@ class With(Struct, frozen=True):
     otherwise: "Body"
 
 
-class Range(Struct, frozen=True):
+@dataclass(frozen=True, slots=True)
+class Range:
     """`range`: a body for each element, or another if there is none."""
 
     pipe: Pipe
@@ -141,15 +155,18 @@ class Range(Struct, frozen=True):
     otherwise: "Body"
 
 
-class Break(Struct, frozen=True):
+@dataclass(frozen=True, slots=True)
+class Break:
     """Ends the innermost `range`."""
 
 
-class Continue(Struct, frozen=True):
+@dataclass(frozen=True, slots=True)
+class Continue:
     """Goes on with the next element of the innermost `range`."""
 
 
-class Call(Struct, frozen=True):
+@dataclass(frozen=True, slots=True)
+class Call:
     """`template`: another template, by name, with a value as its dot."""
 
     at: int

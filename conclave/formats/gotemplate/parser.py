@@ -4,11 +4,10 @@ It reports every error that is visible without data: unknown functions and varia
 """
 
 from collections.abc import Callable, Collection
+from dataclasses import dataclass, field
 from functools import lru_cache
 from itertools import islice
 from typing import Final, TypeVar
-
-from msgspec import Struct, field
 
 from conclave.formats.gotemplate import nodes
 from conclave.formats.gotemplate.budget import Budget
@@ -24,7 +23,8 @@ PARSED_MAX: Final = 64
 _ENDS: Final = frozenset({"end", "else"})
 
 
-class Parsed(Struct):
+@dataclass
+class Parsed:
     """A template and the templates that it defines, by name."""
 
     bodies: dict[str, nodes.Body] = field(default_factory=dict)

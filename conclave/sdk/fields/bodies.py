@@ -17,12 +17,12 @@ from typing import Any, Final, TypeVar, get_type_hints
 import msgspec
 from msgspec import Raw, Struct
 
-from conclave.formats.base64_text import DATA_KIND
 from conclave.formats.duration_fields import SECONDS_KIND, SIGNED_SECONDS_KIND
 from conclave.formats.durations import parse_seconds
 from conclave.sdk.body_check import VALUES_MAX, decode_json, no_object
 from conclave.sdk.engine import Operation, Request
 from conclave.sdk.errors import InvalidRequest, TooLarge
+from conclave.sdk.formats import DATA_KIND
 
 S = TypeVar("S", bound=Struct)
 

@@ -19,12 +19,12 @@ from conclave.core.request import wrapping
 from conclave.core.request.approvals.holding import approved_request, release
 from conclave.crypto.drbg import SEED_BYTES, hmac_drbg
 from conclave.formats import base64_text
-from conclave.formats.base64_text import Data
 from conclave.sdk.engine import Context, Later, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.bodies import canonical_object
 from conclave.sdk.fields.marks import in_path, one_of
 from conclave.sdk.fields.values import reject_long_value
+from conclave.sdk.formats import Data
 from conclave.sdk.hints import hints
 
 RANDOM_BYTES_DEFAULT: Final = 32

@@ -8,7 +8,6 @@ from hypothesis import given
 from hypothesis.strategies import binary, booleans, dictionaries, integers, lists, none, recursive, text
 from msgspec import Meta, Raw, Struct
 
-from conclave.formats.base64_text import Data
 from conclave.formats.duration_fields import Seconds, SignedSeconds
 from conclave.sdk.body_check import DEPTH_MAX, decode_object
 from conclave.sdk.engine import Operation, Request
@@ -24,6 +23,7 @@ from conclave.sdk.fields.bodies import (
     decode_fields,
     merge_patch,
 )
+from conclave.sdk.formats import Data
 
 JSON = recursive(
     none() | booleans() | integers() | text(),

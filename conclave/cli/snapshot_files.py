@@ -79,5 +79,11 @@ def _is_pipe(source: Path) -> bool:
         return False
 
 
-def _temporary() -> IO[bytes]:
-    return tempfile.NamedTemporaryFile(prefix="snapshot.", suffix=".incomplete")
+@contextlib.contextmanager
+def _temporary() -> Iterator[IO[bytes]]:
+    """Yield a file that can be opened again by its name. Windows forbids that for a `NamedTemporaryFile`."""
+    with (
+        tempfile.TemporaryDirectory(prefix="snapshot.", suffix=".incomplete") as directory,
+        Path(directory, "snapshot").open("w+b") as file,
+    ):
+        yield file

@@ -224,6 +224,8 @@ class Transport:
         """Return a connection that opens with its first request."""
         timeout_seconds = self._settings.timeout_seconds
         if self._unix_url:
+            if not hasattr(socket, "AF_UNIX"):
+                raise Unreachable("Python has no Unix sockets on this system; use an address like https://HOST:8200")
             return _UnixConnection(self._unix_url.removeprefix("unix://"), timeout_seconds)
         parts = _parts(request.url)
         if parts.scheme not in ("http", "https") or not parts.hostname:
@@ -374,7 +376,7 @@ def _early_response(sock: socket.socket, failure: OSError) -> http.client.HTTPRe
 def _wait_without_limit(sock: socket.socket) -> None:
     """Remove the time limit. TCP's probes still notice a host that is gone, and keep a firewall's entry alive."""
     sock.settimeout(None)
-    if sock.family != socket.AF_UNIX:
+    if sock.family in (socket.AF_INET, socket.AF_INET6):
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
         for name in ("TCP_KEEPIDLE", "TCP_KEEPINTVL"):
             if hasattr(socket, name):
@@ -400,11 +402,17 @@ class _Pool:
                 connection, idle_since = self._idle.pop()
             except IndexError:
                 return None
-            events = select.poll()
-            events.register(connection.sock, select.POLLIN)
-            if time.monotonic() - idle_since < IDLE_SECONDS_MAX and not events.poll(0):
+            if time.monotonic() - idle_since < IDLE_SECONDS_MAX and not _is_readable(connection.sock):
                 return connection
             connection.close()
+
+
+def _is_readable(sock: socket.socket) -> bool:
+    if not hasattr(select, "poll"):  # Windows, whose `select` accepts any descriptor
+        return bool(select.select([sock], [], [], 0)[0])
+    events = select.poll()
+    events.register(sock, select.POLLIN)
+    return bool(events.poll(0))
 
 
 class _UnixConnection(http.client.HTTPConnection):
@@ -477,7 +485,7 @@ def _reason(error: OSError | http.client.HTTPException, url: str) -> str:
         return "context deadline exceeded"
     if isinstance(error, ConnectionRefusedError):
         return f"dial {place}: connect: connection refused"
-    if isinstance(error, ConnectionResetError | http.client.RemoteDisconnected | BrokenPipeError):
+    if isinstance(error, ConnectionError):
         return "EOF"
     if isinstance(error, OSError) and error.strerror:
         return f"dial {place}: connect: {error.strerror.lower()}"

@@ -10,6 +10,7 @@ Source: the pages "Token helpers" of Vault and OpenBao.
 """
 
 import os
+import sys
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Final
@@ -118,8 +119,9 @@ class TokenStore:
             for full in (f"BAO_{name}", f"VAULT_{name}"):
                 if variables.get(full, "").strip("/") != value:  # the helper's key keeps the user's spelling
                     variables[full] = value
-        done = subprocess.run(  # noqa: S603  (the user's own program; a shell also runs scripts without "#!")
-            ["/bin/sh", "-c", '"$0" "$1"', self._helper, operation],
+        shell = () if sys.platform == "win32" else ("/bin/sh", "-c", '"$0" "$1"')  # for scripts without "#!"
+        done = subprocess.run(  # noqa: S603  (the user's own program)
+            [*shell, self._helper, operation],
             input=token.encode(),
             capture_output=True,
             env=variables | {SERVER_VARIABLE: settings.server},
@@ -167,7 +169,7 @@ def _configured_helper(environment: Mapping[str, str]) -> str:
 
 
 def _expanded(path: str, environment: Mapping[str, str]) -> Path:
-    return home(environment) / path[2:] if path.startswith("~/") else Path(path)
+    return home(environment) / path[2:] if path.startswith(("~/", f"~{os.sep}")) else Path(path)
 
 
 def _digest(text: str) -> str:

@@ -1,14 +1,19 @@
 """The client's TLS: trusted authorities, and the client's certificate."""
 
+import os
 import ssl
+import sys
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Final
 
 from conclave.client.errors import ServerError
 from conclave.client.settings import Settings
 from conclave.formats.client_tls import KeyPairError, Tls, TlsError, https_context
 from conclave.formats.pem import certificates, private_key
 from conclave.formats.text import TextError, read_file
+
+MACOS_AUTHORITIES: Final = Path("/etc/ssl/cert.pem")
 
 
 def tls_context(settings: Settings) -> ssl.SSLContext:
@@ -19,7 +24,7 @@ def tls_context(settings: Settings) -> ssl.SSLContext:
     """
     certificate, key = settings.client_cert, settings.client_key or settings.client_cert
     try:
-        tls = Tls(checks_chain=settings.is_tls_checked, authorities=authorities(settings) or None)
+        tls = Tls(checks_chain=settings.is_tls_checked, authorities=authorities(settings) or _system_file())
         if key:  # these checks name the file and its fault
             certificates(read_file(Path(certificate)), f"-client-cert {certificate}")
             private_key(read_file(Path(key)), f"-client-key {key}")
@@ -44,6 +49,12 @@ def authorities(settings: Settings) -> str:
     if not found:
         raise TextError(f"-ca-path {settings.ca_path}", "no file in this directory contains a PEM certificate")
     return found
+
+
+def _system_file() -> Path | None:
+    """Return the system's authorities if Python does not find them: its installer for macOS configures none."""
+    is_default_macos = sys.platform == "darwin" and not os.environ.keys() & {"SSL_CERT_FILE", "SSL_CERT_DIR"}
+    return MACOS_AUTHORITIES if is_default_macos and not ssl.get_default_verify_paths().cafile else None
 
 
 def _certificates_below(directory: Path) -> Iterator[str]:

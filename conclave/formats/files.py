@@ -1,17 +1,22 @@
 """Replaces files atomically: a reader sees the old or the new content, also after a crash."""
 
 import os
+import sys
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import IO
+from typing import IO, Final
+
+READER_PAUSES_SECONDS: Final = (0.01, 0.05, 0.2, 0.5, 1.0) if sys.platform == "win32" else ()
+"""Windows cannot replace a file while another command or a virus scanner reads it."""
 
 
 @contextmanager
 def replacing(path: Path, *, prefix: str = "") -> Iterator[IO[bytes]]:
     """Yield a new file with mode 0600. Unless the block fails, it then replaces `path`, even if that is a link or device.
 
-    Until then, its name starts with `prefix`, or else with the final name.
+    Until then, its name starts with `prefix`, or else with the final name. On Windows, it has the rights of its directory.
     """
     fresh = path.parent / f"{prefix or path.name + '.'}{os.urandom(4).hex()}.incomplete"
     with open(fresh, "xb", opener=lambda name, flags: os.open(name, flags, 0o600)) as file:
@@ -20,16 +25,27 @@ def replacing(path: Path, *, prefix: str = "") -> Iterator[IO[bytes]]:
             file.flush()
             os.fsync(file.fileno())
             file.close()  # an open file cannot be executed
-            fresh.replace(path)
+            _replace(fresh, path)
         finally:
+            with suppress(OSError):  # a full disk fails again
+                file.close()  # Windows cannot remove an open file
             fresh.unlink(missing_ok=True)
     with suppress(OSError):  # not every directory can be opened or synced, and the file is replaced already
         sync_directory(path.parent)
 
 
+def _replace(fresh: Path, path: Path) -> None:
+    for seconds in READER_PAUSES_SECONDS:
+        with suppress(PermissionError):
+            fresh.replace(path)
+            return
+        time.sleep(seconds)
+    fresh.replace(path)
+
+
 def sync_directory(directory: Path) -> None:
     """Make renames and new files in `directory` durable."""
-    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
+    descriptor = os.open(directory, os.O_RDONLY)
     try:
         os.fsync(descriptor)
     finally:

@@ -169,7 +169,7 @@ def _source(call: Call) -> Source:
 @contextlib.contextmanager
 def _temporary_directory() -> Iterator[Path]:
     """Yield a private directory. SIGTERM and a closed terminal act like Ctrl-C, and no signal interrupts the removal."""
-    before = {number: signal.getsignal(number) for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)}
+    before = {each: signal.getsignal(each) for each in signal.Signals if each.name in ("SIGINT", "SIGTERM", "SIGHUP")}
     with contextlib.ExitStack() as stack:
         for number, handler in before.items():
             stack.callback(signal.signal, number, handler)

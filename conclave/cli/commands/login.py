@@ -195,7 +195,9 @@ def _certificate(_call: Call, data: dict[str, Any]) -> tuple[str, dict[str, Any]
 
 def _cloud_request(method: str) -> _Body | None:
     """Return the request of a cloud's method; None for any other."""
-    from conclave.client.cloud_logins import CLOUDS, login_body, login_type
+    if method not in ("aws", "azure", "gcp"):  # before the import, which conclave.pyz lacks
+        return None
+    from conclave.client.cloud_logins import login_body, login_type
 
     def request(call: Call, data: dict[str, Any]) -> tuple[str, dict[str, Any]]:
         for key, value in data.items():
@@ -207,7 +209,7 @@ def _cloud_request(method: str) -> _Body | None:
             call.warn(warning)
         return "", login_body(login, call.environment)
 
-    return request if method in CLOUDS else None
+    return request
 
 
 _BODIES: Final[dict[str, _Body]] = {

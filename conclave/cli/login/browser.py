@@ -9,8 +9,10 @@ Source: Vault's page "JWT/OIDC auth method", section "OIDC login (CLI)"; RFC 825
 
 import secrets
 import socket
+import sys
 import time
-from http.server import BaseHTTPRequestHandler, HTTPServer
+from http.server import BaseHTTPRequestHandler
+from socketserver import TCPServer
 from typing import Any, Final
 from urllib.parse import parse_qs, urlsplit
 
@@ -66,7 +68,7 @@ def browser_login(call: Call, path: str, given: dict[str, Any]) -> Secret:
     client = call.client.replaced(token="")
     nonce = secrets.token_urlsafe(20)
     with _listener(chosen["listenaddress"], chosen["port"]) as listener:
-        port = chosen["callbackport"] or listener.server_port
+        port = chosen["callbackport"] or listener.server_address[1]
         redirect_uri = f"{chosen['callbackmethod']}://{chosen['callbackhost']}:{port}{_PATH}"
         page = _login_page(client, path, chosen["role"], redirect_uri, nonce)
         listener.expect(client, path, page, nonce)
@@ -93,7 +95,8 @@ def _open_browser(call: Call, page: str, *, is_required: bool) -> None:
     import webbrowser
 
     try:
-        is_open = webbrowser.open(page)
+        # Windows and macOS would also start a program that the server names.
+        is_open = page.lower().startswith(("https://", "http://")) and webbrowser.open(page)
     except webbrowser.Error:
         is_open = False
     if not is_open and is_required:
@@ -102,8 +105,11 @@ def _open_browser(call: Call, page: str, *, is_required: bool) -> None:
         call.warn("No browser could be started. Open the link yourself.")
 
 
-class _Listener(HTTPServer):
-    """Waits for the browser's redirect."""
+class _Listener(TCPServer):
+    """Waits for the browser's redirect. `HTTPServer` would look up its own name, which can take long on macOS."""
+
+    allow_reuse_address = sys.platform != "win32"  # There, it would share the port with another listener.
+    timeout = 0.5  # seconds; Windows delivers Ctrl+C only between two waits
 
     def expect(self, client: Client, path: str, page: str, nonce: str) -> None:
         """Set the login to wait for."""
@@ -116,8 +122,7 @@ class _Listener(HTTPServer):
         """Wait for the redirect, and return the server's response."""
         deadline_seconds = time.monotonic() + LOGIN_SECONDS_MAX
         while self.secret is None and self.error is None:
-            self.timeout = deadline_seconds - time.monotonic()
-            if self.timeout <= 0:
+            if time.monotonic() >= deadline_seconds:
                 raise CommandError(f"Error authenticating: no login within {LOGIN_SECONDS_MAX} seconds")
             self.handle_request()
         if self.error is not None:

@@ -1,6 +1,6 @@
 """Logins with the identity that a cloud gives a machine, for `conclave login` and the agent's `auto_auth`.
 
-A cloud is one module with a `CloudLogin`, and one line in `CLOUDS`. The module is imported when its method is used, and
+A cloud is one module with a `CloudLogin`, named in `CLOUDS` and `login`. The module is imported when its method is used, and
 imports the cloud's library only in `body`, so that other commands start without either.
 """
 

@@ -45,6 +45,7 @@ DEBIAN = _FOR_MAKE_TEST | {
     "iproute2": ["usr/bin/ip"],
     "prometheus": ["usr/bin/prometheus", "usr/bin/promtool"],
     "rabbitmq-server": ["usr/lib/rabbitmq/bin/rabbitmq-server", "usr/bin/epmd"],
+    "wine64 libwine libz-mingw-w64": ["usr/lib/wine/wine64", "usr/lib/wine/wineserver64"],
 }
 """Debian's packages, and the files that tests take from them. A file is requested by its last name."""
 CONDA = {
@@ -57,6 +58,7 @@ CONDA = {
     "seaweedfs=4.18": ["weed"],
     "actionlint": ["actionlint"],
     "docker-compose=5": ["docker-compose"],
+    "--platform=win-64 python=3.12": ["python.exe"],
 }
 """Packages of conda-forge, and their programs. Their versions matter, so installed programs are not used."""
 UNSTABLE = {"etcd-client/sid etcd-server/sid": ["etcdutl"]}
@@ -94,7 +96,8 @@ def _find(name: str) -> Path | str:
     path = os.pathsep.join(each for each in os.get_exec_path() if not Path(each).is_relative_to(unpacking.BUILD))
     try:
         if packages in CONDA:
-            return unpacking.from_conda(CONDA[packages][0], packages) / name
+            directory = unpacking.from_conda(CONDA[packages][0], packages)
+            return (directory.parent if name.endswith(".exe") else directory) / name
         if packages in UNSTABLE:
             return unpacking.from_debian_unstable(packages) / name
         installed = max(Path("/").glob(pattern), default=None) or shutil.which(name, path=path)

@@ -77,8 +77,7 @@ def from_debian(packages: str, pattern: str) -> Path:
             sys.stderr.write(f"unpacking below build/: {packages}\n")
             for archive in _download(packages):
                 _unpack(archive, root)
-            if (erl := root / "usr/bin/erl").exists():  # Debian's script ignores ERL_ROOTDIR.
-                erl.write_text(erl.read_text().replace("=/usr/lib/erlang", f"={shlex.quote(str(root))}/usr/lib/erlang"))
+            _configure(root)
             stamp.touch()
         file = max(root.glob(pattern), default=None)
         if file is None:
@@ -143,6 +142,16 @@ def _unpack(archive: Path, root: Path) -> None:
         command = 'dpkg-deb --fsys-tarfile "$0" | tar -x -C "$1" --keep-directory-symlink --no-same-permissions'
         _run("bash", "-o", "pipefail", "-c", command, archive, root)
         stamp.touch()
+
+
+def _configure(root: Path) -> None:
+    """Correct the absolute paths in Debian's scripts, and do the work of libwine's installation script."""
+    for script in (root / "usr/bin/erl", root / "usr/lib/wine/wineserver"):
+        if script.exists():
+            script.write_text(script.read_text().replace("=/usr/lib/", f"={shlex.quote(str(root))}/usr/lib/"))
+    for directory in root.glob("usr/lib/*/wine/x86_64-windows"):
+        zlib = (root / "usr/x86_64-w64-mingw32/lib/zlib1.dll").read_bytes()
+        (directory / "zlib1.dll").write_bytes(zlib[:64] + b"Wine builtin DLL".ljust(32, b"\0") + zlib[96:])
 
 
 def _launcher(file: Path, root: Path) -> Path:

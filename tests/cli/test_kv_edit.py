@@ -3,13 +3,13 @@
 import json
 import shlex
 import signal
-import subprocess
 
 import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from conclave.cli.commands import kv_edit
+from conclave.cli.run.platforms import native
 from conclave.formats.documents import Literal, compact_json
 from tests.cli.test_kv_trees import kv
 
@@ -107,14 +107,14 @@ def test_a_termination_ends_the_editor_and_removes_the_file(kv, script, drafts):
 
 @pytest.mark.own_process
 def test_a_termination_during_the_start_of_the_editor_ends_it_too(kv, script, monkeypatch):
-    start, editors = subprocess.Popen, []
+    start, editors = native.start_editor, []
 
     def interrupted(*arguments, **options):
         editors.append(start(*arguments, **options))
         signal.raise_signal(signal.SIGTERM)
         return editors[0]
 
-    monkeypatch.setattr(subprocess, "Popen", interrupted)
+    monkeypatch.setattr(native, "start_editor", interrupted)
 
     with pytest.raises(SystemExit, match="143"):
         script(stored(kv, {"k": 1}), "exec sleep 60")

@@ -125,6 +125,14 @@ def _command_line(command: Sequence[str], environment: Mapping[str, str]) -> str
         raise OSError(errno.ENOENT, os.strerror(errno.ENOENT))
     if not file.lower().endswith((".cmd", ".bat")):
         return subprocess.list2cmdline([file, *command[1:]])
+    arguments = " ".join(command[1:]).upper()
+    for name in map(
+        str.upper, environment
+    ):  # `call` expands a line again, and could run a secret's value as a command.
+        if f"%{name}%" in arguments or f"%{name}:" in arguments:
+            raise OSError(
+                errno.EINVAL, f"a batch file may expand %{name}% in an argument; if you mean that, use cmd /c"
+            )
     shell = Path(os.environ.get("SYSTEMROOT", r"C:\Windows"), "System32", "cmd.exe")
     return f'"{shell}" /d /e:on /v:off /s /c "{" ".join(map(_batch_word, [file, *command[1:]]))}"'
 

@@ -201,7 +201,7 @@ class Engine:
     def preview_change(self, ctx: Context, path: str) -> Preview | None:
         """Tell approvers what `ctx.request` would do to a secret, without doing it; None if it changes none.
 
-        The approved request runs only while the secret has the same revision.
+        An approved write runs only at the same revision; a patch or a deletion, while it affects the same keys.
 
         Raises:
             RequestError: the request is malformed, so it has no preview.

@@ -99,8 +99,7 @@ class ControlGroupOperations:
         review = Review(ctx, body.accessor)
         if not (review.is_own or review.may_decide or review.has("update", "request")):
             raise permission_denied()
-        data = review.summary() | review.content() | {"request_entity": review.entity()}
-        data |= {"changes": review.changes(), "is_outdated": review.is_outdated}
+        data = review.summary() | review.content() | review.effect() | {"request_entity": review.entity()}
         return Response(Raw(json_text(data)))  # Numbers keep their digits.
 
     @operation("control-group/authorize", update=Authorization, works=Works.IN_NAMESPACES)
@@ -115,7 +114,7 @@ class ControlGroupOperations:
         if review.is_outdated:
             raise InvalidRequest(OUTDATED)
         decision = _decision(review, body.comment)
-        held = _changed(review.held, authorizations=(*review.held.approval.authorizations, decision))
+        held = _changed(review, authorizations=(*review.held.approval.authorizations, decision))
         is_approved = Approvers(held).is_approved
         held.emit("control-group/authorize", approver=decision.display_name, approved=str(is_approved).lower())
         return Response({"approved": is_approved})
@@ -129,7 +128,7 @@ class ControlGroupOperations:
         if review.held.approval.denial is not None:
             raise InvalidRequest(DENIED)
         decision = _decision(review, body.reason)
-        _changed(review.held, denial=decision).emit("control-group/deny", approver=decision.display_name)
+        _changed(review, denial=decision).emit("control-group/deny", approver=decision.display_name)
         return Response()
 
     @operation("control-group/withdraw", update=WhichRequest, is_granted=True, works=Works.IN_NAMESPACES)
@@ -166,8 +165,10 @@ def _decision(review: Review, text: str) -> Decision:
     return Decision(review.token.entity_id, review.token.display_name, text)
 
 
-def _changed(held: HeldRequest, **changes: object) -> HeldRequest:
-    held = structs.replace(held, approval=structs.replace(held.approval, **changes))
+def _changed(review: Review, **changes: object) -> HeldRequest:
+    held = structs.replace(review.held, approval=structs.replace(review.held.approval, **changes))
     held.put("approval", held.approval)
     history.note(held, Ending.DENIED if held.approval.denial else Ending.EXPIRED)
+    if not review.is_involved:
+        history.mark_decided(held)
     return held

@@ -102,7 +102,7 @@ def readers(team):
     [
         (("write", SECRET, {"data": NEW}), ["new"], ["other"], ["gone"]),
         (("write", "kv/a", NEW), ["new"], ["other"], ["gone"]),
-        (("patch", SECRET, {"data": NEW}), ["new"], ["other"], []),
+        (("patch", SECRET, {"data": NEW}), ["new"], ["other", "same"], []),
         (("patch", SECRET, {"data": {"gone": None, "absent": None}}), [], [], ["gone"]),
         (("write", "secret/data/b", {"data": NEW}), sorted(NEW), [], []),
         (("write", "kv/b", NEW), sorted(NEW), [], []),
@@ -116,7 +116,7 @@ def test_an_approver_sees_the_keys_of_a_change(readers, call, added, changed, re
 
     shown = ask(readers.bob, "request", held(response))["changes"]
 
-    assert shown == {"added": added, "changed": changed, "removed": removed, "values_compared": True}
+    assert shown == {"added": added, "changed": changed, "removed": removed, "values_compared": call[0] != "patch"}
     readers.unwrap(readers.approved(response))
 
 
@@ -139,8 +139,8 @@ def test_nobody_without_the_right_to_read_can_test_a_guess(team, guess):
 
 
 @pytest.mark.parametrize(("path", "body"), [(SECRET, {"data": OLD}), ("kv/a", OLD)])
-def test_any_write_in_between_stops_a_change_even_with_equal_values(readers, path, body):
-    info = readers.approved(readers.carol.delete(path))
+def test_any_write_in_between_stops_a_write_even_with_equal_values(readers, path, body):
+    info = readers.approved(readers.carol.write(path, body))
 
     readers.server.write(path, body)
 
@@ -150,6 +150,32 @@ def test_any_write_in_between_stops_a_change_even_with_equal_values(readers, pat
         ask(readers.alice, "authorize", info)
     with pytest.raises(InvalidRequest, match="secret has changed"):
         readers.unwrap(info)
+
+
+def test_patches_and_deletions_run_while_they_affect_the_same_keys(readers):
+    carol = readers.carol
+    sent = [carol.patch(SECRET, {"data": {key: "x"}}) for key in ("same", "other")]
+    sent += [carol.write("secret/destroy/a", {"versions": [2]}), carol.delete(SECRET)]
+
+    for info in [readers.approved(each) for each in sent]:
+        readers.unwrap(info)
+
+    versions = readers.server.read("secret/metadata/a").data["versions"]
+    assert versions["2"]["destroyed"]
+    assert versions["4"]["deletion_time"]
+
+
+@pytest.mark.parametrize(
+    "call", [("delete", SECRET), *(("patch", SECRET, {"data": {"new": each}}) for each in ("x", None))]
+)
+def test_a_key_that_no_approver_saw_is_neither_lost_nor_revealed(team, call):
+    info = team.approved(getattr(team.carol, call[0])(*call[1:]))
+
+    team.server.patch(SECRET, {"data": {"new": "y"}})
+
+    assert [ask(each, "request", info)["is_outdated"] for each in (team.bob, team.carol)] == [True, False]
+    with pytest.raises(InvalidRequest, match="secret has changed"):
+        team.unwrap(info)
 
 
 def test_new_metadata_does_not_stop_a_change(team):
@@ -217,6 +243,22 @@ def test_a_full_history_drops_the_entries_of_its_busiest_requester(team, monkeyp
         team.server.advance(1)
 
     assert team.bob.list(HISTORY) == [made[0], *made[-2:]]
+
+
+def test_a_requester_cannot_flood_decisions_out_of_the_history(team, monkeypatch):
+    monkeypatch.setattr(history, "ENTRIES_MAX", 3)
+    ran, denied = team.approved(team.alice.read(SECRET)), held(team.alice.read(SECRET))
+    team.unwrap(ran)
+    ask(team.bob, "deny", denied)
+    ask(team.alice, "withdraw", denied)
+
+    for _ in range(4):
+        team.server.advance(1)
+        last = held(team.alice.read(SECRET))
+        ask(team.alice, "deny", last)
+        ask(team.alice, "withdraw", last)
+
+    assert set(team.bob.list(HISTORY)) == {ran.accessor, denied.accessor, last.accessor}
 
 
 def test_old_entries_are_dropped_in_every_namespace(team, monkeypatch):

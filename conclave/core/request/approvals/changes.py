@@ -1,6 +1,7 @@
 """The keys of a secret that a held request adds, changes and removes, from `Engine.preview_change`.
 
-A request is bound to the secret's revision when it is held, so the keys that approvers see are those of the release.
+A request runs only while what its approvers see is true. For a whole new secret, they may see which values stay, so any
+write in between stops it. For a patch or a deletion, they see only names, so only a change of these stops it.
 Values never decide whether a request is held or runs: otherwise, a requester could test a guess.
 """
 
@@ -12,11 +13,12 @@ from msgspec import Raw
 
 from conclave.core.context.request_context import RequestContext
 from conclave.core.context.targets import router_at
+from conclave.crypto.primitives import hash_text
 from conclave.sdk.engine.previews import Preview
 from conclave.sdk.errors import RequestError
 from conclave.sdk.fields.bodies import canonical_object, merge_patch
 
-OUTDATED: Final = "the secret has changed since this request was sent; it must be sent again"
+OUTDATED: Final = "the secret has changed since this request was sent; it must be withdrawn and sent again"
 
 
 def preview_of(ctx: RequestContext) -> Preview | None:
@@ -31,7 +33,17 @@ def preview_of(ctx: RequestContext) -> Preview | None:
 
 
 def revision_of(preview: Preview | None) -> str | None:
-    return None if preview is None else preview.revision
+    """Return what must stay the same until the request runs."""
+    if preview is None:
+        return None
+    if not preview.is_patch and _members(preview.data):
+        return preview.revision
+    return hash_text(msgspec.json.encode(changed_keys(preview, compares_values=False)).decode(), "conclave-held")
+
+
+def has_changed(preview: Preview | None, revision: str | None) -> bool:
+    """Tell whether a request has another effect by now. One that no longer touches the current secret may run."""
+    return revision is not None and revision_of(preview) not in (None, revision)
 
 
 def changed_keys(preview: Preview, *, compares_values: bool) -> dict[str, list[str]]:

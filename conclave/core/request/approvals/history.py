@@ -5,6 +5,8 @@ The entry lies in the request's namespace, under that namespace's key, and the i
 
     approval-history/<accessor>                          the `Entry`
     approval-times/<expiry> <requester> <accessor>       nothing; the names alone decide what is dropped
+
+The name in the index ends with " decided" once another person has approved or denied the request.
 """
 
 from collections import Counter
@@ -27,6 +29,7 @@ DROPPED_AT_ONCE: Final = 64
 _KEPT_NS: Final = KEPT_DAYS * 86_400 * NANOSECONDS
 _ENTRIES: Final = "approval-history/"
 _INDEX: Final = "approval-times/"
+_DECIDED: Final = " decided"
 
 
 class Entry(Struct, array_like=True, frozen=True):
@@ -39,16 +42,21 @@ class Entry(Struct, array_like=True, frozen=True):
 
 
 def add(held: HeldRequest, requester: str) -> None:
-    """Record a new request. A full history drops the oldest entry of its busiest requester, so nobody displaces others."""
+    """Record a new request.
+
+    A full history drops the oldest entry of its busiest requester. Decided ones go last, so that a flood displaces itself.
+    """
     home, token = held.home, held.token
     names = home.area(AREA_TOKENS).list(_INDEX)
     if len(names) >= ENTRIES_MAX:
         counts = Counter(name.split()[1] for name in names)
-        names.sort(key=lambda name: -counts[name.split()[1]])
+        names.sort(key=lambda name: (name.endswith(_DECIDED), -counts[name.split()[1]]))
         _drop(home, next((name for name in names if find_request(home, _accessor_in(name)) is None), names[0]))
     whose = hash_text(requester, "conclave-held")[:16]
     home.area(AREA_TOKENS).put(f"{_INDEX}{token.expires_ns:020} {whose} {token.accessor}", b"")
-    held.view.area(AREA_TOKENS).put(_ENTRIES + token.accessor, Entry(token, structs.replace(held.approval, query={})))
+    held.view.area(AREA_TOKENS).put(
+        _ENTRIES + token.accessor, Entry(token, structs.replace(held.approval, query={}, revision=None))
+    )
 
 
 def note(held: HeldRequest, ending: Ending = Ending.EXPIRED) -> None:
@@ -57,7 +65,15 @@ def note(held: HeldRequest, ending: Ending = Ending.EXPIRED) -> None:
     entry = area.get(name, Entry)
     if entry is not None and entry.ending is Ending.EXPIRED:
         ended_ns = 0 if ending is Ending.EXPIRED else held.view.now_ns
-        area.put(name, Entry(held.token, structs.replace(held.approval, query={}), ending, ended_ns))
+        area.put(name, Entry(held.token, structs.replace(held.approval, query={}, revision=None), ending, ended_ns))
+
+
+def mark_decided(held: HeldRequest) -> None:
+    """Keep a request longer in a full history."""
+    area = held.home.area(AREA_TOKENS)
+    if name := next((name for name in area.list(_INDEX) if name.endswith(held.token.accessor)), None):
+        area.delete(_INDEX + name)
+        area.put(_INDEX + name + _DECIDED, b"")
 
 
 def find_ended(view: StateView, accessor: str) -> HeldRequest | None:

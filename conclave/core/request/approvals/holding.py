@@ -16,7 +16,7 @@ from conclave.core.policy.control_groups import ControlGroup
 from conclave.core.request import wrapping
 from conclave.core.request.approvals import history
 from conclave.core.request.approvals.approvers import Approvers
-from conclave.core.request.approvals.changes import OUTDATED, preview_of, revision_of
+from conclave.core.request.approvals.changes import OUTDATED, has_changed, preview_of, revision_of
 from conclave.core.request.approvals.records import (
     BODY_BYTES_MAX,
     Approval,
@@ -175,7 +175,7 @@ def use_approval(ctx: RequestContext, operation: Operation, current: ControlGrou
         raise PermissionDenied("permission denied: the request needs other approvals now; send it again")
     if current is not None and current.requires_reason and not held.approval.reason:
         raise PermissionDenied("permission denied: the request needs a reason now; send it again")
-    if held.approval.revision is not None and held.approval.revision != revision_of(preview_of(ctx)):
+    if has_changed(preview_of(ctx), held.approval.revision):
         # Clients recognize a conflict by Vault's words.
         raise InvalidRequest(f"{OUTDATED} (check-and-set parameter did not match the current version)")
     history.note(held, Ending.RAN)

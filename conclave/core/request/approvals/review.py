@@ -14,7 +14,7 @@ from conclave.core.identity.entities import Identities
 from conclave.core.identity.groups import GroupHead
 from conclave.core.policy.control_groups import APPROVALS_MAX, Factor
 from conclave.core.request.approvals.approvers import Approvers, names_any
-from conclave.core.request.approvals.changes import changed_keys, preview_of, revision_of
+from conclave.core.request.approvals.changes import changed_keys, has_changed, preview_of
 from conclave.core.request.approvals.holding import token_hash
 from conclave.core.request.approvals.records import ROUTES, Decision, Ending, HeldRequest, find_request, listed_factors
 from conclave.core.request.namespace_routing import check_open
@@ -68,6 +68,11 @@ class Review:
         return self.is_approver or self.has("sudo", "requests/")
 
     @property
+    def is_involved(self) -> bool:
+        """Whether the client may be the requester, under any token."""
+        return self.is_own or self.approvers.is_excluded(self.token)
+
+    @property
     def is_listed(self) -> bool:
         """Whether the client's lists have it. The history is only for the requester and the approvers."""
         if self.held.ending is None:
@@ -80,7 +85,7 @@ class Review:
 
     def obstacle(self) -> RequestError | None:
         """Return why the client cannot approve, whatever its groups are."""
-        if self.is_own or self.approvers.is_excluded(self.token):
+        if self.is_involved:
             return PermissionDenied("token owner cannot be approver: nobody can approve their own request")
         if not self.token.entity_id:
             return PermissionDenied(
@@ -172,20 +177,25 @@ class Review:
     @property
     def is_outdated(self) -> bool:
         """Whether its secret has changed, so that it cannot run."""
-        return self.held.approval.revision != revision_of(self._preview)
+        return has_changed(self._preview, self.held.approval.revision)
 
-    def changes(self) -> dict[str, Any] | None:
-        """Return the keys that it changes, if the client may know them.
+    def effect(self) -> dict[str, Any]:
+        """Return the keys that it changes, or that it is outdated, if the client may know the secret's keys.
 
         Only a client that may read the secret without an approval learns whether a value stays the same. Other approvers
         get the names, but the requester does not, under any of their tokens.
         """
-        if self._preview is None or self.is_outdated or not self._sees_values:
-            return None
-        may_read = permits(self._held_context, self._preview.read_path, Operation.READ)
-        if not may_read and (self.is_own or self.approvers.is_excluded(self.token)):
-            return None
-        return {**changed_keys(self._preview, compares_values=may_read), "values_compared": may_read}
+        preview, nothing = self._preview, {"changes": None, "is_outdated": False}
+        if preview is None or not self._sees_values:
+            return nothing
+        may_read = permits(self._held_context, preview.read_path, Operation.READ)
+        if not may_read and self.is_involved:
+            return nothing
+        if self.is_outdated:
+            return {"changes": None, "is_outdated": True}
+        compares = may_read and not preview.is_patch
+        changes = {**changed_keys(preview, compares_values=compares), "values_compared": compares}
+        return {"changes": changes, "is_outdated": False}
 
     @cached_property
     def _preview(self) -> Preview | None:

@@ -23,9 +23,8 @@ import re
 import sys
 from bisect import bisect_right
 from collections.abc import Iterator
+from dataclasses import dataclass
 from typing import Any, Final, TypeAlias
-
-from msgspec import Struct
 
 from conclave.formats.text import plain_lines
 
@@ -59,16 +58,18 @@ class HclError(ValueError):
         self.column = column
 
 
-class Item(Struct, frozen=True):
+@dataclass(frozen=True, slots=True)
+class Item:
     """One `key = value`, or one `key "label" { … }`, whose value is an `Object`."""
 
     key: str
     labels: tuple[str, ...]
-    value: Any  # a Value; msgspec cannot name a recursive type
+    value: Any  # a Value, whose type each reader checks
     line: int
 
 
-class Object(Struct, frozen=True):
+@dataclass(frozen=True, slots=True)
+class Object:
     """The content between braces, in the order of the source; keys may be repeated."""
 
     items: tuple[Item, ...]
@@ -98,7 +99,8 @@ class Object(Struct, frozen=True):
         return {item.key: _under_labels(item) for item in self.items}
 
 
-class Document(Struct, frozen=True):
+@dataclass(frozen=True, slots=True)
+class Document:
     """A parsed text."""
 
     body: Object

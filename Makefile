@@ -67,7 +67,7 @@ transcripts: ## fetch etcd's test data for the Raft core
 	tests/transcripts/fetch
 
 ##@ Measure, document and release
-.PHONY: bench docs screenshots lock lowest dist
+.PHONY: bench docs screenshots lock lowest pyz dist
 
 bench: tools ## run a benchmark; NAME=help lists them (NAME, ARGS)
 	scripts/bench $(NAME) $(ARGS)
@@ -83,6 +83,9 @@ lock: tools ## update requirements.lock (UPGRADE=all, or names)
 
 lowest: tools ## test with the lowest declared versions
 	scripts/lowest
+
+pyz: install ## build only the client in one file, dist/conclave.pyz
+	$(BIN)/python scripts/pyz.py
 
 dist: tools ## build the files of a release in dist/
 	scripts/dist

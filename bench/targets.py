@@ -96,6 +96,7 @@ BENCHMARKS: Final = {
     "import": Benchmark("the import of 100,000 secrets and tokens", ["bench.importing"]),
     "agent": Benchmark("the agent's memory, beside OpenBao's", ["bench.agent"], ()),
     "commands": Benchmark("`run` beside `kv get`; the growth of `kv copy`", ["bench.comparisons.commands"], ()),
+    "client": Benchmark("fails if conclave.pyz takes more CPU than `bao`", ["bench.comparisons.client"], ()),
     "signer": Benchmark("Kubernetes' token requests with the signer", ["bench.signer"], ("wrk", "kube-apiserver")),
     "events": Benchmark("events, read times and the audit chain", ["bench.observing"], flags={"FIGURES": "--figures"}),
     "rotation": Benchmark(

@@ -65,8 +65,16 @@ SUITES = {
     ),
     "vault": Step(
         "Vault's client, agent and proxy",
-        _suite("vault", "tests/e2e/processes/test_recovery.py tests/e2e/processes/test_restored_accounts.py tests/cli"),
+        _suite(
+            "vault",
+            "tests/e2e/processes/test_recovery.py tests/e2e/processes/test_restored_accounts.py tests/cli tests/e2e/laptop",
+        ),
         "default vault gpg gpg-agent gpgconf",
+    ),
+    "windows": Step(
+        "conclave.pyz with Windows' Python under Wine",
+        _pytest("suite", "--suite=windows --timeout=300 tests/e2e/laptop", 0),
+        "vault wine64 python.exe",
     ),
     "terraform": Step(
         "Terraform on Vault and on Conclave",
@@ -83,7 +91,10 @@ SUITES = {
         "imports from Vault and OpenBao, also with kills (SEED)",
         'IMPORT_SEED="${SEED:-$(date +%s)}" IMPORT_SOURCES="bao vault" '
         + _pytest(
-            "", "--suite=import --timeout=300 --dist loadfile tests/e2e/importing tests/cli/test_kv_trees.py", CORES
+            "",
+            "--suite=import --timeout=300 --dist loadfile tests/e2e/importing "
+            "tests/cli/test_kv_trees.py tests/cli/test_kv_paths.py",
+            CORES,
         ),
         f"default {_PROVIDERS} rabbitmq-server",
     ),

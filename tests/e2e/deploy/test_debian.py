@@ -84,6 +84,7 @@ def test_the_checksums_cover_each_file(dist: Path) -> None:
         "deb: OK",
         "gz: OK",
         "json: OK",
+        "pyz: OK",
         "tgz: OK",
         "whl: OK",
     ]

@@ -1,0 +1,1 @@
+"""The client in one file, on Linux and under Wine."""

@@ -15,8 +15,17 @@ from conclave.core.routing.mounts import Mount
 from conclave.core.routing.namespaces import namespace_id_in
 from conclave.core.state.view import AREA_IDENTITY
 from conclave.engines.identity.aliases import described_alias, mount_fields
-from conclave.engines.identity.listings import IdPage, Listing, NamePage
-from conclave.engines.identity.records import Records, TrimmedIds, WriteRecord, auth_mounts, changes, identities
+from conclave.engines.identity.display_names import DisplayNames, EntityPage
+from conclave.engines.identity.listings import Listing, NamePage
+from conclave.engines.identity.records import (
+    Records,
+    TrimmedIds,
+    WriteRecord,
+    auth_mounts,
+    changes,
+    identities,
+    in_pieces,
+)
 from conclave.engines.identity.settings import Name
 from conclave.sdk import (
     ENTITY_IDS,
@@ -27,10 +36,12 @@ from conclave.sdk import (
     InvalidRequest,
     Later,
     Operation,
+    Page,
     Response,
     common,
     cooperatively,
     hints,
+    list_keys,
     normalized,
     operation,
 )
@@ -124,6 +135,15 @@ class Entities(Records[Entity, WriteEntity]):
         ]
         return {"name": record.name, "aliases": aliases} if record.alias_ids else {"name": record.name}
 
+    async def list_displayed(self, page: EntityPage) -> Response:
+        """List a page of ids, with the summary and the display name of each entity."""
+        names = DisplayNames(self.ctx.view.area(AREA_IDENTITY), self.listing(), self.mounts)
+        info = {
+            entity.id: await self.summary(entity) | {"display_name": names.of(entity), "sort_key": key}
+            async for key, entity in in_pieces((await names.page(page)).items())
+        }
+        return Response({"key_info": info, **list_keys(info, Page()).data})
+
     def described(self, record: Entity) -> Response:
         """Return the response with all displayed fields of an entity."""
         every = [group.id for group in self.store.groups_of(record.id)]
@@ -164,12 +184,13 @@ class EntityOperations(Engine):
         known = None if body.id else entities.store.entity_by_external_id(body.external_id or "")
         return entities.write(body) if known is None else entities.save(known, body)
 
-    @operation("entity/id", list=IdPage)
-    @operation("entity/id/", list=IdPage)
+    @operation("entity/id", list=EntityPage)
+    @operation("entity/id/", list=EntityPage)
     @hints(title="Entities")
-    def list_entities(self, ctx: RequestContext, body: IdPage) -> Later:
+    def list_entities(self, ctx: RequestContext, body: EntityPage) -> Later:
         """List the ids of all entities, with their details."""
-        return Entities(ctx).list_ids(body)
+        entities = Entities(ctx)
+        return entities.list_displayed(body) if body.display_names else entities.list_ids(body)
 
     @operation("entity/name", list=NamePage)
     @operation("entity/name/", list=NamePage)

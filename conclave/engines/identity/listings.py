@@ -8,13 +8,13 @@ from collections.abc import AsyncIterator, Callable, Iterable
 from typing import Annotated, Final, Generic, TypeVar
 from urllib.parse import unquote
 
-from msgspec import Meta
+from msgspec import Meta, field
 
 from conclave.core.identity.alias_names import AliasIndex
 from conclave.core.identity.attributes import Alias, name_key
 from conclave.core.identity.entities import Entity
 from conclave.core.identity.groups import Group
-from conclave.sdk import Page, Records, cooperatively, names_in
+from conclave.sdk import InvalidRequest, Page, Records, cooperatively, names_in
 
 SEARCHED_ALIASES_MAX: Final = 1000
 """With more aliases, a search finds one only by its whole name, because it would have to read each."""
@@ -41,6 +41,9 @@ class IdPage(Page):
         ),
     ] = ""
     whole: Annotated[bool, Meta(description="Whether `search` must be a whole name or alias.")] = False
+    ids: Annotated[list[str], Meta(description="Only these ids, in this order; not with `search` or `after`.")] = field(
+        default_factory=list
+    )
 
 
 class Listing(Generic[Record]):
@@ -71,6 +74,10 @@ class Listing(Generic[Record]):
 
     def of_ids(self, page: IdPage, mount_accessors: Iterable[str]) -> AsyncIterator[Record]:
         """Iterate over the records of a page."""
+        if page.ids:
+            if page.search or page.after:
+                raise InvalidRequest("ids cannot be combined with search or after")
+            return self._page(cooperatively(dict.fromkeys(page.ids), _LOOKUPS_AT_ONCE), page.limit)
         if page.search:
             return self._page(self._search(page, mount_accessors), page.limit)
         if page.by_name:

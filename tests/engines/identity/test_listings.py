@@ -11,8 +11,8 @@ from msgspec import structs
 
 from conclave.core.identity.entities import Identities
 from conclave.core.identity.groups import EXTERNAL
-from conclave.engines.identity import listings
-from conclave.sdk.errors import NotFound
+from conclave.engines.identity import display_names, listings
+from conclave.sdk.errors import InvalidRequest, NotFound
 from conclave.storage.state.overlay import Overlay
 from tests.clients import Client, client
 from tests.support.fakes import data_of
@@ -137,3 +137,45 @@ def test_among_many_aliases_only_a_whole_one_is_found(
     add(vault, ["ann", "bob"])
 
     assert [listed(vault, f"{kind}/id", search=text) for text in ("login", "LOGIN-1")] == [[], ["bob"]]
+
+
+def displayed(vault: Client, **query: str) -> list[str]:
+    """Return the display names of a listing, from pages of one entity."""
+    names, query = [], {"display_names": "true", "by_name": "true", "limit": "1", **query}
+    while not isinstance(outcome := vault.list("identity/entity/id", query=query), NotFound):
+        (info,) = data_of(outcome)["key_info"].values()
+        names.append(info["display_name"])
+        query["after"] = info["sort_key"]
+    return names
+
+
+@pytest.mark.parametrize(
+    ("search", "expected"),
+    [
+        ("", ["Kim", "login-0 (token)", "login-0 (token)", "login-1 (token)"]),
+        ("TOKEN n-1", ["login-1 (token)"]),
+        ("gin-2", ["Kim"]),
+        ("entity", []),
+        ("entity_ffffffff", ["login-0 (token)"]),
+    ],
+)
+def test_entities_are_ordered_and_found_by_their_display_names(vault: Client, search: str, expected: list[str]) -> None:
+    add(vault, ["entity_ffffffff", "entity_00000000", "Kim", "login-0 (token)"])
+
+    assert displayed(vault, search=search) == expected
+
+
+def test_too_many_entities_keep_the_order_of_their_stored_names(vault: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(display_names, "SORTED_ENTITIES_MAX", 1)
+    add(vault, ["entity_ffffffff", "entity_00000000"])
+
+    assert displayed(vault) == ["login-1 (token)", "login-0 (token)"]
+
+
+@KINDS
+def test_a_listing_can_be_limited_to_some_ids(vault: Client, kind: str) -> None:
+    add(vault, ["a", "b", "c"])
+    first, _, last = vault.keys(f"identity/{kind}/id", query={"by_name": "true"})
+
+    assert listed(vault, f"{kind}/id", ids=f"{last},../x,{first}") == ["c", "a"]
+    assert isinstance(vault.list(f"identity/{kind}/id", query={"ids": first, "search": "a"}), InvalidRequest)

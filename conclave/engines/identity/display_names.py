@@ -1,0 +1,76 @@
+"""Lists entities by the names that people know: `sdk.names.display_name`.
+
+These names have no index, because they change with aliases and mounts. So ordering or searching by them reads every entity,
+in steps, and without displacing cached records.
+"""
+
+from collections.abc import Mapping
+from typing import Annotated, Any, Final
+
+from msgspec import Meta
+
+from conclave.core.identity.attributes import Alias
+from conclave.core.identity.entities import Entity
+from conclave.core.routing.mounts import Mount
+from conclave.engines.identity.aliases import mount_fields
+from conclave.engines.identity.listings import IdPage, Listing
+from conclave.sdk import Records
+from conclave.sdk.names import display_name, login_name
+
+SORTED_ENTITIES_MAX: Final = 20_000
+"""With more entities, the order and the search are those of their stored names."""
+WORDS_MAX: Final = 16
+"""Of a search. The last one is the rest of its text."""
+
+
+class EntityPage(IdPage):
+    """A page of ids of entities."""
+
+    display_names: Annotated[
+        bool,
+        Meta(
+            description="Add `display_name`, which is the first login if the name is generated, and `sort_key`, which "
+            f"`after` takes with `by_name` or `search`. Among up to {SORTED_ENTITIES_MAX} entities, these two then use "
+            "display names, and `search` finds parts of all logins."
+        ),
+    ] = False
+
+
+class DisplayNames:
+    """The entities of one request; `mounts` are the auth mounts by accessor."""
+
+    def __init__(self, storage: Records, listing: Listing[Entity], mounts: Mapping[str, Mount]) -> None:
+        self._storage = storage
+        self._listing = listing
+        self._mounts = mounts
+
+    def of(self, entity: Entity) -> str:
+        return display_name(entity.name, self._aliases(entity))
+
+    async def page(self, page: IdPage) -> dict[str, Entity]:
+        """Return the entities of a page in order, by their sort keys."""
+        is_ordered = (page.by_name or page.search) and not (page.whole or page.ids)
+        if (
+            not is_ordered
+            or self._storage.directory.count("entity", limit=SORTED_ENTITIES_MAX + 1) > SORTED_ENTITIES_MAX
+        ):
+            return {entity.name: entity async for entity in self._listing.of_ids(page, self._mounts)}
+        words, after = page.search.casefold().split(maxsplit=WORDS_MAX - 1), page.after.rpartition(" ")[::2]
+        keys = []
+        async for entity in self._listing.of_ids(IdPage(), ()):
+            aliases = self._aliases(entity)
+            name = display_name(entity.name, aliases).casefold()
+            text = " ".join((name, *map(login_name, aliases))).casefold()
+            is_exact = page.search in (entity.id, entity.name, *(alias["name"] for alias in aliases))
+            if (name, entity.id) > after and (is_exact or all(word in text for word in words)):
+                keys.append((name, entity.id))
+        names = {entity_id: name for name, entity_id in sorted(keys)[: page.limit if page.limit > 0 else None]}
+        if not names:
+            return {}
+        return {f"{names[each.id]} {each.id}": each async for each in self._listing.of_ids(IdPage(ids=list(names)), ())}
+
+    def _aliases(self, entity: Entity) -> list[dict[str, Any]]:
+        found = (self._storage.get(f"alias/{alias_id}", Alias) for alias_id in entity.alias_ids)
+        return [
+            {"name": each.name, "metadata": each.metadata, **mount_fields(each, self._mounts)} for each in found if each
+        ]

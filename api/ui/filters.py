@@ -4,6 +4,7 @@ import datetime as dt
 import re
 import shlex
 import time
+from collections.abc import Mapping
 from typing import Any, Final
 
 import msgspec
@@ -11,18 +12,42 @@ from markupsafe import Markup
 
 from conclave.api.ui.client import encode_json
 from conclave.sdk.errors import RequestError
+from conclave.sdk.names import display_name
 
 _UNITS: Final = (("day", 86_400), ("hour", 3600), ("minute", 60), ("second", 1))
-_ABBREVIATIONS: Final = """ACL ACME API ARN ARNs AWS CA CAS CIDR CIDRs CN CORS CRL CRLs CSR DER DN DNS EAB HMAC IAM ID
-IDs IP JSON JWKS JWT LDAP MFA OCSP OIDC OTP OU PEM PGP QR SAN SANs SSH STS TLS TOTP TTL UI URI URIs URL URLs UUID"""
-_CAPITALS: Final = {word.lower(): word for word in _ABBREVIATIONS.split()}
+_SPELLINGS: Final = """ACL ACME AIA API ARN ARNs AWS Azure CA CAS CIDR CIDRs CN Consul CORS CRL CRLs CSR DER DN DNS DR DRBG
+EAB EC2 GCE GCP GitHub HMAC HTTP IAM ID IDs IP JKS JSON JWKS JWT KMS Kubernetes LDAP LDIF MFA NAS OCSP OID OIDC OIDs Okta
+OTP OU PEM PGP PKCS7 PKCS12 PKI PSS QR RSA S3 sAMAccountName SAN SANs SKID SQL SSH STS TLS TOTP TTL UI URI URIs URL URLs
+UUID VM VMSS"""
+_WORDS: Final = {word.lower(): word for word in _SPELLINGS.split()} | {
+    "addr": "address",
+    "binddn": "bind DN",
+    "bindpass": "bind password",
+    "db": "database",
+    "discoverdn": "discover DN",
+    "groupattr": "group attribute",
+    "groupdn": "group DN",
+    "groupfilter": "group filter",
+    "num": "number of",
+    "servername": "server name",
+    "starttls": "StartTLS",
+    "upndomain": "UPN domain",
+    "userattr": "user attribute",
+    "userdn": "user DN",
+    "userfilter": "user filter",
+}
 _ERROR_LIST: Final = re.compile(r"\A\d+ errors? occurred:\s*\* ")
 
 
 def label(name: str) -> str:
     """Return the label of a field or a path segment: "Token max TTL" for "token_max_ttl"."""
-    text = " ".join(_CAPITALS.get(word, word) for word in re.split(r"[-_/ ]+", name.strip("/")))
+    text = " ".join(_WORDS.get(word, word) for word in re.split(r"[-_/ ]+", name.strip("/")))
     return text[:1].upper() + text[1:]
+
+
+def known_as(record: Mapping[str, Any]) -> str:
+    """Return the name by which people know an entity or a group, from a read or a list."""
+    return record.get("display_name") or display_name(record["name"], record.get("aliases") or ())
 
 
 def duration(seconds: float) -> str:
@@ -88,6 +113,7 @@ def sentence(text: str) -> str:
 FILTERS: Final[dict[str, Any]] = {
     "duration": duration,
     "help_text": help_text,
+    "known_as": known_as,
     "label": label,
     "message": message,
     "moment": moment,

@@ -1,6 +1,7 @@
 """Forms from the declared fields of an operation. Start reading with `form.py`.
 
-`controls.py` converts between the text and the value of one field; `references.py` finds the objects that a field names.
+`controls.py` converts between the text and the value of one field; `references.py` finds the objects that a field names;
+`wording.py` has the labels and hints.
 """
 
 from conclave.api.ui.forms.controls import Control, Widget

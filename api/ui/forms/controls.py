@@ -11,6 +11,7 @@ import msgspec
 
 from conclave.api.ui import confidential, filters
 from conclave.api.ui.client import decode_json
+from conclave.api.ui.forms.wording import worded
 from conclave.formats.durations import format_short
 from conclave.formats.text import clean_value, unseen_in
 from conclave.sdk.errors import InvalidRequest
@@ -43,11 +44,18 @@ class Option(NamedTuple):
     name: str
     id: str = ""
     aliases: tuple[str, ...] = ()
+    login: str = ""  # of an entity with a generated name: "alice (ldap)"
+
+    @property
+    def text(self) -> str:
+        """What stands for it in a control. Only the name is unique; chips show only the login."""
+        return f"{self.login} <{self.name}>" if self.login else self.name
 
     @property
     def label(self) -> str:
-        others = [each for each in self.aliases if each != self.name]
-        return f"{', '.join(others[:3])} ({self.name})" if others else self.name
+        shown = self.login or self.name
+        others = [each for each in self.aliases if each not in (shown, self.login.rpartition(" (")[0])]
+        return f"{shown} · {', '.join(others[:3])}" if others else shown
 
 
 class Widget(StrEnum):
@@ -71,14 +79,15 @@ class Control:
         waiver: the label of a checkbox with which the person accepts a loss; empty if there is no such risk.
         fingerprint: of the saved text that the person has seen.
         options: what it offers beside typed text.
+        search_address: where its picker searches, if there are more objects than `options`.
         rival: the text that somebody else has saved since; None without a conflict.
         unseen: what cannot be seen in the typed text, and so must be confirmed.
     """
 
     def __init__(self, field: Field, record: Mapping[str, Any] | None = None, widget: Widget | None = None) -> None:
-        self.field = field
+        self.field = worded(field)
         self.name = field.name
-        self.label = filters.label(field.name)
+        self.label = self.field.label
         saved = (record or {}).get(field.read_name or field.name)
         if field.added_items and isinstance(saved, list):
             saved = [item for item in saved if item not in field.added_items]
@@ -102,20 +111,23 @@ class Control:
         self.waiver = loss if is_incomplete and not field.is_kept else ""
         self.is_waived = self.is_exact = False
         self.rival: str | None = None
-        self.error = self.unseen = ""
+        self.error = self.unseen = self.search_address = ""
 
     def _show_saved(self, value: Any) -> None:
         self.text = self.saved_text = "" if self.is_withheld else self.text_of(value)
         self.fingerprint = _fingerprint(self.text)
 
-    def offer(self, options: list[Option], *, are_all: bool) -> None:
-        """Offer objects, and show saved ids as their names. If they are all that is valid, a line becomes a select."""
+    def offer(self, options: list[Option]) -> None:
+        """Offer objects, and show saved ids as their names."""
         self.options = options
-        names = {each.id: each.name for each in options}
+        texts = {each.id: each.text for each in options}
         if self.saved and not self.is_changed:
-            self._show_saved([names.get(each, each) for each in self.items_of(self.saved)])
-        if options and are_all and self.widget is Widget.LINE:
-            self.widget = Widget.SELECT
+            self._show_saved([texts.get(each, each) for each in self.items_of(self.saved)])
+
+    @property
+    def is_picker(self) -> bool:
+        names_objects = bool(self.options or self.field.refers_to)
+        return names_objects and self.widget in (Widget.LINE, Widget.LINES) and not self.is_withheld
 
     @property
     def choices(self) -> dict[str, str]:
@@ -123,14 +135,8 @@ class Control:
         labels = {each.name: each.label for each in self.options if each.name}
         if self.field.kind == "boolean":
             labels = {"true": "Yes", "false": "No"}
-        if not self.saved_text or self.field.refers_to or Option("") in self.options:
-            default = (
-                f"Default ({self.placeholder})"
-                if self.placeholder
-                else "Not set"
-                if self.field.refers_to
-                else "Default"
-            )
+        if not self.saved_text or Option("") in self.options:
+            default = f"Default ({self.placeholder})" if self.placeholder else "Default"
             labels = {"": "Choose…" if self.is_required else default} | labels
         return labels if self.text in labels else {self.text: self.text or "Default"} | labels
 
@@ -206,7 +212,8 @@ class Control:
 
     def fill(self, submitted: Mapping[str, str]) -> None:
         """Take the submitted text. It is compared with the text that the person saw, since the record may have changed."""
-        self.text = submitted.get(self.key, "false" if self.widget is Widget.CHECKBOX else self.text)
+        is_shown_switch = self.widget is Widget.CHECKBOX and f"was.{self.name}" in submitted
+        self.text = submitted.get(self.key, "false" if is_shown_switch else self.text)  # browsers omit one that is off
         self.fingerprint = submitted.get(f"was.{self.name}", self.fingerprint)
         self.is_waived = f"waive.{self.name}" in submitted
         self.is_exact = f"exact.{self.name}" in submitted
@@ -254,13 +261,13 @@ class Control:
             return unseen_in(self.text)
         if self.widget is Widget.LINES and _OF_WORDS.search(self.name):
             known = {*self.items_of(self.saved), *(each.name for each in self.options)}
-            for item in self._typed_items():
+            for item in self.typed_items():
                 if item not in known and "{{" not in item and _SEPARATORS.search(item):
                     return f'has "{item[:60]}" as one name, because only commas and lines separate names'
         new_lines = set(self.text.split("\n")).difference(self.saved_text.split("\n"))
         return max((unseen_in(clean_value(line)) for line in new_lines), default="")
 
-    def _typed_items(self) -> list[str]:
+    def typed_items(self) -> list[str]:
         return self.items_of(self._parsed(clean_value(self.text)))
 
     @property
@@ -268,7 +275,7 @@ class Control:
         """The items that saving a list would "add" to the stored one, and "remove" from it."""
         if self.widget is not Widget.LINES:
             return {}
-        mine, theirs = set(self._typed_items()), set(self.items_of(self._parsed(self.saved_text)))
+        mine, theirs = set(self.typed_items()), set(self.items_of(self._parsed(self.saved_text)))
         return {"add": sorted(mine - theirs), "remove": sorted(theirs - mine)}
 
     def _parsed(self, text: str) -> Any:
@@ -276,7 +283,7 @@ class Control:
             try:
                 items = msgspec.json.decode(text, type=list[str])
             except ValueError:
-                items = [item for line in text.splitlines() for item in _items_in(self.name, clean_value(line))]
+                items = [item for line in re.split(r"[\r\n]", text) for item in _items_in(self.name, clean_value(line))]
             return ",".join(items) if self.field.is_comma_separated else items
         if self.widget is Widget.BLOCKS:
             return [item for part in re.split(r"\n[ \t]*\n", text) if (item := clean_value(part))]
@@ -291,7 +298,7 @@ class Control:
 
 
 def _widget_of(field: Field, saved: Any) -> Widget:
-    if field.kind == "boolean":  # an optional one has a default that only its engine knows
+    if field.kind == "boolean":  # a switch cannot show that the value is unknown
         return Widget.SELECT if saved is None and field.default is None else Widget.CHECKBOX
     if (field.choices or field.offered) and field.kind != "array":
         return Widget.SELECT
@@ -323,7 +330,7 @@ def _items_in(name: str, line: str) -> list[str]:
 
 
 def _line_of(name: str, item: str) -> str:
-    return item if _items_in(name, item) == [item] else msgspec.json.encode(item).decode()
+    return item if _items_in(name, item) == [item] == item.splitlines() else msgspec.json.encode(item).decode()
 
 
 def _fingerprint(text: str) -> str:

@@ -17,7 +17,7 @@ from conclave.api.protocol.envelope import STATUS
 from conclave.api.ui import filters
 from conclave.api.ui.client import Reply
 from conclave.api.ui.context import PageContext
-from conclave.api.ui.forms import references
+from conclave.api.ui.forms import references, wording
 from conclave.api.ui.forms.controls import Control, Widget
 from conclave.api.ui.mounts import Mount
 from conclave.formats.text import clean_value
@@ -39,6 +39,7 @@ class Form:
         saved: the record to edit, as the API shows it.
         proposed: values that it shows at first, and sends like typed ones.
         widgets: controls other than those that a field's type and name suggest.
+        is_blind: whether the write may change a record that the form does not show. Then no default applies.
     """
 
     def __init__(
@@ -49,8 +50,9 @@ class Form:
         saved: Mapping[str, Any] | None = None,
         proposed: Mapping[str, Any] | None = None,
         widgets: Mapping[str, Widget] | None = None,
+        is_blind: bool = False,
     ) -> None:
-        fields = list(fields)
+        fields = list(fields if is_blind else map(wording.with_default, fields))
         self._takes_kept_names = any(field.name == KEEP_STORED for field in fields)
         offered = [field for field in fields if not field.is_ignored and (field.name in first or not field.is_hidden)]
         record = flattened(saved or {}, offered)

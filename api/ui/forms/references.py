@@ -9,17 +9,23 @@ from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from typing import Any, Final
 
+from conclave.api.ui import filters
 from conclave.api.ui.context import PageContext
 from conclave.api.ui.forms.controls import Control, Option
 from conclave.sdk.errors import InvalidRequest, NotFound, RequestError
 from conclave.sdk.fields.marks import ENTITIES, GROUPS, POLICIES, Reference
 from conclave.sdk.formats import matches_glob
-from conclave.sdk.names import AUTH_PREFIX, ROOT
+from conclave.sdk.names import AUTH_PREFIX, ROOT, login_name
 
 OPTIONS_MAX: Final = 1000
-"""Of one picker, to keep its page small. Other names can be typed."""
+"""Of one picker, to keep its page small. Other names can be typed; entities and groups are searched."""
+IDS_AT_ONCE: Final = 100
+"""The saved ids whose names one request fetches."""
 READS_MAX: Final = 50
 """The names of one field that are checked by reading each."""
+_SEARCHABLE: Final = (ENTITIES, GROUPS)
+_LOGIN: Final = re.compile(r"(.+) \([^()]+\)(?: <(entity[\w.-]+)>)?")
+"""An `Option.login`, or its `text`."""
 _TABLES: Final = ("sys/auth", "sys/mounts")
 """These are read, not listed."""
 _ID: Final = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-\S+|auth_\S+")
@@ -35,33 +41,50 @@ async def offer(ctx: PageContext, path: str, controls: Iterable[Control]) -> Non
         if reference not in found:
             found[reference] = await options_of(ctx, path, reference, OPTIONS_MAX + 1)
         if options := found[reference]:
-            are_all = reference.is_checked and len(options) <= OPTIONS_MAX
             is_policy = reference.lists == POLICIES.lists  # hardly any field takes the root policy
             shown = [each for each in options[:OPTIONS_MAX] if not (is_policy and each.name == ROOT)]
-            control.offer(shown, are_all=are_all)
+            if address := search_address(ctx, reference, options):
+                control.search_address = address
+                missing = sorted(set(control.items_of(control.saved)) - {each.id for each in shown})
+                shown += await with_ids(ctx, reference, missing)
+            control.offer(shown)
 
 
-async def suggested(ctx: PageContext, reference: Reference) -> list[Option]:
-    """Return the options for an input whose page finds the named object by itself."""
-    return await options_of(ctx, ctx.path, reference, OPTIONS_MAX) or []
+def search_address(ctx: PageContext, reference: Reference, options: list[Option]) -> str:
+    """Return where a picker searches; empty if these options are all, or their list has no search."""
+    is_needed = reference in _SEARCHABLE and len(options) > OPTIONS_MAX
+    return ctx.url(f"{reference.lists[0][1:]}/", view="options") if is_needed else ""
+
+
+async def with_ids(ctx: PageContext, reference: Reference, ids: list[str]) -> list[Option]:
+    """Return the entities or groups with the first `OPTIONS_MAX` of these ids, if the token may list them."""
+    options: list[Option] = []
+    for start in range(0, min(len(ids), OPTIONS_MAX), IDS_AT_ONCE):
+        piece = ",".join(ids[start : start + IDS_AT_ONCE])
+        options += await options_of(ctx, ctx.path, reference, IDS_AT_ONCE, ids=piece) or ()
+    return options
 
 
 async def options_for(ctx: PageContext, path: str, reference: Reference, texts: Iterable[str]) -> list[Option] | None:
     """Like `options_of`, but many entities or groups are searched for these names, ids or aliases instead of listed."""
-    is_searchable = reference in (ENTITIES, GROUPS)
+    is_searchable = reference in _SEARCHABLE
     options = await options_of(ctx, path, reference, OPTIONS_MAX + 1 if is_searchable else 0)
     if options is None or not is_searchable or len(options) <= OPTIONS_MAX:
         return options
-    return [each for text in texts for each in await options_of(ctx, path, reference, OPTIONS_MAX, text) or ()]
+    names = set(texts)
+    names |= {login[2] or login[1] for name in names if (login := _LOGIN.fullmatch(name))}
+    found = [await options_of(ctx, path, reference, OPTIONS_MAX, search=name, whole="true") for name in names]
+    return [each for some in found for each in some or ()]
 
 
 async def options_of(
-    ctx: PageContext, path: str, reference: Reference, limit: int = 0, named: str = ""
+    ctx: PageContext, path: str, reference: Reference, limit: int = 0, **query: str
 ) -> list[Option] | None:
     """Return the objects, or up to `limit` of each list, sorted by their labels; None if they cannot be listed."""
     options = []
+    query |= {"limit": str(limit or ""), "display_names": "true" if reference == ENTITIES else ""}
     for folder in await _folders(ctx, path, reference):
-        listed = await _listed(ctx, folder, limit, named)
+        listed = await _listed(ctx, folder, query)
         if listed is None:
             return None
         options += [_option(reference, key, info) for key, info in listed.items() if key not in reference.also]
@@ -74,14 +97,13 @@ async def _folders(ctx: PageContext, path: str, reference: Reference) -> list[st
     return [each[1:] if each.startswith("/") else mount.path + each if mount else "" for each in reference.lists]
 
 
-async def _listed(ctx: PageContext, folder: str, limit: int, named: str) -> dict[str, Any] | None:
+async def _listed(ctx: PageContext, folder: str, query: Mapping[str, str]) -> dict[str, Any] | None:
     """Return the keys of a list with their details. A failure must not take the form away."""
     try:
         if folder in _TABLES:
             return await ctx.api.read(folder) if await _allowed(ctx, [folder], "read") else None
         if not folder or not await _allowed(ctx, [f"{folder}/"], "list"):
             return None
-        query = {"limit": limit or "", "search": named, "whole": named and "true"}
         data = (await ctx.api.call("LIST", f"{folder}/", query=query)).data
     except RequestError as error:
         return {} if isinstance(error, NotFound) and not error.messages else None  # an empty list has no message
@@ -94,10 +116,11 @@ async def _allowed(ctx: PageContext, paths: list[str], capability: str) -> list[
 
 
 def _option(reference: Reference, key: str, info: Mapping[str, Any]) -> Option:
-    """The alias of an AppRole is its role ID, which can be a whole credential."""
     aliases = [info["alias"]] if info.get("alias") else info.get("aliases") or ()
-    names = dict.fromkeys(each["name"] for each in aliases if each.get("mount_type") not in ("approle", "", None))
-    return Option(info.get(reference.name_key) or key, info.get(reference.id_key) or key, tuple(names))
+    logins = dict.fromkeys(filter(None, map(login_name, aliases)))
+    name = info.get(reference.name_key) or key
+    shown = filters.known_as(info) if reference == ENTITIES else name
+    return Option(name, info.get(reference.id_key) or key, tuple(logins), "" if shown == name else shown)
 
 
 class Index:
@@ -110,8 +133,10 @@ class Index:
         for each in options:
             self._exact.setdefault(each.name, each)
             self._exact[each.id] = each
+            if each.login:
+                self._exact[each.text] = each
             self._names.setdefault(_folded(each.name), set()).add(each)
-            for alias in each.aliases:
+            for alias in filter(None, (*each.aliases, each.login)):
                 self._aliases.setdefault(alias.lower(), set()).add(each)
 
     def find(self, text: str) -> Option | None:
@@ -124,7 +149,7 @@ class Index:
             return self._exact[text]
         found = sorted(self._names.get(_folded(text)) or self._aliases.get(text.lower()) or ())
         if len(found) > 1:
-            raise InvalidRequest(f'"{text}" is ambiguous; choose one of {", ".join(each.name for each in found[:5])}')
+            raise InvalidRequest(f'"{text}" is ambiguous; choose one of {", ".join(each.text for each in found[:5])}')
         return found[0] if found else None
 
 
@@ -140,11 +165,12 @@ async def ids_of(ctx: PageContext, path: str, control: Control, value: Any) -> A
     """
     reference, saved = control.field.refers_to, set(control.items_of(control.saved))
     assert reference is not None
-    added = [text for text in control.items_of(value) if text not in saved]
+    known = saved | {each.text for each in control.options}
+    added = [text for text in control.items_of(value) if text not in known]
     options = None if value == control.saved else await options_for(ctx, path, reference, added)
     if options is None:
         return value
-    index, ids = Index(options), []
+    index, ids = Index([*options, *control.options]), []
     for text in control.items_of(value):
         found = None if text in saved else index.find(text)
         if found is None and reference.is_checked and text not in saved and not _ID.fullmatch(text):

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Iterator
 from functools import cache
+from inspect import get_annotations
 from typing import Annotated, Any, Final, get_args, get_origin
 
 import msgspec
@@ -30,6 +31,9 @@ class Field(Struct, frozen=True):
         is_data: whether it takes clients' own JSON, which the engine stores without reading it.
         common_place: its place among the common fields, from 1; 0 if it is not one.
         is_kept: whether a write without it leaves it unchanged.
+        is_text_map: whether it takes an object whose values are all strings.
+        declared_by: the full name of the Struct, or of the base class, that declares it.
+        label: what forms call it; only the web interface sets this.
         is_confidential: None if the declaration does not say. `marks.py` explains this and the attributes after it.
     """
 
@@ -45,6 +49,9 @@ class Field(Struct, frozen=True):
     is_data: bool = False
     common_place: int = 0
     is_kept: bool = False
+    is_text_map: bool = False
+    declared_by: str = ""
+    label: str = ""
     is_confidential: bool | None = None
     set_if: str = ""
     redaction: str | None = None
@@ -67,13 +74,14 @@ def fields_of(described: type[Struct]) -> tuple[Field, ...]:
     """Return the fields of a declared Struct, in the order of the source."""
     places = {name: place for place, name in enumerate(getattr(described, COMMON_NAMES, ()), 1)}
     fields, group, is_kept = [], "", KEEPS_OMITTED in vars(described)
-    for field in map(_describe, structs.fields(described)):
+    for field in (_describe(described, each) for each in structs.fields(described)):
         group = field.group or group
         fields.append(structs.replace(field, common_place=places.get(field.name, 0), is_kept=is_kept, group=group))
     return tuple(fields)
 
 
-def _describe(field: structs.FieldInfo) -> Field:
+def _describe(described: type[Struct], field: structs.FieldInfo) -> Field:
+    owner = next(each for each in described.__mro__ if field.name in get_annotations(each))
     metadata = list(_metadata(field.type))
     marks = {name: value for each in metadata for name, value in (each.extra or {}).items()}
     info = _bare(inspect.type_info(field.type))
@@ -88,6 +96,8 @@ def _describe(field: structs.FieldInfo) -> Field:
         default=None if field.default is msgspec.NODEFAULT else field.default,
         choices=tuple(map(str, info.values)) if isinstance(info, inspect.LiteralType) else (),
         is_data=isinstance(info, inspect.RawType),
+        is_text_map=isinstance(info, inspect.DictType) and isinstance(_bare(info.value_type), inspect.StrType),
+        declared_by=f"{owner.__module__}.{owner.__name__}",
         **{name.removeprefix(FORM): value for name, value in marks.items() if name.startswith(FORM)},
     )
 

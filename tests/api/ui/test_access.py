@@ -91,7 +91,7 @@ def test_a_role_id_is_sent_only_on_request(site, admin, role):
     page = admin.get(role)
 
     assert role_id not in page.text
-    assert "TTL 1 hour 30 minutes" in text_of(page)
+    assert "Token lifetime 1 hour 30 minutes" in text_of(page)
     assert admin.submit(role, "role-id").text == role_id
 
 

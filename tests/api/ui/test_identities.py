@@ -132,8 +132,8 @@ def test_members_are_added_by_name_and_removed(site, admin):
     (path, _, name), (inner_path, inner_id, inner) = create(site, "group"), create(site, "group")
     entity_path, entity_id, entity = create(site, "entity")
 
-    admin.submit(path, "add-member", {"kind": "group", "name": inner})
-    page = admin.submit(inner_path, "add-member", {"kind": "entity", "name": f" {entity} "})
+    admin.submit(path, "add-subgroup", {"name": inner})
+    page = admin.submit(inner_path, "add-member", {"name": f" {entity} "})
     assert f"Parent groups {name}" in text_of(page)
     assert f"/ui/{entity_path}" in links_of(page)
     assert f"{name} through a subgroup" in text_of(admin.get(entity_path))
@@ -146,8 +146,8 @@ def test_members_are_added_by_name_and_removed(site, admin):
 def test_an_unknown_member_and_a_cycle_are_rejected(site, admin):
     path, _, name = create(site, "group")
 
-    unknown = admin.submit(path, "add-member", {"kind": "entity", "name": "nobody"})
-    cycle = admin.submit(path, "add-member", {"kind": "group", "name": name})
+    unknown = admin.submit(path, "add-member", {"name": "nobody"})
+    cycle = admin.submit(path, "add-subgroup", {"name": name})
 
     assert (unknown.status_code, cycle.status_code) == (400, 400)
     assert "No entity has this name." in text_of(unknown)

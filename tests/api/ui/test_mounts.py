@@ -111,7 +111,7 @@ def test_a_reader_sees_the_settings_without_a_form(site, person):
 
     shown = text_of(reader.get("sys/mounts/secret/tune"))
 
-    assert "Max lease TTL" in shown
+    assert "Maximum lifetime" in shown
     assert not {"Save", "Move", "Disable"} & set(shown.split())
 
 

@@ -45,6 +45,12 @@ def confirm(page, label):
     return text
 
 
+def pick(page, label, text):
+    """Search in a picker, and choose the first match."""
+    page.get_by_role("combobox", name=label, exact=True).fill(text)
+    page.get_by_role("listbox").get_by_role("option", name=text).first.click()
+
+
 def faults_of(page):
     """Return serious faults of accessibility in both colour schemes, and sideways scrolling on a phone."""
     faults = []

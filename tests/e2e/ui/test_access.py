@@ -55,7 +55,7 @@ def test_an_engine_is_tuned_moved_and_disabled(site, page):
     assert faults_of(page) == []
 
     follow(page, f"Settings of {old}/")
-    submit(page, "Save", {"Max lease TTL": "2h"})
+    submit(page, "Save", {"Maximum lifetime": "2h"})
     wait_for(page, "Saved the settings.")
     assert faults_of(page) == []
     page.get_by_role("button", name="Move").click()
@@ -133,7 +133,7 @@ def test_an_entity_gets_an_alias_a_twin_and_a_group(site, page):
     page.goto(f"{site.address}/ui/identity/group/id/?view=new")
     submit(page, "Create", {"Name": group})
     wait_for(page, "This group has no members.")
-    submit(page, "Add the member", {"Name": name})
+    submit(page, "Add the member", {"Person or machine": name})
     wait_for(page, f"Added {name}.")
     assert faults_of(page) == []
 
@@ -145,7 +145,7 @@ def test_an_entity_gets_an_alias_a_twin_and_a_group(site, page):
 def test_a_token_is_created_looked_up_renewed_and_revoked(site, page):
     page.goto(f"{site.address}/ui/auth/token/create")
     assert faults_of(page) == []
-    submit(page, "Create", {"Policies": "default", "TTL": "1h"})
+    submit(page, "Create", {"Policies": "default", "Lifetime": "1h"})
     token = revealed(page, "the token")
     assert faults_of(page) == []
 

@@ -3,7 +3,7 @@
 import pytest
 from playwright.sync_api import expect
 
-from tests.e2e.ui.browser import confirm, faults_of, sign_in
+from tests.e2e.ui.browser import confirm, faults_of, pick, sign_in
 from tests.e2e.ui.test_engines import copied, follow, press
 from tests.support.database_servers import running
 from tests.support.logins import PASSWORD, identity_provider, new_userpass
@@ -39,7 +39,7 @@ def test_a_new_team_can_write_its_secrets(site, page):
     begin(page, "New team")
     engine = page.get_by_label("Engine", exact=True).input_value()
 
-    page.get_by_role("checkbox", name="grace").check()
+    pick(page, "Members", "grace")
     fill(page, {"Name": name}, "Create the team")
 
     expect(page.get_by_role("heading", level=1)).to_contain_text("is ready")
@@ -74,9 +74,9 @@ def test_a_connected_postgresql_gives_an_account(page):
         page.get_by_label("Connection URL", exact=True).clear()
         press(page, "Create")
         expect(page.get_by_role("alert")).to_be_visible()
-        page.get_by_label("Plugin name").select_option("redis-database-plugin")
+        page.get_by_label("Kind of database").select_option("redis-database-plugin")
         expect(page.get_by_label("Port", exact=True)).to_have_value("6379")
-        page.get_by_label("Plugin name").select_option("postgresql-database-plugin")
+        page.get_by_label("Kind of database").select_option("postgresql-database-plugin")
         fill(
             page,
             {"Connection URL": postgres.url(), "Username": postgres.ADMIN[0], "Password": postgres.ADMIN[1]},

@@ -4,6 +4,7 @@ from contextlib import suppress
 
 from starlette.responses import Response
 
+from conclave.api.ui import filters
 from conclave.api.ui.context import PageContext
 from conclave.api.ui.forms import Form
 from conclave.api.ui.mounts import mounts_of
@@ -61,10 +62,11 @@ async def _owner(ctx: PageContext, name: str, accessor: str) -> str:
     kind = identities.kind_of(ctx)
     with suppress(PermissionDenied):
         body = {"alias_name": name, "alias_mount_accessor": accessor}
-        return str((await ctx.api.write(f"identity/lookup/{kind.name}", body)).data.get("name", ""))
+        record = (await ctx.api.write(f"identity/lookup/{kind.name}", body)).data
+        return filters.known_as(record) if record else ""
     with suppress(PermissionDenied):
         for _, summary in await identities.summaries_of(ctx, kind, search=name, is_whole=True):
             for alias in identities.aliases_of(summary):
                 if (alias["mount_accessor"], alias["name"].lower()) == (accessor, name.lower()):
-                    return str(summary["name"])
+                    return filters.known_as(summary)
     return ""

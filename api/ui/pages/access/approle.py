@@ -25,6 +25,8 @@ _WRAP_TTL: Final = Field(
     "wrap_ttl",
     description="With a duration such as `10m`, you get a token that unwraps to the secret ID once, within that time.",
 )
+_METADATA: Final = Field("metadata", description="Its tokens get this, too.", is_text_map=True, is_multiline=True)
+"""The API takes this map as a string of JSON."""
 
 
 @page("role/{name}", engine=_ENGINE)
@@ -75,7 +77,7 @@ async def secret_ids(ctx: PageContext, name: str) -> Response:
         f"{path}/secret-id{rest}" for rest in ("", "-accessor/lookup", "-accessor/destroy")
     )
     permissions = await ctx.api.permissions([roles, path, generation, f"{generation}/", lookup, destruction])
-    form = Form.of(ctx.mount, f"role/{name}/secret-id", extra=[_WRAP_TTL], first=["wrap_ttl"])
+    form = Form.of(ctx.mount, f"role/{name}/secret-id", extra=[_WRAP_TTL, _METADATA], first=["wrap_ttl"])
     result = await _generate(ctx, form, generation) if ctx.is_post else None
     can_generate = permissions.allows(generation, "update")
     can_list = permissions.allows(f"{generation}/", "list") or not can_generate  # with neither, the API denies the page

@@ -44,7 +44,7 @@ async def switch(ctx: PageContext, key: str) -> Response:
     entity = await identities.read(ctx, key)  # a write to an unknown name would create it
     is_disabled = ctx.form["action"] == "disable"
     await ctx.api.write(ctx.path, {"disabled": is_disabled})
-    return ctx.redirect(ctx.url(ctx.path), f"{'Disabled' if is_disabled else 'Enabled'} {entity['name']}.")
+    return ctx.redirect(ctx.url(ctx.path), f"{'Disabled' if is_disabled else 'Enabled'} {filters.known_as(entity)}.")
 
 
 @identities.record_page(ENTITY, view="merge")
@@ -61,6 +61,7 @@ async def preview_merge(ctx: PageContext, key: str) -> Response:
     elif other.get("id") == entity["id"]:
         other, error = {}, "Choose another entity than this one."
     own = {alias["mount_accessor"]: alias for alias in entity["aliases"]}
+    options = await references.options_of(ctx, ctx.path, ENTITIES, references.OPTIONS_MAX + 1) or []
     aliases = other.get("aliases", ())
     return ctx.render(
         "access/merge.html",
@@ -68,7 +69,8 @@ async def preview_merge(ctx: PageContext, key: str) -> Response:
         entity=entity,
         name=name,
         other=other,
-        options=[each for each in await references.suggested(ctx, ENTITIES) if each.id != entity["id"]],
+        options=[each for each in options if each.id != entity["id"]],
+        search_address=references.search_address(ctx, ENTITIES, options),
         error=error,
         conflicts=[(own[each["mount_accessor"]], each) for each in aliases if each["mount_accessor"] in own],
         lost_policies=sorted({*(other.get("policies") or ())} - {*(entity["policies"] or ())}),
@@ -91,4 +93,4 @@ async def merge(ctx: PageContext, key: str) -> Response:
         "force": "force" in ctx.form,
     }
     reply = await ctx.api.write(_MERGE, body)
-    return ctx.redirect(ctx.url(ctx.path), f"Merged the other entity into {entity['name']}.", reply.warnings)
+    return ctx.redirect(ctx.url(ctx.path), f"Merged the other entity into {filters.known_as(entity)}.", reply.warnings)

@@ -15,35 +15,38 @@ from conclave.api.ui.pages.access.identities import ENTITY, GROUP, Kind
 from conclave.api.ui.pages.access.related import Details
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.descriptions import Field
-from conclave.sdk.fields.marks import ENTITIES
 
 _MEMBERS: Final = {ENTITY: "member_entity_ids", GROUP: "member_group_ids"}
+_ADDED_BY: Final = {"add-member": ENTITY, "add-subgroup": GROUP}
 
 
 @identities.record_page(GROUP)
 @identities.record_action("add-alias", GROUP)
 @identities.record_action("add-member", GROUP)
+@identities.record_action("add-subgroup", GROUP)
 async def show_group(ctx: PageContext, key: str) -> Response:
     group = await identities.read(ctx, key)
-    alias_form, member_form = await AliasForm.fetch(ctx), _member_form()
+    alias_form, forms = await AliasForm.fetch(ctx), {kind: _member_form(kind) for kind in _MEMBERS}
     if ctx.is_post:
-        is_alias = ctx.form["action"] == "add-alias"
-        if added := await (alias_form.add(ctx, group) if is_alias else _add_member(ctx, group, member_form)):
+        kind = _ADDED_BY.get(ctx.form["action"])
+        if added := await (_add_member(ctx, group, kind, forms[kind]) if kind else alias_form.add(ctx, group)):
             return added
     members = {kind.list_path + each: kind for kind in _MEMBERS for each in _member_ids(group, kind)}
-    shown, next_after = related.page_of(ctx, members)
+    shown, next_after = await _page_of_members(ctx, group)
     parents = [GROUP.list_path + each for each in group["parent_group_ids"] or ()][: related.ROWS_MAX]
     permissions = await ctx.api.permissions([*shown, *parents, *identities.paths_of(ctx, group)])
     if group["type"] == "internal" and permissions.allows(ctx.path, "update"):
-        member_form.controls["name"].options = await references.suggested(ctx, ENTITIES)
+        for form in forms.values():
+            await form.load(ctx)
     links = await identities.links(ctx, permissions, shown)
     return await identities.render(
         ctx,
         group,
         permissions,
-        status=max(alias_form.status, member_form.status),
+        status=max(alias_form.status, *(form.status for form in forms.values())),
         alias_form=alias_form,
-        member_form=member_form,
+        member_form=forms[ENTITY],
+        subgroup_form=forms[GROUP],
         members=[(members[path], path.rpartition("/")[2], link) for path, link in links.items()],
         member_count=len(members),
         next_after=next_after,
@@ -51,29 +54,39 @@ async def show_group(ctx: PageContext, key: str) -> Response:
     )
 
 
-def _member_form() -> Form:
-    kind = Field("kind", choices=tuple(kind.name for kind in _MEMBERS))
-    name = Field("name", description="Of a user, an entity or a subgroup.", is_required=True)
-    return Form([kind, name], first=("kind", "name"), saved={"kind": ENTITY.name})
+async def _page_of_members(ctx: PageContext, group: Details) -> tuple[list[str], str]:
+    """Return the paths of a page of members, and the next `after`. They are paged by name, or by id if there are many."""
+    paths: dict[str, str] = {}
+    for kind in _MEMBERS:
+        ids = _member_ids(group, kind)
+        options = await references.with_ids(ctx, kind.reference, ids) if len(ids) <= references.OPTIONS_MAX else []
+        names = {each.id: each.label.casefold() for each in options}
+        paths |= {f"{names.get(each, '')} {each}".strip(): kind.list_path + each for each in ids}
+    keys, next_after = related.page_of(ctx, paths)
+    return [paths[key] for key in keys], next_after
 
 
-async def _add_member(ctx: PageContext, group: Details, form: Form) -> Response | None:
+def _member_form(kind: Kind) -> Form:
+    label = "Person or machine" if kind is ENTITY else "Subgroup"
+    return Form([Field("name", label=label, is_required=True, refers_to=kind.reference)])
+
+
+async def _add_member(ctx: PageContext, group: Details, kind: Kind, form: Form) -> Response | None:
     values = form.take(ctx)
     if values is None:
         return None
-    kind = GROUP if values["kind"] == GROUP.name else ENTITY
     try:
-        member_id = await identities.find_id(ctx, kind, values["name"])
+        member = await identities.find_option(ctx, kind, values["name"])
     except InvalidRequest as error:
         form.reject(error, "name")
         return None
     before = _member_ids(await identities.read(ctx, group["name"]), kind)  # the search may have taken a while
-    if not member_id:
+    if member is None:
         form.reject(InvalidRequest(f"no {kind.name} has this name"), "name")
-    elif member_id in before:
+    elif member.id in before:
         form.reject(InvalidRequest(f"this {kind.name} is already a member"), "name")
-    elif reply := await form.send(ctx, ctx.path, {_MEMBERS[kind]: [*before, member_id]}):
-        return ctx.redirect(ctx.url(ctx.path), f"Added {values['name']}.", reply.warnings)
+    elif reply := await form.send(ctx, ctx.path, {_MEMBERS[kind]: [*before, member.id]}):
+        return ctx.redirect(ctx.url(ctx.path), f"Added {member.login or member.name}.", reply.warnings)
     return None
 
 

@@ -10,9 +10,11 @@ from typing import Any, Final, NamedTuple
 
 from starlette.responses import Response
 
+from conclave.api.ui import filters
 from conclave.api.ui.client import PAGE_NAMES, Permissions
 from conclave.api.ui.context import PageContext
 from conclave.api.ui.forms import Form, references
+from conclave.api.ui.forms.controls import Option
 from conclave.api.ui.mounts import Mount
 from conclave.api.ui.pages.access import related
 from conclave.api.ui.pages.access.related import Details, Link
@@ -20,7 +22,7 @@ from conclave.api.ui.routing import H, action, page
 from conclave.formats.text import clean_value
 from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied
 from conclave.sdk.fields.descriptions import Field
-from conclave.sdk.fields.marks import ENTITIES, GROUPS
+from conclave.sdk.fields.marks import ENTITIES, GROUPS, Reference
 
 _MOUNT: Final = Mount("identity/", "identity")
 _NAME: Final = Field("name", description="Unique in this namespace, regardless of case.", is_required=True)
@@ -29,7 +31,7 @@ _TYPE: Final = Field(
     description="You choose the members of an `internal` group; an auth method reports those of an `external` one.",
     choices=("internal", "external"),
 )
-_MEMBER_LABELS: Final = {"member_entity_ids": "Members", "member_group_ids": "Subgroups"}
+_MEMBERS: Final = ("member_entity_ids", "member_group_ids")
 
 
 class Kind(NamedTuple):
@@ -38,6 +40,7 @@ class Kind(NamedTuple):
     name: str
     title: str
     icon: str
+    reference: Reference
 
     @property
     def path(self) -> str:
@@ -56,8 +59,8 @@ class Kind(NamedTuple):
         return f"{self.path}-alias"
 
 
-ENTITY: Final = Kind("entity", "Entities", "person")
-GROUP: Final = Kind("group", "Groups", "people")
+ENTITY: Final = Kind("entity", "Entities", "person", ENTITIES)
+GROUP: Final = Kind("group", "Groups", "people", GROUPS)
 
 
 def _at(declare: Callable[[str], Callable[[H], H]], kinds: Iterable[Kind], *endings: str) -> Callable[[H], H]:
@@ -98,11 +101,20 @@ async def list_records(ctx: PageContext) -> Response:
             (summary, aliases_of(summary), permissions.allows(path, "read") and ctx.url(path))
             for path, summary in shown
         ],
-        next_after=shown[-1][1]["name"] if len(found) > PAGE_NAMES else "",
+        next_after=shown[-1][1].get("sort_key", shown[-1][1]["name"]) if len(found) > PAGE_NAMES else "",
         has_records=bool(shown or wanted or after),
         has_overview=await ctx.mounts.at(_MOUNT.path) is not None,
         can_create=permissions.allows(kind.path, "update"),
     )
+
+
+@page("identity/entity/id", view="options")
+@page("identity/group/id", view="options")
+async def search_options(ctx: PageContext) -> Response:
+    """Respond with the matches for a picker."""
+    reference, text = kind_of(ctx).reference, clean_value(ctx.query.get("find", ""))
+    options = await references.options_of(ctx, ctx.path, reference, PAGE_NAMES, by_name="true", search=text)
+    return ctx.render("access/options.html", options=options or ())
 
 
 async def summaries_of(
@@ -113,6 +125,7 @@ async def summaries_of(
     path = kind.list_path if has_ids else kind.names_path
     query = {"after": after, "limit": str(PAGE_NAMES + 1), "search": search}
     query |= {"by_name": "true", "whole": "true" if is_whole else ""} if has_ids else {}
+    query |= {"display_names": "true"} if has_ids and kind is ENTITY else {}
     try:
         data = (await ctx.api.call("LIST", path, query=query)).data
     except NotFound as error:
@@ -157,14 +170,12 @@ async def edit(ctx: PageContext, key: str) -> Response:
 
 async def _form(ctx: PageContext, extra: list[Field], saved: Details) -> Form:
     """Return the form of a record. The members of a large group are only changed on its page, one at a time."""
-    count = sum(len(saved.get(name) or ()) for name in _MEMBER_LABELS)
-    members = _MEMBER_LABELS if saved.get("type") == "internal" and count <= references.OPTIONS_MAX else {}
-    without = ("id", "name", "type", "scim_client_id", "disabled", *(_MEMBER_LABELS.keys() - members))
+    count = sum(len(saved.get(name) or ()) for name in _MEMBERS)
+    members = _MEMBERS if saved.get("type") == "internal" and count <= references.OPTIONS_MAX else ()
+    without = ("id", "name", "type", "scim_client_id", "disabled", *(() if members else _MEMBERS))
     first = ("name", "type", "policies", *members, "metadata")
     form = Form.of(_MOUNT, kind_of(ctx).name, extra=extra, without=without, first=first, saved=saved)
     await form.load(ctx)
-    for name, label in members.items():
-        form.controls[name].label = label
     return form
 
 
@@ -173,7 +184,7 @@ async def delete(ctx: PageContext, key: str) -> Response:
     kind, record = kind_of(ctx), await read(ctx, key)
     address = await list_address(ctx, kind)  # the token's rights may end with the record
     await ctx.api.delete(ctx.path)
-    return ctx.redirect(address or ctx.url(""), f"Deleted the {kind.name} {record['name']}.")
+    return ctx.redirect(address or ctx.url(""), f"Deleted the {kind.name} {filters.known_as(record)}.")
 
 
 async def read(ctx: PageContext, key: str) -> Details:
@@ -203,17 +214,17 @@ async def find(ctx: PageContext, kind: Kind, name: str) -> Details:
         return {}
 
 
-async def find_id(ctx: PageContext, kind: Kind, text: str) -> str:
-    """Return the id of the record with a name, id or alias; empty if there is none.
+async def find_option(ctx: PageContext, kind: Kind, text: str) -> Option | None:
+    """Return the record with a name, id or alias.
 
     Raises:
         RequestError: several records have this alias, or the token may not look for any.
     """
-    options = await references.options_for(ctx, ctx.path, ENTITIES if kind is ENTITY else GROUPS, [text])
-    if options is None:
-        return str((await find(ctx, kind, text)).get("id", ""))
-    found = references.Index(options).find(text)
-    return found.id if found else ""
+    options = await references.options_for(ctx, ctx.path, kind.reference, [text])
+    if options is not None:
+        return references.Index(options).find(text)
+    record = await find(ctx, kind, text)
+    return Option(record["name"], record["id"]) if record else None
 
 
 async def _is_taken(ctx: PageContext, kind: Kind, name: str) -> bool:
@@ -238,7 +249,7 @@ async def links(ctx: PageContext, permissions: Permissions, paths: list[str]) ->
     """Return the records at some paths, sorted by name. One that the token may not read has its id instead."""
     found = await related.read_all(ctx, permissions, paths)
     named = {
-        path: Link(found[path]["name"], ctx.url(path)) if path in found else Link(path.rpartition("/")[2])
+        path: Link(filters.known_as(found[path]), ctx.url(path)) if path in found else Link(path.rpartition("/")[2])
         for path in paths
     }
     return dict(sorted(named.items(), key=lambda item: item[1].text.casefold()))

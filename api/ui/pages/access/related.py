@@ -5,11 +5,14 @@ from bisect import bisect_right
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
+from conclave.api.ui import filters
 from conclave.api.ui.client import Permissions
 from conclave.api.ui.context import PageContext
 from conclave.api.ui.forms import Form
+from conclave.api.ui.forms.wording import worded
+from conclave.sdk.auth.token_fields import TokenFields
 from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied
-from conclave.sdk.fields.descriptions import Field
+from conclave.sdk.fields.descriptions import Field, fields_of
 
 ROWS_MAX: Final = 50
 """Rows on a page that needs a call for each of them."""
@@ -76,13 +79,14 @@ def _policy_path(name: str) -> str:
     return f"sys/policies/acl/{name}"
 
 
-def token_settings(record: Mapping[str, Any]) -> Details:
-    """Return the settings of a user's or role's tokens that differ from the defaults, except the policies."""
-    return {
-        name: value
-        for name, value in record.items()
-        if name.startswith(("token_", "alias_")) and name != "token_policies" and value and value != "default"
-    }
+def token_settings(record: Mapping[str, Any]) -> list[tuple[str, Any]]:
+    """Return the labelled settings of a user's or role's tokens that differ from the defaults, except the policies."""
+    fields = (field for field in fields_of(TokenFields) if not field.is_hidden and field.name != "token_policies")
+    return [
+        (worded(field).label, filters.duration(value) if field.is_seconds else value)
+        for field in fields
+        if (value := record.get(field.name)) and value != "default"
+    ]
 
 
 def renewal_form() -> Form:

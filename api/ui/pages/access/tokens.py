@@ -113,7 +113,9 @@ async def _render_token(ctx: PageContext, token: Details, form: Form) -> Respons
         form=form,
         policies=[link for link in links if link.text in policies],
         identity_policies=[link for link in links if link.text in inherited],
-        entity=related.Link(entity["name"], ctx.url(entity_path)) if entity else related.Link(token["entity_id"]),
+        entity=related.Link(filters.known_as(entity), ctx.url(entity_path))
+        if entity
+        else related.Link(token["entity_id"]),
         is_own=token["accessor"] and token["accessor"] == await _own_accessor(ctx),
         can_renew=has_address and token.get("renewable") and permissions.allows(_RENEW, "update"),
         can_revoke=token["accessor"] and permissions.allows(_REVOKE, "update"),

@@ -16,7 +16,7 @@ from conclave.sdk.fields.descriptions import Field
 
 COLUMNS_MAX: Final = 3
 CELL_CHARACTERS_MAX: Final = 80
-_NAME: Final = Field("item-name", is_required=True, is_confidential=False)
+_NAME: Final = Field("item-name", label="Name", is_required=True, is_confidential=False)
 """No declared field has a dash."""
 
 
@@ -106,7 +106,7 @@ async def new_page(
     await form.load(place.ctx)
     if is_named:
         name_control = form.controls[_NAME.name]
-        name_control.label, name_control.text = "Name", _folder(place, collection) + name_control.text
+        name_control.text = _folder(place, collection) + name_control.text
     values = form.take(place.ctx) if place.ctx.is_post else None
     if values is not None and (created := await _create(place, collection, form, values)):
         return created

@@ -46,7 +46,9 @@ class Card:
             Field(_IN_PATH + name, description="Part of the path.", is_required=True, is_confidential=False)
             for name in open_names
         ]
-        self.form = Form([*in_path, *(field for field in call.fields if field.name not in taken)], saved=saved)
+        self.form = Form(
+            [*in_path, *(field for field in call.fields if field.name not in taken)], saved=saved, is_blind=not saved
+        )
         for name in open_names:
             self.form.controls[_IN_PATH + name].label = filters.label(name)
         self.is_prefilled = bool(saved)

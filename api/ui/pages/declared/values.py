@@ -8,6 +8,7 @@ from markupsafe import Markup
 
 from conclave.api.ui import confidential, filters
 from conclave.api.ui.forms import common_names, flattened
+from conclave.api.ui.forms.wording import worded
 from conclave.sdk.fields.descriptions import Field
 
 UNFOLDED_ROWS_MAX: Final = 10
@@ -49,7 +50,7 @@ def rows_of(record: Mapping[str, Any], fields: Sequence[Field] = ()) -> list[Row
 
 def row_of(field: Field, value: Any) -> Row:
     """Return the row of one value."""
-    label = filters.label(field.name)
+    label = worded(field).label
     if confidential.is_secret(field, value):
         return Row(field.name, label, value if isinstance(value, str) else filters.pretty_json(value), is_secret=True)
     return Row(field.name, label, _readable(field, value), is_secret=False)

@@ -21,7 +21,7 @@ _PUBLIC_KEY: Final = Field(
     "public_key", description="The line in a file such as `~/.ssh/id_ed25519.pub`.", is_required=True
 )
 _CERT_TYPE: Final = Field("cert_type", description="Whose key it is.", default="user", choices=("user", "host"))
-_IP: Final = Field("ip", description="The IP address of the host.", is_required=True)
+_IP: Final = Field("ip", label="IP address", description="The IP address of the host.", is_required=True)
 
 
 @page("", engine="ssh")
@@ -68,7 +68,6 @@ async def sign(ctx: PageContext, name: str) -> Response:
 async def password(ctx: PageContext, name: str) -> Response:
     item, _ = await item_for(ctx, ROLES, name, PASSWORD)
     form = Form.of(ctx.mount, f"creds/{name}", extra=[_IP])
-    form.controls["ip"].label = "IP address"
     if ctx.is_post and (reply := await form.submit(ctx, f"{ctx.mount.path}creds/{name}")):
         expires_at = time.time() + reply.lease_duration
         return ctx.render("engines/ssh/password.html", item=item, reply=reply, expires_at=expires_at)

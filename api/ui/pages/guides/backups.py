@@ -24,10 +24,10 @@ _FIRST_NAME: Final = NEW_ARCHIVE.removeprefix(ARCHIVES)
 
 
 class Question(NamedTuple):
-    """A field in the words of this page."""
+    """A field that this page asks for first, in its usual words or in these."""
 
-    label: str
-    hint: str
+    label: str = ""
+    hint: str = ""
     is_required: bool = False
 
 
@@ -43,13 +43,13 @@ class Place(NamedTuple):
 
 
 _BUCKET: Final = {
-    "aws_s3_bucket": Question("Bucket", "Its name. Create it first, in another region.", is_required=True),
+    "aws_s3_bucket": Question(is_required=True),
     "path_prefix": Question("Folder in the bucket", "Each cluster needs its own."),
-    "aws_s3_region": Question("Region", "That of the bucket, such as `eu-west-1`."),
-    "aws_access_key_id": Question("Access key ID", "Leave both keys empty to use the role of each machine or pod."),
-    "aws_secret_access_key": Question("Secret access key", "Keep a copy outside Conclave: a restore needs it."),
+    "aws_s3_region": Question(),
+    "aws_access_key_id": Question(),
+    "aws_secret_access_key": Question(),
 }
-_ENDPOINT: Final = Question("Address of the service", "Such as `https://storage.googleapis.com`.", is_required=True)
+_ENDPOINT: Final = Question(is_required=True)
 _DIRECTORY: Final = Question(
     "Directory",
     'All nodes must share it, and allow it in their configuration: `snapshots { allowed_paths = ["/mnt/backups"] }`.',
@@ -130,7 +130,7 @@ def _form(ctx: PageContext, place: Place, taken: list[str]) -> Form:
     questions = {**place.questions, **_IN_EACH_PLACE}
     foreign = "aws_" if place.storage_type == "local" else "local_"
     names = (f"{_FIRST_NAME}-{number}".removesuffix("-1") for number in count(1))
-    form = Form(
+    return Form(
         (
             _worded(it.field, questions.get(name))
             for name, it in declared.controls.items()
@@ -139,15 +139,13 @@ def _form(ctx: PageContext, place: Place, taken: list[str]) -> Form:
         first=list(questions),
         proposed={**place.proposed, "days": 7, "name": next(each for each in names if each not in taken)},
     )
-    for name, question in questions.items():
-        form.controls[name].label = question.label
-    return form
 
 
 def _worded(field: Field, question: Question | None) -> Field:
-    if field.kind == "boolean":  # A new archive has none of them set, so each can be a checkbox.
-        field = structs.replace(field, default=False)
-    return structs.replace(field, description=question.hint, is_required=question.is_required) if question else field
+    if question is None:
+        return field
+    label, hint = question.label or field.label, question.hint or field.description
+    return structs.replace(field, label=label, description=hint, is_required=question.is_required)
 
 
 async def _create(ctx: PageContext, place: Place, form: Form, values: Mapping[str, Any]) -> Reply | None:

@@ -90,7 +90,7 @@ async def _subject(ctx: PageContext, who: str, name: str) -> dict[str, Any]:
         return {"policies": [policy for each in name.split(",") if (policy := clean_value(each))]}
     if who == "accessor":
         return {"accessor": name}
-    if found := references.Index(await references.options_of(ctx, ctx.path, ENTITIES) or ()).find(name):
+    if found := references.Index(await references.options_for(ctx, ctx.path, ENTITIES, [name]) or ()).find(name):
         return {"entity_id": found.id}
     entity = await ctx.api.try_read(f"identity/entity/name/{name}")
     return {"entity_id": entity["id"] if entity else name}

@@ -1,4 +1,4 @@
-"""The search page, and the suggestions below the search field of every page: secrets, policies and roles."""
+"""The search page, and the suggestions below the search field of every page: secrets, people, policies and roles."""
 
 import unicodedata
 from collections.abc import Sequence
@@ -10,6 +10,8 @@ from starlette.responses import Response
 from conclave.api.ui import filters
 from conclave.api.ui.client import Permissions
 from conclave.api.ui.context import PageContext
+from conclave.api.ui.forms import references
+from conclave.api.ui.pages.access.identities import ENTITY, GROUP
 from conclave.api.ui.pages.search.named import policies_and_roles
 from conclave.api.ui.routing import page
 from conclave.core.search.entries import fold
@@ -45,6 +47,7 @@ class Hits(NamedTuple):
     error: str = ""
     unknown_folders: Sequence[str] = ()
     named: Sequence[Hit] = ()  # policies and roles
+    people: Sequence[Hit] = ()  # and groups
 
 
 @page(SEARCH)
@@ -79,13 +82,32 @@ async def _find(ctx: PageContext, query: str, prefix: str, limit: int) -> Hits:
     permissions = await ctx.api.permissions(path for each in results for path in _pages_of(each))
     words = [word for each in fold(query).split() if (word := clean_value(each))]
     named, is_complete = ([], True) if fields["after"] else await policies_and_roles(ctx, words, prefix, limit)
+    people = [] if fields["after"] else await _people(ctx, query, words, prefix, limit + 1)
     return Hits(
         [_hit(ctx, each, words, permissions) for each in results],
         reply.data["next"],
-        reply.warnings + ["There may be more policies and roles; add a word, or a path."] * (not is_complete),
+        reply.warnings
+        + ["There may be more policies and roles; add a word, or a path."] * (not is_complete)
+        + ["There are more people and groups; add a word."] * (len(people) > limit),
         unknown_folders=reply.data.get("unknown_folders", ()),
         named=[Hit(_marked(path, words), ctx.url(path), [], [], 0) for path in named],
+        people=people[:limit],
     )
+
+
+async def _people(ctx: PageContext, query: str, words: list[str], prefix: str, limit: int) -> list[Hit]:
+    """Return up to `limit` entities, and as many groups, that the token may list and open."""
+    labels: dict[str, str] = {}
+    for kind, suffix in ((ENTITY, ""), (GROUP, " (group)")):
+        if kind.list_path.startswith(prefix):
+            options = await references.options_of(ctx, ctx.path, kind.reference, limit, search=query)
+            labels |= {kind.list_path + each.id: each.label + suffix for each in options or ()}
+    permissions = await ctx.api.permissions(labels)
+    return [
+        Hit(_marked(labels[path], words), ctx.url(path), [], [], 0)
+        for path in labels
+        if permissions.allows(path, "read")
+    ]
 
 
 def _pages_of(result: dict[str, Any]) -> list[str]:

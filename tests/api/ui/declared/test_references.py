@@ -11,7 +11,7 @@ from tests.clients import client
 from tests.round_trip.records.everything import RECORDS
 from tests.round_trip.test_round_trip import confined, outside  # noqa: F401  (fixtures)
 from tests.support.pages import Inputs, signed_in, submit
-from tests.support.ui import text_of
+from tests.support.ui import links_of, text_of
 
 pytestmark = pytest.mark.usefixtures("confined")
 
@@ -34,7 +34,8 @@ def admin(vault):
 
 
 def offered(page):
-    return re.findall(r'<input type="checkbox" value="[^"]*">([^<]*)', page.text)
+    lists = "".join(re.findall(r"<datalist.*?</datalist>", page.text))
+    return re.findall(r'<option value="[^"]*">([^<]*)', lists)
 
 
 def entity_of(vault, alias, mount="userpass"):
@@ -117,14 +118,14 @@ def test_a_group_gets_its_policies_and_members_from_one_form(vault, admin):
 
     assert sorted(vault.data("identity/group/name/ops")["member_entity_ids"]) == sorted(ids)
     shown = Inputs(admin.get("identity/group/name/ops?view=edit")).values["field.member_entity_ids"]
-    assert sorted(shown.split()) == vault.keys("identity/entity/name")
+    assert sorted(re.findall(r"(.*) <entity_\w+>", shown)) == ["ada (userpass)", "dev (userpass)"]
 
 
 def test_a_member_is_added_by_the_name_of_its_login(vault, admin):
     entity = entity_of(vault, "dev")
     vault.write("identity/group/name/ops", {})
 
-    admin.submit("identity/group/name/ops", "add-member", {"kind": "entity", "name": "dev"})
+    admin.submit("identity/group/name/ops", "add-member", {"name": "dev"})
 
     assert vault.data("identity/group/name/ops")["member_entity_ids"] == [entity]
 
@@ -147,6 +148,40 @@ def test_a_name_must_stand_for_one_entity(vault, admin, typed, problem):
     page = submit(admin, admin.get("identity/group/id/?view=new"), {"name": "ops", "member_entity_ids": typed})
 
     assert (page.status_code, problem in text_of(page)) == (400, True)
+
+
+@pytest.mark.parametrize("options_max", [3, 1000])
+def test_an_edit_keeps_members_with_any_login_and_tells_methods_apart(vault, admin, monkeypatch, options_max):
+    monkeypatch.setattr(references, "OPTIONS_MAX", options_max)
+    ids = [entity_of(vault, name) for name in ("dev", 'Doe, "J" <b>', "ä (x)")]
+    added, *_ = [entity_of(vault, name, "staff") for name in ("dev", *"abcdefgh")]
+    vault.write("identity/group/name/ops", {"member_entity_ids": ids})
+    page = admin.get("identity/group/name/ops?view=edit")
+    shown = Inputs(page).values["field.member_entity_ids"]
+
+    submit(admin, page, {"member_entity_ids": f"{shown}\ndev (staff)"})
+
+    assert shown.count("(userpass)") == 3
+    assert sorted(vault.data("identity/group/name/ops")["member_entity_ids"]) == sorted([*ids, added])
+
+
+def test_pages_call_a_person_by_the_login(vault, admin):
+    entity = entity_of(vault, "grace")
+    vault.write("identity/group/name/ops", {"member_entity_ids": [entity]})
+    paths = ["identity/entity/id/", f"identity/entity/id/{entity}", "identity/group/name/ops"]
+
+    assert [path for path in paths if "grace (userpass)" not in text_of(admin.get(path))] == []
+    assert offered(admin.get("identity/entity/id/?view=options&find=RAC")) == ["grace (userpass)"]
+
+
+@pytest.mark.parametrize(("rights", "is_found"), [('"list", "read"', True), ('"list"', False), ('"read"', False)])
+def test_the_search_finds_people_whom_the_token_may_list_and_open(vault, rights, is_found):
+    address = f"/ui/identity/entity/id/{entity_of(vault, 'grace')}"
+    vault.write("sys/policies/acl/hr", {"policy": f'path "identity/*" {{ capabilities = [{rights}] }}'})
+    with signed_in(vault, vault.write("auth/token/create", {"policies": ["hr"]}).auth.client_token) as person:
+        pages = [person.get(f"sys/search?query=Gra&view={view}") for view in ("", "suggestions")]
+
+    assert [address in links_of(page) for page in pages] == [is_found] * 2
 
 
 def test_a_role_id_is_not_offered(vault, admin):

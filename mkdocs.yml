@@ -73,6 +73,7 @@ nav:
           - Tokens and leases: guides/auth/tokens.md
           - Policies: guides/auth/policies.md
           - Approvals: guides/auth/approvals.md
+          - Time-limited access: guides/auth/temporary-access.md
           - AppRole: guides/auth/approle.md
           - Single sign-on: guides/auth/single-sign-on.md
           - Log in from Google Cloud: guides/auth/gcp.md
@@ -126,6 +127,7 @@ nav:
       - Clients:
           - Run a program with secrets: guides/clients/run.md
           - Named servers and token helpers: guides/clients/servers.md
+          - The client on a laptop: guides/clients/laptop.md
           - Agent and proxy: guides/clients/agent.md
           - Events: guides/clients/events.md
           - Terraform and client libraries: guides/clients/terraform.md
@@ -177,6 +179,7 @@ nav:
       - The pki engine: reference/pki.md
       - The kubernetes-signer engine: reference/kubernetes-signer.md
       - Agent and proxy: reference/agent.md
+      - conclave run: reference/run.md
       - The injector: reference/injector.md
       - The Kubernetes plugins: reference/kubernetes-plugins.md
       - Metrics: reference/metrics.md

@@ -153,7 +153,14 @@ class Sources:
         if not place.is_kv:  # Each read could create an account.
             raise UsageError(f"{place.shown}: only a key/value engine has folders")
         folder, variables = place._replace(key=place.key.removesuffix("*")), []
-        for name in _secrets_in(client, folder):
+        try:
+            names = _secrets_in(client, folder)
+        except Rejected as error:
+            if _is_denied(error):  # A secret that is named "*" needs no right to list.
+                with suppress(Rejected):
+                    return _variables(selection, place, self._fetch(client, place), "*")
+            raise
+        for name in names:
             secret = folder._replace(key=folder.key + name)
             with suppress(Missing):  # A list has deleted secrets, too.
                 variables += _variables(selection, secret, self._fetch(client, secret), name)

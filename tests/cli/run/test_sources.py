@@ -167,3 +167,10 @@ def test_a_huge_folder_or_one_of_accounts_is_rejected(runs, shell, engine, messa
     runs.set("GET db/creds/?list=true", {"data": {"keys": ["app"] * 257}})
 
     assert message in shell("run", "-path=db/creds/*", NO_PROGRAM).err
+
+
+def test_a_secret_named_like_a_folder_needs_no_right_to_list(runs):
+    runs.secret("hosts/*", KEY="value")
+    runs.set("GET secret/metadata/hosts/?list=true", DENIED, 403)
+
+    assert read(runs, "secret/hosts/*") == {b"KEY": b"value"}

@@ -1,5 +1,6 @@
 """Replaces secret values in a stream of bytes, however it is cut into pieces. Pure."""
 
+import html
 import json
 from collections.abc import Collection, Iterator
 from typing import Any, Final
@@ -35,13 +36,11 @@ def _forms(text: str) -> Iterator[str]:
     yield from (text, quote(text), quote(text, safe=""), quote_plus(text))
     yield from (quote(text, safe="!'()*"), quote(text, safe="$&+,;="))  # as by JavaScript, and by Go in a login
     yield text.replace("'", "'\\''")  # as in the trace of a shell
+    yield from (html.escape(text), html.escape(text, quote=False), repr(text.encode())[2:-1])
     for quoted in (json.dumps(text), json.dumps(text, ensure_ascii=False), compact_json(text), repr(text)):
         escaped = quoted[1:-1]
-        yield from (
-            escaped,
-            escaped.replace("/", "\\/"),
-            json.dumps(escaped)[1:-1],
-        )  # also by PHP, and within a JSON log
+        # Also as by PHP, and within a JSON log.
+        yield from (escaped, escaped.replace("/", "\\/"), json.dumps(escaped)[1:-1])
     yield from (line.strip() for line in text.splitlines())
 
 

@@ -1,7 +1,8 @@
 """Finds the secret parts of a text with a well-known structure, because programs parse their settings and log the parts.
 
 It knows JSON, addresses, connection strings, lines of .env, INI and YAML files, XML, PEM and HTTP credentials, also within
-each other. Nothing is validated, as the parsers in `formats/` would: where dialects differ, every reading counts.
+each other and in base64.
+Nothing is validated, as the parsers in `formats/` would: where dialects differ, every reading counts.
 
 A field is secret if its name says so, or if neither its name nor its value looks harmless. Pure; each pattern is linear.
 """
@@ -23,16 +24,18 @@ CHARACTERS_MAX: Final = 1 << 20
 
 _Fields: TypeAlias = Iterator[tuple[str, str]]
 _SECRET: Final = "secret"  # noqa: S105  (the name for a field that is secret by its place)
+_CONTAINER: Final = "file"
+"""The name for a text that is searched, but is no part itself."""
 _SECRET_NAME: Final = re.compile(
     r"pass|pwd|secret|token|credential|private|keys?\b|\b(?:pw|pin|psk|salt|sig|signature|auth)\b"
 )
 _HARMLESS_NAME: Final = re.compile(
     r"\b(?:(?:user|host|db|file)?name|user|uid|login|email|host|server|addr|address|port|domain|endpoint|url|uri|path|file|dir"
-    r"|database|db|catalog|schema|source|driver|bucket|region|zone|project|(?<!secret )(?<!session )id|type|kind|version"
+    r"|database|db|catalog|schema|source|driver|bucket|region|zone|project|(?<!secret )(?<!session )(?<!token )id|type|kind|version"
     r"|(?:ssl)?mode|method|mechanism|protocol|algorithm|charset|encoding|timezone|timeout|ttl|level|scope|suffix|env)s?$"
 )
 _PASSWORD_OF: Final = re.compile(
-    r"(?:pass|password|pwd|secret|token|key) (?:db|database|user|login|email|server|project)$"
+    r"(?:(?:password|pwd)(?: \w+)?|pass|secret|token|key) (?:db|database|user|login|email|server|project)$"
 )
 """PASSWORD_DB only ends like a harmless name."""
 _HARMLESS_VALUE: Final = re.compile(r"[A-Z]?[a-z]{1,12}|[A-Z]{1,8}|[\d.]{1,5}[a-z]{0,2}")
@@ -47,11 +50,28 @@ _ASSIGNMENTS: Final = tuple(
         r"(?:^|;)[ \t]*+" + _NAME + r"([^;\r\n]++)",  # ODBC, JDBC and .NET
         r"^[ \t-]*+(?:export )?" + _NAME + r"([^\r\n]++)",  # files
         r"[?&#]([\w.-]++)=([^\s&#]++)",
-        r"<([\w.:-]++)>([^<]++)(?=</)",
-        r"(?:^|\s|--)(password|requirepass) ++([^\s=]\S*+)",  # .netrc, Redis and command lines
+        r"<([\w.:-]++)(?:\s[^<>]*+)?>([^<]++)(?=</)",
+        r"<([\w.:-]++)(?:\s[^<>]*+)?>\s*+<!\[CDATA\[(.*?)(?:\]\]>|\Z)",
+        r"(?:^|\s)(password|requirepass) ++([^\s=]\S*+)",  # .netrc and Redis
+        r"(?:^|\s)--([\w.-]++) ++('[^']*+'|\"[^\"]*+\"|(?!--)\S++)",  # command lines
+        r"""\([ ]?['"](\w++)['"], ?('(?:[^'\\]|\\.)*+'|"(?:[^"\\]|\\.)*+")""",  # PHP's define
     )
 )
-_LOGINS: Final = (re.compile(r"([^\s/@]*+)@"), re.compile(r"([^\s/:@]*+:(?!\d*/[\w/.-]*[?@]|//)\S*)@"))
+_UNNAMED: Final = tuple(
+    re.compile(pattern, re.MULTILINE)
+    for pattern in (
+        r"^[^\s:]++:(?:\d++|\*):[^\s:]++:[^\s:]++:(.++)",  # .pgpass
+        r"^(?:jdbc:oracle:\w++:)?[\w#$]++/(\"[^\"\n]++\"|[^\s@]++)@(?!sha256:)",  # Oracle, but no image
+    )
+)
+"""Passwords by their place."""
+_PAIR: Final = re.compile(r"^[\w.@$+-]++:(?![\w:]*+//|\d++[/,:])(\S++)\r?$", re.MULTILINE)
+_YAML_BLOCK: Final = re.compile(r"^( *+)([\w.-]++):\r?\n((?:\1[ -].*+\n?)++)", re.MULTILINE)
+_YAML_ITEM: Final = re.compile(r"^ *+(?:- (?![\w.-]++:\s)|[\w.-]++: )(.++)", re.MULTILINE)
+_LOGINS: Final = (
+    re.compile(r"([^\s/:@]*+(?::(?! |\d++\s)[^\n/@]*+)?)@"),
+    re.compile(r"([^\s/:@]*+:(?!\d*/[\w/.-]*[?@]|//)\S*)@"),
+)
 """The second allows "@" and "/" in a password."""
 _RANDOM: Final = re.compile(r"(?=.*\d|.*[a-z][A-Z])[\w:-]{16,}")
 _PEM: Final = re.compile(r"-----BEGIN [A-Z0-9 ]++-----((?:[^-]|-(?!----))++)")
@@ -97,14 +117,34 @@ def _fields(text: str) -> _Fields:
     for pattern in _ASSIGNMENTS:
         for name, written in pattern.findall(text):
             yield from ((name, each) for each in _readings(written))
+    yield from _without_names(text)
     for body in _PEM.findall(text):  # Its line ends may have become spaces or "\n", or be missing.
         lines = re.sub(r"\\+[rn]", " ", body).split()
         yield from ((_SECRET, line[at : at + 64]) for line in lines for at in range(0, len(line), 64))
     if found := re.fullmatch(r"(?:Bearer|Basic|Token) (\S+)", text, re.IGNORECASE):
         yield _SECRET, found[1]
-    with suppress(ValueError):  # HTTP's Basic, and "auth" in Docker's configuration
-        if found := re.fullmatch(r"[\w.@$+-]+:(.+)", base64.b64decode(text, validate=True).decode(), re.DOTALL):
+    with suppress(ValueError):  # a whole file, or a key in a kubeconfig
+        decoded = base64.b64decode(re.sub(r"[\r\n]", "", text), validate=True).decode()
+        yield _CONTAINER, decoded
+        if found := re.fullmatch(r"[\w.@$+-]+:(.+)\n?", decoded):  # HTTP's Basic, and "auth" in Docker's configuration
             yield _SECRET, found[1]
+
+
+def _without_names(text: str) -> _Fields:
+    """Yield passwords that only their place tells, and the items of lists."""
+    for pattern in _UNNAMED:
+        yield from ((_SECRET, each) for written in pattern.findall(text) for each in _readings(written))
+    yield from (("", each) for each in _PAIR.findall(text))  # user:password
+    if "," in text and re.fullmatch(r"[\w:, -]++\n?", text):  # several keys, as during a rotation
+        yield from ((_SECRET, each) for each in text.replace(",", " ").split() if _RANDOM.fullmatch(each))
+    for _, name, block in _YAML_BLOCK.findall(text):
+        yield _CONTAINER, block
+        if _has_secrets(name):
+            yield from ((_SECRET, each) for written in _YAML_ITEM.findall(block) for each in _readings(written))
+
+
+def _has_secrets(name: str) -> bool:
+    return _words(name).endswith(("passwords", "secrets", "tokens", "keys"))
 
 
 def _members(name: str, value: Any) -> _Fields:
@@ -115,7 +155,7 @@ def _members(name: str, value: Any) -> _Fields:
         for each in value:
             yield from _members(name, each)
     elif isinstance(value, tuple):
-        are_secret = _words(name).endswith(("passwords", "secrets", "tokens", "keys"))
+        are_secret = _has_secrets(name)
         for key, each in value:
             yield from _members(_SECRET if are_secret else f"{name[-64:]} {key}", each)
 
@@ -125,8 +165,6 @@ def _of_addresses(text: str) -> _Fields:
     for position, rest in enumerate(text.split("://")):
         for login in (found[1] for pattern in _LOGINS if (found := pattern.match(rest))):
             user, _, password = login.partition(":")
-            if user == "jdbc":  # jdbc:oracle:thin:user/password@host
-                password = password.partition("/")[2]
             yield from ((_SECRET, each) for each in _readings(password))
             if position and (not password or _RANDOM.fullmatch(user)):  # a token in place of the user
                 yield from (("", each) for each in _readings(user))
@@ -137,8 +175,8 @@ def _of_addresses(text: str) -> _Fields:
 
 def _readings(written: str) -> set[str]:
     """Return what a value may mean: without its quotes, escapes or comment."""
-    text = written.strip()
-    texts = {text, re.split(r"\s[#;]", text, maxsplit=1)[0].rstrip()}
+    text = re.sub(r"^[&!][\w!-]++ +(?=\S)", "", written.strip())  # YAML's anchors and tags
+    texts = {written.strip(), text, re.split(r"\s[#;]", text, maxsplit=1)[0].rstrip()}
     if text[:1] + text[-1:] in ('""', "''", "{}"):
         texts = {text[1:-1], text[1:-1].replace(text[-1] * 2, text[-1])}
     with suppress(ValueError):

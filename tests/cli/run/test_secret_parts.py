@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 from conclave.cli.run.masking import patterns_of
 from conclave.cli.run.secret_parts import PARTS_MAX, secret_parts
 
-HARMLESS = "billing db.example.com 5432 verify-full service_account production true shop"
+HARMLESS = "billing db.example.com 5432 verify-full service_account production true shop-europe-123456"
 
 
 @pytest.mark.parametrize(
@@ -38,6 +38,22 @@ HARMLESS = "billing db.example.com 5432 verify-full service_account production t
         ("<s><username>billing</username><password>a&amp;bc</password></s>", "a&bc"),
         ("machine db.example.com login billing password sesame", "sesame"),
         (r"-----BEGIN PRIVATE KEY-----\nMIIE\nAQAB\n-----END PRIVATE KEY-----", "AQAB"),
+        ("billing/sesame@db.example.com:5432/shop", "sesame"),
+        ("db.example.com:5432:shop:billing:ses\\:ame\n", "ses:ame"),
+        ("db.example.com:5432\nbilling:Sesame-1", "Sesame-1"),
+        ("pg://billing:open sesame@db.example.com", "open sesame"),
+        ("--user billing --verbose --api-key 'open sesame'", "open sesame"),
+        ("app:\n  tokens:\n  - sesame\n  hosts:\n  - db.example.com\n", "sesame"),
+        ("passwords:\n  db: &main sesame\nuser: billing", "sesame"),
+        ("0123456789abcdefXYZ,0123456789abcdefUVW", "0123456789abcdefUVW"),
+        ('<password plain="true">sesame</password>', "sesame"),
+        ("<password><![CDATA[a<b]c]]></password>", "a<b]c"),
+        ("define( 'DB_USER', 'billing' ); define( 'DB_PASSWORD', 'sesame' );", "sesame"),
+        ("eyJwYXNzd29yZCI6\nInNlc2FtZSJ9\n", "sesame"),
+        ("PASSWORD_PROD_DB=sesame", "sesame"),
+        ("password=a<bc", "a&lt;bc"),
+        ("password=sésame", r"s\xc3\xa9same"),
+        ('{"project_id": "shop-europe-123456", "source": "a/billing@sha256:1", "token_id": "sesame"}', "sesame"),
         ("Authorization: Bearer sesame", "sesame"),
     ],
 )

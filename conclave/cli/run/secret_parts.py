@@ -31,7 +31,8 @@ _SECRET_NAME: Final = re.compile(
 )
 _HARMLESS_NAME: Final = re.compile(
     r"\b(?:(?:user|host|db|file)?name|user|uid|login|email|host|server|addr|address|port|domain|endpoint|url|uri|path|file|dir"
-    r"|database|db|catalog|schema|source|driver|bucket|region|zone|project|(?<!secret )(?<!session )(?<!token )id|type|kind|version"
+    r"|database|db|catalog|schema|source|driver|bucket|region|zone|project|(?<!secret )(?<!session )(?<!token )id"
+    r"|type|kind|version"
     r"|(?:ssl)?mode|method|mechanism|protocol|algorithm|charset|encoding|timezone|timeout|ttl|level|scope|suffix|env)s?$"
 )
 _PASSWORD_OF: Final = re.compile(

@@ -58,12 +58,20 @@ def test_completion_spends_no_use_of_a_token(tab, served):
 
 
 @pytest.mark.usefixtures("tab")
-@pytest.mark.parametrize(("line", "word"), [("kv get two/x", f"two/{ODD}"), ("run -path=one/w", "one/web")])
-def test_bash_inserts_a_stored_name_as_text(served, tmp_path, line, word):
+@pytest.mark.parametrize(
+    ("line", "start", "word"),
+    [
+        ("kv get two/x", "two/x", f"two/{ODD}"),
+        ("run -path=one/w", "one/w", "one/web"),
+        ("kv get cubbyhole/bob@e", "@e", "@example.org"),
+    ],
+)
+def test_bash_inserts_a_stored_name_as_text(served, tmp_path, line, start, word):
+    served("write", "cubbyhole/bob@example.org", "a=1")
     script = f"""
         conclave() {{ '{sys.executable}' -m conclave "$@"; }}
         {served("completion", "bash").out}
-        COMP_POINT=${{#COMP_LINE}}; _conclave; eval "printf %s ${{COMPREPLY[0]}}"
+        COMP_POINT=${{#COMP_LINE}}; _conclave conclave {start}; eval "printf %s ${{COMPREPLY[0]}}"
     """
     environment = os.environ | {"COMP_LINE": f"conclave {line}"}
 

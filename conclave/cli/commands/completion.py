@@ -19,6 +19,7 @@ _SCRIPTS: Final = {
 # bash completion for conclave; load it with: source <(conclave completion bash)
 _conclave() {
     local line="${COMP_LINE:0:COMP_POINT}" words word
+    local -x CONCLAVE_WORD="${2-${COMP_WORDS[COMP_CWORD]-}}"
     words=$(CONCLAVE_LINE="${line:-${COMP_WORDS[*]:0:COMP_CWORD+1}}" conclave completion -words bash 2>/dev/null)
     [[ $? == 3 ]] || compopt +o default 2>/dev/null
     COMPREPLY=()
@@ -70,11 +71,11 @@ def completion(call: Call) -> int:
         return EXIT_OK
     from conclave.cli.completing import completions
 
-    line = call.environment.get("CONCLAVE_LINE", "")
-    words, quote = _split(line)
+    words, quote = _split(call.environment.get("CONCLAVE_LINE", ""))
+    start = call.environment.get("CONCLAVE_WORD", "")  # Bash also breaks words at "=", ":" and perhaps "@".
     found = completions(words[1:-1], words[-1], call.environment)
     for word in found or ():
-        call.out(_for_bash(line, word.removeprefix(words[-1]), quote) if shell == "bash" else word)
+        call.out(_for_bash(start, word.removeprefix(words[-1]), quote) if shell == "bash" else word)
     return _EXIT_FILES if found is None else EXIT_OK
 
 
@@ -87,10 +88,10 @@ def _split(line: str) -> tuple[list[str], str]:
     raise AssertionError("at most one quotation mark is open")
 
 
-def _for_bash(line: str, rest: str, quote: str) -> str:
-    """Return what replaces the end of the line. Bash inserts it as it is, so a stored name must not become a command."""
+def _for_bash(start: str, rest: str, quote: str) -> str:
+    """Return what replaces the start of a word. Bash inserts it as it is, so a stored name must not become a command."""
     if quote:
-        return "" if re.search(r"""[$`!\\'"]""", rest) else line.rpartition(quote)[2] + rest
-    if (len(line) - len(line.rstrip("\\"))) % 2:
+        return "" if re.search(r"""[$`!\\'"]""", rest) else start + rest
+    if (len(start) - len(start.rstrip("\\"))) % 2:
         return ""  # The typed backslash would undo the first escape.
-    return re.split(r"(?<!\\)[\s=:]", line)[-1] + re.sub(r"[^\w/.,+-]", r"\\\g<0>", rest)
+    return start + re.sub(r"[^\w/.,+-]", r"\\\g<0>", rest)

@@ -3,13 +3,16 @@
 The client looks with the token's own rights, so this reveals nothing, and works with any server. The change is always sent.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
+from typing import Final
 
 from conclave.cli.command import Call
 from conclave.cli.probes import Probe
 from conclave.cli.spelling import did_you_mean
 from conclave.client.errors import CommandError, Rejected
+
+POLICIES_MAX: Final = 20
 
 
 def may_probe(call: Call, *, has_unlimited_uses: bool | None) -> bool:
@@ -48,6 +51,21 @@ def missing_policy(name: str, probe: Probe) -> str:
     with suppress(Rejected):
         known = probe.names("sys/policies/acl")
     return f'there is no policy "{name}".{did_you_mean(name, known)}'
+
+
+def missing_entry(path: str, probe: Probe) -> str:
+    """Look for a role, a user or the like. A listing may be incomplete, so a read confirms that it is missing."""
+    folder, _, name = path.rpartition("/")
+    known = probe.names(folder) if folder else []
+    if not known or name in known or probe.client.read(path):
+        return ""
+    return f'{folder}/ has no entry "{name}".{did_you_mean(name, known)}'
+
+
+def unknown_policies(names: Iterable[str], probe: Probe) -> str:
+    """Return a warning for each policy that a role, a user or a group has got, but that does not exist."""
+    checked = sorted({name.strip().lower() for name in names} - {"", "default", "root"})[:POLICIES_MAX]
+    return "\n".join(f"Warning: {missing}" for name in checked if (missing := missing_policy(name, probe)))
 
 
 def missing_lease(lease_id: str, probe: Probe) -> str:

@@ -12,16 +12,18 @@ from contextlib import suppress
 from http import HTTPStatus
 from typing import Final
 
+from conclave.cli.flags import DURATION_ADVICE
 from conclave.cli.probes import Probe
 from conclave.cli.spelling import did_you_mean, nearest
 from conclave.client.dry_run import capabilities_for
-from conclave.client.errors import Attempt, CommandError, NoResponse, Rejected, ServerError
+from conclave.client.errors import NO_NAMESPACE, Attempt, CommandError, NoResponse, Rejected, ServerError
 from conclave.client.settings import Settings
 from conclave.formats.text import variable
 
 FIELDS_MAX: Final = 100
-_PREFLIGHT: Final = "sys/internal/ui/mounts/"
+_PREFLIGHT: Final = "sys/internal/ui/mounts"
 _LOGIN: Final = re.compile(r"(auth/.+?/)(login|oidc/auth_url)(/.*)?")
+_UNKNOWN_TYPE: Final = re.compile(r"plugin not found in the catalog: (\S+)$")
 _PLAIN_DENIAL: Final = re.compile(r"(permission denied|invalid token|missing client token)$|preflight capability")
 
 
@@ -35,8 +37,13 @@ def advice_for(error: CommandError) -> str:
 
 
 def mount_advice(settings: Settings, path: str) -> str:
-    """Tell if a path has no mount."""
-    return _unmounted(Probe(settings), path)
+    """Tell if a path has no mount, or its namespace does not exist."""
+    probe = Probe(settings)
+    try:
+        _ = probe.mounts
+    except CommandError as error:
+        return _unknown_namespace(settings) if NO_NAMESPACE in str(error) else ""
+    return _unmounted(probe, path)
 
 
 def field_advice(settings: Settings, path: str, typed: Iterable[str]) -> str:
@@ -54,7 +61,8 @@ def field_advice(settings: Settings, path: str, typed: Iterable[str]) -> str:
 
 def _after_no_response(error: NoResponse, settings: Settings) -> str:
     if "HTTP response to HTTPS client" in error.reason:
-        return f"\nThis server has no TLS. Use the address {settings.shown_address.replace('https:', 'http:', 1)}."
+        plain = settings.shown_address.replace("https:", "http:", 1)
+        return f"\nThis server has no TLS. Use the address {plain} only if you expect that: it encrypts nothing."
     if "failed to verify certificate" in error.reason:
         if "mismatch" in error.reason:
             return "\nUse an address that the server's certificate names, or give such a name with -tls-server-name."
@@ -77,6 +85,12 @@ def _after_rejection(error: Rejected, attempt: Attempt) -> str:
         return f"\n{_command(settings, 'status')} shows whether it waits for `operator init` or `operator unseal`."
     if "HTTP request to an HTTPS server" in str(error):
         return f"\nThis server needs TLS. Use the address {settings.shown_address.replace('http:', 'https:', 1)}."
+    if NO_NAMESPACE in cause:
+        return _unknown_namespace(settings)
+    if attempt.path.startswith(("sys/auth/", "sys/mounts/")) and (found := _UNKNOWN_TYPE.search(cause)):
+        return _unknown_type(settings, "auth" if attempt.path.startswith("sys/auth/") else "secret", found[1])
+    if " in duration " in cause or "invalid duration" in cause:
+        return DURATION_ADVICE
     if "no handler for route" in cause:
         return mount_advice(settings, attempt.path)
     if cause.endswith(("unsupported path", "unsupported operation")):
@@ -84,6 +98,22 @@ def _after_rejection(error: Rejected, attempt: Attempt) -> str:
             if mount := Probe(settings).mount_of(attempt.path):
                 return f"\n{_command(settings, 'path-help', mount)} lists the paths of this mount."
     return ""
+
+
+def _unknown_namespace(settings: Settings) -> str:
+    if not settings.namespace:
+        return ""
+    parent = settings._replace(namespace=settings.namespace.strip("/").rpartition("/")[0] + "/")
+    return f"\nThere is no namespace {settings.namespace}. {_command(parent, 'namespace list')} shows the names."
+
+
+def _unknown_type(settings: Settings, kind: str, typed: str) -> str:
+    probe, near = Probe(settings), ""
+    with suppress(CommandError):
+        if probe.has_unlimited_uses:
+            known = (probe.client.fetch("GET", "sys/plugins/catalog").get("data") or {}).get(kind) or []
+            near = did_you_mean(typed, ["kv-v2" if each == "kv" and "2" in typed else each for each in known])
+    return near or f"\n{_command(settings, 'plugin list')} shows the types of engines and auth methods."
 
 
 def _after_denial(attempt: Attempt) -> str:
@@ -103,7 +133,7 @@ def _after_denial(attempt: Attempt) -> str:
                 log_in = f"It comes from {name}; unset that. {log_in}"
             return f"\nThe token has expired, or is not valid at {settings.destination}. {log_in}"
     if path.startswith(_PREFLIGHT):
-        return _unmounted(probe, path.removeprefix(_PREFLIGHT))
+        return _unmounted(probe, path.removeprefix(_PREFLIGHT).lstrip("/"))
     return _missing_capability(probe, attempt) + _unmounted(probe, path)
 
 

@@ -50,6 +50,8 @@ class Flag(NamedTuple):
     aliases: tuple[str, ...] = ()
 
 
+DURATION_ADVICE: Final = "\nA duration looks like 90s, 15m, 1h30m or 7d."
+
 # These are also accepted after the arguments, because people append them to the previous command line.
 TRAILING: Final = frozenset(
     {"format", "output-curl-string", "output-policy", "server", "approval-reason", "wait-for-approval"}
@@ -235,7 +237,7 @@ def _convert(kind: Kind, name: str, text: str) -> Value:
         try:
             return SYSTEM_NS if text == "system" else parse_strict_duration_ns(text)
         except ValueError as error:
-            raise UsageError(f'invalid value "{text}" for flag -{name}: {error}') from error
+            raise UsageError(f'invalid value "{text}" for flag -{name}: {error}{DURATION_ADVICE}') from error
     function, bits = ("ParseUint", 64) if kind is Kind.COUNT else ("ParseInt", 63)
     digits = text.removeprefix("-") if kind is Kind.INTEGER else text
     if not (digits.isascii() and digits.isdigit()):

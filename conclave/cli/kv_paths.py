@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
 
 from conclave.cli.command import Call
 from conclave.cli.flags import Flag
-from conclave.client.errors import NEEDS_APPROVAL, Missing, Rejected, ServerError, UsageError
+from conclave.client.errors import NEEDS_APPROVAL, NO_NAMESPACE, Missing, Rejected, ServerError, UsageError
 from conclave.client.responses import json_object, mount_in
 from conclave.formats.text import printable
 
@@ -148,8 +148,10 @@ def _locate(
     params = {"uses": "true"} if with_uses or _FAMILIES.intersection(path.split("/")) else None
     try:
         response = client.replaced(show="", wrap_ttl="").fetch("GET", f"sys/internal/ui/mounts/{path}", params=params)
-    except Missing:  # A server without this endpoint has only unversioned engines.
-        response = {}
+    except Missing as error:
+        if NO_NAMESPACE in error.cause:
+            raise ServerError(str(error)) from error
+        response = {}  # A server without this endpoint has only unversioned engines.
     about = response.get("data") or {}
     reported = mount_in(path, str(about.get("path") or "")).strip("/") or mount or path.partition("/")[0]
     namespace, found, rest = f"/{path}/".partition(f"/{reported}/")

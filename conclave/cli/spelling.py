@@ -26,7 +26,7 @@ def nearest(word: str, choices: Iterable[str]) -> str:
         return ""
     by_lower = {each.lower(): each for each in islice(choices, CHOICES_MAX) if each != word}
     near = get_close_matches(word.lower(), by_lower, 3, _SIMILARITY_MIN)
-    swapped = [each for each in near if sorted(each) == sorted(word.lower())]
+    swapped = [each for each in by_lower if len(each) == len(word) and sorted(each) == sorted(word.lower())]
     longer = [each for each in by_lower if each.startswith(word.lower())]
-    found = swapped or near or (longer if len(longer) == 1 else [])
+    found = [each for each in near if each in swapped] or near or swapped or (longer if len(longer) == 1 else [])
     return by_lower[found[0]] if found else ""

@@ -16,6 +16,7 @@ EXIT_UNKNOWN_COMMAND: Final = 127
 EXIT_INTERRUPTED: Final = 130
 NEEDS_APPROVAL: Final = "this request needs an approval"
 """The server's words, in a denial and in the warning of a held request."""
+NO_NAMESPACE: Final = "namespace not found"
 
 
 class Attempt(NamedTuple):

@@ -86,3 +86,39 @@ def test_a_wrong_address_gets_advice(served, single):
 
     assert f"Use the address {address}" in served("read", f"-address={address.replace('http', 'https')}", "a").err
     assert "is the right server" in served("status", f"-address=http://127.0.0.1:{free_port()}").err
+
+
+@pytest.mark.parametrize(
+    ("line", "code", "advice"),
+    [
+        ("kv get -namespace=shpo two/web", 2, "There is no namespace shpo/."),
+        ("read -namespace=shpo one/web", 2, "There is no namespace shpo/."),
+        ("secrets enable kv2", 2, 'Did you mean "kv-v2"?'),
+        ("auth enable userpas", 2, 'Did you mean "userpass"?'),
+        ("secrets enable userpass", 2, "`conclave plugin list"),
+        ("login -method=userpas", 1, 'Did you mean "userpass"?'),
+        ("policy read defualt", 2, 'Did you mean "default"?'),
+        ("write identity/group/name/team policies=default,defualt", 0, 'there is no policy "defualt".'),
+        ("write auth/token/roles/a token_period=1hr", 2, "A duration looks like"),
+        ("token create -ttl=1hr", 1, "A duration looks like"),
+        ("delete sys/policies/acl/defualt", 0, 'Nothing matched: sys/policies/acl/ has no entry "defualt".'),
+        ("kv list /", 2, "It can use: "),
+        ("kv list two/shpo", 2, 'Did you mean "two/shop"?'),
+        ("kv patch two/shop/bd a=1", 2, 'is missing or deleted.\nDid you mean "two/shop/db"?'),
+    ],
+)
+def test_a_mistyped_word_gets_a_next_step(served, line, code, advice):
+    served("kv", "put", "two/shop/db", "a=1")
+
+    done = served(*line.split())
+
+    assert (done.code, advice in done.err) == (code, True), done.err
+
+
+def test_correct_names_get_no_warning(served):
+    policy = served("policy", "write", "reader", "-", stdin=POLICY)
+    written = served("write", "identity/group/name/Staff", "policies=Reader, default")
+    deleted = served("delete", "identity/group/name/staff")
+    listed = served("secrets", "list", "-namespace=/")
+
+    assert {(each.code, each.err) for each in (policy, written, deleted, listed)} == {(0, "")}

@@ -1,7 +1,9 @@
 """Commands for any path, without knowledge of its engine: read, write, patch, delete, list, scan, unwrap, path-help."""
 
+from functools import partial
 from typing import Any, Final
 
+from conclave.cli.absence import missing_entry, noting_absence, probed, unknown_policies
 from conclave.cli.command import ANY_NUMBER, FORMAT, OUTPUT_FLAGS, Call, command, doing
 from conclave.cli.flags import Flag, Kind
 from conclave.cli.login.mfa import requirement_of, show_requirement, with_codes
@@ -97,6 +99,11 @@ def _send_fields(call: Call, method: str, path: str, data: dict[str, Any] | None
         raise
     if secret and any("unrecognized parameters" in each for each in secret.warnings or ()) and (lines := advice()):
         call.warn(lines.lstrip())
+    if data and path.startswith(("auth/", "identity/")) and not (secret and secret.auth):
+        given = data.get("token_policies") or data.get("policies")
+        names = map(str, given) if isinstance(given, list) else str(given).split(",")
+        if given and (lines := probed(call, partial(unknown_policies, names))):
+            call.warn(lines)
     return secret
 
 
@@ -108,7 +115,7 @@ def delete(call: Call) -> int:
     """
     path = call.path_argument()
     params = parse_params(call.arguments[1:], call.stdin, call.warn)
-    with doing(f"Error deleting {path}"):
+    with doing(f"Error deleting {path}"), noting_absence(call, partial(missing_entry, path)):
         secret = call.client.delete(path, params)
     return show_written(call, secret, f"Success! Data deleted (if it existed) at: {path}")
 

@@ -121,7 +121,8 @@ def _read(call: Call) -> tuple[KvPath, Secret]:
             if not (response.get("data") or response.get("warnings")):
                 raise
             if about := (response.get("data") or {}).get("metadata"):
-                state = "destroyed" if about.get("destroyed") else "deleted; `conclave kv undelete` restores it"
+                undo = f"conclave kv undelete -versions={version}" if version else "conclave kv undelete"
+                state = "destroyed" if about.get("destroyed") else f"deleted; `{undo}` restores it"
                 call.warn(f"Version {about.get('version')} is {state}.")
         if not response:
             raise nothing_at(place.api_path())
@@ -189,7 +190,11 @@ def patch(call: Call) -> int:
     if method not in ("", "patch", "rw"):
         raise UsageError(f'the method "{method}" is neither "patch" nor "rw"')
     place = versioned(call, is_change=True)
-    secret = _merge_here(call, place, data) if method == "rw" else _merge_there(call, place, data)
+    try:
+        secret = _merge_here(call, place, data) if method == "rw" else _merge_there(call, place, data)
+    except Missing as error:
+        error.args = (f"{str(error).rstrip()}\n\n{place.shown} is missing or deleted.{advice_at(call, place)}",)
+        raise
     return show_version(call, secret, place)
 
 
@@ -240,9 +245,12 @@ def scan(call: Call) -> int:
 def _list(call: Call, verb: str) -> int:
     if not call.arguments and not call.flags.text("mount"):
         raise UsageError("Not enough arguments (expected 1, got 0)")
-    path = kv_path(call, is_tree=True).api_path("metadata")
+    place = kv_path(call, is_tree=True)
+    path = place.api_path("metadata")
     with doing(f"Error listing {path}"):
         secret = call.client.list_names(path, verb=verb)
+    if secret is None and call.format == "table":
+        raise nothing_at(path + advice_at(call, place))
     return show_names(call, secret, path)
 
 

@@ -10,6 +10,7 @@ from conclave.cli.flags import Flag, Kind, setting
 from conclave.cli.login.mfa import requirement_of, show_requirement, with_codes
 from conclave.cli.output import auth_rows, field_of, show_field, show_rows, show_secret, show_warnings
 from conclave.cli.reading import line
+from conclave.cli.spelling import did_you_mean
 from conclave.cli.values import parse_data
 from conclave.client.errors import EXIT_OK, EXIT_SERVER, CommandError, ServerError, UsageError
 from conclave.client.responses import Secret
@@ -86,13 +87,13 @@ def _authenticate(call: Call) -> Secret:
     method = call.flags.text("method").lower()
     if method == "token":
         if len(call.arguments) > 1 or (call.arguments and "=" in call.arguments[0]):
-            raise UsageError('the method "token" takes one token and no K=V pairs')
+            raise UsageError('the method "token" takes one token and no K=V pairs\nName another with -method.')
         return _look_up(call)
     request = _BODIES.get(method) or _cloud_request(method)
     if request is None and method != "oidc":
         raise UsageError(
             f'Unknown auth method: {method}. Use "conclave auth list" to see which are enabled; '
-            "some can only be used with the HTTP API."
+            f"some can only be used with the HTTP API.{did_you_mean(method, [*_BODIES, 'oidc', 'token'])}"
         )
     from_stdin = "token=-" if method == "github" else "password=-"
     data = parse_data([from_stdin if word == "-" else word for word in call.arguments], call.stdin, call.warn)

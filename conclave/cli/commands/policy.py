@@ -5,11 +5,12 @@ from functools import partial
 from pathlib import Path
 from typing import IO, Any
 
-from conclave.cli.absence import missing_policy, noting_absence
+from conclave.cli.absence import missing_policy, noting_absence, probed
 from conclave.cli.command import FORMAT, Call, command, doing
 from conclave.cli.flags import Flag, Kind
 from conclave.cli.output import change, show_document, show_warnings
 from conclave.cli.reading import document, text
+from conclave.cli.spelling import did_you_mean
 from conclave.client.errors import EXIT_LOCAL, EXIT_OK, CommandError, ServerError
 from conclave.formats.text import TextError
 
@@ -62,7 +63,8 @@ def read(call: Call) -> int:
     data = secret.data if secret is not None and isinstance(secret.data, dict) else {}
     rules = str(data.get("policy") or data.get("rules") or "")
     if not rules:
-        raise ServerError(f"No policy named: {name}")
+        advice = probed(call, lambda probe: did_you_mean(name, probe.names("sys/policies/acl")))
+        raise ServerError(f"No policy named: {name}{advice}")
     if not show_document(call, {"policy": rules}):
         call.out(rules.strip())
     return EXIT_OK

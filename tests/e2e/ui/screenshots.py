@@ -1,13 +1,12 @@
 """Regenerates the pictures of the manual from a cluster of three nodes with sample data: `make screenshots`."""
 
-import re
 import tempfile
 from contextlib import contextmanager
 from pathlib import Path
 
 from playwright.sync_api import expect
 
-from tests.e2e.ui.browser import DESKTOP, chromium
+from tests.e2e.ui.browser import DESKTOP, chromium, pick
 from tests.support.approvals import guarded_rule
 from tests.support.ui import running_site
 
@@ -67,7 +66,7 @@ def team(page, site):
         log_in(site, name)
     page.goto(f"{site.address}/ui/sys/guides/team")
     page.get_by_label("Name", exact=True).fill("payments")
-    page.get_by_role("checkbox", name=re.compile(r"\bgrace\b")).check()
+    pick(page, "Members", "grace")
 
 
 def approvals(page, site):

@@ -96,7 +96,7 @@ async def new_ssh_role(ctx: PageContext) -> Response:
     if proposed["key_type"] == "otp":
         first = ("key_type", "default_user", "allowed_users", "cidr_list", "exclude_cidr_list", "port")
         declared = tuple(
-            structs.replace(field, common_place=1, is_required=field.name == "cidr_list")
+            structs.replace(field, common_place=1, is_required=field.name in ("key_type", "cidr_list"))
             for field in declared
             if field.name in first
         )

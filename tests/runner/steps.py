@@ -73,7 +73,7 @@ SUITES = {
     ),
     "windows": Step(
         "conclave.pyz with Windows' Python under Wine",
-        _pytest("suite", "--suite=windows --timeout=300 tests/e2e/laptop", 0),
+        _pytest("suite", "--suite=windows --timeout=300 tests/e2e/laptop tests/cli/run", 0),
         "vault wine64 python.exe",
     ),
     "terraform": Step(

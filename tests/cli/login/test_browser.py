@@ -130,3 +130,12 @@ def test_a_port_that_is_taken_is_named(server: FakeServer, shell: Shell) -> None
 
     assert done.code == 1
     assert f"cannot listen on 127.0.0.1:{port}" in done.err
+
+
+def test_only_a_web_page_is_opened(server: FakeServer, shell: Shell, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("webbrowser.open", pytest.fail)
+    server.respond(BEGIN, body={"data": {"auth_url": "C:\\program.exe"}})
+
+    done = shell("login", "-method=oidc", "-path=sso", "port=0", "listenaddress=127.0.0.1", "abort_on_error=true")
+
+    assert "no browser could be started" in done.err

@@ -184,7 +184,7 @@ def test_a_browser_completes_a_login(laptop):
 def test_a_request_is_approved_if_the_server_has_approvals(laptop):
     if not laptop.has_approvals:
         laptop("approval list", code=2)
-        assert "control groups" in laptop.errors
+        assert "does not support this command" in laptop.errors
         return
     write = laptop.server.write
     alice = write("auth/userpass/login/alice", password="pä ss")["auth"]["entity_id"]

@@ -14,9 +14,12 @@ from conclave.api.sockets import client_certificates
 from conclave.api.ui import cookies, session, submission
 from conclave.api.ui.forms import references
 from conclave.api.ui.held_requests import BROWSER_REQUESTS_MAX
+from conclave.api.ui.pages.kv import environments
 from conclave.api.ui.pages.kv import form as kv_form
 from conclave.api.ui.pages.reports import DOWNLOAD_BYTES_MAX
+from conclave.cli.run import secret_parts
 from conclave.cli.run.masking import MASKED_BYTES_MIN
+from conclave.cli.run.sources import FOLDER_NAMES_MAX
 from conclave.cli.run.variables import VARIABLE_BYTES_MAX
 from conclave.client.connection import RESPONSE_BYTES_MAX
 from conclave.cluster.external.node import CUT_OFF_SILENCES
@@ -40,6 +43,7 @@ from conclave.core.login.mfa import UNFINISHED_MAX, WATCHED_NAMES_MAX
 from conclave.core.policy import parameter_rules, policies
 from conclave.core.policy.control_groups import APPROVALS_MAX
 from conclave.core.quotas.table import UNINDEXED_MAX
+from conclave.core.request.approvals import history
 from conclave.core.request.approvals import records as approvals
 from conclave.core.routing import mounts, namespaces
 from conclave.core.seal import namespace_seals
@@ -128,6 +132,7 @@ from conclave.sdk.auth import token_fields
 from conclave.sdk.connectors import http_client, paging
 from conclave.sdk.databases import scram
 from conclave.sdk.fields import bodies, cidrs, metadata, role_templates, yaml_text
+from conclave.sdk.messages import REASON_CHARACTERS_MAX
 from conclave.storage.barrier import sorted_names, tree
 from conclave.system import access
 from conclave.system import seals as seal_services
@@ -142,7 +147,6 @@ from conclave.system.reports.recording import BATCH_NOTES_MAX
 from conclave.system.routes import namespaces as namespace_routes
 from conclave.system.routes import search
 from conclave.system.routes.archives import ARCHIVES_MAX
-from conclave.system.routes.control_groups import REASON_CHARACTERS_MAX
 from conclave.system.routes.explanations import SURVEYED_PATH_CHARACTERS_MAX
 from conclave.system.routes.policies import PATHS_MAX
 from conclave.system.routes.primaries import SECONDARIES_MAX
@@ -358,6 +362,15 @@ FIGURES: dict[str, list[float]] = {
         BROWSER_REQUESTS_MAX,
     ],
     "request for approval": [approvals.BODY_BYTES_MAX, APPROVALS_MAX, REASON_CHARACTERS_MAX],
+    "history of approvals": [history.ENTRIES_MAX, history.KEPT_DAYS],
+    "comparison of folders": [
+        environments.FOLDERS_MAX,
+        environments.PAGE_SECRETS,
+        environments.PAGE_CELLS,
+        environments.SECRET_KEYS_MAX,
+    ],
+    "folder of `run`": [FOLDER_NAMES_MAX],
+    "masked parts of one value of `run`": [secret_parts.PARTS_MAX, secret_parts.CHARACTERS_MAX],
     "webhooks": [webhook_records.WEBHOOKS_EACH_MAX, webhook_records.WEBHOOKS_MAX],
     "settings of a webhook": [
         webhooks.NAME_CHARACTERS_MAX,

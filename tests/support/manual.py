@@ -48,7 +48,7 @@ def follow(
     script: str, variables: Mapping[str, str], exit_code: int = 0, **options: Any
 ) -> subprocess.CompletedProcess[str]:
     """Run a script in the home directory, and check its exit code. The options are those of `subprocess.run`."""
-    options = {"cwd": variables["HOME"], "stdin": subprocess.DEVNULL} | options
+    options = {"cwd": variables["HOME"], "stdin": subprocess.DEVNULL, **options}
     command = shell_for(script, variables)
     done = subprocess.run(command, env=variables, capture_output=True, text=True, check=False, **options)
     assert done.returncode == exit_code, done.stdout + done.stderr

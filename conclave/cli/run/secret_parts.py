@@ -4,7 +4,7 @@ It knows JSON, addresses, connection strings, lines of .env, INI and YAML files,
 each other and in base64.
 Nothing is validated, as the parsers in `formats/` would: where dialects differ, every reading counts.
 
-A field is secret if its name says so, or if neither its name nor its value looks harmless. Pure; each pattern is linear.
+A field is secret if its name or its value says so, or if neither looks harmless. Pure; each pattern is linear.
 """
 
 import base64
@@ -40,6 +40,7 @@ _PASSWORD_OF: Final = re.compile(
 )
 """PASSWORD_DB only ends like a harmless name."""
 _HARMLESS_VALUE: Final = re.compile(r"[A-Z]?[a-z]{1,12}|[A-Z]{1,8}|[\d.]{1,5}[a-z]{0,2}")
+_LIKE_PASSWORD: Final = re.compile(r"(?:(?=.*[a-z])(?=.*[A-Z])(?=.*\d)|(?=.*[!#$^&*]))[^\s/:;=,]{8,128}")
 _CONSTANTS: Final = frozenset({"true", "false", "null", "none"})
 
 _NAME: Final = r"""(?<![\w.-])([\w.-]{1,128}+)["']?[ \t]*+(?:=>?|:(?=[ \t"']))[ \t]*+"""
@@ -71,7 +72,7 @@ _YAML_BLOCK: Final = re.compile(r"^( *+)([\w.-]++):\r?\n((?:\1[ -].*+\n?)++)", r
 _YAML_ITEM: Final = re.compile(r"^ *+(?:- (?![\w.-]++:\s)|[\w.-]++: )(.++)", re.MULTILINE)
 _LOGINS: Final = (
     re.compile(r"([^\s/:@]*+(?::(?! |\d++\s)[^\n/@]*+)?)@"),
-    re.compile(r"([^\s/:@]*+:(?!\d*/[\w/.-]*[?@]|//)\S*)@"),
+    re.compile(r"([^\s/:@]*+:(?!\d*/[\w/.-]*(?:\?|@sha256:)|\d+/@|//)\S*)@"),
 )
 """The second allows "@" and "/" in a password."""
 _RANDOM: Final = re.compile(r"(?=.*\d|.*[a-z][A-Z])[\w:-]{16,}")
@@ -97,8 +98,10 @@ def secret_parts(text: str) -> tuple[set[str], bool]:
 
 def _is_secret(name: str, value: str) -> bool:
     words = _words(name)
-    if value.lower() in _CONSTANTS or (_HARMLESS_NAME.search(words) and not _PASSWORD_OF.search(words)):
+    if value.lower() in _CONSTANTS:
         return False
+    if _HARMLESS_NAME.search(words) and not _PASSWORD_OF.search(words):
+        return bool(_LIKE_PASSWORD.fullmatch(value))
     return bool(_SECRET_NAME.search(words)) or not _HARMLESS_VALUE.fullmatch(value)
 
 

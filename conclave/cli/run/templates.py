@@ -5,7 +5,7 @@ would work until a password happens to have "@" or "/".
 """
 
 import re
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from typing import Any, Final
 from urllib.parse import quote
 
@@ -37,7 +37,7 @@ class VariableTemplate:
                 "Write -template as NAME=TEXT, such as 'URL=postgres://{{.username}}:{{.password}}@db/shop'"
             )
         self._variable(text)
-        functions = {"index": _index, "urlquery": _urlquery}
+        functions: dict[str, Callable[..., str]] = {"index": _index, "urlquery": _urlquery}
         try:
             self._template = Template.parse(_escaping(text), functions, name=self._name, is_strict=True, budget=BUDGET)
         except TemplateError as error:

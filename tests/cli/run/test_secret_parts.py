@@ -76,3 +76,10 @@ def test_the_search_stops_at_its_limits_and_says_so(text):
 @example("[" * 5000)
 def test_a_malformed_text_is_still_masked_as_a_whole(text):
     assert text.encode() in patterns_of(text)[0]
+
+
+@pytest.mark.parametrize(
+    ("text", "part"), [('{"users":{"db":"Zq81-very-secret"}}', "Zq81-very-secret"), ("pg://u:12/ab@h", "12/ab")]
+)
+def test_a_password_in_a_place_that_looks_harmless_is_found(text, part):
+    assert part in secret_parts(text)[0]

@@ -112,7 +112,8 @@ def test_oidc_is_set_up_and_used_behind_nginx_with_tls(site, new_page, tmp_path)
         assert faults_of(page) == []
 
         visitor.goto(f"{address}/ui/")
-        follow(visitor, "oidc")
+        visitor.get_by_text("Method", exact=True).click()
+        visitor.get_by_label("Sign-in methods").get_by_role("link", name="oidc").first.click()
         press(visitor, "Continue to your provider")
 
         expect(visitor.get_by_role("button", name="Account: oidc-alice")).to_be_visible()

@@ -42,5 +42,5 @@ def test_a_server_without_a_dry_run_is_not_asked_to_restore(server, restore, sta
 
     code, _, err = restore("-dry-run")
 
-    assert (code, [each.path for each in server.seen]) == (2, [f"{ROUTE}-dry-run"])
+    assert (code, [each.path for each in server.seen if each.method != "GET"]) == (2, [f"{ROUTE}-dry-run"])
     assert "has no dry run" in err

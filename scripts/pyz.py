@@ -31,7 +31,7 @@ FREQUENT: Final = (
     *("conclave.cli.main", "conclave.client.api", "conclave.client.stored_token", "conclave.client.tls"),
     *(REGISTRY[name].partition(":")[0] for name in ("kv get", "read", "run")),
 )
-"""These and their imports also get bytecode, which Python never caches for a zip. Other versions use the source."""
+"""These and their imports also get bytecode, for starts without a cache. Other versions of Python use the source."""
 BYTES_MAX: Final = 1_000_000
 _UNCHECKED_BYTECODE: Final = importlib.util.MAGIC_NUMBER + b"\1".ljust(12, b"\0")  # PEP 552
 _MAIN: Final = b"""\
@@ -130,7 +130,7 @@ def imports(module: str) -> dict[str, bool]:
 def _source(module: str) -> Path | None:
     """Return the file of a module that may be packed."""
     parts = module.split(".")
-    if parts[0] not in ("conclave", *LIBRARIES):
+    if parts[0] not in ("conclave", *LIBRARIES) or module == "conclave.server.startup":  # it would announce a start
         return None
     place = _base(parts[0]).joinpath(*parts)
     return next(filter(Path.is_file, (place / "__init__.py", place.with_suffix(".py"))), None)

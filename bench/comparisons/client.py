@@ -23,7 +23,7 @@ def main() -> None:
     """Run the benchmark."""
     parser = results.new_parser("bench.comparisons.client", __doc__)
     parser.add_argument("--rounds", type=int, default=31, help="starts of each command (31)")
-    parser.add_argument("--python", action="append", default=[], help="also show this interpreter; can be repeated")
+    parser.add_argument("--python", action="append", default=[], help="also measure this interpreter; can be repeated")
     if results.run("client", parser.parse_args(), _measure, ONE_WORKER.workers).figures["ratio"] > 1:
         raise SystemExit("too slow: conclave.pyz takes more CPU time than bao")
 
@@ -35,7 +35,7 @@ def _measure(arguments: argparse.Namespace) -> dict[str, Any]:
         plain, tls = (_medians_ms([OPENBAO.command[:1], *ours], home, arguments.rounds, each) for each in (False, True))
     rows: list[Row] = list(zip(("`bao`", "`conclave.pyz`", *arguments.python), plain, tls, strict=True))
     table = Table(("`kv get`", "CPU, ms", "with TLS, ms"), rows)
-    return {"tables": [table], "ratio": max(plain[1] / plain[0], tls[1] / tls[0])}
+    return {"tables": [table], "ratio": max(max(column[1:]) / column[0] for column in (plain, tls))}
 
 
 def _medians_ms(clients: Sequence[Sequence[str]], home: str, rounds: int, has_tls: bool) -> list[float]:

@@ -203,6 +203,5 @@ def test_a_request_is_approved_if_the_server_has_approvals(laptop):
 
 @pytest.mark.parametrize("line", ["server -config=none", "agent -config=none", "transit import a b"])
 def test_another_command_says_in_one_line_what_to_install(laptop, line):
-    laptop(line, code=1)
-
+    assert not laptop(line, code=1)
     assert ["install" in each for each in laptop.errors.splitlines()] == [True]

@@ -23,7 +23,7 @@ NEED_THE_PACKAGE = {
     "cli.commands.snapshot",  # inspect and verify
     "client.connection",  # the requests of the Kubernetes plugins
     "migration.kv.inputs",  # very large files
-    "server.startup",
+    "cli.commands.server",
 }
 """The modules with an import that the file lacks."""
 WITHOUT_POSIX = """
@@ -34,10 +34,14 @@ del signal.SIGHUP, signal.SIGKILL, signal.SIGQUIT, signal.SIGWINCH, signal.SIGCH
 """
 
 
-def started(file, *words, before=""):
+def started(file, *words, before="", **variables):
     script = f"import runpy, sys\n{before}\nrunpy.run_path(sys.argv.pop(1), run_name='__main__')"
     return subprocess.run(
-        [sys.executable, "-I", "-S", "-c", script, file, *words], capture_output=True, text=True, check=False, env={}
+        [sys.executable, "-I", "-S", "-c", script, file, *words],
+        capture_output=True,
+        text=True,
+        check=False,
+        env=variables,
     )
 
 
@@ -68,6 +72,29 @@ def test_bytecode_of_another_python_is_ignored(client_file, tmp_path):
             other.writestr(name, b"\0\0" + own.read(name)[2:] if name.endswith(".pyc") else own.read(name))
 
     assert started(tmp_path / "other.pyz", "kv", "get", "-h").stdout.startswith("Usage")
+
+
+def test_cached_bytecode_is_used_unless_it_is_damaged_or_outdated(client_file, tmp_path):
+    expected = started(client_file, "version", HOME=tmp_path).stdout
+    damaged, *others = (tmp_path / ".cache/conclave").iterdir()
+    damaged.write_bytes(damaged.read_bytes()[:-9])
+    written = [each.stat().st_mtime_ns for each in others]
+    with zipfile.ZipFile(client_file) as own, zipfile.ZipFile(tmp_path / "next.pyz", "w") as other:
+        for name in (each for each in own.namelist() if each.endswith(".py")):
+            other.writestr(name, own.read(name).replace(b"Conclave v", b"Upgraded v"))
+
+    assert started(client_file, "version", HOME=tmp_path).stdout == expected
+    assert [each.stat().st_mtime_ns for each in others] == written
+    assert started(tmp_path / "next.pyz", "version", HOME=tmp_path).stdout.startswith("Upgraded")
+
+
+@pytest.mark.parametrize("shared", [".", ".cache", ".cache/conclave"])
+def test_a_cache_that_others_can_change_is_not_used(client_file, tmp_path, shared):
+    (directory := tmp_path / ".cache/conclave").mkdir(0o700, parents=True)
+    (tmp_path / shared).chmod(0o777)
+
+    assert started(client_file, "version", HOME=tmp_path).returncode == 0
+    assert not list(directory.iterdir())
 
 
 def test_an_older_python_gets_one_line(client_file):

@@ -12,6 +12,7 @@ from conclave.api.load import admission, capacity
 from conclave.api.protocol import head, translate
 from conclave.api.sockets import client_certificates
 from conclave.api.ui import cookies, session, submission
+from conclave.api.ui.client import PAGE_NAMES
 from conclave.api.ui.forms import references
 from conclave.api.ui.held_requests import BROWSER_REQUESTS_MAX
 from conclave.api.ui.pages.kv import environments
@@ -60,7 +61,7 @@ from conclave.engines.azure.roles import GRANTS_MAX
 from conclave.engines.consul import roles as consul_roles
 from conclave.engines.gcp import accounts as gcp_accounts
 from conclave.engines.gcp import bindings as gcp_bindings
-from conclave.engines.identity import entities, groups
+from conclave.engines.identity import display_names, entities, groups
 from conclave.engines.identity.listings import SEARCHED_ALIASES_MAX
 from conclave.engines.identity.oidc import authorize, claims
 from conclave.engines.identity.oidc import keys as oidc_keys
@@ -327,6 +328,7 @@ FIGURES: dict[str, list[float]] = {
     ],
     "aliases of one mount that differ only in case": [SPELLINGS_MAX],
     "search for entities or groups": [SEARCHED_ALIASES_MAX],
+    "order and search of entities by login": [display_names.SORTED_ENTITIES_MAX, display_names.WORDS_MAX],
     "groups of an entity": [attributes.ENTRIES_MAX],
     "group": [attributes.ENTRIES_MAX, attributes.ENTRIES_MAX, GROUPS_ABOVE_MAX],
     "write to a group": [groups.BODY_BYTES_MAX],
@@ -363,14 +365,6 @@ FIGURES: dict[str, list[float]] = {
     ],
     "request for approval": [approvals.BODY_BYTES_MAX, APPROVALS_MAX, REASON_CHARACTERS_MAX],
     "history of approvals": [history.ENTRIES_MAX, history.KEPT_DAYS],
-    "comparison of folders": [
-        environments.FOLDERS_MAX,
-        environments.PAGE_SECRETS,
-        environments.PAGE_CELLS,
-        environments.SECRET_KEYS_MAX,
-    ],
-    "folder of `run`": [FOLDER_NAMES_MAX],
-    "masked parts of one value of `run`": [secret_parts.PARTS_MAX, secret_parts.CHARACTERS_MAX],
     "webhooks": [webhook_records.WEBHOOKS_EACH_MAX, webhook_records.WEBHOOKS_MAX],
     "settings of a webhook": [
         webhooks.NAME_CHARACTERS_MAX,
@@ -400,8 +394,15 @@ FIGURES: dict[str, list[float]] = {
     "spans": [spans.CHILDREN_MAX, export.QUEUED_SPANS_MAX],
     "form of a page": [submission.FORM_BYTES_MAX, submission.FORM_FIELDS_MAX, submission.ANONYMOUS_FORM_BYTES_MAX],
     "session": [session.IDLE_SECONDS_MAX // 3600, cookies.VALUE_CHARACTERS_MAX],
-    "picker of a form": [references.OPTIONS_MAX, references.READS_MAX],
+    "picker of a form": [references.OPTIONS_MAX, PAGE_NAMES, references.READS_MAX],
+    "members of a group": [references.OPTIONS_MAX],
     "editors of a secret": [kv_form.ROWS_MAX, kv_form.KEYS_MAX],
+    "comparison of folders": [
+        environments.FOLDERS_MAX,
+        environments.PAGE_SECRETS,
+        environments.PAGE_CELLS,
+        environments.SECRET_KEYS_MAX,
+    ],
     "configuration, template source, `file`": [FILE_BYTES_MAX],
     "one rendering": [AGENT_BUDGET.steps, AGENT_BUDGET.value_characters, AGENT_BUDGET.characters],
     "agent's listener": [listeners.CONNECTIONS_MAX, listeners.HEAD_BYTES_MAX, listeners.SILENCE_SECONDS_MAX],
@@ -414,6 +415,8 @@ FIGURES: dict[str, list[float]] = {
         subscription.SILENCE_SECONDS_MAX,
     ],
     "annotated pod": [ANNOTATIONS_MAX, CONTAINERS_MAX, CONFIG_BYTES_MAX],
+    "folder of `run`": [FOLDER_NAMES_MAX],
+    "masked parts of one value of `run`": [secret_parts.PARTS_MAX, secret_parts.CHARACTERS_MAX],
     "call of a Kubernetes plugin": [
         rpc.MESSAGE_BYTES_MAX,
         PATIENCE_SECONDS,

@@ -50,10 +50,15 @@ async def offer(ctx: PageContext, path: str, controls: Iterable[Control]) -> Non
             control.offer(shown)
 
 
+def list_path(reference: Reference) -> str:
+    """Return the API path that lists entities or groups."""
+    return f"{reference.lists[0][1:]}/"
+
+
 def search_address(ctx: PageContext, reference: Reference, options: list[Option]) -> str:
     """Return where a picker searches; empty if these options are all, or their list has no search."""
     is_needed = reference in _SEARCHABLE and len(options) > OPTIONS_MAX
-    return ctx.url(f"{reference.lists[0][1:]}/", view="options") if is_needed else ""
+    return ctx.url(list_path(reference), view="options") if is_needed else ""
 
 
 async def with_ids(ctx: PageContext, reference: Reference, ids: list[str]) -> list[Option]:

@@ -11,12 +11,12 @@ from conclave.api.ui import filters
 from conclave.api.ui.client import Permissions
 from conclave.api.ui.context import PageContext
 from conclave.api.ui.forms import references
-from conclave.api.ui.pages.access.identities import ENTITY, GROUP
 from conclave.api.ui.pages.search.named import policies_and_roles
 from conclave.api.ui.routing import page
 from conclave.core.search.entries import fold
 from conclave.formats.text import clean_value
 from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.fields.marks import ENTITIES, GROUPS
 
 SEARCH: Final = "sys/search"
 PAGE_RESULTS: Final = 50
@@ -98,10 +98,10 @@ async def _find(ctx: PageContext, query: str, prefix: str, limit: int) -> Hits:
 async def _people(ctx: PageContext, query: str, words: list[str], prefix: str, limit: int) -> list[Hit]:
     """Return up to `limit` entities, and as many groups, that the token may list and open."""
     labels: dict[str, str] = {}
-    for kind, suffix in ((ENTITY, ""), (GROUP, " (group)")):
-        if kind.list_path.startswith(prefix):
-            options = await references.options_of(ctx, ctx.path, kind.reference, limit, search=query)
-            labels |= {kind.list_path + each.id: each.label + suffix for each in options or ()}
+    for reference, suffix in ((ENTITIES, ""), (GROUPS, " (group)")):
+        if (folder := references.list_path(reference)).startswith(prefix):
+            options = await references.options_of(ctx, ctx.path, reference, limit, search=query)
+            labels |= {folder + each.id: each.label + suffix for each in options or ()}
     permissions = await ctx.api.permissions(labels)
     return [
         Hit(_marked(labels[path], words), ctx.url(path), [], [], 0)

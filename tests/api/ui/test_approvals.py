@@ -87,6 +87,18 @@ def test_a_denied_request_shows_the_reason_and_can_be_sent_again(office, person)
     assert request_from(alice, office.secret).url != address
 
 
+def test_a_denied_request_can_be_withdrawn_and_keeps_its_denial(office, person):
+    alice = person(office.alice)
+    address = request_from(alice, office.secret).url
+    person(office.bob).submit(address, "deny")
+    assert "Withdraw this request?" in alice.get(address).text
+
+    alice.submit(address, "withdraw")
+
+    assert "Denied by" in text_of(page := alice.get(address))
+    assert "Withdraw this request?" not in page.text
+
+
 def test_a_required_reason_leads_the_approvers_start_page_and_stays_in_the_history(office, person):
     office.guard(requires_reason=True)
     alice, bob = person(office.alice), person(office.bob)

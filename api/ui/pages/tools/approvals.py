@@ -62,9 +62,9 @@ async def request_approval(ctx: PageContext) -> Response:
 @page(_REQUEST)
 async def show_request(ctx: PageContext, accessor: str) -> Response:
     try:
-        found = (await _send(ctx, "request", accessor)).data
+        found, is_held = (await _send(ctx, "request", accessor)).data, True
     except NotFound:
-        found = (await _send(ctx, "history", accessor)).data
+        found, is_held = (await _send(ctx, "history", accessor)).data, False
     if is_open := found["status"] in OPEN:
         ctx.follow(f"{ROUTES}request/*")
         ctx.poll()
@@ -72,6 +72,7 @@ async def show_request(ctx: PageContext, accessor: str) -> Response:
         "approvals/request.html",
         found=found,
         is_open=is_open,
+        is_held=is_held,
         has_token=bool(wrapping_token(ctx, accessor)),
         keys_max=KEYS_SHOWN_MAX,
         printable=printable,

@@ -207,7 +207,7 @@ class Control:
         if exists:
             raise InvalidRequest(f"this name is in use; choose another, or open that {noun}")
         if exists is None and not self.is_waived:
-            self.waiver = f"Overwrite the {noun} with this name, if there is one"
+            self.waiver = f"Overwrite the {noun} with this name, if there is one. Untouched fields may keep its values"
             raise InvalidRequest("your token cannot check whether this name is in use")
 
     def fill(self, submitted: Mapping[str, str]) -> None:

@@ -56,8 +56,16 @@ async def explain_access(ctx: PageContext) -> Response:
         warnings=reply.warnings if reply else [],
         error=error,
         readable=await _readable_policies(ctx, reply.data) if reply and who != EVERYBODY else None,
+        logins=await _logins(ctx, reply.data) if reply else {},
         can_list=permissions.allows(POLICIES, "list"),
     )
+
+
+async def _logins(ctx: PageContext, found: dict[str, Any]) -> dict[str, str]:
+    """Return the login names of the entities among the holders, by their paths."""
+    folder = references.list_path(ENTITIES)
+    ids = [each["path"].removeprefix(folder) for each in found.get("holders") or () if each["kind"] == "entity"]
+    return {folder + each.id: each.login for each in await references.with_ids(ctx, ENTITIES, ids)}
 
 
 def _plain(typed: str) -> str:

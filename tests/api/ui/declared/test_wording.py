@@ -74,3 +74,14 @@ def test_a_form_that_cannot_see_its_record_claims_no_value():
 )
 def test_other_fields_are_spelt_right_and_not_repeated(name, description, label, hint):
     assert worded(Field(name, description=description)) == Field(name, label=label, description=hint)
+
+
+def test_the_holders_of_a_right_are_named_by_their_logins():
+    with client() as vault, signed_in(vault) as admin:
+        alias = {"name": "ada", "mount_accessor": vault.data("sys/auth/token")["accessor"]}
+        vault.write("identity/entity-alias", alias)
+        (entity,) = vault.keys("identity/entity/id")
+        vault.write("sys/policies/acl/web", {"policy": 'path "web" { capabilities = ["read"] }'})
+        vault.write(f"identity/entity/id/{entity}", {"policies": ["web"]})
+
+        assert "ada (token)" in admin.get("sys/policies/explain?path=web").text

@@ -129,7 +129,7 @@ def _call(declared: Command, words: list[str]) -> int:
     except UsageError:
         raise
     except CommandError as error:
-        from conclave.cli.advice import advice_for
+        from conclave.cli.hints.advice import advice_for
 
         is_guarded = isinstance(error, Rejected) and error.cause.endswith(NEEDS_APPROVAL)
         if is_guarded and not call.flags.boolean("wait-for-approval"):

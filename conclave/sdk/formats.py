@@ -19,16 +19,17 @@ Data: TypeAlias = Annotated[str, Meta(extra={"kind": DATA_KIND})]
 
 _ON_DEMAND: Final = {
     "client_tls": "conclave.formats.client_tls",
-    "libpq": "conclave.formats.libpq",
+    "libpq": "conclave.formats.network.libpq",
     "Tls": "conclave.formats.client_tls:Tls",
     **{name: f"conclave.formats.gotemplate:{name}" for name in ("Record", "Template", "TemplateError")},
 }
 """Few engines need these, so each is imported with the first one that does."""
 
 if TYPE_CHECKING:
-    from conclave.formats import client_tls, libpq
+    from conclave.formats import client_tls
     from conclave.formats.client_tls import Tls
     from conclave.formats.gotemplate import Record, Template, TemplateError
+    from conclave.formats.network import libpq
 else:
 
     def __getattr__(name: str) -> object:

@@ -22,7 +22,7 @@ EVERY_ENGINE: dict[str, type[Engine]] = {
 
 def modules() -> Iterator[ModuleType]:
     for module in pkgutil.walk_packages(conclave.__path__, "conclave."):
-        if not module.name.endswith("__main__"):
+        if not module.name.endswith(("__main__", ".windows")):
             yield importlib.import_module(module.name)
 
 

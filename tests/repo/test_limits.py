@@ -94,8 +94,9 @@ from conclave.engines.ssh import rules as ssh_rules
 from conclave.engines.totp import engine as totp
 from conclave.engines.transit import batches, keyset
 from conclave.engines.transit.engine import RULED_VERSIONS_MAX
-from conclave.formats import dotenv, hcl, libpq
+from conclave.formats import dotenv, hcl
 from conclave.formats.gotemplate.budget import AGENT_BUDGET, SERVER_BUDGET
+from conclave.formats.network import libpq
 from conclave.formats.text import FILE_BYTES_MAX
 from conclave.kubernetes.injector.annotations import ANNOTATIONS_MAX
 from conclave.kubernetes.injector.containers import CONFIG_BYTES_MAX

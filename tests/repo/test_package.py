@@ -18,7 +18,7 @@ IMPORT_EVERYTHING = """\
 import importlib, pkgutil, sys
 import conclave
 for module in pkgutil.walk_packages(conclave.__path__, "conclave."):
-    if not module.name.endswith("__main__"):
+    if not module.name.endswith(("__main__", ".windows")):
         importlib.import_module(module.name)
 print(" ".join(sorted(sys.modules)))
 """

@@ -2,9 +2,9 @@
 
 from functools import partial
 
-from conclave.cli.absence import missing_mount, noting_absence
 from conclave.cli.command import ANY_NUMBER, FORMAT, Call, command, doing
 from conclave.cli.flags import Flag, Kind
+from conclave.cli.hints.absence import missing_mount, noting_absence
 from conclave.cli.output import change, show_document
 from conclave.cli.table import table
 from conclave.cli.values import parse_params

@@ -69,7 +69,7 @@ def completion(call: Call) -> int:
     if not call.flags.boolean("words"):
         call.out(_SCRIPTS[shell])
         return EXIT_OK
-    from conclave.cli.completing import completions
+    from conclave.cli.hints.completing import completions
 
     words, quote = _split(call.environment.get("CONCLAVE_LINE", ""))
     start = call.environment.get("CONCLAVE_WORD", "")  # Bash also breaks words at "=", ":" and perhaps "@".

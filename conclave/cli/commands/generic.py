@@ -3,9 +3,9 @@
 from functools import partial
 from typing import Any, Final
 
-from conclave.cli.absence import missing_entry, noting_absence, probed, unknown_policies
 from conclave.cli.command import ANY_NUMBER, FORMAT, OUTPUT_FLAGS, Call, command, doing
 from conclave.cli.flags import Flag, Kind
+from conclave.cli.hints.absence import missing_entry, noting_absence, probed, unknown_policies
 from conclave.cli.login.mfa import requirement_of, show_requirement, with_codes
 from conclave.cli.output import show_document, show_names, show_secret, show_written
 from conclave.cli.values import parse_data, parse_params
@@ -40,7 +40,7 @@ def read(call: Call) -> int:
             return EXIT_OK
         secret = call.client.read(path, params)
     if secret is None:
-        from conclave.cli.advice import mount_advice
+        from conclave.cli.hints.advice import mount_advice
 
         raise ServerError(f"No value found at {path}{mount_advice(call.client.settings, path)}")
     return show_secret(call, secret)
@@ -87,7 +87,7 @@ def _send_fields(call: Call, method: str, path: str, data: dict[str, Any] | None
     """Send a user's fields. If the server rejects or ignores some, suggest the right names."""
 
     def advice() -> str:
-        from conclave.cli.advice import field_advice
+        from conclave.cli.hints.advice import field_advice
 
         return field_advice(call.client.settings, path, data) if data else ""
 
@@ -146,7 +146,7 @@ def _list(call: Call, verb: str) -> int:
     with doing(f"Error {verb}ning {path}" if verb == "scan" else f"Error {verb}ing {path}"):
         secret = call.client.list_names(path, params, verb=verb)
     if secret is None:
-        from conclave.cli.advice import mount_advice
+        from conclave.cli.hints.advice import mount_advice
 
         if lines := mount_advice(call.client.settings, path):
             call.warn(lines.lstrip())

@@ -138,8 +138,8 @@ def _read(call: Call) -> tuple[KvPath, Secret]:
 
 def advice_at(call: Call, place: KvPath) -> str:
     """Return a further line for a secret that is not found, or ""."""
-    from conclave.cli.absence import probed
     from conclave.cli.commands.kv_matches import missing_advice
+    from conclave.cli.hints.absence import probed
 
     return probed(call, partial(missing_advice, place, call.flags.integer("version")))
 

@@ -4,11 +4,11 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from typing import Any
 
-from conclave.cli.absence import may_probe
 from conclave.cli.command import Call
 from conclave.cli.commands.kv_trees import check_folder
+from conclave.cli.hints.absence import may_probe
+from conclave.cli.hints.probes import Probe
 from conclave.cli.kv_paths import KvPath
-from conclave.cli.probes import Probe
 from conclave.cli.spelling import did_you_mean, nearest
 from conclave.client.errors import CommandError, Rejected, ServerError
 

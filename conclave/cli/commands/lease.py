@@ -3,9 +3,9 @@
 from functools import partial
 from typing import Any
 
-from conclave.cli.absence import missing_lease, missing_leases, noting_absence
 from conclave.cli.command import FORMAT, Call, command, doing
 from conclave.cli.flags import Flag, Kind
+from conclave.cli.hints.absence import missing_lease, missing_leases, noting_absence
 from conclave.cli.output import change, show_written
 from conclave.client.errors import EXIT_OK, UsageError
 from conclave.formats.durations import NANOSECONDS

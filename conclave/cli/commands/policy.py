@@ -5,9 +5,9 @@ from functools import partial
 from pathlib import Path
 from typing import IO, Any
 
-from conclave.cli.absence import missing_policy, noting_absence, probed
 from conclave.cli.command import FORMAT, Call, command, doing
 from conclave.cli.flags import Flag, Kind
+from conclave.cli.hints.absence import missing_policy, noting_absence, probed
 from conclave.cli.output import change, show_document, show_warnings
 from conclave.cli.reading import document, text
 from conclave.cli.spelling import did_you_mean

@@ -4,9 +4,9 @@ from contextlib import nullcontext
 from functools import partial
 from typing import Any, Final
 
-from conclave.cli.absence import missing_leases, missing_token, noting_absence
 from conclave.cli.command import FORMAT, OUTPUT_FLAGS, Call, command, doing
 from conclave.cli.flags import Flag, Kind
+from conclave.cli.hints.absence import missing_leases, missing_token, noting_absence
 from conclave.cli.output import change, show_document, show_secret
 from conclave.client.errors import EXIT_LOCAL, EXIT_OK, ServerError, UsageError
 from conclave.client.responses import Secret

@@ -7,8 +7,8 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any, Final, NamedTuple
 
-from conclave.cli.absence import missing_mount, noting_absence
 from conclave.cli.command import Call, doing
+from conclave.cli.hints.absence import missing_mount, noting_absence
 from conclave.cli.mounts.flags import enable_body, tune_body
 from conclave.cli.output import change, show_document
 from conclave.cli.table import table

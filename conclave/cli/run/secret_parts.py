@@ -47,8 +47,8 @@ _NAME: Final = r"""(?<![\w.-])([\w.-]{1,128}+)["']?[ \t]*+(?:=>?|:(?=[ \t"']))[ 
 _ASSIGNMENTS: Final = tuple(
     re.compile(pattern, re.MULTILINE | re.DOTALL)
     for pattern in (
-        _NAME + r"""("(?:[^"\\]|\\.|"")*+"|'(?:[^'\\]|\\.|'')*+'|\{(?:[^{}]|\}\})*+\}|[^\s;&,]++)""",
-        _NAME + r"((?:\\.|\S)++)",  # libpq
+        _NAME + r"""("(?>(?:[^"\\]|\\.|"")*)"|'(?>(?:[^'\\]|\\.|'')*)'|\{(?>(?:[^{}]|\}\})*)\}|[^\s;&,]++)""",
+        _NAME + r"((?>(?:\\.|\S)+))",  # libpq
         r"(?:^|;)[ \t]*+" + _NAME + r"([^;\r\n]++)",  # ODBC, JDBC and .NET
         r"^[ \t-]*+(?:export )?" + _NAME + r"([^\r\n]++)",  # files
         r"[?&#]([\w.-]++)=([^\s&#]++)",
@@ -56,7 +56,7 @@ _ASSIGNMENTS: Final = tuple(
         r"<([\w.:-]++)(?:\s[^<>]*+)?>\s*+<!\[CDATA\[(.*?)(?:\]\]>|\Z)",
         r"(?:^|\s)(password|requirepass) ++([^\s=]\S*+)",  # .netrc and Redis
         r"(?:^|\s)--([\w.-]++) ++('[^']*+'|\"[^\"]*+\"|(?!--)\S++)",  # command lines
-        r"""\([ ]?['"](\w++)['"], ?('(?:[^'\\]|\\.)*+'|"(?:[^"\\]|\\.)*+")""",  # PHP's define
+        r"""\([ ]?['"](\w++)['"], ?('(?>(?:[^'\\]|\\.)*)'|"(?>(?:[^"\\]|\\.)*)")""",  # PHP's define
     )
 )
 _UNNAMED: Final = tuple(
@@ -68,7 +68,7 @@ _UNNAMED: Final = tuple(
 )
 """Passwords by their place."""
 _PAIR: Final = re.compile(r"^[\w.@$+-]++:(?![\w:]*+//|\d++[/,:])(\S++)\r?$", re.MULTILINE)
-_YAML_BLOCK: Final = re.compile(r"^( *+)([\w.-]++):\r?\n((?:\1[ -].*+\n?)++)", re.MULTILINE)
+_YAML_BLOCK: Final = re.compile(r"^( *+)([\w.-]++):\r?\n((?>(?:\1[ -].*+\n?)+))", re.MULTILINE)
 _YAML_ITEM: Final = re.compile(r"^ *+(?:- (?![\w.-]++:\s)|[\w.-]++: )(.++)", re.MULTILINE)
 _LOGINS: Final = (
     re.compile(r"([^\s/:@]*+(?::(?! |\d++\s)[^\n/@]*+)?)@"),
@@ -76,7 +76,7 @@ _LOGINS: Final = (
 )
 """The second allows "@" and "/" in a password."""
 _RANDOM: Final = re.compile(r"(?=.*\d|.*[a-z][A-Z])[\w:-]{16,}")
-_PEM: Final = re.compile(r"-----BEGIN [A-Z0-9 ]++-----((?:[^-]|-(?!----))++)")
+_PEM: Final = re.compile(r"-----BEGIN [A-Z0-9 ]++-----((?>(?:[^-]|-(?!----))+))")
 
 
 def secret_parts(text: str) -> tuple[set[str], bool]:

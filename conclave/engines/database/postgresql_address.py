@@ -1,4 +1,4 @@
-"""The `connection_url` of a PostgreSQL connection, with templates. `formats/libpq.py` has its syntax.
+"""The `connection_url` of a PostgreSQL connection, with templates. `formats/network/libpq.py` has its syntax.
 
     postgresql://{{username}}:{{password}}@db1:5432,db2:5433/shop?sslmode=verify-full
     host=db1,db2 port=5432,5433 user={{username}} password={{password}} dbname=shop

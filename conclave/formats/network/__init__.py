@@ -1,1 +1,1 @@
-"""Rules for outgoing connections: which addresses are allowed, and which use a proxy. Start with `address_rules.py`."""
+"""Outgoing connections: allowed addresses, proxies, and PostgreSQL's connection strings. Start with `address_rules.py`."""

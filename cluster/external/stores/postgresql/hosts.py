@@ -15,8 +15,8 @@ from conclave.cluster.external.stores.postgresql import failures
 from conclave.cluster.external.stores.postgresql.session import Session
 from conclave.cluster.external.stores.postgresql.table import Table
 from conclave.cluster.external.stores.store import StoreError, StoreMisconfigured
-from conclave.formats import libpq
 from conclave.formats.client_tls import TlsError, tls_context
+from conclave.formats.network import libpq
 from conclave.formats.text import clean_value
 
 log = logging.getLogger(__name__)

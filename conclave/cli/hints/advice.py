@@ -13,7 +13,7 @@ from http import HTTPStatus
 from typing import Final
 
 from conclave.cli.flags import DURATION_ADVICE
-from conclave.cli.probes import Probe
+from conclave.cli.hints.probes import Probe
 from conclave.cli.spelling import did_you_mean, nearest
 from conclave.client.dry_run import capabilities_for
 from conclave.client.errors import NO_NAMESPACE, Attempt, CommandError, NoResponse, Rejected, ServerError

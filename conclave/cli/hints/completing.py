@@ -5,7 +5,7 @@ from typing import Final
 
 from conclave.cli.command import Command
 from conclave.cli.flags import Kind, Values, parse_flags
-from conclave.cli.probes import Probe
+from conclave.cli.hints.probes import Probe
 from conclave.cli.registry import REGISTRY, find, load
 from conclave.cli.settings import client_settings
 from conclave.cli.usage import members

@@ -8,7 +8,7 @@ from contextlib import contextmanager, suppress
 from typing import Final
 
 from conclave.cli.command import Call
-from conclave.cli.probes import Probe
+from conclave.cli.hints.probes import Probe
 from conclave.cli.spelling import did_you_mean
 from conclave.client.errors import CommandError, Rejected
 

@@ -68,6 +68,7 @@ class Form:
         self.error = ""  # one that belongs to no field
         self.warnings: list[str] = []
         self.status = 200
+        self._may_overwrite = False
 
     @classmethod
     def of(
@@ -155,6 +156,9 @@ class Form:
     async def send(self, ctx: PageContext, path: str, values: Mapping[str, Any], method: str = "POST") -> Reply | None:
         """Send the result of `take`, which a page may have changed."""
         values = dict(values)
+        if self._may_overwrite:  # An omitted switch could keep a stored value other than the one shown.
+            switches = (each for each in self.controls.values() if each.widget is Widget.CHECKBOX)
+            values = {each.name: each.text == "true" for each in switches} | values
         if not await self.resolve(ctx, values, path):
             return None
         try:
@@ -174,6 +178,7 @@ class Form:
         except InvalidRequest as error:
             self.reject(error, name)
             return False
+        self._may_overwrite = exists is None
         return True
 
     def reject(self, error: RequestError, name: str = "") -> None:

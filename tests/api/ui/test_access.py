@@ -346,3 +346,13 @@ def test_no_link_of_a_limited_person_is_denied(site, person, rules):
         waiting |= {link for link in links_of(page) if own.match(link)} - statuses.keys()
 
     assert set(statuses.values()) == {200}, statuses
+
+
+def test_an_overwrite_sends_the_switches_as_shown(site, person):
+    roles = f"auth/{site.auth('approle')}/role/"
+    site.write(f"{roles}a", bind_secret_id=False, secret_id_bound_cidrs="127.0.0.0/8")
+    visitor = person(site.token(rule(f"{roles}*", "update")))
+
+    page = visitor.submit(roles, "create-record", {"item-name": "a"}, **{"waive.item-name": "on"})
+
+    assert site.read(f"{roles}a")["bind_secret_id"], text_of(page)

@@ -27,7 +27,7 @@ _SECRET: Final = "secret"  # noqa: S105  (the name for a field that is secret by
 _CONTAINER: Final = "file"
 """The name for a text that is searched, but is no part itself."""
 _SECRET_NAME: Final = re.compile(
-    r"pass|pwd|secret|token|credential|private|keys?\b|\b(?:pw|pin|psk|salt|sig|signature|auth)\b"
+    r"pass|pwd|masterauth|secret|token|credential|private|keys?\b|\b(?:pw|pin|psk|salt|sig|signature|auth)\b"
 )
 _HARMLESS_NAME: Final = re.compile(
     r"\b(?:(?:user|host|db|file)?name|user|uid|login|email|host|server|addr|address|port|domain|endpoint|url|uri|path|file|dir"
@@ -43,18 +43,18 @@ _HARMLESS_VALUE: Final = re.compile(r"[A-Z]?[a-z]{1,12}|[A-Z]{1,8}|[\d.]{1,5}[a-
 _LIKE_PASSWORD: Final = re.compile(r"(?:(?=.*[a-z])(?=.*[A-Z])(?=.*\d)|(?=.*[!#$^&*]))[^\s/:;=,]{8,128}")
 _CONSTANTS: Final = frozenset({"true", "false", "null", "none"})
 
-_NAME: Final = r"""(?<![\w.-])([\w.-]{1,128}+)["']?[ \t]*+(?:=>?|:(?=[ \t"']))[ \t]*+"""
+_NAME: Final = r"""(?<![\w.-])([\w.-]{1,128}+)["']?\]?[ \t]*+(?:=>?|:(?=[ \t"']))[ \t]*+"""
 _ASSIGNMENTS: Final = tuple(
     re.compile(pattern, re.MULTILINE | re.DOTALL)
     for pattern in (
-        _NAME + r"""("(?>(?:[^"\\]|\\.|"")*)"|'(?>(?:[^'\\]|\\.|'')*)'|\{(?>(?:[^{}]|\}\})*)\}|[^\s;&,]++)""",
+        _NAME + r"""("(?>(?:[^"\\]|\\.|"")*)"|'(?>(?:[^'\\]|\\.|'')*)'|\{(?>(?:[^{}]|\}\})*)\}|(?!\{['"])[^\s;&,]++)""",
         _NAME + r"((?>(?:\\.|\S)+))",  # libpq
         r"(?:^|;)[ \t]*+" + _NAME + r"([^;\r\n]++)",  # ODBC, JDBC and .NET
         r"^[ \t-]*+(?:export )?" + _NAME + r"([^\r\n]++)",  # files
         r"[?&#]([\w.-]++)=([^\s&#]++)",
         r"<([\w.:-]++)(?:\s[^<>]*+)?>([^<]++)(?=</)",
         r"<([\w.:-]++)(?:\s[^<>]*+)?>\s*+<!\[CDATA\[(.*?)(?:\]\]>|\Z)",
-        r"(?:^|\s)(password|requirepass) ++([^\s=]\S*+)",  # .netrc and Redis
+        r"(?:^|\s)(password|requirepass|masterauth) ++([^\s=]\S*+)",  # .netrc and Redis
         r"(?:^|\s)--([\w.-]++) ++('[^']*+'|\"[^\"]*+\"|(?!--)\S++)",  # command lines
         r"""\([ ]?['"](\w++)['"], ?('(?>(?:[^'\\]|\\.)*)'|"(?>(?:[^"\\]|\\.)*)")""",  # PHP's define
     )
@@ -68,7 +68,9 @@ _UNNAMED: Final = tuple(
 )
 """Passwords by their place."""
 _PAIR: Final = re.compile(r"^[\w.@$+-]++:(?![\w:]*+//|\d++[/,:])(\S++)\r?$", re.MULTILINE)
-_YAML_BLOCK: Final = re.compile(r"^( *+)([\w.-]++):\r?\n((?>(?:\1[ -].*+\n?)+))", re.MULTILINE)
+_LIST: Final = re.compile(rf"(?:\A|{_NAME})\[([^\[\],]*+,[^\[\]]*+)\]")
+_LIST_ITEM: Final = re.compile(r"""'[^']*+'|"[^"]*+"|[^\s,]++""")
+_YAML_BLOCK: Final = re.compile(r"^( *+)([\w.-]++):( [|>][+-]?)?\r?\n((?>(?:\1[ -].*+\n?)+))", re.MULTILINE)
 _YAML_ITEM: Final = re.compile(r"^ *+(?:- (?![\w.-]++:\s)|[\w.-]++: )(.++)", re.MULTILINE)
 _LOGINS: Final = (
     re.compile(r"([^\s/:@]*+(?::(?! |\d++\s)[^\n/@]*+)?)@"),
@@ -125,7 +127,7 @@ def _fields(text: str) -> _Fields:
     for body in _PEM.findall(text):  # Its line ends may have become spaces or "\n", or be missing.
         lines = re.sub(r"\\+[rn]", " ", body).split()
         yield from ((_SECRET, line[at : at + 64]) for line in lines for at in range(0, len(line), 64))
-    if found := re.fullmatch(r"(?:Bearer|Basic|Token) (\S+)", text, re.IGNORECASE):
+    if found := re.fullmatch(r"(?:Bearer|Basic|Token|ApiKey) (\S+)", text, re.IGNORECASE):
         yield _SECRET, found[1]
     with suppress(ValueError):  # a whole file, or a key in a kubeconfig
         decoded = base64.b64decode(re.sub(r"[\r\n]", "", text), validate=True).decode()
@@ -141,8 +143,12 @@ def _without_names(text: str) -> _Fields:
     yield from (("", each) for each in _PAIR.findall(text))  # user:password
     if "," in text and re.fullmatch(r"[\w:, -]++\n?", text):  # several keys, as during a rotation
         yield from ((_SECRET, each) for each in text.replace(",", " ").split() if _RANDOM.fullmatch(each))
-    for _, name, block in _YAML_BLOCK.findall(text):
+    for name, items in _LIST.findall(text):
+        yield from ((name, each) for written in _LIST_ITEM.findall(items) for each in _readings(written))
+    for _, name, text_style, block in _YAML_BLOCK.findall(text):
         yield _CONTAINER, block
+        if text_style and _SECRET_NAME.search(_words(name)):
+            yield name, block.strip()
         if _has_secrets(name):
             yield from ((_SECRET, each) for written in _YAML_ITEM.findall(block) for each in _readings(written))
 

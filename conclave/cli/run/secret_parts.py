@@ -64,6 +64,9 @@ _UNNAMED: Final = tuple(
     for pattern in (
         r"^[^\s:]++:(?:\d++|\*):[^\s:]++:[^\s:]++:(.++)",  # .pgpass
         r"^(?:jdbc:oracle:\w++:)?[\w#$]++/(\"[^\"\n]++\"|[^\s@]++)@(?!sha256:)",  # Oracle, but no image
+        r'^"[^"\n]++" ++("[^\n]+")',  # PgBouncer
+        r"(?i)\b(?:password|identified by) ++('(?>(?:[^']|'')*)')",  # SQL
+        r"(?:^neo4j/|\son >|\s-p(?=[a-z]*+[^a-z\s])|\s(?:-u|--user) [^\s:]++:)(\S++)",  # Neo4j, Redis, mysql and curl
     )
 )
 """Passwords by their place."""
@@ -140,7 +143,7 @@ def _without_names(text: str) -> _Fields:
     """Yield passwords that only their place tells, and the items of lists."""
     for pattern in _UNNAMED:
         yield from ((_SECRET, each) for written in pattern.findall(text) for each in _readings(written))
-    yield from (("", each) for each in _PAIR.findall(text))  # user:password
+    yield from (("", each) for each in _PAIR.findall(text + "\n" + text.replace(",", "\n")))  # user:password
     if "," in text and re.fullmatch(r"[\w:, -]++\n?", text):  # several keys, as during a rotation
         yield from ((_SECRET, each) for each in text.replace(",", " ").split() if _RANDOM.fullmatch(each))
     for name, items in _LIST.findall(text):

@@ -90,3 +90,19 @@ def test_a_malformed_text_is_still_masked_as_a_whole(text):
 )
 def test_a_password_in_a_place_that_looks_harmless_is_found(text, part):
     assert part in secret_parts(text)[0]
+
+
+@pytest.mark.parametrize(
+    "form",
+    [
+        '"app" "%s"',
+        "user app on >%s ~*",
+        "a:%s,b:x",
+        "neo4j/%s",
+        "ALTER ROLE a PASSWORD '%s'",
+        "mysql -p%s",
+        "curl -u a:%s h",
+    ],
+)
+def test_a_password_is_found_by_its_place_in_a_command_or_a_list_of_users(form):
+    assert "hunter22" in secret_parts(form % "hunter22")[0]

@@ -81,6 +81,10 @@ class Feature(Enum):
     REWINDS = 7, "taking the time of another cluster"
     KEY_EPOCHS = 7, "replacing these keys"
     APPROVAL_REVIEWS = 7, "require_reason in a control group"
+    EXTERNAL_KEYS = 7, "an external key"
+    ML_DSA_CERTIFICATES = 7, "ML-DSA in pki"
+    ROOT_SCHEDULES = 7, "a schedule for a mount's own credentials"
+    GENERATED_VALUES = 7, "generated values in kv"
 
     def __init__(self, version: int, subject: str) -> None:
         assert version <= PROTOCOL, "a feature needs a protocol that exists"

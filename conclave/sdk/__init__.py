@@ -51,6 +51,7 @@ from conclave.sdk.engine import (
     operation,
     raw_json,
 )
+from conclave.sdk.engine.external_keys import ExternalKey, HolderFailed
 from conclave.sdk.errors import (
     InternalError,
     InvalidCredentials,
@@ -131,9 +132,11 @@ __all__ = [
     "Collection",
     "Context",
     "Engine",
+    "ExternalKey",
     "Feature",
     "Handler",
     "HeldLease",
+    "HolderFailed",
     "InternalError",
     "InvalidCredentials",
     "InvalidRequest",

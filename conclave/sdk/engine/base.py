@@ -270,6 +270,11 @@ class Engine:
         del ctx
         return None
 
+    def external_keys(self, storage: Storage) -> Iterable[str]:
+        """Return the references of the external keys that a mount uses, which therefore cannot be deleted."""
+        del storage
+        return ()
+
     def take_over(self, ctx: MountContext) -> None:
         """Take over the storage of a mount from the engine's earlier version, in the step that changes the mount."""
         del ctx

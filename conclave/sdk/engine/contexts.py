@@ -9,6 +9,7 @@ import msgspec
 from msgspec import Struct
 
 from conclave.cluster.features import Feature
+from conclave.sdk.engine.external_keys import ExternalKey
 from conclave.sdk.engine.reports import Stored
 from conclave.sdk.engine.responses import Response
 from conclave.sdk.engine.storage import Storage
@@ -293,6 +294,20 @@ class MountContext(Context, Protocol):
 
     def public_keys_of(self, mount_path: str) -> Sequence[PublicKey] | None:
         """Return the `Engine.public_keys` of a secrets engine in this namespace; None if no such engine is at the path."""
+
+    def external_key(self, reference: str, *, is_anonymous: bool | None = None) -> ExternalKey:
+        """Return the key "CONFIGURATION:KEY" without calling its holder. Only the leader may await its methods.
+
+        A worker or standby leaves the request to the leader here.
+
+        Args:
+            reference: the value of `external_key_ref`. The engine lists those that it stores in `Engine.external_keys`.
+            is_anonymous: whether strangers can cause its calls; they share a small part of the holder's capacity. By
+                default, true for a request without a token.
+
+        Raises:
+            InvalidRequest: there is no such key, or this mount has no grant for it.
+        """
 
     def password(self, policy: str = "") -> str:
         """Return a new password that follows a password policy; by default, 20 letters, digits and dashes.

@@ -64,6 +64,7 @@ class BackupOperations(Engine):
         key = keyset.find(ctx, name)
         if key is None:
             raise InvalidReference(f'1 error occurred:\n\t* key "{name}" not found\n\n')
+        _reject_external(key)
         if not key.is_exportable:
             raise InvalidReference("1 error occurred:\n\t* exporting is disallowed on the policy\n\n")
         if not key.allows_plaintext_backup:
@@ -113,6 +114,11 @@ def name_in_backup(request: Request) -> str:
         return ""
 
 
+def _reject_external(key: Key) -> None:
+    if key.type == primitives.EXTERNAL.name:
+        raise InvalidRequest("backups are not supported for keys of type external-key")
+
+
 def _is_foreign(backup: str) -> bool:
     return backup[:16].lstrip("\ufeff \t\r\n").startswith(_JSON_START)
 
@@ -120,6 +126,7 @@ def _is_foreign(backup: str) -> bool:
 async def _restore(ctx: Context, body: Backup, name: str) -> Step:
     is_foreign = _is_foreign(body.backup)
     key = await ctx.in_thread(lambda: _unpacked(ctx, body.backup, is_foreign=is_foreign))
+    _reject_external(key)
     if is_foreign or key.has_counter_kdf:
         ctx.require(Feature.VAULT_BACKUPS)
     name = name or key.name

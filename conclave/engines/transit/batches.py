@@ -167,13 +167,8 @@ def run(
         try:
             done = perform(item)
         except InvalidRequest as error:
-            done = {**on_error, "error": error.messages[0] if error.messages else "invalid request"}
+            done = failure(error, on_error)
         return done | {"reference": getattr(item, "reference", "")}
-
-    def respond(results: list[dict[str, Any]]) -> Response:
-        failures = sum("error" in each for each in results)
-        status = 400 if failure_code and failures == len(results) else failure_code
-        return Response({"batch_results": results}, status=status if failures else 0)
 
     async def later() -> Response:
         results: list[dict[str, Any]] = []
@@ -181,11 +176,23 @@ def run(
         for start in range(0, len(items), length):
             piece = items[start : start + length]
             results += await ctx.in_thread(lambda piece=piece: [result(item) for item in piece])  # type: ignore[misc]  # bound now
-        return respond(results)
+        return respond(results, failure_code)
 
     if _is_quick(ctx, len(items) * item_microseconds):
-        return respond([result(item) for item in items])
+        return respond([result(item) for item in items], failure_code)
     return later()
+
+
+def failure(error: InvalidRequest, fields: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the result of a failed item."""
+    return {**fields, "error": error.messages[0] if error.messages else "invalid request"}
+
+
+def respond(results: list[dict[str, Any]], failure_code: int) -> Response:
+    """Return the response to a batch; see `run` for its status."""
+    failures = sum("error" in each for each in results)
+    status = 400 if failure_code and failures == len(results) else failure_code
+    return Response({"batch_results": results}, status=status if failures else 0)
 
 
 def run_one(ctx: Context, perform: Callable[[], dict[str, Any]], *, microseconds: int) -> Response | Later:

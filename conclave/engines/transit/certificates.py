@@ -9,7 +9,7 @@ from msgspec import Meta, Struct
 
 from conclave.engines.transit import batches, keyset
 from conclave.engines.transit.keyset import Key
-from conclave.engines.transit.primitives import HASHES
+from conclave.engines.transit.primitives import EXTERNAL, HASHES
 from conclave.sdk import MULTILINE, Context, Engine, InvalidRequest, Later, MountContext, Response, Step, operation
 from conclave.sdk.formats import pem
 from conclave.sdk.x509 import LIBRARY_ERRORS, Certificate, Request, read_certificates
@@ -90,6 +90,8 @@ def _certifiable(ctx: Context, name: str) -> Key:
     key = keyset.usable(ctx, name, missing=f"key with provided name '{name}' not found")
     if not key.kind.signs:
         raise InvalidRequest(f"key type '{key.type}' does not support signing")
+    if key.kind is EXTERNAL:
+        raise InvalidRequest("certificates are not supported for keys of type external-key")
     if key.is_derived:
         raise InvalidRequest("operation not supported for keys with derivation enabled")
     return key

@@ -5,6 +5,7 @@ other operations change nothing, and any node serves them.
 """
 
 import base64
+from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Annotated, Any, Final, TypeAlias
 
@@ -12,17 +13,20 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 from msgspec import Meta, Raw, Struct
 from typing_extensions import override
 
-from conclave.engines.transit import batches, keyset, primitives
+from conclave.engines.transit import batches, external, keyset, primitives
 from conclave.engines.transit.batches import MISSING
 from conclave.engines.transit.keys import mount_config
 from conclave.engines.transit.keyset import Key
+from conclave.engines.transit.primitives import EXTERNAL
 from conclave.sdk import (
     HIDDEN,
     Context,
     Engine,
+    ExternalKey,
     Feature,
     InvalidRequest,
     Later,
+    MountContext,
     Response,
     common,
     ignored,
@@ -130,7 +134,7 @@ class CryptOperations(Engine):
         return keyset.find(ctx, name) is not None
 
     @operation("encrypt/{name}", update=Encrypt, only_creates=True)
-    def encrypt(self, ctx: Context, name: str, body: Encrypt) -> Response | Later:
+    def encrypt(self, ctx: MountContext, name: str, body: Encrypt) -> Response | Later:
         """Encrypt a value, or a batch of them."""
         _reject_nonce(body.nonce)
         items = batches.parse_items(body.batch_input, Item, [("plaintext", "encrypt")])
@@ -148,12 +152,16 @@ class CryptOperations(Engine):
         return _encrypted_later(ctx, body, items, key)
 
     @operation("decrypt/{name}", update=Decrypt, writes=False)
-    def decrypt(self, ctx: Context, name: str, body: Decrypt) -> Response | Later:
+    def decrypt(self, ctx: MountContext, name: str, body: Decrypt) -> Response | Later:
         """Decrypt a value, or a batch of them."""
         items = batches.parse_items(body.batch_input, Item, [("ciphertext", "decrypt")])
         if items is None and body.ciphertext == MISSING:
             raise InvalidRequest("missing ciphertext to decrypt")
         key = keyset.usable(ctx, name)
+        item = Item(ciphertext=body.ciphertext, context=body.context, associated_data=body.associated_data)
+        if key.kind is EXTERNAL:
+            prepare = partial(_external_decrypt, ctx, key, body.padding_scheme)
+            return external.run(ctx, items, item, prepare, failure_code=_failure_code(ctx, body))
         each = key.kind.private_microseconds
         if items is not None:
             failure_code = _failure_code(ctx, body)
@@ -164,30 +172,31 @@ class CryptOperations(Engine):
                 item_microseconds=each,
                 failure_code=failure_code,
             )
-        item = Item(ciphertext=body.ciphertext, context=body.context, associated_data=body.associated_data)
         return batches.run_one(ctx, lambda: _decrypt(key, body.padding_scheme, item), microseconds=each)
 
     @operation("rewrap/{name}", update=Rewrap, writes=False)
-    def rewrap(self, ctx: Context, name: str, body: Rewrap) -> Response | Later:
+    def rewrap(self, ctx: MountContext, name: str, body: Rewrap) -> Response | Later:
         """Encrypt data again with a newer version of its key, without showing the plaintext."""
         _reject_nonce(body.nonce)
         items = batches.parse_items(body.batch_input, Item, [("ciphertext", "decrypt")])
         if items is None and body.ciphertext in (MISSING, ""):
             raise InvalidRequest("missing ciphertext to decrypt")
         key = keyset.usable(ctx, name)
-        each = key.kind.private_microseconds + key.kind.public_microseconds
-        if items is not None:
-            return batches.run(ctx, items, partial(_rewrap, ctx, key, body), item_microseconds=each)
         item = Item(
             ciphertext=body.ciphertext,
             context=body.context,
             associated_data=body.associated_data,
             key_version=body.key_version,
         )
+        if key.kind is EXTERNAL:
+            return external.run(ctx, items, item, partial(_external_rewrap, ctx, key, body))
+        each = key.kind.private_microseconds + key.kind.public_microseconds
+        if items is not None:
+            return batches.run(ctx, items, partial(_rewrap, ctx, key, body), item_microseconds=each)
         return batches.run_one(ctx, lambda: _rewrap(ctx, key, body, item), microseconds=each)
 
     @operation("datakey/{form}/{name}", update=DataKey, writes=False)
-    def data_key(self, ctx: Context, form: str, name: str, body: DataKey) -> Response:
+    def data_key(self, ctx: MountContext, form: str, name: str, body: DataKey) -> Response | Later:
         """Generate a data key: encrypted, and with `plaintext` also in clear."""
         _reject_nonce(body.nonce)
         if form not in ("plaintext", "wrapped"):
@@ -202,10 +211,15 @@ class CryptOperations(Engine):
             associated_data=body.associated_data,
             key_version=body.key_version,
         )
-        data = _encrypt(ctx, key, body.padding_scheme, item)
-        if form == "plaintext":
-            data["plaintext"] = generated
-        return Response(data)
+        shown = {"plaintext": generated} if form == "plaintext" else {}
+        if key.kind is not EXTERNAL:
+            return Response(_encrypt(ctx, key, body.padding_scheme, item) | shown)
+        encrypt = _external_encrypt(ctx, key, body.padding_scheme, item)
+
+        async def later() -> Response:
+            return Response(await encrypt() | shown)
+
+        return later()
 
 
 def _new_key(ctx: Context, name: str, body: Encrypt, items: list[Item] | None) -> Key:
@@ -238,8 +252,12 @@ def _failure_code(ctx: Context, body: Encrypt | Decrypt) -> int:
     return code
 
 
-def _encrypted(ctx: Context, body: Encrypt, items: list[Item] | None, key: Key) -> Response | Later:
+def _encrypted(ctx: MountContext, body: Encrypt, items: list[Item] | None, key: Key) -> Response | Later:
     """Respond with the values encrypted by this key."""
+    if key.kind is EXTERNAL:
+        item = Item(plaintext=body.plaintext, associated_data=body.associated_data, key_version=body.key_version)
+        prepare = partial(_external_encrypt, ctx, key, body.padding_scheme)
+        return external.run(ctx, items, item, prepare, failure_code=_failure_code(ctx, body))
     each = key.kind.public_microseconds
     if items is not None:
         failure_code = _failure_code(ctx, body)
@@ -253,7 +271,7 @@ def _encrypted(ctx: Context, body: Encrypt, items: list[Item] | None, key: Key) 
     return batches.run_one(ctx, partial(_encrypt, ctx, key, "", body), microseconds=each)
 
 
-async def _encrypted_later(ctx: Context, body: Encrypt, items: list[Item] | None, new: Key) -> Response:
+async def _encrypted_later(ctx: MountContext, body: Encrypt, items: list[Item] | None, new: Key) -> Response:
     """Store a new key, unless it was created in the meantime, and encrypt with the stored one."""
     kept = new
 
@@ -323,6 +341,57 @@ def _open(key: Key, item: Item, padding: str) -> bytes:
 def _rewrap(ctx: Context, key: Key, body: Rewrap, item: Item) -> dict[str, Any]:
     plaintext = _open(key, item, item.decrypt_padding_scheme or body.decrypt_padding_scheme)
     return _seal(ctx, key, plaintext, item, item.encrypt_padding_scheme or body.encrypt_padding_scheme)
+
+
+def _external_encrypt(ctx: MountContext, key: Key, padding: str, item: Item) -> external.Call:
+    return partial(_external_seal(ctx, key, item, item.padding_scheme or padding), batches.decoded(item.plaintext))
+
+
+def _external_decrypt(ctx: MountContext, key: Key, padding: str, item: Item) -> external.Call:
+    opened = _external_open(ctx, key, item, item.padding_scheme or padding)
+
+    async def call() -> dict[str, Any]:
+        return {"plaintext": primitives.encode_base64(await opened())}
+
+    return call
+
+
+def _external_rewrap(ctx: MountContext, key: Key, body: Rewrap, item: Item) -> external.Call:
+    opened = _external_open(ctx, key, item, item.decrypt_padding_scheme or body.decrypt_padding_scheme)
+    seal = _external_seal(ctx, key, item, item.encrypt_padding_scheme or body.encrypt_padding_scheme)
+
+    async def call() -> dict[str, Any]:
+        return await seal(await opened())
+
+    return call
+
+
+def _external_seal(
+    ctx: MountContext, key: Key, item: Item, padding: str
+) -> Callable[[bytes], Awaitable[dict[str, Any]]]:
+    _reject_nonce(item.nonce)
+    number = key.version_for(item.key_version, "encryption")
+    held, associated = _external_cipher(ctx, key, number, padding), batches.decoded(item.associated_data)
+
+    async def seal(plaintext: bytes) -> dict[str, Any]:
+        return {"ciphertext": keyset.join(number, await held.encrypt(plaintext, associated)), "key_version": number}
+
+    return seal
+
+
+def _external_open(ctx: MountContext, key: Key, item: Item, padding: str) -> Callable[[], Awaitable[bytes]]:
+    number, payload = key.split(item.ciphertext, "ciphertext")
+    sealed, associated = batches.decoded(payload, "invalid ciphertext: "), batches.decoded(item.associated_data)
+    return partial(_external_cipher(ctx, key, number, padding).decrypt, sealed, associated)
+
+
+def _external_cipher(ctx: MountContext, key: Key, number: int, padding: str) -> ExternalKey:
+    version = key.versions[number]
+    if version.public_text and not isinstance(version.public, rsa.RSAPublicKey):
+        raise InvalidRequest("this external key does not support encryption")
+    if padding.lower() not in ("", "oaep"):
+        raise InvalidRequest("a key of type external-key supports only the padding scheme oaep")
+    return ctx.external_key(version.external_ref)
 
 
 def _reject_nonce(nonce: str) -> None:

@@ -13,10 +13,10 @@ from conclave.engines.transit.crypt import CryptOperations
 from conclave.engines.transit.exports import ExportOperations
 from conclave.engines.transit.imports import ImportOperations
 from conclave.engines.transit.keys import KeyOperations
-from conclave.engines.transit.keyset import Key, find
+from conclave.engines.transit.keyset import KEYS, Key, find
 from conclave.engines.transit.rotation import RotationOperations
 from conclave.engines.transit.sign import SignOperations
-from conclave.sdk import MountContext, Spelling
+from conclave.sdk import MountContext, Spelling, Storage
 from conclave.sdk.engine.restores import Compared, Loss
 from conclave.sdk.errors import InvalidRequest
 
@@ -78,7 +78,7 @@ class Transit(
             Loss.KEY_VERSIONS,
             "key/",
             Key,
-            lambda key: [version.key for version in key.versions.values()],
+            lambda key: [version.key or version.external_ref.encode() for version in key.versions.values()],
             lambda name, _: f"keys/{name}",
         ),
         Compared(
@@ -86,7 +86,7 @@ class Transit(
             "key/",
             Key,
             lambda key: [
-                version.key
+                version.key or version.external_ref.encode()
                 for number, version in key.versions.items()
                 if number >= key.min_decryption_version and not key.is_soft_deleted
             ],
@@ -96,6 +96,11 @@ class Transit(
     snapshot_reads = ("config/*", "keys*")
     unlisted = ("restore/",)
     importer = "conclave.engines.transit.importing:TransitImporter"
+
+    @override
+    def external_keys(self, storage: Storage) -> Iterable[str]:
+        keys = filter(None, (storage.get(KEYS.path(name), Key) for name in storage.list(KEYS.path(""))))
+        return (each.external_ref for key in keys for each in key.versions.values() if each.external_ref)
 
     @override
     def other_names(self, ctx: MountContext, path: str, values: Mapping[str, str]) -> Iterable[Mapping[str, str]]:

@@ -13,7 +13,7 @@ from msgspec import Meta, Struct
 from conclave.engines.transit import batches, keyset
 from conclave.engines.transit.imports import oaep_hash
 from conclave.engines.transit.keyset import Key, KeyVersion
-from conclave.engines.transit.primitives import MlDsaPrivateKey, encode_base64
+from conclave.engines.transit.primitives import EXTERNAL, MlDsaPrivateKey, encode_base64
 from conclave.sdk import Context, Engine, InvalidRequest, Later, Response, hints, normalized, operation, or_not_found
 from conclave.sdk.crypto import seed_and_public, wrap_key
 from conclave.sdk.errors import InvalidReference
@@ -90,7 +90,7 @@ def _check_kind(key: Key, kind: str) -> None:
         raise InvalidRequest("encryption not supported for the key")
     if kind == "signing-key" and not key.kind.signs:
         raise InvalidRequest("signing not supported for the key")
-    if kind == "public-key" and key.kind.is_symmetric:
+    if kind == "public-key" and key.kind.is_symmetric and key.kind is not EXTERNAL:
         raise InvalidRequest(f"unknown key type {key.type} for export type public-key")
     if kind == "certificate-chain" and not key.kind.signs:
         raise InvalidRequest("certificate chain not supported for keys that do not support signing")
@@ -99,6 +99,8 @@ def _check_kind(key: Key, kind: str) -> None:
 def _check_format(key: Key, kind: str, form: str) -> None:
     if kind == "certificate-chain":
         possible = ["pem"]
+    elif key.kind is EXTERNAL:
+        possible = ["der", "pem"]
     elif kind == "hmac-key" or key.kind.is_symmetric:
         possible = ["raw"]
     else:
@@ -134,6 +136,8 @@ def _exported(key: Key, number: int, kind: str, form: str) -> str:
     if kind == "hmac-key":
         return encode_base64(version.hmac_key)
     if kind == "public-key":
+        if not version.public_text:
+            raise InvalidRequest(f"version {number} of this key has no stored public key")
         return _public_text(version, form)
     if kind == "certificate-chain":
         if not version.certificate_chain:

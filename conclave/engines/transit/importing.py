@@ -9,6 +9,7 @@ from conclave.engines.transit import rotation, vault_backups
 from conclave.engines.transit.imports import WRAPPING_KEY, WrappingKey
 from conclave.engines.transit.keys import CONFIG, MountConfig
 from conclave.engines.transit.keyset import VERSIONS_BYTES_MAX, VERSIONS_MAX, Key
+from conclave.engines.transit.primitives import EXTERNAL
 from conclave.sdk.importing import ImportContext, Importer, Record, Unsupported
 
 _WRAPPING_KEY_NAME: Final = "import/wrapping-key"
@@ -49,6 +50,13 @@ def _converted(ctx: ImportContext, name: str, policy: bytes) -> Key:
         raise Unsupported(f"Conclave does not support {error.feature}", error.remedy) from None
     if not key.is_sound:
         raise Unsupported("its settings do not fit its type or its versions", "replace the key on the old server")
+    if key.kind is EXTERNAL and (key.is_exportable or key.allows_plaintext_backup or key.auto_rotate_period_seconds):
+        ctx.note(
+            f"keys/{name}",
+            "an external key has no export, backup or automatic rotation, so these are turned off",
+            "back up and rotate the key at its holder",
+        )
+        key = structs.replace(key, is_exportable=False, allows_plaintext_backup=False, auto_rotate_period_seconds=0)
     if older:
         ctx.note(
             f"keys/{name}",

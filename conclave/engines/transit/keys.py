@@ -5,10 +5,10 @@ from typing import Annotated, Final
 import msgspec
 from msgspec import Meta, Struct
 
-from conclave.engines.transit import batches, keyset
+from conclave.engines.transit import batches, external, keyset
 from conclave.engines.transit.keyset import KEYS, Key
-from conclave.engines.transit.primitives import HMAC_BYTES_MAX, HMAC_BYTES_MIN, KEY_TYPES, KeyType
-from conclave.engines.transit.rotation import check_period, described, forget, keep
+from conclave.engines.transit.primitives import ALL_TYPES, EXTERNAL, HMAC_BYTES_MAX, HMAC_BYTES_MIN, KeyType
+from conclave.engines.transit.rotation import check_period, described, forget, keep, prepare_version
 from conclave.sdk import (
     Context,
     Engine,
@@ -17,6 +17,7 @@ from conclave.sdk import (
     MountContext,
     Response,
     Step,
+    Unavailable,
     common,
     hints,
     ignored,
@@ -35,7 +36,7 @@ CONFIG: Final = "config"
 @common("type", "auto_rotate_period", "exportable")
 class CreateKey(Struct):
     type: Annotated[
-        str, Meta(description="Its type, such as aes256-gcm96, ed25519, ecdsa-p256, rsa-2048."), one_of(*KEY_TYPES)
+        str, Meta(description="Its type, such as aes256-gcm96, ed25519, ecdsa-p256, rsa-2048."), one_of(*ALL_TYPES)
     ] = "aes256-gcm96"
     derived: Annotated[
         bool, Meta(description="Derive a separate key for each context, which every request must contain.")
@@ -54,7 +55,7 @@ class CreateKey(Struct):
     context: Annotated[str, Meta(description="For a derived ed25519 key: shows the public key of this context.")] = ""
     managed_key_name: ManagedKey = ""
     managed_key_id: ManagedKey = ""
-    external_key_ref: ManagedKey = ""
+    external_key_ref: external.Reference = ""
 
 
 class ReadKey(Struct):
@@ -121,25 +122,22 @@ class KeyOperations(Engine):
 
     @operation("keys/{name}", update=CreateKey)
     @hints(edits=False)
-    async def create_key(self, ctx: Context, name: str, body: CreateKey) -> Step:
+    async def create_key(self, ctx: MountContext, name: str, body: CreateKey) -> Step:
         """Create a key; an existing one stays as it is."""
         kind = _checked(ctx, body)
         check_period(ctx, body.auto_rotate_period)
         is_new = keyset.find(ctx, name) is None
-        private = await ctx.in_thread(kind.generate) if is_new and kind.is_slow and kind.generate is not None else None
+        new_version = await prepare_version(ctx, kind, body.key_size, body.external_key_ref) if is_new else None
 
         def create(step: MountContext) -> Response:
             key = keyset.find(step, name)
             if key is None:
-                version = (
-                    keyset.version_of(step, private)
-                    if private is not None
-                    else keyset.new_version(step, kind, body.key_size)
-                )
+                if new_version is None:
+                    raise Unavailable("the key was deleted meanwhile; try again")
                 key = Key(
                     name,
                     kind.name,
-                    {1: version},
+                    {1: new_version(step)},
                     is_derived=body.derived,
                     is_convergent=body.convergent_encryption,
                     is_exportable=body.exportable,
@@ -149,6 +147,8 @@ class KeyOperations(Engine):
                     derives_like_vault=body.derived and step.supports(Feature.TRANSIT_EXTENSIONS),
                 )
                 keep(step, key)
+            elif kind is EXTERNAL and all(each.external_ref != body.external_key_ref for each in key.versions.values()):
+                raise InvalidRequest(f"key {name!r} already exists, and does not use this external key")
             return described(step, key, batches.decoded(body.context))
 
         return create
@@ -230,8 +230,10 @@ class KeyOperations(Engine):
 
 
 def _checked(ctx: Context, body: CreateKey) -> KeyType:
-    reject_managed_key(body.managed_key_name, body.managed_key_id, body.external_key_ref)
-    kind = keyset.kind_named(ctx, body.type)
+    reject_managed_key(body.managed_key_name, body.managed_key_id)
+    kind = EXTERNAL if body.type == EXTERNAL.name else keyset.kind_named(ctx, body.type)
+    external.check_reference(kind, body.external_key_ref, "create")
+    _reject_if_external(kind, body)
     if body.convergent_encryption and not body.derived:
         raise InvalidRequest("convergent encryption requires derivation to be enabled")
     if body.derived and not kind.derives:
@@ -253,7 +255,14 @@ def _checked(ctx: Context, body: CreateKey) -> KeyType:
     return kind
 
 
+def _reject_if_external(kind: KeyType, body: CreateKey | Config) -> None:
+    for name in ("exportable", "allow_plaintext_backup", "auto_rotate_period"):
+        if kind is EXTERNAL and getattr(body, name):
+            raise InvalidRequest(f"{name} is not supported for keys of type external-key")
+
+
 def _configured(ctx: Context, key: Key, body: Config) -> Key:
+    _reject_if_external(key.kind, body)
     lowest = key.min_decryption_version if body.min_decryption_version is None else max(1, body.min_decryption_version)
     floor = key.min_encryption_version if body.min_encryption_version is None else body.min_encryption_version
     if (body.min_decryption_version or 0) < 0:

@@ -14,7 +14,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from msgspec import Struct
 
 from conclave.engines.transit import primitives
-from conclave.engines.transit.primitives import KEY_TYPES, Cipher, KeyType, PrivateKey, PublicKey
+from conclave.engines.transit.primitives import ALL_TYPES, EXTERNAL, KEY_TYPES, Cipher, KeyType, PrivateKey, PublicKey
 from conclave.sdk import Collection, Context, Feature, InvalidRequest
 from conclave.sdk.crypto import ed25519_signer
 from conclave.sdk.formats import NANOSECONDS, rfc3339
@@ -44,6 +44,7 @@ class KeyVersion(Struct, array_like=True, frozen=True, dict=True):
     hmac_key: bytes
     public_text: str = ""
     certificate_chain: str = ""  # PEM, leaf first
+    external_ref: str = ""  # "CONFIGURATION:KEY", instead of `key`
 
     @cached_property
     def private(self) -> PrivateKey:
@@ -63,8 +64,8 @@ class KeyVersion(Struct, array_like=True, frozen=True, dict=True):
     @property
     def size_bytes(self) -> int:
         """The approximate size in the key's record."""
-        pem_bytes = len(self.public_text) + len(self.certificate_chain)
-        return len(self.key) + len(self.hmac_key) + pem_bytes + _VERSION_OVERHEAD_BYTES
+        text_bytes = len(self.public_text) + len(self.certificate_chain) + len(self.external_ref)
+        return len(self.key) + len(self.hmac_key) + text_bytes + _VERSION_OVERHEAD_BYTES
 
 
 class Key(Struct, array_like=True, frozen=True, dict=True):
@@ -91,16 +92,18 @@ class Key(Struct, array_like=True, frozen=True, dict=True):
     has_counter_kdf: bool = False  # Vault created it before it had HKDF, or imported it
     last_vault_nonce_version: int = 0  # up to this version, convergent nonces ignore associated data, as in Vault
 
-    @property
+    @cached_property
     def kind(self) -> KeyType:
         """The properties of its type."""
-        return KEY_TYPES[self.type]
+        return ALL_TYPES[self.type]
 
     @property
     def is_sound(self) -> bool:
         """Whether the settings of a key from elsewhere fit its versions and its type."""
         minimum = max(self.min_decryption_version, self.min_encryption_version, self.min_available_version)
-        if self.type not in KEY_TYPES or self.latest_version not in self.versions or minimum > self.latest_version:
+        if self.type not in ALL_TYPES or self.latest_version not in self.versions or minimum > self.latest_version:
+            return False
+        if any(bool(each.external_ref) != (self.kind is EXTERNAL) for each in self.versions.values()):
             return False
         if self.has_counter_kdf and (self.is_convergent or not self.kind.is_symmetric):
             return False
@@ -152,6 +155,8 @@ class Key(Struct, array_like=True, frozen=True, dict=True):
 
     def _describe_version(self, ctx: Context, number: int, context: bytes) -> Any:
         version = self.versions[number]
+        if version.external_ref:
+            return version.external_ref
         if self.kind.is_symmetric:
             return ctx.to_wall(version.created_ns) // NANOSECONDS
         return {
@@ -344,6 +349,8 @@ def kind_named(ctx: Context, name: str) -> KeyType:
     Raises:
         InvalidRequest: it is unknown, to this node or another one.
     """
+    if name == EXTERNAL.name:
+        raise InvalidRequest("a key of type external-key is created at keys/NAME, with external_key_ref")
     kind = KEY_TYPES.get(name)
     if kind is None:
         raise InvalidRequest(f"unknown key type {name}")

@@ -137,7 +137,10 @@ KEY_TYPES: Final = {
         KeyType("hmac", "hmac"),
     )
 }
-"""The types of keys, by their names in the API."""
+"""The types of keys that this server holds, by their names in the API."""
+EXTERNAL: Final = KeyType("external-key", "external-key", encrypts=True, signs=True)
+"""Its holder decides what each version can do."""
+ALL_TYPES: Final = {**KEY_TYPES, EXTERNAL.name: EXTERNAL}
 
 
 # -- private keys --
@@ -192,14 +195,17 @@ def check_type(kind: KeyType, key: PublicKey) -> None:
     Raises:
         ValueError: it does not; the message has its actual type.
     """
-    if isinstance(key, rsa.RSAPublicKey):
-        found = f"rsa-{key.key_size}"
-    elif isinstance(key, ec.EllipticCurvePublicKey):
-        found = _CURVES.get(key.curve.name, key.curve.name)
-    else:
-        found, _ = _RAW_PUBLIC_KEYS[len(key.public_bytes_raw())]
-    if found != kind.name:
+    if (found := type_of(key)) != kind.name:
         raise ValueError(f"invalid key type: expected {kind.name}, got {found}")
+
+
+def type_of(key: PublicKey) -> str:
+    """Return the name of a public key's type, which need not be one of `KEY_TYPES`."""
+    if isinstance(key, rsa.RSAPublicKey):
+        return f"rsa-{key.key_size}"
+    if isinstance(key, ec.EllipticCurvePublicKey):
+        return _CURVES.get(key.curve.name, key.curve.name)
+    return _RAW_PUBLIC_KEYS[len(key.public_bytes_raw())][0]
 
 
 def public_text(key: PublicKey) -> str:

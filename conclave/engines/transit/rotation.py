@@ -5,13 +5,15 @@ rotation delays the next automatic one, and deleted and soft-deleted keys are no
 secrets engine"; messages recorded from a real server.
 """
 
+from collections.abc import Callable
 from typing import Final
 
 import msgspec
 from typing_extensions import override
 
-from conclave.engines.transit import keyset
-from conclave.engines.transit.keyset import KEYS, Key
+from conclave.engines.transit import external, keyset
+from conclave.engines.transit.keyset import KEYS, Key, KeyVersion
+from conclave.engines.transit.primitives import EXTERNAL, KeyType
 from conclave.sdk import Context, Engine, Feature, InvalidRequest, MountContext, Response, Step, hints, operation
 from conclave.sdk.fields.managed_keys import ManagedKey, reject_managed_key
 from conclave.sdk.formats import NANOSECONDS
@@ -24,7 +26,7 @@ class Rotate(msgspec.Struct):
 
     managed_key_name: ManagedKey = ""
     managed_key_id: ManagedKey = ""
-    external_key_ref: ManagedKey = ""
+    external_key_ref: external.Reference = ""
 
 
 class RotationOperations(Engine):
@@ -34,10 +36,10 @@ class RotationOperations(Engine):
 
     @operation("keys/{name}/rotate", update=Rotate)
     @hints(destroys="")
-    async def rotate(self, ctx: Context, name: str, body: Rotate) -> Step:
+    async def rotate(self, ctx: MountContext, name: str, body: Rotate) -> Step:
         """Add a new version to a key, which is used from now on."""
-        reject_managed_key(body.managed_key_name, body.managed_key_id, body.external_key_ref)
-        return await _rotation(ctx, name)
+        reject_managed_key(body.managed_key_name, body.managed_key_id)
+        return await _rotation(ctx, name, body.external_key_ref)
 
     @override
     async def run_task(self, ctx: MountContext, task: str) -> Step | None:
@@ -47,18 +49,28 @@ class RotationOperations(Engine):
         return None if key is None or not _due_ns(key) else await _rotation(ctx, name)
 
 
-async def _rotation(ctx: Context, name: str) -> Step:
-    kind = _rotatable(ctx, name).kind
-    private = await ctx.in_thread(kind.generate) if kind.is_slow and kind.generate is not None else None
+async def prepare_version(
+    ctx: MountContext, kind: KeyType, key_size: int, reference: str
+) -> Callable[[MountContext], KeyVersion]:
+    """Do the slow part of a new version, and return what creates it in the step that stores it."""
+    if kind is EXTERNAL:
+        return await external.link(ctx, reference)
+    if kind.is_slow and kind.generate is not None:
+        private = await ctx.in_thread(kind.generate)
+        return lambda step: keyset.version_of(step, private)
+    return lambda step: keyset.new_version(step, kind, key_size)
+
+
+async def _rotation(ctx: MountContext, name: str, reference: str = "") -> Step:
+    before = _rotatable(ctx, name)
+    external.check_reference(before.kind, reference, "rotate")
+    new_version = await prepare_version(ctx, before.kind, before.key_size, reference)
 
     def add(step: MountContext) -> Response:
         key = _rotatable(step, name)
-        version = (
-            keyset.version_of(step, private)
-            if private is not None
-            else keyset.new_version(step, key.kind, key.key_size)
-        )
-        key = msgspec.structs.replace(key.with_version(version), is_imported=False)
+        if (key.type, key.key_size) != (before.type, before.key_size):
+            raise InvalidRequest("the key was replaced meanwhile; try again")
+        key = msgspec.structs.replace(key.with_version(new_version(step)), is_imported=False)
         keep(step, key)
         step.emit("transit/rotate", f"keys/{name}", name=name, latest_version=key.latest_version)
         return described(step, key)

@@ -3,15 +3,15 @@
 import base64
 import hmac
 from collections.abc import Callable
-from functools import partial
+from functools import cache, partial
 from typing import Annotated, Any, Final
 
 from msgspec import Meta, Raw, Struct
 
-from conclave.engines.transit import batches, keyset, primitives, signatures
+from conclave.engines.transit import batches, external, keyset, primitives, signatures
 from conclave.engines.transit.batches import MISSING
 from conclave.engines.transit.keyset import Key
-from conclave.engines.transit.primitives import HASHES
+from conclave.engines.transit.primitives import EXTERNAL, HASHES
 from conclave.engines.transit.signatures import MU, NO_HASH, SALT_AS_HASH, SALT_AUTO, SignatureRules
 from conclave.sdk import (
     HIDDEN,
@@ -19,6 +19,7 @@ from conclave.sdk import (
     Engine,
     InvalidRequest,
     Later,
+    MountContext,
     Response,
     common,
     ignored,
@@ -132,13 +133,16 @@ class SignOperations(Engine):
 
     @operation("sign/{name}", update=Sign, writes=False)
     @operation("sign/{name}/{algorithm}", update=Sign, writes=False)
-    def sign(self, ctx: Context, name: str, body: Sign, algorithm: str = "") -> Response | Later:
+    def sign(self, ctx: MountContext, name: str, body: Sign, algorithm: str = "") -> Response | Later:
         """Sign a message, or a batch of them."""
         items = batches.parse_items(body.batch_input, Item)
         key = keyset.usable(ctx, name, missing="signing key not found")
         if not key.kind.signs:
             raise InvalidRequest(f"key type {key.type} does not support signing")
-        rules = _rules(ctx, key, body, algorithm)
+        if key.kind is EXTERNAL:
+            prepare = partial(_external_sign, ctx, key, body.key_version, cache(partial(_rules, ctx, body, algorithm)))
+            return external.run(ctx, items, Item(input=body.input), prepare, on_error={"key_version": 0})
+        rules = _rules(ctx, body, algorithm, key.type)
         each = key.kind.private_microseconds
         if items is not None:
             sign = partial(_sign, key, body.key_version, rules)
@@ -151,7 +155,7 @@ class SignOperations(Engine):
 
     @operation("verify/{name}", update=Verify, writes=False)
     @operation("verify/{name}/{algorithm}", update=Verify, writes=False)
-    def verify(self, ctx: Context, name: str, body: Verify, algorithm: str = "") -> Response | Later:
+    def verify(self, ctx: MountContext, name: str, body: Verify, algorithm: str = "") -> Response | Later:
         """Verify a signature or an HMAC."""
         items = batches.parse_items(body.batch_input, Item)
         if body.cmac:
@@ -171,10 +175,13 @@ class SignOperations(Engine):
             hash_name = _known_hash(algorithm or body.hash_algorithm or body.algorithm or "sha2-256")
             check: Callable[[Item], dict[str, Any]] = partial(_check_hmac, key, hash_name)
             each = HMAC_MICROSECONDS
+        elif key.kind is EXTERNAL:
+            prepare = partial(_external_check, ctx, key, cache(partial(_rules, ctx, body, algorithm)))
+            return external.run(ctx, items, given[0], prepare, on_error={"valid": False})
         else:
             if not key.kind.signs:
                 raise InvalidRequest(f"key type {key.type} does not support verification")
-            check = partial(_check_signature, key, _rules(ctx, key, body, algorithm))
+            check = partial(_check_signature, key, _rules(ctx, body, algorithm, key.type))
             each = key.kind.public_microseconds
         if items is not None:
             return batches.run(ctx, items, check, item_microseconds=each, on_error={"valid": False})
@@ -252,25 +259,25 @@ def _known_hash(name: str) -> str:
     return name
 
 
-def _rules(ctx: Context, key: Key, body: Sign, algorithm: str) -> SignatureRules:
+def _rules(ctx: Context, body: Sign, algorithm: str, key_type: str) -> SignatureRules:
     hash_name = algorithm or body.hash_algorithm or body.algorithm or "sha2-256"
     if hash_name not in HASHES and hash_name not in (NO_HASH, MU):
         raise InvalidRequest(f'invalid hash algorithm "{hash_name}"')
     if body.marshaling_algorithm not in ("asn1", "jws"):
         raise InvalidRequest(f'invalid marshaling type "{body.marshaling_algorithm}"')
     scheme = body.signature_algorithm or "pss"
-    if key.type.startswith("rsa-") and scheme not in ("pss", "pkcs1v15"):
+    if key_type.startswith("rsa-") and scheme not in ("pss", "pkcs1v15"):
         raise InvalidRequest(f"1 error occurred:\n\t* unsupported rsa signature algorithm {scheme}\n\n")
     _reject_signature_context(body)
-    if key.type == "ed25519" and body.prehashed and hash_name != MU:
+    if key_type == "ed25519" and body.prehashed and hash_name != MU:
         raise InvalidRequest("only Pure Ed25519 signatures supported, prehashed must be false")
     if hash_name == MU:
-        if not (body.prehashed and key.type.startswith("mldsa-")):
+        if not (body.prehashed and key_type.startswith("mldsa-")):
             raise InvalidRequest(f"hash_algorithm={MU} requires prehashed=true and an ML-DSA key")
-    elif key.type.startswith(("ed25519", "mldsa-")):
+    elif key_type.startswith(("ed25519", "mldsa-")):
         if body.prehashed:
-            ctx.warn(f"'prehashed' has no effect: a key of type {key.type} signs the input as it is")
-    elif hash_name == NO_HASH and not (body.prehashed and scheme == "pkcs1v15" and key.type.startswith("rsa-")):
+            ctx.warn(f"'prehashed' has no effect: a key of type {key_type} signs the input as it is")
+    elif hash_name == NO_HASH and not (body.prehashed and scheme == "pkcs1v15" and key_type.startswith("rsa-")):
         raise InvalidRequest("hash_algorithm=none requires both prehashed=true and signature_algorithm=pkcs1v15")
     return SignatureRules(
         hash_name, body.prehashed, body.marshaling_algorithm, scheme, _salt_bytes(body.salt_length.strip())
@@ -308,18 +315,51 @@ def _sign(key: Key, wanted: int, rules: SignatureRules, item: Item | Sign) -> di
 
 def _check_signature(key: Key, rules: SignatureRules, item: Item) -> dict[str, Any]:
     number, payload = key.split(item.signature, "signature")
-    message = _message(item)
-    is_jws = rules.marshaling == "jws"
-    try:
-        signature = (
-            primitives.decode_base64(payload + "=" * (-len(payload) % 4), _JWS_ALPHABET)
-            if is_jws
-            else primitives.decode_base64(payload)
-        )
-    except ValueError:
-        raise InvalidRequest("invalid base64 signature value") from None
+    message, signature = _message(item), _signature(payload, rules)
     public = key.public_key(number, batches.decoded(item.context))
     return {"valid": signatures.verifies(public, message, signature, rules)}
+
+
+def _signature(payload: str, rules: SignatureRules) -> bytes:
+    try:
+        if rules.marshaling == "jws":
+            return primitives.decode_base64(payload + "=" * (-len(payload) % 4), _JWS_ALPHABET)
+        return primitives.decode_base64(payload)
+    except ValueError:
+        raise InvalidRequest("invalid base64 signature value") from None
+
+
+def _external_sign(
+    ctx: MountContext, key: Key, wanted: int, rules_for: Callable[[str], SignatureRules], item: Item
+) -> external.Call:
+    number, message = key.version_for(wanted, "signing"), _message(item)
+    version = key.versions[number]
+    held, public_key = ctx.external_key(version.external_ref), external.public_key_of(ctx, version)
+
+    async def call() -> dict[str, Any]:
+        public = await public_key()
+        rules = rules_for(primitives.type_of(public))
+        signature = await external.sign(held, public, message, rules)
+        alphabet = _JWS_ALPHABET if rules.marshaling == "jws" else ""
+        return {"key_version": number, "signature": keyset.join(number, signature, alphabet)}
+
+    return call
+
+
+def _external_check(
+    ctx: MountContext, key: Key, rules_for: Callable[[str], SignatureRules], item: Item
+) -> external.Call:
+    number, payload = key.split(item.signature, "signature")
+    message, public_key = _message(item), external.public_key_of(ctx, key.versions[number])
+
+    async def call() -> dict[str, Any]:
+        public = await public_key()
+        rules = rules_for(primitives.type_of(public))
+        return {
+            "valid": await ctx.in_thread(partial(external.verifies, public, message, _signature(payload, rules), rules))
+        }
+
+    return call
 
 
 def _reject_signature_context(item: Item | Sign) -> None:

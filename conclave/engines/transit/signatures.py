@@ -43,7 +43,7 @@ def sign(key: PrivateKey, message: bytes, rules: SignatureRules) -> bytes:
     try:
         if isinstance(key, ec.EllipticCurvePrivateKey):
             signature = key.sign(message, _ecdsa(rules, message))
-            return _to_jws(signature, key.curve) if rules.marshaling == "jws" else signature
+            return to_jws(signature, key.curve) if rules.marshaling == "jws" else signature
         if isinstance(key, ed25519.Ed25519PrivateKey):
             return key.sign(message)
         if not isinstance(key, rsa.RSAPrivateKey):
@@ -134,7 +134,8 @@ def _coordinate_bytes(curve: ec.EllipticCurve) -> int:
     return (curve.key_size + 7) // 8
 
 
-def _to_jws(signature: bytes, curve: ec.EllipticCurve) -> bytes:
+def to_jws(signature: bytes, curve: ec.EllipticCurve) -> bytes:
+    """Convert an ECDSA signature from DER to the form of JWS."""
     length = _coordinate_bytes(curve)
     return b"".join(number.to_bytes(length, "big") for number in utils.decode_dss_signature(signature))
 

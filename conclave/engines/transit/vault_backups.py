@@ -16,7 +16,7 @@ from msgspec import Meta, Raw, Struct, field
 
 from conclave.engines.transit import primitives
 from conclave.engines.transit.keyset import HMAC_KEY_BYTES, VERSIONS_MAX, Key, KeyVersion
-from conclave.engines.transit.primitives import KEY_TYPES, KeyType, PrivateKey, PublicKey
+from conclave.engines.transit.primitives import ALL_TYPES, EXTERNAL, KeyType, PrivateKey, PublicKey
 from conclave.sdk import InvalidRequest
 from conclave.sdk.formats import NANOSECONDS, pem
 
@@ -39,7 +39,7 @@ _COMMON_TYPES: Final = (
 _VAULT_TYPES: Final = dict(enumerate(_COMMON_TYPES)) | {11: "hmac"}
 _OPENBAO_TYPES: Final = dict(
     enumerate((*_COMMON_TYPES, "hmac", "xchacha20-poly1305", "mldsa-44", "mldsa-65", "mldsa-87"))
-)
+) | {10_000: EXTERNAL.name}
 _CURVES: Final = {"ecdsa-p256": ec.SECP256R1(), "ecdsa-p384": ec.SECP384R1(), "ecdsa-p521": ec.SECP521R1()}
 _FROM_SEED: Final[dict[str, Callable[[bytes], PrivateKey]]] = {
     "ed25519": lambda key: ed25519.Ed25519PrivateKey.from_private_bytes(key[:32]),  # The public key follows.
@@ -84,6 +84,7 @@ class _Version(Struct):
     public_key: str = ""
     convergent_version: int = 0
     certificate_chain: list[bytes] | None = None
+    external_key_ref: str = ""
 
 
 class _Policy(Struct):
@@ -159,9 +160,9 @@ def _key(backup: _Backup, given: dict[int, _Version], random: Callable[[int], by
     policy = backup.policy
     name = (_OPENBAO_TYPES if is_from_openbao else _VAULT_TYPES).get(policy.type)
     if name is None:
-        raise UnsupportedKey(f"a key of type {policy.type}, such as a managed key or an external one", _REWRAP)
+        raise UnsupportedKey(f"a key of type {policy.type}, such as a managed key", _REWRAP)
     _check_supported(policy, given)
-    kind = KEY_TYPES[name]
+    kind = ALL_TYPES[name]
     versions = {number: _converted(kind, each, random) for number, each in given.items()}
     return Key(
         policy.name,
@@ -227,7 +228,7 @@ def _converted(kind: KeyType, given: _Version, random: Callable[[int], bytes]) -
         key if kind.name == "hmac" else given.hmac_key or random(HMAC_KEY_BYTES)
     )  # The oldest versions have none.
     if kind.is_symmetric:
-        return KeyVersion(created_ns, key, hmac_key)
+        return KeyVersion(created_ns, key, hmac_key, external_ref=given.external_key_ref)
     private = _private_key(kind, given)
     public = private.public_key() if private else _public_key(kind, given)
     chain = (pem.enclosed("CERTIFICATE", primitives.encode_base64(each)) for each in given.certificate_chain or [])

@@ -146,7 +146,7 @@ def test_a_key_outside_the_vault_is_rejected(vault: Client) -> None:
     assert "managed keys" in rejection(vault.write("transit/keys/hsm", {"managed_key_name": "hsm"}))
 
 
-@pytest.mark.parametrize("field", ["managed_key_name", "managed_key_id", "external_key_ref"])
+@pytest.mark.parametrize("field", ["managed_key_name", "managed_key_id"])
 def test_a_rotation_to_a_key_outside_the_vault_is_rejected(vault: Client, field: str) -> None:
     vault.write("transit/keys/own")
 

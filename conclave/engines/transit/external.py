@@ -1,0 +1,132 @@
+"""Keys of type external-key: each version refers to a key of `sys/external-keys`, whose holder encrypts and signs.
+
+A handler first checks each item and finds its key, because a standby leaves the request to the leader at that point. The
+calls follow one by one, so a batch takes one place at the holder. Formats: measured with OpenBao 2.7.2.
+"""
+
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
+from types import MappingProxyType
+from typing import Annotated, Any, Final, TypeAlias
+
+from cryptography.hazmat.primitives.asymmetric import ec, padding, rsa
+from msgspec import Meta
+
+from conclave.engines.transit import batches, primitives, signatures
+from conclave.engines.transit.batches import Item
+from conclave.engines.transit.keyset import HMAC_KEY_BYTES, KeyVersion
+from conclave.engines.transit.primitives import EXTERNAL, HASHES, KeyType, PublicKey
+from conclave.engines.transit.signatures import MU, SignatureRules
+from conclave.sdk import ExternalKey, Feature, InvalidRequest, Later, MountContext, Response
+
+ITEMS_MAX: Final = 256
+"""Items of a batch; each is a call to the holder."""
+BODY_BYTES_MAX: Final = 1 << 20
+"""A request is decoded on the event loop, and its data travels to the holder."""
+
+Call: TypeAlias = Callable[[], Awaitable[dict[str, Any]]]
+"""Gets the result of a checked item."""
+Reference: TypeAlias = Annotated[
+    str, Meta(description="For the type external-key: a key of `sys/external-keys`, as CONFIGURATION:KEY.")
+]
+
+
+def check_reference(kind: KeyType, reference: str, verb: str) -> None:
+    """Require a reference for a version of an external key, and reject one for any other."""
+    if kind is EXTERNAL and not reference:
+        raise InvalidRequest(f"must provide external_key_ref to {verb} policy of type external-key")
+    if kind is not EXTERNAL and reference:
+        raise InvalidRequest("must provide type=external-key to use external_key_ref")
+
+
+async def link(ctx: MountContext, reference: str) -> Callable[[MountContext], KeyVersion]:
+    """Ask the holder for the public key, and return what creates the version in the step that stores it."""
+    ctx.require(Feature.EXTERNAL_KEYS)
+    public = await ctx.external_key(reference).public_key()
+    public_text = "" if public is None else primitives.public_text(_for_signatures(public))
+
+    def version(step: MountContext) -> KeyVersion:
+        step.external_key(reference)  # It may have been deleted meanwhile.
+        return KeyVersion(step.now_ns, b"", step.random(HMAC_KEY_BYTES), public_text, external_ref=reference)
+
+    return version
+
+
+def public_key_of(ctx: MountContext, version: KeyVersion) -> Callable[[], Awaitable[PublicKey]]:
+    """Return what gets the public key of a version. OpenBao stores none, so an imported version needs its holder."""
+    held = None if version.public_text else ctx.external_key(version.external_ref)
+
+    async def public_key() -> PublicKey:
+        return version.public if held is None else _for_signatures(await held.public_key())
+
+    return public_key
+
+
+def _for_signatures(public: object) -> PublicKey:
+    if not isinstance(public, PublicKey):
+        raise InvalidRequest("this external key does not support signing")
+    return public
+
+
+async def sign(held: ExternalKey, public: PublicKey, message: bytes, rules: SignatureRules) -> bytes:
+    """Return a signature in the form of `signatures.sign`."""
+    if rules.hash_name == MU:
+        raise InvalidRequest(f"hash_algorithm={MU} is not supported for keys of type external-key")
+    if not isinstance(public, rsa.RSAPublicKey | ec.EllipticCurvePublicKey):
+        return await held.sign(message, public, None)
+    algorithm, salt_bytes = HASHES.get(rules.hash_name), None
+    if algorithm and rules.is_prehashed and len(message) != algorithm.digest_size:
+        raise InvalidRequest(f"a hash of {rules.hash_name} has {algorithm.digest_size} bytes")
+    if algorithm and isinstance(public, rsa.RSAPublicKey) and rules.rsa_scheme == "pss":
+        salt_bytes = rules.salt_bytes if rules.salt_bytes > 0 else algorithm.digest_size  # the longest in FIPS 186-5
+        if salt_bytes > padding.calculate_max_pss_salt_length(public, algorithm):
+            raise InvalidRequest("salt_length is too large for this key")
+    signature = await held.sign(message, public, algorithm, is_prehashed=rules.is_prehashed, pss_salt_bytes=salt_bytes)
+    if isinstance(public, ec.EllipticCurvePublicKey) and rules.marshaling == "jws":
+        return signatures.to_jws(signature, public.curve)
+    return signature
+
+
+def verifies(public: PublicKey, message: bytes, signature: bytes, rules: SignatureRules) -> bool:
+    """Like `signatures.verifies`, but also for the signatures that OpenBao leaves in DER when it is asked for JWS."""
+    if isinstance(public, ec.EllipticCurvePublicKey) and rules.marshaling == "jws":
+        with suppress(ValueError, OverflowError):
+            signature = signatures.to_jws(signature, public.curve)
+    return signatures.verifies(public, message, signature, rules)
+
+
+def run(
+    ctx: MountContext,
+    items: Sequence[Item] | None,
+    single: Item,
+    prepare: Callable[[Item], Call],
+    *,
+    failure_code: int = 0,
+    on_error: Mapping[str, Any] = MappingProxyType({}),
+) -> Later:
+    """Respond like `batches.run`, or for `single` if there is no batch. A holder that fails ends the whole request."""
+    if len(ctx.request.body) > BODY_BYTES_MAX or len(items or ()) > ITEMS_MAX:
+        raise InvalidRequest(f"a request for an external key has at most {ITEMS_MAX} items and {BODY_BYTES_MAX} bytes")
+    if items is None:
+        return _run_one(prepare(single))
+    results: list[dict[str, Any]] = [{"reference": getattr(item, "reference", "")} for item in items]
+    calls = []
+    for item, result in zip(items, results, strict=True):
+        try:
+            calls.append((prepare(item), result))
+        except InvalidRequest as error:
+            result.update(batches.failure(error, on_error))
+
+    async def later() -> Response:
+        for call, result in calls:
+            try:
+                result.update(await call())
+            except InvalidRequest as error:
+                result.update(batches.failure(error, on_error))
+        return batches.respond(results, failure_code)
+
+    return later()
+
+
+async def _run_one(call: Call) -> Response:
+    return Response(await call())

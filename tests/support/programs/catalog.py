@@ -49,6 +49,7 @@ DEBIAN = _FOR_MAKE_TEST | {
 }
 """Debian's packages, and the files that tests take from them. A file is requested by its last name."""
 CONDA = {
+    "openssl=3.6": ["c_rehash"],  # The openssl beside it has ML-DSA; that name is taken by the one of Debian.
     "vault=2.0.1": ["vault"],
     "terraform=1.15 terraform-provider-vault=5.9.0": ["terraform"],
     "consul=1.7 mongodb=8 nomad=1.11": ["consul", "mongod", "nomad"],

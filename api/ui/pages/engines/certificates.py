@@ -6,7 +6,7 @@ from typing import Any, Final, NamedTuple
 
 from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
-from cryptography.hazmat.primitives.asymmetric import ec, rsa
+from cryptography.hazmat.primitives.asymmetric import ec, mldsa, rsa
 from cryptography.hazmat.primitives.serialization import SSHCertificate, load_ssh_public_identity
 from cryptography.x509.oid import NameOID
 
@@ -94,7 +94,10 @@ def _key_of(certificate: Certificate) -> str:
     key = certificate.public_key()
     if isinstance(key, rsa.RSAPublicKey):
         return f"RSA, {key.key_size} bits"
-    return f"EC, P-{key.key_size}" if isinstance(key, ec.EllipticCurvePublicKey) else "Ed25519"
+    if isinstance(key, ec.EllipticCurvePublicKey):
+        return f"EC, P-{key.key_size}"
+    levels = {mldsa.MLDSA44PublicKey: 44, mldsa.MLDSA65PublicKey: 65, mldsa.MLDSA87PublicKey: 87}
+    return next((f"ML-DSA-{level}" for kind, level in levels.items() if isinstance(key, kind)), "Ed25519")
 
 
 class SshDescription(NamedTuple):

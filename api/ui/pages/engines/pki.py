@@ -11,6 +11,7 @@ from conclave.api.ui.client import Reply
 from conclave.api.ui.context import PageContext
 from conclave.api.ui.filters import duration
 from conclave.api.ui.forms import Form
+from conclave.api.ui.pages.engines import external_keys
 from conclave.api.ui.pages.engines.certificates import Summary, describe
 from conclave.api.ui.pages.engines.items import Collection, Item, Use, item_for, overview_of
 from conclave.api.ui.pages.engines.rights import Rights
@@ -34,10 +35,24 @@ ROLES: Final = Collection("roles", "role", (ISSUE, SIGN))
 
 _GENERATE_ROOT: Final = "root/generate/internal"
 _GENERATE_INTERMEDIATE: Final = "intermediate/generate/internal"
+_EXTERNAL_ROOT: Final = "root/generate/kms"
+_EXTERNAL_INTERMEDIATE: Final = "intermediate/generate/kms"
+_EXTERNAL_KEYS: Final = f"/{external_keys.CONFIGS}/"
 _IMPORT: Final = "issuers/import/bundle"
 _FORMAT_FIELDS: Final = ("format", "pkcs12_password", "pkcs12_encoder", "jks_password", "jks_private_key_alias")
 """These pages show PEM."""
-_KEY_TYPE: Final = Field("key_type", description="The type of the new key.", choices=("ec", "rsa", "ed25519"))
+_KEY_TYPE: Final = Field("key_type", description="The type of the new key.", choices=("ec", "rsa", "ed25519", "mldsa"))
+_KEY_FIELDS: Final = (
+    "private_key_format",
+    "key_ref",
+    "key_type",
+    "managed_key_name",
+    "managed_key_id",
+    "external_key_ref",
+)
+_ISSUER_NAME: Final = Field(
+    "common_name", description="The name that clients show, such as `Example CA`.", is_required=True
+)
 _KEEP_LIMIT: Final = Field(
     "keep_the_limit",
     "boolean",
@@ -71,6 +86,7 @@ class Certificates(NamedTuple):
 async def start(ctx: PageContext) -> Response:
     ctx.follow(f"{ctx.mount.path}*")
     paths = ["certs/", "issuers/", "keys/", _GENERATE_ROOT, _GENERATE_INTERMEDIATE, _IMPORT]
+    paths += [_EXTERNAL_ROOT, _EXTERNAL_INTERMEDIATE]
     overview = await overview_of(ctx, ROLES, paths=paths, limit=ROLES_SHOWN)
     known = await _issuer_details(ctx)
     return ctx.render(
@@ -209,41 +225,55 @@ async def _address_if_stored(ctx: PageContext, reply: Reply) -> str:
 
 @page(_GENERATE_ROOT, engine="pki")
 @action(_GENERATE_ROOT, "generate", engine="pki")
+@page(_EXTERNAL_ROOT, engine="pki")
+@action(_EXTERNAL_ROOT, "generate", engine="pki")
 async def generate_root(ctx: PageContext) -> Response:
-    tune = f"/{ctx.mount.tuning_path}"
-    rights = await Rights.of(ctx, [_GENERATE_ROOT, tune])
-    rights.require(_GENERATE_ROOT, "update")
+    own, tune = f"/{ctx.path}", f"/{ctx.mount.tuning_path}"
+    rights = await Rights.of(ctx, [own, tune, _EXTERNAL_KEYS])
+    rights.require(own, "update")
     max_seconds = (await ctx.api.read(f"sys/internal/ui/mounts/{ctx.mount.path}"))["config"]["max_lease_ttl"]
     can_raise = rights.allows(tune, "update")
-    form = Form.of(
-        ctx.mount,
-        _GENERATE_ROOT,
-        extra=[
-            Field(
-                "common_name", description="The name that clients show, such as `Example Root CA`.", is_required=True
-            ),
-            _KEY_TYPE,
-            *[_KEEP_LIMIT] * can_raise,
-        ],
-        without=(
-            *_FORMAT_FIELDS,
-            "private_key_format",
-            "key_ref",
-            "managed_key_name",
-            "managed_key_id",
-            "external_key_ref",
-        ),
-        first=("common_name", "issuer_name", "key_type", "ttl", _KEEP_LIMIT.name),
-        saved={"key_type": "ec", "ttl": ROOT_SECONDS},
-    )
-    await form.load(ctx)
+    form = await _issuer_form(ctx, *[_KEEP_LIMIT] * can_raise, key_type="ec", ttl=ROOT_SECONDS)
     if ctx.is_post and (values := form.take(ctx)) is not None:
         is_raising = can_raise and not values.pop(_KEEP_LIMIT.name, False)
         if done := await _write_root(ctx, form, values, max_seconds if is_raising else None):
             return done
     return ctx.render(
-        "engines/pki/root.html", status=form.status, form=form, max_seconds=max_seconds, can_raise=can_raise
+        "engines/pki/root.html",
+        status=form.status,
+        form=form,
+        max_seconds=max_seconds,
+        can_raise=can_raise,
+        rights=rights,
     )
+
+
+@page(_EXTERNAL_INTERMEDIATE, engine="pki")
+@action(_EXTERNAL_INTERMEDIATE, "generate", engine="pki")
+async def request_intermediate(ctx: PageContext) -> Response:
+    rights = await Rights.of(ctx, [_EXTERNAL_INTERMEDIATE, _IMPORT, _EXTERNAL_KEYS])
+    rights.require(_EXTERNAL_INTERMEDIATE, "update")
+    form, reply = await _issuer_form(ctx), None
+    if ctx.is_post and (values := form.take(ctx)) is not None:
+        reply = await external_keys.send(ctx, form, values)
+    return ctx.render("engines/pki/intermediate.html", status=form.status, form=form, reply=reply, rights=rights)
+
+
+async def _issuer_form(ctx: PageContext, *extra: Field, **saved: Any) -> Form:
+    """Return the form of the page's path, with either the type of a new key or an external key."""
+    path = ctx.path.removeprefix(ctx.mount.path)
+    key = _KEY_TYPE if path == _GENERATE_ROOT else external_keys.FIELD
+    form = Form.of(
+        ctx.mount,
+        path,
+        extra=[_ISSUER_NAME, key, *extra],
+        without=(*_FORMAT_FIELDS, *_KEY_FIELDS, *["key_bits"] * (key is not _KEY_TYPE)),
+        first=("common_name", "issuer_name", key.name, *saved, *(each.name for each in extra)),
+        saved=saved,
+    )
+    await form.load(ctx)
+    await external_keys.offer(ctx, form)
+    return form
 
 
 async def _write_root(ctx: PageContext, form: Form, values: dict[str, Any], max_seconds: int | None) -> Response | None:
@@ -259,7 +289,7 @@ async def _write_root(ctx: PageContext, form: Form, values: dict[str, Any], max_
         await ctx.api.write(ctx.mount.tuning_path, {"max_lease_ttl": seconds})
         notice += f" The mount's max lease TTL is now {duration(seconds)}."
     try:
-        reply = await form.send(ctx, ctx.mount.path + _GENERATE_ROOT, values)
+        reply = await external_keys.send(ctx, form, values)
     finally:
         if before and reply is None:
             await ctx.api.write(ctx.mount.tuning_path, {"max_lease_ttl": before})

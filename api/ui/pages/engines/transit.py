@@ -13,13 +13,21 @@ from conclave.api.ui.forms import Form, Widget, check_confirmed
 from conclave.api.ui.pages.engines.items import ITEMS_MAX, Collection, Item, Use, item_for, overview_of
 from conclave.api.ui.routing import action, page
 from conclave.formats import base64_text
-from conclave.formats.text import one_word
+from conclave.formats.text import clean_value, one_word
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.descriptions import Field
 
 
 def _supports(feature: str = "") -> Callable[[Mapping[str, Any]], bool]:
     return lambda key: key.get(feature, True) and not key.get("soft_deleted")
+
+
+def _is_external(key: Mapping[str, Any]) -> bool:
+    return key.get("type") == "external-key"
+
+
+def _takes_certificates(key: Mapping[str, Any]) -> bool:
+    return _supports("supports_signing")(key) and not _is_external(key)
 
 
 class Tool(NamedTuple):
@@ -97,8 +105,8 @@ class Further(NamedTuple):
 
 _FURTHER: Final = (
     Further("Generate a data key", "datakey/plaintext/NAME", "update", _supports("supports_encryption")),
-    Further("Request a certificate", "keys/NAME/csr", "update", _supports("supports_signing")),
-    Further("Set the certificate", "keys/NAME/set-certificate", "update", _supports("supports_signing")),
+    Further("Request a certificate", "keys/NAME/csr", "update", _takes_certificates),
+    Further("Set the certificate", "keys/NAME/set-certificate", "update", _takes_certificates),
     Further("Derive a shared key", "derive-key/NAME", "update", lambda key: key["type"].startswith("ecdsa")),
     Further("Import a version", "keys/NAME/import_version", "update", _supports("imported_key")),
     Further("Export", "export/{kind}/NAME", "read", _supports("exportable")),
@@ -110,8 +118,9 @@ _FURTHER: Final = (
 
 class Version(NamedTuple):
     number: int
-    created: str | int | None  # None: the API does not show it for HMAC keys
+    created: str | int | None  # None: the API does not show it for HMAC keys and external keys
     public_key: str
+    external_key: str = ""
 
 
 @page("", engine="transit")
@@ -147,12 +156,15 @@ def version_of(record: Mapping[str, Any], number: int) -> Version:
     shown = record.get("keys", {}).get(str(number))
     if isinstance(shown, dict):
         return Version(number, shown["creation_time"], shown["public_key"])
-    return Version(number, shown, "")
+    return Version(number, None, "", shown) if _is_external(record) else Version(number, shown, "")
 
 
 @action("keys/{name}", "rotate", engine="transit")
 async def rotate(ctx: PageContext, name: str) -> Response:
-    reply = await ctx.api.write(f"{ctx.mount.path}keys/{name}/rotate")
+    reference = clean_value(ctx.form.get("external_key_ref", ""))
+    reply = await ctx.api.write(
+        f"{ctx.mount.path}keys/{name}/rotate", {"external_key_ref": reference} if reference else {}
+    )
     notice = f"The key is rotated. Version {reply.data['latest_version']} is used from now on."
     return ctx.redirect(ctx.url(ctx.path), notice, reply.warnings)
 
@@ -207,7 +219,8 @@ def _form_of(ctx: PageContext, tool: Tool, item: Item) -> Form:
         folded.append(_ASSOCIATED)
     if _CONTEXT in shown + folded or _ASSOCIATED in folded:
         folded.append(_CONTEXT_IS_BASE64)
-    options = (*tool.options, *(tool.rsa_options if is_rsa or is_unknown else ()))
+    may_be_rsa = is_rsa or is_unknown or (_is_external(record) and directory in ("sign", "verify"))
+    options = (*tool.options, *(tool.rsa_options if may_be_rsa else ()))
     declared = Form.of(ctx.mount, f"{directory}/{item.name}").controls
     form = Form(
         [*shown, *folded, *(declared[name].field for name in options)],

@@ -159,3 +159,13 @@ def test_a_missing_issuer_is_no_fault_of_the_server(admin, mount):
     page = admin.get(f"{mount}/issuer/missing")
 
     assert page.status_code in (400, 404)
+
+
+def test_a_root_can_have_an_ml_dsa_key(site, admin):
+    mount = site.mount("pki")
+
+    admin.submit(
+        f"{mount}/root/generate/internal", "generate", {"common_name": "R", "key_type": "mldsa", "key_bits": "65"}
+    )
+
+    assert "ML-DSA-65" in text_of(admin.get(f"{mount}/cert/ca"))

@@ -6,6 +6,9 @@
 * **Upper bound**: `issue` under a role with `no_store`, so without replication.
 * **Reads**: the p99 of kv reads on the leader while 16 clients issue certificates, beside the same reads alone.
 
+`--external COMMIT` measures two other rates of `issue`: with the issuer's key in one OpenBao's transit engine, which both
+programs use; and with an internal key, beside that commit. Each ratio is the median of the rounds' ratios.
+
 `bench/certificate_store.py` measures a mount with many certificates.
 """
 
@@ -20,7 +23,7 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 from msgspec import structs
 
 from bench.harness import load
-from bench.harness.clusters import DEFAULT, OPENBAO, Cluster, temporary_cluster
+from bench.harness.clusters import DEFAULT, OPENBAO, Cluster, at_commit, temporary_cluster, temporary_clusters
 from bench.harness.load import LoadOptions, Target
 from bench.harness.noise import SETTLE_SECONDS
 from bench.harness.preparing import enable
@@ -30,6 +33,7 @@ from tests.engines.pki.world import csr
 
 CLIENTS: Final = 16
 ISSUE: Final = Target("POST", "pki/issue/ec", json.dumps({"common_name": "www.example.com"}))
+ROLE: Final = {"allowed_domains": "example.com", "allow_subdomains": True, "key_type": "ec", "ttl": "1h"}
 ROOT: Final = "root token"
 
 
@@ -96,10 +100,9 @@ def _configure(cluster: Cluster, issuer_type: str) -> Subject:
     enable(cluster)
     cluster.request("POST", "sys/mounts/pki", {"type": "pki"})
     cluster.request("POST", "pki/root/generate/internal", {"common_name": "Bench", "key_type": issuer_type})
-    role = {"allowed_domains": "example.com", "allow_subdomains": True, "key_type": "ec", "ttl": "1h"}
-    cluster.request("POST", "pki/roles/ec", role)
-    cluster.request("POST", "pki/roles/rsa", role | {"key_type": "rsa"})
-    cluster.request("POST", "pki/roles/unstored", role | {"no_store": True})
+    cluster.request("POST", "pki/roles/ec", ROLE)
+    cluster.request("POST", "pki/roles/rsa", ROLE | {"key_type": "rsa"})
+    cluster.request("POST", "pki/roles/unstored", ROLE | {"no_store": True})
     policy = "\n".join(f'path "pki/{verb}/*" {{ capabilities = ["update"] }}' for verb in ("issue", "sign"))
     cluster.request("PUT", "sys/policies/acl/bench", {"policy": policy})
     auth = cluster.request("POST", "auth/token/create", {"policies": ["bench"], "ttl": "2h"}).json()["auth"]
@@ -116,6 +119,53 @@ def _measure(arguments: argparse.Namespace) -> dict[str, Any]:
         return {"tables": [rates, _latencies(subjects, arguments.seconds, arguments.rounds)]}
 
 
+def _add_external_issuer(cluster: Cluster, holder: Cluster) -> None:
+    config = "sys/external-keys/configs/holder"
+    cluster.request(
+        "POST",
+        config,
+        {"plugin": "transit", "address": holder.leader().address, "token": holder.token, "mount_path": "transit"},
+    )
+    cluster.request("POST", f"{config}/keys/ca", {"name": "ca", "version": 1})
+    cluster.request("POST", f"{config}/keys/ca/grants/pki")
+    root = {"common_name": "External", "issuer_name": "external", "external_key_ref": "holder:ca"}
+    cluster.request("POST", "pki/root/generate/kms", root)
+    cluster.request("POST", "pki/roles/external", ROLE | {"issuer_ref": "external"})
+
+
+def _beside(own: Subject, other: Subject, role: str, kind: str, arguments: argparse.Namespace) -> Row:
+    """Return both rates and their ratio. The programs take turns at going first."""
+    target, options = (
+        structs.replace(ISSUE, path=f"pki/issue/{role}"),
+        LoadOptions(arguments.connections, arguments.seconds),
+    )
+    rounds = []
+    for number in range(arguments.rounds):
+        order = -1 if number % 2 else 1
+        ours, theirs = [_throughput(each, target, kind, options)[0] for each in (own, other)[::order]][::order]
+        rounds.append((ours, theirs, ours / theirs))
+    rate, other_rate, ratio = map(median, zip(*rounds, strict=True))
+    return kind, rate, other.cluster.program.name, other_rate, f"{ratio:.2f}"
+
+
+def _measure_external(arguments: argparse.Namespace) -> dict[str, Any]:
+    with (
+        at_commit(arguments.external, DEFAULT.workers) as before,
+        temporary_cluster(OPENBAO, size=1) as holder,
+        temporary_clusters([DEFAULT, OPENBAO, before]) as clusters,
+    ):
+        holder.request("POST", "sys/mounts/transit", {"type": "transit"})
+        holder.request("POST", "transit/keys/ca", {"type": "ecdsa-p256" if arguments.issuer == "ec" else "rsa-2048"})
+        own, peer, earlier = (_configure(cluster, arguments.issuer) for cluster in clusters)
+        rows: list[Row] = [("internal", *_beside(own, earlier, "ec", ROOT, arguments))]  # while both mounts are alike
+        for each in (own, peer):
+            _add_external_issuer(each.cluster, holder)
+        rows += [("in transit", *_beside(own, peer, "external", kind, arguments)) for kind in own.tokens]
+        return {
+            "tables": [Table(("issuer's key", "client", "certificates/s", "beside", "certificates/s", "ratio"), rows)]
+        }
+
+
 def main() -> None:
     """Run the benchmark."""
     parser = results.new_parser("bench.certificates", __doc__)
@@ -125,7 +175,10 @@ def main() -> None:
     parser.add_argument(
         "--issuer", choices=("ec", "rsa"), default="ec", help="the issuer's key: P-256 or RSA-2048 (ec)"
     )
-    results.run("certificates", parser.parse_args(), _measure, DEFAULT.workers)
+    parser.add_argument("--external", metavar="COMMIT", help="only: an external key, and an internal one beside COMMIT")
+    arguments = parser.parse_args()
+    name, measure = ("certificates-external", _measure_external) if arguments.external else ("certificates", _measure)
+    results.run(name, arguments, measure, DEFAULT.workers)
 
 
 if __name__ == "__main__":

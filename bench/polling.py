@@ -8,15 +8,13 @@ import argparse
 import contextlib
 import importlib.util
 import signal
-import subprocess
-import sys
 import tempfile
 import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from bench.harness.clusters import CONCLAVE, Cluster, Program
+from bench.harness.clusters import CONCLAVE, Cluster, Program, at_commit
 from bench.reporting import results
 from bench.reporting.tables import Table
 from conclave.formats.timestamps import parse_rfc3339
@@ -57,7 +55,7 @@ def main() -> None:
 def _measure(arguments: argparse.Namespace) -> dict[str, Any]:
     with (
         s3_server("seaweedfs") as server,
-        _released() as released,
+        at_commit(BASELINE) as released,
         _paired(server, CONCLAVE, arguments.nodes) as new,
         _paired(server, released, arguments.nodes) as old,
     ):
@@ -84,15 +82,6 @@ def _measure(arguments: argparse.Namespace) -> dict[str, Any]:
         ],
         "missed": [name for name, measured, limit in checks if measured > limit],
     }
-
-
-@contextlib.contextmanager
-def _released() -> Iterator[Program]:
-    with tempfile.TemporaryDirectory(prefix="conclave-bench-") as tree:
-        files = ("conclave", "api", "cluster", "storage")
-        archive = subprocess.run(["git", "archive", BASELINE, *files], cwd=ROOT, stdout=subprocess.PIPE, check=True)
-        subprocess.run(["tar", "-x", "-C", tree], input=archive.stdout, check=True)
-        yield Program(BASELINE, ("env", f"PYTHONPATH={tree}", sys.executable, "-P", "-m", "conclave"))
 
 
 @contextlib.contextmanager

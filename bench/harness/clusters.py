@@ -8,6 +8,7 @@ import contextlib
 import json
 import os
 import signal
+import subprocess
 import sys
 import tempfile
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -71,6 +72,16 @@ def with_workers(workers: str, name: str = CONCLAVE.name) -> Program:
 DEFAULT: Final = with_workers(DEFAULT_WORKERS)
 """Conclave with its default configuration, for comparisons with the peers."""
 ONE_WORKER: Final = with_workers("1", "conclave, one worker")
+
+
+@contextlib.contextmanager
+def at_commit(commit: str, workers: str = CONCLAVE.workers) -> Iterator[Program]:
+    """Yield Conclave as it was at a commit of this repository."""
+    with tempfile.TemporaryDirectory(prefix="conclave-bench-") as tree:
+        root, files = Path(__file__).parents[2], ("conclave", "api", "cluster", "storage")
+        archive = subprocess.run(["git", "archive", commit, *files], cwd=root, stdout=subprocess.PIPE, check=True)
+        subprocess.run(["tar", "-x", "-C", tree], input=archive.stdout, check=True)
+        yield Program(commit, ("env", f"PYTHONPATH={tree}", sys.executable, "-P", "-m", "conclave"), workers)
 
 
 class NotReady(Exception):

@@ -4,6 +4,7 @@ Source: Vault's page on `pki health-check`; statuses and endpoints measured with
 """
 
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from typing import Any
 
 from cryptography import x509
@@ -30,6 +31,12 @@ def crl_validity_period(mount: Mount, options: Options) -> Findings:
         is_disabled = bool(mount.read("config/crl").get("disable"))
     except Unreadable as error:
         yield error.finding  # The lists themselves need no token.
+    for endpoint in mount.issuers:
+        with suppress(Unreadable):  # Other checks report that.
+            if mount.read(endpoint).get("crl_overdue"):
+                yield Finding(
+                    Status.CRITICAL, endpoint, "A new CRL is due. Check the holder and the grant of its external key."
+                )
     for suffix, option in (("crl", "crl_expiry_pct_critical"), ("crl/delta", "delta_crl_expiry_pct_critical")):
         for endpoint in (f"{issuer}/{suffix}" for issuer in mount.issuers):
             crl = _crl(mount, endpoint)
@@ -56,7 +63,8 @@ def hardware_backed_root(mount: Mount, _: Options) -> Findings:
     """Find roots whose key is stored in the mount."""
     for endpoint in mount.roots:
         key_id = mount.read(endpoint).get("key_id")
-        if key_id and not mount.read(f"key/{key_id}").get("managed_key_id"):
+        key = mount.read(f"key/{key_id}") if key_id else {}
+        if key_id and not key.get("managed_key_id") and key.get("key_type") != "external-key":
             yield Finding(
                 Status.INFORMATIONAL, endpoint, "The root's key is in the mount. Keep it offline or in an HSM."
             )

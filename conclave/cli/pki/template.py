@@ -11,7 +11,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.x509.oid import NameOID, SignatureAlgorithmOID
 
 from conclave.cli.pki.issuers import Issuer, extension
-from conclave.formats.x509.reader import Certificate
+from conclave.formats.x509.reader import Certificate, MlDsaPublicKey, parameter_set
 
 _SUBJECT_LISTS: Final = {
     "ou": NameOID.ORGANIZATIONAL_UNIT_NAME,
@@ -37,7 +37,10 @@ def fields_like(template: Issuer, changes: Mapping[str, Any], *, keeps_key: bool
     """Return the fields for a certificate like the template, with the user's changes."""
     certificate = template.certificate
     fields = _names(certificate) | _limits(certificate) | _signature(certificate)
-    fields |= {"key_ref": template.fields.get("key_id", "")} if keeps_key else _key(certificate)
+    if keeps_key:
+        fields["key_ref"] = template.fields.get("key_id", "")
+    elif "external_key_ref" not in changes:
+        fields |= _key(certificate)
     obsolete = {_REPLACES.get(name) for name in changes}
     return {name: value for name, value in fields.items() if value not in ("", []) and name not in obsolete} | {
         **changes
@@ -100,4 +103,6 @@ def _key(certificate: Certificate) -> dict[str, Any]:
         return {"key_type": "rsa", "key_bits": key.key_size}
     if isinstance(key, ec.EllipticCurvePublicKey):
         return {"key_type": "ec", "key_bits": key.key_size}
+    if isinstance(key, MlDsaPublicKey):
+        return {"key_type": "mldsa", "key_bits": parameter_set(key)}
     return {"key_type": "ed25519"}

@@ -23,7 +23,7 @@ from conclave.engines.pki.operations.revocation import RevocationOperations
 from conclave.engines.pki.store import crl
 from conclave.engines.pki.store.catalog import DEFAULT, Catalog, catalog_of
 from conclave.engines.pki.store.inventory import Revocation
-from conclave.sdk import Context, Feature, JobResult, MountContext, Spelling
+from conclave.sdk import Context, Feature, JobResult, MountContext, Spelling, Storage
 from conclave.sdk.engine.recoverable import Recoverable
 from conclave.sdk.engine.reports import Checked
 from conclave.sdk.engine.restores import Compared, Loss
@@ -128,6 +128,10 @@ class Pki(
         found = find(reference)
         names = () if found is None else (found.id, found.name, DEFAULT if find(DEFAULT) is found else "")
         return [{**values, kind: name} for name in names]
+
+    @override
+    def external_keys(self, storage: Storage) -> Iterable[str]:
+        return [key.external_ref for key in catalog_of(storage).keys.values() if key.external_ref]
 
     @override
     def run_task(self, ctx: MountContext, task: str) -> JobResult:

@@ -10,14 +10,17 @@ from ipaddress import ip_address
 from typing import Any, Final, TypeVar
 
 import msgspec
+from cryptography.hazmat.primitives.serialization import load_pem_public_key
 from msgspec import Struct, structs
 from typing_extensions import override
 
 from conclave.engines.pki import acme_importing, tidy
 from conclave.engines.pki.encoding import der, settings
+from conclave.engines.pki.encoding.algorithms import supported
 from conclave.engines.pki.encoding.extensions import is_authority
 from conclave.engines.pki.encoding.formats import expiry_of, first_object, load_certificate, load_private_key
 from conclave.engines.pki.encoding.settings import Cluster, CrlSettings, Locations, Urls
+from conclave.engines.pki.encoding.signing import LinkedKey, SigningKey
 from conclave.engines.pki.issuance.roles import Role, store_role
 from conclave.engines.pki.operations.issuers import BEHAVIORS
 from conclave.engines.pki.operations.revocation import LeasedCertificate, earlier_revocation, record_revocation
@@ -57,6 +60,9 @@ _SIGNATURE_ALGORITHMS: Final = {
     14: "SHA384WithRSAPSS",
     15: "SHA512WithRSAPSS",
     16: "Ed25519",
+    17: "MLDSA44",
+    18: "MLDSA65",
+    19: "MLDSA87",
 }
 """By their numbers in Go's `x509.SignatureAlgorithm`."""
 _ROLE_LISTS: Final = {
@@ -208,13 +214,21 @@ def _default_first(ctx: ImportContext, directory: str, default_id: str) -> Itera
 
 
 def _add_key(ctx: ImportContext, catalog: Catalog, key_id: str, record: Record) -> None:
-    record.ignore("id", "public_key")
-    if record.text("external_key_ref") or record.text("private_key_type") == "ManagedPrivateKey":
-        reason = "Conclave has no managed or external keys; the issuers of this key cannot sign"
-        raise Unsupported(reason, "create a new issuer, and keep the old server for the CRLs of this one")
-    private = load_private_key(first_object(record.text("private_key"), "private_key", "PRIVATE KEY"))
-    if not catalog.add_key(ctx, private, record.text("name"), key_id)[1]:
+    record.ignore("id", "public_key", "external_key_type")
+    if not catalog.add_key(ctx, _signing_key(record), record.text("name"), key_id)[1]:
         raise Unsupported("the mount has the same key under another id", "refer to that id")
+
+
+def _signing_key(record: Record) -> SigningKey:
+    remedy = "add the key to sys/external-keys, and link it with keys/generate/kms"
+    if record.text("private_key_type") == "ManagedPrivateKey":
+        raise Unsupported("Conclave has no managed keys; the issuers of this key cannot sign", remedy)
+    if not (reference := record.text("external_key_ref").strip()):  # OpenBao stores it with a newline.
+        return load_private_key(first_object(record.text("private_key"), "private_key", "PRIVATE KEY"))
+    try:
+        return LinkedKey(reference, supported(load_pem_public_key(record.text("public_key").encode())))
+    except LIBRARY_ERRORS:
+        raise Unsupported("Conclave cannot parse the public key of this external key", remedy) from None
 
 
 def _add_issuer(ctx: ImportContext, catalog: Catalog, issuer_id: str, record: Record) -> None:

@@ -25,6 +25,8 @@ from conclave.sdk.formats import NANOSECONDS, Seconds, parse_duration_ns
 TASK: Final = "tidy"
 STEP_RECORDS_MAX: Final = 48
 """Certificates that one step removes, in about 4 ms; a revocation costs three times as much."""
+HOLDER_WAIT_NS_MAX: Final = 60 * NANOSECONDS
+"""An older run does not wait for a CRL from an external key, and leaves the remaining revocations to the next run."""
 TASK_NS_MAX: Final = 6 * NANOSECONDS
 """After this time the task schedules itself again, well within the time limit of tasks."""
 _RUN: Final = "tidy/run"
@@ -190,8 +192,9 @@ def _tidy_revocations(ctx: MountContext, run: Run) -> Progress:
             crl.refresh(ctx, [revocation.authority], cutoff)
             return Progress.MORE
         published = store.published(FULL)
-        if published is not None and published.selection.cutoff < cutoff:
-            return Progress.WAITING
+        if published is not None and published.selection.cutoff <= revocation.expires_at:
+            is_late = ctx.wall_ns - run.started_ns > HOLDER_WAIT_NS_MAX
+            return Progress.DONE if is_late and crl.external_ref(ctx, revocation.authority) else Progress.WAITING
         store.remove(revocation.position)
         REVOCATIONS.remove(ctx.storage, serial)
         stored = CERTIFICATES.get(ctx.storage, serial)

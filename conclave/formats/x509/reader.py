@@ -11,13 +11,13 @@ import warnings
 from collections.abc import Callable
 from contextlib import suppress
 from datetime import datetime
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final, TypeAlias, TypeVar
 
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat import asn1
 from cryptography.hazmat.primitives import hashes
-from cryptography.hazmat.primitives.asymmetric import ec, ed25519, padding, rsa
+from cryptography.hazmat.primitives.asymmetric import ec, ed25519, mldsa, padding, rsa
 from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKeyTypes
 from cryptography.x509.oid import ExtensionOID, SignatureAlgorithmOID
 
@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from conclave.formats.x509.repair import Extension, Parts
 
 Signed = TypeVar("Signed", x509.Certificate, x509.CertificateSigningRequest)
+MlDsaPublicKey: TypeAlias = mldsa.MLDSA44PublicKey | mldsa.MLDSA65PublicKey | mldsa.MLDSA87PublicKey
 
 LIBRARY_ERRORS: Final = (
     ValueError,
@@ -38,6 +39,12 @@ LIBRARY_ERRORS: Final = (
     x509.UnsupportedGeneralNameType,
 )
 """The exceptions of `cryptography` for malformed input."""
+ML_DSA_OIDS: Final = {
+    44: SignatureAlgorithmOID.ML_DSA_44,
+    65: SignatureAlgorithmOID.ML_DSA_65,
+    87: SignatureAlgorithmOID.ML_DSA_87,
+}
+"""By parameter set; they name both keys and signatures (RFC 9881)."""
 _LIMITING: Final = {
     ExtensionOID.BASIC_CONSTRAINTS: "basic constraints",
     ExtensionOID.KEY_USAGE: "key usage",
@@ -175,6 +182,11 @@ def read_certificates(content: bytes, source: str) -> list[Certificate]:
     ]
 
 
+def parameter_set(key: MlDsaPublicKey) -> int:
+    """Return 44, 65 or 87, which the API calls `key_bits`."""
+    return 44 if isinstance(key, mldsa.MLDSA44PublicKey) else 65 if isinstance(key, mldsa.MLDSA65PublicKey) else 87
+
+
 def _load(
     der: bytes, load: Callable[[bytes], Signed], *, is_request: bool
 ) -> tuple[Signed, x509.Extensions, "Parts | None"]:
@@ -229,7 +241,9 @@ def _check_limits(extensions: x509.Extensions, only: x509.ObjectIdentifier | Non
 def _verifies(view: Signed, signed: bytes, key: CertificatePublicKeyTypes, *, accepts_sha1: bool) -> bool:
     try:
         digest, oid = view.signature_hash_algorithm, view.signature_algorithm_oid
-        if isinstance(key, ed25519.Ed25519PublicKey) and oid == SignatureAlgorithmOID.ED25519:
+        if (isinstance(key, ed25519.Ed25519PublicKey) and oid == SignatureAlgorithmOID.ED25519) or (
+            isinstance(key, MlDsaPublicKey) and oid == ML_DSA_OIDS[parameter_set(key)]
+        ):
             key.verify(view.signature, signed)
         elif digest is None or isinstance(digest, hashes.MD5) or (isinstance(digest, hashes.SHA1) and not accepts_sha1):
             return False

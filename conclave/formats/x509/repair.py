@@ -149,8 +149,13 @@ def request_parts(der: bytes) -> Parts:
 def with_fields(signed: bytes, changed: dict[int, bytes], sign: Callable[[bytes], bytes]) -> bytes:
     """Return a certificate with other bytes at some positions of its signed part, and a new signature."""
     old, algorithm, _ = _leading(read(signed), 3)
-    new = encode(SEQUENCE, *(changed.get(at) or each.encoded for at, each in enumerate(old.members())))
+    new = with_members(old.encoded, changed)
     return encode(SEQUENCE, new, algorithm.encoded, encode(BITS, b"\0", sign(new)))
+
+
+def with_members(sequence: bytes, changed: dict[int, bytes]) -> bytes:
+    """Return a sequence with other bytes at some positions."""
+    return encode(SEQUENCE, *(changed.get(at) or each.encoded for at, each in enumerate(read(sequence).members())))
 
 
 def _signed(der: bytes) -> list[Element]:

@@ -33,7 +33,7 @@ from conclave.sdk.connectors.failover import in_turn
 from conclave.sdk.connectors.http_client import HttpClients, NotSent, Reply
 from conclave.sdk.connectors.retries import Backoff, attempts_for, retry_after
 from conclave.sdk.formats import shown_address
-from conclave.sdk.x509 import Certificate
+from conclave.sdk.x509 import Certificate, MlDsaPublicKey
 
 Status = Literal["good", "revoked", "unknown"]
 
@@ -234,7 +234,7 @@ def _has_signed(signer: Certificate, response: ocsp.OCSPResponse) -> bool:
     key, algorithm = signer.public_key(), response.signature_hash_algorithm
     signed = response.signature, response.tbs_response_bytes
     try:
-        if isinstance(key, ed25519.Ed25519PublicKey):
+        if isinstance(key, ed25519.Ed25519PublicKey | MlDsaPublicKey):
             key.verify(*signed)
         elif isinstance(key, rsa.RSAPublicKey) and algorithm is not None:
             key.verify(*signed, padding.PKCS1v15(), algorithm)

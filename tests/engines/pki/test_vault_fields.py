@@ -56,7 +56,7 @@ def test_a_signing_request_takes_the_backdating_that_terraform_sends(pki: Mount)
 
 
 @pytest.mark.parametrize("path", ["root/generate/internal", "intermediate/generate/internal", "keys/generate/internal"])
-@pytest.mark.parametrize("field", ["managed_key_name", "managed_key_id", "external_key_ref"])
+@pytest.mark.parametrize("field", ["managed_key_name", "managed_key_id"])
 def test_a_key_outside_the_vault_is_rejected(pki: Mount, path: str, field: str) -> None:
     assert "managed keys" in pki.rejection(path, common_name="a", **{field: "hsm"})
 

@@ -1,5 +1,7 @@
 """The certificates of orders: finalization, download and revocation (RFC 8555, sections 7.4 and 7.6)."""
 
+from typing import Final
+
 from msgspec import Struct
 
 from conclave.engines.pki.acme import authority, cleanup, jws, limits, orders
@@ -14,8 +16,11 @@ from conclave.engines.pki.issuance.roles import REPORTED_ROLES
 from conclave.engines.pki.operations import revocation
 from conclave.engines.pki.store.catalog import catalog_of
 from conclave.engines.pki.store.inventory import REVOCATIONS, find_certificate
-from conclave.sdk import Response
+from conclave.sdk import HolderFailed, InvalidRequest, Response
 from conclave.sdk.x509 import LIBRARY_ERRORS, Certificate
+
+SIGNING_RETRY_SECONDS: Final = 10
+"""The advice to a client while an external key cannot sign. Its order stays ready."""
 
 
 class _Finalization(Struct):
@@ -28,14 +33,19 @@ class _Revocation(Struct):
 
 
 async def finalize(call: Call, order_id: str) -> Responder:
-    """Sign the certificate of a ready order in a thread; return the step that stores it."""
+    """Sign the certificate of a ready order; return the step that stores it."""
     identifiers = _with_status(call, order_id, Status.READY).identifiers
     request = read_request(jws.decode(call.message.read(_Finalization).csr, "csr"), identifiers)
     with reported_as("badCSR"):
         if request.key == call.key.public().key:
             raise Problem("badCSR", "the certificate's key must differ from the account's key")
         draft = authority.draft(call.ctx, call.directory.policy, identifiers, request)
-        certificate = await call.ctx.in_thread(lambda: draft.sign(request.key))
+    try:
+        certificate = await draft.sign(call.ctx, request.key)
+    except (HolderFailed, InvalidRequest) as error:  # Strangers must not learn about holders and grants.
+        raise Problem(
+            "serverInternal", "the issuer cannot sign at the moment", status=503, retry_seconds=SIGNING_RETRY_SECONDS
+        ) from error
     return lambda later: _keep(later, order_id, certificate)
 
 

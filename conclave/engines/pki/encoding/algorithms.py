@@ -1,38 +1,54 @@
 """The types of keys and signatures: which exist, their names in the API, and which are too slow for the event loop."""
 
+from collections.abc import Callable
 from functools import cache
 from hashlib import sha256
 from typing import Final, NamedTuple, TypeAlias
 
 from cryptography.hazmat.primitives import hashes
-from cryptography.hazmat.primitives.asymmetric import ec, ed25519, padding, rsa
+from cryptography.hazmat.primitives.asymmetric import ec, ed25519, mldsa, padding, rsa
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
-from conclave.sdk import InvalidRequest
+from conclave.sdk import Context, Feature, InvalidRequest
+from conclave.sdk.x509 import MlDsaPublicKey, parameter_set
 
-PrivateKey: TypeAlias = rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey | ed25519.Ed25519PrivateKey
-PublicKey: TypeAlias = rsa.RSAPublicKey | ec.EllipticCurvePublicKey | ed25519.Ed25519PublicKey
+_MlDsaKey: TypeAlias = mldsa.MLDSA44PrivateKey | mldsa.MLDSA65PrivateKey | mldsa.MLDSA87PrivateKey
+PrivateKey: TypeAlias = rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey | ed25519.Ed25519PrivateKey | _MlDsaKey
+PublicKey: TypeAlias = rsa.RSAPublicKey | ec.EllipticCurvePublicKey | ed25519.Ed25519PublicKey | MlDsaPublicKey
 Hash: TypeAlias = hashes.SHA256 | hashes.SHA384 | hashes.SHA512
 
+KEY_TYPES: Final = ("rsa", "ec", "ed25519", "mldsa")
 RSA_BITS: Final = (2048, 3072, 4096, 8192)
 _CURVES: Final = {224: ec.SECP224R1(), 256: ec.SECP256R1(), 384: ec.SECP384R1(), 521: ec.SECP521R1()}
 _CURVE_NAMES: Final = frozenset(curve.name for curve in _CURVES.values())
+_ML_DSA: Final[dict[int, Callable[[], PrivateKey]]] = {
+    44: mldsa.MLDSA44PrivateKey.generate,
+    65: mldsa.MLDSA65PrivateKey.generate,
+    87: mldsa.MLDSA87PrivateKey.generate,
+}
 _HASHES: Final[dict[int, Hash]] = {256: hashes.SHA256(), 384: hashes.SHA384(), 512: hashes.SHA512()}
 
 
 class KeyKind(NamedTuple):
     """The type and size of a key."""
 
-    type: str  # "rsa", "ec" or "ed25519"
-    bits: int  # 0 for ed25519
+    type: str  # one of `KEY_TYPES`
+    bits: int  # 0 for ed25519; for mldsa, its parameter set
 
     @property
     def is_quick(self) -> bool:
         """Whether generating such a key, or signing with it, costs less than handing the work to a thread."""
-        return self.bits <= 256
+        return self.bits <= 256 and self.type != "mldsa"
+
+    def require(self, ctx: Context) -> None:
+        """Before storing such a key, or a role for it, wait for members that cannot read it."""
+        if self.type == "mldsa":
+            ctx.require(Feature.ML_DSA_CERTIFICATES)
 
     def generate(self) -> PrivateKey:
         """Return a new key."""
+        if self.type == "mldsa":
+            return _ML_DSA[self.bits]()
         if self.type == "ec":
             return ec.generate_private_key(_CURVES[self.bits])
         return (
@@ -44,8 +60,9 @@ class Scheme(NamedTuple):
     """A signature algorithm."""
 
     key_type: str
-    hash_bits: int = 0  # 0 for ed25519
+    hash_bits: int = 0  # 0 for ed25519 and mldsa
     is_pss: bool = False
+    parameter_set: int = 0  # of mldsa
 
     @property
     def hash(self) -> Hash | None:
@@ -56,6 +73,10 @@ class Scheme(NamedTuple):
     def pss(self) -> padding.PSS | None:
         """Its padding, if that is not the default one."""
         return padding.PSS(padding.MGF1(_HASHES[self.hash_bits]), self.hash_bits // 8) if self.is_pss else None
+
+    def fits(self, kind: KeyKind) -> bool:
+        """Whether such a key can sign with it."""
+        return self.key_type == kind.type and self.parameter_set in (0, kind.bits)
 
     def sign(self, key: PrivateKey, message: bytes) -> bytes:
         """Return the signature of a message."""
@@ -72,6 +93,7 @@ SCHEMES: Final = {
     **{f"ECDSAWithSHA{bits}": Scheme("ec", bits) for bits in _HASHES},
     "Ed25519": Scheme("ed25519"),
     "PureEd25519": Scheme("ed25519"),
+    **{f"MLDSA{size}": Scheme("mldsa", parameter_set=size) for size in _ML_DSA},
 }
 """The values of `revocation_signature_algorithm`."""
 
@@ -88,6 +110,10 @@ def key_kind(key_type: str, bits: int) -> KeyKind:
         if bits and bits not in _CURVES:
             raise InvalidRequest(f"unsupported bit length for EC key: {bits}")
         return KeyKind(key_type, bits or 256)
+    if key_type == "mldsa":
+        if bits and bits not in _ML_DSA:
+            raise InvalidRequest(f"unsupported bit length for ML-DSA key: {bits}; use 44, 65 or 87")
+        return KeyKind(key_type, bits or 44)
     if key_type != "rsa":
         raise InvalidRequest(f"unknown key type {key_type}")
     if bits and bits < RSA_BITS[0]:
@@ -107,27 +133,28 @@ def supported(key: object) -> PublicKey:
         return key
     if isinstance(key, rsa.RSAPublicKey) and key.key_size <= RSA_BITS[-1] and key.public_numbers().e < 2**32:
         return key
-    if isinstance(key, ed25519.Ed25519PublicKey):
+    if isinstance(key, ed25519.Ed25519PublicKey | MlDsaPublicKey):
         return key
-    raise InvalidRequest("unsupported key: use RSA with up to 8192 bits, P-224, P-256, P-384, P-521 or Ed25519")
+    raise InvalidRequest("unsupported key: use RSA with up to 8192 bits, P-224, P-256, P-384, P-521, Ed25519 or ML-DSA")
 
 
 def kind_of(key: PublicKey) -> KeyKind:
     """Return the type and size of a key."""
     if isinstance(key, ec.EllipticCurvePublicKey):
         return KeyKind("ec", key.key_size)
-    return KeyKind("rsa", key.key_size) if isinstance(key, rsa.RSAPublicKey) else KeyKind("ed25519", 0)
+    if isinstance(key, rsa.RSAPublicKey):
+        return KeyKind("rsa", key.key_size)
+    return KeyKind("ed25519", 0) if isinstance(key, ed25519.Ed25519PublicKey) else KeyKind("mldsa", parameter_set(key))
 
 
-def type_of(key: PrivateKey) -> str:
-    if isinstance(key, ec.EllipticCurvePrivateKey):
-        return "ec"
-    return "rsa" if isinstance(key, rsa.RSAPrivateKey) else "ed25519"
+def public_der(key: PublicKey) -> bytes:
+    """Return a key as a SubjectPublicKeyInfo."""
+    return key.public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
 
 
 def fingerprint(key: PublicKey) -> bytes:
     """Return a hash that identifies a key."""
-    return sha256(key.public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)).digest()
+    return sha256(public_der(key)).digest()
 
 
 def check_signature_bits(bits: int) -> None:
@@ -142,4 +169,6 @@ def scheme_for(kind: KeyKind, signature_bits: int = 0, use_pss: bool = False) ->
     check_signature_bits(signature_bits)
     if kind.type == "rsa":
         return Scheme("rsa", signature_bits or 256, use_pss)
+    if kind.type == "mldsa":
+        return Scheme("mldsa", parameter_set=kind.bits)
     return Scheme(kind.type, kind.bits and min(max(kind.bits, 256), 512))

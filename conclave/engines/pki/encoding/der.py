@@ -1,28 +1,85 @@
-"""The DER that `cryptography` does not write for us: CRLs from entries that are already encoded. Pure.
+"""The DER of CRLs, signing requests and OCSP responses: first the bytes to be signed, then the whole. Pure.
 
-The library's builder needs an object for each entry, and holds the interpreter's lock while it encodes them all. Here an
-entry is encoded once, at its revocation. Sources: RFC 5280, section 5.1; RFC 4055, 5758 and 8410 for the algorithms.
+The builders of `cryptography` cannot wait for an external key. That of CRLs also holds the interpreter's lock while it
+encodes all entries; here an entry is encoded once, at its revocation.
+
+Sources: RFC 5280, section 5.1; RFC 2986; RFC 6960, section 4.2.1; RFC 4055, 5758, 8410 and 9881 for the algorithms.
 """
 
 from collections.abc import Sequence
-from typing import Final
+from functools import cache
+from typing import Final, NamedTuple
 
 from cryptography import x509
 from cryptography.hazmat import asn1
+from cryptography.x509 import ocsp
 
-from conclave.engines.pki.encoding.algorithms import PrivateKey, Scheme
+from conclave.engines.pki.encoding.algorithms import PublicKey, Scheme, public_der
 from conclave.engines.pki.encoding.extensions import Extension
 from conclave.engines.pki.encoding.formats import moment
 from conclave.sdk import InvalidRequest
+from conclave.sdk.x509 import ML_DSA_OIDS, Certificate
 
 _BIT_STRING: Final = 0x03
 _SEQUENCE: Final = 0x30
+_SET: Final = 0x31
 _EXPLICIT: Final = 0xA0
 _NULL: Final = b"\x05\x00"
 _TRUE: Final = b"\x01\x01\xff"
 _VERSION_2: Final = b"\x02\x01\x01"
 _TEXT_TAGS: Final = (b"\x0c", b"\x13", b"\x16")  # UTF8String, PrintableString, IA5String
 _PKCS1: Final = "1.2.840.113549.1.1"
+_EXTENSION_REQUEST: Final = "1.2.840.113549.1.9.14"
+_BASIC_RESPONSE: Final = "1.3.6.1.5.5.7.48.1.1"
+_SUCCESSFUL, _GOOD, _UNKNOWN = b"\x0a\x01\x00", b"\x80\x00", b"\x82\x00"
+_HASH_OIDS: Final = {"sha1": "1.3.14.3.2.26"} | {
+    f"sha{bits}": f"2.16.840.1.101.3.4.2.{number}" for number, bits in enumerate((256, 384, 512, 224), 1)
+}
+
+
+def signed(content: bytes, scheme: Scheme, signature: bytes) -> bytes:
+    """Return a certificate or signing request."""
+    return _sequence(content, _signature(scheme, signature))
+
+
+def request_content(subject: x509.Name, key: PublicKey, extensions: Sequence[Extension]) -> bytes:
+    """Return the part of a signing request that is signed."""
+    attribute = _sequence(_oid(_EXTENSION_REQUEST), _tagged(_SET, _extensions(extensions))) if extensions else b""
+    return _sequence(asn1.encode_der(0), subject.public_bytes(), public_der(key), _tagged(_EXPLICIT, attribute))
+
+
+def ocsp_status(request: ocsp.OCSPRequest, revoked_at: int | None, *, has_issuer: bool) -> bytes:
+    """Return the id and the status of the requested certificate."""
+    identity = _sequence(
+        _digest(request.hash_algorithm.name),
+        asn1.encode_der(request.issuer_name_hash),
+        asn1.encode_der(request.issuer_key_hash),
+        asn1.encode_der(request.serial_number),
+    )
+    if revoked_at is not None:
+        return identity + _tagged(_EXPLICIT + 1, _generalized(revoked_at))
+    return identity + (_GOOD if has_issuer else _UNKNOWN)
+
+
+def ocsp_content(
+    responder: Certificate, status: bytes, now: int, lifetime_seconds: int, extensions: Sequence[Extension]
+) -> bytes:
+    """Return the part of an OCSP response that is signed. A responder whose name is not strict DER is named by its key."""
+    if responder.is_strict:
+        name = _tagged(_EXPLICIT + 1, responder.subject_der)
+    else:
+        key_hash = x509.SubjectKeyIdentifier.from_public_key(responder.public_key()).digest
+        name = _tagged(_EXPLICIT + 2, asn1.encode_der(key_hash))
+    time = _generalized(now)
+    expiry = _tagged(_EXPLICIT, _generalized(now + lifetime_seconds)) if lifetime_seconds else b""
+    listed = _tagged(_EXPLICIT + 1, _extensions(extensions)) if extensions else b""
+    return _sequence(name, time, _sequence(_sequence(status, time, expiry)), listed)
+
+
+def ocsp_response(content: bytes, scheme: Scheme, signature: bytes) -> bytes:
+    """Return a successful OCSP response."""
+    basic = _sequence(_oid(_BASIC_RESPONSE), asn1.encode_der(signed(content, scheme, signature)))
+    return _sequence(_SUCCESSFUL, _tagged(_EXPLICIT, basic))
 
 
 def crl_entry(serial: int, revoked_at: int, extensions: Sequence[Extension] = ()) -> bytes:
@@ -30,23 +87,35 @@ def crl_entry(serial: int, revoked_at: int, extensions: Sequence[Extension] = ()
     return _sequence(asn1.encode_der(serial), _time(revoked_at), _extensions(extensions) if extensions else b"")
 
 
-def crl_frame(
+class UnsignedCrl(NamedTuple):
+    """The part of a CRL that is signed."""
+
+    scheme: Scheme
+    before: bytes
+    content: bytes  # all of it: `before`, the entries and `after`
+    after: bytes
+
+    def frame(self, signature: bytes) -> tuple[bytes, bytes]:
+        """Return the bytes before and after the entries of the signed CRL."""
+        end = _signature(self.scheme, signature)
+        return _header(_SEQUENCE, len(self.content) + len(end)) + self.before, self.after + end
+
+
+def unsigned_crl(
     issuer_name: bytes,
-    key: PrivateKey,
     scheme: Scheme,
     validity: tuple[int, int],
     entries: Sequence[bytes],
     extensions: Sequence[Extension],
-) -> tuple[bytes, bytes]:
-    """Sign a CRL, and return the bytes before and after its entries. An item of `entries` may hold several."""
-    algorithm, length = _algorithm(scheme), sum(map(len, entries))
-    before = _VERSION_2 + algorithm + issuer_name + b"".join(map(_time, validity))
+) -> UnsignedCrl:
+    """Encode a CRL. An item of `entries` may hold several."""
+    length = sum(map(len, entries))
+    before = _VERSION_2 + algorithm(scheme) + issuer_name + b"".join(map(_time, validity))
     if length:
         before += _header(_SEQUENCE, length)
     after = _tagged(_EXPLICIT, _extensions(extensions))
     before = _header(_SEQUENCE, len(before) + length + len(after)) + before
-    after += algorithm + _tagged(_BIT_STRING, b"\0" + scheme.sign(key, b"".join([before, *entries, after])))
-    return _header(_SEQUENCE, len(before) + length + len(after)) + before, after
+    return UnsignedCrl(scheme, before, b"".join([before, *entries, after]), after)
 
 
 def text(value: str) -> bytes:
@@ -62,7 +131,11 @@ def read_text(encoded: bytes) -> str:
         raise InvalidRequest("could not parse an other SAN of the CSR: its value is not a string") from None
 
 
-def _algorithm(scheme: Scheme) -> bytes:
+@cache
+def algorithm(scheme: Scheme) -> bytes:
+    """Return the identifier of a signature algorithm."""
+    if scheme.key_type == "mldsa":
+        return _sequence(asn1.encode_der(ML_DSA_OIDS[scheme.parameter_set]))
     if scheme.key_type == "ed25519":
         return _sequence(_oid("1.3.101.112"))
     rank = (256, 384, 512).index(scheme.hash_bits)  # the OIDs of each family are consecutive
@@ -70,10 +143,18 @@ def _algorithm(scheme: Scheme) -> bytes:
         return _sequence(_oid(f"1.2.840.10045.4.3.{2 + rank}"))
     if not scheme.is_pss:
         return _sequence(_oid(f"{_PKCS1}.{11 + rank}"), _NULL)
-    digest = _sequence(_oid(f"2.16.840.1.101.3.4.2.{1 + rank}"), _NULL)
+    digest = _digest(f"sha{scheme.hash_bits}")
     mask, salt_length = _sequence(_oid(f"{_PKCS1}.8"), digest), asn1.encode_der(scheme.hash_bits // 8)
     parameters = (_tagged(_EXPLICIT + number, each) for number, each in enumerate((digest, mask, salt_length)))
     return _sequence(_oid(f"{_PKCS1}.10"), _sequence(*parameters))
+
+
+def _digest(name: str) -> bytes:
+    return _sequence(_oid(_HASH_OIDS[name]), _NULL)
+
+
+def _signature(scheme: Scheme, signature: bytes) -> bytes:
+    return algorithm(scheme) + _tagged(_BIT_STRING, b"\0" + signature)
 
 
 def _extensions(extensions: Sequence[Extension]) -> bytes:
@@ -89,6 +170,11 @@ def _time(seconds: int) -> bytes:
     return asn1.encode_der(asn1.UTCTime(time) if 1950 <= time.year < 2050 else asn1.GeneralizedTime(time))
 
 
+def _generalized(seconds: int) -> bytes:
+    return asn1.encode_der(asn1.GeneralizedTime(moment(seconds)))
+
+
+@cache
 def _oid(dotted: str) -> bytes:
     return asn1.encode_der(x509.ObjectIdentifier(dotted))
 

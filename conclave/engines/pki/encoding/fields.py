@@ -6,6 +6,7 @@ from typing import Annotated, Final, TypeAlias, TypeVar
 from msgspec import Meta, Struct, structs
 
 from conclave.engines.pki.encoding import spellings
+from conclave.engines.pki.encoding.algorithms import KEY_TYPES
 from conclave.sdk import MULTILINE, Context, InvalidRequest, Operation, normalized, one_of, refers_to
 from conclave.sdk.fields.cidrs import normal_address
 from conclave.sdk.fields.marks import implied_by
@@ -40,9 +41,16 @@ KeyRef: TypeAlias = Annotated[
     Meta(description="For the type `existing`: the name or id of the key."),
     refers_to("keys", also=("default",), name_key="key_name"),
 ]
-KeyType: TypeAlias = Annotated[String, Meta(description="`rsa`, `ec` or `ed25519`."), one_of("rsa", "ec", "ed25519")]
+ExternalKeyRef: TypeAlias = Annotated[
+    String, Meta(description="For the type `kms`: a key of `sys/external-keys`, as `CONFIGURATION:KEY`.")
+]
+KeyType: TypeAlias = Annotated[String, Meta(description="`rsa`, `ec`, `ed25519` or `mldsa`."), one_of(*KEY_TYPES)]
 KeyBits: TypeAlias = Annotated[
-    int, Meta(description="RSA: 2048 (default), 3072, 4096 or 8192. EC: 224, 256 (default), 384 or 521.")
+    int,
+    Meta(
+        description="RSA: 2048 (default), 3072, 4096 or 8192. EC: 224, 256 (default), 384 or 521. "
+        "ML-DSA: 44 (default), 65 or 87."
+    ),
 ]
 SignatureBits: TypeAlias = Annotated[int, Meta(description="The hash of RSA signatures: 256 (default), 384 or 512.")]
 UsePss: TypeAlias = Annotated[bool, Meta(description="Use PSS instead of PKCS#1 v1.5 for RSA signatures.")]

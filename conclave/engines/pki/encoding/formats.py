@@ -9,7 +9,7 @@ from functools import lru_cache
 from typing import Final
 
 from cryptography import x509
-from cryptography.hazmat.primitives.asymmetric import ed25519, rsa
+from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, load_pem_private_key
 from msgspec import Struct
 
@@ -112,7 +112,9 @@ def load_private_key(block: bytes) -> PrivateKey:
         # OpenSSL's check of RSA keys holds the interpreter's lock for up to seconds, even in a thread.
         key = load_pem_private_key(block, None, unsafe_skip_rsa_key_validation=True)
     except LIBRARY_ERRORS:
-        raise InvalidRequest("failed to parse the private key: expected PKCS#1, SEC 1 or PKCS#8") from None
+        raise InvalidRequest(
+            "failed to parse the private key: expected PKCS#1, SEC 1 or PKCS#8; for ML-DSA, PKCS#8 with only the seed"
+        ) from None
     supported(key.public_key())
     assert isinstance(key, PrivateKey), "its public key is supported"
     if isinstance(key, rsa.RSAPrivateKey) and not _is_consistent(key.private_numbers()):
@@ -138,8 +140,8 @@ def written_der(der: bytes, form: str = "pem", label: str = "CERTIFICATE") -> st
 
 
 def written_key(key: PrivateKey, form: str = "pem", private_key_format: str = "") -> str:
-    """Return a private key like `written_der`. Ed25519 keys exist only as PKCS#8."""
-    is_pkcs8 = private_key_format == "pkcs8" or isinstance(key, ed25519.Ed25519PrivateKey)
+    """Return a private key like `written_der`. Ed25519 and ML-DSA keys exist only as PKCS#8."""
+    is_pkcs8 = private_key_format == "pkcs8" or not isinstance(key, (ec.EllipticCurvePrivateKey, rsa.RSAPrivateKey))
     layout = PrivateFormat.PKCS8 if is_pkcs8 else PrivateFormat.TraditionalOpenSSL
     if form == "der":
         return base64_text.encode(key.private_bytes(Encoding.DER, layout, NoEncryption()))

@@ -51,7 +51,7 @@ class GenerateCsr(AuthorityFields):
     key_ref: fields.KeyRef = DEFAULT
     managed_key_name: ManagedKey = ""
     managed_key_id: ManagedKey = ""
-    external_key_ref: ManagedKey = ""
+    external_key_ref: fields.ExternalKeyRef = ""
     add_basic_constraints: Annotated[bool, Meta(description="Request `CA:TRUE`, as Active Directory requires.")] = False
     ttl: Annotated[Seconds, ignored("the signer chooses the validity")] = 0
     not_before_duration: Annotated[Seconds, ignored("the signer chooses the validity")] = 0
@@ -122,7 +122,7 @@ class GenerateRoot(ConstrainedFields):
     key_ref: fields.KeyRef = DEFAULT
     managed_key_name: ManagedKey = ""
     managed_key_id: ManagedKey = ""
-    external_key_ref: ManagedKey = ""
+    external_key_ref: fields.ExternalKeyRef = ""
 
 
 @common("csr", "common_name", "ttl")

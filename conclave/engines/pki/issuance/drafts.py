@@ -1,6 +1,6 @@
 """Drafts: certificates that have passed all checks and lack only their public key and signature (`tbsCertificate`).
 
-Signing a draft needs no storage, so it can run in a thread.
+Signing a draft needs no storage, so it can run in a thread, or wait for the holder of an external key.
 """
 
 from collections.abc import Iterable, Sequence
@@ -10,7 +10,8 @@ from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 from msgspec import Struct
 
-from conclave.engines.pki.encoding.algorithms import PrivateKey, PublicKey, Scheme, scheme_for, type_of
+from conclave.engines.pki.encoding import der
+from conclave.engines.pki.encoding.algorithms import PrivateKey, PublicKey, Scheme, kind_of, scheme_for
 from conclave.engines.pki.encoding.extensions import Extension, key_identifier
 from conclave.engines.pki.encoding.fields import KEYSTORE_FORMATS, CertificateFields
 from conclave.engines.pki.encoding.formats import (
@@ -22,12 +23,15 @@ from conclave.engines.pki.encoding.formats import (
     written_key,
 )
 from conclave.engines.pki.encoding.serials import new_serial, undated_serial
+from conclave.engines.pki.encoding.signing import LinkedKey, SigningKey, signature
 from conclave.engines.pki.issuance.roles import Role
-from conclave.engines.pki.store.catalog import Issuer, catalog_of, locations_of, private_key_of
+from conclave.engines.pki.store.catalog import Issuer, catalog_of, locations_of, signing_key_of
 from conclave.engines.pki.store.inventory import CERTIFICATES, StoredCertificate, require_readable
-from conclave.sdk import Context, Feature, InvalidRequest
+from conclave.sdk import Context, Feature, InvalidRequest, MountContext
 from conclave.sdk.formats import NANOSECONDS, base64_text, pem
+from conclave.sdk.x509 import with_fields, with_members
 
+_ALGORITHM_FIELD: Final = 2
 ISSUER_FIELD: Final = 3
 SUBJECT_FIELD: Final = 5
 """Positions in the signed part of a certificate."""
@@ -55,12 +59,29 @@ class Draft(Struct):
     validity: tuple[int, int]
     extensions: list[Extension]  # of two with the same OID, the later one counts
     issuer_name: x509.Name
-    signing_key: PrivateKey
+    signing_key: SigningKey
     scheme: Scheme
     exact_names: dict[int, bytes] = {}  # names that the library cannot write, by `ISSUER_FIELD` and `SUBJECT_FIELD`
 
-    def sign(self, key: PublicKey, identifier: Extension | None = None) -> Issued:
+    async def sign(self, ctx: MountContext, key: PublicKey, identifier: Extension | None = None) -> Issued:
         """Return the certificate for a key; `identifier` is its `key_identifier`, if that is known."""
+        if not isinstance(self.signing_key, LinkedKey):
+            return await ctx.in_thread(lambda: self.sign_at_once(key, identifier))
+        unsigned = self._built(key, identifier, None).tbs_certificate_bytes
+        content = with_members(unsigned, {_ALGORITHM_FIELD: der.algorithm(self.scheme), **self.exact_names})
+        signed = der.signed(content, self.scheme, await signature(ctx, self.signing_key, self.scheme, content))
+        return Issued(self.serial, *self.validity, signed)
+
+    def sign_at_once(self, key: PublicKey, identifier: Extension | None = None) -> Issued:
+        """Like `sign`, for an internal key. The library encodes and signs in one call, which is faster."""
+        private = self.signing_key
+        assert not isinstance(private, LinkedKey), "a holder must be awaited"
+        signed = self._built(key, identifier, private).public_bytes(Encoding.DER)
+        if self.exact_names:
+            signed = with_fields(signed, self.exact_names, lambda content: self.scheme.sign(private, content))
+        return Issued(self.serial, *self.validity, signed)
+
+    def _built(self, key: PublicKey, identifier: Extension | None, private: PrivateKey | None) -> x509.Certificate:
         listed = [identifier or key_identifier(key), *self.extensions]
         builder = x509.CertificateBuilder(
             issuer_name=self.issuer_name,
@@ -72,15 +93,11 @@ class Draft(Struct):
             extensions=list({each.oid: each for each in listed}.values()),
         )
         try:
-            signed = builder.sign(self.signing_key, self.scheme.hash, rsa_padding=self.scheme.pss)
+            if private is None:
+                return builder.create_unsigned()
+            return builder.sign(private, self.scheme.hash, rsa_padding=self.scheme.pss)
         except (ValueError, NotImplementedError) as error:  # the library reads some extensions that it cannot write
             raise InvalidRequest(f"unable to create certificate: {error}") from None
-        der = signed.public_bytes(Encoding.DER)
-        if self.exact_names:
-            from conclave.sdk.x509 import with_fields  # noqa: PLC0415  # few nodes ever need its library
-
-            der = with_fields(der, self.exact_names, lambda content: self.scheme.sign(self.signing_key, content))
-        return Issued(self.serial, *self.validity, der)
 
 
 def new_draft(
@@ -99,7 +116,7 @@ def new_draft(
         validity,
         [*own, *issuer.references(urls)],
         issuer.subject,
-        private_key_of(ctx.storage, issuer.key_id),
+        signing_key_of(ctx.storage, issuer.key_id),
         scheme_for(issuer.kind, role.signature_bits, role.use_pss),
         {} if issuer.certificate.is_strict else {ISSUER_FIELD: issuer.certificate.subject_der},
     )
@@ -137,11 +154,16 @@ def certificate_data(certificate: Issued, issuer: Issuer, chain: Iterable[Issuer
 
 
 def add_private_key(
-    data: dict[str, Any], key: PrivateKey, fields: CertificateFields, bundle: str = "certificate"
+    data: dict[str, Any], key: SigningKey, fields: CertificateFields, bundle: str = "certificate"
 ) -> None:
     """Add a private key to a response; with the format `pem_bundle`, also at the start of the field `bundle`."""
+    assert not isinstance(key, LinkedKey), "only a generated key is exported"
     add_written_key(
-        data, written_key(key, fields.format, fields.private_key_format), type_of(key), fields.format, bundle
+        data,
+        written_key(key, fields.format, fields.private_key_format),
+        kind_of(key.public_key()).type,
+        fields.format,
+        bundle,
     )
 
 

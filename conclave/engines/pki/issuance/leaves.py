@@ -72,7 +72,7 @@ def keep(
     `has_key` tells whether the mount has generated its key.
 
     Raises:
-        InvalidRequest: the issuer was deleted or revoked while a thread signed the certificate.
+        InvalidRequest: the issuer was deleted or revoked while the certificate was being signed.
     """
     issuer = catalog.signer(issuer.id)
     if not role.no_store:

@@ -12,7 +12,7 @@ from cryptography import x509
 from msgspec import Meta, Struct, field, structs
 
 from conclave.engines.pki.encoding import extensions, fields
-from conclave.engines.pki.encoding.algorithms import check_signature_bits, key_kind
+from conclave.engines.pki.encoding.algorithms import KEY_TYPES, check_signature_bits, key_kind
 from conclave.engines.pki.encoding.fields import String, Strings, merged
 from conclave.engines.pki.encoding.formats import parse_time
 from conclave.engines.pki.encoding.names import folded, organization_parts, other_name
@@ -112,8 +112,8 @@ class Role(Struct, dict=True):
 
     key_type: Annotated[
         String,
-        Meta(description="`rsa`, `ec`, `ed25519` or `any`."),
-        one_of("rsa", "ec", "ed25519", "any"),
+        Meta(description="`rsa`, `ec`, `ed25519`, `mldsa` or `any`."),
+        one_of(*KEY_TYPES, "any"),
         group("Key and signature"),
     ] = "rsa"
     key_bits: fields.KeyBits = 0
@@ -258,7 +258,9 @@ def _complete(ctx: Context, role: Role) -> None:
     role.cn_validations = [kind.lower() for kind in role.cn_validations] or Role().cn_validations
     # Ed25519 has one size, but Terraform expects to read back the 2048 that it sends.
     if role.key_type != "any" and not (role.key_type == "ed25519" and ctx.supports(Feature.ED25519_KEY_BITS)):
-        role.key_bits = key_kind(role.key_type, role.key_bits).bits
+        kind = key_kind(role.key_type, role.key_bits)
+        kind.require(ctx)
+        role.key_bits = kind.bits
     if role.no_store and role.generate_lease:
         ctx.warn("no_store and generate_lease exclude each other; no_store takes priority")
         role.generate_lease = False

@@ -176,7 +176,7 @@ def check_key(role: Role, kind: KeyKind) -> None:
     """Reject the key of a signing request if it has another type than the role's, or is smaller."""
     if role.key_type not in ("any", kind.type):
         raise InvalidRequest(f"role requires keys of type {role.key_type}")
-    if role.key_type in ("rsa", "ec") and kind.bits < role.key_bits:
+    if role.key_type in ("rsa", "ec", "mldsa") and kind.bits < role.key_bits:
         raise InvalidRequest(f"role requires a minimum of a {role.key_bits}-bit key, but CSR's key is {kind.bits} bits")
     if kind.type == "rsa" and kind.bits < RSA_BITS[0]:
         raise InvalidRequest("RSA keys < 2048 bits are unsafe and not supported")

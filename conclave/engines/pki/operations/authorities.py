@@ -3,12 +3,11 @@
 from typing import Annotated, Any
 
 from cryptography import x509
-from cryptography.hazmat.primitives.serialization import Encoding
 from cryptography.x509.oid import NameOID
 from msgspec import Meta, Struct
 
-from conclave.engines.pki.encoding import extensions
-from conclave.engines.pki.encoding.algorithms import SCHEMES, PrivateKey, key_kind, kind_of, scheme_for, supported
+from conclave.engines.pki.encoding import der, extensions
+from conclave.engines.pki.encoding.algorithms import SCHEMES, kind_of, scheme_for, supported
 from conclave.engines.pki.encoding.extensions import Extension, extension
 from conclave.engines.pki.encoding.fields import KEYSTORE_FORMATS, IssuerRef
 from conclave.engines.pki.encoding.formats import (
@@ -20,6 +19,7 @@ from conclave.engines.pki.encoding.formats import (
     written_der,
 )
 from conclave.engines.pki.encoding.names import attribute_of
+from conclave.engines.pki.encoding.signing import signature
 from conclave.engines.pki.issuance.authority_fields import GenerateCsr, GenerateRoot, SignIntermediate
 from conclave.engines.pki.issuance.drafts import (
     SUBJECT_FIELD,
@@ -35,6 +35,7 @@ from conclave.engines.pki.issuance.leaves import keep
 from conclave.engines.pki.issuance.roles import Role
 from conclave.engines.pki.issuance.rules import check_key
 from conclave.engines.pki.issuance.validity import validity
+from conclave.engines.pki.operations.keys import add_key, requested_key
 from conclave.engines.pki.store import crl
 from conclave.engines.pki.store.catalog import (
     DEFAULT,
@@ -44,7 +45,6 @@ from conclave.engines.pki.store.catalog import (
     check_name,
     editable_catalog,
     locations_of,
-    private_key_of,
 )
 from conclave.engines.pki.store.inventory import emit_certificate
 from conclave.sdk import (
@@ -60,7 +60,6 @@ from conclave.sdk import (
     operation,
 )
 from conclave.sdk.crypto import new_uuid
-from conclave.sdk.fields.managed_keys import reject_managed_key
 from conclave.sdk.x509 import Certificate
 
 
@@ -80,17 +79,17 @@ class AuthorityOperations(Engine):
     @operation("issuers/generate/root/{exported}", update=GenerateRoot)
     @operation("root/generate/{exported}", update=GenerateRoot)
     @hints(title="Generate a root")
-    async def generate_root(self, ctx: Context, exported: str, body: GenerateRoot) -> Step:
-        """Create a self-signed issuer; its key is `internal`, `exported` or `existing`."""
+    async def generate_root(self, ctx: MountContext, exported: str, body: GenerateRoot) -> Step:
+        """Create a self-signed issuer; its key is `internal`, `exported`, `existing` or `kms`."""
         check_name(catalog_of(ctx.storage).issuers, "issuer", body.issuer_name)
         issuer_id = new_uuid(ctx.random)
         draft = await _draft_root(ctx, issuer_id, exported, body)
         private = draft.signing_key
-        certificate = await ctx.in_thread(lambda: draft.sign(private.public_key()))
+        certificate = await draft.sign(ctx, private.public_key())
 
         def store(step: MountContext) -> Response:
             catalog = editable_catalog(step.storage)
-            key, _ = catalog.add_key(step, private, body.key_name)
+            key, _ = add_key(step, catalog, private, body.key_name)
             issuer, _ = catalog.add_issuer(issuer_id, Certificate(certificate.der), body.issuer_name)
             issuer.settings.revocation_signature_algorithm = next(
                 name for name in SCHEMES if SCHEMES[name] == draft.scheme
@@ -112,7 +111,7 @@ class AuthorityOperations(Engine):
 
     @operation("root/rotate/{exported}", update=GenerateRoot)
     @hints(title="Generate the next root", destroys="")
-    async def rotate_root(self, ctx: Context, exported: str, body: GenerateRoot) -> Step:
+    async def rotate_root(self, ctx: MountContext, exported: str, body: GenerateRoot) -> Step:
         """Create another root, named `next` by default; `root/replace` makes it the default issuer."""
         if not body.issuer_name and catalog_of(ctx.storage).find_issuer("next") is None:
             body.issuer_name = "next"
@@ -122,25 +121,27 @@ class AuthorityOperations(Engine):
     @operation("issuers/generate/intermediate/{exported}", update=GenerateCsr)
     @operation("intermediate/generate/{exported}", update=GenerateCsr)
     @hints(title="Generate an intermediate's CSR")
-    async def generate_csr(self, ctx: Context, body: GenerateCsr, exported: str = "existing") -> Step:
-        """Create the signing request of an intermediate; its key is `internal`, `exported` or `existing`."""
+    async def generate_csr(self, ctx: MountContext, body: GenerateCsr, exported: str = "existing") -> Step:
+        """Create the signing request of an intermediate; its key is `internal`, `exported`, `existing` or `kms`."""
         if body.format in KEYSTORE_FORMATS:
             raise InvalidRequest(f"a signing request has no certificate for the format {body.format}")
         subject, listed = body.identity(ctx)
         listed += extensions.key_usage(body.key_usage)
         if body.add_basic_constraints:
             listed.append(extension(x509.BasicConstraints(ca=True, path_length=None), is_critical=True))
-        private = await _key_for(ctx, exported, body)
+        private = await requested_key(ctx, exported, body)
         scheme = scheme_for(kind_of(private.public_key()), body.signature_bits, body.use_pss)
-        builder = x509.CertificateSigningRequestBuilder(subject, listed)
-        csr = await ctx.in_thread(lambda: builder.sign(private, scheme.hash, rsa_padding=scheme.pss))
+        content = der.request_content(subject, private.public_key(), listed)
+        csr = der.signed(content, scheme, await signature(ctx, private, scheme, content))
 
-        def store(step: Context) -> Response:
+        def store(step: MountContext) -> Response:
             catalog = editable_catalog(step.storage)
-            key, _ = catalog.add_key(step, private, body.key_name)
+            key, is_new = add_key(step, catalog, private, body.key_name)
             catalog.save(step)
+            if is_new:  # An external key may be that of an imported issuer.
+                crl.refresh(step, [each.authority for each in catalog.issuers.values() if each.key_id == key.id])
             data: dict[str, Any] = {
-                "csr": written_der(csr.public_bytes(Encoding.DER), body.format, "CERTIFICATE REQUEST"),
+                "csr": written_der(csr, body.format, "CERTIFICATE REQUEST"),
                 "key_id": key.id,
             }
             if exported == "exported":
@@ -152,7 +153,7 @@ class AuthorityOperations(Engine):
     @operation("issuer/{issuer_ref}/sign-intermediate", update=SignIntermediate)
     @operation("root/sign-intermediate", update=SignIntermediate)
     @hints(title="Sign an intermediate")
-    async def sign_intermediate(self, ctx: Context, body: SignIntermediate, issuer_ref: str = "") -> Step:
+    async def sign_intermediate(self, ctx: MountContext, body: SignIntermediate, issuer_ref: str = "") -> Step:
         """Issue the certificate of an intermediate authority."""
         body.check_formats()
         issuer = catalog_of(ctx.storage).signer(issuer_ref or body.issuer_ref or DEFAULT)
@@ -163,7 +164,7 @@ class AuthorityOperations(Engine):
         if period[1] > issuer.not_after:
             ctx.warn("this certificate expires after its issuer; clients will reject it once the issuer has expired")
         draft = new_draft(ctx, issuer, role, subject, period, listed)
-        certificate = await ctx.in_thread(lambda: draft.sign(csr.key))
+        certificate = await draft.sign(ctx, csr.key)
 
         def store(step: Context) -> Response:
             chain = keep(step, catalog_of(step.storage), issuer, role, certificate)
@@ -176,7 +177,7 @@ class AuthorityOperations(Engine):
     @operation("issuer/{issuer_ref}/sign-self-issued", update=SignSelfIssued)
     @operation("root/sign-self-issued", update=SignSelfIssued, sudo=True)
     @hints(title="Sign a self-issued certificate")
-    async def sign_self_issued(self, ctx: Context, body: SignSelfIssued, issuer_ref: str = "") -> Step:
+    async def sign_self_issued(self, ctx: MountContext, body: SignSelfIssued, issuer_ref: str = "") -> Step:
         """Cross-sign another root, keeping its serial number, validity and extensions."""
         given = load_certificate(first_object(body.certificate, "certificate", "CERTIFICATE"))
         issuer = catalog_of(ctx.storage).signer(issuer_ref or body.issuer_ref or DEFAULT)
@@ -192,7 +193,7 @@ class AuthorityOperations(Engine):
         draft.serial = given.serial_number
         if not given.is_strict:
             draft.exact_names[SUBJECT_FIELD] = given.subject_der
-        certificate = await ctx.in_thread(lambda: draft.sign(key))
+        certificate = await draft.sign(ctx, key)
 
         def respond(step: Context) -> Response:
             emit_certificate(step, "pki/sign", certificate.serial, certificate.not_after)
@@ -201,23 +202,7 @@ class AuthorityOperations(Engine):
         return respond
 
 
-async def _key_for(ctx: Context, exported: str, body: GenerateRoot | GenerateCsr) -> PrivateKey:
-    body.check_formats()
-    reject_managed_key(body.managed_key_name, body.managed_key_id, body.external_key_ref)
-    catalog = catalog_of(ctx.storage)
-    if exported == "existing":
-        if ctx.request.parameters().keys() & {"key_type", "key_bits", "key_name"}:
-            ctx.warn("key_type, key_bits and key_name have no effect on an existing key")
-        return private_key_of(ctx.storage, catalog.key(body.key_ref or DEFAULT, InvalidRequest).id)
-    if exported not in ("internal", "exported"):
-        raise InvalidRequest('the "exported" path parameter must be "internal", "exported" or "existing"')
-    if body.key_ref not in ("", DEFAULT):
-        ctx.warn('key_ref has no effect unless the path ends in "existing"')
-    check_name(catalog.keys, "key", body.key_name)
-    return await ctx.in_thread(key_kind(body.key_type, body.key_bits).generate)
-
-
-async def _draft_root(ctx: Context, issuer_id: str, exported: str, body: GenerateRoot) -> Draft:
+async def _draft_root(ctx: MountContext, issuer_id: str, exported: str, body: GenerateRoot) -> Draft:
     subject, listed = body.identity(ctx)
     _check_subject(subject)
     listed += body.ca_extensions(ctx, body.max_path_length)
@@ -226,7 +211,7 @@ async def _draft_root(ctx: Context, issuer_id: str, exported: str, body: Generat
     except InvalidRequest as error:
         ctx.warn(f"the root contains no URLs: {error}")
     period = validity(ctx, body.as_role(), body, None)
-    key = await _key_for(ctx, exported, body)
+    key = await requested_key(ctx, exported, body)
     listed.append(extension(x509.AuthorityKeyIdentifier.from_issuer_public_key(key.public_key())))
     scheme = scheme_for(kind_of(key.public_key()), body.signature_bits, body.use_pss)
     return Draft(serial_for(ctx, period[1]), subject, period, listed, subject, key, scheme)

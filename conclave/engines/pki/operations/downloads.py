@@ -35,6 +35,7 @@ from conclave.sdk import (
     operation,
     or_not_found,
 )
+from conclave.sdk.formats import NANOSECONDS
 from conclave.sdk.x509 import Certificate
 
 REBUILD_SECONDS_MAX: Final = 5
@@ -190,14 +191,12 @@ def _crl_file(ctx: MountContext, issuer_ref: str, kind: str) -> Response | Later
     if issuer is None:
         return _file(b"", _CRL_TYPES[form])
     exact = _TRIMMED if form == "pem" and not issuer_ref else form
-    return _with_crl(
-        ctx, CrlStore(ctx.storage, issuer.authority), kind, exact, lambda crl: _file(crl, _CRL_TYPES[form])
-    )
+    return _with_crl(ctx, issuer, kind, exact, lambda crl: _file(crl, _CRL_TYPES[form]))
 
 
 def _crl_json(ctx: MountContext, issuer_ref: str, kind: str) -> Response | Later:
-    store = CrlStore(ctx.storage, catalog_of(ctx.storage).issuer(issuer_ref or DEFAULT).authority)
-    crl = store.published(kind)
+    issuer = catalog_of(ctx.storage).issuer(issuer_ref or DEFAULT)
+    crl = CrlStore(ctx.storage, issuer.authority).published(kind)
     if crl is not None and crl.entry_bytes > JSON_CRL_BYTES_MAX:
         raise InvalidRequest(
             "this CRL is too large for JSON; download it from issuer/NAME/crl/der or issuer/NAME/crl/pem"
@@ -207,26 +206,31 @@ def _crl_json(ctx: MountContext, issuer_ref: str, kind: str) -> Response | Later
         text = pem.decode()
         return Response({"crl": text} if issuer_ref else {"certificate": text.rstrip(), **revocation_times(0)})
 
-    return _with_crl(ctx, store, kind, "pem", show)
+    return _with_crl(ctx, issuer, kind, "pem", show)
 
 
 def _with_crl(
-    ctx: MountContext, store: CrlStore, kind: str, form: str, show: Callable[[bytes], Response]
+    ctx: MountContext, issuer: Issuer, kind: str, form: str, show: Callable[[bytes], Response]
 ) -> Response | Later:
-    def is_set_back() -> bool:
+    store = CrlStore(ctx.storage, issuer.authority)
+
+    def is_imminent() -> bool:
+        """Whether a task is about to build the first CRL of a new issuer, or the first one after a restore."""
         crl = store.published(kind)
-        return crl is not None and crl.number < lowest_number(ctx)
+        if crl is None:
+            age_seconds = ctx.wall_ns // NANOSECONDS - catalog_of(ctx.storage).modified
+            return issuer.can(CRL_SIGNING) and age_seconds <= REBUILD_SECONDS_MAX
+        is_restored = ctx.now_ns - ctx.restored_ns < RECENT_RESTORE_NS and ctx.supports(Feature.TIME_RESET)
+        return is_restored and crl.number < lowest_number(ctx)
 
     async def after_rebuild() -> Response:
         for _ in range(int(REBUILD_SECONDS_MAX / _POLL_SECONDS)):
-            if is_set_back():
+            if is_imminent():
                 await asyncio.sleep(_POLL_SECONDS)
         result = _published(ctx, store, kind, form, show)
         return result if isinstance(result, Response) else await result
 
-    if ctx.now_ns - ctx.restored_ns < RECENT_RESTORE_NS and ctx.supports(Feature.TIME_RESET) and is_set_back():
-        return after_rebuild()  # by the clock task
-    return _published(ctx, store, kind, form, show)
+    return after_rebuild() if is_imminent() else _published(ctx, store, kind, form, show)
 
 
 def _published(
@@ -234,7 +238,9 @@ def _published(
 ) -> Response | Later:
     crl = store.published(kind)
     if crl is None:
-        raise InvalidRequest("unable to find CRL for issuer: it lacks its key or the usage crl-signing, or is very new")
+        raise InvalidRequest(
+            "unable to find CRL for issuer: it lacks its key or the usage crl-signing, or has not signed one yet"
+        )
     if unmodified := _unmodified(ctx, crl.this_update):
         return unmodified
     if form not in crl.assembled:

@@ -12,14 +12,15 @@ from conclave.engines.pki.encoding.algorithms import supported
 from conclave.engines.pki.encoding.extensions import Extension, extension
 from conclave.engines.pki.encoding.fields import String
 from conclave.engines.pki.encoding.formats import first_object, parse_oid, parse_time, serial_number
+from conclave.engines.pki.encoding.signing import signature
 from conclave.engines.pki.operations.downloads import crl_pem
-from conclave.engines.pki.store.catalog import CRL_SIGNING, Issuer, catalog_of, private_key_of
+from conclave.engines.pki.store.catalog import CRL_SIGNING, Issuer, catalog_of, signing_key_of
 from conclave.engines.pki.store.crl import crl_extensions
 from conclave.sdk import (
     MULTILINE,
-    Context,
     Engine,
     InvalidRequest,
+    MountContext,
     Response,
     cooperatively,
     normalized,
@@ -79,7 +80,7 @@ class ExternalCrlOperations(Engine):
     """The operations that sign a client's CRL."""
 
     @operation("issuer/{issuer_ref}/resign-crls", update=ResignCrls)
-    async def resign_crls(self, ctx: Context, issuer_ref: str, body: ResignCrls) -> Response:
+    async def resign_crls(self, ctx: MountContext, issuer_ref: str, body: ResignCrls) -> Response:
         """Merge CRLs of one issuer, such as those of several clusters; the earliest revocation of a certificate counts."""
         issuer = catalog_of(ctx.storage).signer(issuer_ref, CRL_SIGNING, InvalidRequest)
         if not body.crls:
@@ -91,7 +92,7 @@ class ExternalCrlOperations(Engine):
         return await _signed(ctx, issuer, body, [entry for _, entry in earliest.values()], [])
 
     @operation("issuer/{issuer_ref}/sign-revocation-list", update=SignRevocationList)
-    async def sign_revocation_list(self, ctx: Context, issuer_ref: str, body: SignRevocationList) -> Response:
+    async def sign_revocation_list(self, ctx: MountContext, issuer_ref: str, body: SignRevocationList) -> Response:
         """Sign a CRL with the given entries and extensions."""
         issuer = catalog_of(ctx.storage).signer(issuer_ref, CRL_SIGNING, InvalidRequest)
         entries = {serial: entry async for serial, entry in cooperatively(map(_entry, body.revoked_certs), _AT_ONCE)}
@@ -101,23 +102,22 @@ class ExternalCrlOperations(Engine):
 
 
 async def _signed(
-    ctx: Context, issuer: Issuer, body: CrlFields, entries: list[bytes], more: Sequence[dict[str, Any]]
+    ctx: MountContext, issuer: Issuer, body: CrlFields, entries: list[bytes], more: Sequence[dict[str, Any]]
 ) -> Response:
     form, now = body.format.lower(), ctx.wall_ns // NANOSECONDS
     if form not in ("pem", "der"):
         raise InvalidRequest('format must be "pem" or "der"')
     listed = _extensions(more, crl_extensions(issuer, body.crl_number, body.delta_crl_base_number))
-    key = private_key_of(ctx.storage, catalog_of(ctx.storage).signer(issuer.id, CRL_SIGNING).key_id)
+    key = signing_key_of(ctx.storage, catalog_of(ctx.storage).signer(issuer.id, CRL_SIGNING).key_id)
+    name, scheme, validity = issuer.certificate.subject_der, issuer.revocation_scheme, (now, now + body.next_update)
+    unsigned = await ctx.in_thread(lambda: der.unsigned_crl(name, scheme, validity, entries, listed))
+    before, after = unsigned.frame(await signature(ctx, key, scheme, unsigned.content))
 
-    def sign() -> bytes:
-        validity = now, now + body.next_update
-        before, after = der.crl_frame(
-            issuer.certificate.subject_der, key, issuer.revocation_scheme, validity, entries, listed
-        )
+    def write() -> bytes:
         crl = b"".join([before, *entries, after])
         return b64encode(crl) if form == "der" else b"".join(crl_pem(crl))
 
-    return Response({"crl": (await ctx.in_thread(sign)).decode()})
+    return Response({"crl": (await ctx.in_thread(write)).decode()})
 
 
 def _entries_of(text: str, issuer: Issuer) -> Iterator[tuple[int, tuple[int, bytes]]]:

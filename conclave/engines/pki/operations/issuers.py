@@ -8,7 +8,7 @@ from msgspec import structs
 from conclave.engines.pki.encoding.algorithms import SCHEMES
 from conclave.engines.pki.encoding.fields import merged
 from conclave.engines.pki.encoding.formats import serial_text
-from conclave.engines.pki.operations.revocation import earlier_revocation, record_revocation, revocation_times
+from conclave.engines.pki.operations.revocation import OVERDUE, earlier_revocation, record_revocation, revocation_times
 from conclave.engines.pki.store import crl
 from conclave.engines.pki.store.catalog import (
     CRL_SIGNING,
@@ -56,6 +56,8 @@ class IssuerOperations(Engine):
             "manual_chain": issuer.settings.manual_chain or None,
             "revoked": bool(issuer.revoked_ns),
         }
+        if catalog.external_ref(issuer):
+            data["crl_overdue"] = crl.is_overdue(ctx, issuer.authority)
         return Response(data | revocation_times(issuer.revoked_ns) if issuer.revoked_ns else data)
 
     @operation("issuer/{issuer_ref}", update=IssuerSettings)
@@ -113,6 +115,8 @@ class IssuerOperations(Engine):
                 crl.refresh(ctx, [issuer.parent])
         if catalog.representative(issuer.parent, CRL_SIGNING) is None:
             ctx.warn("this mount does not sign the CRL of the issuer's parent; revoke the issuer there as well")
+        elif crl.external_ref(ctx, issuer.parent) and crl.is_overdue(ctx, issuer.parent):
+            ctx.warn(OVERDUE)
         if issuer.id == catalog.default_issuer:
             ctx.warn("the default issuer is revoked; choose another one with config/issuers")
         return self.read_issuer(ctx, issuer.id)
@@ -172,7 +176,7 @@ def _manual_chain(catalog: Catalog, issuer: Issuer, references: Sequence[str]) -
 
 
 def _algorithm(issuer: Issuer, name: str) -> str:
-    fitting = {each.lower(): each for each, scheme in SCHEMES.items() if scheme.key_type == issuer.kind.type}
+    fitting = {each.lower(): each for each, scheme in SCHEMES.items() if scheme.fits(issuer.kind)}
     if name and name.lower() not in fitting:
         raise InvalidRequest(
             f"revocation_signature_algorithm must be one of {', '.join(fitting.values())} for this key"

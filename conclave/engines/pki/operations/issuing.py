@@ -1,6 +1,7 @@
 """The operations `issue`, `sign` and `sign-verbatim`.
 
 With P-256 and Ed25519 keys, a request is one atomic step. Larger keys are generated and used in a thread.
+Only the leader signs with an external key.
 """
 
 from collections.abc import Callable, Coroutine
@@ -9,7 +10,7 @@ from typing import Annotated, Any, Final, TypeAlias
 from msgspec import Meta, Struct, field, structs
 
 from conclave.engines.pki.encoding import fields
-from conclave.engines.pki.encoding.algorithms import KeyKind, key_kind
+from conclave.engines.pki.encoding.algorithms import KEY_TYPES, KeyKind, PublicKey, key_kind
 from conclave.engines.pki.encoding.extensions import LEAF_USAGES, usage_warnings
 from conclave.engines.pki.encoding.formats import SigningRequest, parse_csr
 from conclave.engines.pki.encoding.new_keys import KeySpec, NewKey, new_keys
@@ -54,7 +55,7 @@ class LeafFields(fields.CertificateFields):
 @common("common_name", "alt_names", "ip_sans", "ttl")
 class Issue(LeafFields):
     key_type: Annotated[
-        str, Meta(description="`rsa`, `ec` or `ed25519`, if the role's type is `any`."), one_of("rsa", "ec", "ed25519")
+        str, Meta(description="`rsa`, `ec`, `ed25519` or `mldsa`, if the role's type is `any`."), one_of(*KEY_TYPES)
     ] = ""
     key_bits: fields.KeyBits = 0
 
@@ -99,6 +100,8 @@ class IssuingOperations(Engine):
         kind = _kind_to_generate(ctx, rules, body)
         draft, issuance = draft_leaf(ctx, issuer, rules, body), _Issuance(issuer, rules, body)
         wanted = KeySpec(kind, body.format, body.private_key_format)
+        if catalog.external_ref(issuer):
+            return issuance.with_new_key(ctx, draft, wanted)
         if kind.is_quick and issuer.kind.is_quick:
             return issuance.respond(ctx, catalog, *_certified(draft, issuer.spare_keys.take(wanted, ctx.now_ns)))
         return ctx.in_thread(lambda: issuance.last_step(*_certified(draft, *new_keys(wanted, 1))))
@@ -149,11 +152,13 @@ def _verbatim_role(base: Role, body: SignVerbatim) -> Role:
     )
 
 
-def _issuer_for(ctx: Context, catalog: Catalog, reference: str, body: LeafFields) -> Issuer:
+def _issuer_for(ctx: MountContext, catalog: Catalog, reference: str, body: LeafFields) -> Issuer:
     """Return the issuer of the path or the role. The body cannot name another, because policies grant paths."""
     if body.cert_metadata:
         raise InvalidRequest("certificate metadata is not supported; omit cert_metadata")
     issuer = catalog.signer(reference)
+    if external_ref := catalog.external_ref(issuer):
+        ctx.external_key(external_ref)  # A worker or standby stops here, before any costly work.
     if body.issuer_ref and catalog.find_issuer(body.issuer_ref) is not issuer:
         ctx.warn("issuer_ref has no effect: the path or the role names the issuer")
     return issuer
@@ -181,13 +186,13 @@ def _sign(
     issuer = _issuer_for(ctx, catalog, issuer_ref or role.issuer_ref, body)
     csr = parse_csr(body.csr)
     draft, issuance = build_draft(ctx, issuer, role, body, csr), _Issuance(issuer, role, body)
-    if issuer.kind.is_quick:
-        return issuance.respond(ctx, catalog, draft.sign(csr.key))
-    return ctx.in_thread(lambda: issuance.last_step(draft.sign(csr.key)))
+    if issuer.kind.is_quick and not catalog.external_ref(issuer):
+        return issuance.respond(ctx, catalog, draft.sign_at_once(csr.key))
+    return issuance.with_key(ctx, draft, csr.key)
 
 
 def _certified(draft: Draft, key: NewKey) -> tuple[Issued, NewKey]:
-    return draft.sign(key.public, key.identifier), key
+    return draft.sign_at_once(key.public, key.identifier), key
 
 
 class _Issuance(Struct, frozen=True):
@@ -213,6 +218,18 @@ class _Issuance(Struct, frozen=True):
         lease = ctx.lease(LeasedCertificate(data["serial_number"]), ttl_seconds=seconds, is_renewable=False)
         return Response(data, lease=lease)
 
+    async def with_key(self, ctx: MountContext, draft: Draft, key: PublicKey) -> Step:
+        """Wait for the certificate of the client's key."""
+        return self.last_step(await draft.sign(ctx, key))
+
+    async def with_new_key(self, ctx: MountContext, draft: Draft, wanted: KeySpec) -> Step:
+        """Generate a key, and wait for its certificate."""
+        if wanted.kind.is_quick:
+            key = self.issuer.spare_keys.take(wanted, ctx.now_ns)
+        else:
+            (key,) = await ctx.in_thread(lambda: new_keys(wanted, 1))
+        return self.last_step(await draft.sign(ctx, key.public, key.identifier), key)
+
     def last_step(self, certificate: Issued, key: NewKey | None = None) -> Step:
-        """Return `respond` as the step after a thread. The catalog may have changed in the meantime."""
+        """Return `respond` as the step after the signature. The catalog may have changed in the meantime."""
         return lambda ctx: self.respond(ctx, catalog_of(ctx.storage), certificate, key)

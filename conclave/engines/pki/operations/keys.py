@@ -6,11 +6,23 @@ from cryptography import x509
 from msgspec import Meta, Struct
 
 from conclave.engines.pki.encoding import fields
-from conclave.engines.pki.encoding.algorithms import PrivateKey, key_kind
+from conclave.engines.pki.encoding.algorithms import key_kind, kind_of, supported
 from conclave.engines.pki.encoding.formats import written_key
+from conclave.engines.pki.encoding.signing import LinkedKey, SigningKey
+from conclave.engines.pki.issuance.authority_fields import GenerateCsr, GenerateRoot
+from conclave.engines.pki.issuance.roles import Role
+from conclave.engines.pki.issuance.rules import check_key
 from conclave.engines.pki.operations.imports import read_bundle
 from conclave.engines.pki.store import crl
-from conclave.engines.pki.store.catalog import Key, catalog_of, check_name, editable_catalog, private_key_of
+from conclave.engines.pki.store.catalog import (
+    DEFAULT,
+    Catalog,
+    Key,
+    catalog_of,
+    check_name,
+    editable_catalog,
+    signing_key_of,
+)
 from conclave.sdk import (
     MULTILINE,
     Context,
@@ -25,6 +37,7 @@ from conclave.sdk import (
     operation,
 )
 from conclave.sdk.fields.managed_keys import ManagedKey, reject_managed_key
+from conclave.sdk.formats import clean_value
 
 
 class NameKey(Struct):
@@ -38,7 +51,7 @@ class GenerateKey(NameKey):
     key_bits: fields.KeyBits = 0
     managed_key_name: ManagedKey = ""
     managed_key_id: ManagedKey = ""
-    external_key_ref: ManagedKey = ""
+    external_key_ref: fields.ExternalKeyRef = ""
 
 
 class ImportKey(NameKey):
@@ -59,15 +72,14 @@ class KeyOperations(Engine):
 
     @operation("keys/generate/{exported}", update=GenerateKey)
     @hints(title="Generate a key")
-    async def generate_key(self, ctx: Context, exported: str, body: GenerateKey) -> Step:
-        """Create a key, `internal` or `exported`."""
-        reject_managed_key(body.managed_key_name, body.managed_key_id, body.external_key_ref)
-        if exported not in ("internal", "exported"):
-            raise InvalidRequest('the "exported" path parameter must be "internal" or "exported"')
-        check_name(catalog_of(ctx.storage).keys, "key", body.key_name)
-        private = await ctx.in_thread(key_kind(body.key_type, body.key_bits).generate)
-        secret = {"private_key": written_key(private)} if exported == "exported" else {}
-        return lambda step: Response(_add(step, private, body.key_name) | secret)
+    async def generate_key(self, ctx: MountContext, exported: str, body: GenerateKey) -> Step:
+        """Create a key, `internal` or `exported`; `kms` links an external key."""
+        key = await requested_key(ctx, exported, body)
+        if isinstance(key, LinkedKey):
+            more = {"key_type": kind_of(key.public).type}  # as in OpenBao, only here
+        else:
+            more = {"private_key": written_key(key)} if exported == "exported" else {}
+        return lambda step: Response(_add(step, key, body.key_name) | more)
 
     @operation("keys/import", update=ImportKey)
     @hints(title="Import a key")
@@ -82,7 +94,7 @@ class KeyOperations(Engine):
     def read_key(self, ctx: Context, key_ref: str) -> Response:
         """Return the name, type and identifier of a key."""
         key = catalog_of(ctx.storage).key(key_ref)
-        identifier = x509.SubjectKeyIdentifier.from_public_key(private_key_of(ctx.storage, key.id).public_key())
+        identifier = x509.SubjectKeyIdentifier.from_public_key(signing_key_of(ctx.storage, key.id).public_key())
         return Response(_shown(key) | {"subject_key_id": identifier.digest.hex(":")})
 
     @operation("key/{key_ref}", update=NameKey)
@@ -113,9 +125,48 @@ class KeyOperations(Engine):
         return Response()
 
 
-def _add(ctx: MountContext, private: PrivateKey, name: str) -> dict[str, str]:
+async def requested_key(ctx: MountContext, exported: str, body: GenerateKey | GenerateRoot | GenerateCsr) -> SigningKey:
+    """Return the key for a `generate` path that ends in `exported`. It is not stored yet."""
+    reject_managed_key(body.managed_key_name, body.managed_key_id)
+    catalog, sent, reference = (
+        catalog_of(ctx.storage),
+        ctx.request.parameters().keys(),
+        clean_value(body.external_key_ref),
+    )
+    if bool(reference) != (exported == "kms"):
+        verb = "cannot" if reference else "must"
+        raise InvalidRequest(f'{verb} specify "external_key_ref" on "{exported}"-typed generation requests')
+    if not isinstance(body, GenerateKey):
+        body.check_formats()
+        if exported == "existing":
+            if sent & {"key_type", "key_bits", "key_name"}:
+                ctx.warn("key_type, key_bits and key_name have no effect on an existing key")
+            return signing_key_of(ctx.storage, catalog.key(body.key_ref or DEFAULT, InvalidRequest).id)
+        if body.key_ref not in ("", DEFAULT):
+            ctx.warn('key_ref has no effect unless the path ends in "existing"')
+    if exported not in ("internal", "exported", "kms"):
+        others = '"exported"' if isinstance(body, GenerateKey) else '"exported", "existing"'
+        raise InvalidRequest(f'the "exported" path parameter must be "internal", {others} or "kms"')
+    check_name(catalog.keys, "key", body.key_name)
+    if not reference:
+        return await ctx.in_thread(key_kind(body.key_type, body.key_bits).generate)
+    if sent & {"key_type", "key_bits"}:
+        ctx.warn("key_type and key_bits have no effect on an external key")
+    public = supported(await ctx.external_key(reference).public_key())
+    check_key(Role(key_type="any"), kind_of(public))
+    return LinkedKey(reference, public)
+
+
+def add_key(ctx: MountContext, catalog: Catalog, key: SigningKey, name: str) -> tuple[Key, bool]:
+    """Like `Catalog.add_key`; an external key must still exist, with its grant."""
+    if isinstance(key, LinkedKey):
+        ctx.external_key(key.reference)
+    return catalog.add_key(ctx, key, name)
+
+
+def _add(ctx: MountContext, private: SigningKey, name: str) -> dict[str, str]:
     catalog = editable_catalog(ctx.storage)
-    key, is_new = catalog.add_key(ctx, private, name)
+    key, is_new = add_key(ctx, catalog, private, name)
     if is_new:
         catalog.save(ctx)
         crl.refresh(ctx, [issuer.authority for issuer in catalog.issuers.values() if issuer.key_id == key.id])
@@ -125,4 +176,5 @@ def _add(ctx: MountContext, private: PrivateKey, name: str) -> dict[str, str]:
 
 
 def _shown(key: Key) -> dict[str, str]:
-    return {"key_id": key.id, "key_name": key.name, "key_type": key.type}
+    shown = {"key_id": key.id, "key_name": key.name, "key_type": key.type}
+    return shown | {"key_type": "external-key", "external_key_ref": key.external_ref} if key.external_ref else shown

@@ -1,10 +1,12 @@
 """The OCSP responder (RFC 6960), for one certificate per request (RFC 5019). Any node responds, without a token.
 
 The issuer itself signs the response. A serial number without a revocation is `good`, because certificates need not be stored.
+For an external key, the leader responds, from its cache if it can.
 """
 
 import hashlib
 from base64 import b64decode
+from contextlib import suppress
 from typing import Annotated, Final
 
 from cryptography import x509
@@ -12,11 +14,15 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from cryptography.x509 import ocsp
 from msgspec import Meta, Struct
 
-from conclave.engines.pki.encoding.formats import moment
+from conclave.engines.pki.encoding import der
+from conclave.engines.pki.encoding.algorithms import Scheme
+from conclave.engines.pki.encoding.extensions import Extension, extension
 from conclave.engines.pki.encoding.settings import crl_settings_of
-from conclave.engines.pki.store.catalog import DEFAULT, OCSP_SIGNING, Issuer, catalog_of, private_key_of
-from conclave.engines.pki.store.inventory import REVOCATIONS
-from conclave.sdk import Context, Engine, Later, Response, operation
+from conclave.engines.pki.encoding.signing import LinkedKey, signature
+from conclave.engines.pki.store.catalog import DEFAULT, OCSP_SIGNING, Issuer, catalog_of, signing_key_of
+from conclave.engines.pki.store.inventory import CERTIFICATES, REVOCATIONS
+from conclave.engines.pki.store.ocsp_cache import Answer, OcspCache
+from conclave.sdk import Context, Engine, HolderFailed, InvalidRequest, Later, MountContext, Response, operation
 from conclave.sdk.formats import NANOSECONDS, parse_seconds
 from conclave.sdk.x509 import LIBRARY_ERRORS
 
@@ -24,6 +30,8 @@ REQUEST_CHARACTERS_MAX: Final = 2732
 """2 KiB in Base64; a usual request has about 100 bytes."""
 NONCE_BYTES_MAX: Final = 128
 """A longer nonce is not repeated in the response; clients send 16 to 32 bytes."""
+FRESH_SECONDS_MAX: Final = 3600
+"""After this time, or half of its lifetime, a cached response is served only if no new one can be signed."""
 
 
 class OcspRequest(Struct):
@@ -34,12 +42,12 @@ class OcspRequest(Struct):
 
 class OcspOperations(Engine):
     @operation("ocsp", update=OcspRequest, writes=False, authenticated=False)
-    def post_ocsp(self, ctx: Context, body: OcspRequest) -> Response | Later:
+    def post_ocsp(self, ctx: MountContext, body: OcspRequest) -> Response | Later:
         """Respond to the OCSP request in the body."""
         return self.get_ocsp(ctx, body.request)
 
     @operation("ocsp/{request...}", read=True, authenticated=False)
-    def get_ocsp(self, ctx: Context, request: str) -> Response | Later:
+    def get_ocsp(self, ctx: MountContext, request: str) -> Response | Later:
         """Respond to the OCSP request in the path, which is in Base64."""
         if crl_settings_of(ctx.storage).ocsp_disable:
             return _rejection(ocsp.OCSPResponseStatus.UNAUTHORIZED, 401)
@@ -49,15 +57,54 @@ class OcspOperations(Engine):
             signer = _signer(ctx, authority)
             if signer is None:
                 return _rejection(ocsp.OCSPResponseStatus.UNAUTHORIZED, 401)
-            builder = _status(ctx, requested, authority).responder_id(_naming(signer), signer.certificate.view)
+            draft = _draft(ctx, requested, authority, signer)
         except (NotImplementedError, *LIBRARY_ERRORS):  # the first: several certificates in one request
             return _rejection(ocsp.OCSPResponseStatus.MALFORMED_REQUEST, 400)
-        key = private_key_of(ctx.storage, signer.key_id)
+        key = signing_key_of(ctx.storage, signer.key_id)
+        if isinstance(key, LinkedKey):
+            with suppress(InvalidRequest):  # Without a grant, cached responses are still valid.
+                ctx.external_key(key.reference)  # A worker or standby stops here.
+            serial = requested.serial_number
+            record = REVOCATIONS.get(ctx.storage, serial) or CERTIFICATES.get(ctx.storage, serial)
+            return _sparingly(ctx, key, draft, is_known=record is not None and record.authority == authority)
 
         def sign() -> Response:
-            return _response(builder.sign(key, signer.revocation_scheme.hash), 200)
+            content, scheme = draft.content(has_nonce=True), draft.scheme
+            return _response(der.ocsp_response(content, scheme, scheme.sign(key, content)))
 
         return sign() if signer.kind.is_quick else ctx.in_thread(sign)
+
+
+class _Draft(Struct, frozen=True):
+    signer: Issuer
+    answer: Answer
+    now: int
+    nonces: list[Extension]  # at most one
+
+    @property
+    def scheme(self) -> Scheme:
+        return self.signer.revocation_scheme._replace(is_pss=False)  # Go's clients do not read PSS here.
+
+    def content(self, *, has_nonce: bool) -> bytes:
+        answer, listed = self.answer, self.nonces if has_nonce else []
+        return der.ocsp_content(self.signer.certificate, answer.status, self.now, answer.lifetime_seconds, listed)
+
+
+async def _sparingly(ctx: MountContext, key: LinkedKey, draft: _Draft, *, is_known: bool) -> Response:
+    """Respond within the budget of an external key. Beyond it, a nonce is ignored (RFC 5019, section 2.2.1)."""
+    cache, answer, now = OcspCache.of(ctx, key.reference), draft.answer, draft.now
+    has_nonce = bool(draft.nonces) and cache.spend(ctx.now_ns, is_known=False)
+    if not has_nonce and (fresh := cache.get(answer, now, min(FRESH_SECONDS_MAX, answer.lifetime_seconds // 2))):
+        return _response(fresh)
+    if has_nonce or cache.spend(ctx.now_ns, is_known=is_known):
+        with suppress(HolderFailed, InvalidRequest):
+            content = draft.content(has_nonce=has_nonce)
+            signed = der.ocsp_response(content, draft.scheme, await signature(ctx, key, draft.scheme, content))
+            if not has_nonce:
+                cache.put(answer, now, signed)
+            return _response(signed)
+    valid = cache.get(answer, now, answer.lifetime_seconds - 1)
+    return _response(valid) if valid else _rejection(ocsp.OCSPResponseStatus.TRY_LATER, 200)
 
 
 def _parse(text: str) -> ocsp.OCSPRequest:
@@ -91,39 +138,24 @@ def _signer(ctx: Context, authority: str) -> Issuer | None:
     return default if default is not None and default.can(OCSP_SIGNING) else None
 
 
-def _naming(signer: Issuer) -> ocsp.OCSPResponderEncoding:
-    """Name the responder by its key if the library could not write the exact bytes of its name."""
-    return ocsp.OCSPResponderEncoding.NAME if signer.certificate.is_strict else ocsp.OCSPResponderEncoding.HASH
-
-
-def _status(ctx: Context, requested: ocsp.OCSPRequest, authority: str) -> ocsp.OCSPResponseBuilder:
+def _draft(ctx: Context, requested: ocsp.OCSPRequest, authority: str, signer: Issuer) -> _Draft:
     if not 0 <= requested.serial_number < 2**256:
         raise ValueError("the serial number is out of range")
     now, lifetime = ctx.wall_ns // NANOSECONDS, parse_seconds(crl_settings_of(ctx.storage).ocsp_expiry)
-    status, revoked_at = ocsp.OCSPCertStatus.GOOD if authority else ocsp.OCSPCertStatus.UNKNOWN, None
     revocation = REVOCATIONS.get(ctx.storage, requested.serial_number)
-    if revocation is not None and revocation.authority == authority:
-        status, revoked_at = ocsp.OCSPCertStatus.REVOKED, moment(revocation.revoked_ns // NANOSECONDS)
-    builder = ocsp.OCSPResponseBuilder().add_response_by_hash(
-        requested.issuer_name_hash,
-        requested.issuer_key_hash,
-        requested.serial_number,
-        requested.hash_algorithm,
-        status,
-        this_update=moment(now),
-        next_update=moment(now + lifetime) if lifetime else None,
-        revocation_time=revoked_at,
-        revocation_reason=None,
-    )
-    for each in requested.extensions:
-        if isinstance(each.value, x509.OCSPNonce) and len(each.value.nonce) <= NONCE_BYTES_MAX:
-            builder = builder.add_extension(each.value, critical=False)
-    return builder
+    revoked_at = revocation.revoked_ns // NANOSECONDS if revocation and revocation.authority == authority else None
+    status = der.ocsp_status(requested, revoked_at, has_issuer=bool(authority))
+    nonces = [
+        extension(each.value)
+        for each in requested.extensions
+        if isinstance(each.value, x509.OCSPNonce) and len(each.value.nonce) <= NONCE_BYTES_MAX
+    ]
+    return _Draft(signer, Answer(signer.id, status, lifetime), now, nonces)
 
 
 def _rejection(reason: ocsp.OCSPResponseStatus, status: int) -> Response:
-    return _response(ocsp.OCSPResponseBuilder.build_unsuccessful(reason), status)
+    return _response(ocsp.OCSPResponseBuilder.build_unsuccessful(reason).public_bytes(Encoding.DER), status)
 
 
-def _response(response: ocsp.OCSPResponse, status: int) -> Response:
-    return Response(raw=response.public_bytes(Encoding.DER), content_type="application/ocsp-response", status=status)
+def _response(content: bytes, status: int = 200) -> Response:
+    return Response(raw=content, content_type="application/ocsp-response", status=status)

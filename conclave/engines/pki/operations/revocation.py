@@ -1,6 +1,6 @@
 """Revocation of certificates: by serial number, by certificate, by proof of the private key, and with their lease."""
 
-from typing import Annotated, Any
+from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct
 from typing_extensions import override
@@ -33,7 +33,9 @@ from conclave.sdk import (
     Engine,
     Feature,
     HeldLease,
+    HolderFailed,
     InvalidRequest,
+    Later,
     MountContext,
     Response,
     confidential,
@@ -41,8 +43,11 @@ from conclave.sdk import (
     normalized,
     operation,
 )
+from conclave.sdk.errors import RequestError
 from conclave.sdk.formats import NANOSECONDS, rfc3339
 from conclave.sdk.x509 import Certificate
+
+OVERDUE: Final = "the new CRL is waiting for the issuer's external key; if this lasts, check the key's holder and grant"
 
 
 class LeasedCertificate(Struct, frozen=True, array_like=True):
@@ -71,19 +76,19 @@ class RevocationOperations(Engine):
 
     @operation("revoke", update=Revoke)
     @hints(title="Revoke a certificate", destroys="A revoked certificate cannot become valid again.")
-    def revoke_certificate(self, ctx: MountContext, body: Revoke) -> Response:
+    def revoke_certificate(self, ctx: MountContext, body: Revoke) -> Response | Later:
         """Revoke a certificate."""
-        return _respond(revoke(ctx, _named(ctx, body)))
+        return _revoke_and_publish(ctx, _named(ctx, body))
 
     @operation("revoke-with-key", update=RevokeWithKey)
     @hints(destroys="A revoked certificate cannot become valid again.")
-    def revoke_with_key(self, ctx: MountContext, body: RevokeWithKey) -> Response:
+    def revoke_with_key(self, ctx: MountContext, body: RevokeWithKey) -> Response | Later:
         """Revoke a certificate whose private key the client has."""
         certificate = _named(ctx, body)
         key = load_private_key(first_object(body.private_key, "private_key", "PRIVATE KEY"))
         if key.public_key() != certificate.public_key():
             raise InvalidRequest("provided private key does not match certificate's public key")
-        return _respond(revoke(ctx, certificate))
+        return _revoke_and_publish(ctx, certificate)
 
     @operation("crl/rotate", read=True, writes=True)
     @hints(title="Rebuild the CRLs", destroys="")
@@ -103,6 +108,31 @@ class RevocationOperations(Engine):
         stored = find_certificate(ctx.storage, lease.read(LeasedCertificate).serial)
         if stored is not None and stored.expires_at * NANOSECONDS > ctx.cautious_wall_ns:
             revoke(ctx, stored.certificate)
+
+
+def _revoke_and_publish(ctx: MountContext, certificate: Certificate) -> Response | Later:
+    """Revoke a certificate. With an external key, commit that first, and then wait for the CRL."""
+    catalog = catalog_of(ctx.storage)
+    external = (each for each in catalog.issuers.values() if catalog.external_ref(each))
+    authority = next((each.authority for each in external if each.has_signed(certificate)), "")
+    if not authority:
+        return _respond(revoke(ctx, certificate))
+
+    def store(step: MountContext) -> tuple[bool, Revocation | None, bool]:
+        return crl.is_overdue(step, authority), revoke(step, certificate), crl.is_overdue(step, authority)
+
+    async def store_and_wait() -> Response:
+        was_overdue, revocation, is_overdue = await ctx.atomically(store)
+        # During an outage, only the first revocation waits.
+        if (
+            revocation
+            and is_overdue
+            and (was_overdue or not await crl.await_entry(ctx, authority, revocation.position))
+        ):
+            ctx.warn(f"the revocation is stored, but {OVERDUE}")
+        return _respond(revocation)
+
+    return store_and_wait()
 
 
 def revoke(ctx: MountContext, certificate: Certificate) -> Revocation | None:
@@ -133,7 +163,7 @@ def revoke(ctx: MountContext, certificate: Certificate) -> Revocation | None:
     if stored is None:
         store_certificate(ctx, certificate, authority)
     revocation = record_revocation(ctx, serial, expiry_of(certificate), authority)
-    if not crl.update(ctx, authority):
+    if not crl.update(ctx, authority) and not crl.external_ref(ctx, authority):
         ctx.warn("the CRL is being rebuilt in the background; OCSP already reports the revocation")
     return revocation
 
@@ -201,6 +231,13 @@ def _respond(revocation: Revocation | None) -> Response:
 
 
 async def _rotate(ctx: MountContext, kind: str) -> Response:
-    for authority in catalog_of(ctx.storage).authorities():
-        await crl.rotate(ctx, authority, kind)
+    """Rebuild all CRLs that can be signed, those of internal keys first."""
+    failures: list[RequestError] = []
+    for authority in sorted(catalog_of(ctx.storage).authorities(), key=lambda each: crl.external_ref(ctx, each)):
+        try:
+            await crl.rotate(ctx, authority, kind)
+        except (HolderFailed, InvalidRequest) as error:
+            failures.append(error)
+    if failures:
+        raise failures[0]
     return Response({"success": True})

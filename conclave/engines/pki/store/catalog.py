@@ -1,7 +1,7 @@
 """The issuers and keys of a mount, their names, and the chains between them.
 
     catalog      all issuers, the public facts of all keys, and the defaults
-    keys/<id>    a private key
+    keys/<id>    a private key, unless the key is external
 
 Issuers with the same subject and key (reissued or cross-signed ones) form one *authority*. It has one CRL. Certificates refer
 to their authority, so their revocations survive the deletion and a later import of an issuer.
@@ -17,7 +17,13 @@ from hashlib import sha256
 from typing import Annotated, Final
 
 from cryptography import x509
-from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, load_der_private_key
+from cryptography.hazmat.primitives.serialization import (
+    Encoding,
+    NoEncryption,
+    PrivateFormat,
+    load_der_private_key,
+    load_der_public_key,
+)
 from msgspec import Meta, Struct, field
 
 from conclave.engines.pki.encoding import extensions
@@ -28,6 +34,7 @@ from conclave.engines.pki.encoding.algorithms import (
     Scheme,
     fingerprint,
     kind_of,
+    public_der,
     scheme_for,
     supported,
 )
@@ -36,7 +43,8 @@ from conclave.engines.pki.encoding.formats import expiry_of, written_der
 from conclave.engines.pki.encoding.name_constraints import Budget, Constraints, constrained_names
 from conclave.engines.pki.encoding.new_keys import SpareKeys
 from conclave.engines.pki.encoding.settings import Locations, cluster_of, urls_of
-from conclave.sdk import Context, InvalidRequest, Storage, common, normalized, one_of, refers_to
+from conclave.engines.pki.encoding.signing import LinkedKey, SigningKey
+from conclave.sdk import Context, Feature, InvalidRequest, Storage, common, normalized, one_of, refers_to
 from conclave.sdk.crypto import new_uuid
 from conclave.sdk.errors import InvalidReference
 from conclave.sdk.formats import NANOSECONDS
@@ -202,13 +210,20 @@ class Issuer(Struct, array_like=True, dict=True):
         return certificate.is_issued_by(self.certificate)
 
 
-class Key(Struct, array_like=True):
+class Key(Struct, array_like=True, dict=True):
     """The public facts of a key. New fields go last, with defaults."""
 
     id: str
     name: str
     type: str
     fingerprint: bytes
+    external_ref: str = ""
+    public_der: bytes = b""  # only of an external key
+
+    @cached_property
+    def linked(self) -> LinkedKey:
+        """The external key."""
+        return LinkedKey(self.external_ref, supported(load_der_public_key(self.public_der)))
 
 
 class _Secret(Struct, array_like=True, dict=True):
@@ -271,6 +286,10 @@ class Catalog(Struct, array_like=True):
         able = [issuer for issuer in self.issuers.values() if issuer.authority == authority and issuer.can(usage)]
         return max(able, key=lambda issuer: issuer.id == self.default_issuer, default=None)
 
+    def external_ref(self, issuer: Issuer | None) -> str:
+        """Return the reference of an issuer's key; empty unless it has an external one."""
+        return self.keys[issuer.key_id].external_ref if issuer and issuer.key_id else ""
+
     def authorities(self) -> list[str]:
         """Return the authorities of all issuers."""
         return list(dict.fromkeys(issuer.authority for issuer in self.issuers.values()))
@@ -314,18 +333,25 @@ class Catalog(Struct, array_like=True):
                 f"a root or intermediate certificate is not authorized to sign for this name: {violation}"
             )
 
-    def add_key(self, ctx: Context, private: PrivateKey, name: str = "", key_id: str = "") -> tuple[Key, bool]:
+    def add_key(self, ctx: Context, private: SigningKey, name: str = "", key_id: str = "") -> tuple[Key, bool]:
         """Store a key, unless the mount has it, and link it to its issuers; return it, and whether it is new."""
         public = private.public_key()
         key = Key(key_id or new_uuid(ctx.random), name, kind_of(public).type, fingerprint(public))
+        kind_of(public).require(ctx)
+        if isinstance(private, LinkedKey):
+            ctx.require(Feature.EXTERNAL_KEYS)
+            key.external_ref, key.public_der = private.reference, public_der(public)
         for known in self.keys.values():
             if known.fingerprint == key.fingerprint:
+                if known.external_ref != key.external_ref:
+                    raise InvalidRequest(f"key/{known.id} is the same key, kept elsewhere; use it, or delete it first")
                 return known, False
         check_name(self.keys, "key", name)
         _check_capacity(self.keys, "key")
-        ctx.storage.put(
-            f"keys/{key.id}", _Secret(private.private_bytes(Encoding.DER, PrivateFormat.PKCS8, NoEncryption()))
-        )
+        if not isinstance(private, LinkedKey):
+            ctx.storage.put(
+                f"keys/{key.id}", _Secret(private.private_bytes(Encoding.DER, PrivateFormat.PKCS8, NoEncryption()))
+            )
         self.keys[key.id] = key
         self.default_key = self.default_key or key.id
         for issuer in self.issuers.values():
@@ -382,11 +408,10 @@ def editable_catalog(storage: Storage) -> Catalog:
     return storage.get(_CATALOG, Catalog) or Catalog()
 
 
-def private_key_of(storage: Storage, key_id: str) -> PrivateKey:
+def signing_key_of(storage: Storage, key_id: str) -> SigningKey:
     """Return a key that the catalog lists."""
     secret = storage.recall(f"keys/{key_id}", _Secret)
-    assert secret is not None, "a key and its entry in the catalog change together"
-    return secret.key
+    return catalog_of(storage).keys[key_id].linked if secret is None else secret.key
 
 
 def locations_of(storage: Storage, issuer_id: str, own: IssuerSettings) -> Locations:

@@ -3,8 +3,11 @@
 A small CRL is built in the step that makes it necessary. A large one is read cooperatively and signed in a thread, by
 the task `crl/<authority>`; revocations that arrive meanwhile share the next build. Of two concurrent builds, only the
 first to finish is published, so CRL numbers never repeat. After a restore, they continue at its time in microseconds.
+
+An external key never signs in a step, so no change depends on its holder. The task is retried until the holder signs.
 """
 
+import asyncio
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from functools import partial
@@ -16,7 +19,8 @@ from cryptography import x509
 from conclave.engines.pki.encoding import der
 from conclave.engines.pki.encoding.extensions import Extension, delta_locations, extension
 from conclave.engines.pki.encoding.settings import crl_settings_of
-from conclave.engines.pki.store.catalog import CRL_SIGNING, Issuer, catalog_of, locations_of, private_key_of
+from conclave.engines.pki.encoding.signing import LinkedKey, signature
+from conclave.engines.pki.store.catalog import CRL_SIGNING, Issuer, catalog_of, locations_of, signing_key_of
 from conclave.engines.pki.store.crl_store import (
     DELTA,
     FULL,
@@ -28,7 +32,7 @@ from conclave.engines.pki.store.crl_store import (
     Published,
     Selection,
 )
-from conclave.sdk import Context, InvalidRequest, MountContext, Response, Step, cooperatively
+from conclave.sdk import Context, InvalidRequest, MountContext, Response, Step, Unavailable, cooperatively
 from conclave.sdk.formats import NANOSECONDS, parse_seconds
 
 TASK_PREFIX: Final = "crl/"
@@ -38,6 +42,9 @@ STEP_KEY_BITS_MAX: Final = 4096
 """A signature with a larger key takes too long for a step."""
 FUTURE_SECONDS_MAX: Final = 10
 """A CRL that is dated further ahead was built with a wrong clock, and clients reject it."""
+HOLDER_WAIT_SECONDS_MAX: Final = 3
+"""How long a revocation waits for its CRL from an external key."""
+_POLL_SECONDS: Final = 0.01
 
 
 class _Build:
@@ -46,7 +53,7 @@ class _Build:
     def __init__(self, ctx: MountContext, issuer: Issuer, kind: str) -> None:
         settings, now = crl_settings_of(ctx.storage), ctx.wall_ns // NANOSECONDS
         self._issuer = issuer
-        self._key = private_key_of(ctx.storage, issuer.key_id)
+        self._key = signing_key_of(ctx.storage, issuer.key_id)
         self._store = CrlStore(ctx.storage, issuer.authority)
         self._state = state = _state_of(ctx, self._store)
         self._number = max(state.crl_number + 1, lowest_number(ctx))
@@ -61,41 +68,56 @@ class _Build:
 
     def try_in_step(self, ctx: Context) -> bool:
         """Build and publish the CRL now if that is quick; return whether it was."""
-        if not self._selection.is_small or self._issuer.kind.bits > STEP_KEY_BITS_MAX:
+        return self._selection.is_small and self._issuer.kind.bits <= STEP_KEY_BITS_MAX and self.try_at_once(ctx)
+
+    def try_at_once(self, ctx: Context) -> bool:
+        """Build and publish the CRL now unless its key is external; return whether it was."""
+        if isinstance(self._key, LinkedKey):
             return False
-        self.at_once(ctx)
+        pages = list(self._store.read_counted(self._selection))
+        crls = {}
+        for kind, (crl, unsigned) in self._drafts(pages).items():
+            crl.before, crl.after = unsigned.frame(unsigned.scheme.sign(self._key, unsigned.content))
+            crls[kind] = crl
+        self._publish(crls, self._next_start(pages), ctx)
         return True
 
-    def at_once(self, ctx: Context) -> None:
-        """Build and publish the CRL now."""
-        self._sign(list(self._store.read_counted(self._selection)))(ctx)
-
-    async def cooperatively(self, ctx: Context) -> Step:
+    async def cooperatively(self, ctx: MountContext) -> Step:
         """Build the CRL while other requests go on, and return the step that publishes it."""
         pages = [page async for page in cooperatively(self._store.read_counted(self._selection), SMALL_PAGES_MAX)]
-        return await ctx.in_thread(lambda: self._sign(pages))
+        crls = {}
+        for kind, (crl, unsigned) in (await ctx.in_thread(lambda: self._drafts(pages))).items():
+            crl.before, crl.after = unsigned.frame(await signature(ctx, self._key, unsigned.scheme, unsigned.content))
+            crls[kind] = crl
+        return partial(self._publish, crls, self._next_start(pages))
 
-    def _sign(self, pages: Sequence[Entries]) -> "partial[Response]":
-        number, selection, start = self._number, self._selection, self._state.start
+    def _next_start(self, pages: Sequence[Entries]) -> int:
+        """Let later builds skip the leading pages that tidy has emptied."""
+        if self._base is not None or self._is_disabled:
+            return self._state.start
+        emptied = len(list(takewhile(lambda page: not page.number, pages)))
+        return min(self._selection.end, (self._selection.pages.start + emptied) * PAGE_ENTRIES)
+
+    def _drafts(self, pages: Sequence[Entries]) -> dict[str, tuple[Published, der.UnsignedCrl]]:
+        number, selection = self._number, self._selection
         if self._base is not None:
-            return partial(self._publish, {DELTA: self._signed(number, selection, pages, self._base.number)}, start)
-        if not self._is_disabled:  # later builds skip the leading pages that tidy has emptied
-            start = min(
-                selection.end,
-                (selection.pages.start + len(list(takewhile(lambda page: not page.number, pages)))) * PAGE_ENTRIES,
-            )
+            return {DELTA: self._draft(number, selection, pages, self._base.number)}
         nothing = Selection(selection.end, selection.end, selection.cutoff)
-        crls = {FULL: self._signed(number, selection, pages), DELTA: self._signed(number + 1, nothing, [], number)}
-        return partial(self._publish, crls, start)
+        return {FULL: self._draft(number, selection, pages), DELTA: self._draft(number + 1, nothing, [], number)}
 
-    def _signed(self, number: int, selection: Selection, pages: Sequence[Entries], base: int = -1) -> Published:
+    def _draft(
+        self, number: int, selection: Selection, pages: Sequence[Entries], base: int = -1
+    ) -> tuple[Published, der.UnsignedCrl]:
+        """Return a record that lacks its frame, and the bytes to be signed."""
         issuer, contents, count = self._issuer, [page.content for page in pages], sum(page.number for page in pages)
         listed = crl_extensions(issuer, number, base) + (self._delta_urls if base < 0 else [])
-        frame = der.crl_frame(
-            issuer.certificate.subject_der, self._key, issuer.revocation_scheme, self._validity, contents, listed
-        )
-        return Published(
-            number, self._state.revision, *self._validity, selection, *frame, sum(map(len, contents)), count
+        return (
+            Published(
+                number, self._state.revision, *self._validity, selection, b"", b"", sum(map(len, contents)), count
+            ),
+            der.unsigned_crl(
+                issuer.certificate.subject_der, issuer.revocation_scheme, self._validity, contents, listed
+            ),
         )
 
     def _publish(self, crls: dict[str, Published], start: int, ctx: Context) -> Response:
@@ -160,14 +182,17 @@ def update(ctx: MountContext, authority: str) -> bool:
 def update_at_once(ctx: MountContext, authority: str) -> None:
     """Like `update`, for a CRL of any size. Slow: only for an import, which runs in a thread."""
     if build := _due_build(ctx, authority):
-        build.at_once(ctx)
+        build.try_at_once(ctx)
     _schedule(ctx, authority)
 
 
 async def run_task(ctx: MountContext, authority: str) -> Step:
     """Build a CRL that is due; the last step publishes it, and plans the next."""
     build = _due_build(ctx, authority)
-    publish = None if build is None else await build.cooperatively(ctx)
+    try:
+        publish = None if build is None else await build.cooperatively(ctx)
+    except InvalidRequest as error:  # A grant is missing. A rejected task would pause for up to ten minutes.
+        raise Unavailable(*error.messages) from error
 
     def conclude(step: MountContext) -> Response:
         if publish is not None:
@@ -187,6 +212,28 @@ async def rotate(ctx: MountContext, authority: str, kind: str) -> None:
         crl = store.published(kind)
         if crl is not None and crl.number > first.crl_number and crl.selection.end >= first.end:
             return
+
+
+def external_ref(ctx: Context, authority: str) -> str:
+    """Return the reference of the key that signs an authority's CRLs; empty unless it is external."""
+    return catalog_of(ctx.storage).external_ref(_signer(ctx, authority))
+
+
+def is_overdue(ctx: Context, authority: str) -> bool:
+    """Tell whether a CRL is due, and not yet published."""
+    times = _due_times(ctx, authority).values()
+    return _signer(ctx, authority) is not None and any(due * NANOSECONDS <= ctx.wall_ns for due in times)
+
+
+async def await_entry(ctx: Context, authority: str, position: int) -> bool:
+    """Wait a short time for the task; return whether it has published this entry."""
+    store = CrlStore(ctx.storage, authority)
+    for _ in range(int(HOLDER_WAIT_SECONDS_MAX / _POLL_SECONDS)):
+        latest = store.published(DELTA)  # Each build publishes one.
+        if latest is not None and latest.selection.end > position:
+            return True
+        await asyncio.sleep(_POLL_SECONDS)
+    return False
 
 
 def _signer(ctx: Context, authority: str) -> Issuer | None:
@@ -224,4 +271,4 @@ def _schedule(ctx: MountContext, authority: str) -> None:
         due_ns = max(ctx.now_ns, ctx.from_wall(min(times.values()) * NANOSECONDS))
         planned_ns = ctx.planned(TASK_PREFIX + authority)
         if planned_ns is None or planned_ns > due_ns + NANOSECONDS:
-            ctx.schedule(TASK_PREFIX + authority, due_ns)
+            ctx.schedule(TASK_PREFIX + authority, due_ns, target=external_ref(ctx, authority))

@@ -19,7 +19,7 @@ from conclave.engines.pki.encoding.formats import expiry_of, serial_number, seri
 from conclave.engines.pki.encoding.serials import expiry_in, first_serial
 from conclave.sdk import PIECE_NAMES, Context, Feature, Records, Storage
 from conclave.sdk.listing import sorted_pieces
-from conclave.sdk.x509 import Certificate, Request
+from conclave.sdk.x509 import ML_DSA_OIDS, Certificate, Request
 
 _DATED_CHARACTERS: Final = len("40/6b/1f/c4/07/9a/")
 _CROWDED_NAMES: Final = 1024
@@ -186,7 +186,9 @@ def store_certificate(ctx: Context, certificate: Certificate, authority: str) ->
 
 
 def require_readable(ctx: Context, source: Certificate | Request) -> None:
-    """Before storing the content of a certificate or request, wait for members that read only strict DER."""
+    """Before storing the content of a certificate or request, wait for members that cannot read it."""
+    if isinstance(source, Certificate) and source.view.public_key_algorithm_oid in ML_DSA_OIDS.values():
+        ctx.require(Feature.ML_DSA_CERTIFICATES)
     if not source.is_strict:
         ctx.require(Feature.VAULT_FIELDS, "a certificate or request that is not strict DER")
 

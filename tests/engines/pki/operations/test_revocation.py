@@ -12,7 +12,7 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from cryptography.x509 import ocsp
 
 from conclave.api.protocol import translate
-from conclave.engines.pki.encoding.algorithms import SCHEMES
+from conclave.engines.pki.encoding.algorithms import SCHEMES, kind_of
 from conclave.engines.pki.encoding.formats import load_private_key
 from conclave.engines.pki.store import crl_store
 from conclave.sdk.engine import Operation
@@ -37,12 +37,12 @@ def test_a_revocation_is_reported_at_once_and_only_by_its_issuer(pki: Mount) -> 
     assert pki.read(f"cert/{bad['serial_number']}")["revocation_time"] == first["revocation_time"]
 
 
-@pytest.mark.parametrize("key_type", ["rsa", "ec", "ed25519"])
+@pytest.mark.parametrize("key_type", ["rsa", "ec", "ed25519", "mldsa"])
 def test_our_encoding_of_crls_is_that_of_the_library(pki: Mount, key_type: str) -> None:
     root = pki.root("signer", "exported", key_type=key_type)
     key = load_private_key(root["private_key"].encode())
     pki.write("config/crl", expiry="300000h")  # past 2050, where the encoding of times changes
-    for name, scheme in [each for each in SCHEMES.items() if each[1].key_type == key_type]:
+    for name, scheme in [each for each in SCHEMES.items() if each[1].fits(kind_of(key.public_key()))]:
         pki.patch("issuer/signer", revocation_signature_algorithm=name)
         pki.revoked("issuer/signer/issue/any")
 

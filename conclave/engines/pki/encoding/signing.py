@@ -1,0 +1,33 @@
+"""The keys of issuers, and their signatures: an internal key signs in a thread, an external key in its holder."""
+
+from typing import NamedTuple, TypeAlias
+
+from conclave.engines.pki.encoding.algorithms import PrivateKey, PublicKey, Scheme
+from conclave.sdk import MountContext
+
+
+class LinkedKey(NamedTuple):
+    """An external key, with the public key that it had when the mount linked it."""
+
+    reference: str
+    public: PublicKey
+
+    def public_key(self) -> PublicKey:
+        """Return its public key, as a private key does."""
+        return self.public
+
+
+SigningKey: TypeAlias = PrivateKey | LinkedKey
+
+
+async def signature(ctx: MountContext, key: SigningKey, scheme: Scheme, message: bytes) -> bytes:
+    """Return the signature of a message, without blocking the event loop.
+
+    Raises:
+        InvalidRequest: the mount has no grant for the external key, or that key lacks the scheme.
+        HolderFailed: its holder gave no valid signature.
+    """
+    if isinstance(key, LinkedKey):
+        salt_bytes = scheme.hash_bits // 8 if scheme.is_pss else None
+        return await ctx.external_key(key.reference).sign(message, key.public, scheme.hash, pss_salt_bytes=salt_bytes)
+    return await ctx.in_thread(lambda: scheme.sign(key, message))

@@ -1,0 +1,68 @@
+"""The leader's OCSP responses for one external key, and its budget for signing more. Anybody can send requests.
+
+A response is found by its `Answer`, which each request reads from storage. So a revocation needs no invalidation.
+"""
+
+from collections import Counter, OrderedDict
+from typing import Final, NamedTuple
+
+from msgspec import Struct
+
+from conclave.sdk import MountContext
+from conclave.sdk.formats import NANOSECONDS
+
+RESPONSES_MAX: Final = 10_000
+"""About 10 MB with RSA-2048."""
+KNOWN_SIGNATURES_PER_SECOND: Final = 50
+"""For stored certificates. Their number is finite, so the cache soon has those in use."""
+OTHER_SIGNATURES_PER_SECOND: Final = 5
+"""For nonces and unknown serial numbers, which a stranger can invent without end."""
+
+
+class Answer(NamedTuple):
+    """The content of a response, except its time and its nonce."""
+
+    issuer_id: str
+    status: bytes  # the certificate and its status, encoded
+    lifetime_seconds: int
+
+
+class _NoSettings(Struct, frozen=True):
+    pass
+
+
+class OcspCache:
+    def __init__(self) -> None:
+        self._responses: OrderedDict[Answer, tuple[int, bytes]] = OrderedDict()
+        self._second = 0
+        self._spent: Counter[bool] = Counter()
+
+    @classmethod
+    def of(cls, ctx: MountContext, reference: str) -> "OcspCache":
+        """Return the cache of an external key."""
+        return ctx.resource(f"ocsp/{reference}", _NoSettings(), lambda _: cls())
+
+    def get(self, answer: Answer, now: int, age_seconds_max: int) -> bytes | None:
+        """Return a response that is at most so old."""
+        found = self._responses.get(answer)
+        if found is None or not 0 <= now - found[0] <= age_seconds_max:
+            return None
+        self._responses.move_to_end(answer)
+        return found[1]
+
+    def put(self, answer: Answer, now: int, response: bytes) -> None:
+        """Keep a response that has no nonce."""
+        self._responses[answer] = now, response
+        if len(self._responses) > RESPONSES_MAX:
+            self._responses.popitem(last=False)
+
+    def spend(self, now_ns: int, *, is_known: bool) -> bool:
+        """Count a signature; return whether this second's budget has it."""
+        if now_ns // NANOSECONDS != self._second:
+            self._second, self._spent = now_ns // NANOSECONDS, Counter()
+        self._spent[is_known] += 1
+        return self._spent[is_known] <= (KNOWN_SIGNATURES_PER_SECOND if is_known else OTHER_SIGNATURES_PER_SECOND)
+
+    async def aclose(self) -> None:
+        """Forget the responses."""
+        self._responses.clear()

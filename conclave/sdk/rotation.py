@@ -1,6 +1,7 @@
 """The rotation of a credential in an external system. No credential is lost, whichever call or node fails.
 
-`Rotation` has the lock, the task and the events. `PasswordRotation` adds the steps for a secret that we choose:
+`Timing` says when it is due. `Rotation` has the lock, the task and the events.
+`PasswordRotation` adds the steps for a secret that we choose:
 
 1. The next password is stored beside the current one, with a task that resumes the rotation, and is archived.
 2. The external system sets it. If that is rejected or not sent, the next password is discarded.
@@ -26,9 +27,13 @@ from conclave.sdk.connectors.http_client import NotSent
 from conclave.sdk.connectors.locks import latest_time_ns, locked
 from conclave.sdk.connectors.resources import Lasting
 from conclave.sdk.engine import Context, Later, MountContext, Response
+from conclave.sdk.engine.times import Times
 from conclave.sdk.errors import InternalError, InvalidRequest, RequestError, Unavailable
+from conclave.sdk.fields import cron
 from conclave.sdk.formats import NANOSECONDS
 
+PERIOD_SECONDS_MIN: Final = 5
+WINDOW_SECONDS_MIN: Final = 3600
 RESUME_SECONDS: Final = 3
 """When the task of an unfinished rotation is due. It waits for the lock if the request is still running."""
 SETTLE_SECONDS: Final = 10
@@ -39,9 +44,56 @@ READ_SECONDS_MAX: Final = 2.0
 """How long a read waits for a rotation to finish."""
 UNKNOWN: Final = "a change of the password is not confirmed yet, so the valid password is unknown; try again"
 _POLL_SECONDS: Final = 0.02
-_CALL_SHARE: Final = 0.75
+CALL_SHARE: Final = 0.75
 """Of the remaining time, so that a call without a response leaves time to find out its effect."""
 _FAILURES: Final = (RequestError, OSError)
+
+
+class Timing(Struct, frozen=True, array_like=True):
+    """Vault's `rotation_period`, or its `rotation_schedule` with `rotation_window`. Results are in the cluster's time."""
+
+    period_seconds: int = 0
+    schedule: str = ""
+    window_seconds: int = 0
+
+    def changed(self, period: int | None, schedule: str | None, window: int | None) -> "Timing":
+        """Apply the fields of a write. None keeps a value, an empty one clears it, and each kind replaces the other.
+
+        Raises:
+            InvalidRequest: they are invalid.
+        """
+        if period and schedule:
+            raise InvalidRequest(
+                "mutually exclusive fields rotation_period and rotation_schedule were both specified; only one of them "
+                "can be provided"
+            )
+        if period and period < PERIOD_SECONDS_MIN:
+            raise InvalidRequest(f"rotation_period must be {PERIOD_SECONDS_MIN} seconds or more")
+        if schedule:
+            cron.next_ns(schedule, 0)
+        elif schedule is None and not period:
+            schedule = self.schedule
+        if schedule:
+            if window and window < WINDOW_SECONDS_MIN:
+                raise InvalidRequest(f"rotation_window must be {WINDOW_SECONDS_MIN} seconds or more")
+            return Timing(0, schedule, self.window_seconds if window is None else window)
+        period = self.period_seconds if period is None else period
+        if window:
+            reason = "with use of rotation_period" if period else "without rotation_schedule"
+            raise InvalidRequest(f"rotation_window is invalid {reason}")
+        return Timing(period)
+
+    def due_ns(self, times: Times, since_ns: int) -> int:
+        """Return when the rotation after the one at `since_ns` is due."""
+        if self.schedule:
+            return times.from_wall(cron.next_ns(self.schedule, times.to_wall(since_ns)))
+        return since_ns + self.period_seconds * NANOSECONDS
+
+    def next_ns(self, times: Times, since_ns: int) -> int:
+        """Return `due_ns`, or the start of the next window if that one was missed."""
+        if self.window_seconds:
+            since_ns = max(since_ns, times.now_ns - self.window_seconds * NANOSECONDS - 1)
+        return self.due_ns(times, since_ns)
 
 
 class Rotation:
@@ -96,7 +148,7 @@ async def await_backup(ctx: MountContext) -> None:
     Otherwise, a restore after a disaster could have only the old one. A failing archive does not prevent the rotation.
     """
     with suppress(TimeoutError):
-        async with asyncio.timeout(seconds_left() * (1 - _CALL_SHARE)):
+        async with asyncio.timeout(seconds_left() * (1 - CALL_SHARE)):
             await ctx.flush_archives()
 
 
@@ -226,7 +278,7 @@ class PasswordRotation(Rotation, ABC):
         async with self.lock(ctx):
             if await ctx.atomically(has_work):
                 try:
-                    with within(seconds_left() * _CALL_SHARE):  # A request that waits for the lock has time left.
+                    with within(seconds_left() * CALL_SHARE):  # A request that waits for the lock has time left.
                         await self.rotate_locked(ctx)
                 except _StillUnknown as error:  # `Unavailable` would pause all jobs of the target.
                     raise InternalError(*error.messages) from None
@@ -290,7 +342,7 @@ class PasswordRotation(Rotation, ABC):
     async def _probe(self, ctx: MountContext, stored: Passwords, notes: _Unconfirmed, now_ns: int) -> str | None:
         """Return the password that logs in. The next one is first: Active Directory accepts the previous one, too."""
         if self.is_root or notes.next_probe_ns <= now_ns:
-            with suppress(*_FAILURES), within(seconds_left() * _CALL_SHARE):
+            with suppress(*_FAILURES), within(seconds_left() * CALL_SHARE):
                 for password in filter(None, (stored.next, stored.current)):
                     if await self.logs_in(ctx, password):
                         return password
@@ -311,7 +363,7 @@ class PasswordRotation(Rotation, ABC):
         """Wait while a delayed call of the last rotation could overwrite a newer password."""
         if notes := _notes(ctx).get(self.task):
             seconds = (notes.settles_ns - await latest_time_ns(ctx)) / NANOSECONDS
-            if seconds > seconds_left() * _CALL_SHARE:
+            if seconds > seconds_left() * CALL_SHARE:
                 raise _StillUnknown("a call of the last rotation may still be under way; try again")
             await clock.get().sleep(max(0, seconds))
             _notes(ctx).pop(self.task, None)
@@ -330,7 +382,7 @@ class PasswordRotation(Rotation, ABC):
         all_notes = _notes(ctx)
         notes = all_notes.pop(self.task, None)
         try:
-            with within(seconds_left() * _CALL_SHARE):
+            with within(seconds_left() * CALL_SHARE):
                 await self.set_password(ctx, password)
         except _FAILURES as error:
             if notes is not None:

@@ -355,6 +355,7 @@ class Metrics:
         self.findings = LabelledGauge(
             "reports.findings", "Findings of the report in all namespaces; counted by the leader, if turned on.", "kind"
         )
+        self.rotation_failures = Counter("rotation.failures", "Failed attempts to rotate a secret in the background.")
         self.dropped_reads = Counter("reports.dropped_reads", "Reads that were not recorded for lack of memory.")
         self.audit_request = Summary("audit.log_request", "Time for recording a request on all devices.")
         self.audit_response = Summary("audit.log_response", "Time for recording a response on all devices.")

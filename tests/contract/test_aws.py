@@ -4,6 +4,7 @@ import pytest
 
 from conclave.sdk.connectors.http_client import Reply
 from conclave.sdk.testing import Action, Contract, check_contract
+from tests.contract.schedules import check_schedule
 from tests.engines.aws import conftest
 from tests.engines.aws.world import key_of
 from tests.support.providers.aws_front import error
@@ -100,3 +101,8 @@ CASES = {
 @pytest.mark.parametrize(("contract", "action"), CASES.values(), ids=CASES)
 def test_the_contract_holds(moto, contract, action):
     check_contract(contract(moto), action)
+
+
+def test_a_scheduled_root_rotation_survives_the_first_configuration(moto):
+    check_schedule(Users(moto), "aws/config/root")
+    check_schedule(Method(moto), "auth/aws/config/client")

@@ -3,6 +3,7 @@
 import pytest
 
 from conclave.sdk.testing import Action, Contract, check_contract
+from tests.contract.schedules import check_schedule
 from tests.engines.test_azure import EXISTING, ROLE
 from tests.support.outside import outside_server
 from tests.support.providers.azure import (
@@ -110,3 +111,10 @@ def test_the_contract_holds(contract, action):
     with outside_server(lambda asked: contract.azure.respond(asked)) as server:  # noqa: PLW0108  # each trial has its own
         contract.address = server.address
         check_contract(contract, action)
+
+
+@pytest.mark.parametrize(("contract", "path"), [(Engine(), "azure/config"), (Method(), "auth/azure/config")])
+def test_a_scheduled_root_rotation_survives_the_first_configuration(contract, path):
+    with outside_server(lambda asked: contract.azure.respond(asked)) as server:  # noqa: PLW0108  # each trial has its own
+        contract.address = server.address
+        check_schedule(contract, path)

@@ -34,6 +34,12 @@ TWICE = Action("scheduled and requested", "POST", "database/rotate-role/web", af
 ROTATE = Action("rotate", "POST", "database/rotate-role/web", overlaps=[TWICE])
 LEASES = [ISSUE, Action.revoke(CREDS)]
 ROOT = Action("rotate root", "POST", "database/rotate-root/db", overlaps=[ISSUE])
+SCHEDULED_ROOT = Action(
+    "scheduled root",
+    prepare=lambda vault: vault.write("database/config/db", {"rotation_period": "2h"}),
+    after_seconds=7201,
+    overlaps=[ROOT, Action("first password", "POST", "database/config/db", {"password": "keeper-0"})],
+)
 ROTATIONS = [
     ROTATE,
     Action("scheduled", after_seconds=7201, overlaps=[ROTATE]),
@@ -169,6 +175,8 @@ SERVERS = {
     Redis: lambda: RedisServer(CERTIFICATE),
 }
 CASES = [
+    (PostgreSql, SCHEDULED_ROOT),
+    (MariaDb, SCHEDULED_ROOT),
     (PostgreSql, Action.renew(CREDS)),
     *((kind, action) for kind in SERVERS for action in (*LEASES, ROOT, *ROTATIONS, *(() if kind is Redis else NAMED))),
 ]

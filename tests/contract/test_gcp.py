@@ -6,6 +6,7 @@ import json
 import pytest
 
 from conclave.sdk.testing import Action, Contract, check_contract
+from tests.contract.schedules import check_schedule
 from tests.engines.gcp.world import BACKUP, KEYS, ROLESET, ROOT, SHOP, STATIC, bindings
 from tests.support.providers.google_cloud import google_cloud
 from tests.support.providers.google_fixtures import use_stock_of_keys
@@ -118,3 +119,8 @@ def test_a_rejected_static_account_keeps_its_roles(google, monkeypatch):
 
 def test_the_method(google, monkeypatch):
     check_contract(Logins(google, monkeypatch), Action("rotate the root", "POST", "auth/gcp/config/rotate-root"))
+
+
+def test_a_scheduled_root_rotation_survives_the_first_configuration(google, monkeypatch):
+    check_schedule(Secrets(google, monkeypatch, {}), "gcp/config")
+    check_schedule(Logins(google, monkeypatch), "auth/gcp/config")

@@ -34,6 +34,15 @@ def issue_as(name, **more):
     return Action(f"issue as {name}", "GET", f"ldap/creds/{name}", prepare=prepare, **more)
 
 
+def scheduled_root(mount):
+    return Action(
+        f"scheduled root of {mount}",
+        prepare=lambda vault: vault.write(f"{mount}/config", {"rotation_period": "2h"}),
+        after_seconds=7201,
+        overlaps=[Action("first password", "POST", f"{mount}/config", {"bindpass": "keeper-0"})],
+    )
+
+
 class Directory(Contract):
     """`taken` is somebody else's entry, and `member` is in the group without having an entry."""
 
@@ -111,6 +120,8 @@ class Method(Directory):
 
 
 CASES = [
+    (DynamicRoles, scheduled_root("ldap")),
+    (Method, scheduled_root("auth/ldap")),
     (DynamicRoles, ISSUE),
     (DynamicRoles, issue_as("fixed")),
     (DynamicRoles, issue_as("taken", is_rejected=True)),

@@ -279,7 +279,7 @@ def test_the_settings_of_a_rotation_are_returned_and_a_schedule_is_rejected(vaul
     assert is_done(configure(vault, disable_automated_rotation=True, **fields))
 
     assert (fields | {"disable_automated_rotation": True}).items() <= vault.data("auth/ldap/config").items()
-    assert "community edition" in rejection(configure(vault, rotation_period="24h"))
+    assert "not supported" in rejection(configure(vault, rotation_policy="a"))
     assert "'schema' must be" in rejection(configure(vault, schema="other"))
 
 

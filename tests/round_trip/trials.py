@@ -18,6 +18,7 @@ from conclave.sdk.errors import InternalError, InvalidRequest
 from tests.clients import Client
 from tests.support.fakes import data_of
 
+COMPANIONS: dict[str, dict[str, Any]] = {"rotation_window": {"rotation_schedule": "0 3 * * 6"}}
 FIXED_MOUNTS = ("sys", "identity", "auth/token")
 PLACEHOLDER = re.compile(r"(?<![0-9a-z])\$([a-z_]+)")
 PASSWORD_POLICY = 'length = 20\nrule "charset" { charset = "abc" }'
@@ -135,7 +136,7 @@ class Trial:
         record, outcome, is_accepted = self._record, None, False
         self.field = name.replace("_", "-")
         for value in [each for each in values if each or name not in record.rejected]:
-            fields = record.companions.get(name, {}) | {name: value}
+            fields = (COMPANIONS | record.companions).get(name, {}) | {name: value}
             outcome = self._write(fields)
             if is_rejection(outcome):
                 continue
@@ -156,7 +157,7 @@ class Trial:
             self._delete()
             created = self._write({})
             assert isinstance(created, Response), created
-            fields = self._record.companions.get(name, {}) | {name: value}
+            fields = (COMPANIONS | self._record.companions).get(name, {}) | {name: value}
             outcome = self._vault.patch(self._read_path(), self._filled(fields))
             if not is_rejection(outcome):
                 return (

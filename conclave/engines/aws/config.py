@@ -13,6 +13,7 @@ from conclave.sdk import (
     Context,
     Engine,
     InvalidRequest,
+    Later,
     MountContext,
     Response,
     common,
@@ -22,7 +23,7 @@ from conclave.sdk import (
     operation,
     or_not_found,
 )
-from conclave.sdk.fields.root_rotation import RootRotation, described_rotation, reject_schedule
+from conclave.sdk.fields.root_rotation import ScheduleFields, described_rotation
 from conclave.sdk.formats import Seconds, format_duration
 
 _NO_FEDERATION: Final = Meta(description="Must be empty: workload identity federation is not supported.")
@@ -73,7 +74,7 @@ class LeaseTimes(Struct, frozen=True, array_like=True):
 
 @common("access_key", "secret_key", "region")
 @keeps_omitted
-class WriteRoot(RootRotation):
+class WriteRoot(ScheduleFields):
     """The fields of `config/root`; omitted ones stay unchanged."""
 
     access_key: Annotated[
@@ -118,9 +119,11 @@ class ConfigOperations(Engine):
 
     @operation("config/root", update=WriteRoot)
     @hints(title="Access to AWS")
-    def write_root(self, ctx: Context, body: WriteRoot) -> Response:
+    def write_root(self, ctx: MountContext, body: WriteRoot) -> Response | Later:
         """Set the mount's credentials and the endpoints of AWS."""
-        reject_schedule(body)
+        return ROOT_KEY.write(ctx, body, self._store_config)
+
+    def _store_config(self, ctx: MountContext, body: WriteRoot) -> Response:
         if body.role_arn or body.identity_token_audience or body.identity_token_ttl not in (0, _IDENTITY_TOKEN_SECONDS):
             raise InvalidRequest(
                 "role_arn, identity_token_audience and identity_token_ttl are not supported: as in Vault's community "
@@ -133,6 +136,7 @@ class ConfigOperations(Engine):
         check_config(ctx, config)
         settings = config.settings(is_confined=False)
         ctx.storage.put("config/root", replace(config, access_key=settings.access_key, secret_key=settings.secret_key))
+        ROOT_KEY.save(ctx, body, is_disabled=config.disable_automated_rotation)
         return Response()
 
     @operation("config/root", read=True)
@@ -143,13 +147,15 @@ class ConfigOperations(Engine):
         data = {name: getattr(config, name) for name in Config.__struct_fields__ if name != "secret_key"}
         data["username_template"] = config.username_template or DEFAULT_TEMPLATE
         data |= {"identity_token_audience": "", "identity_token_ttl": 0, "role_arn": ""}
-        return Response(data | described_rotation(is_disabled=config.disable_automated_rotation))
+        return Response(
+            data | described_rotation(is_disabled=config.disable_automated_rotation) | ROOT_KEY.described(ctx)
+        )
 
     @operation("config/rotate-root", update=True)
     @hints(title="Rotate the access key", destroys="The current key is deleted, and nobody can read the new secret.")
     async def rotate_root(self, ctx: MountContext) -> Response:
         """Replace the mount's access key with one that only Conclave knows."""
-        return await ROOT_KEY.rotate(ctx)
+        return await ROOT_KEY.rotate_root(ctx)
 
     @operation("config/lease", update=WriteLease)
     @hints(title="Lifetime of users")
@@ -213,4 +219,6 @@ def _store_key(ctx: MountContext, key: Key) -> None:
     ctx.storage.put("config/root", replace(configured(ctx), access_key=key.access_key, secret_key=key.secret_key))
 
 
-ROOT_KEY: Final = RootKey(_settings, _store_key, "config/root")
+ROOT_KEY: Final = RootKey(
+    _settings, lambda ctx: (ctx.storage.get("config/root", Config) or Config()).secret_key, _store_key, "config/root"
+)

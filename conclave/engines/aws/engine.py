@@ -74,6 +74,8 @@ class Aws(ConfigOperations, RoleOperations, static_roles.StaticRoleOperations):
         """Rotate a key that is due, or clean up after an interrupted change. A task is named like its record."""
         if task.startswith(users.CLAIMS):
             await users.clean_up(ctx, task)
+        elif task == ROOT_KEY.schedule_task:
+            await ROOT_KEY.run_schedule(ctx)
         elif task == ROOT_TASK:
             await ROOT_KEY.resume(ctx)
         else:

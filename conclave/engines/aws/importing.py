@@ -6,14 +6,14 @@ import msgspec
 from typing_extensions import override
 
 from conclave.engines.aws import static_roles, users
-from conclave.engines.aws.config import Config, LeaseTimes, check_config
+from conclave.engines.aws.config import ROOT_KEY, Config, LeaseTimes, check_config
 from conclave.engines.aws.roles import ROLES, Role, legacy_role
 from conclave.engines.aws.sessions import Session
 from conclave.providers.aws import Key
 from conclave.providers.aws.root_key import TARGET
 from conclave.sdk.formats import NANOSECONDS
 from conclave.sdk.importing import ImportContext, ImportedLease, Importer, Record, SourceLease, Unsupported
-from conclave.sdk.importing.external import note_root_schedule, noting_rejection, unfinished_rotations
+from conclave.sdk.importing.external import import_root_schedule, noting_rejection, unfinished_rotations
 
 S = TypeVar("S", bound=msgspec.Struct)
 
@@ -62,7 +62,7 @@ def _converted(fields: dict[str, Any], as_type: type[S]) -> S:
 def _import_config(ctx: ImportContext, record: Record) -> None:
     config = _converted(record.take(*Config.__struct_fields__), Config)
     ctx.storage.put("config/root", config)
-    note_root_schedule(ctx, "config/root", record)
+    import_root_schedule(ctx, ROOT_KEY, record)
     record.ignore("identity_token_ttl", "role_arn")  # They have an effect only with an audience.
     if record.text("identity_token_audience"):
         ctx.note("config/root", "Conclave has no workload identity federation", "configure an access key")

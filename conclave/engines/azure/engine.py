@@ -19,7 +19,7 @@ from conclave.providers.azure.account import (
     write_account,
 )
 from conclave.providers.azure.resource_ids import check_guid
-from conclave.providers.azure.rotation import finish_rotation, retried_alone, rotate_root
+from conclave.providers.azure.rotation import ROOT_SECRET, retried_alone, run_root_task
 from conclave.providers.azure.session import Session
 from conclave.sdk import (
     Context,
@@ -27,6 +27,7 @@ from conclave.sdk import (
     Feature,
     HeldLease,
     InvalidRequest,
+    Later,
     Lease,
     MountContext,
     Response,
@@ -88,9 +89,13 @@ class Azure(Engine):
     # -- configuration --
 
     @operation("config", update=WriteConfig)
-    def write_config(self, ctx: Context, body: WriteConfig) -> Response:
+    def write_config(self, ctx: MountContext, body: WriteConfig) -> Response | Later:
         """Configure the subscription, and the account that creates service principals."""
-        write_account(ctx, body)
+        return ROOT_SECRET.write(ctx, body, self._store_config)
+
+    def _store_config(self, ctx: MountContext, body: WriteConfig) -> Response:
+        account = write_account(ctx, body)
+        ROOT_SECRET.save(ctx, body, is_disabled=account.disable_automated_rotation)
         if body.subscription_id is not None:
             ctx.storage.put("config", Config(check_guid(body.subscription_id, "subscription_id")))
         _subscription(ctx)
@@ -101,13 +106,16 @@ class Azure(Engine):
         """Return the configuration, without the client secret."""
         account = ctx.storage.get(ACCOUNT_PATH, Account) or Account(root_password_ttl=0)
         config = ctx.storage.get("config", Config) or Config()
-        return Response(described_account(account) | {"subscription_id": config.subscription_id})
+        return Response(
+            described_account(account) | ROOT_SECRET.described(ctx) | {"subscription_id": config.subscription_id}
+        )
 
     @operation("config", delete=True)
-    def delete_config(self, ctx: Context) -> Response:
+    def delete_config(self, ctx: MountContext) -> Response:
         """Delete the configuration. Leases cannot be revoked without one."""
         ctx.storage.delete("config")
         ctx.storage.delete(ACCOUNT_PATH)
+        ROOT_SECRET.forget(ctx)
         return Response()
 
     @operation("rotate-root", update=True)
@@ -116,7 +124,7 @@ class Azure(Engine):
     )
     async def rotate(self, ctx: MountContext) -> Response:
         """Replace the client secret with one that only Conclave knows; that takes about a minute."""
-        return await rotate_root(ctx)
+        return await ROOT_SECRET.rotate_root(ctx)
 
     # -- roles --
 
@@ -204,7 +212,7 @@ class Azure(Engine):
             with retried_alone():
                 await applications.continue_work(_session(ctx), task.removeprefix(APPLICATIONS))
         else:
-            await finish_rotation(ctx, task)
+            await run_root_task(ctx, task)
 
 
 def _session(ctx: MountContext) -> Session:

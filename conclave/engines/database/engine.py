@@ -54,6 +54,7 @@ from conclave.sdk import (
     Storage,
     hints,
     operation,
+    or_not_found,
     read_page,
 )
 from conclave.sdk.databases import NotReached, Purpose
@@ -64,6 +65,7 @@ from conclave.sdk.engine.reports import roles_in
 from conclave.sdk.engine.restores import Compared, Loss
 from conclave.sdk.fields.cron import is_new_form
 from conclave.sdk.listing import VISITED_AT_ONCE
+from conclave.sdk.root_credentials import ROOT_SCHEDULES
 
 UNIQUE = "Role and Static Role names must be unique"
 REPORTED_ROLES: Final = roles_in("role/", area="roles/")
@@ -107,6 +109,8 @@ class Database(Engine):
         if not (0 <= (body.max_open_connections or 0) <= OPEN_MAX or ctx.supports(Feature.VAULT_FIELDS)):
             ctx.warn(f"max_open_connections is stored as {OPEN_MAX}, because older nodes accept no more.")
             body.max_open_connections = OPEN_MAX
+        root = RootPassword(name)
+        body = await root.screened(ctx, await root.screened_address(ctx, body))
         connection = changed_connection(before, body)
         if (feature := plugin_class(connection.plugin).feature) is not None:
             ctx.require(feature)
@@ -136,14 +140,20 @@ class Database(Engine):
                 "password information."
             )
 
-        def keep(step: MountContext) -> Response:
+        def keep(step: MountContext) -> None:
             step.storage.put(CONNECTIONS.path(name), connection)
+            root.save(step, body, is_disabled=connection.is_rotation_disabled)
             step.emit("database/config-write", f"config/{name}", name=name)
-            return Response()
 
-        return await ctx.atomically(keep)
+        await ctx.atomically(keep)
+        await root.warn_if_shared(ctx)
+        return Response()
 
-    read_connection = CONNECTIONS.reader("Return a connection without its password.", described_connection)
+    @operation("config/{name}", read=True)
+    def read_connection(self, ctx: Context, name: str) -> Response:
+        """Return a connection without its password."""
+        connection = or_not_found(CONNECTIONS.get(ctx, name))
+        return Response(described_connection(connection) | RootPassword(name).described(ctx))
 
     @operation("config/{name}", delete=True)
     async def delete_connection(self, ctx: MountContext, name: str) -> Response:
@@ -152,6 +162,7 @@ class Database(Engine):
 
         def delete(step: MountContext) -> Response:
             if step.storage.delete(CONNECTIONS.path(name)):
+                RootPassword(name).forget(step)
                 step.emit("database/config-delete", f"config/{name}", name=name)
             return Response()
 
@@ -202,9 +213,7 @@ class Database(Engine):
     async def rotate_root(self, ctx: MountContext, name: str) -> Response:
         """Rotate the password of the engine's own account. Nobody can read the new one."""
         check_path(ctx, CONNECTIONS, name)
-        stored_connection(ctx, name)
-        await RootPassword(name).rotate(ctx)
-        return Response()
+        return await RootPassword(name).rotate_root(ctx)
 
     # -- dynamic accounts --
 
@@ -374,6 +383,9 @@ class Database(Engine):
     @override
     async def run_task(self, ctx: MountContext, task: str) -> None:
         """Change a password that is due, or finish what was interrupted."""
+        if task.startswith(ROOT_SCHEDULES):
+            await RootPassword(task.removeprefix(f"{ROOT_SCHEDULES}config/")).run_schedule(ctx)
+            return
         kind = RootPassword if task.startswith(ROOT_TASK) else StaticPassword
         await kind(task.partition("/")[2]).run_task(ctx)
 

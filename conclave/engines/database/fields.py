@@ -24,14 +24,11 @@ from conclave.sdk import (
     refers_to,
 )
 from conclave.sdk.databases.statements import statement_list
-from conclave.sdk.fields.cron import next_ns
-from conclave.sdk.fields.root_rotation import RootRotation, described_rotation, reject_schedule
+from conclave.sdk.fields.root_rotation import ScheduleFields, described_rotation
 from conclave.sdk.formats import Seconds, matches_glob, rfc3339
 
 CREDENTIAL_TYPES: Final = frozenset({"password", "rsa_private_key", "client_certificate"})
 _KEY_BITS: Final = {"": 2048, "0": 2048, "2048": 2048, "3072": 3072, "4096": 4096}
-PERIOD_SECONDS_MIN: Final = 5
-WINDOW_SECONDS_MIN: Final = 3600
 _PLACEHOLDERS: Final = ("{{username}}", "{{password}}")
 ADDRESS_CHARACTERS_MAX: Final = 8_192
 OWN_FIELDS: Final = frozenset(
@@ -44,7 +41,7 @@ OWN_FIELDS: Final = frozenset(
         "password_policy",
         "password",
         "skip_static_role_import_rotation",
-        *RootRotation.__struct_fields__,
+        *ScheduleFields.__struct_fields__,
     }
 )
 _CONNECTION: Final = refers_to("config", admitted_by="allowed_roles")
@@ -63,7 +60,7 @@ TLS_FIELDS: Final = (
 
 @common("plugin_name", "connection_url", "host", "port", "username", "password", "allowed_roles", "verify_connection")
 @keeps_omitted
-class WriteConnection(RootRotation):
+class WriteConnection(ScheduleFields):
     """The fields of a connection; those that are not sent stay as they are."""
 
     plugin_name: Annotated[
@@ -260,7 +257,6 @@ def changed_connection(before: Connection | None, sent: WriteConnection) -> Conn
 
 
 def _check_supported(sent: WriteConnection, plugin: str) -> None:
-    reject_schedule(sent)
     if sent.auth_type or sent.self_managed:
         raise InvalidRequest(
             "auth_type and self_managed are not supported: the engine logs in with an account of its own"
@@ -376,24 +372,8 @@ def changed_static_role(before: StaticRole | None, sent: WriteStaticRole) -> Sta
         raise InvalidRequest("cannot update static account username")
     if sent.self_managed_password:
         raise InvalidRequest("self_managed_password is not supported: the connection's account changes the passwords")
-    if sent.rotation_period and sent.rotation_schedule:
-        raise InvalidRequest(
-            "mutually exclusive fields rotation_period and rotation_schedule were both specified; only one of them can be "
-            "provided"
-        )
-    if sent.rotation_period:
-        role = structs.replace(role, period_seconds=sent.rotation_period, schedule="", window_seconds=0)
-    if sent.rotation_schedule:
-        next_ns(sent.rotation_schedule, 0)
-        role = structs.replace(role, period_seconds=0, schedule=sent.rotation_schedule)
-    if sent.rotation_window == 0:
-        role = structs.replace(role, window_seconds=0)
-    elif sent.rotation_window is not None:
-        if role.period_seconds:
-            raise InvalidRequest("rotation_window is invalid with use of rotation_period")
-        if sent.rotation_window < WINDOW_SECONDS_MIN:
-            raise InvalidRequest(f"rotation_window must be {WINDOW_SECONDS_MIN} seconds or more")
-        role = structs.replace(role, window_seconds=sent.rotation_window)
+    timing = role.timing.changed(sent.rotation_period or None, sent.rotation_schedule or None, sent.rotation_window)
+    role = structs.replace(role, **structs.asdict(timing))
     fields: dict[str, Any] = {
         name: value
         for name in ("db_name", "username", "credential_type", "credential_config")
@@ -410,8 +390,6 @@ def changed_static_role(before: StaticRole | None, sent: WriteStaticRole) -> Sta
         raise InvalidRequest("username is a required field to create a static account")
     if not role.period_seconds and not role.schedule:
         raise InvalidRequest("rotation_period is required to create static accounts")
-    if role.period_seconds and role.period_seconds < PERIOD_SECONDS_MIN:
-        raise InvalidRequest(f"rotation_period must be {PERIOD_SECONDS_MIN} seconds or more")
     if _checked_type(role.credential_type) != "password":
         raise InvalidRequest(f'unsupported credential_type: "{role.credential_type}"')
     return role

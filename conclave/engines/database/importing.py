@@ -18,7 +18,7 @@ from conclave.engines.database.fields import (
 )
 from conclave.engines.database.plugins import check_driver, open_plugin, plugin_class
 from conclave.engines.database.records import CONNECTIONS, ROLES, STATIC_ROLES, Account, Connection, Role, StaticRole
-from conclave.engines.database.rotation import ROOT_TASK, STATIC_TASK, due_ns
+from conclave.engines.database.rotation import ROOT_TASK, STATIC_TASK, RootPassword
 from conclave.engines.database.unfilled import check, check_role
 from conclave.sdk.databases import Plugin, Purpose
 from conclave.sdk.databases.statements import statement_list
@@ -26,7 +26,12 @@ from conclave.sdk.fields.bodies import convert_fields
 from conclave.sdk.fields.cron import next_ns
 from conclave.sdk.formats import NANOSECONDS
 from conclave.sdk.importing import ImportContext, ImportedLease, Importer, Record, SourceLease, Unsupported
-from conclave.sdk.importing.external import note_root_schedule, noting_rejection, pending_password, unfinished_rotations
+from conclave.sdk.importing.external import (
+    import_root_schedule,
+    noting_rejection,
+    pending_password,
+    unfinished_rotations,
+)
 
 _DETAILS: Final = ("password", *(name for name in WriteConnection.__struct_fields__ if name not in OWN_FIELDS))
 _KEEP_SOURCE: Final = "keep the old server for this database"
@@ -91,7 +96,7 @@ def _import_connection(ctx: ImportContext, name: str, record: Record) -> None:
     details.ignore("backend", "name")  # Terraform sends them
     connection = changed_connection(None, convert_fields(WriteConnection, fields))
     ctx.storage.put(path, connection)
-    note_root_schedule(ctx, path, record)
+    import_root_schedule(ctx, RootPassword(name), record)
     with noting_rejection(ctx, path):
         open_plugin(structs.replace(settings_of(ctx, connection), is_new=True))  # this does not connect
         account_name(ctx, connection, "role", "name")
@@ -163,7 +168,7 @@ def _import_static_role(ctx: ImportContext, name: str, record: Record) -> None:
     rotated_ns = ctx.from_wall(account.time_ns("last_vault_rotation") or created_ns)
     role = structs.replace(role, password=account.text("password"), rotated_ns=rotated_ns)
     ctx.storage.put(STATIC_ROLES.path(name), role)
-    ctx.schedule(STATIC_TASK + name, due_ns(ctx, role), target=role.db_name)
+    ctx.schedule(STATIC_TASK + name, role.timing.due_ns(ctx, role.rotated_ns), target=role.db_name)
     with noting_rejection(ctx, f"static-roles/{name}"):
         check(_plugin(ctx, role.db_name), Purpose.ROTATION, role.rotation_statements)
     if role.schedule and planned_ns and next_ns(role.schedule, planned_ns - 1) != planned_ns:

@@ -5,6 +5,7 @@ from typing import Any, Final
 from msgspec import Struct
 
 from conclave.sdk import Collection
+from conclave.sdk.rotation import Timing
 
 
 class Connection(Struct, frozen=True, array_like=True):
@@ -19,7 +20,7 @@ class Connection(Struct, frozen=True, array_like=True):
         opened: grows when the connections are to be opened again.
         is_verified: whether a write logs in first.
         skips_import_rotation: the default of its static roles.
-        is_rotation_disabled: Vault's `disable_automated_rotation`; only shown.
+        is_rotation_disabled: Vault's `disable_automated_rotation`.
     """
 
     plugin: str
@@ -120,6 +121,11 @@ class StaticRole(Struct, frozen=True, array_like=True):
 
     def __repr__(self) -> str:
         return f"StaticRole({self.username!r})"
+
+    @property
+    def timing(self) -> Timing:
+        """When its password changes."""
+        return Timing(self.period_seconds, self.schedule, self.window_seconds)
 
 
 STATIC_ROLES: Final = Collection("static-roles/{name}", "static-role", StaticRole)

@@ -1,32 +1,44 @@
 """The passwords of static roles and of the engine's own accounts. `sdk/rotation.py` has the order of the steps."""
 
+import re
 from contextlib import aclosing
 from typing import Any, Final
+from urllib.parse import unquote
 
 from msgspec import structs
 from typing_extensions import override
 
 from conclave.engines.database.calls import call, connection_of, settings_of, stored_connection, verify
-from conclave.engines.database.fields import has_password_in_address, is_allowed, last_rotation
+from conclave.engines.database.fields import (
+    WriteConnection,
+    changed_connection,
+    has_password_in_address,
+    is_allowed,
+    last_rotation,
+)
 from conclave.engines.database.plugins import load_plugin
-from conclave.engines.database.records import CONNECTIONS, STATIC_ROLES, StaticRole
+from conclave.engines.database.records import CONNECTIONS, STATIC_ROLES, Connection, StaticRole
+from conclave.engines.database.shown_address import with_passwords
 from conclave.engines.database.unfilled import check_statements, plugin_of
-from conclave.sdk import Context, InternalError, InvalidRequest, MountContext, NotFound
+from conclave.sdk import Context, InternalError, InvalidRequest, MountContext, NotFound, Page, read_page
 from conclave.sdk.databases import NotReached, PartlyApplied, Purpose, Rejected, Settings
-from conclave.sdk.fields.cron import next_ns
 from conclave.sdk.formats import NANOSECONDS
+from conclave.sdk.listing import VISITED_AT_ONCE
+from conclave.sdk.root_credentials import ROOT_SCHEDULES, RootPasswordRotation
 from conclave.sdk.rotation import PasswordRotation, Passwords
 
 STATIC_TASK: Final = "static/"
 ROOT_TASK: Final = "root/"
 RETRY_SECONDS: Final = 10
 """When a requested rotation is tried again if the database was unreachable."""
+_DATABASE: Final = re.compile(r"(?<![:/])/[^@)]{0,1024}$|\bdbname=\S*")
+"""The part of an address that does not name the server."""
 
 
-class RootPassword(PasswordRotation):
+class RootPassword(RootPasswordRotation):
     """The password of a connection's own account."""
 
-    is_root = True
+    secret_fields = ("password",)
 
     def __init__(self, name: str) -> None:
         super().__init__(
@@ -34,13 +46,58 @@ class RootPassword(PasswordRotation):
         )
         self._name = name
 
+    async def screened_address(self, ctx: MountContext, sent: WriteConnection) -> WriteConnection:
+        """Do for a password in `connection_url` what `screened` does for the field: the template takes its place."""
+        address, stored = sent.connection_url or "", self.load(ctx)
+        found: dict[str, str] = {}
+        with_passwords(address, lambda text: found.setdefault(text, text))
+        written = next(iter(found), "")
+        address = with_passwords(address, lambda text: "{{password}}" if text == written else text)
+        templated = structs.replace(sent, connection_url=address)
+        for password in {written, unquote(written), re.sub(r"^'|'$|\\(.)", r"\1", written)}:
+            if password and stored.current and (stored.next or password != stored.current):
+                screened = await self.screened(ctx, structs.replace(templated, password=password))
+                if screened.password is None:
+                    return templated
+        return sent
+
+    async def warn_if_shared(self, ctx: MountContext) -> None:
+        """Warn if a schedule would lock out a connection with the same account. It looks at one page of them."""
+        own, is_scheduled = _account(stored_connection(ctx, self._name)), self.is_scheduled(ctx)
+        directory = "config" if is_scheduled else f"{ROOT_SCHEDULES}config"
+        for name in await read_page(ctx.storage, directory, Page(limit=VISITED_AT_ONCE), str):
+            other = None if name == self._name else CONNECTIONS.get(ctx, name)
+            if other and _account(other) == own and (is_scheduled or RootPassword(name).is_scheduled(ctx)):
+                ctx.warn(
+                    "another connection uses this account, and a rotation locks one of them out; give each its own"
+                )
+                return
+
     @override
     def load(self, ctx: Context) -> Passwords:
         connection = CONNECTIONS.get(ctx, self._name)
         return Passwords(connection.password, connection.next_password) if connection else Passwords()
 
     @override
-    async def prepare(self, ctx: MountContext) -> None:
+    def login(self, ctx: Context, sent: WriteConnection | None = None) -> tuple[str, str]:
+        connection = CONNECTIONS.get(ctx, self._name)
+        if sent is not None:
+            connection = changed_connection(connection, sent)
+        return (connection.username, connection.password) if connection else ("", "")
+
+    @override
+    async def was_reset(self, ctx: MountContext, sent: WriteConnection) -> bool:
+        kept = changed_connection(stored_connection(ctx, self._name), structs.replace(sent, password=None))
+        settings = structs.replace(settings_of(ctx, kept), is_new=True)
+        async with aclosing((await load_plugin(kept.plugin))(settings)) as opened:
+            try:
+                await verify(opened)
+            except NotReached:
+                return await _logs_in(ctx, settings, sent.password or "")
+        return False
+
+    @override
+    def check(self, ctx: Context) -> None:
         connection = stored_connection(ctx, self._name)
         if not connection.username or not connection.password:
             raise InvalidRequest("unable to rotate root credentials: no username and password in configuration")
@@ -48,6 +105,9 @@ class RootPassword(PasswordRotation):
             raise InvalidRequest(
                 "unable to rotate root credentials: write {{password}} for the password in connection_url"
             )
+
+    @override
+    async def prepare(self, ctx: MountContext) -> None:
         await _reach(ctx, self._name)
 
     @override
@@ -167,7 +227,7 @@ class StaticPassword(PasswordRotation):
         role = STATIC_ROLES.get(ctx, self._name)
         if role is None:
             return None
-        return ctx.now_ns if role.attempts else _next_change_ns(ctx, role)
+        return ctx.now_ns if role.attempts else role.timing.next_ns(ctx, role.rotated_ns)
 
     def _role(self, ctx: Context) -> StaticRole:
         role = STATIC_ROLES.get(ctx, self._name) or self._new_role
@@ -176,6 +236,12 @@ class StaticPassword(PasswordRotation):
 
     def _store(self, step: MountContext, **changes: str | int) -> None:
         step.storage.put(STATIC_ROLES.path(self._name), structs.replace(self._role(step), **changes))
+
+
+def _account(connection: Connection) -> tuple[object, ...]:
+    details = connection.details
+    server = _DATABASE.sub("", str(details.get("connection_url") or ""))
+    return connection.username, server, details.get("host"), details.get("port")
 
 
 async def _set_password(ctx: MountContext, name: str, username: str, password: str, statements: list[str]) -> None:
@@ -217,18 +283,6 @@ def static_role(ctx: Context, name: str) -> StaticRole:
     return role
 
 
-def due_ns(ctx: Context, role: StaticRole) -> int:
-    """Return when a password is to be changed next."""
-    if role.schedule:
-        return _scheduled_ns(ctx, role, role.rotated_ns)
-    return role.rotated_ns + role.period_seconds * NANOSECONDS
-
-
-def _scheduled_ns(ctx: Context, role: StaticRole, after_ns: int) -> int:
-    """Return the next time of a schedule, which names dates, in the cluster's time."""
-    return ctx.from_wall(next_ns(role.schedule, ctx.to_wall(after_ns)))
-
-
 def shown_credentials(ctx: Context, role: StaticRole) -> dict[str, Any]:
     """Return a static role's password, and how long it stays."""
     times: dict[str, Any] = {"rotation_period": role.period_seconds}
@@ -238,15 +292,7 @@ def shown_credentials(ctx: Context, role: StaticRole) -> dict[str, Any]:
     return {
         "last_vault_rotation": last_rotation(ctx, role),
         "password": role.password,
-        "ttl": max(0, (_next_change_ns(ctx, role) - max(ctx.now_ns, role.rotated_ns)) // NANOSECONDS),
+        "ttl": max(0, (role.timing.next_ns(ctx, role.rotated_ns) - max(ctx.now_ns, role.rotated_ns)) // NANOSECONDS),
         "username": role.username,
         **times,
     }
-
-
-def _next_change_ns(ctx: Context, role: StaticRole) -> int:
-    """Return `due_ns`, or the start of the next window if the last one was missed."""
-    planned_ns = due_ns(ctx, role)
-    if role.schedule and role.window_seconds and planned_ns < ctx.now_ns:
-        return _scheduled_ns(ctx, role, ctx.now_ns - role.window_seconds * NANOSECONDS - 1)
-    return planned_ns

@@ -1,6 +1,7 @@
 """A `connection_url` as clients read it: unchanged, except that its passwords are replaced. Pure, and linear."""
 
 import re
+from collections.abc import Callable
 from typing import Final
 
 REDACTION: Final = "xxxxx"
@@ -15,14 +16,23 @@ _HOSTS_FIRST: Final = re.compile(r"[^/?@]*:\d++(?:/[^?@]*+)?\?")
 
 def shown_address(address: str) -> str:
     """Return an address without its passwords; templates stay."""
+    return with_passwords(address, lambda _: REDACTION)
+
+
+def with_passwords(address: str, change: Callable[[str], str]) -> str:
+    """Return an address in which each password, with its quotes and escapes, has gone through `change`."""
+
+    def changed(found: re.Match[str]) -> str:
+        return found[0] if found[2].strip("'") in {"", _TEMPLATE} else found[1] + change(found[2])
+
     if _KEYWORDS.match(address):
-        return _IN_KEYWORDS.sub(_without_value, address)
+        return _IN_KEYWORDS.sub(changed, address)
     scheme = _SCHEME.match(address)
     start = scheme.end() if scheme else 0
-    return address[:start] + _IN_QUERY.sub(_without_value, _without_login(address[start:], is_url=scheme is not None))
+    return address[:start] + _IN_QUERY.sub(changed, _with_login(address[start:], change, is_url=scheme is not None))
 
 
-def _without_login(text: str, *, is_url: bool) -> str:
+def _with_login(text: str, change: Callable[[str], str], *, is_url: bool) -> str:
     """Replace the password in front of the host. It may contain any character, so in doubt it ends at the last `@`."""
     end = text.rfind("@")
     if is_url and _HOSTS_FIRST.match(text):
@@ -31,8 +41,4 @@ def _without_login(text: str, *, is_url: bool) -> str:
     if is_url and separator and "/" in first.rpartition("@")[2] and "@" in first:  # later ones are in parameters
         end = first.rfind("@")
     user, colon, password = text[: max(end, 0)].partition(":")
-    return text if not colon or password in {"", _TEMPLATE} else f"{user}:{REDACTION}{text[end:]}"
-
-
-def _without_value(found: re.Match[str]) -> str:
-    return found[0] if found[2].strip("'") in {"", _TEMPLATE} else found[1] + REDACTION
+    return text if not colon or password in {"", _TEMPLATE} else f"{user}:{change(password)}{text[end:]}"

@@ -5,7 +5,7 @@ from typing import Annotated
 from msgspec import Meta, Struct
 
 from conclave.engines.gcp.resources import SERVICES
-from conclave.providers.google.mounts import AccessFields, GoogleMount, access_change, access_of, described_access
+from conclave.providers.google.mounts import AccessFields, GoogleMount, access_change, described_access
 from conclave.sdk import Context, MountContext, Response, Step, common, keeps_omitted, operation, or_not_found
 from conclave.sdk.auth.checks import overwritten
 from conclave.sdk.formats import Seconds
@@ -43,7 +43,7 @@ class ConfigOperations(GoogleMount):
 
         def write(step: MountContext) -> Response:
             step.storage.put("config", overwritten(config_of(step), body))
-            return store_access(step)
+            return store_access(step, config_of(step).disable_automated_rotation)
 
         return write
 
@@ -51,5 +51,5 @@ class ConfigOperations(GoogleMount):
     def read_config(self, ctx: Context) -> Response:
         """Return the configuration, without the credentials."""
         config = or_not_found(ctx.storage.get("config", Config))
-        shared = described_access(access_of(ctx), is_rotation_disabled=config.disable_automated_rotation)
+        shared = described_access(ctx, is_rotation_disabled=config.disable_automated_rotation)
         return Response({"ttl": config.ttl, "max_ttl": config.max_ttl, "service_account_email": ""} | shared)

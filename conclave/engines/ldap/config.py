@@ -20,6 +20,7 @@ from conclave.sdk import (
     Feature,
     InternalError,
     InvalidRequest,
+    Later,
     MountContext,
     Response,
     common,
@@ -39,7 +40,7 @@ from conclave.sdk.connectors.ldap_client import (
     password_changes,
 )
 from conclave.sdk.crypto import new_base62
-from conclave.sdk.fields.root_rotation import RootRotation, described_rotation, reject_schedule
+from conclave.sdk.fields.root_rotation import ScheduleFields, described_rotation
 from conclave.sdk.formats import Seconds, rfc3339
 
 PASSWORD_CHARACTERS_MAX: Final = 1_024
@@ -120,7 +121,7 @@ class Config(DirectoryConfig, frozen=True, array_like=True):
 
 @common("url", "binddn", "bindpass", "userdn", "schema")
 @keeps_omitted
-class WriteConfig(RootRotation):
+class WriteConfig(ScheduleFields):
     """The fields of `config`; those that are not sent stay as they are."""
 
     binddn: Annotated[str | None, Meta(description="The entry that manages the others.")] = None
@@ -180,9 +181,11 @@ class WriteConfig(RootRotation):
 
 class ConfigOperations(Engine):
     @operation("config", update=WriteConfig)
-    def write_config(self, ctx: MountContext, body: WriteConfig) -> Response:
+    def write_config(self, ctx: MountContext, body: WriteConfig) -> Response | Later:
         """Set how the directory is reached; the connection is not verified."""
-        reject_schedule(body)
+        return ROOT_ROTATION.write(ctx, body, self._store_config)
+
+    def _store_config(self, ctx: MountContext, body: WriteConfig) -> Response:
         if body.ttl or body.max_ttl:
             raise InvalidRequest(
                 "ttl and max_ttl of the configuration limit no password; set them in a role or library set, "
@@ -197,6 +200,7 @@ class ConfigOperations(Engine):
         if is_clear and (config.certificate or config.client_tls_cert):
             ctx.warn("The certificates are not used with an ldap:// address: use ldaps://, or set starttls=true.")
         ctx.storage.put("config", config)
+        ROOT_ROTATION.save(ctx, body, is_disabled=config.only_shown.get("disable_automated_rotation", False))
         ROOT_ROTATION.schedule(ctx)
         return Response()
 
@@ -205,7 +209,7 @@ class ConfigOperations(Engine):
         """Return how the directory is reached, without passwords."""
         config = or_not_found(ctx.storage.get("config", Config))
         shown = {name: value for name, value in asdict(config).items() if name not in _SECRET}
-        shown |= described_rotation(is_disabled=False) | ONLY_SHOWN | config.only_shown
+        shown |= described_rotation(is_disabled=False) | ROOT_ROTATION.described(ctx) | ONLY_SHOWN | config.only_shown
         hidden = {name for name in ("length", "password_policy") if not shown[name]}
         hidden |= {name for name, value in shown.items() if value is None}
         if config.rotated_ns:
@@ -216,6 +220,7 @@ class ConfigOperations(Engine):
     def delete_config(self, ctx: MountContext) -> Response:
         """Delete the configuration. Leases cannot be revoked until there is a new one."""
         ctx.storage.delete("config")
+        ROOT_ROTATION.forget(ctx)
         ROOT_ROTATION.schedule(ctx)
         return Response()
 
@@ -226,8 +231,7 @@ class ConfigOperations(Engine):
     )
     async def rotate_root(self, ctx: MountContext) -> Response:
         """Rotate the password of the engine's own entry; nobody else knows the new one."""
-        await ROOT_ROTATION.rotate(ctx)
-        return Response()
+        return await ROOT_ROTATION.rotate_root(ctx)
 
 
 def changed_config(before: Config, body: WriteConfig) -> Config:
@@ -257,15 +261,19 @@ class _RootRotation(BindRotation):
     config_type = Config
 
     @override
-    def generate(self, step: MountContext) -> str:
-        config = configured(step)
-        if not config.binddn:
+    def check(self, ctx: Context) -> None:
+        if not configured(ctx).binddn:
             raise InvalidRequest("there is no binddn whose password could be changed")
-        return new_password(step, config)
+        if not configured(ctx).bindpass:
+            raise InvalidRequest("there is no bindpass that could be changed")
 
     @override
-    def settings(self, ctx: Context) -> DirectorySettings:
-        return configured(ctx).settings(ctx.now_ns)
+    def generate(self, step: MountContext) -> str:
+        return new_password(step, configured(step))
+
+    @override
+    def settings_of(self, ctx: Context, config: Config) -> DirectorySettings:
+        return config.settings(ctx.now_ns)
 
     @override
     async def password_change(self, ctx: Context, session: Session, password: str) -> EntryChange:

@@ -16,6 +16,7 @@ from conclave.engines.ldap.library import REPORTED_LIBRARIES, LibraryLease, Libr
 from conclave.engines.ldap.ownership import CLAIM_SECONDS, CLAIMS, Claim
 from conclave.engines.ldap.static_roles import REPORTED_STATIC_ROLES, StaticRoleOperations
 from conclave.engines.ldap.upgrades import CHECKED
+from conclave.providers.ldap.rotation import ERASE_TASK
 from conclave.sdk import Context, HeldLease, Lease, MountContext, Spelling, Step, Storage
 from conclave.sdk.engine.recoverable import OWNS_ACCOUNT, Recoverable
 from conclave.sdk.engine.restores import Compared, Loss
@@ -77,7 +78,12 @@ class Ldap(ConfigOperations, StaticRoleOperations, DynamicRoleOperations, Librar
     @override
     async def run_task(self, ctx: MountContext, task: str) -> None:
         """Rotate a password that is due, or resume an interrupted rotation."""
-        await (ROOT_ROTATION.run_task(ctx) if task == ROOT_ROTATION.task else run_password_task(ctx, task))
+        if task == ROOT_ROTATION.schedule_task:
+            await ROOT_ROTATION.run_schedule(ctx)
+        elif task in {ROOT_ROTATION.task, ERASE_TASK}:
+            await ROOT_ROTATION.run_task(ctx)
+        else:
+            await run_password_task(ctx, task)
 
 
 def _held(lease: HeldLease) -> DynamicLease | LibraryLease:

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from typing_extensions import override
 
 from conclave.engines.ldap.accounts import Account, Loan, check_free, find, save
-from conclave.engines.ldap.config import ONLY_SHOWN, Config, WriteConfig, changed_config, check_config
+from conclave.engines.ldap.config import ONLY_SHOWN, ROOT_ROTATION, Config, WriteConfig, changed_config, check_config
 from conclave.engines.ldap.dynamic_roles import DynamicLease, Role, TemplateData, check_role, deletion_hash
 from conclave.engines.ldap.library import Library, LibraryLease
 from conclave.engines.ldap.names import checked
@@ -17,7 +17,12 @@ from conclave.sdk import InvalidRequest
 from conclave.sdk.fields.bodies import convert_fields
 from conclave.sdk.formats import NANOSECONDS
 from conclave.sdk.importing import ImportContext, ImportedLease, Importer, Record, SourceLease, Unsupported
-from conclave.sdk.importing.external import note_root_schedule, noting_rejection, pending_password, unfinished_rotations
+from conclave.sdk.importing.external import (
+    import_root_schedule,
+    noting_rejection,
+    pending_password,
+    unfinished_rotations,
+)
 
 _CREDENTIAL_TYPES: Final = ("password", "password", "phrase")
 """By Vault's number; 0 is not set."""
@@ -75,7 +80,7 @@ def _import_config(ctx: ImportContext, record: Record) -> None:
         rotated_ns=ctx.from_wall(ldap.time_ns("last_bind_password_rotation")),
     )
     ctx.storage.put("config", config)
-    note_root_schedule(ctx, "config", record)
+    import_root_schedule(ctx, ROOT_ROTATION, record)
     with noting_rejection(ctx, "config"):
         check_config(ctx, config)
 

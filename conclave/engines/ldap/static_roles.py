@@ -45,8 +45,8 @@ from conclave.sdk import (
 from conclave.sdk.connectors.locks import locked
 from conclave.sdk.engine.reports import roles_in
 from conclave.sdk.formats import NANOSECONDS, Seconds, rfc3339
+from conclave.sdk.rotation import PERIOD_SECONDS_MIN
 
-PERIOD_SECONDS_MIN: Final = 5
 DN_CHARACTERS_MAX: Final = 4_096
 NEVER: Final = "0001-01-01T00:00:00Z"
 """How Vault writes a time that has not come."""

@@ -15,6 +15,7 @@ from conclave.methods.aws.settings import (
     ACCOUNTS,
     CLIENT,
     FIXED_STS,
+    ROOT_KEY,
     WEB_IDENTITY_FIELDS,
     AccountRole,
     Config,
@@ -31,7 +32,7 @@ from conclave.sdk.importing import (
     Unsupported,
     token_parameters,
 )
-from conclave.sdk.importing.external import note_root_schedule, noting_rejection
+from conclave.sdk.importing.external import import_root_schedule, noting_rejection
 
 _OLDER_FIELDS: Final = {name: name for name in ("policies", "ttl", "max_ttl", "period")}
 _OF_EC2: Final = ("config/certificate/", "config/tidy/", "whitelist/", "blacklist/", "accesslist/", "denylist/")
@@ -47,6 +48,8 @@ class AwsImporter(Importer):
             if record := ctx.source.record(path):
                 with ctx.item(path, "", record):
                     ctx.storage.put(path, convert(ctx, record))
+                    if path == CLIENT:
+                        import_root_schedule(ctx, ROOT_KEY, record)
                 is_complete &= ctx.storage.exists(path)
         for account, record in ctx.source.records(f"{ACCOUNTS}/"):
             with ctx.item(f"{ACCOUNTS}/{account}", "aws_auth_accounts", record):
@@ -83,7 +86,6 @@ def _config(ctx: ImportContext, record: Record) -> Config:
         max_retries=max(record.integer("max_retries"), -1),
         disable_automated_rotation=record.flag("disable_automated_rotation"),
     )
-    note_root_schedule(ctx, CLIENT, record)
     record.ignore(*WEB_IDENTITY_FIELDS)
     if record.text("identity_token_audience"):
         ctx.note(

@@ -13,6 +13,7 @@ from conclave.sdk import (
     Context,
     Engine,
     InvalidRequest,
+    Later,
     MountContext,
     Response,
     Storage,
@@ -26,7 +27,7 @@ from conclave.sdk import (
 )
 from conclave.sdk.auth.checks import overwritten
 from conclave.sdk.auth.provider_health import health_of
-from conclave.sdk.fields.root_rotation import RootRotation, described_rotation, reject_schedule
+from conclave.sdk.fields.root_rotation import ScheduleFields, described_rotation
 from conclave.sdk.formats import Seconds, clean_value
 
 CLIENT: Final = "config/client"
@@ -88,7 +89,7 @@ ACCOUNT_ROLES: Final = Collection("config/sts/{account_id}", ACCOUNTS, AccountRo
 
 @common("iam_server_id_header_value", "access_key", "secret_key", "sts_endpoint", "sts_region")
 @keeps_omitted
-class WriteConfig(RootRotation):
+class WriteConfig(ScheduleFields):
     """The fields of `config/client`. Fields that are left out keep their values."""
 
     access_key: Annotated[
@@ -142,16 +143,23 @@ def _store_key(step: MountContext, key: Key) -> None:
     step.storage.put(CLIENT, structs.replace(config, access_key=key.access_key, secret_key=key.secret_key))
 
 
-_ROOT_KEY: Final = RootKey(lambda ctx: stored_config(ctx.storage).connection(ctx), _store_key, "config/client")
+ROOT_KEY: Final = RootKey(
+    lambda ctx: stored_config(ctx.storage).connection(ctx),
+    lambda ctx: stored_config(ctx.storage).secret_key,
+    _store_key,
+    "config/client",
+)
 
 
 class SettingsOperations(Engine):
     """The paths `config/client`, `config/rotate-root` and `config/sts`."""
 
     @operation(CLIENT, update=WriteConfig)
-    def write_config(self, ctx: MountContext, body: WriteConfig) -> Response:
+    def write_config(self, ctx: MountContext, body: WriteConfig) -> Response | Later:
         """Configure the access to AWS, and the server's id."""
-        reject_schedule(body)
+        return ROOT_KEY.write(ctx, body, self._store_config)
+
+    def _store_config(self, ctx: MountContext, body: WriteConfig) -> Response:
         for name in WEB_IDENTITY_FIELDS:
             if getattr(body, name):
                 raise InvalidRequest(f"{name} is not supported: use access_key, or give the nodes an AWS role")
@@ -161,6 +169,7 @@ class SettingsOperations(Engine):
         if body.endpoint:
             ctx.advise("'endpoint' has no effect: it is the address of EC2, and Conclave has no auth type ec2")
         ctx.storage.put(CLIENT, config)
+        ROOT_KEY.save(ctx, body, is_disabled=config.disable_automated_rotation)
         health_of(ctx, self.type).forget("sts", "iam")
         return Response()
 
@@ -172,13 +181,15 @@ class SettingsOperations(Engine):
         shown = structs.asdict(config) | {"allowed_sts_header_values": config.allowed_sts_header_values or None}
         del shown["secret_key"]
         shown |= WEB_IDENTITY_FIELDS | described_rotation(is_disabled=config.disable_automated_rotation)
+        shown |= ROOT_KEY.described(ctx)
         return Response(dict(sorted(shown.items())))
 
     @operation(CLIENT, delete=True)
     @hints(destroys="The access key is lost, and logins no longer need the server's id.")
-    def delete_config(self, ctx: Context) -> Response:
+    def delete_config(self, ctx: MountContext) -> Response:
         """Delete the configuration."""
         ctx.storage.delete(CLIENT)
+        ROOT_KEY.forget(ctx)
         return Response()
 
     @operation("config/rotate-root", update=True)
@@ -188,12 +199,11 @@ class SettingsOperations(Engine):
     )
     async def rotate_root(self, ctx: MountContext) -> Response:
         """Replace the configured access key; nobody else knows the new one."""
-        return await _ROOT_KEY.rotate(ctx)
+        return await ROOT_KEY.rotate_root(ctx)
 
     async def run_task(self, ctx: MountContext, task: str) -> None:
-        """Finish an interrupted rotation."""
-        del task
-        await _ROOT_KEY.resume(ctx)
+        """Rotate the key when it is due, or finish an interrupted rotation."""
+        await (ROOT_KEY.run_schedule(ctx) if task == ROOT_KEY.schedule_task else ROOT_KEY.resume(ctx))
 
     @operation("config/sts/{account_id}", update=WriteAccountRole)
     def write_account(self, ctx: Context, account_id: str, body: WriteAccountRole) -> Response:

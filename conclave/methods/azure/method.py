@@ -18,13 +18,14 @@ from conclave.providers.azure.account import (
     node_variable,
     write_account,
 )
-from conclave.providers.azure.rotation import finish_rotation, rotate_root
+from conclave.providers.azure.rotation import ROOT_SECRET, run_root_task
 from conclave.providers.azure.session import Retries, Session
 from conclave.sdk import (
     Context,
     Feature,
     InvalidRequest,
     IssuedToken,
+    Later,
     Login,
     MountContext,
     NotFound,
@@ -103,9 +104,13 @@ class Azure(RoleMethod):
     # -- configuration and roles --
 
     @operation("config", update=WriteConfig)
-    def write_config(self, ctx: MountContext, body: WriteConfig) -> Response:
+    def write_config(self, ctx: MountContext, body: WriteConfig) -> Response | Later:
         """Configure the tenant, the audience of tokens, and the account that reads machines."""
-        write_account(ctx, body)
+        return ROOT_SECRET.write(ctx, body, self._store_config)
+
+    def _store_config(self, ctx: MountContext, body: WriteConfig) -> Response:
+        account = write_account(ctx, body)
+        ROOT_SECRET.save(ctx, body, is_disabled=account.disable_automated_rotation)
         config = overwritten(ctx.storage.get("config", Config) or Config(), body)
         if config.max_retries > RETRIES_MAX:
             raise InvalidRequest(f"max_retries is at most {RETRIES_MAX}")
@@ -126,13 +131,14 @@ class Azure(RoleMethod):
             "resource": config.resource,
             "retry_delay": config.retry_delay * NANOSECONDS,
         }
-        return Response(described_account(account) | shown)
+        return Response(described_account(account) | ROOT_SECRET.described(ctx) | shown)
 
     @operation("config", delete=True)
-    def delete_config(self, ctx: Context) -> Response:
+    def delete_config(self, ctx: MountContext) -> Response:
         """Delete the configuration."""
         ctx.storage.delete("config")
         ctx.storage.delete(ACCOUNT_PATH)
+        ROOT_SECRET.forget(ctx)
         return Response()
 
     @operation("rotate-root", update=True)
@@ -141,11 +147,11 @@ class Azure(RoleMethod):
     )
     async def rotate(self, ctx: MountContext) -> Response:
         """Replace the client secret with one that only Conclave knows; that takes about a minute."""
-        return await rotate_root(ctx)
+        return await ROOT_SECRET.rotate_root(ctx)
 
     @override
     async def run_task(self, ctx: MountContext, task: str) -> None:
-        await finish_rotation(ctx, task)
+        await run_root_task(ctx, task)
 
     @operation("role/{name}", update=WriteRole)
     def write_role(self, ctx: Context, name: str, body: WriteRole) -> Response:

@@ -65,7 +65,7 @@ class Gcp(GoogleMount, RoleMethod):
         def write(step: MountContext) -> Response:
             step.storage.put("config", settings.changed(_config(step), body))
             health_of(step, self.type).forget(PROVIDER)
-            return store_access(step)
+            return store_access(step, _config(step).disable_automated_rotation)
 
         return write
 
@@ -73,7 +73,7 @@ class Gcp(GoogleMount, RoleMethod):
     def read_config(self, ctx: Context) -> Response:
         """Return the configuration, without the private key."""
         config, access = _config(ctx), access_of(ctx)
-        shared = described_access(access, is_rotation_disabled=config.disable_automated_rotation)
+        shared = described_access(ctx, is_rotation_disabled=config.disable_automated_rotation)
         return Response(settings.described(config, access.credentials) | shared)
 
     @operation("role/{name}", update=WriteRole)

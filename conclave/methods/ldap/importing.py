@@ -9,11 +9,14 @@ from msgspec import structs
 from typing_extensions import override
 
 from conclave.methods.ldap.mappings import checked_name
+from conclave.methods.ldap.rotation import READER
 from conclave.methods.ldap.settings import Config, WriteConfig, changed
 from conclave.sdk.auth.mappings import Grant
 from conclave.sdk.auth.token_fields import TokenFields
 from conclave.sdk.fields.bodies import convert_fields
+from conclave.sdk.fields.root_rotation import SCHEDULE_FIELDS
 from conclave.sdk.importing import ImportContext, ImportedLogin, Importer, Record, SourceLogin, token_parameters
+from conclave.sdk.importing.external import import_root_schedule
 
 _GO_NAMES: Final = {
     "case_sensitive_names": "CaseSensitiveNames",
@@ -21,8 +24,7 @@ _GO_NAMES: Final = {
     "client_tls_key": "ClientTLSKey",
     "enable_samaccountname_login": "EnableSamaccountnameLogin",
 }
-_SCHEDULE: Final = ("rotation_period", "rotation_schedule", "rotation_window", "rotation_policy")
-_SAME_NAMES: Final = set(WriteConfig.__struct_fields__) - {*TokenFields.__struct_fields__, *_GO_NAMES, *_SCHEDULE}
+_SAME_NAMES: Final = set(WriteConfig.__struct_fields__) - {*TokenFields.__struct_fields__, *_GO_NAMES, *SCHEDULE_FIELDS}
 _IF_ABSENT: Final = {"case_sensitive_names": True, "use_pre111_group_cn_behavior": True}
 """How Vault behaved before it had these settings."""
 _DEFAULT_IF_EMPTY: Final = ("dereference_aliases", "tls_min_version", "tls_max_version")
@@ -36,6 +38,7 @@ class LdapImporter(Importer):
         if record := ctx.source.record("config"):
             with ctx.item("config", "", record):
                 ctx.storage.put("config", _config(ctx, record))
+                import_root_schedule(ctx, READER, record)
         for kind in ("group", "user"):
             for name, record in ctx.source.records(f"{kind}/"):
                 with ctx.item(f"{kind}s/{name}", f"ldap_{kind}s", record):
@@ -52,8 +55,6 @@ def _config(ctx: ImportContext, record: Record) -> Config:
     fields = _IF_ABSENT | record.take(*_SAME_NAMES, **_GO_NAMES)
     fields = {name: value for name, value in fields.items() if value or name not in _DEFAULT_IF_EMPTY}
     config = changed(Config(), convert_fields(WriteConfig, fields))
-    if any(record.take(*_SCHEDULE).values()) and not config.disable_automated_rotation:
-        ctx.note("config", "bindpass is not changed on a schedule", "call config/rotate-root from a job of your own")
     if not config.deny_null_bind:
         ctx.note(
             "config", "empty passwords are rejected, although deny_null_bind is false", "give every user a password"

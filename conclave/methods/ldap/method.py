@@ -8,7 +8,7 @@ from conclave.methods.ldap.accounts import Account, Misconfigured, Rejection, lo
 from conclave.methods.ldap.connection import Connection, Connector
 from conclave.methods.ldap.mappings import NAME_CHARACTERS_MAX, MappingOperations, groups_and_policies, of_other_names
 from conclave.methods.ldap.names import folded, is_respelled, normalized
-from conclave.methods.ldap.rotation import RotationOperations
+from conclave.methods.ldap.rotation import READER, RotationOperations
 from conclave.methods.ldap.settings import Config, WriteConfig, advice_about, changed, described, filter_warnings
 from conclave.sdk import (
     Context,
@@ -115,12 +115,14 @@ class Ldap(MappingOperations, RotationOperations):
         if has_paths(body.url or ""):
             ctx.require(Feature.VAULT_FIELDS, "an address with a path")
         before = ctx.storage.get("config", Config)
+        body = await READER.screened(ctx, body)
         config = await ctx.in_thread(lambda: changed(before or Config(), body))
 
         def write(step: MountContext) -> Response:
             if step.storage.get("config", Config) != before:
                 raise Unavailable("another request has just changed the configuration; try again")
             step.storage.put("config", config)
+            READER.save(step, body, is_disabled=config.disable_automated_rotation)
             health_of(step, self.type).forget(_PROVIDER)
             for text in advice_about(config):
                 step.advise(text)
@@ -132,7 +134,7 @@ class Ldap(MappingOperations, RotationOperations):
     def read_config(self, ctx: Context) -> Response:
         """Return the configuration, without its secrets."""
         config = ctx.storage.get("config", Config) or Config()
-        return Response(described(config))
+        return Response(described(config) | READER.described(ctx))
 
 
 def _check_credentials(username: str, password: str) -> None:

@@ -33,14 +33,13 @@ class RotationOperations(Engine):
         """Change the password of `binddn`; nobody else knows the new one."""
         ctx.require(Feature.VAULT_FIELDS, "rotate-root")
         try:
-            await _ReaderRotation().rotate(ctx)
+            return await READER.rotate_root(ctx)
         except LoginRejected as error:
             raise InvalidRequest(f"failed to change the password: {error}") from None
-        return Response()
 
     @override
     async def run_task(self, ctx: MountContext, task: str) -> None:
-        await _ReaderRotation().run_task(ctx)
+        await (READER.run_schedule(ctx) if task == READER.schedule_task else READER.run_task(ctx))
 
 
 class _ReaderRotation(BindRotation):
@@ -55,8 +54,11 @@ class _ReaderRotation(BindRotation):
         return new_base62(step.random, RACF_PASSWORD_CHARACTERS if is_racf else PASSWORD_CHARACTERS)
 
     @override
-    def settings(self, ctx: Context) -> DirectorySettings:
-        config = _with_reader(ctx)
+    def check(self, ctx: Context) -> None:
+        _with_reader(ctx)
+
+    @override
+    def settings_of(self, ctx: Context, config: Config) -> DirectorySettings:
         urls = check_urls(config.rotation_url or config.url)
         return replace(config.connection(), urls=urls, user=config.binddn, passwords=config.bind_passwords(ctx.now_ns))
 
@@ -64,6 +66,9 @@ class _ReaderRotation(BindRotation):
     async def password_change(self, ctx: Context, session: Session, password: str) -> EntryChange:
         config = _with_reader(ctx)
         return EntryChange("modify", config.binddn, password_changes(config.schema.lower(), password))
+
+
+READER: Final = _ReaderRotation()
 
 
 def _with_reader(ctx: Context) -> Config:

@@ -11,7 +11,6 @@ from conclave.methods.ldap.messages import Codec, Search
 from conclave.providers.ldap import settings as shared
 from conclave.providers.ldap.settings import SECRET_FIELDS, DirectoryConfig
 from conclave.sdk import (
-    HIDDEN,
     PASSWORD_POLICY_NAME,
     Feature,
     InvalidRequest,
@@ -26,8 +25,9 @@ from conclave.sdk.auth import token_fields
 from conclave.sdk.auth.checks import overwritten, shown_fields
 from conclave.sdk.auth.token_fields import TokenFields
 from conclave.sdk.connectors.ldap_client import check_tls, check_urls, filter_value
-from conclave.sdk.fields.root_rotation import RootRotation, described_rotation, reject_schedule
-from conclave.sdk.formats import Record, Seconds, Template, TemplateError, TextError, pem
+from conclave.sdk.fields import root_rotation
+from conclave.sdk.fields.root_rotation import described_rotation
+from conclave.sdk.formats import Record, Template, TemplateError, TextError, pem
 
 TEXT_CHARACTERS_MAX: Final = 4096
 """Limit of filters, names and lists of addresses."""
@@ -36,7 +36,6 @@ GROUP_FILTER: Final = "(|(memberUid={{.Username}})(member={{.UserDN}})(uniqueMem
 _PEM_FIELDS: Final = ("certificate", "client_tls_cert", "client_tls_key")
 SCHEMAS: Final = ("openldap", "ad", "racf")
 _UNIQUE_IN_A_DOMAIN: Final = frozenset({"samaccountname", "userprincipalname", "distinguishedname"})
-_NO_SCHEDULE: Final = Meta(description="Must be empty: `bindpass` is not changed on a schedule.")
 _ATTRIBUTE: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9;._-]*")
 
 
@@ -176,13 +175,12 @@ class WriteConfig(TokenFields):
         one_of(*SCHEMAS),
     ] = None
     rotation_url: Annotated[str | None, Meta(description="Addresses for `config/rotate-root`, instead of url.")] = None
-    rotation_period: Annotated[Seconds | None, _NO_SCHEDULE, HIDDEN] = None
-    rotation_schedule: Annotated[str | None, _NO_SCHEDULE, HIDDEN] = None
-    rotation_window: Annotated[Seconds | None, _NO_SCHEDULE, HIDDEN] = None
-    rotation_policy: Annotated[str | None, _NO_SCHEDULE, HIDDEN] = None
-    disable_automated_rotation: Annotated[
-        bool | None, Meta(description="Only stored: there is no schedule."), HIDDEN
-    ] = None
+    rotation_period: root_rotation.Period = None
+    rotation_schedule: root_rotation.Cron = None
+    rotation_window: root_rotation.Window = None
+    rotation_policy: root_rotation.Policy = None
+    disable_automated_rotation: root_rotation.Disabled = None
+    overwrite_rotated: root_rotation.Overwrite = None
 
 
 def changed(before: Config, sent: WriteConfig) -> Config:
@@ -191,7 +189,6 @@ def changed(before: Config, sent: WriteConfig) -> Config:
     Raises:
         InvalidRequest: a field is invalid, or the library is not installed.
     """
-    reject_schedule(overwritten(RootRotation(), sent))
     config = overwritten(before, sent).replacing(before)
     for field, value in structs.asdict(config).items():
         if isinstance(value, str) and field not in _PEM_FIELDS and len(value) > TEXT_CHARACTERS_MAX:

@@ -10,10 +10,11 @@ A task is scheduled as long as the record exists. Without the right to list keys
 import logging
 from collections.abc import Awaitable, Callable
 from contextlib import aclosing
-from typing import Final
+from typing import Any, Final
 
 from msgspec import Struct
 from msgspec.structs import replace
+from typing_extensions import override
 
 from conclave.formats.durations import NANOSECONDS
 from conclave.providers.aws.access_keys import (
@@ -34,7 +35,8 @@ from conclave.sdk.connectors.locks import is_postponed, latest
 from conclave.sdk.connectors.retries import Backoff
 from conclave.sdk.engine import Context, MountContext, Response
 from conclave.sdk.errors import InvalidRequest, RequestError, Unavailable
-from conclave.sdk.rotation import Rotation as SharedRotation
+from conclave.sdk.formats import clean_value
+from conclave.sdk.root_credentials import RootCredential
 from conclave.sdk.rotation import await_backup
 
 log = logging.getLogger(__name__)
@@ -57,51 +59,59 @@ class Rotation(Struct, frozen=True, array_like=True):
     created_ns: int = 0
 
 
-class RootKey(Struct, frozen=True):
+class RootKey(RootCredential):
     """The access key in a mount's configuration.
 
-    Attributes:
+    Args:
         load: returns the mount's settings.
+        secret: returns its secret key, also if it has no valid settings.
         store: replaces the key in its configuration, within a step.
         path: the API path of that configuration, for events.
     """
 
-    load: Callable[[Context], AwsSettings]
-    store: Callable[[MountContext, Key], None]
-    path: str
+    secret_fields = ("secret_key", "access_key")
 
-    @property
-    def _shared(self) -> SharedRotation:
-        return SharedRotation(ROOT_TASK, "aws/root-rotate", self.path, target=TARGET, subject="the access key")
+    def __init__(
+        self,
+        load: Callable[[Context], AwsSettings],
+        secret: Callable[[Context], str],
+        store: Callable[[MountContext, Key], None],
+        path: str,
+    ) -> None:
+        super().__init__(ROOT_TASK, "aws/root-rotate", path, target=TARGET, subject="the access key")
+        self.load, self._secret, self.store = load, secret, store
 
-    async def rotate(self, ctx: MountContext) -> Response:
-        """Replace the key, and return the id of the new one.
+    @override
+    def login(self, ctx: Context, sent: Any = None) -> tuple[str, str]:
+        return "", self._secret(ctx) if sent is None else clean_value(sent.secret_key)
 
-        Raises:
-            RequestError: no key is configured, or none could be created. The old one stays valid.
-        """
-        async with self._shared.lock(ctx):
-            earlier = await self._continue(ctx)
-            settings = self.load(ctx)
-            if not settings.access_key:
-                raise InvalidRequest("cannot rotate the root credentials: no access_key and secret_key are configured")
-            self._shared.emit_on_failure(ctx)
-            async with aclosing(AwsClient(settings)) as client:
-                intent, new = await self._create(ctx, client, settings.access_key, earlier)
-            rotation = Rotation(intent, settings.access_key, new)
-            await self._save(ctx, rotation)
-            response = Response({"access_key": new.access_key})
-            try:
-                await self._complete(ctx, rotation, new)
-            except RequestError as error:
-                response.warnings = [f"the new key is stored, and replaces the old one in the background: {error}"]
+    @override
+    def check(self, ctx: Context) -> None:
+        if not self.load(ctx).access_key:
+            raise InvalidRequest("cannot rotate the root credentials: no access_key and secret_key are configured")
+
+    @override
+    async def replace_secret(self, ctx: MountContext) -> Response:
+        earlier = await self._continue(ctx)
+        self.check(ctx)
+        settings = self.load(ctx)
+        self.emit_on_failure(ctx)
+        async with aclosing(AwsClient(settings)) as client:
+            intent, new = await self._create(ctx, client, settings.access_key, earlier)
+        rotation = Rotation(intent, settings.access_key, new)
+        await self._save(ctx, rotation)
+        response = Response({"access_key": new.access_key})
+        try:
+            await self._complete(ctx, rotation, new)
+        except RequestError as error:
+            response.warnings = [f"the new key is stored, and replaces the old one in the background: {error}"]
         return response
 
     async def resume(self, ctx: MountContext) -> None:
         """Finish or roll back an interrupted rotation, as the task `ROOT_TASK`."""
-        async with self._shared.lock(ctx):
+        async with self.lock(ctx):
             if not await is_postponed(ctx, ROOT_TASK):
-                self._shared.emit_on_failure(ctx)
+                self.emit_on_failure(ctx)
                 await self._continue(ctx)
                 await self._save(ctx, None)
 
@@ -158,7 +168,7 @@ class RootKey(Struct, frozen=True):
             if ctx.now_ns < rotation.created_ns + RESUME_SECONDS * NANOSECONDS:
                 raise Unavailable("AWS does not accept the key of the last rotation yet; try again") from None
             log.warning("AWS does not accept a new key; the old one stays", extra={"user": rotation.intent.username})
-            await ctx.atomically(lambda step: self._shared.emit(step, has_failed=True))
+            await ctx.atomically(lambda step: self.emit(step, has_failed=True))
             return False
         return True
 
@@ -169,7 +179,7 @@ class RootKey(Struct, frozen=True):
             if not self._is_wanted(step, rotation):
                 raise Unavailable("the configuration was changed during the rotation")
             if self.load(step).access_key != new.access_key:
-                self._shared.emit(step)
+                self.emit(step)
             self.store(step, new)
 
         async with aclosing(AwsClient(self.load(ctx).with_key(new))) as client:
@@ -191,7 +201,7 @@ class RootKey(Struct, frozen=True):
             else:
                 step.storage.put(ROOT_TASK, replace(rotation, created_ns=step.now_ns))
                 # A disabled mount removes a key that was never stored. The old one may be in use again, and stays.
-                self._shared.resume_later(step, RESUME_SECONDS, is_cleanup=rotation.new is None)
+                self.resume_later(step, RESUME_SECONDS, is_cleanup=rotation.new is None)
 
         await ctx.atomically(save)
 

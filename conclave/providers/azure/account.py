@@ -21,7 +21,7 @@ from conclave.sdk.engine import Context
 from conclave.sdk.engine.restores import Compared, Loss
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.marks import HIDDEN, NOT_SECRET, confidential
-from conclave.sdk.fields.root_rotation import RootRotation, described_rotation, reject_schedule
+from conclave.sdk.fields.root_rotation import ScheduleFields, described_rotation
 from conclave.sdk.formats import Seconds, clean_value, rfc3339
 
 ACCOUNT_PATH: Final = "account"
@@ -85,7 +85,7 @@ class Account(Struct, frozen=True, array_like=True):
         )
 
 
-class AccountFields(RootRotation):
+class AccountFields(ScheduleFields):
     """The base of the fields of `config`. Fields that are left out keep their values."""
 
     tenant_id: Annotated[str | None, Meta(description="The tenant of Entra ID.")] = None
@@ -112,13 +112,12 @@ class AccountFields(RootRotation):
     identity_token_ttl: Annotated[Seconds | None, _ONLY_EMPTY, HIDDEN] = None
 
 
-def write_account(ctx: Context, sent: AccountFields) -> None:
-    """Store the account with the written fields.
+def write_account(ctx: Context, sent: AccountFields) -> Account:
+    """Store the account with the written fields, and return it.
 
     Raises:
         InvalidRequest: a field is invalid, or the tenant is missing.
     """
-    reject_schedule(sent)
     if sent.identity_token_audience or sent.identity_token_ttl:
         raise InvalidRequest(
             "identity_token_audience and identity_token_ttl are not supported, as in Vault's community edition; "
@@ -136,6 +135,7 @@ def write_account(ctx: Context, sent: AccountFields) -> None:
         account = structs.replace(account, expires_ns=0)
     _completed(ctx, account)
     ctx.storage.put(ACCOUNT_PATH, account)
+    return account
 
 
 def checked(account: Account) -> Account:

@@ -1,8 +1,8 @@
 """What the importers of the azure method and engine share: the account, with an unfinished rotation."""
 
 from conclave.providers.azure.account import ACCOUNT_PATH, Account, checked
-from conclave.providers.azure.rotation import Rotation, plan_rotation
-from conclave.sdk.importing.external import note_root_schedule
+from conclave.providers.azure.rotation import ROOT_SECRET, Rotation, plan_rotation
+from conclave.sdk.importing.external import import_root_schedule
 from conclave.sdk.importing.importer import ImportContext
 from conclave.sdk.importing.record import Record
 
@@ -17,7 +17,7 @@ def import_account(ctx: ImportContext, config: Record) -> None:
     )
     account = checked(account)
     ctx.storage.put(ACCOUNT_PATH, account)
-    note_root_schedule(ctx, "config", config)
+    import_root_schedule(ctx, ROOT_SECRET, config)
     config.ignore("client_secret_key_id", "new_client_secret_created", "identity_token_ttl")
     if config.text("identity_token_audience"):
         ctx.note("config", "Conclave issues no identity tokens for its own mounts", "set client_secret")

@@ -14,6 +14,7 @@ from contextlib import contextmanager
 from typing import Final
 
 from msgspec import Struct, structs
+from typing_extensions import override
 
 from conclave.providers.azure.account import ACCOUNT_PATH, PASSWORD_SECONDS, Account, account_of
 from conclave.providers.azure.passwords import (
@@ -27,13 +28,14 @@ from conclave.providers.azure.passwords import (
 from conclave.providers.azure.resource_ids import is_same
 from conclave.providers.azure.session import REPLICATION_NS, NotReplicated, Session
 from conclave.providers.azure.tokens import LoginRejected
+from conclave.sdk.auth.checks import overwritten
 from conclave.sdk.connectors.http_client import NotSent
 from conclave.sdk.connectors.locks import is_postponed, latest, latest_time_ns
 from conclave.sdk.crypto import new_uuid
 from conclave.sdk.engine import Context, MountContext, Response
 from conclave.sdk.errors import InternalError, InvalidRequest
-from conclave.sdk.formats import NANOSECONDS
-from conclave.sdk.rotation import Rotation as SharedRotation
+from conclave.sdk.formats import NANOSECONDS, clean_value
+from conclave.sdk.root_credentials import RootCredential
 from conclave.sdk.rotation import await_backup
 
 log = logging.getLogger(__name__)
@@ -42,8 +44,6 @@ ROTATIONS: Final = "rotations/"
 """The directory of unfinished rotations. The path of each is also the name of its task."""
 DELAY_NS: Final = 60 * NANOSECONDS
 """The time that Azure gets to replicate a new password before its first use."""
-_ALL: Final = SharedRotation(ROTATIONS, "azure/root-rotate", "config", subject="the mount's password")
-"""The lock and the events that all rotations of a mount share."""
 _OLD_STAYS: Final = (
     "the mount's old password cannot be told from the application's others; remove it in Azure after the switch"
 )
@@ -72,18 +72,27 @@ class Rotation(Struct, frozen=True, array_like=True):
         return bool(self.secret) and is_unchanged and _is_same_application(account, self.account)
 
 
-async def rotate_root(ctx: MountContext) -> Response:
-    """Add a new password, and schedule the switch to it.
+class _RootSecret(RootCredential):
+    """The lock, events and schedule that all rotations of a mount share."""
 
-    Raises:
-        InvalidRequest: the mount has no password of its own, or Azure rejects a call.
-        Unavailable: Azure cannot be reached.
-    """
-    async with _ALL.lock(ctx):
-        azure = Session(ctx, account_of(ctx))
-        if not (ctx.storage.get(ACCOUNT_PATH, Account) or Account()).client_secret:
+    secret_fields = ("client_secret",)
+
+    @override
+    def login(self, ctx: Context, sent: Struct | None = None) -> tuple[str, str]:
+        stored = ctx.storage.get(ACCOUNT_PATH, Account) or Account()
+        account = stored if sent is None else overwritten(stored, sent)
+        return clean_value(account.client_id).lower(), clean_value(account.client_secret)
+
+    @override
+    def check(self, ctx: Context) -> None:
+        account_of(ctx)
+        if not self.login(ctx)[1]:
             raise InvalidRequest("rotate-root needs client_id and client_secret in the mount's config")
-        _ALL.emit_on_failure(ctx)
+
+    @override
+    async def replace_secret(self, ctx: MountContext) -> Response:
+        azure = Session(ctx, account_of(ctx))
+        self.emit_on_failure(ctx)
         ctx.advise_if_tasks_wait("the old password stays valid")
         if running := await ctx.atomically(lambda step: _running(step, azure.account)):
             if running.secret == azure.account.client_secret:
@@ -106,6 +115,9 @@ async def rotate_root(ctx: MountContext) -> Response:
         return await ctx.atomically(lambda step: plan_rotation(step, added))
 
 
+ROOT_SECRET: Final = _RootSecret(ROTATIONS, "azure/root-rotate", "config", subject="the mount's password")
+
+
 def plan_rotation(step: MountContext, rotation: Rotation) -> Response:
     """Store a rotation, and schedule its task. A disabled mount may undo it, but must not remove the old password."""
     step.storage.put(rotation.path, rotation)
@@ -113,9 +125,12 @@ def plan_rotation(step: MountContext, rotation: Rotation) -> Response:
     return Response()
 
 
-async def finish_rotation(ctx: MountContext, path: str) -> None:
-    """Run the task of a rotation; it raises until the rotation is complete or undone."""
-    async with _ALL.lock(ctx):
+async def run_root_task(ctx: MountContext, path: str) -> None:
+    """Run the task of the schedule, or of a rotation; that raises until the rotation is complete or undone."""
+    if path == ROOT_SECRET.schedule_task:
+        await ROOT_SECRET.run_schedule(ctx)
+        return
+    async with ROOT_SECRET.lock(ctx):
         rotation = await latest(ctx, path, Rotation)
         if rotation is None or await is_postponed(ctx, path):
             return
@@ -148,7 +163,7 @@ async def _switch(ctx: MountContext, rotation: Rotation) -> None:
             raise NotReplicated("Azure does not know the mount's new password yet")
         log.warning("a rotation is undone, because Azure rejects the new password", extra={"mount": ctx.mount.path})
         await _undo(ctx, rotation)
-        await ctx.atomically(lambda step: _ALL.emit(step, has_failed=True))
+        await ctx.atomically(lambda step: ROOT_SECRET.emit(step, has_failed=True))
         return
     others = [each for each in listed if each.key_id != rotation.key_id]
     old_key_id = rotation.old_key_id or _key_id_of(rotation.account.client_secret, others)
@@ -173,7 +188,7 @@ def _use(step: MountContext, rotation: Rotation) -> None:
         raise InvalidRequest("the mount's credentials were changed during a rotation")
     account = structs.replace(stored, client_secret=rotation.secret, expires_ns=rotation.expires_ns)
     if stored.client_secret != rotation.secret:
-        _ALL.emit(step)
+        ROOT_SECRET.emit(step)
     step.storage.put(ACCOUNT_PATH, account)
     step.storage.put(rotation.path, rotation)
 

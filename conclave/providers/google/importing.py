@@ -2,16 +2,15 @@
 
 from conclave.providers.google.api import Access
 from conclave.providers.google.credentials import read_credentials
-from conclave.providers.google.mounts import ACCESS
+from conclave.providers.google.mounts import ACCESS, ROOT_KEY
 from conclave.sdk.errors import InvalidRequest
-from conclave.sdk.importing.external import note_root_schedule
+from conclave.sdk.importing.external import import_root_schedule
 from conclave.sdk.importing.importer import ImportContext
 from conclave.sdk.importing.record import Record
 
 
 def import_access(ctx: ImportContext, config: Record, key_file: str, endpoints: dict[str, str]) -> None:
     """Store the credentials and endpoints of a configuration, and report what Conclave cannot use."""
-    note_root_schedule(ctx, "config", config)
     config.ignore("identity_token_ttl", "service_account_email", "ServiceAccountEmail")
     remedy = "write the key of a service account to credentials"
     credentials = None
@@ -22,3 +21,4 @@ def import_access(ctx: ImportContext, config: Record, key_file: str, endpoints: 
     if config.text("identity_token_audience"):
         ctx.note("config", "Conclave has no workload identity federation, and uses the node's credentials", remedy)
     ctx.storage.put(ACCESS, Access(credentials, endpoints))
+    import_root_schedule(ctx, ROOT_KEY, config)

@@ -5,10 +5,10 @@ key deleted, by the request or else by a task. So the mount has a working key, w
 """
 
 import asyncio
-from collections.abc import Collection, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from typing import Annotated, Any, ClassVar, Final
 
-from msgspec import Meta, structs
+from msgspec import Meta, json, structs
 from typing_extensions import override
 
 from conclave.providers.google.api import Access, Google, ServiceAccount
@@ -21,20 +21,20 @@ from conclave.sdk.engine import Context, Engine, Feature, MountContext, Response
 from conclave.sdk.engine.restores import Compared, Loss
 from conclave.sdk.errors import InvalidRequest, RequestError, Unavailable
 from conclave.sdk.fields.marks import HIDDEN, MULTILINE, confidential
-from conclave.sdk.fields.root_rotation import RootRotation, described_rotation, reject_schedule
+from conclave.sdk.fields.root_rotation import ScheduleFields, described_rotation
 from conclave.sdk.formats import NANOSECONDS, Seconds, clean_value
 from conclave.sdk.hints import hints
-from conclave.sdk.rotation import RESUME_SECONDS, Rotation, await_backup
+from conclave.sdk.root_credentials import RootCredential
+from conclave.sdk.rotation import RESUME_SECONDS, await_backup
 
 ACCESS: Final = "access"
 ENDPOINT_CHARACTERS_MAX: Final = 1024
 REMOVAL_SECONDS_MAX: Final = 30
 """How long a request that has succeeded waits for removals. Their tasks continue them."""
-_ROOT: Final = Rotation(ACCESS, "gcp/root-rotate", "config", subject="the mount's key")
 _FEDERATION: Final = Meta(description="Must be empty: workload identity federation is not supported.")
 
 
-class AccessFields(RootRotation):
+class AccessFields(ScheduleFields):
     """The base of the fields of `config`."""
 
     credentials: Annotated[
@@ -62,20 +62,24 @@ def google_of(ctx: MountContext) -> Google:
     return Google(ctx, access_of(ctx))
 
 
-def described_access(access: Access, *, is_rotation_disabled: bool) -> dict[str, Any]:
+def described_access(ctx: Context, *, is_rotation_disabled: bool) -> dict[str, Any]:
     """Return the shared fields of a read of `config`."""
+    access = access_of(ctx)
     federation = {"identity_token_audience": "", "identity_token_ttl": 0}
     endpoints = {"custom_endpoint": access.endpoints} if access.endpoints else {}
-    return federation | endpoints | described_rotation(is_disabled=is_rotation_disabled)
+    return federation | endpoints | described_rotation(is_disabled=is_rotation_disabled) | ROOT_KEY.described(ctx)
 
 
-async def access_change(ctx: MountContext, sent: AccessFields, services: Collection[str]) -> Step:
+async def access_change(
+    ctx: MountContext, sent: AccessFields, services: Collection[str]
+) -> Callable[[MountContext, bool], Response]:
     """Check the shared fields of a write of `config`, and return the step that stores them.
+
+    That step also gets the stored `disable_automated_rotation`.
 
     Raises:
         InvalidRequest: one is invalid, or `custom_endpoint` names something other than `services`.
     """
-    reject_schedule(sent)
     for name in ("identity_token_audience", "identity_token_ttl", "service_account_email"):
         if getattr(sent, name):
             raise InvalidRequest(
@@ -84,8 +88,11 @@ async def access_change(ctx: MountContext, sent: AccessFields, services: Collect
     endpoints = {name: _endpoint(name, text, services) for name, text in (sent.custom_endpoint or {}).items()}
     text = clean_value(sent.credentials or "")
     credentials = await ctx.in_thread(lambda: read_credentials(text)) if text else None
+    if credentials is not None:
+        screened = await ROOT_KEY.screened(ctx, structs.replace(sent, credentials=_secret_of(credentials)))
+        sent = screened if screened.credentials is None else sent
 
-    def store(step: MountContext) -> Response:
+    def store(step: MountContext, is_disabled: bool) -> Response:
         access = access_of(step)
         if sent.credentials is not None and credentials != access.credentials:
             if access.is_generated and access.credentials:
@@ -93,6 +100,7 @@ async def access_change(ctx: MountContext, sent: AccessFields, services: Collect
             access = Access(credentials, access.endpoints)
         merged = {name: address for name, address in (access.endpoints | endpoints).items() if address}
         step.storage.put(ACCESS, structs.replace(access, endpoints=merged))
+        ROOT_KEY.save(step, sent, is_disabled=is_disabled)
         return Response()
 
     return store
@@ -127,39 +135,77 @@ class GoogleMount(Engine):
     @hints(title="Rotate the mount's key", destroys="The configured key is deleted. Only this mount has the new one.")
     async def rotate_root(self, ctx: MountContext) -> Response:
         """Replace the key in `credentials` with a new one of the same service account."""
-        async with _ROOT.lock(ctx):
-            if previous := access_of(ctx).previous:
-                await self.finish_now(ctx, [_key_of(previous).task])
-            old, new = await _switch_key(ctx)
-            return Response({"private_key_id": new.id}, warnings=await self.finish_now(ctx, [old.task]))
+        return await ROOT_KEY.rotate_root(ctx)
 
     async def finish_now(self, ctx: MountContext, tasks: Sequence[str]) -> list[str]:
         """Run scheduled removals in the time that a request has left; return a warning for each that stays scheduled."""
-        warnings = []
-        with within(REMOVAL_SECONDS_MAX):
-            for task in tasks:
-                try:
-                    async with asyncio.timeout(seconds_left()):  # It may wait for the token of another request.
-                        await self.run_task(ctx, task)
-                except (RequestError, TimeoutError) as error:
-                    reason = str(error) or "Google does not respond in time"
-                    warnings.append(f"something that is no longer used will be removed from Google later: {reason}")
-        return warnings
+        return await _finish_now(ctx, tasks, self.run_task)
 
     @override
     async def run_task(self, ctx: MountContext, task: str) -> None:
-        """Remove a key that has no owner."""
-        async with locked(ctx, [task], "the key"):
-            await ctx.atomically(await _remove_unused(ctx, task))
+        """Rotate the mount's key when it is due, or remove a key that has no owner."""
+        await (ROOT_KEY.run_schedule(ctx) if task == ROOT_KEY.schedule_task else _remove(ctx, task))
+
+
+class _RootKey(RootCredential):
+    """The key in `credentials`. Writes are screened with its `_secret_of`, so that the layout of the file does not count."""
+
+    secret_fields = ("credentials",)
+
+    @override
+    def login(self, ctx: Context, sent: Any = None) -> tuple[str, str]:
+        return "", _secret_of(access_of(ctx).credentials) if sent is None else sent.credentials
+
+    @override
+    def check(self, ctx: Context) -> None:
+        _own_key(access_of(ctx))
+
+    @override
+    async def replace_secret(self, ctx: MountContext) -> Response:
+        if previous := access_of(ctx).previous:
+            await _finish_now(ctx, [_key_of(previous).task], _remove)
+        old, new = await _switch_key(ctx)
+        return Response({"private_key_id": new.id}, warnings=await _finish_now(ctx, [old.task], _remove))
+
+
+ROOT_KEY: Final = _RootKey(ACCESS, "gcp/root-rotate", "config", subject="the mount's key")
+
+
+def _secret_of(credentials: Credentials | None) -> str:
+    return json.encode(credentials).decode()
+
+
+def _own_key(access: Access) -> Credentials:
+    if access.credentials is None:
+        raise InvalidRequest("configuration does not have credentials: only a key in config can be rotated")
+    return access.credentials
+
+
+async def _finish_now(
+    ctx: MountContext, tasks: Sequence[str], run: Callable[[MountContext, str], Awaitable[None]]
+) -> list[str]:
+    warnings = []
+    with within(REMOVAL_SECONDS_MAX):
+        for task in tasks:
+            try:
+                async with asyncio.timeout(seconds_left()):  # It may wait for the token of another request.
+                    await run(ctx, task)
+            except (RequestError, TimeoutError) as error:
+                reason = str(error) or "Google does not respond in time"
+                warnings.append(f"something that is no longer used will be removed from Google later: {reason}")
+    return warnings
+
+
+async def _remove(ctx: MountContext, task: str) -> None:
+    async with locked(ctx, [task], "the key"):
+        await ctx.atomically(await _remove_unused(ctx, task))
 
 
 async def _switch_key(ctx: MountContext) -> tuple[Key, Key]:
     """Store a new key of the mount beside the old one; return the old and the new key."""
     access = await ctx.atomically(access_of)
-    old = access.credentials
-    if old is None:
-        raise InvalidRequest("configuration does not have credentials: only a key in config can be rotated")
-    _ROOT.emit_on_failure(ctx)
+    old = _own_key(access)
+    ROOT_KEY.emit_on_failure(ctx)
     if access.previous:
         raise Unavailable("the key from before the last rotation is not deleted yet; try again")
     new = await create_key(ctx, Google(ctx, access), ServiceAccount(old.client_email, old.client_id, old.project_id))
@@ -168,7 +214,7 @@ async def _switch_key(ctx: MountContext) -> tuple[Key, Key]:
         if access_of(step) != access:
             raise Unavailable("the configuration has just been changed; try again")
         adopt(step, new.key)
-        _ROOT.emit(step)
+        ROOT_KEY.emit(step)
         step.storage.put(ACCESS, Access(new.credentials, access.endpoints, old, is_generated=True))
         retire(step, _key_of(old), step.now_ns + RESUME_SECONDS * NANOSECONDS)
 

@@ -1,20 +1,26 @@
 """Passwords of entries for `sdk/rotation.py`: a modify request sets one, and a bind tests it."""
 
 from abc import abstractmethod
-from typing import ClassVar, Final
+from typing import Any, ClassVar, Final
 
+from msgspec import Struct
 from msgspec.structs import replace
 from typing_extensions import override
 
 from conclave.providers.ldap.sessions import TARGET, LoginRejected, Session, open_session
-from conclave.providers.ldap.settings import DirectoryConfig
-from conclave.sdk import Context, MountContext, Unavailable
+from conclave.providers.ldap.settings import OLD_PASSWORD_SECONDS, DirectoryConfig
+from conclave.sdk import Context, Feature, MountContext, Unavailable
+from conclave.sdk.auth.checks import overwritten
 from conclave.sdk.connectors.http_client import NotSent
 from conclave.sdk.connectors.ldap_client import DirectoryRejection, DirectorySettings, EntryChange, hidden
+from conclave.sdk.formats import NANOSECONDS
+from conclave.sdk.root_credentials import ROOT_SCHEDULES, RootPasswordRotation
 from conclave.sdk.rotation import PasswordRotation, Passwords
 
 _OTHER: Final = 80
 """The result code of OpenLDAP's load balancer for a lost response. RACF uses it for rejections."""
+ERASE_TASK: Final = f"{ROOT_SCHEDULES}last-password"
+"""Erases the former password once no replica needs it; for `run_task`."""
 
 
 class EntryRotation(PasswordRotation):
@@ -49,21 +55,49 @@ class EntryRotation(PasswordRotation):
     @override
     async def logs_in(self, ctx: MountContext, password: str) -> bool:
         settings = replace(self.settings(ctx), user=await self.user(ctx), passwords=(password,))
-        try:
-            async with open_session(ctx, lambda: settings):
-                return bool(settings.user)  # An anonymous login proves nothing.
-        except LoginRejected:
-            return False
+        return await _binds(ctx, settings)
 
 
-class BindRotation(EntryRotation):
+class BindRotation(RootPasswordRotation, EntryRotation):
     """The rotation of `bindpass`, in the record `config`."""
 
-    is_root = True
+    secret_fields = ("bindpass",)
     config_type: ClassVar[type[DirectoryConfig]]
 
     def __init__(self) -> None:
         super().__init__("root", "ldap/root-rotate", "config", target=TARGET)
+
+    @abstractmethod
+    def settings_of(self, ctx: Context, config: Any) -> DirectorySettings:
+        """Return how a configuration of `config_type` logs in."""
+
+    @override
+    def settings(self, ctx: Context) -> DirectorySettings:
+        self.check(ctx)
+        return self.settings_of(ctx, self._stored(ctx))
+
+    @override
+    def login(self, ctx: Context, sent: Struct | None = None) -> tuple[str, str]:
+        config = self._stored(ctx) if sent is None else overwritten(self._stored(ctx), sent)
+        return config.account, config.bindpass
+
+    @override
+    async def was_reset(self, ctx: MountContext, sent: Struct) -> bool:
+        before = self._stored(ctx)
+        config = overwritten(before, sent)
+        kept = self.settings_of(ctx, replace(config, bindpass=before.bindpass))
+        return not await _binds(ctx, kept) and await _binds(ctx, replace(kept, passwords=(config.bindpass,)))
+
+    @override
+    def schedule(self, step: MountContext) -> None:
+        super().schedule(step)
+        config = self._stored(step)
+        if config.last_password and not config.next_password and step.supports(Feature.ROOT_SCHEDULES):
+            until_ns = config.rotated_ns + OLD_PASSWORD_SECONDS * NANOSECONDS
+            if step.now_ns < until_ns:
+                step.schedule(ERASE_TASK, until_ns, target=self.target)
+            else:
+                step.storage.put("config", replace(config, last_password=""))
 
     @override
     async def user(self, ctx: MountContext) -> str:
@@ -88,3 +122,11 @@ class BindRotation(EntryRotation):
 
     def _stored(self, ctx: Context) -> DirectoryConfig:
         return ctx.storage.get("config", self.config_type) or self.config_type()
+
+
+async def _binds(ctx: MountContext, settings: DirectorySettings) -> bool:
+    try:
+        async with open_session(ctx, lambda: settings):
+            return bool(settings.user)  # An anonymous login proves nothing.
+    except LoginRejected:
+        return False

@@ -60,6 +60,11 @@ class DirectoryConfig(Struct, frozen=True, array_like=True):
     def __repr__(self) -> str:
         return f"Config({self.url!r})"
 
+    @property
+    def account(self) -> str:
+        """`binddn` without the case and the spaces that directories ignore."""
+        return ",".join(part.strip() for part in self.binddn.lower().split(","))
+
     def connection(self) -> DirectorySettings:
         """Return the settings of connections, without a login."""
         return DirectorySettings(
@@ -81,6 +86,6 @@ class DirectoryConfig(Struct, frozen=True, array_like=True):
 
     def replacing(self, before: Self) -> Self:
         """Return what a write stores. Only other credentials end a rotation: its password may already be the valid one."""
-        if (self.binddn, self.bindpass) == (before.binddn, before.bindpass):
+        if (self.account, self.bindpass) == (before.account, before.bindpass):
             return self
         return replace(self, next_password="", last_password="", rotated_ns=0)

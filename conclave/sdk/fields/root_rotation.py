@@ -1,22 +1,55 @@
 """The fields with which Vault Enterprise changes the password of a mount's own account on a schedule. Pure.
 
-Clients such as Terraform send them empty, and expect them in a read. A schedule is rejected, as by Vault's community edition.
+Clients such as Terraform send them empty, and expect them in a read. `sdk/root_credentials.py` applies them.
 """
 
-from typing import Annotated, Any, Final
+from typing import Annotated, Any, Final, TypeAlias
 
 from msgspec import Meta, Struct
 
+from conclave.cluster.features import Feature
 from conclave.formats.duration_fields import Seconds
 from conclave.sdk.errors import InvalidRequest
-from conclave.sdk.fields.marks import HIDDEN
+from conclave.sdk.fields.marks import HIDDEN, needs
 
 SCHEDULE_FIELDS: Final = ("rotation_period", "rotation_schedule", "rotation_window", "rotation_policy")
 _ONLY_EMPTY = Meta(description="Must be empty: the mount's own password is not changed on a schedule.")
+_GATE: Final = needs(Feature.ROOT_SCHEDULES)
+
+Period: TypeAlias = Annotated[
+    Seconds | None, Meta(description="Time between two rotations of the mount's own credential; 0: none."), _GATE
+]
+Cron: TypeAlias = Annotated[
+    str | None, Meta(description="Or when to rotate it, as in cron; in UTC, or in the zone after `CRON_TZ=`."), _GATE
+]
+Window: TypeAlias = Annotated[
+    Seconds | None, Meta(description="How late a scheduled rotation may be; at least an hour. 0: any time."), _GATE
+]
+Policy: TypeAlias = Annotated[str | None, Meta(description="Must be empty: there are no rotation policies."), HIDDEN]
+Disabled: TypeAlias = Annotated[bool | None, Meta(description="Whether the period or schedule is suspended.")]
+Overwrite: TypeAlias = Annotated[
+    bool | None, Meta(description="Store the credential of this request even if a rotation has replaced it.")
+]
+
+
+class ScheduleFields(Struct):
+    """The base of the fields of a configuration with `rotate-root`."""
+
+    rotation_period: Period = None
+    rotation_schedule: Cron = None
+    rotation_window: Window = None
+    rotation_policy: Policy = None
+    disable_automated_rotation: Disabled = None
+    overwrite_rotated: Overwrite = None
+
+
+def schedule_fields(sent: Struct) -> ScheduleFields:
+    """Return these fields of a write, whose type may have another base."""
+    return ScheduleFields(*(getattr(sent, name) for name in ScheduleFields.__struct_fields__))
 
 
 class RootRotation(Struct):
-    """The base of a configuration's fields."""
+    """The base of the fields of a configuration without `rotate-root`."""
 
     rotation_period: Annotated[Seconds | None, _ONLY_EMPTY, HIDDEN] = None
     rotation_schedule: Annotated[str | None, _ONLY_EMPTY, HIDDEN] = None
@@ -44,7 +77,7 @@ def reject_schedule(sent: RootRotation) -> None:
 
 
 def described_rotation(*, is_disabled: bool) -> dict[str, Any]:
-    """Return the fields as clients see them."""
+    """Return the fields as clients see them without a schedule."""
     return {
         "disable_automated_rotation": is_disabled,
         "rotation_period": 0,

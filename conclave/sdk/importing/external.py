@@ -4,9 +4,11 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from conclave.sdk.errors import RequestError
-from conclave.sdk.fields.root_rotation import SCHEDULE_FIELDS
+from conclave.sdk.fields.root_rotation import ScheduleFields
+from conclave.sdk.formats import NANOSECONDS
 from conclave.sdk.importing.importer import ImportContext
 from conclave.sdk.importing.record import Record
+from conclave.sdk.root_credentials import RootCredential
 
 
 @contextmanager
@@ -19,11 +21,22 @@ def noting_rejection(ctx: ImportContext, path: str) -> Iterator[None]:
         ctx.note(path, text, "correct that before its clients use Conclave")
 
 
-def note_root_schedule(ctx: ImportContext, path: str, config: Record) -> None:
-    """Report a schedule by which the source rotates the password of a mount's own account."""
-    config.ignore(*SCHEDULE_FIELDS)
-    if not config.flag("disable_automated_rotation") and any(map(config.get, SCHEDULE_FIELDS)):
-        ctx.note(path, "Conclave does not rotate its password on a schedule", "call rotate-root from a job of your own")
+def import_root_schedule(ctx: ImportContext, root: RootCredential, config: Record) -> None:
+    """Start the source's schedule for a configuration that has just been stored, or report why that is impossible."""
+    period, window = (
+        config.seconds(name) if config.integer(name) >= NANOSECONDS else config.integer(name)  # Either unit is read.
+        for name in ("rotation_period", "rotation_window")
+    )
+    if config.text("rotation_policy"):
+        ctx.note(root.path, "Conclave has no rotation_policy", "watch the alert ConclaveRotationFails")
+    sent = ScheduleFields(period, config.text("rotation_schedule"), window)
+    try:
+        root.save(ctx, sent, is_disabled=config.flag("disable_automated_rotation"))
+    except RequestError as error:
+        ctx.note(root.path, f"it is imported without its schedule: {error}", "correct that, and write the schedule")
+    if root.is_scheduled(ctx):
+        text = "both servers rotate its credential on a schedule, and the first rotation locks the other server out"
+        ctx.note(root.path, text, "set disable_automated_rotation=true on both while both run")
 
 
 def unfinished_rotations(ctx: ImportContext, kind: str, name_field: str) -> Iterator[tuple[str, Record]]:

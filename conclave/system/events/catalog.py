@@ -19,7 +19,7 @@ _OPERATIONS: Final = {
     "kv-v1": "write delete",
     "kv-v2": (
         "data-write data-patch data-delete delete undelete destroy metadata-delete metadata-write metadata-patch "
-        "config-write"
+        "config-write rotate-fail"
     ),
     "ldap": "rotate rotate-fail root-rotate root-rotate-fail",
     "lease": "issued renewed revoked expired",

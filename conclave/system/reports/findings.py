@@ -15,6 +15,7 @@ from conclave.formats.durations import NANOSECONDS
 from conclave.formats.timestamps import rfc3339
 from conclave.sdk.engine.reports import Expiring, Facts
 from conclave.sdk.engine.times import Times
+from conclave.sdk.root_credentials import SWITCH_SECONDS, RootSchedule
 from conclave.system.reports.settings import Kind
 
 
@@ -89,6 +90,14 @@ def of_stored(criteria: Criteria, place: Place, facts: Facts, times: UseTimes, *
         kind, verb = (Kind.UNUSED_ROLE, "used") if is_role else (Kind.UNUSED_SECRET, "read")
         origin = "recording began at " if since_ns == recorded_ns else "its creation at " * (since_ns == created_ns)
         yield found(kind, f"not {verb} since {origin}{shown(since_ns)}", since_ns=since_ns)
+
+
+def of_root_schedule(place: Place, record: RootSchedule, times: Times) -> Iterator[Finding]:
+    """Yield the finding about a mount's own credential, if its scheduled rotation has failed or is late."""
+    if record.is_active and (record.has_failed or record.due_ns(times) + SWITCH_SECONDS * NANOSECONDS <= times.now_ns):
+        due = shown(times.to_wall(record.due_ns(times)))
+        detail = f"rotation has failed; due at {due}" if record.has_failed else f"rotation was due at {due}"
+        yield Finding(Kind.OVERDUE_SECRET, *place, due_time=due, detail=detail)
 
 
 def of_certificate(criteria: Criteria, place: Place, certificate: Expiring) -> Finding:

@@ -31,6 +31,7 @@ from conclave.sdk.engine import Feature, Operation
 from conclave.sdk.engine.reports import Certificates, Checked, Facts, Stored
 from conclave.sdk.errors import InvalidRequest, Unavailable
 from conclave.sdk.records import Records
+from conclave.sdk.root_credentials import ROOT_SCHEDULES, RootSchedule
 from conclave.sdk.search import Detail
 from conclave.system.reports import findings
 from conclave.system.reports.findings import Criteria, Finding, Place
@@ -44,6 +45,7 @@ PAGE_BYTES_MAX: Final = 1 << 20
 INTERRUPTED: Final = "a seal or the whole state changed during the report; try again"
 
 _ACCESSORS: Final = "accessors/"
+_CONFIG: Final = "config"
 _POLICIES: Final = "policies/acl/"
 _DEADLINE_KINDS: Final = frozenset({Kind.EXPIRED_SECRET, Kind.EXPIRING_SECRET, Kind.OVERDUE_SECRET})
 _RANKS: Final = {kind: rank for rank, kind in enumerate(Kind)}
@@ -133,6 +135,8 @@ class Survey:
         for each in engine.reported:
             if isinstance(each, Checked) and self._wants_check(each.until):
                 walks[each.objects.area] = partial(self._checked, mount, each, each.objects.area in walks)
+        if engine.calls_outside and Kind.OVERDUE_SECRET in kinds and not self._criteria.owner:
+            walks[_CONFIG] = partial(self._root_schedules, mount)
         if mount.path == SYSTEM_PATH and self._wants_check(Feature.STORED_LOCKOUTS):  # of the version that changed them
             walks[_POLICIES] = self._policies
         # A single node has no mixed versions, so a report of only this kind always names these mounts.
@@ -159,6 +163,19 @@ class Survey:
         times = read_times(self._view, mount.uuid, stored.directories, name) if is_recorded else UseTimes()
         found = findings.of_stored(criteria, place, facts, times, is_role=stored.is_role)
         return Examined(place.path, [each for each in found if each.kind in criteria.kinds])
+
+    def _root_schedules(self, mount: Mount, start: str, prefix: str) -> Steps:
+        """Walk the configurations that the token may read. A dash puts their positions before the area "config/"."""
+        if start[:1] > "-":
+            return
+        storage = self._view.mount_storage(mount.uuid)
+        for path in paths_from(storage, (ROOT_SCHEDULES,), start[1:], _CONFIG + prefix, lambda _: True):
+            record = storage.get(ROOT_SCHEDULES + path, RootSchedule) if path else None
+            if path and record and self._may_read(mount.path + path):
+                found = findings.of_root_schedule(Place(mount.path + path, mount.path), record, self._view)
+                yield Examined(f"{mount.path}{_CONFIG}-{path}", list(found))
+            else:
+                yield None
 
     def _wants_check(self, until: Feature | None) -> bool:
         is_relevant = until is None or self._node.membership.cluster_version() < until.version

@@ -344,7 +344,7 @@ def test_the_reference_lists_exactly_the_types_in_the_source():
     page = (package.parent / "docs/reference/events.md").read_text()
 
     emitted = {each for source in sources if re.search(r"emit\w*\(", source) for each in _emitted_types(source)}
-    rotating = "".join(source for source in sources if "conclave.sdk.rotation" in source)
+    rotating = "".join(source for source in sources if re.search(r"conclave.sdk.(rotation|root_credentials)", source))
     rotations = re.findall(r'"([a-z]+/(?:root-rotate|rotate|static-creds-create))"', rotating)
     emitted |= {each + ending for each in rotations for ending in ("", "-fail")}
     listed = {

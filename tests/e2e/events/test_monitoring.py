@@ -203,6 +203,7 @@ FAULTS = {
     "ConclaveWebhookBehind": ('vault_webhook_lag_seconds{webhook="deploy"}', "0+60x99"),
     "ConclaveWebhookMissedEvents": ("vault_webhook_gaps", "0x60 1x38"),
     "ConclaveSecretsOverdue": ('vault_reports_findings{kind="overdue-secret"}', "2x99"),
+    "ConclaveRotationFails": ("vault_rotation_failures", "0+0.1x99"),
 }
 
 

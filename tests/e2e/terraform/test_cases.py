@@ -16,7 +16,7 @@ from tests.e2e.backup.archives import fetched, wait_archived
 from tests.e2e.terraform.workspace import Workspace
 from tests.support.certificates import CA, issue
 from tests.support.database_servers import running
-from tests.support.harness import conclave, started
+from tests.support.harness import conclave, started, wait_until
 from tests.support.manual import administrator
 from tests.support.providers import azure
 from tests.support.providers.google_cloud import google_cloud
@@ -172,3 +172,27 @@ def test_archives_are_configured_and_leave_no_changes(tmp_path, bucket):
     assert {name: value for name, value in (first | changed).items() if name.endswith(": planned")} == {}
     assert changed["vault_raft_snapshot_agent_config.offsite.interval_seconds"] == 7200
     assert fetched(bucket, tmp_path).exists()
+
+
+def test_a_schedule_rotates_the_password_and_leaves_no_changes(tmp_path):
+    case, directory = Path(__file__).with_name("cases") / "mocked" / "schedule.tf", tmp_path / "terraform"
+    directory.mkdir()
+    page = Path(__file__).resolve().parents[3] / "docs/guides/clients/terraform.md"
+    (directory / "override.tf").write_text(re.findall(r'provider "vault" {.*?}', page.read_text("utf-8"), re.DOTALL)[0])
+
+    def await_rotation():
+        query = "SELECT rolpassword FROM pg_authid WHERE rolname = 'keeper'"
+        before = postgres.ask(query)
+        wait_until(lambda: postgres.ask(query) != before, "the password changes", seconds_max=60, poll_seconds=0.5)
+
+    with postgres_server() as postgres, dev_server(conclave(), tmp_path) as server:
+        postgres.ask("CREATE ROLE keeper CREATEROLE LOGIN PASSWORD 'keeper-0'")
+        inputs = {"address": server.address, "token": "root", "postgres_url": postgres.url()}
+        workspace = Workspace(directory, case, inputs)
+        workspace.apply(changed=False)
+        await_rotation()
+        workspace.require_empty_plan()
+        workspace.apply(changed=True)
+        await_rotation()  # This needs a working connection.
+        workspace.require_empty_plan()
+        assert postgres.ask("SELECT 1", ("keeper", "keeper-0")) != "1"

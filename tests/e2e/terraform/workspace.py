@@ -72,6 +72,9 @@ class Workspace:
                 found[f"{resource['address']}: planned"] = [name for name in after if after[name] != before.get(name)]
         return found
 
+    def require_empty_plan(self) -> None:
+        self._run("plan", "-detailed-exitcode")
+
     def destroy(self) -> None:
         self._run("destroy", "-auto-approve")
 

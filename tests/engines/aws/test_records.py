@@ -12,7 +12,7 @@ INVALID = [
     ("config/root", {"sts_fallback_regions": "eu-west-1"}, "same length"),
     ("config/root", {"username_template": "{{"}, "invalid username template"),
     ("config/root", {"identity_token_audience": "a"}, "not supported"),
-    ("config/root", {"rotation_period": 60}, "not supported"),
+    ("config/root", {"rotation_policy": "a"}, "not supported"),
     ("config/lease", {"lease": "1h"}, "'lease_max' is a required parameter"),
     ("roles/a", {"credential_type": "root"}, "unrecognized credential type"),
     ("roles/a", USER | {"policy_document": "[" * 60_000}, "cannot parse policy document"),

@@ -309,7 +309,7 @@ def test_the_configuration_keeps_the_fields_that_vault_only_stores(world: World)
 
     defaults = {"credential_type": "password", "groupattr": "cn", "rotation_period": 0, "rotation_schedule": ""}
     assert world.vault.data("ldap/config").items() >= (fields | defaults).items()
-    assert "rotation_period is not supported" in rejection(world.configure(rotation_period="24h"))
+    assert "rotation_policy is not supported" in rejection(world.configure(rotation_policy="a"))
 
 
 @pytest.mark.parametrize("placeholder", ["{{password}}", "{{.password}}"])

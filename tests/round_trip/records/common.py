@@ -1,18 +1,24 @@
 """Values that the records of several mounts share."""
 
+import json
 from typing import Any
+
+from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
 from tests.round_trip.trials import Record
 from tests.support.certificates import CA, issue
+from tests.support.providers.google_cloud import private_key
 
 AUTHORITY, OTHER = issue("CN=Authority", None, CA), issue("CN=Other", None, CA)
 
 SECRETS = {"password", "password_hash", "bindpass", "secret", "private_key", "oidc_client_secret", "client_tls_key"}
 SECRETS |= {"service_account_jwt", "token_reviewer_jwt", "tls_certificate_key"}
-SECRETS |= {"client_secret", "keep_stored"}
+SECRETS |= {"client_secret", "keep_stored", "overwrite_rotated"}
 """Fields that no read returns."""
 
 SAMPLES: dict[str, Any] = {
+    "rotation_schedule": "0 3 * * 6",
+    "rotation_window": 7200,
     "token_type": "batch",
     "tls_min_version": "tls11",
     "tls_max_version": "tls13",
@@ -31,9 +37,16 @@ def setting(path: str, fields: dict[str, Any] | None = None, **more: Any) -> Rec
     return Record(path, fields or {}, is_deletable=False, **more)
 
 
-ROOT_ROTATION = {"rotation_period", "rotation_schedule", "rotation_window", "rotation_policy"}
+ROOT_ROTATION = {"rotation_policy"}
+GCP_KEY = {
+    "type": "service_account",
+    "client_email": "vault@shop-1.iam.gserviceaccount.com",
+    "private_key_id": "a" * 40,
+}
+GCP_KEY["private_key"] = private_key(0).private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()).decode()
 GCP_CONFIG = setting(
     "config",
+    {"credentials": json.dumps(GCP_KEY)},
     samples={"custom_endpoint": {"iam": "$outside"}},
     rejected=ROOT_ROTATION | {"identity_token_audience", "identity_token_ttl", "service_account_email"},
     unread={"credentials"},

@@ -165,3 +165,10 @@ groups:
         annotations:
           summary: "Secrets have expired, or are overdue for rotation."
           runbook: docs/guides/operate/troubleshooting.md#conclavesecretsoverdue
+      - alert: ConclaveRotationFails
+        expr: increase(vault_rotation_failures[1h]) > 2
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A scheduled rotation fails repeatedly."
+          runbook: docs/guides/operate/troubleshooting.md#conclaverotationfails

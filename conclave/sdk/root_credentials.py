@@ -1,0 +1,277 @@
+"""A mount's own credential: its schedule, and the writes of its configuration after a rotation.
+
+* The schedule is a record beside the configuration, with a task of the same name. The task does what `rotate-root` does.
+* Tools write the first secret again and again. Such a write keeps the rotated one. To recognize it, the record has bcrypt
+  hashes of the secrets that clients wrote and rotations replaced. No client knows a generated secret.
+"""
+
+import asyncio
+from abc import ABC, abstractmethod
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any, ClassVar, Final, TypeVar
+
+from msgspec import Struct
+from msgspec.structs import replace
+from typing_extensions import override
+
+from conclave.sdk.connectors.deadlines import seconds_left, within
+from conclave.sdk.crypto import equal, hash_password, hmac_sha256, password_fits
+from conclave.sdk.engine import Context, Feature, Later, MountContext, Response
+from conclave.sdk.engine.times import Times
+from conclave.sdk.errors import InternalError, InvalidRequest, RequestError, Unavailable
+from conclave.sdk.fields.root_rotation import schedule_fields
+from conclave.sdk.formats import NANOSECONDS, rfc3339
+from conclave.sdk.rotation import CALL_SHARE, PasswordRotation, Rotation, Timing
+
+S = TypeVar("S", bound=Struct)
+
+ROOT_SCHEDULES: Final = "root-schedules/"
+"""The directory of the records, and the start of their tasks. The API path of the configuration follows."""
+REPLACED_MAX: Final = 16
+"""Written secrets that are recognized: the first, and the latest others. Each costs a write 50 ms in a thread."""
+PERIOD_SECONDS_MAX: Final = 100 * 365 * 86_400
+"""So that the time of the task can be stored."""
+PROBE_SECONDS_MAX: Final = 5
+"""How long a write tries to find out whether the account was reset."""
+SWITCH_SECONDS: Final = 300
+"""The time that a due rotation gets, because clouds accept a new secret late. Then it is overdue, and starts again."""
+KEPT: Final = (
+    "a rotation has replaced the credential in this request, so the rotated one is kept; "
+    "if the account was reset to the old one, write it with overwrite_rotated=true"
+)
+
+
+class RootSchedule(Struct, frozen=True, array_like=True):
+    """The stored record. New fields go last, with defaults.
+
+    Attributes:
+        since_ns: the last rotation, or the start of the schedule.
+        has_failed: whether an attempt has failed since then.
+        is_generated: whether the current secret comes from a rotation.
+        outgoing: the hash of the current secret, if a client wrote it and a rotation has begun.
+        replaced: the hashes of earlier ones.
+    """
+
+    timing: Timing = Timing()
+    is_disabled: bool = False
+    since_ns: int = 0
+    has_failed: bool = False
+    is_generated: bool = False
+    outgoing: str = ""
+    replaced: tuple[str, ...] = ()
+
+    @property
+    def is_active(self) -> bool:
+        """Whether rotations are scheduled."""
+        return self.timing != Timing() and not self.is_disabled
+
+    def due_ns(self, times: Times) -> int:
+        """Return when an active schedule is due, or was."""
+        return self.timing.due_ns(times, self.since_ns)
+
+
+class RootCredential(Rotation, ABC):
+    """The rotation of the credential in the configuration at `path`, which starts with "config"."""
+
+    secret_fields: ClassVar[tuple[str, ...]]
+    """The fields of a write that a rotation changes; the secret comes first."""
+
+    # -- what an engine supplies --
+
+    @abstractmethod
+    def login(self, ctx: Context, sent: Any = None) -> tuple[str, str]:
+        """Return the account and its secret: as they are stored, or as the fields of a write would leave them."""
+
+    @abstractmethod
+    def check(self, ctx: Context) -> None:
+        """Raise `InvalidRequest` if the stored configuration has nothing that can be rotated."""
+
+    @abstractmethod
+    async def replace_secret(self, ctx: MountContext) -> Response:
+        """Rotate, while the caller holds the lock. The step that switches must call `emit`."""
+
+    async def was_reset(self, ctx: MountContext, sent: Any) -> bool:
+        """Tell whether logins prove that the account has the sent secret, and not the stored one."""
+        del ctx, sent
+        return False
+
+    # -- the configuration --
+
+    def write(self, ctx: MountContext, sent: S, store: Callable[[MountContext, S], Response]) -> Response | Later:
+        """Pass the `screened` fields to `store`, for a handler that is no coroutine."""
+
+        async def later() -> Response:
+            fields = await self.screened(ctx, sent)
+            return await ctx.atomically(lambda step: store(step, fields))
+
+        if self._is_suspect(ctx, sent) and self._load(ctx).replaced and self.login(ctx, sent) != self.login(ctx):
+            return later()
+        return store(ctx, sent)
+
+    async def screened(self, ctx: MountContext, sent: S) -> S:
+        """Return the fields of a write, without a secret that is stored already or that a rotation has replaced."""
+        if not self._is_suspect(ctx, sent):
+            return sent
+        digest, hashes = _digest(*self.login(ctx, sent)), self._load(ctx).replaced
+        if not equal(digest.encode(), _digest(*self.login(ctx)).encode()):
+            if not (hashes and await ctx.in_thread(lambda: any(password_fits(digest, each) for each in hashes))):
+                return sent
+            with suppress(RequestError, OSError), within(PROBE_SECONDS_MAX):
+                async with asyncio.timeout(seconds_left()):
+                    if await self.was_reset(ctx, sent):
+                        return sent
+            ctx.warn(KEPT)
+        return replace(sent, **dict.fromkeys(self.secret_fields))
+
+    def save(self, step: MountContext, sent: Struct, *, is_disabled: bool) -> None:
+        """Apply the `screened` fields to the schedule, in the step that has stored the configuration.
+
+        Raises:
+            InvalidRequest: the schedule is invalid, or the configuration cannot rotate.
+        """
+        fields, before = schedule_fields(sent), self._load(step)
+        if fields.rotation_policy:
+            raise InvalidRequest("rotation_policy is not supported: a failed rotation is retried with growing pauses")
+        timing = before.timing.changed(fields.rotation_period, fields.rotation_schedule, fields.rotation_window)
+        if timing.period_seconds > PERIOD_SECONDS_MAX:
+            raise InvalidRequest("rotation_period must be 100 years or less")
+        record = replace(before, timing=timing, is_disabled=is_disabled)
+        if record.is_active:
+            self.check(step)
+            if not before.is_active or timing.schedule not in {"", before.timing.schedule}:
+                record = replace(record, since_ns=step.now_ns, has_failed=False)
+        if getattr(sent, self.secret_fields[0], None) is not None:
+            record = replace(record, is_generated=False)
+        if record != before or record.is_active:  # The write may have corrected the cause of a failure.
+            self._store_schedule(step, record)
+
+    def described(self, ctx: Context) -> dict[str, Any]:
+        """Return the schedule, for a read of the configuration."""
+        record = self._load(ctx)
+        shown: dict[str, Any] = {
+            "rotation_period": record.timing.period_seconds,
+            "rotation_schedule": record.timing.schedule,
+            "rotation_window": record.timing.window_seconds,
+        }
+        if record.is_active:
+            shown["next_vault_rotation"] = rfc3339(ctx.to_wall(record.timing.next_ns(ctx, record.since_ns)))
+        return shown
+
+    def is_scheduled(self, ctx: Context) -> bool:
+        """Tell whether it rotates by itself."""
+        return self._load(ctx).is_active
+
+    def forget(self, step: MountContext) -> None:
+        """End the schedule, in the step that deletes the configuration."""
+        step.storage.delete(self.schedule_task)
+        step.unschedule(self.schedule_task)
+
+    def _is_suspect(self, ctx: Context, sent: Struct) -> bool:
+        has_secret = bool(getattr(sent, self.secret_fields[0])) and not schedule_fields(sent).overwrite_rotated
+        account, secret = self.login(ctx)
+        return has_secret and bool(secret) and self.login(ctx, sent)[0] == account
+
+    # -- rotations --
+
+    @property
+    def schedule_task(self) -> str:
+        """The task for which the engine calls `run_schedule`."""
+        return ROOT_SCHEDULES + self.path
+
+    async def rotate_root(self, ctx: MountContext) -> Response:
+        """Rotate now. A period starts again."""
+        async with self.lock(ctx):
+            return await self._attempt(ctx)
+
+    async def run_schedule(self, ctx: MountContext) -> None:
+        """Rotate if that is due."""
+        async with self.lock(ctx):
+            if not await ctx.atomically(self._is_due):
+                return
+            since_ns = self._load(ctx).since_ns
+            self.emit_on_failure(ctx)
+            try:
+                with within(seconds_left() * CALL_SHARE):  # A request that waits for the lock has time left.
+                    await self._attempt(ctx)
+            except RequestError as error:
+                await ctx.atomically(self._note_failure)
+                # `Unavailable` is retried every few seconds, and so many failed logins could lock the account.
+                raise InternalError(*error.messages) from None
+
+            def await_switch(step: MountContext) -> None:
+                if self._load(step).since_ns == since_ns:
+                    step.schedule(self.schedule_task, step.now_ns + SWITCH_SECONDS * NANOSECONDS, target=self.target)
+
+            await ctx.atomically(await_switch)
+
+    @override
+    def emit(self, step: MountContext, *, has_failed: bool = False) -> None:
+        super().emit(step, has_failed=has_failed)
+        if has_failed:
+            self._note_failure(step)
+            return
+        old = self._load(step)
+        hashes = tuple(filter(None, (*old.replaced, old.outgoing)))
+        kept = hashes[:1] + hashes[1:][1 - REPLACED_MAX :]
+        record = RootSchedule(old.timing, old.is_disabled, step.now_ns, is_generated=True, replaced=kept)
+        self._store_schedule(step, record)
+
+    async def _attempt(self, ctx: MountContext) -> Response:
+        self.check(ctx)
+        if ctx.supports(Feature.ROOT_SCHEDULES) and not self._load(ctx).is_generated:
+            login = self.login(ctx)
+            outgoing = await ctx.in_thread(lambda: hash_password(_digest(*login)))
+
+            def remember(step: MountContext) -> None:
+                if self.login(step) != login:
+                    raise Unavailable("the configuration has just been changed; try again")
+                step.storage.put(self.schedule_task, replace(self._load(step), outgoing=outgoing))
+
+            await ctx.atomically(remember)
+        return await self.replace_secret(ctx)
+
+    def _is_due(self, step: MountContext) -> bool:
+        record = self._load(step)
+        if not record.is_active:
+            return False
+        next_ns = record.timing.next_ns(step, record.since_ns)
+        if next_ns <= step.now_ns:
+            return True
+        if record.due_ns(step) < next_ns:  # The window has closed.
+            self.emit(step, has_failed=True)
+        step.schedule(self.schedule_task, next_ns, target=self.target)
+        return False
+
+    def _note_failure(self, step: MountContext) -> None:
+        record = self._load(step)
+        if record.is_active and not record.has_failed:
+            step.storage.put(self.schedule_task, replace(record, has_failed=True))
+
+    def _load(self, ctx: Context) -> RootSchedule:
+        return ctx.storage.get(self.schedule_task, RootSchedule) or RootSchedule()
+
+    def _store_schedule(self, step: MountContext, record: RootSchedule) -> None:
+        if not step.supports(Feature.ROOT_SCHEDULES):  # An older leader would not keep the record up to date.
+            return
+        step.storage.put(self.schedule_task, record)
+        if record.is_active:
+            step.schedule(self.schedule_task, record.timing.next_ns(step, record.since_ns), target=self.target)
+        else:
+            step.unschedule(self.schedule_task)
+
+
+class RootPasswordRotation(RootCredential, PasswordRotation):
+    """The same for a password that we choose."""
+
+    is_root = True
+
+    @override
+    async def replace_secret(self, ctx: MountContext) -> Response:
+        await self.rotate_locked(ctx)
+        return Response()
+
+
+def _digest(account: str, secret: str) -> str:
+    """Return the input for bcrypt, which reads only 72 bytes."""
+    return hmac_sha256(account.encode(), secret.encode()).hex()

@@ -1,0 +1,192 @@
+"""Schedules and repeated writes of a mount's own credential, mostly with a database in memory."""
+
+import pytest
+
+from conclave.sdk import InvalidRequest, Unavailable
+from conclave.sdk.root_credentials import KEPT
+from conclave.sdk.testing import Server
+from tests.engines.ldap.world import CONFIG, KEEPER, memory_directory
+from tests.sdk import test_rotation
+
+system, vault = test_rotation.system, test_rotation.vault
+DB, ROOT = "database/config/db", "database/rotate-root/db"
+LOGIN = {"plugin_name": "memory-database-plugin", "username": "keeper", "password": "first"}
+HOURLY, NIGHTLY = {"rotation_period": "1h"}, {"rotation_schedule": "0 3 * * *", "rotation_window": "1h"}
+
+
+def overdue(vault, **query):
+    return vault.read("sys/reports/findings", {"kind": "overdue-secret", **query}).data
+
+
+def test_a_period_survives_an_unchanged_write_and_a_failover_and_repeats(vault, system):
+    seen = []
+    for _ in range(4):
+        vault.write(DB, LOGIN | HOURLY)
+        vault.fail_over()
+        vault.advance(1801)
+        seen.append(system.passwords["keeper"])
+
+    assert "first" == seen[0] != seen[1] == seen[2] != seen[3]
+    assert overdue(vault)["findings"] == []
+
+
+@pytest.mark.parametrize(
+    ("first", "then", "shown"),
+    [
+        (HOURLY, NIGHTLY, [0, "0 3 * * *", 3600]),
+        (NIGHTLY, HOURLY, [3600, "", 0]),
+        (NIGHTLY, {"rotation_period": 0}, [0, "0 3 * * *", 3600]),
+        (NIGHTLY, {"rotation_schedule": ""}, [0, "", 0]),
+        (HOURLY, {"rotation_schedule": ""}, [3600, "", 0]),
+    ],
+)
+def test_a_write_switches_or_clears_the_schedule(vault, first, then, shown):
+    vault.write(DB, first)
+    vault.write(DB, then)
+
+    assert [vault.read(DB).data[f"rotation_{name}"] for name in ("period", "schedule", "window")] == shown
+
+
+@pytest.mark.parametrize(
+    ("fields", "reason"),
+    [
+        (HOURLY | NIGHTLY, "mutually exclusive"),
+        ({"rotation_period": 4}, "5 seconds"),
+        ({"rotation_window": "1h"}, "without rotation_schedule"),
+        (NIGHTLY | {"rotation_window": 60}, "3600 seconds"),
+        ({"rotation_schedule": "0 0 31 2 *"}, "never matches"),
+        ({"rotation_policy": "a"}, "not supported"),
+        ({"rotation_period": 10**12}, "rotation_period"),
+        (HOURLY | {"password": "", "verify_connection": False}, "no username and password"),
+    ],
+)
+def test_a_schedule_that_cannot_work_is_rejected(vault, fields, reason):
+    before = vault.read(DB).data
+
+    with pytest.raises(InvalidRequest, match=reason):
+        vault.write(DB, fields)
+
+    assert vault.read(DB).data == before
+
+
+@pytest.mark.parametrize("fields", [{"rotation_period": 0}, {"disable_automated_rotation": True}, None])
+def test_a_schedule_ends_by_a_write_or_with_its_configuration(vault, system, fields):
+    vault.write(DB, HOURLY)
+
+    vault.write(DB, fields) if fields else vault.delete(DB)
+    vault.write(DB, LOGIN)
+    vault.advance(7200)
+
+    assert system.passwords["keeper"] == "first"
+
+
+@pytest.mark.parametrize("is_verified", [True, False])
+def test_each_replaced_password_keeps_the_working_one(vault, system, is_verified):
+    vault.write(ROOT)
+    system.passwords["keeper"] = "second"
+    vault.write(DB, {"password": "second"})
+    vault.write(ROOT)
+
+    for password in ("first", "second"):
+        assert vault.write(DB, {"password": password, "verify_connection": is_verified}).warnings == [KEPT]
+        vault.write(ROOT)
+
+
+@pytest.mark.parametrize(("address", "text"), [("db://keeper:%s@host/a", "f%69rst"), ("host=a password=%s", "'first'")])
+def test_a_replaced_password_in_the_address_becomes_the_template(vault, address, text):
+    vault.write(ROOT)
+
+    assert vault.write(DB, {"connection_url": address % text}).warnings == [KEPT]
+    assert vault.read(DB).data["connection_details"]["connection_url"] == address % "{{password}}"
+
+
+def test_the_first_password_does_not_discard_an_unconfirmed_one(vault, system):
+    system.always = "cut before"
+    with pytest.raises(Unavailable):
+        vault.write(ROOT)
+    system.passwords["keeper"], system.always = system.sent[-1], ""
+
+    vault.write(DB, LOGIN | {"verify_connection": False})
+    vault.advance(60)
+
+    assert vault.write(DB, LOGIN | {"verify_connection": True}).warnings == [KEPT]
+
+
+def test_a_login_proves_that_the_account_was_reset(vault, system):
+    vault.write(ROOT)
+    system.passwords["keeper"] = "first"
+
+    assert not vault.write(DB, LOGIN).warnings
+
+
+def test_an_operator_can_insist_on_a_replaced_password(vault, system):
+    vault.write(ROOT)
+
+    vault.write(DB, LOGIN | {"overwrite_rotated": True, "verify_connection": False})
+    system.passwords["keeper"] = "first"
+    vault.write(ROOT)
+
+    assert system.passwords["keeper"] != "first"
+
+
+def test_connections_with_one_account_get_a_warning(vault):
+    vault.write(DB, HOURLY | {"connection_url": "db://one/a"})
+
+    assert not vault.write(f"{DB}2", LOGIN | {"connection_url": "db://two/a"}).warnings
+    assert "another connection" in vault.write(f"{DB}2", {"connection_url": "db://one/b"}).warnings[0]
+    assert "another connection" in vault.write(DB, HOURLY).warnings[0]
+
+
+def test_a_failure_is_an_event_and_a_finding_until_a_retry_succeeds(vault, system):
+    vault.write(DB, HOURLY)
+    vault.record_events()
+    system.always = "reject"
+
+    vault.advance(3601)
+
+    assert "database/root-rotate-fail" in [each.type for each in vault.take_events()]
+    assert [each["path"] for each in overdue(vault)["findings"]] == [DB]
+    system.always = ""
+    vault.advance(60)
+    assert overdue(vault)["findings"] == []
+
+
+def test_findings_have_pages_and_need_the_right_to_read(vault, system):
+    system.always = "reject"
+    vault.write(DB, HOURLY)
+    vault.write(f"{DB}2", LOGIN | HOURLY)
+    rules = "".join(f'path "{each}" {{ capabilities = ["read"] }}\n' for each in (DB, "sys/reports/findings"))
+    vault.write("sys/policies/acl/one", {"policy": rules})
+    vault.advance(3601)
+
+    second = overdue(vault, after=overdue(vault, limit=1)["next"])
+    limited = overdue(vault.with_token(vault.write("auth/token/create", {"policies": "one"}).auth.client_token))
+
+    assert [[each["path"] for each in page["findings"]] for page in (second, limited)] == [[f"{DB}2"], [DB]]
+
+
+def test_a_missed_window_is_reported_and_waits_for_the_next(vault, system):
+    vault.advance(86_400 - vault.now_ns // 10**9 % 86_400)
+    vault.write(DB, NIGHTLY)
+
+    vault.advance(5 * 3600)
+
+    assert (system.passwords["keeper"], len(overdue(vault)["findings"])) == ("first", 1)
+    vault.advance(22.5 * 3600)
+    assert system.passwords["keeper"] != "first"
+
+
+@pytest.mark.parametrize(("table", "mount"), [("mounts", "ldap"), ("auth", "auth/ldap")])
+def test_ldap_keeps_the_rotated_password_until_the_entry_is_reset(monkeypatch, table, mount):
+    directory = memory_directory(monkeypatch)
+    with Server() as vault:
+        vault.write(f"sys/{table}/ldap", {"type": "ldap"})
+        vault.write(f"{mount}/config", CONFIG | HOURLY)
+
+        vault.advance(3601)
+        vault.advance(601)
+
+        assert not directory.opens(KEEPER, "keeper-0")
+        assert vault.write(f"{mount}/config", CONFIG).warnings == [KEPT]
+        memory_directory(monkeypatch)
+        assert not vault.write(f"{mount}/config", CONFIG).warnings

@@ -622,6 +622,17 @@ class ServerConfig(Struct, frozen=True):
             "the same on every node. A plugin runs with the server's rights."
         ),
     ] = ()
+    pkcs11_aliases: Annotated[
+        Mapping[str, str],
+        Meta(
+            description="The paths of the PKCS#11 libraries that [external keys](../guides/secrets/external-keys.md) may "
+            "use, by name. In the variable: `NAME=PATH,NAME=PATH`."
+        ),
+    ] = field(default_factory=dict)
+    pkcs11_namespaces: Annotated[
+        tuple[str, ...],
+        Meta(description="The namespaces that may use these libraries, besides the root. Wrong PINs can lock a token."),
+    ] = ()
     pid_file: Annotated[str, Meta(description="Write this process's id here, and remove it on exit.")] = ""
     default_lease_ttl_seconds: Annotated[
         float, Meta(ge=1, le=SECONDS_MAX, description="Lifetime of tokens and leases for which nothing else is set.")
@@ -682,6 +693,7 @@ ENVIRONMENT: Final[Mapping[str, str]] = {
     "UI": "ui",
     "LOG_LEVEL": "log_level",
     "PG_CONNECTION_URL": "storage.connection_url",
+    "PKCS11_ALIASES": "pkcs11_aliases",
     "PLUGINS": "plugins",
     "RAFT_NODE_ID": "storage.node_id",
     "RAFT_PATH": "storage.path",

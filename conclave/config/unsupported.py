@@ -78,7 +78,7 @@ UNSUPPORTED: Final[Mapping[str, UnsupportedKey]] = {
     "reporting": UnsupportedKey("nothing is reported to anybody"),
     "replication": UnsupportedKey("clusters replicate through an archive, and never connect to each other"),
     "sentinel": UnsupportedKey("there are no Sentinel policies"),
-    "kms_library": UnsupportedKey("there are no managed keys"),
+    "kms_library": UnsupportedKey("there are no managed keys; external keys use pkcs11_aliases"),
     "experiments": UnsupportedKey("there are no experiments to turn on"),
     "enable_multiseal": UnsupportedKey("there is one seal", NO),
     "enable_post_unseal_trace": UnsupportedKey("no traces are written", NO),

@@ -253,12 +253,20 @@ def _check_workers(text: str) -> None:
         raise WrongValue(f'{text!r} is neither "auto" nor a number from 1 to {WORKERS_MAX}')
 
 
+def _pairs(value: Any) -> dict[str, str]:
+    pairs = [each.partition("=") for each in _strings(value)]
+    if not all(name and text for name, _, text in pairs):
+        raise WrongValue("expected NAME=VALUE, or several with commas between them")
+    return {name.strip(): text.strip() for name, _, text in pairs}
+
+
 _CONVERSIONS: Final[Mapping[Any, Callable[[Any], Any]]] = {
     bool: _boolean,
     int: _integer,
     float: number,
     str: _string,
     tuple[str, ...]: _strings,
+    Mapping[str, str]: _pairs,
 }
 _TEMPLATES: Final = frozenset({"address", "cluster_address", "api_addr", "cluster_addr"})
 _CHECKS: Final[Mapping[str, Callable[[Any], object]]] = {

@@ -21,6 +21,7 @@ from conclave.cluster.runtime import REAL, NodeRuntime
 from conclave.core.audit.broker import AuditDevice
 from conclave.core.background.comparison import DIGEST_PREFIX
 from conclave.core.context.plans import Plan
+from conclave.core.context.request_context import RequestContext
 from conclave.core.levels import Level, Work
 from conclave.core.login.lockout import Lockouts
 from conclave.core.node.namespace_keys import MESSAGE_PREFIX
@@ -32,6 +33,7 @@ from conclave.core.state.view import Limits
 from conclave.core.threads.pool import NewExecutor, Threads, new_threads
 from conclave.formats.network.address_rules import AddressRules
 from conclave.sdk.engine import Engine, Request
+from conclave.sdk.engine.external_keys import ExternalKey
 from conclave.sdk.registry import Registry
 from conclave.storage.errors import StorageError
 from conclave.storage.snapshot.stream import Pairs
@@ -45,6 +47,8 @@ from conclave.system.backup.archiving.service import TRIAL_PREFIX, Archives
 from conclave.system.backup.recovery.service import Recovery
 from conclave.system.backup.schedule import Schedule, ScheduledSnapshots
 from conclave.system.backup.snapshots import Snapshots
+from conclave.system.external_keys.hsm import Libraries
+from conclave.system.external_keys.service import ExternalKeys
 from conclave.system.keys.authority import follow_authority, replace_authority
 from conclave.system.keys.batch import bound_unknown_terms
 from conclave.system.keys.members import wrap_member_secrets
@@ -93,6 +97,8 @@ class NodeOptions(Struct, frozen=True, kw_only=True):
     snapshot_schedule: Schedule | None = None
     archive_paths: Sequence[Path] = ()
     webhook_rules: AddressRules = field(default_factory=AddressRules)
+    pkcs11_aliases: Mapping[str, str] = {}
+    pkcs11_namespaces: Sequence[str] = ()
     directory: Path | None = None
     time_directory: Path | None = None
     advice_on_corruption: str = WHAT_TO_DO_ABOUT_CORRUPTION
@@ -162,12 +168,13 @@ class VaultNode(Services):
         self.replication = Replication(vault, self.snapshots, self.archives)
         self.recovery = Recovery(vault)
         self.webhooks = Webhooks(vault, options.webhook_rules)
+        self.external_keys = ExternalKeys(vault, Libraries(options.pkcs11_aliases, options.pkcs11_namespaces))
         self.reporting = Reporting(vault)
         self.namespace_rotation = NamespaceRotation(vault, self.archives)
         self.namespace_shares = NamespaceShares(vault, self.namespace_rotation)
         self.provided = Provided(options.sanitized_config, options.diagnostics)
         services = self.snapshots, self.archives, self.replication, self.recovery, self.webhooks, self.reporting
-        self.system = System(vault, self.lifecycle, self.provided, self.namespace_shares, *services)
+        self.system = System(vault, self.lifecycle, self.provided, self.namespace_shares, self.external_keys, *services)
         vault.pipeline.install_system(self.system)
         self.replica.serve_members(self._serve_member)
         self.replica.set_authority_key(self.lifecycle.authority_key)
@@ -235,6 +242,7 @@ class VaultNode(Services):
             Work(Level.JOBS, "loaded snapshots", self.recovery.start),
             Work(Level.JOBS, "history of approvals", lambda scope: trim_approval_history(vault, scope)),
             Work(Level.JOBS, "webhooks", self.webhooks.start),
+            Work(Level.JOBS, "tokens of external keys", self.external_keys.renew_tokens),
         ]
 
     # -- starting and stopping --
@@ -293,6 +301,10 @@ class VaultNode(Services):
         return await self.lifecycle.root_key_rotation.serve(body, requester)
 
     # -- for the core (Services) --
+
+    @override
+    def external_key(self, context: RequestContext, reference: str, *, is_anonymous: bool) -> ExternalKey:
+        return self.external_keys.key(context, reference, is_anonymous=is_anonymous)
 
     @override
     async def flush_archives(self) -> None:

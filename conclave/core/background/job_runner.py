@@ -276,6 +276,10 @@ class JobRunner:
         """Return the open resources of one type, of all mounts."""
         return self._resources.of_type(kind)
 
+    def release(self, mount_uuid: str, name: str) -> None:
+        """Close one resource after its current uses."""
+        self._resources.release(mount_uuid, name)
+
     def reopen(self, mount_uuid: str) -> None:
         """Close the connections of a mount; the next request opens them again."""
         self._resources.reopen(mount_uuid)

@@ -50,6 +50,7 @@ from conclave.sdk.engine import (
     Storage,
     TokenView,
 )
+from conclave.sdk.engine.external_keys import ExternalKey
 from conclave.sdk.engine.feature_gates import FeatureGates
 from conclave.sdk.engine.reports import Stored
 from conclave.sdk.errors import InvalidRequest, Unavailable
@@ -114,6 +115,9 @@ class Runtime(Protocol):
         self, context: "RequestContext", inputs: object, call: Callable[[MountContext], Awaitable[S]], as_type: type[S]
     ) -> S | None:
         """Implement `MountContext.prefetched`."""
+
+    def external_key(self, context: "RequestContext", reference: str, *, is_anonymous: bool) -> ExternalKey:
+        """Implement `MountContext.external_key`."""
 
     def require_leader(self) -> None:
         """Leave the request to the leader, if a worker or a standby is preparing it."""
@@ -477,6 +481,12 @@ class RequestContext(FeatureGates, MountContext):
     @override
     def prefetched(self, inputs: object, call: Callable[[MountContext], Awaitable[S]], as_type: type[S]) -> S | None:
         return self.runtime.prefetched(self, inputs, call, as_type)
+
+    @override
+    def external_key(self, reference: str, *, is_anonymous: bool | None = None) -> ExternalKey:
+        if is_anonymous is None:
+            is_anonymous = not self.plan.is_authenticated
+        return self.runtime.external_key(self, reference, is_anonymous=is_anonymous)
 
     @override
     async def call(self, work: Callable[[], T]) -> T:

@@ -16,7 +16,7 @@ import asyncio
 import logging
 from collections.abc import Callable
 from functools import partial
-from typing import Final, TypeAlias, TypeVar
+from typing import Final, Protocol, TypeAlias, TypeVar
 
 from msgspec import Struct
 from typing_extensions import override
@@ -40,6 +40,7 @@ from conclave.core.scope import Scope
 from conclave.core.state.state_machine import ProposalResult
 from conclave.core.threads.pool import NODE, Requester, Threads
 from conclave.sdk.engine import Later, MountContext, Operation, Request, Response, Step
+from conclave.sdk.engine.external_keys import ExternalKey
 from conclave.sdk.errors import RequestError, TooLarge, Unavailable
 from conclave.sdk.registry import NotLoaded
 from conclave.storage.errors import LimitExceeded, StorageError
@@ -61,10 +62,18 @@ ROLLBACK_SECONDS_MAX: Final = 3.0
 """How long an error response waits for the rollback in external systems, which then continues by itself."""
 
 
+class KeyHolders(Protocol):
+    """The external keys of a node."""
+
+    def external_key(self, context: RequestContext, reference: str, *, is_anonymous: bool) -> ExternalKey:
+        """Implement `MountContext.external_key`."""
+
+
 class Execution(Executor, Runtime):
     """Executes requests on the leader, and the steps of their coroutines."""
 
-    def __init__(self, node: LocalNode, runner: Runner, jobs: JobRunner, threads: Threads) -> None:
+    def __init__(self, node: LocalNode, runner: Runner, jobs: JobRunner, threads: Threads, holders: KeyHolders) -> None:
+        self._holders = holders
         self._node = node
         self._runner = runner
         self._jobs = jobs
@@ -343,6 +352,10 @@ class Execution(Executor, Runtime):
     @override
     def prefetched(self, context: RequestContext, inputs: object, call: object, as_type: type[S]) -> S | None:
         return receipts.result_in(context, inputs, as_type)
+
+    @override
+    def external_key(self, context: RequestContext, reference: str, *, is_anonymous: bool) -> ExternalKey:
+        return self._holders.external_key(context, reference, is_anonymous=is_anonymous)
 
     @override
     def require_leader(self) -> None:

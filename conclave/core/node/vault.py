@@ -28,7 +28,7 @@ from conclave.core.levels import Level, Levels, Work, level_of
 from conclave.core.local_node import VAULT_IS_SEALED, Event, LocalNode
 from conclave.core.node.dispatch import Dispatcher
 from conclave.core.node.event_demand import EventDemand
-from conclave.core.node.execution import Execution
+from conclave.core.node.execution import Execution, KeyHolders
 from conclave.core.node.forwarding import Forwarder, RpcKind, unavailable
 from conclave.core.node.namespace_keys import NamespaceKeys
 from conclave.core.node.role_gate import RoleGate
@@ -75,7 +75,7 @@ REMOVED: Final = (
 _LEADING: Final = Level.LEADING
 
 
-class Services(Protocol):
+class Services(KeyHolders, Protocol):
     """What the core needs from `system/`, which it cannot import."""
 
     async def flush_archives(self) -> None:
@@ -165,7 +165,7 @@ class Vault(LocalNode, Owner):
         self.search_indexes = Indexes(self)
         self.runner = Runner(self, self.audit_broker, threads)
         self.slow_log = self.runner.slow_log
-        self.execution = Execution(self, self.runner, self.jobs, threads)
+        self.execution = Execution(self, self.runner, self.jobs, threads, services)
         self.pipeline = Pipeline(engines, methods, self.execution, limits)
         self.pipeline.planner.plan_for_snapshot = services.plan_for_snapshot
         self.audit_broker.metrics = self.pipeline.metrics

@@ -93,4 +93,5 @@ class PreparingRuntime:
     def _reject(self, *_arguments: object, **_named: object) -> NoReturn:
         raise NeedsLeader
 
-    atomically = confirm = expect = call = flush_archives = in_thread = require_leader = require_unpaused = _reject
+    atomically = confirm = expect = external_key = call = flush_archives = in_thread = _reject
+    require_leader = require_unpaused = _reject

@@ -127,6 +127,11 @@ class ResourcePool:
         self.close()
         await _wait_until_closed(set(self._closing))
 
+    def release(self, mount_uuid: str, name: str) -> None:
+        """Close one resource after its current uses, if it is open."""
+        if opened := self._opened.pop((mount_uuid, name), None):
+            self._close_when_unused(opened)
+
     def reopen(self, mount_uuid: str) -> None:
         """Close the resources of a mount, except lasting ones; each is opened again at its next use."""
         for key, opened in list(self._opened.items()):

@@ -1,7 +1,6 @@
-"""The fields that name a key in a hardware module or a key service. Pure.
+"""The fields that name a managed key of Vault Enterprise. Pure.
 
-Engines keep their keys in Conclave's storage. They reject these fields, because the client would believe that its key is
-external.
+Engines reject these fields, because the client would believe that its key is in an HSM.
 """
 
 from typing import Annotated, TypeAlias
@@ -11,10 +10,10 @@ from msgspec import Meta
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.marks import HIDDEN
 
-ManagedKey: TypeAlias = Annotated[str, Meta(description="Must be empty: external keys are not supported."), HIDDEN]
+ManagedKey: TypeAlias = Annotated[str, Meta(description="Must be empty: managed keys are not supported."), HIDDEN]
 
 
 def reject_managed_key(*references: str) -> None:
-    """Reject a request that names an external key."""
+    """Reject a request that names a managed key."""
     if any(references):
-        raise InvalidRequest("managed keys and external keys are not supported; omit the fields that name one")
+        raise InvalidRequest("managed keys are not supported; pki and transit take external_key_ref instead")

@@ -3,7 +3,7 @@
 from typing import Final
 
 from conclave.core.importing.context import Import, NamespaceImport
-from conclave.system.importing import mounts, namespaces, policies, quotas, settings
+from conclave.system.importing import external_keys, mounts, namespaces, policies, quotas, settings
 
 _LOCKED_USERS: Final = "core/login/lockedUsers/"
 _SHARED_DIRECTORIES: Final = ("core", "sys")
@@ -13,6 +13,8 @@ _TRANSLATED: Final = (
     *("core/audit", "core/auth", "core/local-", "core/mounts", "core/keyring", "core/wrapping/"),
     *("sys/expire/", "sys/login-mfa/", "sys/mfa/", "sys/token/"),
     _LOCKED_USERS,
+    external_keys.CONFIGS,
+    external_keys.KEYS,
     mounts.PLUGIN_CATALOG,
     namespaces.NAMESPACES,
     policies.POLICIES,

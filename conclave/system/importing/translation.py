@@ -4,7 +4,18 @@ import itertools
 from typing import Final
 
 from conclave.core.importing.context import Import, MountImport
-from conclave.system.importing import audit, leases, leftovers, mounts, namespaces, policies, quotas, settings, target
+from conclave.system.importing import (
+    audit,
+    external_keys,
+    leases,
+    leftovers,
+    mounts,
+    namespaces,
+    policies,
+    quotas,
+    settings,
+    target,
+)
 
 UNKNOWN_PATHS_SHOWN_MAX: Final = 5
 
@@ -39,6 +50,7 @@ def _import_system(run: Import) -> None:
     namespaces.import_namespaces(run, obstacles)
     for namespace in run.namespaces.values():
         mounts.import_mounts(namespace, obstacles)
+        external_keys.import_external_keys(namespace, obstacles)
         policies.import_policies(namespace, obstacles)
         policies.import_password_policies(namespace, obstacles)
     settings.import_settings(run, obstacles)

@@ -62,6 +62,7 @@ from conclave.sdk.fields.marks import (
 )
 from conclave.sdk.hints import hints
 from conclave.sdk.names import table_path_of
+from conclave.system.external_keys.records import KeyTable
 
 MIGRATIONS_MAX: Final = 32
 """How many moves of mounts are remembered for `sys/remount/status`."""
@@ -360,6 +361,7 @@ def _enable(ctx: RequestContext, mount: Mount, body: Enable, settings: NewSettin
         raise InvalidRequest(f"existing mount at {child.name}/")
     _table(ctx).enable(mount, ctx.view.router)
     _index_mount(ctx, ctx.view, mount)
+    KeyTable(ctx.view).bind_grants(mount.path, mount.uuid)
     emit_mount(ctx.view, "auth/enable" if mount.is_auth else "mount/enable", mount)
     return Response()
 
@@ -447,6 +449,7 @@ def _move(ctx: RequestContext, source: str, target: str) -> None:
         new.engines_of(mount).require(mount.engine_key)  # its declarations go into the index
     revoke_moved(old, mount)
     _index_mount(ctx, new, mount)
+    KeyTable(new).bind_grants(new_path, mount.uuid)
     # Two events, because a subscriber may be allowed to see only one of the paths.
     emit_mount(old, "auth/move-from" if mount.is_auth else "mount/move-from", mount)
     emit_mount(new, "auth/move-to" if mount.is_auth else "mount/move-to", msgspec.structs.replace(mount, path=new_path))

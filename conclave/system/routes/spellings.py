@@ -31,6 +31,7 @@ SPELLINGS: Final = (
         for folder in _LEASES
         for how in ("prefix", "force")
     ),
+    Spelling("external-keys/configs/{config}/keys/{key}/grants/{mount...}", trims_slashes=True),
     Spelling("config/auditing/request-headers/{header}", str.lower, keeps_typed=True),
     Spelling("config/ui/headers/{header}", str.lower, keeps_typed=True),
 )

@@ -4,6 +4,7 @@ from typing import Final
 
 from conclave.core.routing.places import places_of
 from conclave.system.events.operations import EventOperations
+from conclave.system.external_keys.operations import ExternalKeyOperations
 from conclave.system.reports.operations import ReportOperations
 from conclave.system.routes.absent import AbsentOperations
 from conclave.system.routes.activity import ActivityOperations
@@ -64,6 +65,7 @@ TOPICS: Final = (
     ControlGroupOperations,
     EventOperations,
     ExplainOperations,
+    ExternalKeyOperations,
     HealthOperations,
     ImportOperations,
     InspectionOperations,

@@ -6,31 +6,22 @@ restart. A rejected PIN is not sent again, because modules lock the user after a
 """
 
 import contextlib
-import os
 import threading
 from collections.abc import Callable, Iterator
 from typing import Any, Final, TypeVar
 
 import pkcs11
-from pkcs11 import MGF, Attribute, KeyType, Mechanism, ObjectClass
+from pkcs11 import Attribute, KeyType, Mechanism, ObjectClass
 
 from conclave.config.seals import Pkcs11Seal
 from conclave.sdk.seals import BlockingService, SealFailed, secret_text
-from conclave.storage.barrier.keyring import NONCE_BYTES
 from conclave.storage.barrier.seal import StoredKey
+from conclave.system.pkcs11_tokens import GCM, decrypted, encrypted, logged_in
 
 T = TypeVar("T")
 
-_GCM: Final = "gcm"
 _CLASSES: Final = {Mechanism.AES_GCM: ObjectClass.SECRET_KEY, Mechanism.RSA_PKCS_OAEP: ObjectClass.PUBLIC_KEY}
 """The class of the key that encrypts, by mechanism."""
-_HASHES: Final = {
-    "sha1": (Mechanism.SHA_1, MGF.SHA1, None),
-    "sha224": (Mechanism.SHA224, MGF.SHA224, None),
-    "sha256": (Mechanism.SHA256, MGF.SHA256, None),
-    "sha384": (Mechanism.SHA384, MGF.SHA384, None),
-    "sha512": (Mechanism.SHA512, MGF.SHA512, None),
-}
 _WRONG_PIN: Final = "the token rejected the PIN; it is not tried again until it changes or the node restarts"
 
 
@@ -82,20 +73,18 @@ class Hsm(BlockingService):
     def encrypt_blocking(self, plaintext: bytes) -> tuple[str, bytes]:
         def encrypt(session: Any) -> tuple[str, bytes]:
             key = self._encryption_key(session)
-            is_aes = key.object_class == ObjectClass.SECRET_KEY
-            method, nonce = (_GCM, os.urandom(NONCE_BYTES)) if is_aes else (self._block.rsa_oaep_hash, b"")
-            ciphertext = key.encrypt(plaintext, **_parameters(method, nonce))
-            return f"{method}:{self._id.hex()}:{self._block.key_label}", nonce + ciphertext
+            method = GCM if key.object_class == ObjectClass.SECRET_KEY else self._block.rsa_oaep_hash
+            return f"{method}:{self._id.hex()}:{self._block.key_label}", encrypted(key, method, plaintext)
 
         return _login.run(self, encrypt)
 
     def decrypt_blocking(self, stored: StoredKey) -> bytes:
         method, key_id, label = stored.key_id.split(":", 2)
-        kind, start = (ObjectClass.SECRET_KEY, NONCE_BYTES) if method == _GCM else (ObjectClass.PRIVATE_KEY, 0)
+        kind = ObjectClass.SECRET_KEY if method == GCM else ObjectClass.PRIVATE_KEY
 
         def decrypt(session: Any) -> bytes:
             key = session.get_key(kind, label=label or None, id=bytes.fromhex(key_id) or None)
-            return bytes(key.decrypt(stored.ciphertext[start:], **_parameters(method, stored.ciphertext[:start])))
+            return decrypted(key, method, stored.ciphertext)
 
         return _login.run(self, decrypt)
 
@@ -115,21 +104,15 @@ class Hsm(BlockingService):
         pin = secret_text(self._block.pin, "pin")
         if pin == self._rejected_pin:
             raise SealFailed(_WRONG_PIN)
-        library = pkcs11.lib(self._block.lib)
+        block = self._block
         try:
-            with self._token(library).open(user_pin=pin, rw=self._block.generate_key) as session:
+            with logged_in(block.lib, pin, self._slot, block.token_label, writes=block.generate_key) as session:
                 yield session
         except pkcs11.PinIncorrect:
             self._rejected_pin = pin
             raise SealFailed(_WRONG_PIN) from None
-        finally:
-            library.finalize()
-
-    def _token(self, library: Any) -> Any:
-        for slot in library.get_slots(token_present=True):
-            if self._slot in (None, slot.slot_id) and self._block.token_label in ("", slot.get_token().label):
-                return slot.get_token()
-        raise SealFailed(f"the token {self._block.token_label or self._block.slot!r} is not present")
+        except pkcs11.NoSuchToken:
+            raise SealFailed(f"the token {block.token_label or block.slot!r} is not present") from None
 
 
 def _mechanism(text: str) -> Mechanism:
@@ -138,9 +121,3 @@ def _mechanism(text: str) -> Mechanism:
         if found in _CLASSES:
             return found
     raise SealFailed(f"mechanism {text!r} is not supported: use CKM_AES_GCM or CKM_RSA_PKCS_OAEP")
-
-
-def _parameters(method: str, nonce: bytes) -> dict[str, Any]:
-    if method == _GCM:
-        return {"mechanism": Mechanism.AES_GCM, "mechanism_param": pkcs11.GCMParams(nonce)}
-    return {"mechanism": Mechanism.RSA_PKCS_OAEP, "mechanism_param": _HASHES[method]}

@@ -7,6 +7,7 @@ import asyncio
 import base64
 import contextlib
 import logging
+from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Final
 from urllib.parse import quote
@@ -18,6 +19,7 @@ from conclave.formats.backoff import backoff_seconds
 from conclave.formats.pem import certificates, private_key
 from conclave.formats.text import TextError, read_file
 from conclave.sdk.connectors.http_client import HttpClient, HttpSettings, Reply, check_address
+from conclave.sdk.errors import Unavailable
 from conclave.sdk.seals import KeyService, SealFailed, secret_header, silence
 from conclave.storage.barrier.seal import StoredKey
 
@@ -72,18 +74,8 @@ class Transit(KeyService):
         return reply.read(_Response).cluster_id if reply.is_success else ""
 
     async def maintain(self) -> None:
-        """Renew the token after each third of its lifetime."""
-        failures = lifetime_seconds = 0
-        while self._block.token and not self._block.disable_renewal:
-            try:
-                lifetime_seconds = await self._bounded("renew its token", self._renew())
-            except SealFailed as error:
-                log.warning("cannot renew the seal's token", extra={"reason": str(error)})
-                failures, longest_seconds = failures + 1, (lifetime_seconds or RENEW_SECONDS_MAX) / 10
-                pause_seconds = backoff_seconds(failures, 2 * RENEW_SECONDS_MIN, longest_seconds)
-            else:
-                pause_seconds, failures = lifetime_seconds / 3 or RENEW_SECONDS_MAX, 0
-            await asyncio.sleep(min(max(pause_seconds, RENEW_SECONDS_MIN), RENEW_SECONDS_MAX))
+        if self._block.token and not self._block.disable_renewal:
+            await keep_renewed(lambda: self._bounded("renew its token", self._renew()), "cannot renew the seal's token")
 
     async def _renew(self) -> int:
         """Return the token's new lifetime in seconds; 0 if it is not renewable."""
@@ -141,3 +133,18 @@ def _client_key(value: str) -> str:
 def _pem(value: str) -> bytes:
     """Return a file's content. PEM text stands for itself: as a missing file, a key would appear in the message."""
     return value.encode() if "-----BEGIN" in value else read_file(Path(value))
+
+
+async def keep_renewed(renew: Callable[[], Awaitable[int]], warning: str) -> None:
+    """Renew a token after each third of its lifetime, which `renew` returns in seconds; 0 if it is not renewable."""
+    failures = lifetime_seconds = 0
+    while True:
+        try:
+            lifetime_seconds = await renew()
+        except Unavailable as error:
+            log.warning(warning, extra={"reason": str(error)})
+            failures, longest_seconds = failures + 1, (lifetime_seconds or RENEW_SECONDS_MAX) / 10
+            pause_seconds = backoff_seconds(failures, 2 * RENEW_SECONDS_MIN, longest_seconds)
+        else:
+            pause_seconds, failures = lifetime_seconds / 3 or RENEW_SECONDS_MAX, 0
+        await asyncio.sleep(min(max(pause_seconds, RENEW_SECONDS_MIN), RENEW_SECONDS_MAX))

@@ -1,0 +1,101 @@
+"""What a holder is asked, and the messages of a PKCS#11 library's process. Pure; it imports little, for that process."""
+
+from typing import Annotated, Final, Literal, Protocol
+
+from msgspec import Meta, Struct, msgpack
+
+CALL_SECONDS_MAX: Final = 8.0
+"""The limit of a call, including its wait."""
+LOGIN_SECONDS_MAX: Final = 30
+"""The limit for loading a library and logging in. That goes on after its caller has given up."""
+LENGTH_BYTES: Final = 4
+_MECHANISMS: Final = {
+    "AES_GCM": 0x1087,
+    "ECDSA": 0x1041,
+    "EDDSA": 0x1057,
+    "ML_DSA": 0x1D,
+    "RSA_PKCS": 0x1,
+    "RSA_PKCS_OAEP": 0x9,
+    "RSA_OAEP": 0x9,
+    "RSA_PKCS_PSS": 0xD,
+    "RSA_PSS": 0xD,
+}
+
+
+class KeySettings(Struct, frozen=True, omit_defaults=True):
+    """Names a key in its holder. Stored."""
+
+    name: Annotated[str | None, Meta(description="transit: the name of the key; required.")] = None
+    version: Annotated[int | None, Meta(description="transit: its version; required.")] = None
+    disable_prehashing: Annotated[bool | None, Meta(description="transit: send messages instead of digests.")] = None
+    label: Annotated[str | None, Meta(description="pkcs11: the label of the key.")] = None
+    id: Annotated[str | None, Meta(description="pkcs11: the id of the key, in hex.")] = None
+    mechanism: Annotated[str | None, Meta(description="pkcs11: the only mechanism to use, such as CKM_ECDSA.")] = None
+    rsa_oaep_hash: Annotated[
+        str | None, Meta(description="pkcs11: sha1, sha224, sha256 (default), sha384 or sha512.")
+    ] = None
+
+    @property
+    def id_bytes(self) -> bytes:
+        """The id; raises `ValueError`."""
+        return bytes.fromhex((self.id or "").removeprefix("0x"))
+
+    @property
+    def mechanism_number(self) -> int | None:
+        """The mechanism's number in PKCS #11; None if it is not set, or not supported."""
+        text = (self.mechanism or "").upper().replace("-", "_").removeprefix("CKM_")
+        try:
+            number = _MECHANISMS.get(text) or int(text, 0)
+        except ValueError:
+            return None
+        return number if number in _MECHANISMS.values() else None
+
+
+class Call(Struct, frozen=True):
+    """One operation. "check" tests the credentials; "public_key" returns PEM, DER, a raw key, or nothing if there is none."""
+
+    action: Literal["check", "public_key", "sign", "encrypt", "decrypt"]
+    key: KeySettings = KeySettings()
+    data: bytes = b""
+    associated_data: bytes = b""
+    hash_name: str = ""  # as in `cryptography`: "sha256", "sha3-256"
+    is_prehashed: bool = False
+    pss_salt_bytes: int | None = None
+
+
+class Holder(Protocol):
+    """The client of one configuration. It connects at its first call."""
+
+    async def call(self, call: Call) -> bytes:
+        """Return the result. Raises `InvalidRequest` for a fault of the call, and `Unavailable` for one of the holder."""
+
+    def keep_credentials(self) -> None:
+        """Keep the credentials valid until it is closed, if they need that."""
+
+    async def aclose(self) -> None:
+        """Close it; calls in progress fail."""
+
+
+class Login(Struct, frozen=True):
+    """The first message to a library's process."""
+
+    path: str
+    pin: str
+    slot: int | None
+    label: str
+    serial: str
+    encrypts_in_token: bool
+
+
+class Result(Struct, frozen=True):
+    """The response of that process. After a fault of the "session", only a new process can help."""
+
+    data: bytes = b""
+    fault: Literal["", "call", "key", "pin", "session"] = ""
+    reason: str = ""
+
+
+def framed(message: Struct) -> bytes:
+    """Return a message behind its length."""
+    encoded = msgpack.encode(message)
+    return len(encoded).to_bytes(LENGTH_BYTES) + encoded

@@ -1,0 +1,201 @@
+"""The plugin "pkcs11". Each configuration has a child process with one session (`hsm_process.py`).
+
+A process that hangs, crashes or loses its session is replaced. A rejected PIN is not sent again, because tokens lock the
+user after a few attempts.
+"""
+
+import asyncio
+import hashlib
+import importlib.util
+import socket
+import subprocess
+import sys
+from collections import deque
+from collections.abc import Callable, Iterable, Mapping
+from typing import Final
+from weakref import WeakValueDictionary
+
+from msgspec import msgpack
+from typing_extensions import override
+
+from conclave.sdk.connectors.external_calls import external_call
+from conclave.sdk.errors import InvalidRequest, Unavailable
+from conclave.system.external_keys.calls import (
+    CALL_SECONDS_MAX,
+    LENGTH_BYTES,
+    LOGIN_SECONDS_MAX,
+    Call,
+    Holder,
+    Login,
+    Result,
+    framed,
+)
+from conclave.system.external_keys.settings import Settings
+
+RESTART_SECONDS: Final = 1.0
+"""The pause after a new process has failed; calls get its fault meanwhile."""
+EXIT_SECONDS_MAX: Final = 1.0
+"""The time to log out, before the process is killed."""
+REJECTED_PINS_MAX: Final = 1024
+WRONG_PIN: Final = (
+    "the token rejected the PIN, so it is not sent again; write another pin, or this one with verify=false"
+)
+_POLL_SECONDS: Final = 0.02
+_CLOSED: Final = Result(fault="session", reason="the connection has just been closed; try again")
+
+
+class Libraries:
+    """The keys `pkcs11_aliases` and `pkcs11_namespaces`, and what the node knows about logins, by their digests."""
+
+    def __init__(self, aliases: Mapping[str, str], namespaces: Iterable[str]) -> None:
+        self.rejected: deque[bytes] = deque(maxlen=REJECTED_PINS_MAX)
+        self.turns: WeakValueDictionary[bytes, asyncio.Lock] = WeakValueDictionary()
+        self._aliases = aliases
+        self._namespaces = {"", *(each.strip("/") for each in namespaces)}
+
+    def login(self, settings: Settings, namespace_path: str) -> Login:
+        """Return the login of a configuration; raises `Unavailable` if this node does not allow it."""
+        if namespace_path.strip("/") not in self._namespaces:
+            raise Unavailable("this namespace is not in pkcs11_namespaces of the active node's configuration")
+        if not (path := self._aliases.get(settings.lib or "")):
+            raise Unavailable("lib must be a name in pkcs11_aliases of the active node's configuration")
+        token = int(settings.slot, 0) if settings.slot else None, settings.token_label or "", settings.serial or ""
+        return Login(path, settings.pin or "", *token, bool(settings.disable_software_encryption))
+
+    def allow_again(self, settings: Settings) -> None:
+        """Allow one more attempt with a rejected PIN."""
+        if (digest := login_digest(settings)) in self.rejected:
+            self.rejected.remove(digest)
+
+
+class Hsm(Holder):
+    """Passes one call at a time to the process. `note_rejection` is called whenever the PIN is found to be rejected."""
+
+    def __init__(
+        self, settings: Settings, namespace_path: str, libraries: Libraries, note_rejection: Callable[[], object]
+    ) -> None:
+        self._settings = settings
+        self._namespace_path = namespace_path
+        self._libraries = libraries
+        self._note_rejection = note_rejection
+        self._turn = asyncio.Lock()
+        self._running: asyncio.Task[Result] | None = None
+        self._process: _Process | None = None
+        self._failure = _CLOSED
+        self._next_start_at = 0.0
+        self._is_closed = False
+
+    @override
+    async def call(self, call: Call) -> bytes:
+        login = self._libraries.login(self._settings, self._namespace_path)
+        async with external_call("pkcs11", call.action):
+            await self._turn.acquire()
+            # The response must be read even if the caller gives up: it may say that the PIN is wrong.
+            self._running = asyncio.create_task(self._run(login, call))
+            self._running.add_done_callback(self._end_turn)
+            result = await asyncio.shield(self._running)
+            if result.fault:
+                raise (InvalidRequest if result.fault == "call" else Unavailable)(result.reason)
+        return result.data
+
+    def _end_turn(self, _task: object) -> None:
+        self._running = None
+        self._turn.release()
+
+    async def _run(self, login: Login, call: Call) -> Result:
+        """Use the session; a new one if there is none, or if it has ended."""
+        if self._is_closed:
+            return _CLOSED
+        if self._process is not None and (result := await self._ask(call, CALL_SECONDS_MAX)).fault != "session":
+            return result
+        now = asyncio.get_running_loop().time
+        if now() < self._next_start_at:
+            return self._failure
+        if not (result := await self._log_in(login)).fault:
+            result = await self._ask(call, CALL_SECONDS_MAX)
+        if result.fault == "session":
+            self._failure, self._next_start_at = result, now() + RESTART_SECONDS
+        return result
+
+    async def _log_in(self, login: Login) -> Result:
+        if importlib.util.find_spec("pkcs11") is None:
+            return Result(fault="session", reason='the active node needs the extra "pkcs11" of conclave-vault')
+        libraries, digest = self._libraries, login_digest(self._settings)
+        async with libraries.turns.setdefault(digest, asyncio.Lock()):
+            if self._is_closed:
+                return _CLOSED
+            if digest not in libraries.rejected:
+                if (result := await self._ask(login, LOGIN_SECONDS_MAX)).fault != "pin":
+                    return result
+                libraries.rejected.append(digest)
+        self._note_rejection()
+        return Result(fault="pin", reason=WRONG_PIN)
+
+    async def _ask(self, message: Login | Call, seconds: float) -> Result:
+        try:
+            self._process = self._process or _Process()
+            async with asyncio.timeout(seconds):
+                result = await self._process.ask(message)
+        except TimeoutError:
+            result = Result(fault="session", reason="the library does not respond in time")
+        except (OSError, EOFError):
+            result = Result(fault="session", reason="the library's process has ended, or cannot start")
+        if result.fault in ("pin", "session"):
+            await self._stop()
+        return result
+
+    async def _stop(self) -> None:
+        process, self._process = self._process, None
+        if process is not None:
+            await process.stop()
+
+    @override
+    def keep_credentials(self) -> None:
+        pass  # A session that has ended is replaced at the next call.
+
+    @override
+    async def aclose(self) -> None:
+        self._is_closed = True
+        if self._running is not None:
+            await asyncio.wait([self._running], timeout=EXIT_SECONDS_MAX)
+        if self._running is not None and self._process is not None:
+            self._process.child.kill()
+        async with self._turn:
+            await self._stop()
+
+
+class _Process:
+    """The child. It is not started by the event loop, which would fork the whole node."""
+
+    def __init__(self) -> None:
+        self._socket, theirs = socket.socketpair()
+        self._socket.settimeout(0)
+        command = [sys.executable, "-P", "-m", f"{__name__}_process"]
+        with theirs:
+            self.child = subprocess.Popen(command, stdin=theirs.fileno(), start_new_session=True)  # noqa: S603  (a fixed command)
+
+    async def ask(self, message: Login | Call) -> Result:
+        await asyncio.get_running_loop().sock_sendall(self._socket, framed(message))
+        return msgpack.decode(await self._read(int.from_bytes(await self._read(LENGTH_BYTES))), type=Result)
+
+    async def _read(self, length: int) -> bytearray:
+        received = bytearray()
+        while len(received) < length:
+            if not (piece := await asyncio.get_running_loop().sock_recv(self._socket, length - len(received))):
+                raise EOFError
+            received += piece
+        return received
+
+    async def stop(self) -> None:
+        for end in (self._socket.close, self.child.kill):
+            end()
+            for _ in range(int(EXIT_SECONDS_MAX / _POLL_SECONDS)):
+                if self.child.poll() is not None:
+                    return
+                await asyncio.sleep(_POLL_SECONDS)
+
+
+def login_digest(settings: Settings) -> bytes:
+    """Identify a token and a PIN."""
+    login = settings.lib, settings.slot, settings.serial, settings.token_label, settings.pin
+    return hashlib.sha256(msgpack.encode([each or "" for each in login])).digest()

@@ -1,0 +1,208 @@
+"""sys/external-keys: configurations, their keys, and the grants of keys to mounts. A key is linked, never created."""
+
+import contextlib
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from typing import Annotated, Final, TypeVar
+
+import msgspec
+from msgspec import Meta
+
+from conclave.core.context.request_context import RequestContext, core_context
+from conclave.core.routing.mounts import Mount, normalize
+from conclave.core.state.view import StateView
+from conclave.sdk.connectors.deadlines import within
+from conclave.sdk.cooperative import cooperatively
+from conclave.sdk.engine import Context, Feature, Operation, Response, Step, Works, operation
+from conclave.sdk.errors import InvalidRequest, Unavailable
+from conclave.sdk.fields.bodies import convert_fields, decode_as_sent
+from conclave.sdk.hints import hints
+from conclave.sdk.listing import Page, list_keys
+from conclave.system.external_keys.calls import LOGIN_SECONDS_MAX, Call, KeySettings
+from conclave.system.external_keys.records import Config, KeyTable
+from conclave.system.external_keys.service import ExternalKeys
+from conclave.system.external_keys.settings import (
+    Settings,
+    check_kept_secrets,
+    check_key_settings,
+    check_settings,
+    shown,
+)
+from conclave.system.external_keys.signatures import public_key_of
+
+S = TypeVar("S", Settings, KeySettings)
+
+_CONFIG: Final = "external-keys/configs/{config}"
+_KEY: Final = _CONFIG + "/keys/{key}"
+_GRANT: Final = _KEY + "/grants/{mount...}"
+
+
+class WriteConfig(Settings, frozen=True):
+    """A configuration of external keys."""
+
+    verify: Annotated[bool, Meta(description="Log in to the holder first.")] = True
+
+
+class WriteKey(KeySettings, frozen=True):
+    """An external key."""
+
+    verify: Annotated[bool, Meta(description="Check first that the holder has the key.")] = True
+
+
+@dataclass
+class ExternalKeyOperations:
+    """The part of `sys/` about external keys."""
+
+    service: ExternalKeys
+
+    @hints(title="External key configurations")
+    @operation("external-keys/configs", list=Page, works=Works.IN_NAMESPACES)
+    def list_external_configs(self, ctx: Context, body: Page) -> Response:
+        """List the configurations of external keys."""
+        return list_keys(_table(ctx).configs(), body)
+
+    @operation(_CONFIG, read=True, works=Works.IN_NAMESPACES)
+    def read_external_config(self, ctx: Context, config: str) -> Response:
+        """Show a configuration without its secrets."""
+        return Response(shown(_table(ctx).config(config).settings))
+
+    @operation(_CONFIG, update=WriteConfig, patch=WriteConfig, works=Works.IN_NAMESPACES)
+    async def write_external_config(self, ctx: RequestContext, config: str, body: WriteConfig) -> Response:
+        """Say how to reach an HSM or a transit engine. A write replaces all fields; a patch keeps the others."""
+        ctx.require(Feature.EXTERNAL_KEYS)
+        settings = _new_settings(ctx, config, body)
+        if body.verify:
+            with _verifying():
+                await self.service.try_out(ctx.view.namespace, config, settings)
+
+        def store(step: Context) -> Response:
+            new, old = _new_settings(step, config, body), _table(step).find_config(config)
+            _table(step).put_config(config, Config(new, bool(old and old.is_pin_rejected and new.pin and not body.pin)))
+            return Response()
+
+        response = await ctx.conclude(store)
+        if body.pin and not body.verify:
+            self.service.libraries.allow_again(settings)
+        self.service.close(ctx.mount.uuid, config)
+        self.service.keep_credentials(ctx.view.namespace)
+        return response
+
+    @operation(_CONFIG, delete=True, works=Works.IN_NAMESPACES)
+    async def delete_external_config(self, ctx: RequestContext, config: str) -> Response:
+        """Delete a configuration with its keys, unless a mount uses one. The holder keeps them."""
+        response = await ctx.conclude(await _deletion(ctx, config, "", lambda table: table.delete_config(config)))
+        self.service.close(ctx.mount.uuid, config)
+        return response
+
+    @operation(_CONFIG + "/keys", list=Page, works=Works.IN_NAMESPACES)
+    def list_external_keys(self, ctx: Context, config: str, body: Page) -> Response:
+        """List the keys of a configuration."""
+        return list_keys(_table(ctx).keys(config), body)
+
+    @operation(_KEY, read=True, works=Works.IN_NAMESPACES)
+    def read_external_key(self, ctx: Context, config: str, key: str) -> Response:
+        """Show which key of the holder is linked."""
+        return Response(shown(_table(ctx).key(config, key).settings))
+
+    @operation(_KEY, update=WriteKey, patch=WriteKey, works=Works.IN_NAMESPACES)
+    async def write_external_key(self, ctx: RequestContext, config: str, key: str, body: WriteKey) -> Step:
+        """Link a key that the holder already has. Its grants stay."""
+
+        def new_settings(step: Context) -> KeySettings:
+            return _merged(step, KeySettings, body, lambda: _table(step).key(config, key).settings)
+
+        def store(step: Context) -> Response:
+            _table(step).put_key(config, key, new_settings(step))
+            return Response()
+
+        check_key_settings(settings := new_settings(ctx), _table(ctx).config(config).settings.plugin)
+        if body.verify:
+            with _verifying():
+                public_key_of(await self.service.line(ctx.view.namespace, config).call(Call("public_key", settings)))
+        return store
+
+    @operation(_KEY, delete=True, works=Works.IN_NAMESPACES)
+    async def delete_external_key(self, ctx: RequestContext, config: str, key: str) -> Step:
+        """Delete the link to a key, unless a mount uses it. The holder keeps the key."""
+        return await _deletion(ctx, config, key, lambda table: table.delete_key(config, key))
+
+    @operation(_KEY + "/grants", list=Page, works=Works.IN_NAMESPACES)
+    def list_external_grants(self, ctx: Context, config: str, key: str, body: Page) -> Response:
+        """List the mounts that may use a key."""
+        return list_keys(sorted(_table(ctx).grants(config, key)), body)
+
+    @operation(_GRANT, update=True, works=Works.IN_NAMESPACES)
+    def write_external_grant(self, ctx: RequestContext, config: str, key: str, mount: str) -> Response:
+        """Let a mount of this namespace use a key. The grant follows the mount, and ends with it."""
+        table, path = _table(ctx), normalize(mount, is_auth=False)
+        table.put_grants(config, key, table.grants(config, key) | {path})
+        if ctx.view.router.in_the_way(path) != path:
+            ctx.advise(f'this namespace has no mount at "{path}"; the first one there gets the grant')
+        return Response()
+
+    @operation(_GRANT, delete=True, works=Works.IN_NAMESPACES)
+    def delete_external_grant(self, ctx: Context, config: str, key: str, mount: str) -> Response:
+        """Stop a mount from using a key."""
+        table = _table(ctx)
+        if table.find_key(config, key):
+            table.put_grants(config, key, table.grants(config, key) - {normalize(mount, is_auth=False)})
+        return Response()
+
+
+def _table(ctx: Context) -> KeyTable:
+    return KeyTable(core_context(ctx).view)
+
+
+def _new_settings(ctx: Context, config: str, body: WriteConfig) -> Settings:
+    settings = _merged(ctx, Settings, body, lambda: _table(ctx).config(config).settings)
+    check_settings(settings)
+    if old := _table(ctx).find_config(config):
+        check_kept_secrets(old.settings, settings, body)
+    return settings
+
+
+def _merged(ctx: Context, kind: type[S], body: S, stored: Callable[[], S]) -> S:
+    """Return the fields of a write. A patch keeps the stored ones that it does not name, so null removes one."""
+    fields = msgspec.to_builtins(body)
+    if ctx.request.operation is Operation.PATCH:
+        named = decode_as_sent(ctx.request.body) or {}
+        fields |= {name: value for name, value in msgspec.to_builtins(stored()).items() if name not in named}
+    return convert_fields(kind, fields)
+
+
+@contextlib.contextmanager
+def _verifying() -> Iterator[None]:
+    """Report a holder's failure with the status 400, which clients do not retry."""
+    try:
+        with within(LOGIN_SECONDS_MAX):
+            yield
+    except (InvalidRequest, Unavailable) as error:
+        raise InvalidRequest(f"verification failed: {error}") from None
+
+
+async def _deletion(ctx: RequestContext, config: str, key: str, delete: Callable[[KeyTable], None]) -> Step:
+    """Return a step that deletes a key, or without one a configuration, if no mount uses it."""
+
+    def check(view: StateView, mount: Mount) -> None:
+        engine = view.engine_of(mount)
+        for reference in engine.external_keys(view.mount_storage(mount.uuid)) if engine else ():
+            if reference == f"{config}:{key}" or (not key and reference.startswith(f"{config}:")):
+                raise InvalidRequest(f'key "{reference}" is in use by mount "{mount.path}"; delete it there first')
+
+    def step(inner: Context) -> Response:
+        table = _table(inner)
+        granted = {
+            each.uuid: each
+            for name in ([key] if key else table.keys(config))
+            for each in table.granted_mounts(config, name)
+        }
+        for mount in granted.values():  # Only these can have begun to use it meanwhile.
+            check(core_context(inner).view, mount)
+        delete(table)
+        return Response()
+
+    mounts = ctx.view.router.mounts if _table(ctx).keys(config) else ()
+    await ctx.view.load_engines(mounts)
+    async for mount in cooperatively(mounts, 16):
+        check(ctx.view, mount)
+    return step

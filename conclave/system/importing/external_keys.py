@@ -1,0 +1,43 @@
+"""OpenBao's external keys of a namespace: configurations, keys and grants. No holder is called."""
+
+from typing import Final
+
+from conclave.cluster.features import Feature
+from conclave.core.importing.context import NamespaceImport
+from conclave.sdk.errors import Unavailable
+from conclave.sdk.fields.bodies import convert_fields
+from conclave.system.external_keys.calls import KeySettings
+from conclave.system.external_keys.records import Config, KeyTable
+from conclave.system.external_keys.settings import Settings
+from conclave.system.importing.target import Obstacles
+
+CONFIGS: Final = "sys/external-keys/configs/"
+KEYS: Final = "sys/external-keys/keys/"
+
+
+def import_external_keys(namespace: NamespaceImport, obstacles: Obstacles) -> None:
+    """Import them after the mounts, which the grants name."""
+    for config, record in namespace.source.records(CONFIGS):
+        if namespace.run.runtime.cluster_version < Feature.EXTERNAL_KEYS.version:
+            raise Unavailable("external keys can be imported once every node of the cluster is upgraded")
+        table, path = KeyTable(namespace.view), CONFIGS + config
+        if table.find_config(config):
+            obstacles.add(f"the configuration {config} of external keys")
+        with namespace.item(path, "external_key_configs", record):
+            fields = record.child("values").take(*Settings.__struct_fields__) | record.take("plugin")
+            table.put_config(config, Config(settings := convert_fields(Settings, fields)))
+            if settings.lib:
+                remedy = f'add "{settings.lib}" to pkcs11_aliases of every node'
+                remedy += f", and {namespace.path} to pkcs11_namespaces" if namespace.path else ""
+                namespace.run.report.note(namespace.path + path, "the nodes' configuration names its library", remedy)
+        for key, entry in namespace.source.records(f"{KEYS}{config}/"):
+            with namespace.item(f"{path}/keys/{key}", "external_keys", entry):
+                fields = entry.child("values").take(*KeySettings.__struct_fields__)
+                table.put_key(config, key, convert_fields(KeySettings, fields))
+                paths = set(entry.get("grants") or ())
+                table.put_grants(config, key, paths & namespace.mounts.keys())
+                for mount in sorted(paths - namespace.mounts.keys()):
+                    grant = f"{namespace.path}{path}/keys/{key}/grants/{mount}"
+                    namespace.run.report.skip(
+                        grant, "no imported mount has this path", "write the grant if you need it"
+                    )

@@ -1,0 +1,87 @@
+"""Calls to a holder that fails, hangs or has another key."""
+
+import asyncio
+
+from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.asymmetric import ec
+
+from conclave.sdk import HolderFailed, Response
+from conclave.system.external_keys.line import ANONYMOUS_CALLS_MAX, CALLS_MAX
+from conclave.testing.vault import data_of
+from tests.support.external_keys import linked_key
+from tests.support.fakes import on_loop, started_standby
+from tests.system.external_keys.user import PRIVATE, User, vault_with_user
+
+
+@on_loop
+async def test_a_standby_leaves_a_signing_read_to_the_leader():
+    async with vault_with_user() as fake:
+        await linked_key(fake, "hsm:ca", PRIVATE, "user")
+        async with started_standby(fake, engines={"user": User()}) as standby:
+            signature = data_of(await standby.read("user/public", token=""))["signature"]
+
+        PRIVATE.public_key().verify(bytes.fromhex(signature), b"text", ec.ECDSA(hashes.SHA256()))
+
+
+@on_loop
+async def test_the_signature_of_a_swapped_key_is_withheld():
+    async with vault_with_user() as fake:
+        await linked_key(fake, "hsm:ca", ec.generate_private_key(ec.SECP256R1()), "user")
+
+        outcome = await fake.read("user/sign")
+
+        assert isinstance(outcome, HolderFailed)
+        assert "another key" in str(outcome)
+
+
+@on_loop
+async def test_only_a_client_with_a_token_learns_the_cause():
+    async with vault_with_user() as fake:
+        (await linked_key(fake, "hsm:ca", PRIVATE, "user")).is_down = True
+
+        assert str(await fake.read("user/sign")) == 'external key "hsm:ca": connection refused'
+        assert str(await fake.read("user/public", token="")) == "the external key is unavailable; try again"
+
+
+@on_loop
+async def test_a_hanging_holder_has_a_bounded_queue_and_delays_no_other():
+    async with vault_with_user() as fake:
+        (await linked_key(fake, "hsm:ca", PRIVATE, "user")).hang()
+        await linked_key(fake, "other:aes", bytes(32), "user")
+        waiting = asyncio.gather(*(fake.read("user/sign") for _ in range(CALLS_MAX)))
+        await asyncio.sleep(1)
+
+        assert "too many calls" in str(await fake.read("user/sign"))
+        assert await data_of(await fake.read("user/key/other:aes")).encrypt(b"text")
+        assert not waiting.done()
+        assert all("does not respond" in str(each) for each in await waiting)
+
+
+@on_loop
+async def test_strangers_take_turns_and_leave_room_for_tokens():
+    async with vault_with_user() as fake:
+        holder = await linked_key(fake, "hsm:ca", PRIVATE, "user")
+        holder.hang()
+        strangers = [fake.read("user/public", token="") for _ in range(2 * ANONYMOUS_CALLS_MAX)]
+        waiting = asyncio.gather(*strangers, fake.read("user/sign"))
+        await asyncio.sleep(1)
+        running = holder.calls
+        holder.resume()
+
+        *outcomes, own = await waiting
+
+        assert running == 2
+        assert isinstance(own, Response)
+        assert sum(isinstance(each, Response) for each in outcomes) == ANONYMOUS_CALLS_MAX
+
+
+@on_loop
+async def test_a_new_leader_renews_the_tokens_of_unused_keys():
+    async with vault_with_user() as fake:
+        holder = await linked_key(fake, "hsm:ca", PRIVATE)
+        holder.is_renewed = False
+
+        fake.restart_work("tokens of external keys")
+        await asyncio.sleep(1)
+
+        assert holder.is_renewed

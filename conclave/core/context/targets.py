@@ -161,6 +161,12 @@ def _others(
                 needs_sudo=match.declaration.sudo,
                 literals=tuple(declared.keys() - names.keys()),
             )
+    if write := engine.included_write(ctx, location.relative_path):
+        path, names = _filled(write.pattern, values), _names(location, write.pattern, values)
+        target = Target(mount.path + path, names=names, fields=write.fields, needs_grant=write.needs_grant)
+        yield structs.replace(target, operation=Operation.UPDATE)
+        if write.needs_grant and engine.exists(ctx, path) is False:
+            yield structs.replace(target, operation=Operation.CREATE)
 
 
 def router_at(view: StateView, path: str) -> Router:

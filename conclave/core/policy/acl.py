@@ -62,6 +62,10 @@ class Covering(Struct, frozen=True):
     permissions: Permissions
 
 
+_NO_RULE: Final = Covering("", [], permissions_of(Rule("", frozenset())))
+_OWN_ROUTE: Final = Target("")
+
+
 class Acl:
     """The permissions of a token. Immutable; shared by all tokens with the same policies and entity."""
 
@@ -178,18 +182,18 @@ class Acl:
             return is_granted
         if sudo_needed and "sudo" not in found.capabilities:
             return False
-        rules: list[tuple[Permissions, Collection[str]]] = [(found, ())]
+        rules: list[tuple[Permissions, Collection[str], Target]] = [(found, (), _OWN_ROUTE)]
         if not isinstance(path, str) and path.others is not None:
             meant = Operation.CREATE if _creates(operation, exists) else operation
             guards = self.guards(path, meant)
             if sudo_needed and any(at.needs_sudo and "sudo" not in it.permissions.capabilities for at, it in guards):
                 return False
-            rules = [(found, self._reached(path) if found.denied else ())]
-            rules += [(guard.permissions, other.reached_by(guard.path)) for other, guard in guards]
-        for each, in_rule in rules:
-            granted, meant = each.capabilities, operation
+            rules = [(found, self._reached(path) if found.denied else (), _OWN_ROUTE)]
+            rules += [(guard.permissions, other.reached_by(guard.path), other) for other, guard in guards]
+        for each, in_rule, route in rules:
+            granted, meant = each.capabilities, route.operation or operation
             if ("create" in granted) != ("update" in granted) or each.control_group is not None:
-                meant = Operation.CREATE if _creates(operation, exists) else operation
+                meant = route.operation or (Operation.CREATE if _creates(operation, exists) else operation)
             if "deny" in granted or not (is_granted or _CAPABILITY[meant] in granted):
                 return False
             if each.is_plain:
@@ -199,7 +203,7 @@ class Acl:
             if not each.fits_wrapping(wrap_ttl_seconds):
                 return False
             if meant in _CONSTRAINED and not parameters_fit(
-                each.allowed, each.denied, parameters(), each.required, in_rule
+                each.allowed, each.denied, route.fields or parameters(), each.required, in_rule
             ):
                 return False
         return True
@@ -210,15 +214,18 @@ class Acl:
         found = None if self.is_root else self._find(target)
         if found is None:
             return None
-        others = (guard.permissions.control_group for _, guard in self.guards(target, operation))
-        group = reduce(combined, others, found.control_group)
-        return None if group is None else group.of(operation)
+        groups = {operation: found.control_group}
+        for other, guard in self.guards(target, operation):
+            meant = other.operation or operation
+            groups[meant] = combined(groups.get(meant), guard.permissions.control_group)
+        return reduce(combined, [None if group is None else group.of(each) for each, group in groups.items()])
 
     def guards(self, target: Target, operation: Operation) -> list[tuple[Target, Covering]]:
         """Return the rules at a request's other routes that must permit it, too; each after that route.
 
         The deciding rule of another route counts if it is an exception to the request's own rule. It also counts if it
-        names the object more exactly, unless all rules there are only about other operations.
+        names the object more exactly, unless all rules there are only about other operations. For a write that the
+        request includes, it also counts if it denies or grants that write; and always, if the write needs a grant.
         """
         own = self.covering(target) if target.others is not None else []
         if not own or target.others is None:
@@ -227,6 +234,9 @@ class Acl:
         for other in target.others():
             there = self.covering(_of_listing(other) if operation.is_listing else other)
             there = [each for each in there if not self._incidental.issuperset(each.written)]
+            if other.needs_grant or (there and other.operation and _decides(there[0].permissions, other.operation)):
+                found.append((other, there[0] if there else _NO_RULE))
+                continue
             if not there or there[0].path == own[0].path or not other.is_meant_by(there[0].path):
                 continue
             is_exception = any(each.path == own[0].path for each in there)
@@ -452,6 +462,10 @@ class _Restricted(Acl):
 
 def _shown(permissions: Permissions) -> list[str]:
     return sorted(permissions.capabilities) if permissions.grants else ["deny"]
+
+
+def _decides(permissions: Permissions, operation: Operation) -> bool:
+    return not permissions.grants or _CAPABILITY[operation] in permissions.capabilities
 
 
 def _creates(operation: Operation, exists: Callable[[], bool | None] | None) -> bool:

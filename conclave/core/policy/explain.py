@@ -89,8 +89,9 @@ def explain(query: Query) -> Explanation:
     if guard is None:
         reason = _reason(query, path, deciding, is_allowed=is_allowed)
     else:
-        reason = _reason(msgspec.structs.replace(query, sudo_needed=False), path, deciding, is_allowed=False)
-        reason += f", for the same request at {guard[0].path!r}"
+        other = guard[0]
+        reason = _reason(_at(query, other), other.path if other.operation else path, deciding, is_allowed=False)
+        reason += f", for {'the write that it causes' if other.operation else 'the same request'} at {other.path!r}"
     group = acl.control_group(target, query.operation) if is_allowed and not path.startswith(_NEVER_GUARDED) else None
     losers = [each for rank in ranked[1:] for written in rank.written for each in rules[written]]
     if group is not None:
@@ -112,10 +113,14 @@ def _refusing_guard(acl: Acl, query: Query) -> tuple[Target, Covering] | None:
     """Return the rule at another route that denies a request, if its own route allows it."""
     for other, guard in acl.guards(query.target, query.operation):
         own = msgspec.structs.replace(query, target=msgspec.structs.replace(query.target, others=None))
-        there = msgspec.structs.replace(query, target=other, sudo_needed=False)
-        if _is_allowed(acl, own, is_approved=True) and not _is_allowed(acl, there, is_approved=True):
+        if _is_allowed(acl, own, is_approved=True) and not _is_allowed(acl, _at(query, other), is_approved=True):
             return other, guard
     return None
+
+
+def _at(query: Query, other: Target) -> Query:
+    operation, parameters = other.operation or query.operation, dict(other.fields or query.parameters)
+    return msgspec.structs.replace(query, target=other, operation=operation, parameters=parameters, sudo_needed=False)
 
 
 def narrowed(policy: Policy, query: Query) -> Policy:

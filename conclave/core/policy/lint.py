@@ -19,6 +19,7 @@ KV_V2_DIRECTORIES: Final = (
     "destroy",
     "detailed-metadata",
     "metadata",
+    "rotate",
     "subkeys",
     "undelete",
 )

@@ -2,8 +2,11 @@
 
 from collections.abc import Callable, Iterable, Mapping
 from enum import Enum, auto
+from typing import Any
 
 from msgspec import Struct, structs
+
+from conclave.sdk.engine import Operation
 
 
 class Slash(Enum):
@@ -38,6 +41,9 @@ class Target(Struct, frozen=True):
         needs_sudo: whether this route does; set only for the targets of `others`.
         literals: the indexes of segments that single out this route from a wider one: "auth" in `sys/mounts/auth/NAME`.
         others: returns the targets of the same request at the engine's other routes.
+        operation: of a write that the request includes; like the next two, set only for the targets of `others`.
+        fields: of that write.
+        needs_grant: whether a rule must grant that write.
     """
 
     path: str
@@ -48,6 +54,9 @@ class Target(Struct, frozen=True):
     needs_sudo: bool = False
     literals: tuple[int, ...] = ()
     others: Callable[[], Iterable["Target"]] | None = None
+    operation: Operation | None = None
+    fields: Mapping[str, Any] | None = None
+    needs_grant: bool = False
 
     def below(self, prefix: str) -> "Target":
         """Return the target as seen from a namespace above; `prefix` ("app/") is the path between both."""

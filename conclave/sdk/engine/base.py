@@ -20,7 +20,7 @@ from conclave.sdk.engine.declarations import (
     shape_of,
     shapes_of,
 )
-from conclave.sdk.engine.previews import Preview
+from conclave.sdk.engine.previews import IncludedWrite, Preview
 from conclave.sdk.engine.recoverable import Recoverable
 from conclave.sdk.engine.reports import Reported
 from conclave.sdk.engine.responses import IssuedToken, Renewal
@@ -192,6 +192,11 @@ class Engine:
         """
         del ctx, path, values
         return ()
+
+    def included_write(self, ctx: Context, path: str) -> IncludedWrite | None:
+        """Return the write at another route that `ctx.request` causes, if any. It is called like `other_names`."""
+        del ctx, path
+        return None
 
     def exists(self, ctx: Context, path: str) -> bool | None:
         """Tell whether a write to this path would update a record; None if create and update are the same."""

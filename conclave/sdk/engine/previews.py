@@ -1,4 +1,7 @@
-"""What `Engine.preview_change` returns, so that approvers see which keys of a secret a request changes."""
+"""What a request would do to a secret: for approvers (`Engine.preview_change`), and for policies (`included_write`)."""
+
+from collections.abc import Mapping
+from typing import Any
 
 from msgspec import Struct
 
@@ -19,3 +22,17 @@ class Preview(Struct, frozen=True):
     current: bytes | None
     data: bytes = b"{}"
     is_patch: bool = False
+
+
+class IncludedWrite(Struct, frozen=True):
+    """A write at another route that a request causes, now or later. The guards of that route hold for the request.
+
+    Attributes:
+        pattern: of that route, with the placeholders of the request's own.
+        fields: those that the write would have there, for parameter rules.
+        needs_grant: whether a rule must also grant the write.
+    """
+
+    pattern: str
+    fields: Mapping[str, Any]
+    needs_grant: bool

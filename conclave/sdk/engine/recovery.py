@@ -4,7 +4,7 @@ from abc import ABC, abstractmethod
 from typing import ClassVar, Final
 
 from conclave.sdk.engine.base import Engine
-from conclave.sdk.engine.contexts import Context
+from conclave.sdk.engine.contexts import Context, MountContext
 from conclave.sdk.engine.responses import Response
 
 NOT_IN_SNAPSHOTS: Final = "this path does not support loaded snapshots"
@@ -22,5 +22,5 @@ class SecretStore(Engine, ABC):
         """Return the JSON text that a read of a secret shows; None if it is absent or deleted."""
 
     @abstractmethod
-    def recover(self, ctx: Context, name: str, data: bytes, past: Context | None) -> Response:
+    def recover(self, ctx: MountContext, name: str, data: bytes, past: Context | None) -> Response:
         """Write a secret. `past` is the mount in the snapshot, unless the data comes from another path or engine."""

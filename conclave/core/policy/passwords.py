@@ -79,7 +79,7 @@ DEFAULT_POLICY: Final = PasswordPolicy(
 
 def stored_policy(storage: Storage, name: str) -> StoredPasswordPolicy | None:
     """Return a policy from the storage of `sys/`; None if it does not exist."""
-    return storage.get(f"{DIRECTORY}/{name}", StoredPasswordPolicy)
+    return None if name.endswith("/") else storage.get(f"{DIRECTORY}/{name}", StoredPasswordPolicy)
 
 
 @lru_cache(maxsize=32)

@@ -368,6 +368,13 @@ class Metrics:
         self.audit_checkpoint_failure = Counter(
             "audit.checkpoint_failure", "Failed attempts to commit a checkpoint; one a second while that lasts."
         )
+        self.external_key_calls = LabelledCounter(
+            "external_key.calls", "Calls to the holders of external keys.", "result"
+        )
+        self.external_key_calls.values = {("failure",): 0, ("rejected",): 0, ("success",): 0}
+        self.external_key_duration = Summary(
+            "external_key.duration", "Duration of a call to the holder of an external key, with its wait."
+        )
         self.webhook_deliveries = LabelledCounter("webhook.deliveries", "Attempts to deliver a message.", "result")
         self.webhook_deliveries.values = {("failure",): 0, ("success",): 0}  # A rate misses a series' first value.
         self.webhook_duration = Summary("webhook.duration", "Duration of an attempt to deliver a message.")

@@ -40,6 +40,7 @@ MANAGED_KEY = {"managed_key_name", "managed_key_id"}
 PERMANENT = {"exportable": True, "allow_plaintext_backup": True}
 ROTATED_KEY: dict[str, dict[str, Any]] = {"keys/a": {}, "keys/a/rotate": {}}
 
+ACCOUNT = {"username": "a", "password": "b"}
 AZURE = azure.Azure("$outside/azure").config
 AZURE_ENGINE = AZURE | {"subscription_id": azure.SUBSCRIPTION}
 AZURE_SAMPLES = {"client_id": azure.GROUP, "subscription_id": azure.GROUP, "environment": "AzureChinaCloud"}
@@ -86,6 +87,8 @@ ENGINE_RECORDS = {
         },
         companions={"tls_certificate": {"private_key": OTHER.key_pem}}
         | dict.fromkeys(("plugin_name", "tls_server_name", "tls_skip_verify"), MYSQL)
+        | dict.fromkeys(("rotation_period", "rotation_schedule"), ACCOUNT)
+        | {"rotation_window": ACCOUNT | {"rotation_schedule": "0 3 * * 6"}}
         | dict.fromkeys(("host", "port", "tls", "insecure_tls", "ca_cert"), REDIS),
         shown={"root_rotation_statements": {"root_credentials_rotate_statements": ["SELECT 2"]}},
         rejected=ROOT_ROTATION | {"auth_type", "self_managed"},

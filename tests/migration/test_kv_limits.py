@@ -1,6 +1,6 @@
 import pytest
 
-from conclave.engines.kv import v2
+from conclave.engines.kv import settings, v2
 from conclave.engines.kv.records import VERSIONS_MAX
 from conclave.migration.kv import limits
 from conclave.migration.kv.limits import fitted_history
@@ -28,7 +28,7 @@ def test_each_part_beyond_a_limit_is_left_out_alone():
 
 def test_the_limits_are_those_of_the_engine():
     own = {name: value for name, value in vars(limits).items() if name.endswith("_MAX")}
-    engine = vars(body_check) | vars(bodies) | vars(v2)
+    engine = vars(body_check) | vars(bodies) | vars(settings) | vars(v2)
 
     assert own == {name: engine[name] for name in own}
 

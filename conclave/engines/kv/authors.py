@@ -31,7 +31,8 @@ UPGRADE: Final = Author("kv_upgrade", "upgrade")
 
 def author_of(ctx: Context, operation: str) -> Author:
     token = ctx.token
-    assert token is not None, "every write has a token"
+    if token is None:  # only in a task
+        return Author("kv_schedule", operation)
     client = client_id(token.entity_id, ctx.request.namespace, token.policies)
     return Author(token.display_name[:ACTOR_CHARACTERS_MAX], operation, client, bool(token.entity_id))
 

@@ -1,10 +1,15 @@
-"""What a request that waits for an approval would do to a secret, in both versions of the engine."""
+"""What a request would do to a secret, for approvers and policies, in both versions of the engine."""
 
-from msgspec import Raw, Struct
+from contextlib import suppress
 
-from conclave.engines.kv.records import UNVERSIONED, Secret, data_of, load
+from msgspec import Raw, Struct, json
+
+from conclave.engines.kv import generating
+from conclave.engines.kv.records import NO_UPKEEP, UNVERSIONED, Secret, data_of, load
+from conclave.engines.kv.settings import MetadataPatch, MetadataWrite, upkeep_after
 from conclave.sdk import Context, Operation
-from conclave.sdk.engine.previews import Preview
+from conclave.sdk.engine.previews import IncludedWrite, Preview
+from conclave.sdk.errors import RequestError
 from conclave.sdk.fields.bodies import canonical_object, decode_fields
 
 
@@ -28,7 +33,7 @@ def versioned(ctx: Context, path: str) -> Preview | None:
     """Preview a request that replaces, patches or removes the newest version."""
     area, _, name = path.partition("/")
     request, secret = ctx.request, load(ctx, name) or Secret(0, 0)
-    number, data = secret.current_version, b"{}"
+    number, data, is_patch = secret.current_version, b"{}", request.operation is Operation.PATCH
     match area, request.operation:
         case "data", Operation.UPDATE | Operation.PATCH if data := bytes(decode_fields(_Data, request)[0].data):
             canonical_object(data)
@@ -36,10 +41,32 @@ def versioned(ctx: Context, path: str) -> Preview | None:
             pass
         case "delete" | "destroy", Operation.UPDATE if number in decode_fields(_Versions, request)[0].versions:
             pass
+        case "metadata" | "rotate", _ if write := generating_write(ctx, path):
+            data, is_patch = json.encode(write.fields["data"]), True
         case _:
             return None
     newest, revision, current = secret.versions.get(number), str(number), None
     if newest is not None and newest.is_readable(ctx.now_ns):
         # Numbers start again after a removal. The record's own revision would also change with the metadata.
         revision, current = f"{number}@{newest.created_ns}", data_of(ctx.storage, name, secret, number)
-    return Preview(f"data/{name}", revision, current, data, request.operation is Operation.PATCH)
+    return Preview(f"data/{name}", revision, current, data, is_patch)
+
+
+def generating_write(ctx: Context, path: str) -> IncludedWrite | None:
+    """Return the write of a rotation, or of the rotations whose keys or times a request changes. Its values are empty."""
+    (area, _, name), request = path.partition("/"), ctx.request
+    if request.operation not in (Operation.UPDATE, Operation.PATCH):
+        return None
+    with suppress(RequestError):  # The handler rejects the request for the same reason.
+        secret = load(ctx, name) or Secret(0, 0)
+        if area == "rotate":
+            rotation = decode_fields(generating.Rotation, request)[0]
+            data = dict.fromkeys(generating.keys_of(secret, rotation.keys), "")
+            options = {"options": rotation.options} if rotation.options else {}
+            return IncludedWrite("data/{path...}", {"data": data, **options}, needs_grant=False)
+        is_patch = request.operation is Operation.PATCH
+        body = decode_fields(MetadataPatch, request)[0] if is_patch else decode_fields(MetadataWrite, request)[0]
+        after = upkeep_after(ctx, secret, body)
+        if generating.is_changed(secret.upkeep or NO_UPKEEP, after):
+            return IncludedWrite("data/{path...}", {"data": dict.fromkeys(after.generate or (), "")}, needs_grant=True)
+    return None

@@ -38,6 +38,8 @@ REMOVED_MAX: Final = 256
 """Versions whose data one step removes."""
 UNVERSIONED: Final = "data/"
 """The directory in which version 1 of the engine keeps its secrets."""
+_DATE_NS_MAX: Final = 2**62
+"""Leaves a task's time within 64 bits, whatever the period is."""
 
 
 class Version(Struct, array_like=True, frozen=True, gc=False):
@@ -59,11 +61,22 @@ Change: TypeAlias = Callable[[Version, int], Version]
 
 
 class Upkeep(Struct, array_like=True, frozen=True, gc=False):
-    """Who looks after a secret, and its deadlines. They only affect reports. New fields go last, with defaults."""
+    """Who looks after a secret, its deadlines, and its generated keys. New fields go last, with defaults."""
 
     owner: str = ""
     expires_seconds: int = 0  # since 1970; 0: never
     rotation_period_seconds: int = 0
+    generate: dict[str, str] | None = None  # password policies by key; never empty
+    rotated_ns: int = 0  # with `generate`: the date from which the period counts
+
+    @property
+    def due_ns(self) -> int:
+        """The date of the next automatic rotation; 0: never."""
+        period_ns = self.rotation_period_seconds * NANOSECONDS
+        return min(self.rotated_ns + period_ns, _DATE_NS_MAX) if self.generate and period_ns else 0
+
+
+NO_UPKEEP: Final = Upkeep()
 
 
 class Secret(Struct, array_like=True, frozen=True):
@@ -85,6 +98,11 @@ class Secret(Struct, array_like=True, frozen=True):
     authors: dict[int, Author] = {}
     updated_by: int = 0
     upkeep: Upkeep | None = None
+
+    def is_deleted(self, now_ns: int) -> bool:
+        """Whether it has a newest version that cannot be read."""
+        newest = self.versions.get(self.current_version)
+        return self.current_version > 0 and (newest is None or not newest.is_readable(now_ns))
 
 
 class Config(Struct, array_like=True, frozen=True):
@@ -214,7 +232,9 @@ class RestoredData:
         save(self._ctx, self._path, msgspec.structs.replace(secret, newest_data=newest, older_data=older))
 
 
-def add_version(ctx: Context, path: str, secret: Secret, config: Config, data: bytes, operation: str) -> Secret:
+def add_version(
+    ctx: Context, path: str, secret: Secret, config: Config, data: bytes, operation: str, *, kept_min: int = 1
+) -> Secret:
     """Write a new version, remove surplus ones, and return the new metadata.
 
     Raises:
@@ -225,7 +245,7 @@ def add_version(ctx: Context, path: str, secret: Secret, config: Config, data: b
     version = Version(ctx.wall_ns, deletion_ns(secret, config, ctx.now_ns), False, author)
     kept = max(secret.max_versions, config.max_versions) or VERSIONS_DEFAULT  # the larger, as measured
     versions = secret.versions | {number: version}
-    oldest = max(secret.oldest_version, number - kept + 1)
+    oldest = max(secret.oldest_version, number - max(kept, kept_min) + 1)
     pushed_out: list[int] = []
     for each in versions:  # oldest first
         if each >= oldest:
@@ -263,6 +283,10 @@ def add_version(ctx: Context, path: str, secret: Secret, config: Config, data: b
     )
     save(ctx, path, secret)
     return secret
+
+
+def emit_new_version(ctx: Context, event_type: str, path: str, secret: Secret) -> None:
+    ctx.emit(event_type, f"data/{path}", current_version=secret.current_version, oldest_version=secret.oldest_version)
 
 
 def _with_client(ctx: Context, secret: Secret, operation: str) -> tuple[dict[int, Author], int]:
@@ -333,7 +357,7 @@ def remove(ctx: Context, path: str) -> bool:
 # -- changes of a version --
 
 
-def _delete_after_seconds(secret: Secret, config: Config) -> int:
+def delete_after_seconds(secret: Secret, config: Config) -> int:
     """Return the lifetime of a new version: the shorter one of mount and secret; negative means unlimited."""
     mine, mounts = secret.delete_version_after_seconds, config.delete_version_after_seconds
     if mine < 0 or (mine == 0 and mounts < 0):
@@ -343,7 +367,7 @@ def _delete_after_seconds(secret: Secret, config: Config) -> int:
 
 def deletion_ns(secret: Secret, config: Config, now_ns: int) -> int:
     """Return when a version that is written or restored now will be deleted automatically; 0: never."""
-    after_seconds = _delete_after_seconds(secret, config)
+    after_seconds = delete_after_seconds(secret, config)
     return now_ns + after_seconds * NANOSECONDS if after_seconds else 0
 
 

@@ -11,7 +11,7 @@ import msgspec
 from msgspec import Meta
 
 from conclave.engines.kv import search
-from conclave.engines.kv.records import Secret, Upkeep
+from conclave.engines.kv.records import NO_UPKEEP, Secret, Upkeep
 from conclave.sdk import Feature, InvalidRequest, needs, normalized
 from conclave.sdk.engine.reports import Facts, Stored
 from conclave.sdk.formats import NANOSECONDS, Seconds, clean_value, format_duration, parse_deadline, rfc3339
@@ -31,24 +31,23 @@ ExpireTime: TypeAlias = Annotated[
 ]
 RotationPeriod: TypeAlias = Annotated[
     Seconds | None,
-    Meta(description="Reports call it overdue once its newest version is this old; 0: never."),
+    Meta(description="How often generated keys get new values; without any, when reports call it overdue. 0: never."),
     needs(Feature.SECRET_DEADLINES),
 ]
 
-_NO_UPKEEP: Final = Upkeep()
 _decode_secret = msgspec.msgpack.Decoder(Secret).decode
 
 
 def _facts(record: bytes) -> Facts:
     secret = _decode_secret(record)
-    upkeep, current = secret.upkeep or _NO_UPKEEP, secret.versions.get(secret.current_version)
+    upkeep, current = secret.upkeep or NO_UPKEEP, secret.versions.get(secret.current_version)
     written_ns = secret.created_ns if current is None else current.created_ns
     period_ns = upkeep.rotation_period_seconds * NANOSECONDS
     return Facts(
         created_ns=secret.created_ns,
         owner=upkeep.owner,
         expires_ns=upkeep.expires_seconds * NANOSECONDS,
-        rotation_due_ns=period_ns and written_ns + period_ns,
+        rotation_due_ns=upkeep.due_ns or (period_ns and written_ns + period_ns),
         deleted_ns=0 if current is None else 1 if current.is_destroyed else current.deletion_ns,
         has_data=current is not None,
     )
@@ -58,7 +57,7 @@ UNVERSIONED_ONLY: Final = Stored(search.UNVERSIONED_ONLY.directories, search.UNV
 VERSIONED: Final = Stored(search.VERSIONED.directories, search.VERSIONED.disclosures, describe=_facts)
 
 
-def changed_upkeep(before: Upkeep | None, given: Mapping[str, Any]) -> Upkeep | None:
+def changed_upkeep(before: Upkeep, given: Mapping[str, Any]) -> Upkeep:
     """Return the owner and deadlines after a request with these decoded fields; None or an empty value removes one."""
     changes: dict[str, Any] = {}
     if "owner" in given:
@@ -74,17 +73,18 @@ def changed_upkeep(before: Upkeep | None, given: Mapping[str, Any]) -> Upkeep | 
             ) from None
     if "rotation_period" in given:
         changes["rotation_period_seconds"] = given["rotation_period"] or 0
-    upkeep = msgspec.structs.replace(before or _NO_UPKEEP, **changes)
-    return None if upkeep == _NO_UPKEEP else upkeep
+    return msgspec.structs.replace(before, **changes)
 
 
-def describe_upkeep(upkeep: Upkeep | None) -> dict[str, str]:
+def describe_upkeep(upkeep: Upkeep | None) -> dict[str, Any]:
     """Return the fields that are set, for a response."""
     if upkeep is None:
         return {}
     fields = {
         "expire_time": rfc3339(upkeep.expires_seconds * NANOSECONDS) if upkeep.expires_seconds else "",
+        "generate": upkeep.generate,
+        "next_rotation_time": rfc3339(upkeep.due_ns) if upkeep.due_ns else "",
         "owner": upkeep.owner,
         "rotation_period": format_duration(upkeep.rotation_period_seconds) if upkeep.rotation_period_seconds else "",
     }
-    return {name: text for name, text in fields.items() if text}
+    return {name: value for name, value in fields.items() if value}

@@ -3,8 +3,8 @@
 `records.py` stores the versions, and removes old ones. A write may contain the version that it replaces (`options.cas`); 0
 means that there must be none.
 
-Version 1 is in `v1.py`, the upgrade from it in `upgrade.py`.
-Source: Vault's API page "KV secrets engine, version 2"; messages and JSON recorded from a
+`settings.py` changes the metadata, and `generating.py` rotates values. Version 1 is in `v1.py`, the upgrade from it
+in `upgrade.py`. Source: Vault's API page "KV secrets engine, version 2"; messages and JSON recorded from a
 real server.
 """
 
@@ -16,7 +16,7 @@ import msgspec
 from msgspec import Meta, Raw, Struct
 from typing_extensions import override
 
-from conclave.engines.kv import previews, reports, revisions, search, upgrade
+from conclave.engines.kv import generating, previews, reports, revisions, search, upgrade
 from conclave.engines.kv.authors import describe_author
 from conclave.engines.kv.records import (
     REMOVED_MAX,
@@ -31,15 +31,24 @@ from conclave.engines.kv.records import (
     deletion_ns,
     destroyed,
     directories,
+    emit_new_version,
     exists,
     load,
     load_config,
     load_to_change,
     remove,
     revision_of,
-    save,
     shorten,
     undeleted,
+)
+from conclave.engines.kv.settings import (
+    METADATA_NAMES,
+    STORED_NAMES,
+    MetadataPatch,
+    MetadataWrite,
+    Settings,
+    given_settings,
+    save_metadata,
 )
 from conclave.sdk import (
     Context,
@@ -55,39 +64,30 @@ from conclave.sdk import (
     operation,
     unsupported_operation,
 )
-from conclave.sdk.engine.previews import Preview
+from conclave.sdk.engine.previews import IncludedWrite, Preview
 from conclave.sdk.engine.recovery import SecretStore
 from conclave.sdk.fields.bodies import bounded, merge_patch
 from conclave.sdk.fields.values import SENT_BYTES_MAX, stored_json
-from conclave.sdk.formats import Seconds, SignedSeconds, format_duration, rfc3339
+from conclave.sdk.formats import format_duration, rfc3339
 from conclave.sdk.search import Summary
 
 DETAILED_MAX: Final = 256
 """Secrets with details in one listing; each needs the decryption of a record."""
-_STORED_NUMBER_MAX: Final = 2**63 - 1
 DETAILED_VERSIONS_MAX: Final = 4096
 """Versions with details in one listing; it ends with the first secret that exceeds the rest."""
 SUBKEYS_BYTES_MAX: Final = 64 << 10
 """The largest secret whose keys are extracted without a thread, because it may have thousands."""
 SEGMENT_BYTES_MAX: Final = 2048
 """The longest segment of a path."""
-CUSTOM_KEYS_MAX: Final = 64
-CUSTOM_KEY_CHARACTERS_MAX: Final = 128
-CUSTOM_VALUE_CHARACTERS_MAX: Final = 512
-"""Vault's limits for custom metadata."""
 
 _WRONG_PATH: Final = (
     "Invalid path for a versioned K/V secrets engine. See the API docs for the appropriate API endpoints to use. "
     "If using the Vault CLI, use 'vault kv {}' for this operation."
 )
 _ROOT_PATH: Final = "Non-listing operations on the root of a K/V v2 mount are not supported."
-_AREAS: Final = frozenset({"data", "metadata", "delete", "undelete", "destroy", "subkeys", "detailed-metadata"})
-_STORED_NAMES: Final = {
-    "max_versions": "max_versions",
-    "cas_required": "cas_required",
-    "delete_version_after": "delete_version_after_seconds",
-    "metadata_cas_required": "metadata_cas_required",
-}
+_AREAS: Final = frozenset(
+    {"data", "metadata", "delete", "undelete", "destroy", "rotate", "subkeys", "detailed-metadata"}
+)
 _UNSET: Final = Secret(0, 0)
 _decode_any_number = msgspec.json.Decoder(float_hook=float).decode  # the default rejects 1e999
 _encode_sorted = msgspec.json.Encoder(order="sorted").encode
@@ -125,43 +125,6 @@ class VersionNumbers(Struct):
     versions: Annotated[list[int], Meta(description="Their numbers.")] = []
 
 
-class Settings(Struct):
-    max_versions: Annotated[int | None, Meta(description="Number of versions to keep; 0 means 10.")] = None
-    cas_required: Annotated[bool | None, Meta(description="Whether each write needs `cas`.")] = None
-    delete_version_after: Annotated[
-        SignedSeconds | None, Meta(description="Lifetime of a version; 0: the mount's setting; negative: unlimited.")
-    ] = None
-    metadata_cas_required: Annotated[bool | None, Meta(description="The same for writes of metadata.")] = None
-
-
-class MetadataWrite(Settings):
-    delete_version_after: Annotated[
-        Seconds | None, Meta(description="Lifetime of a version; 0: the mount's setting.")
-    ] = None
-    custom_metadata: Annotated[
-        dict[str, str] | None, Meta(description="Free text by name; replaces the current entries.")
-    ] = None
-    metadata_cas: Annotated[int | None, Meta(description="The version of the metadata to replace.")] = None
-    owner: reports.Owner = None
-    expire_time: reports.ExpireTime = None
-    rotation_period: reports.RotationPeriod = None
-
-
-class MetadataPatch(Settings):
-    """Changes of a secret's metadata; null resets a field."""
-
-    delete_version_after: Annotated[
-        Seconds | None, Meta(description="Lifetime of a version; 0: the mount's setting.")
-    ] = None
-    custom_metadata: Annotated[dict[str, Any] | None, Meta(description="Entries to set; null removes an entry.")] = None
-    metadata_cas: Annotated[int | None, Meta(description="The version of the metadata to replace.")] = None
-    owner: reports.Owner = None
-    expire_time: reports.ExpireTime = None
-    rotation_period: reports.RotationPeriod = None
-
-
-_METADATA_NAMES: Final = frozenset(field.encode_name for field in msgspec.structs.fields(MetadataWrite))
-
 # -- the engine --
 
 
@@ -170,10 +133,13 @@ class Kv(SecretStore):
 
     type = "kv"
     importer = "conclave.engines.kv.importing:KvImporter"
-    unlisted = ("data/", "delete/", "destroy/", "detailed-metadata", "metadata", "subkeys/", "undelete/", "{path...}")
+    unlisted = (
+        *("data/", "delete/", "destroy/", "detailed-metadata", "metadata", "rotate/", "subkeys/", "undelete/"),
+        "{path...}",
+    )
     # Only `detailed-metadata` obeys the other route's guards: whoever denies the details still allows the names.
     same_routes = (
-        *(("metadata/{path...}",), ("metadata",)),
+        *(("metadata/{path...}",), ("metadata",), ("rotate/{path...}",)),
         *(("detailed-metadata/{path...}", "metadata/{path...}"), ("detailed-metadata", "metadata")),
     )
     preparable = frozenset({"write", "patch"})
@@ -187,6 +153,10 @@ class Kv(SecretStore):
         if area not in ("data", "metadata") or not name or name.endswith("/"):
             return None
         return exists(ctx, name)
+
+    @override
+    def included_write(self, ctx: Context, path: str) -> IncludedWrite | None:
+        return previews.generating_write(ctx, path)
 
     @override
     def preview_change(self, ctx: Context, path: str) -> Preview | None:
@@ -203,9 +173,11 @@ class Kv(SecretStore):
 
     @override
     async def run_task(self, ctx: MountContext, task: str) -> None:
-        """Continue the upgrade."""
-        assert task == upgrade.TASK, "there is no other"
-        await upgrade.run(ctx)
+        """Continue the upgrade, or rotate a secret."""
+        if task == upgrade.TASK:
+            await upgrade.run(ctx)
+        else:
+            await generating.run(ctx, task.removeprefix(generating.TASKS))
 
     @override
     def secret_at(self, ctx: Context, name: str) -> bytes | None:
@@ -215,16 +187,19 @@ class Kv(SecretStore):
         return data_of(ctx.storage, name, secret, secret.current_version) if is_readable else None
 
     @override
-    def recover(self, ctx: Context, name: str, data: bytes, past: Context | None) -> Response:
+    def recover(self, ctx: MountContext, name: str, data: bytes, past: Context | None) -> Response:
         """Write a new version, without check-and-set. A removed secret also gets its settings back."""
         _check_path(name)
         secret = load_to_change(ctx, name)
         if secret is None:
             earlier = (load(past, name) if past else None) or _UNSET
-            settings = {each: getattr(earlier, each) for each in (*_STORED_NAMES.values(), "custom_metadata", "upkeep")}
+            settings = {each: getattr(earlier, each) for each in (*STORED_NAMES.values(), "custom_metadata", "upkeep")}
+            if earlier.upkeep and earlier.upkeep.generate:  # The recovered values last for a whole period.
+                settings["upkeep"] = msgspec.structs.replace(earlier.upkeep, rotated_ns=ctx.wall_ns)
             secret = Secret(ctx.wall_ns, ctx.wall_ns, **settings)
         secret = add_version(ctx, name, secret, load_config(ctx), data, "recover")
-        _emit_new_version(ctx, "kv-v2/data-write", name, secret)
+        generating.resume(ctx, name, secret)
+        emit_new_version(ctx, "kv-v2/data-write", name, secret)
         return Response(_describe_version(ctx, secret, secret.current_version))
 
     # data
@@ -247,7 +222,7 @@ class Kv(SecretStore):
         return Response(Raw(b'{"data":%b,"metadata":%b}' % (data, about)), depends_on_time=bool(version.deletion_ns))
 
     @operation("data/{path...}", update=Write, body_bytes_max=SENT_BYTES_MAX)
-    def write(self, ctx: Context, path: str, body: Write) -> Response:
+    def write(self, ctx: MountContext, path: str, body: Write) -> Response:
         """Write a new version of a secret."""
         _check_path(path)
         data = _checked_data(bytes(body.data))
@@ -256,7 +231,8 @@ class Kv(SecretStore):
         secret = before or Secret(ctx.wall_ns, ctx.wall_ns)
         _check_and_set(secret, config, body.options)
         secret = add_version(ctx, path, secret, config, data, "create" if before is None else "update")
-        _emit_new_version(ctx, "kv-v2/data-write", path, secret)
+        generating.resume(ctx, path, secret)
+        emit_new_version(ctx, "kv-v2/data-write", path, secret)
         return Response(_describe_version(ctx, secret, secret.current_version))
 
     @operation("data/{path...}", patch=Write, body_bytes_max=SENT_BYTES_MAX)
@@ -275,7 +251,16 @@ class Kv(SecretStore):
             return Response(_describe_version(ctx, secret, secret.current_version), status=404)
         before = data_of(ctx.storage, path, secret, secret.current_version)
         secret = add_version(ctx, path, secret, config, bounded(merge_patch(before, change)), "patch")
-        _emit_new_version(ctx, "kv-v2/data-patch", path, secret)
+        emit_new_version(ctx, "kv-v2/data-patch", path, secret)
+        return Response(_describe_version(ctx, secret, secret.current_version))
+
+    @operation("rotate/{path...}", update=generating.Rotation)
+    def rotate(self, ctx: MountContext, path: str, body: generating.Rotation) -> Response:
+        """Write a new version with new values for the generated keys; the response has no value."""
+        _check_path(path)
+        secret = load(ctx, path) or _UNSET
+        _check_and_set(secret, load_config(ctx), body.options)
+        secret = generating.rotate(ctx, path, secret, body.keys)
         return Response(_describe_version(ctx, secret, secret.current_version))
 
     @operation("data/{path...}", delete=True)
@@ -295,12 +280,13 @@ class Kv(SecretStore):
         return Response()
 
     @operation("undelete/{path...}", update=VersionNumbers)
-    def undelete(self, ctx: Context, path: str, body: VersionNumbers) -> Response:
+    def undelete(self, ctx: MountContext, path: str, body: VersionNumbers) -> Response:
         """Undelete versions; if versions expire, their time starts again."""
         wanted, secret = _wanted(body), load(ctx, path)
         if secret is not None:
             change = undeleted(deletion_ns(secret, load_config(ctx), ctx.now_ns))
             found = change_versions(ctx, path, wanted, change, "undelete")
+            generating.resume(ctx, path, secret)
             _emit_versions(ctx, "kv-v2/undelete", path, "undeleted_versions", found)
         return Response()
 
@@ -375,26 +361,26 @@ class Kv(SecretStore):
         return Response(shown)
 
     @operation("metadata/{path...}", update=MetadataWrite)
-    def write_metadata(self, ctx: Context, path: str, body: MetadataWrite) -> Response:
+    def write_metadata(self, ctx: MountContext, path: str, body: MetadataWrite) -> Response:
         """Set the metadata of a secret, which need not exist yet."""
         _check_path(path)
         sent = ctx.request.parameters()
-        if _METADATA_NAMES.isdisjoint(sent):
+        if METADATA_NAMES.isdisjoint(sent):
             return Response()  # without fields nothing changes, not even the version of the metadata
         secret = load_to_change(ctx, path) or Secret(ctx.wall_ns, ctx.wall_ns)
         custom = body.custom_metadata if "custom_metadata" in sent else secret.custom_metadata  # null removes it
-        _save_metadata(ctx, path, secret, body, custom)
+        save_metadata(ctx, path, secret, body, custom)
         ctx.emit("kv-v2/metadata-write", f"metadata/{path}")
         return Response()
 
     @operation("metadata/{path...}", patch=MetadataPatch)
-    def patch_metadata(self, ctx: Context, path: str, body: MetadataPatch) -> Response:
+    def patch_metadata(self, ctx: MountContext, path: str, body: MetadataPatch) -> Response:
         """Change the settings of a secret."""
         secret = load_to_change(ctx, path)
         if secret is None:
             return Response(status=404, raw=b"", content_type="application/json")  # no body at all, as measured
         sent = ctx.request.parameters()
-        if _METADATA_NAMES.isdisjoint(sent):
+        if METADATA_NAMES.isdisjoint(sent):
             return Response()  # see above
         unset = [name for name, value in sent.items() if value is None]
         custom = {} if "custom_metadata" in unset else dict(secret.custom_metadata or {})
@@ -405,13 +391,13 @@ class Kv(SecretStore):
                 custom[name] = value
             else:
                 raise InvalidRequest(f'custom_metadata validation failed: the value of "{name}" is not a string')
-        defaults = {stored: getattr(_UNSET, stored) for name, stored in _STORED_NAMES.items() if name in unset}
-        _save_metadata(ctx, path, msgspec.structs.replace(secret, **defaults), body, custom)
+        defaults = {stored: getattr(_UNSET, stored) for name, stored in STORED_NAMES.items() if name in unset}
+        save_metadata(ctx, path, msgspec.structs.replace(secret, **defaults), body, custom)
         ctx.emit("kv-v2/metadata-patch", f"metadata/{path}")
         return Response()
 
     @operation("metadata/{path...}", delete=True)
-    def delete_metadata(self, ctx: Context, path: str) -> Response | Coroutine[Any, Any, Step]:
+    def delete_metadata(self, ctx: MountContext, path: str) -> Response | Coroutine[Any, Any, Step]:
         """Remove a secret with all its versions; with `?revision=`, only if it has not changed."""
         secret = load(ctx, path)
         if secret is not None and len(secret.versions) > REMOVED_MAX:
@@ -436,7 +422,7 @@ class Kv(SecretStore):
     @operation("config", update=Settings)
     def write_config(self, ctx: Context, body: Settings) -> Response:
         """Configure this mount."""
-        given = _given(ctx, body)
+        given = given_settings(ctx, body)
         if "delete_version_after_seconds" in given:
             given["delete_version_after_seconds"] = max(-1, given["delete_version_after_seconds"])
         ctx.storage.put("config", msgspec.structs.replace(load_config(ctx), **given))
@@ -505,8 +491,10 @@ async def _destroy_in_steps(ctx: Context, path: str, numbers: list[int]) -> Step
     return steps[-1]
 
 
-def _remove(path: str, expected: str | None, ctx: Context) -> Response:
+def _remove(path: str, expected: str | None, ctx: MountContext) -> Response:
     revisions.check(expected, partial(revision_of, ctx, path))
+    if generating.keys_of(load(ctx, path)):
+        ctx.unschedule(generating.TASKS + path)
     if remove(ctx, path):
         ctx.emit("kv-v2/metadata-delete", f"data/{path}")
     return Response()
@@ -518,10 +506,6 @@ def _destroy(path: str, numbers: list[int], ctx: Context) -> Response:
 
 
 # -- events --
-
-
-def _emit_new_version(ctx: Context, event_type: str, path: str, secret: Secret) -> None:
-    ctx.emit(event_type, f"data/{path}", current_version=secret.current_version, oldest_version=secret.oldest_version)
 
 
 def _emit_versions(ctx: Context, event_type: str, path: str, field: str, numbers: list[int]) -> None:
@@ -578,66 +562,6 @@ def _wanted(body: VersionNumbers, problem: str = "No version number provided") -
     if len(body.versions) > VERSIONS_MAX:
         raise InvalidRequest(f"at most {VERSIONS_MAX} versions are allowed per request")
     return body.versions
-
-
-# -- settings --
-
-
-def _given(ctx: Context, body: Settings) -> dict[str, Any]:
-    """Return the settings in a request, by the names of the stored fields."""
-    given = {stored: getattr(body, name) for name, stored in _STORED_NAMES.items()}
-    if body.max_versions is not None and body.max_versions < 0:
-        raise InvalidRequest("max_versions must not be negative")
-    if body.max_versions is not None and body.max_versions > VERSIONS_MAX:
-        given["max_versions"] = min(body.max_versions, _STORED_NUMBER_MAX)
-        ctx.warn(
-            f"a secret has at most {VERSIONS_MAX} versions; with a higher max_versions, writes to a full secret are "
-            "rejected instead of removing its oldest version"
-        )
-    return {name: value for name, value in given.items() if value is not None}
-
-
-def _save_metadata(
-    ctx: Context, path: str, secret: Secret, body: MetadataWrite | MetadataPatch, custom: dict[str, str] | None
-) -> None:
-    config = load_config(ctx)
-    if body.cas_required is False and config.cas_required:
-        ctx.warn('"cas_required" set to false, but is mandated by backend config. This value will be ignored.')
-    if body.metadata_cas is not None and body.metadata_cas != secret.metadata_version:
-        raise InvalidRequest("metadata check-and-set parameter does not match the current version")
-    if body.metadata_cas is None and (secret.metadata_cas_required or config.metadata_cas_required):
-        raise InvalidRequest("metadata check-and-set parameter required for this call")
-    check_custom_metadata(custom or {})
-    sent = {name: getattr(body, name) for name in _METADATA_NAMES.intersection(ctx.request.parameters())}
-    changed = msgspec.structs.replace(
-        secret,
-        upkeep=reports.changed_upkeep(secret.upkeep, sent),
-        updated_ns=ctx.wall_ns,
-        custom_metadata=custom or None,
-        metadata_version=secret.metadata_version + 1,
-        **_given(ctx, body),
-    )
-    save(ctx, path, changed)
-
-
-def check_custom_metadata(custom: dict[str, str]) -> None:
-    if len(custom) > CUSTOM_KEYS_MAX:
-        raise _no_metadata(f"payload must contain at most {CUSTOM_KEYS_MAX} keys, provided {len(custom)}")
-    for key, value in custom.items():
-        if not 0 < len(key) <= CUSTOM_KEY_CHARACTERS_MAX:
-            bounds = f"0 < len(key) <= {CUSTOM_KEY_CHARACTERS_MAX}"
-            raise _no_metadata(f'length of key "{key}" is {len(key)} but must be {bounds}')
-        if not 0 < len(value) <= CUSTOM_VALUE_CHARACTERS_MAX:
-            bounds = f"0 < len(value) <= {CUSTOM_VALUE_CHARACTERS_MAX}"
-            raise _no_metadata(f'length of value for key "{key}" is {len(value)} but must be {bounds}')
-        if not key.isprintable():
-            raise _no_metadata(f"key {key!r} contains unprintable characters")
-        if not value.isprintable():
-            raise _no_metadata(f'value for key "{key}" contains unprintable characters')
-
-
-def _no_metadata(problem: str) -> InvalidRequest:
-    return InvalidRequest(f"1 error occurred:\n\t* custom_metadata validation failed: {problem}\n\n")
 
 
 # -- responses --

@@ -10,7 +10,8 @@ from conclave.core.request.outcomes import Outcome
 from conclave.core.routing.mounts import MountTable
 from conclave.core.state.view import AREA_MOUNTS, StateView
 from conclave.engines.kv.records import BESIDE_BYTES_MAX, Secret
-from conclave.engines.kv.v2 import CUSTOM_KEYS_MAX, DETAILED_MAX
+from conclave.engines.kv.settings import CUSTOM_KEYS_MAX
+from conclave.engines.kv.v2 import DETAILED_MAX
 from conclave.sdk.engine import Response
 from conclave.sdk.records import Records
 from tests.clients import Client, client, is_done, rejection

@@ -152,7 +152,10 @@ ENGINE_RECORDS = {
         "data/a", {"data": {}}, samples={"data": {"Key": [1, "<é>", None]}}, unread={"options", "version"}
     ),
     "kv-v2: metadata/{path...}": Record(
-        "metadata/a", {"max_versions": 1}, samples={"expire_time": "2040-01-01T00:00:00Z"}, unread={"metadata_cas"}
+        "metadata/a",
+        {"max_versions": 1},
+        samples={"expire_time": "2040-01-01T00:00:00Z", "generate": {"a": ""}},
+        unread={"metadata_cas"},
     ),
     "ldap: config": Record(
         "config",

@@ -38,6 +38,7 @@ class KvPath(NamedTuple):
         is_versioned: whether the engine has versions.
         engine_type: the type of the mount.
         has_unlimited_uses: whether the token has no use limit; None if unknown. Only Conclave tells that, on request.
+        is_conclave: whether the server is.
     """
 
     mount: str
@@ -45,6 +46,7 @@ class KvPath(NamedTuple):
     is_versioned: bool
     engine_type: str = "kv"
     has_unlimited_uses: bool | None = None
+    is_conclave: bool = False
 
     @property
     def is_kv(self) -> bool:
@@ -161,6 +163,7 @@ def _locate(
         str((about.get("options") or {}).get("version") or "") == "2",
         str(about.get("type") or "kv"),
         about.get("conclave_unlimited_uses"),
+        "conclave" in str(about.get("running_plugin_version")),
     )
     if mount and rest:
         raise UsageError(f"-mount must be {place.mount}, without a folder; start the key with {rest}")

@@ -20,7 +20,9 @@ _SETTINGS: Final = (
     Flag("expire-time", 'When the value stops working, for reports: 2027-03-01, or RFC 3339; "" removes it.'),
     Flag("max-versions", "Number of versions to keep; 0: the engine's setting.", Kind.INTEGER),
     Flag("owner", 'The person or team that looks after the secret, for reports; "" removes it.'),
-    Flag("rotation-period", "Age of the newest version at which reports call it overdue; 0: never.", Kind.DURATION),
+    Flag(
+        "rotation-period", "Age at which generated fields rotate, or reports call it overdue; 0: never.", Kind.DURATION
+    ),
 )
 _REMOVE: Final = Flag("remove-custom-metadata", "A custom metadata entry to remove. Can be repeated.", Kind.STRINGS)
 

@@ -38,7 +38,7 @@ class Version:
 
 @dataclass
 class Metadata:
-    """The settings of a secret, with the names of the API. Only Conclave has the last three; None leaves them as they are."""
+    """The settings of a secret, with the names of the API. Only Conclave has the last four; None leaves them as they are."""
 
     max_versions: int = 0
     cas_required: bool = False
@@ -48,13 +48,14 @@ class Metadata:
     owner: str | None = None
     expire_time: str | None = None
     rotation_period: str | None = None
+    generate: dict[str, str] | None = None
 
     def comparable(self) -> tuple[Any, ...]:
         """Return what all servers show alike; Vault has no `metadata_cas_required`."""
         return self.max_versions, self.cas_required, parse_seconds(self.delete_version_after), self.custom_metadata
 
-    def upkeep(self) -> dict[str, str | int]:
-        """Return those of the owner and the deadlines that are set, in a form for comparisons.
+    def upkeep(self) -> dict[str, object]:
+        """Return those of the owner, the deadlines and the generated keys that are set, in a form for comparisons.
 
         Raises:
             ValueError: a deadline is invalid.
@@ -63,6 +64,7 @@ class Metadata:
             "owner": self.owner,
             "expire_time": self.expire_time and parse_deadline(self.expire_time),
             "rotation_period": self.rotation_period and parse_seconds(self.rotation_period),
+            "generate": self.generate,
         }
         return {name: value for name, value in fields.items() if value}
 

@@ -40,6 +40,7 @@ class State:
     owner: str | None = None
     expire_time: str | None = None
     rotation_period: str | None = None
+    generate: dict[str, str] | None = None
 
     @property
     def own_metadata(self) -> dict[str, str]:
@@ -190,6 +191,7 @@ def read_versions(remote: Remote, folder: Folder, path: str, state: State) -> Se
         state.owner,
         state.expire_time,
         state.rotation_period,
+        state.generate,
     )
     return Secret(path, metadata=metadata, versions=versions)
 

@@ -155,8 +155,8 @@ class Writer:
 
     def _write_history(self, secret: Secret, found: Secret | None, outcome: Outcome) -> None:
         if not self.is_conclave and secret.metadata is not None and secret.metadata.upkeep():
-            outcome.note("The target does not support owner, expire_time and rotation_period.")
-            plain = replace(secret.metadata, owner=None, expire_time=None, rotation_period=None)
+            outcome.note("The target does not support owner, expire_time, rotation_period and generate.")
+            plain = replace(secret.metadata, owner=None, expire_time=None, rotation_period=None, generate=None)
             secret = replace(secret, metadata=plain)
         relation = comparison.relation(secret, found, time.time(), self.is_same)
         if relation is Relation.SAME:
@@ -219,6 +219,7 @@ class Writer:
             secret.current_version == len(secret.versions) <= self._kept_versions(metadata)
             and all(each.data and not each.deletion_time for each in secret.versions)
             and metadata.delete_version_after == Metadata().delete_version_after
+            and not metadata.generate  # It is set last, so that no rotation comes between the versions.
         )
         marked = comparison.first_marked_version(found)
         if marked or not is_plain:

@@ -22,6 +22,7 @@ EXPECTED = {
     "auth/tokens.md": ["revoked on every node", "hvb.", "s3cret", "ssh/creds/otp/"],
     "clients/terraform.md": ["correct-horse", '"key":"abc"'],
     "operate/quotas.md": ["max_leases 5000"],
+    "secrets/generated-values.md": ["next_rotation_time", "the key has changed", "generate map[session_key:]"],
     "secrets/kv-trees.md": ["~ password", "they differ", "1 secret moved", "1 secret deleted"],
     "secrets/kv.md": ["first", "read it again, then retry", "team:ops", "from-dotenv", "from-manifest", "plain"],
     "operate/usage.md": ["Active clients"],

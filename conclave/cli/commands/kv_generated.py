@@ -1,0 +1,92 @@
+"""Values that the server generates: `kv generate` and `kv rotate`. Neither gets or prints a value."""
+
+from typing import Any, Final
+
+from conclave.cli.command import ANY_NUMBER, OUTPUT_FLAGS, Call, command, doing
+from conclave.cli.commands.kv import show_version
+from conclave.cli.flags import Flag, Kind
+from conclave.cli.kv_paths import MOUNT, KvPath, versioned
+from conclave.cli.output import show_written
+from conclave.client.errors import ServerError, UsageError
+from conclave.formats.durations import format_duration_ns
+from conclave.formats.text import printable
+
+_CAS: Final = Flag("cas", "Write only if this is the newest version; 0: only if there is none.", Kind.INTEGER)
+
+
+@command(
+    "kv generate [options] KEY [FIELD[=POLICY]...]",
+    *OUTPUT_FLAGS,
+    MOUNT,
+    _CAS,
+    Flag("remove", "A field that is no longer generated; it keeps its value. Can be repeated.", Kind.STRINGS),
+    Flag("rotation-period", "How often all generated fields get new values; 0: only on request.", Kind.DURATION),
+    arguments=(1, ANY_NUMBER),
+)
+def generate(call: Call) -> int:
+    """Give fields of a secret random values, now and at each rotation.
+
+    POLICY names a password policy. Other fields are kept. This changes no password in another system.
+
+    $ conclave kv generate -mount=secret -rotation-period=30d app session_key pin=digits
+    """
+    added = {key: policy for key, _, policy in (each.partition("=") for each in call.arguments[1:])}
+    removed, has_period = call.flags.strings("remove"), call.flags.is_given("rotation-period")
+    place = _place(call)
+    path = place.api_path("metadata")
+    with doing(f"Error reading {path}"):
+        found = call.client.replaced(show="", wrap_ttl="").needing_results().read(path)
+    stored: dict[str, Any] = (found and found.data) or {}
+    keys = stored.get("generate", {})
+    if not (added or removed or (has_period and keys)):
+        raise UsageError("Name at least one field to generate")
+    if wrong := [key for key in removed if key not in keys or key in added]:
+        raise UsageError(f'Cannot remove "{printable(wrong[0])}": it is not generated, or is also an argument')
+    # A field without "=" keeps its policy.
+    keys |= {key: policy for key, policy in added.items() if key not in keys or key not in call.arguments[1:]}
+    body = {
+        "generate": {key: policy for key, policy in keys.items() if key not in removed},
+        "metadata_cas": stored.get("current_metadata_version", 0),
+    }
+    if has_period:
+        body["rotation_period"] = format_duration_ns(call.flags.integer("rotation-period"))
+    cas = call.flags.integer("cas") if call.flags.is_given("cas") else None
+    if added and cas != stored.get("current_version", 0) and (cas is not None or stored.get("cas_required")):
+        raise ServerError("Nothing is changed: check-and-set needs the newest version in -cas")
+    with doing(f"Error writing data to {path}"):
+        written = call.client.write(path, body)
+    if added and not (written and written.wrap_info):
+        return _rotate(call, place, list(added), "The metadata is saved, but the fields have no new values")
+    if added:
+        call.warn("Once this request has run, `conclave kv rotate` writes the values.")
+    return show_written(call, written, f"Success! Data written to: {path}")
+
+
+@command("kv rotate [options] KEY [FIELD...]", *OUTPUT_FLAGS, MOUNT, _CAS, arguments=(1, ANY_NUMBER))
+def rotate(call: Call) -> int:
+    """Write a version with new values for the generated fields, or some of them.
+
+    This changes no password in another system.
+
+    $ conclave kv rotate -mount=secret app
+    """
+    place = _place(call)
+    return _rotate(call, place, list(call.arguments[1:]), f"Error rotating {place.shown}")
+
+
+def _rotate(call: Call, place: KvPath, keys: list[str], failure: str) -> int:
+    body: dict[str, Any] = {"keys": keys} if keys else {}
+    if call.flags.is_given("cas"):
+        body["options"] = {"cas": call.flags.integer("cas")}
+    with doing(failure):
+        secret = call.client.write(place.api_path("rotate"), body)
+    return show_version(call, secret, place)
+
+
+def _place(call: Call) -> KvPath:
+    place = versioned(call, is_change=True)
+    if not place.is_conclave:
+        raise ServerError("Nothing is changed: only a Conclave server generates values, and this is another one")
+    if not place.key:
+        raise UsageError("Name a secret, not only its mount")
+    return place

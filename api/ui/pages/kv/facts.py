@@ -68,6 +68,8 @@ def _facts(metadata: Mapping[str, Any]) -> Facts:
         return Facts(state, written, owner)
     expires = min(filter(None, (metadata.get("expire_time"), newest["deletion_time"])), default="")
     is_overdue = 0 < parse_seconds(metadata.get("rotation_period", 0)) < _seconds_since(written)
+    if due := metadata.get("next_rotation_time"):
+        is_overdue = _seconds_since(due) > 0
     return Facts(state, written, owner, expires, bool(expires) and _seconds_since(expires) > 0, is_overdue)
 
 

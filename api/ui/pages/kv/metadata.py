@@ -82,7 +82,7 @@ async def save_metadata(ctx: PageContext, name: str) -> Response:
 
 
 def _form(secret: Secret, saved: Mapping[str, Any]) -> Form:
-    without = ("custom_metadata", "metadata_cas")
+    without = ("custom_metadata", "generate", "metadata_cas")
     return Form.of(secret.store.mount, f"metadata/{secret.name}", without=without, first=_SETTINGS, saved=saved)
 
 

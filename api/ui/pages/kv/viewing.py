@@ -25,7 +25,8 @@ _EXPLANATIONS: Final = ("sys/policies/access", "sys/policies/explain")
 async def show_secret(ctx: PageContext, name: str) -> Response:
     if is_folder(name):
         return await folder_page(ctx, name)
-    secret = await Store(ctx).secret(name, _WRAP, *_EXPLANATIONS)
+    store = Store(ctx)
+    secret = await store.secret(name, store.path("rotate", name), _WRAP, *_EXPLANATIONS)
     secret.store.follow(name)
     version = version_in(ctx.query) if secret.store.is_versioned else 0
     shown = newest = await secret.outline()
@@ -36,13 +37,16 @@ async def show_secret(ctx: PageContext, name: str) -> Response:
     if version not in (0, newest.version):
         shown = await secret.outline(version)
     keys = sorted(key for key in shown.data if "after" not in ctx.query or key > ctx.query["after"])
-    has_metadata = newest.state != "missing" or bool(await secret.metadata())
+    metadata = await secret.metadata()
+    has_metadata = newest.state != "missing" or bool(metadata)
     is_found = shown.state != "missing" or (not version and (has_metadata or await _is_expected(secret)))
     note_recent(ctx, exists=newest.state != "missing")
     return ctx.render(
         "kv/secret.html",
         status=200 if is_found else 404,
         has_metadata=has_metadata,
+        metadata=metadata,
+        can_rotate=newest.state in ("live", "missing") and secret.permissions.allows(secret.path("rotate"), "update"),
         secret=secret,
         shown=shown,
         newest=newest,

@@ -146,6 +146,7 @@ def test_a_failure_is_an_event_and_a_finding_until_a_retry_succeeds(vault, syste
 
     assert "database/root-rotate-fail" in [each.type for each in vault.take_events()]
     assert [each["path"] for each in overdue(vault)["findings"]] == [DB]
+    assert vault._running.fake.pipeline.metrics.rotation_failures.value == 1
     system.always = ""
     vault.advance(60)
     assert overdue(vault)["findings"] == []

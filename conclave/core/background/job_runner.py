@@ -512,6 +512,8 @@ class JobRunner:
         try:
             step = await work
         except BaseException:  # also the cancellation at its time limit
+            if context.failure_event:
+                self._node.pipeline.metrics.rotation_failures.add()
             self.emit_failure(context.failure_event)
             raise
         view = self._node.writing(scope)

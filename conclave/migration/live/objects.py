@@ -30,7 +30,9 @@ BY_HAND: Final = "Write it by hand in a form that Conclave accepts."
 _CHECK_CHANGE: Final = "Check that you do not rely on the source's value, above all as a restriction."
 NAMED_MAX: Final = 10
 """Names in one entry of the report."""
-_DESCRIBING: Final = frozenset({"name", "id", "namespace_id", "namespace_path", "creation_time", "last_update_time"})
+_DESCRIBING: Final = frozenset(
+    {"name", "id", "namespace_id", "namespace_path", "creation_time", "last_update_time", "next_vault_rotation"}
+)
 _BUILT_IN: Final[dict[str, Fields]] = {
     "sys/policies/acl/default": {"policy": DEFAULT_POLICY},
     "sys/policies/acl/default-ceiling": {"policy": CEILING_POLICY},

@@ -137,7 +137,7 @@ def _prepare_aws_client(config: Fields, outcome: Outcome) -> None:
         outcome.skip("It is copied without its access key, whose secret the API does not return.", remedy)
     unsupported = ("role_arn", "identity_token_audience", "identity_token_ttl", *SCHEDULE_FIELDS)
     if dropped := [name for name in unsupported if config.pop(name, "")]:
-        outcome.note(f"Conclave does not have these settings: {', '.join(dropped)}.")
+        outcome.note(f"These settings are not copied: {', '.join(dropped)}.")
 
 
 def _prepare_aws_role(_role: Fields, outcome: Outcome) -> None:

@@ -33,7 +33,8 @@ def import_root_schedule(ctx: ImportContext, root: RootCredential, config: Recor
     try:
         root.save(ctx, sent, is_disabled=config.flag("disable_automated_rotation"))
     except RequestError as error:
-        ctx.note(root.path, f"it is imported without its schedule: {error}", "correct that, and write the schedule")
+        remedy = "correct that; then write rotation_period, or rotation_schedule and rotation_window"
+        ctx.note(root.path, f"it is imported without its schedule: {error}", remedy)
     if root.is_scheduled(ctx):
         text = "both servers rotate its credential on a schedule, and the first rotation locks the other server out"
         ctx.note(root.path, text, "set disable_automated_rotation=true on both while both run")

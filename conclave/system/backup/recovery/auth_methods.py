@@ -16,7 +16,7 @@ from conclave.core.context.request_context import RequestContext
 from conclave.core.identity.attributes import Alias
 from conclave.core.identity.disabled_methods import DisabledMethod
 from conclave.core.identity.entities import Identities
-from conclave.core.leases.jobs import AREA_JOBS
+from conclave.core.leases.jobs import AREA_JOBS, Job
 from conclave.core.routing.mounts import Mount
 from conclave.core.state.view import StateView
 from conclave.formats.timestamps import rfc3339
@@ -24,6 +24,7 @@ from conclave.sdk.engine import Engine, Feature
 from conclave.sdk.engine.restores import Loss
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.listing import all_paths
+from conclave.sdk.root_credentials import ROOT_SCHEDULES
 from conclave.system.backup.recovery.rights import check_all_writes, check_write
 
 METHOD_SET_BACK: Final = (
@@ -60,7 +61,9 @@ def check_method(ctx: RequestContext, past: StateView, mount: Mount, engine: Eng
             f"write one with auth_method_types={mount.type} first"
         )
     has_root = any(each.loss is Loss.ROOT_CREDENTIALS for each in engine.compared)
-    if has_root and any(all_paths(past.root.area(AREA_JOBS), mount.uuid)):
+    area = past.root.area(AREA_JOBS)
+    jobs = (area.get(f"{mount.uuid}/{name}", Job) for name in all_paths(area, mount.uuid))
+    if has_root and any(job and not job.name.startswith(ROOT_SCHEDULES) for job in jobs):
         raise InvalidRequest("the root credential of this auth method was being rotated; load another time")
 
 

@@ -42,6 +42,7 @@ from conclave.sdk.engine import Engine, MountContext, Operation, Response
 from conclave.sdk.engine.reports import USE_TIMES
 from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied, RequestError
 from conclave.sdk.listing import all_paths
+from conclave.sdk.root_credentials import ROOT_SCHEDULES
 from conclave.storage.errors import StorageError
 from conclave.system.backup.recovery.auth_methods import (
     METHOD_SET_BACK,
@@ -274,7 +275,9 @@ def _contents(past: StateView, mount: Mount, engine: Engine) -> Iterator[tuple[_
         yield None if value is None else _Record(path, value), size_bytes
     for name in all_paths(jobs, mount.uuid):
         job = jobs.get(f"{mount.uuid}/{name}", Job)
-        yield job if job and job.kind is JobKind.TASK else None, 4 * RECORD_BYTES
+        # The original may still use its account. A write of the copy's configuration starts the schedule.
+        is_copied = job and job.kind is JobKind.TASK and not job.name.startswith(ROOT_SCHEDULES)
+        yield job if is_copied else None, 4 * RECORD_BYTES
 
 
 def _aliases(past: StateView, mount: Mount) -> Iterator[tuple[_Item | None, int]]:

@@ -13,6 +13,7 @@ from conclave.sdk.engine import Operation
 from tests.e2e.acme.client import Acme, b64, csr, names_of, new_key, signed
 from tests.e2e.acme.conftest import API, DAY, NAME, ROLE, Authority
 from tests.support import loose_der
+from tests.support.external_keys import linked_key
 from tests.support.harness import wait_until
 
 
@@ -24,6 +25,20 @@ def revoked(ca: Authority) -> list[int]:
     return [
         each.serial_number for each in x509.load_pem_x509_crl(ca.vault.data("pki/cert/crl")["certificate"].encode())
     ]
+
+
+def test_an_order_stays_ready_while_an_external_key_cannot_sign(ca: Authority, acme: Acme) -> None:
+    holder = ca.vault.run(linked_key(ca.vault.fake, "hsm:ca", new_key(), "pki"))
+    ca.write("root/rotate/kms", common_name="Held", external_key_ref="hsm:ca", ttl="9000h")
+    ca.write("root/replace", default="next")
+    order, holder.is_down = acme.proven(NAME), True
+
+    failure = acme.finalize(order, csr(NAME))
+    holder.is_down = False
+
+    assert (failure.problem, b"hsm" in failure.body) == ("503 serverInternal", False)
+    leaf, root = acme.download(acme.finalize(order, csr(NAME)))
+    leaf.verify_directly_issued_by(root)
 
 
 def test_invalid_identifiers_are_rejected(acme: Acme) -> None:

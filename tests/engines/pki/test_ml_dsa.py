@@ -8,6 +8,7 @@ import pytest
 from cryptography.hazmat.primitives.serialization import Encoding
 
 from conclave.formats import pem
+from tests.clients import rejection
 from tests.engines.pki.world import Mount, parsed
 from tests.support.programs import program
 
@@ -35,6 +36,15 @@ def test_other_parameter_sets_are_rejected(pki: Mount) -> None:
     assert "minimum of a 65-bit key" in pki.rejection("sign/any", csr=request)
     assert "44, 65 or 87" in pki.rejection("keys/generate/internal", key_type="mldsa", key_bits=2048)
     assert "one of MLDSA44 for" in pki.rejection("issuer/pq", revocation_signature_algorithm="mldsa65")
+
+
+def test_keys_roles_and_issuers_wait_for_older_members(pki: Mount) -> None:
+    root = Mount(pki.vault, "other").root("pq", key_type="mldsa")
+    pki.vault.add_member(6)
+
+    for path in ("keys/generate/internal", "roles/pq"):
+        assert "ML-DSA" in rejection(pki.vault.write(f"pki/{path}", {"key_type": "mldsa"}))
+    assert "ML-DSA" in rejection(pki.vault.write("pki/config/ca", {"pem_bundle": root["certificate"]}))
 
 
 @pytest.mark.suite("vault")
@@ -74,4 +84,5 @@ def test_openssl_verifies_request_chain_crl_ocsp_and_key_store(pki: Mount, tmp_p
     assert "Response verify OK" in status
     assert "revoked" in status
     assert "BEGIN PRIVATE KEY" in openssl("pkcs12 -in store -passin pass:changeit -noenc")
-    assert pki.write("keys/import", pem_bundle=(tmp_path / "key").read_text())["key_type"] == "mldsa"
+    key = (tmp_path / "key").read_text()
+    assert sub.write("revoke-with-key", certificate=good["certificate"], private_key=key)["state"] == "revoked"

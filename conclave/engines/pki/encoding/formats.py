@@ -16,7 +16,7 @@ from msgspec import Struct
 from conclave.engines.pki.encoding.algorithms import KeyKind, PrivateKey, PublicKey, kind_of, supported
 from conclave.sdk import InvalidRequest
 from conclave.sdk.formats import TextError, base64_text, clean_value, pem
-from conclave.sdk.x509 import LIBRARY_ERRORS, Certificate, Request
+from conclave.sdk.x509 import LIBRARY_ERRORS, OCTETS, SEQUENCE, Certificate, Request, encode
 
 OBJECT_CHARACTERS_MAX: Final = 64 * 1024
 """The longest certificate, request or key in PEM form; one with 256 usual names has a fifth of that."""
@@ -25,6 +25,12 @@ SUBJECT_ATTRIBUTES_MAX: Final = 512
 _CSR_BEGIN: Final = "-----BEGIN CERTIFICATE REQUEST-----\n"
 _CSR_END: Final = "\n-----END CERTIFICATE REQUEST-----"
 _SERIAL: Final = re.compile(r"[0-9a-fA-F]{1,64}")
+_SEED_AND_EXPANSION: Final = re.compile(
+    rb"\x30\x82..(\x02\x01\x00\x30\x0b\x06\x09\x60\x86\x48\x01\x65\x03\x04\x03[\x11-\x13])"  # version and algorithm
+    rb"\x04\x82..\x30\x82..\x04\x20(.{32})",
+    re.DOTALL,
+)
+"""The start of an ML-DSA key in the form `both` of RFC 9881, section 6."""
 _LAST_SECOND: Final = 253_402_300_799  # 9999-12-31T23:59:59Z
 
 
@@ -110,16 +116,24 @@ def load_private_key(block: bytes) -> PrivateKey:
     """Return the key in a PEM block if its private part matches its public part."""
     try:
         # OpenSSL's check of RSA keys holds the interpreter's lock for up to seconds, even in a thread.
-        key = load_pem_private_key(block, None, unsafe_skip_rsa_key_validation=True)
+        key = load_pem_private_key(_seed_only(block), None, unsafe_skip_rsa_key_validation=True)
     except LIBRARY_ERRORS:
         raise InvalidRequest(
-            "failed to parse the private key: expected PKCS#1, SEC 1 or PKCS#8; for ML-DSA, PKCS#8 with only the seed"
+            "failed to parse the private key: expected PKCS#1, SEC 1 or PKCS#8; for ML-DSA, PKCS#8 with the seed"
         ) from None
     supported(key.public_key())
     assert isinstance(key, PrivateKey), "its public key is supported"
     if isinstance(key, rsa.RSAPrivateKey) and not _is_consistent(key.private_numbers()):
         raise InvalidRequest("failed to parse the private key: its numbers do not belong together")
     return key
+
+
+def _seed_only(block: bytes) -> bytes:
+    """Drop the expanded key that OpenSSL writes after the seed of an ML-DSA key; the library does not read it."""
+    found = _SEED_AND_EXPANSION.match(pem.der_of(block.decode()))
+    if found is None:
+        return block
+    return written_der(encode(SEQUENCE, found[1], encode(OCTETS, encode(0x80, found[2]))), label="PRIVATE KEY").encode()
 
 
 def _is_consistent(key: rsa.RSAPrivateNumbers) -> bool:

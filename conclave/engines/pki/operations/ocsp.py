@@ -97,7 +97,7 @@ async def _sparingly(ctx: MountContext, key: LinkedKey, draft: _Draft, *, is_kno
     if not has_nonce and (fresh := cache.get(answer, now, min(FRESH_SECONDS_MAX, answer.lifetime_seconds // 2))):
         return _response(fresh)
     if has_nonce or cache.spend(ctx.now_ns, is_known=is_known):
-        with suppress(HolderFailed, InvalidRequest):
+        with suppress(HolderFailed, InvalidRequest), cache.waiting(is_known=is_known and not has_nonce):
             content = draft.content(has_nonce=has_nonce)
             signed = der.ocsp_response(content, draft.scheme, await signature(ctx, key, draft.scheme, content))
             if not has_nonce:

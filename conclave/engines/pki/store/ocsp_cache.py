@@ -4,6 +4,8 @@ A response is found by its `Answer`, which each request reads from storage. So a
 """
 
 from collections import Counter, OrderedDict
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Final, NamedTuple
 
 from msgspec import Struct
@@ -17,6 +19,8 @@ KNOWN_SIGNATURES_PER_SECOND: Final = 50
 """For stored certificates. Their number is finite, so the cache soon has those in use."""
 OTHER_SIGNATURES_PER_SECOND: Final = 5
 """For nonces and unknown serial numbers, which a stranger can invent without end."""
+WAITING_MAX: Final = 10
+"""Unfinished signatures of each of these two kinds. So the queue of a slow holder keeps room for ACME."""
 
 
 class Answer(NamedTuple):
@@ -36,6 +40,7 @@ class OcspCache:
         self._responses: OrderedDict[Answer, tuple[int, bytes]] = OrderedDict()
         self._second = 0
         self._spent: Counter[bool] = Counter()
+        self._waiting: Counter[bool] = Counter()
 
     @classmethod
     def of(cls, ctx: MountContext, reference: str) -> "OcspCache":
@@ -60,8 +65,19 @@ class OcspCache:
         """Count a signature; return whether this second's budget has it."""
         if now_ns // NANOSECONDS != self._second:
             self._second, self._spent = now_ns // NANOSECONDS, Counter()
+        if self._waiting[is_known] >= WAITING_MAX:
+            return False
         self._spent[is_known] += 1
         return self._spent[is_known] <= (KNOWN_SIGNATURES_PER_SECOND if is_known else OTHER_SIGNATURES_PER_SECOND)
+
+    @contextmanager
+    def waiting(self, *, is_known: bool) -> Iterator[None]:
+        """Count a signature as unfinished."""
+        self._waiting[is_known] += 1
+        try:
+            yield
+        finally:
+            self._waiting[is_known] -= 1
 
     async def aclose(self) -> None:
         """Forget the responses."""

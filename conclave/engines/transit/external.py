@@ -10,19 +10,21 @@ from types import MappingProxyType
 from typing import Annotated, Any, Final, TypeAlias
 
 from cryptography.hazmat.primitives.asymmetric import ec, padding, rsa
-from msgspec import Meta
+from msgspec import Meta, structs
 
-from conclave.engines.transit import batches, primitives, signatures
+from conclave.engines.transit import batches, keyset, primitives, signatures
 from conclave.engines.transit.batches import Item
 from conclave.engines.transit.keyset import HMAC_KEY_BYTES, KeyVersion
 from conclave.engines.transit.primitives import EXTERNAL, HASHES, KeyType, PublicKey
 from conclave.engines.transit.signatures import MU, SignatureRules
-from conclave.sdk import ExternalKey, Feature, InvalidRequest, Later, MountContext, Response
+from conclave.sdk import ExternalKey, Feature, InvalidRequest, Later, MountContext, Response, Step
 
 ITEMS_MAX: Final = 256
 """Items of a batch; each is a call to the holder."""
 BODY_BYTES_MAX: Final = 1 << 20
 """A request is decoded on the event loop, and its data travels to the holder."""
+PUBLIC_KEY_TASK: Final = "public-key/"
+"""Followed by NAME/VERSION of an imported key: OpenBao stores no public keys, so they are fetched once."""
 
 Call: TypeAlias = Callable[[], Awaitable[dict[str, Any]]]
 """Gets the result of a checked item."""
@@ -52,8 +54,26 @@ async def link(ctx: MountContext, reference: str) -> Callable[[MountContext], Ke
     return version
 
 
+async def fetch_public_key(ctx: MountContext, task: str) -> Step | None:
+    """Run a `PUBLIC_KEY_TASK`."""
+    name, _, digits = task.removeprefix(PUBLIC_KEY_TASK).rpartition("/")
+    key, number = keyset.find(ctx, name), int(digits)
+    version = key.versions.get(number) if key else None
+    if version is None or version.public_text or not version.external_ref:
+        return None
+    linked = await link(ctx, version.external_ref)
+
+    def store(step: MountContext) -> Response:
+        if (current := keyset.find(step, name)) and current.versions.get(number) == version:
+            completed = structs.replace(version, public_text=linked(step).public_text)
+            keyset.save(step, current.with_changed(number, completed))
+        return Response()
+
+    return store
+
+
 def public_key_of(ctx: MountContext, version: KeyVersion) -> Callable[[], Awaitable[PublicKey]]:
-    """Return what gets the public key of a version. OpenBao stores none, so an imported version needs its holder."""
+    """Return what gets the public key of a version: the stored one, or else the holder's."""
     held = None if version.public_text else ctx.external_key(version.external_ref)
 
     async def public_key() -> PublicKey:

@@ -5,7 +5,7 @@ from typing import Final
 from msgspec import structs
 from typing_extensions import override
 
-from conclave.engines.transit import rotation, vault_backups
+from conclave.engines.transit import external, rotation, vault_backups
 from conclave.engines.transit.imports import WRAPPING_KEY, WrappingKey
 from conclave.engines.transit.keys import CONFIG, MountConfig
 from conclave.engines.transit.keyset import VERSIONS_BYTES_MAX, VERSIONS_MAX, Key
@@ -75,3 +75,5 @@ def _store(ctx: ImportContext, key: Key) -> None:
     if len(key.versions) >= VERSIONS_MAX:
         ctx.note(f"keys/{key.name}", f"it cannot be rotated while it has {VERSIONS_MAX} versions or more", "trim it")
     rotation.keep(ctx, key)
+    for number in key.usable_versions() if key.kind is EXTERNAL else ():
+        ctx.schedule(f"{external.PUBLIC_KEY_TASK}{key.name}/{number}", ctx.now_ns)

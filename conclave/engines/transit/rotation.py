@@ -43,7 +43,9 @@ class RotationOperations(Engine):
 
     @override
     async def run_task(self, ctx: MountContext, task: str) -> Step | None:
-        """Rotate a key that is due."""
+        """Rotate a key that is due, or complete an imported one."""
+        if task.startswith(external.PUBLIC_KEY_TASK):
+            return await external.fetch_public_key(ctx, task)
         name = task.removeprefix(_task(""))
         key = keyset.find(ctx, name)
         return None if key is None or not _due_ns(key) else await _rotation(ctx, name)

@@ -73,6 +73,7 @@ from conclave.engines.kubernetes_signer.names import NAME_CHARACTERS_MAX
 from conclave.engines.kubernetes_signer.rules import PATTERNS_MAX
 from conclave.engines.kv import importing as kv_importing
 from conclave.engines.kv import records as kv_records
+from conclave.engines.kv import settings as kv_settings
 from conclave.engines.kv import v2
 from conclave.engines.kv.reports import OWNER_CHARACTERS_MAX
 from conclave.engines.nomad import engine as nomad
@@ -237,7 +238,7 @@ FIGURES: dict[str, list[float]] = {
         bodies.FIELDS_BYTES_MAX,
     ],
     "response of a login provider": [http_client.REPLY_BYTES_MAX, http_client.JSON_VALUES_MAX],
-    "kv secret": [bodies.VALUE_BYTES_MAX, kv_records.VERSIONS_MAX, v2.CUSTOM_KEYS_MAX, v2.SEGMENT_BYTES_MAX],
+    "kv secret": [bodies.VALUE_BYTES_MAX, kv_records.VERSIONS_MAX, kv_settings.CUSTOM_KEYS_MAX, v2.SEGMENT_BYTES_MAX],
     "imported kv secret": [kv_importing.VERSIONS_MAX],
     "`.env` file": [FILE_BYTES_MAX, dotenv.LINES_MAX, dotenv.SPACES_MAX],
     "variable of `run`": [VARIABLE_BYTES_MAX + 1, MASKED_BYTES_MIN],

@@ -71,11 +71,13 @@ def test_the_command_line_reissues_it(moved, name, key_type):
     assert moved.target.read(f"pki/key/{key_id}")["key_type"] == key_type
 
 
-def test_the_health_check_reports_an_overdue_crl(moved):
+def test_the_health_check_reports_an_overdue_crl(moved, tmp_path):
+    checks = tmp_path / "checks.json"
+    checks.write_text('{"hardware_backed_root": {"enabled": true}}')
     moved.target.call("DELETE", f"{CONFIG}/keys/ca/grants/pki")
     moved.target.write("pki/config/crl", expiry="50h")
 
-    report = moved.command("pki", "health-check", "-format=json", "pki").stdout
+    report = moved.command("pki", "health-check", "-format=json", f"-health-config={checks}", "pki").stdout
     moved.target.write(f"{CONFIG}/keys/ca/grants/pki")
 
     assert "A new CRL is due" in report

@@ -46,9 +46,18 @@ _NAMESPACE: Final = structs.replace(
 )
 _POLICY_FIELDS: Final = ("policies", "token_policies", "allowed_policies")
 _SENTINEL: Final = ("Conclave has no Sentinel, so its restrictions do not apply.", "Express them in ACL policies.")
-_SYSTEM_LEFTOVERS: Final = (Leftover("policies/egp/", *_SENTINEL), Leftover("policies/rgp/", *_SENTINEL))
+_SYSTEM_LEFTOVERS: Final = (
+    Leftover("policies/egp/", *_SENTINEL),
+    Leftover("policies/rgp/", *_SENTINEL),
+    Leftover(
+        "external-keys/configs/",
+        "The API does not return its token or PIN.",
+        f"Write it with its keys and grants, {OR_SNAPSHOT}",
+    ),
+)
 _UI_HEADERS: Final = Leftover("config/ui/headers/", "Conclave has another web interface.", "Write it if you need it.")
 _KNOWN_OF_SYSTEM: Final = (
+    "external-keys",
     *("config/auditing", "config/cors", "config/ui/headers", "leases", "namespaces", "policies", "policy", "quotas"),
     *("internal", "plugins/runtimes", "raw", "version-history"),  # These describe the old server itself.
 )

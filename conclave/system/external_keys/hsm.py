@@ -60,7 +60,8 @@ class Libraries:
         if not (path := self._aliases.get(settings.lib or "")):
             raise Unavailable("lib must be a name in pkcs11_aliases of the active node's configuration")
         token = int(settings.slot, 0) if settings.slot else None, settings.token_label or "", settings.serial or ""
-        return Login(path, settings.pin or "", *token, bool(settings.disable_software_encryption))
+        # The line break of `pin=@FILE` would cost one of the few attempts.
+        return Login(path, (settings.pin or "").rstrip("\r\n"), *token, bool(settings.disable_software_encryption))
 
     def allow_again(self, settings: Settings) -> None:
         """Allow one more attempt with a rejected PIN."""

@@ -88,10 +88,14 @@ def _result(session: Any, login: Login, call: Call) -> Result:
         return Result(fault="call", reason="the input does not fit the key, or the key's type is not supported")
     except pkcs11.PKCS11Error as error:
         # Libraries report bad input with general errors, too. That must not cost the session.
-        if isinstance(error, _OF_DEVICE) or not _is_logged_in(session):
+        is_general = isinstance(error, pkcs11.GeneralError | pkcs11.FunctionFailed) or type(error) is pkcs11.PKCS11Error
+        has_valid_input = call.action == "public_key" or (
+            call.hash_name and (call.pss_salt_bytes or 0) <= len(call.data)
+        )
+        if isinstance(error, _OF_DEVICE) or (is_general and has_valid_input) or not _is_logged_in(session):
             return Result(fault="session", reason=_cause(error))
         is_missing = isinstance(error, pkcs11.NoSuchKey | pkcs11.MultipleObjectsReturned)
-        has_failed = call.action != "decrypt" and isinstance(error, pkcs11.GeneralError | pkcs11.FunctionFailed)
+        has_failed = call.action != "decrypt" and is_general
         return Result(fault="key" if is_missing or has_failed else "call", reason=_cause(error))
 
 

@@ -161,7 +161,9 @@ class Transit(Holder):
         if reply.is_success or (response.data and response.data.batch_results):
             return response
         said = " ".join("; ".join(response.errors).split()) or reply.reason
-        failure = InvalidRequest if reply.status == 400 and "not found" not in said else Unavailable
+        # OpenBao has the status 400 for a key that is gone, and 500 for a bad input to RSA.
+        is_input = (reply.status == 400 and "not found" not in said) or "crypto/rsa" in said
+        failure = InvalidRequest if is_input else Unavailable
         raise failure(f"{self._address} returned {reply.status} for {path}: {said[:REASON_CHARACTERS_MAX]}")
 
     @override

@@ -7,6 +7,8 @@ from conclave.system.routes.mounts import NewSettings
 from tests.round_trip.records.common import setting
 from tests.round_trip.trials import PASSWORD_POLICY, Record
 
+_HSM_KEY_FIELDS = {"label", "id", "mechanism", "rsa_oaep_hash"}
+_HSM_FIELDS = {"lib", "slot", "serial", "token_label", "disable_software_encryption"}
 LOCKOUT = {"lockout_threshold": "7", "lockout_duration": "2h", "lockout_counter_reset": "1h", "lockout_disable": True}
 SHOWN_LOCKOUT = {
     "user_lockout_threshold": 7,
@@ -75,6 +77,21 @@ SYSTEM_RECORDS = {
         {"url": "$outside/in"},
         samples={"url": "$outside/other", "filter": 'operation == "write"', "timeout": 45},
         unread={"replace_writers"},
+    ),
+    "sys: external-keys/configs/{config}": Record(
+        "external-keys/configs/a",
+        {"plugin": "pkcs11", "lib": "a", "slot": "1", "verify": False},
+        samples={"slot": "2"},
+        companions={name: {"verify": False} for name in _HSM_FIELDS},
+        only=_HSM_FIELDS,  # A record has one plugin.
+    ),
+    "sys: external-keys/configs/{config}/keys/{key}": Record(
+        "external-keys/configs/a/keys/a",
+        {"label": "a", "verify": False},
+        before={"external-keys/configs/a": {"plugin": "pkcs11", "lib": "a", "slot": "1", "verify": False}},
+        samples={"id": "01", "mechanism": "CKM_ECDSA", "rsa_oaep_hash": "sha1"},
+        companions={name: {"verify": False} for name in _HSM_KEY_FIELDS},
+        only=_HSM_KEY_FIELDS,
     ),
     "sys: internal/counters/config": setting(
         "internal/counters/config", samples={"enabled": "enable", "retention_months": 50}

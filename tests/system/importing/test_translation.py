@@ -485,3 +485,16 @@ async def test_changed_and_unknown_settings_and_unusable_names_are_reported():
 
         assert findings.keys() == {"auth/cert/config", "kv/config", "sys/policies/acl/a\tb", "sys/rotate/config"}
         assert findings["auth/cert/config"].endswith("settings: ocsp_cache_size")
+
+
+@on_loop
+async def test_external_keys_come_with_the_grants_of_imported_mounts():
+    config, values = "sys/external-keys/configs/hsm", {"lib": "soft", "slot": "1", "pin": "1234"}
+    key = {"values": {"label": "ca"}, "grants": {"a/": {}, "secret/": {}}}
+    records = {config: {"plugin": "pkcs11", "values": values}, "sys/external-keys/keys/hsm/ca": key}
+    async with started_vault() as fake:
+        findings = await findings_of(fake, mount("a/") | records)
+
+        assert await read(fake, config) == values | {"plugin": "pkcs11", "pin": "(redacted)"}
+        assert data_of(await fake.list(f"{config}/keys/ca/grants/")) == {"keys": ["a/"]}
+        assert set(findings) == {config, f"{config}/keys/ca/grants/secret/"}

@@ -86,7 +86,8 @@ async def test_a_radius_user_that_openbao_never_found_grants_nothing():
         ("jwt", {"provider_config": {"provider": "kubernetes"}}, "no provider kubernetes"),
         ("kubernetes", {"host": "https://127.0.0.1"}, "own pod"),
         ("ldap", {"deny_null_bind": False}, "empty passwords"),
-        ("ldap", {"rotation_period": 3600}, "schedule"),
+        ("ldap", {"rotation_period": 3600}, "without its schedule"),
+        ("ldap", {"rotation_period": 3600 * 10**9, "binddn": "cn=a", "bindpass": "b"}, "both servers rotate"),
     ],
 )
 @on_loop

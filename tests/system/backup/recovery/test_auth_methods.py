@@ -255,3 +255,16 @@ def test_the_right_to_tune_enables_no_method(vault):
     past = vault.run(deleted(vault, METHOD).granted(rights | {METHOD: "read sudo"}))
 
     assert "is not the mount" in rejection(vault.run(past.recover("sys/auth/mine/tune", METHOD)))
+
+
+def test_a_recovered_schedule_waits_for_a_write_of_the_configuration(vault):
+    vault.write("sys/auth/ldap", {"type": "ldap"})
+    data_of(vault.write("auth/ldap/config", {"binddn": "cn=a", "bindpass": "b", "rotation_period": "24h"}))
+
+    data_of(vault.run(deleted(vault, "sys/auth/ldap").recover("sys/auth/ldap")))
+
+    uuid = vault.data("sys/auth/ldap")["uuid"]
+    path = Job(JobKind.TASK, "root-schedules/config", uuid, 0).path
+    assert Jobs(vault.fake.view()).at(path) is None
+    vault.write("auth/ldap/config", {"bindpass": "c"})
+    assert Jobs(vault.fake.view()).at(path) is not None

@@ -198,4 +198,5 @@ class _Key(ExternalKey):
                 log.warning("cannot use an external key", extra={"namespace": namespace.path, "reason": cause})
             raise HolderFailed("the external key is unavailable; try again" if is_public else cause) from None
         finally:
-            del metrics, result, began
+            metrics.external_key_calls.add(result)
+            metrics.external_key_duration.observe((now() - began) * 1e3)

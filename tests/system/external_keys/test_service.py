@@ -41,6 +41,7 @@ async def test_only_a_client_with_a_token_learns_the_cause():
 
         assert str(await fake.read("user/sign")) == 'external key "hsm:ca": connection refused'
         assert str(await fake.read("user/public", token="")) == "the external key is unavailable; try again"
+        assert fake.pipeline.metrics.external_key_calls.values["failure",] == 2
 
 
 @on_loop

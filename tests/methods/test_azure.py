@@ -236,7 +236,7 @@ def test_the_client_secret_is_rotated_and_never_shown(vault, azure):
 
     auth_of(login(vault, WEB, **PLACE, vm_name="web"))
     assert "~" not in str(vault.data("auth/azure/config"))
-    vault.write("auth/azure/config", {"client_secret": SECRET})
+    vault.write("auth/azure/config", {"client_secret": SECRET, "overwrite_rotated": True})
     refused = rejection(login(vault, WEB, **PLACE, vm_name="web"))
     assert refused.endswith("invalid_client, AADSTS7000215")
 

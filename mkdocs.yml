@@ -53,6 +53,7 @@ nav:
           - Secrets engines: guides/secrets/engines.md
           - Key/value secrets: guides/secrets/kv.md
           - Copy, move and compare secrets: guides/secrets/kv-trees.md
+          - Generated values: guides/secrets/generated-values.md
           - Secrets in the web interface: guides/secrets/kv-pages.md
           - Accounts in databases: guides/secrets/databases.md
           - LDAP accounts: guides/secrets/ldap.md

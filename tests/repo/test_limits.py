@@ -71,10 +71,10 @@ from conclave.engines.kubernetes_signer.external_keys import EXTERNAL_KEYS_MAX
 from conclave.engines.kubernetes_signer.keyring import RETIRED_MAX
 from conclave.engines.kubernetes_signer.names import NAME_CHARACTERS_MAX
 from conclave.engines.kubernetes_signer.rules import PATTERNS_MAX
+from conclave.engines.kv import generating, v2
 from conclave.engines.kv import importing as kv_importing
 from conclave.engines.kv import records as kv_records
 from conclave.engines.kv import settings as kv_settings
-from conclave.engines.kv import v2
 from conclave.engines.kv.reports import OWNER_CHARACTERS_MAX
 from conclave.engines.nomad import engine as nomad
 from conclave.engines.pki.acme import accounts, jws, limits, orders
@@ -87,7 +87,7 @@ from conclave.engines.pki.encoding.names import ALTERNATIVE_CHARACTERS_MAX
 from conclave.engines.pki.issuance import roles as pki_roles
 from conclave.engines.pki.issuance import rules as pki_rules
 from conclave.engines.pki.operations import downloads, imports, listings, ocsp
-from conclave.engines.pki.store import catalog
+from conclave.engines.pki.store import catalog, ocsp_cache
 from conclave.engines.ssh import issuers as ssh_issuers
 from conclave.engines.ssh import keys as ssh_keys
 from conclave.engines.ssh import roles as ssh_roles
@@ -239,6 +239,7 @@ FIGURES: dict[str, list[float]] = {
     ],
     "response of a login provider": [http_client.REPLY_BYTES_MAX, http_client.JSON_VALUES_MAX],
     "kv secret": [bodies.VALUE_BYTES_MAX, kv_records.VERSIONS_MAX, kv_settings.CUSTOM_KEYS_MAX, v2.SEGMENT_BYTES_MAX],
+    "generated kv keys": [generating.KEYS_MAX, generating.NAME_CHARACTERS_MAX],
     "imported kv secret": [kv_importing.VERSIONS_MAX],
     "`.env` file": [FILE_BYTES_MAX, dotenv.LINES_MAX, dotenv.SPACES_MAX],
     "variable of `run`": [VARIABLE_BYTES_MAX + 1, MASKED_BYTES_MIN],
@@ -294,6 +295,12 @@ FIGURES: dict[str, list[float]] = {
     "list of certificates": [listings.SERIALS_MAX, listings.DETAILED_MAX, listings.EXAMINED_MAX],
     "CRL in a response": [downloads.JSON_CRL_BYTES_MAX],
     "OCSP request": [ocsp.REQUEST_CHARACTERS_MAX * 3 // 4 // 1024 * 1024],  # sent as Base64
+    "OCSP with an external key": [
+        ocsp_cache.KNOWN_SIGNATURES_PER_SECOND,
+        ocsp_cache.OTHER_SIGNATURES_PER_SECOND,
+        ocsp_cache.WAITING_MAX,
+        ocsp_cache.RESPONSES_MAX,
+    ],
     "ACME request": [acme_routes.BODY_BYTES_MAX],
     "order": [orders.IDENTIFIERS_MAX],
     "account": [accounts.CONTACTS_MAX, jws.RSA_BITS_MIN, jws.RSA_BITS_MAX, orders.RECENT_MAX],

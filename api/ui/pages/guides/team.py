@@ -36,7 +36,7 @@ _CAPABILITIES: Final = {
         "metadata/": [*_WRITING, "list"],
         "detailed-metadata/": ["list"],
         "subkeys/": ["read"],
-        **{area: ["update"] for area in ("delete/", "undelete/", "destroy/")},
+        **{area: ["update"] for area in ("delete/", "undelete/", "destroy/", "rotate/")},
     },
 }
 """By the kind of mount, and the area in front of a secret's path."""

@@ -111,6 +111,9 @@ SUITES = {
         _pytest("suite", "--suite=contract --timeout=300 --dist loadfile tests/contract", CORES),
         "default consul nomad mongod rabbitmq-server kube-apiserver",
     ),
+    "external_keys": Step(
+        "a CA with its keys in SoftHSM and in OpenBao, which fail", _suite("external_keys"), "default"
+    ),
     "acme": Step(
         "real ACME clients",
         """unshare --mount sh -ec 'mount --bind "$0" /etc/resolv.conf; exec "$@"' tests/e2e/acme/resolv.conf """

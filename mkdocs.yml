@@ -54,6 +54,8 @@ nav:
           - Key/value secrets: guides/secrets/kv.md
           - Copy, move and compare secrets: guides/secrets/kv-trees.md
           - Generated values: guides/secrets/generated-values.md
+          - Rotate a mount's own credential: guides/secrets/root-rotation.md
+          - Keys in an HSM: guides/secrets/external-keys.md
           - Secrets in the web interface: guides/secrets/kv-pages.md
           - Accounts in databases: guides/secrets/databases.md
           - LDAP accounts: guides/secrets/ldap.md
@@ -253,3 +255,4 @@ nav:
           - "0047: key epochs": internals/adr/0047-key-epochs.md
           - "0048: replacing the authority": internals/adr/0048-replacing-the-authority.md
           - "0049: each process accepts its own connections": internals/adr/0049-each-process-accepts.md
+          - "0050: the leader calls the holders of external keys": internals/adr/0050-external-keys.md

@@ -136,12 +136,16 @@ from conclave.sdk.connectors import http_client, paging
 from conclave.sdk.databases import scram
 from conclave.sdk.fields import bodies, cidrs, metadata, role_templates, yaml_text
 from conclave.sdk.messages import REASON_CHARACTERS_MAX
+from conclave.sdk.root_credentials import REPLACED_MAX
 from conclave.storage.barrier import sorted_names, tree
 from conclave.system import access
 from conclave.system import seals as seal_services
 from conclave.system.backup import founding
 from conclave.system.backup.recovery import loaded
 from conclave.system.events import filters, hub, selection, subscriber
+from conclave.system.external_keys import calls as holder_calls
+from conclave.system.external_keys import line as holder_line
+from conclave.system.external_keys import records as external_keys
 from conclave.system.importing import imports as snapshot_imports
 from conclave.system.importing import marker
 from conclave.system.reports import survey
@@ -240,6 +244,14 @@ FIGURES: dict[str, list[float]] = {
     "response of a login provider": [http_client.REPLY_BYTES_MAX, http_client.JSON_VALUES_MAX],
     "kv secret": [bodies.VALUE_BYTES_MAX, kv_records.VERSIONS_MAX, kv_settings.CUSTOM_KEYS_MAX, v2.SEGMENT_BYTES_MAX],
     "generated kv keys": [generating.KEYS_MAX, generating.NAME_CHARACTERS_MAX],
+    "replaced credentials that a configuration recognizes": [REPLACED_MAX],
+    "external keys": [
+        external_keys.CONFIGS_MAX,
+        external_keys.KEYS_MAX,
+        external_keys.GRANTS_MAX,
+        external_keys.NAME_CHARACTERS_MAX,
+    ],
+    "calls to a key's holder": [holder_line.CALLS_MAX, holder_line.ANONYMOUS_CALLS_MAX, holder_calls.CALL_SECONDS_MAX],
     "imported kv secret": [kv_importing.VERSIONS_MAX],
     "`.env` file": [FILE_BYTES_MAX, dotenv.LINES_MAX, dotenv.SPACES_MAX],
     "variable of `run`": [VARIABLE_BYTES_MAX + 1, MASKED_BYTES_MIN],

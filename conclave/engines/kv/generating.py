@@ -1,7 +1,7 @@
 """Generated values: the metadata's `generate` maps keys to password policies, and a rotation gives them new values.
 
 * With a `rotation_period`, a secret has one task. The period counts from the last rotation of all its keys, or from when
-  `generate` was set, so other writes do not postpone it.
+  `generate` was set, so other writes do not postpone it. A version that would expire before that is rotated earlier.
 * A deleted secret is never rotated. Its task ends, and the next write or undelete schedules it again.
 * A rotation is a write: it emits the same event, and `Kv.included_write` applies the rules of `data/` to it.
 """
@@ -22,7 +22,7 @@ from conclave.engines.kv.records import (
     load,
     load_config,
 )
-from conclave.sdk import InvalidRequest, MountContext
+from conclave.sdk import Context, InvalidRequest, MountContext
 from conclave.sdk.fields.bodies import bounded, merge_patch
 from conclave.sdk.formats import NANOSECONDS, format_duration
 
@@ -33,7 +33,11 @@ KEYS_MAX: Final = 32
 NAME_CHARACTERS_MAX: Final = 256
 """Limit of a generated key, and of the name of its policy."""
 PAUSE_SECONDS_MAX: Final = 600
-"""An overdue rotation waits this long, or one period, after an undelete: `kv move` undeletes versions for a moment."""
+"""An overdue rotation waits this long, or one period, after an undelete: `kv move` undeletes versions for a moment.
+
+A version that expires before its period ends is rotated as long before its expiry.
+"""
+_FAILED: Final = "kv-v2/rotate-fail"
 
 
 class Rotation(Struct):
@@ -58,6 +62,7 @@ def rotate(ctx: MountContext, path: str, secret: Secret, chosen: Collection[str]
         raise InvalidRequest("keys has a key that is not in the secret's `generate`")
     if secret.is_deleted(ctx.now_ns):
         raise InvalidRequest("the newest version is deleted or destroyed; undelete it, or write a new one first")
+    _check_lifetime(ctx, secret)  # The mount's setting may have changed.
     before = data_of(ctx.storage, path, secret, secret.current_version) if secret.current_version else b"{}"
     data = bounded(merge_patch(before, json.encode({key: ctx.password(policy) for key, policy in keys.items()})))
     if keys == upkeep.generate:
@@ -65,8 +70,17 @@ def rotate(ctx: MountContext, path: str, secret: Secret, chosen: Collection[str]
     secret = structs.replace(secret, upkeep=upkeep)
     secret = add_version(ctx, path, secret, load_config(ctx), data, "rotate", kept_min=2)
     emit_new_version(ctx, "kv-v2/data-write", path, secret)
-    plan(ctx, path, upkeep)
+    plan(ctx, path, secret)
     return secret
+
+
+def _check_lifetime(ctx: Context, secret: Secret) -> None:
+    upkeep, lifetime_seconds = secret.upkeep or NO_UPKEEP, delete_after_seconds(secret, load_config(ctx))
+    if upkeep.due_ns and 0 < lifetime_seconds <= upkeep.rotation_period_seconds:
+        raise InvalidRequest(
+            f"rotation_period must be shorter than delete_version_after ({format_duration(lifetime_seconds)}), "
+            "or the secret is deleted before its rotation"
+        )
 
 
 # -- the schedule --
@@ -78,20 +92,41 @@ async def run(ctx: MountContext, path: str) -> None:
     def rotate_if_due(step: MountContext) -> None:
         if (step.planned(TASKS + path) or 0) > step.now_ns:  # A request has just moved the task.
             return
-        secret = load(step, path)
-        if secret and secret.upkeep and secret.upkeep.due_ns and not secret.is_deleted(step.now_ns):
+        secret = load(step, path) or Secret(0, 0)
+        if secret.is_deleted(step.now_ns):
+            step.unschedule(TASKS + path)
+            if _expiry_ns(secret):
+                step.emit(_FAILED, f"data/{path}")
+        elif 0 < next_ns(step, secret) <= step.now_ns:
             rotate(step, path, secret)
         else:
-            step.unschedule(TASKS + path)
+            plan(step, path, secret)
 
-    ctx.emit_on_failure("kv-v2/rotate-fail", f"data/{path}")
+    ctx.emit_on_failure(_FAILED, f"data/{path}")
     await ctx.atomically(rotate_if_due)
 
 
-def plan(ctx: MountContext, path: str, upkeep: Upkeep) -> None:
+def next_ns(ctx: Context, secret: Secret) -> int:
+    """Return the cluster's time of the next automatic rotation; 0: never."""
+    upkeep = secret.upkeep or NO_UPKEEP
+    due_ns, expiry_ns = ctx.from_wall(upkeep.due_ns), _expiry_ns(secret)
+    return expiry_ns - _pause_ns(upkeep) if 0 < expiry_ns <= due_ns else due_ns
+
+
+def _expiry_ns(secret: Secret) -> int:
+    """Return when `delete_version_after` deletes the newest version; 0: never, or a client has done so."""
+    newest = secret.versions.get(secret.current_version)
+    return 0 if newest is None or newest.is_destroyed or newest.deleted_by else newest.deletion_ns
+
+
+def _pause_ns(upkeep: Upkeep) -> int:
+    return min(upkeep.rotation_period_seconds, PAUSE_SECONDS_MAX) * NANOSECONDS
+
+
+def plan(ctx: MountContext, path: str, secret: Secret) -> None:
     """Schedule the next rotation, or cancel it if there is none."""
-    if upkeep.due_ns:
-        ctx.schedule(TASKS + path, ctx.from_wall(upkeep.due_ns))
+    if at_ns := next_ns(ctx, secret):
+        ctx.schedule(TASKS + path, at_ns)
     else:
         ctx.unschedule(TASKS + path)
 
@@ -100,8 +135,7 @@ def resume(ctx: MountContext, path: str, secret: Secret) -> None:
     """Schedule the rotation of a secret whose task has ended."""
     upkeep = secret.upkeep
     if upkeep is not None and upkeep.due_ns and ctx.planned(TASKS + path) is None:
-        pause_ns = min(upkeep.rotation_period_seconds, PAUSE_SECONDS_MAX) * NANOSECONDS
-        ctx.schedule(TASKS + path, max(ctx.from_wall(upkeep.due_ns), ctx.now_ns + pause_ns))
+        ctx.schedule(TASKS + path, max(ctx.from_wall(upkeep.due_ns), ctx.now_ns + _pause_ns(upkeep)))
 
 
 # -- changes of the metadata --
@@ -135,15 +169,7 @@ def apply(ctx: MountContext, path: str, before: Secret, after: Secret) -> None:
     old, new = before.upkeep or NO_UPKEEP, after.upkeep or NO_UPKEEP
     for _, policy in keys_of(after).items() - keys_of(before).items():
         ctx.password(policy)
-    if new.due_ns and (old.due_ns, before.delete_version_after_seconds) != (
-        new.due_ns,
-        after.delete_version_after_seconds,
-    ):
-        lifetime_seconds = delete_after_seconds(after, load_config(ctx))
-        if 0 < lifetime_seconds <= new.rotation_period_seconds:
-            raise InvalidRequest(
-                f"rotation_period must be shorter than delete_version_after ({format_duration(lifetime_seconds)}), "
-                "or the secret is deleted before its rotation"
-            )
+    if old.due_ns != new.due_ns or before.delete_version_after_seconds != after.delete_version_after_seconds:
+        _check_lifetime(ctx, after)
     if is_changed(old, new):
-        plan(ctx, path, new)
+        plan(ctx, path, after)

@@ -10,9 +10,9 @@ from typing import Annotated, Any, Final, TypeAlias
 import msgspec
 from msgspec import Meta
 
-from conclave.engines.kv import search
+from conclave.engines.kv import generating, search
 from conclave.engines.kv.records import NO_UPKEEP, Secret, Upkeep
-from conclave.sdk import Feature, InvalidRequest, needs, normalized
+from conclave.sdk import Context, Feature, InvalidRequest, needs, normalized
 from conclave.sdk.engine.reports import Facts, Stored
 from conclave.sdk.formats import NANOSECONDS, Seconds, clean_value, format_duration, parse_deadline, rfc3339
 
@@ -76,14 +76,14 @@ def changed_upkeep(before: Upkeep, given: Mapping[str, Any]) -> Upkeep:
     return msgspec.structs.replace(before, **changes)
 
 
-def describe_upkeep(upkeep: Upkeep | None) -> dict[str, Any]:
+def describe_upkeep(ctx: Context, secret: Secret) -> dict[str, Any]:
     """Return the fields that are set, for a response."""
-    if upkeep is None:
+    if (upkeep := secret.upkeep) is None:
         return {}
     fields = {
         "expire_time": rfc3339(upkeep.expires_seconds * NANOSECONDS) if upkeep.expires_seconds else "",
         "generate": upkeep.generate,
-        "next_rotation_time": rfc3339(upkeep.due_ns) if upkeep.due_ns else "",
+        "next_rotation_time": rfc3339(ctx.to_wall(generating.next_ns(ctx, secret))) if upkeep.due_ns else "",
         "owner": upkeep.owner,
         "rotation_period": format_duration(upkeep.rotation_period_seconds) if upkeep.rotation_period_seconds else "",
     }

@@ -637,7 +637,7 @@ def _describe_secret(ctx: Context, secret: Secret) -> dict[str, Any]:
             }
             for number, version in secret.versions.items()
         },
-        **reports.describe_upkeep(secret.upkeep),
+        **reports.describe_upkeep(ctx, secret),
     }
 
 

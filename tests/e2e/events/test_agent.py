@@ -143,6 +143,20 @@ def test_a_revoked_token_is_replaced_and_the_change_meanwhile_arrives(site, agen
         agents.wait_for("out", value)
 
 
+def test_a_scheduled_rotation_passes_the_caches_of_the_server_and_the_proxy(site, agents):
+    name = site.name("generated")
+    path = f"secret/data/{name}"
+    put(site, name, "first")
+    port = start_proxy(site, agents, site.token(EVENTS), conclave())
+    site.write(f"secret/metadata/{name}", generate={"value": ""}, rotation_period=3)
+
+    for _ in range(2):
+        wait_until(lambda: proxied(port, path)[0] == "HIT", "the secret is cached")
+        _, cached = proxied(port, path)
+        wait_until(lambda old=cached: proxied(port, path)[1] != old, "the new value arrives")
+    site.write(f"secret/metadata/{name}", rotation_period=0)
+
+
 def test_the_proxy_caches_a_secret_until_it_changes(site, agents):
     name = site.name("cached")
     path = f"secret/data/{name}"

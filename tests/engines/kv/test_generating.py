@@ -184,6 +184,8 @@ def test_a_token_can_have_only_the_right_to_rotate(vault, more):
     "rules",
     [
         rule("secret/*") + rule(DATA, '"deny"'),
+        rule("secret/+/a") + rule("secret/data/*", '"read"'),
+        rule("*") + rule("secret/+/a") + rule(DATA, '"read", "create"'),
         rule("secret/*") + rule("secret/data/*", '"read"'),
         rule("secret/+/a") + rule(DATA, more='denied_parameters = { "data" = [] }'),
         rule("secret/*") + rule(DATA, more='required_parameters = ["options"]'),
@@ -219,3 +221,43 @@ def test_a_recovered_secret_starts_a_new_period(vault):
     data_of(vault.run(past.recover(DATA)))
 
     assert [version_after(vault, each) for each in (HOUR - 10, 11)] == [1, 2]
+
+
+@pytest.fixture
+def expiring(vault):
+    """A secret whose version 2 expires in an hour, and whose period ends in two."""
+    vault.write(METADATA, {"rotation_period": 0, "delete_version_after": HOUR})
+    vault.write(DATA, {"data": {"user": "shop"}})
+    data_of(vault.write(METADATA, {"rotation_period": 2 * HOUR, "delete_version_after": 3 * HOUR}))
+    return vault
+
+
+def test_a_version_is_rotated_before_it_expires(expiring):
+    shown = expiring.data(METADATA)
+
+    assert shown["next_rotation_time"] < shown["versions"]["2"]["deletion_time"]
+    assert [version_after(expiring, each) for each in (HOUR - PAUSE_SECONDS_MAX + 1, HOUR, HOUR + 1)] == [3, 3, 4]
+
+
+def test_a_newer_version_is_not_rotated_early(expiring):
+    expiring.patch(DATA, {"data": {"user": "other"}})
+
+    assert [version_after(expiring, each) for each in (HOUR, HOUR + 1)] == [3, 4]
+
+
+def test_a_short_lifetime_of_the_mount_does_not_make_a_rotation_lose_the_secret(vault):
+    vault.write("secret/config", {"delete_version_after": 1})
+
+    assert version_after(vault, HOUR + 1) == 1
+    assert "must be shorter" in rejection(vault.write(ROTATE))
+    assert "secret/a" in str(vault.data("sys/reports/findings"))
+
+
+def test_an_expiry_that_ends_the_schedule_is_reported_once(vault, monkeypatch):
+    events = []
+    vault.write("secret/config", {"delete_version_after": 1})
+    vault.write(DATA, {"data": {}})
+    monkeypatch.setattr(RequestContext, "emit", lambda _, *event, **_more: events.append(event))
+
+    assert [version_after(vault, HOUR + 1) for _ in range(2)] == [2, 2]
+    assert events == [("kv-v2/rotate-fail", "data/a")]

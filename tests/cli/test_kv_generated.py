@@ -4,6 +4,7 @@ import json
 
 import pytest
 
+from conclave.client.api import Client
 from conclave.client.settings import Settings
 from tests.e2e.importing.moves import PRODUCTS, Server
 from tests.support.approvals import Office
@@ -36,6 +37,25 @@ def test_a_further_field_leaves_the_others_alone(kv, path):
     assert settings(kv, path) == ({"a": "", "b": ""}, True)
 
 
+def test_it_tells_that_a_period_for_reports_now_rotates(kv):
+    [new] = kv.new("two")
+    kv.write("metadata", new, rotation_period="1h")
+
+    assert "rotate every 1h" in kv.run("generate", new, "a").err
+
+
+def test_an_older_server_is_left_unchanged(kv, monkeypatch):
+    [new], fetch = kv.new("two"), Client.fetch
+
+    def without_field(*arguments, **more):
+        return json.loads(json.dumps(fetch(*arguments, **more)).replace(" generate ", " other "))
+
+    monkeypatch.setattr(Client, "fetch", without_field)
+
+    assert "too old" in kv.run("generate", "-rotation-period=1h", new, "a").err
+    assert kv.history(new) is None
+
+
 def test_rotate_prints_the_new_version(kv, path):
     assert kv.run("rotate", "-field=version", path).out.strip() == "2"
     assert kv.get(path) != kv.get(path, 1)
@@ -59,7 +79,9 @@ def test_a_mistake_changes_nothing(kv, path, words):
 def test_a_transfer_carries_the_schedule(kv, path, verb):
     [target], data = kv.new("other"), kv.get(path)
 
-    assert kv.run(verb, path, target).code == 0
+    run = kv.run(verb, path, target)
+
+    assert (run.code, "generates its own values" in run.out + run.err) == (0, True)
     assert (settings(kv, target), kv.get(target)) == (({"a": ""}, True), data)
 
 

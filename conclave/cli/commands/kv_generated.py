@@ -35,9 +35,13 @@ def generate(call: Call) -> int:
     place = _place(call)
     path = place.api_path("metadata")
     with doing(f"Error reading {path}"):
-        found = call.client.replaced(show="", wrap_ttl="").needing_results().read(path)
+        reader = call.client.replaced(show="", wrap_ttl="").needing_results()
+        found = reader.read(path)
+        described = reader.fetch("GET", path, params={"help": "1"}).get("help") or ""
+    if " generate (" not in described:  # It would ignore that field, but store the others.
+        raise ServerError("Nothing is changed: this server is too old to generate values; upgrade it")
     stored: dict[str, Any] = (found and found.data) or {}
-    keys = stored.get("generate", {})
+    keys = dict(stored.get("generate", {}))
     if not (added or removed or (has_period and keys)):
         raise UsageError("Name at least one field to generate")
     if wrong := [key for key in removed if key not in keys or key in added]:
@@ -55,6 +59,10 @@ def generate(call: Call) -> int:
         raise ServerError("Nothing is changed: check-and-set needs the newest version in -cas")
     with doing(f"Error writing data to {path}"):
         written = call.client.write(path, body)
+    if not has_period and "generate" not in stored and (period := stored.get("rotation_period")):
+        call.warn(
+            f"These fields will rotate every {period}, the secret's rotation_period; -rotation-period changes that."
+        )
     if added and not (written and written.wrap_info):
         return _rotate(call, place, list(added), "The metadata is saved, but the fields have no new values")
     if added:

@@ -30,6 +30,10 @@ VERSION_NUMBER_MAX: Final = 100_000
 ATTEMPTS_MAX: Final = 3
 """After a failed check-and-set, which a repeated request also causes, the secret is compared again."""
 _BY_HAND: Final = "Correct it and run the command again, or copy this secret with `conclave kv put`."
+_OWN_SCHEDULE: Final = (
+    "The target generates its own values from now on, and its next rotation may be a whole period away.",
+    "`conclave kv rotate` rotates it now; `conclave kv metadata patch -rotation-period=0` stops its schedule.",
+)
 _ROUNDED: Final = ("The target returns its numbers as doubles, with other digits.", "Store such numbers as strings.")
 
 
@@ -113,6 +117,9 @@ class Writer:
         elif secret.metadata is not None and self.folder.is_versioned:
             fitted = limits.fitted_history(secret, outcome) if self.is_conclave else secret
             self._write_history(fitted, found, outcome)
+            is_scheduled = self.is_conclave and secret.metadata.upkeep().keys() >= {"generate", "rotation_period"}
+            if is_scheduled and outcome.result in ("created", "updated"):
+                outcome.note(*_OWN_SCHEDULE)
         else:
             self._write_current(secret, found, outcome)
 

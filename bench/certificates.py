@@ -16,6 +16,8 @@ import argparse
 import json
 import time
 from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 from statistics import median
 from typing import Any, Final, NamedTuple
 
@@ -133,8 +135,8 @@ def _add_external_issuer(cluster: Cluster, holder: Cluster) -> None:
     cluster.request("POST", "pki/roles/external", ROLE | {"issuer_ref": "external"})
 
 
-def _beside(own: Subject, other: Subject, role: str, kind: str, arguments: argparse.Namespace) -> Row:
-    """Return both rates and their ratio. The programs take turns at going first."""
+def _beside(own: Subject, other: Subject, role: str, arguments: argparse.Namespace) -> Row:
+    """Return both rates with the root token, and their ratio. The programs take turns at going first."""
     target, options = (
         structs.replace(ISSUE, path=f"pki/issue/{role}"),
         LoadOptions(arguments.connections, arguments.seconds),
@@ -142,28 +144,26 @@ def _beside(own: Subject, other: Subject, role: str, kind: str, arguments: argpa
     rounds = []
     for number in range(arguments.rounds):
         order = -1 if number % 2 else 1
-        ours, theirs = [_throughput(each, target, kind, options)[0] for each in (own, other)[::order]][::order]
+        ours, theirs = [_throughput(each, target, ROOT, options)[0] for each in (own, other)[::order]][::order]
         rounds.append((ours, theirs, ours / theirs))
     rate, other_rate, ratio = map(median, zip(*rounds, strict=True))
-    return kind, rate, other.cluster.program.name, other_rate, f"{ratio:.2f}"
+    return rate, other.cluster.program.name, other_rate, f"{ratio:.2f}"
 
 
 def _measure_external(arguments: argparse.Namespace) -> dict[str, Any]:
-    with (
-        at_commit(arguments.external, DEFAULT.workers) as before,
-        temporary_cluster(OPENBAO, size=1) as holder,
-        temporary_clusters([DEFAULT, OPENBAO, before]) as clusters,
-    ):
+    with ExitStack() as stack, ThreadPoolExecutor(1) as thread:
+        starting = thread.submit(lambda: stack.enter_context(temporary_cluster(OPENBAO, size=1)))
+        before = stack.enter_context(at_commit(arguments.external, DEFAULT.workers))
+        clusters = stack.enter_context(temporary_clusters([DEFAULT, OPENBAO, before]))
+        holder = starting.result()
         holder.request("POST", "sys/mounts/transit", {"type": "transit"})
         holder.request("POST", "transit/keys/ca", {"type": "ecdsa-p256" if arguments.issuer == "ec" else "rsa-2048"})
         own, peer, earlier = (_configure(cluster, arguments.issuer) for cluster in clusters)
-        rows: list[Row] = [("internal", *_beside(own, earlier, "ec", ROOT, arguments))]  # while both mounts are alike
+        rows: list[Row] = [("internal", *_beside(own, earlier, "ec", arguments))]  # while both mounts are alike
         for each in (own, peer):
             _add_external_issuer(each.cluster, holder)
-        rows += [("in transit", *_beside(own, peer, "external", kind, arguments)) for kind in own.tokens]
-        return {
-            "tables": [Table(("issuer's key", "client", "certificates/s", "beside", "certificates/s", "ratio"), rows)]
-        }
+        rows.append(("in transit", *_beside(own, peer, "external", arguments)))
+        return {"tables": [Table(("issuer's key", "certificates/s", "beside", "certificates/s", "ratio"), rows)]}
 
 
 def main() -> None:

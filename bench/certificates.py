@@ -144,10 +144,10 @@ def _beside(own: Subject, other: Subject, role: str, arguments: argparse.Namespa
     rounds = []
     for number in range(arguments.rounds):
         order = -1 if number % 2 else 1
-        ours, theirs = [_throughput(each, target, ROOT, options)[0] for each in (own, other)[::order]][::order]
-        rounds.append((ours, theirs, ours / theirs))
-    rate, other_rate, ratio = map(median, zip(*rounds, strict=True))
-    return rate, other.cluster.program.name, other_rate, f"{ratio:.2f}"
+        ours, theirs = [_throughput(each, target, ROOT, options) for each in (own, other)[::order]][::order]
+        rounds.append((*ours, *theirs, ours[0] / theirs[0]))
+    rate, microseconds, *others, ratio = map(median, zip(*rounds, strict=True))
+    return rate, microseconds, other.cluster.program.name, *others, f"{ratio:.2f}"
 
 
 def _measure_external(arguments: argparse.Namespace) -> dict[str, Any]:
@@ -163,7 +163,13 @@ def _measure_external(arguments: argparse.Namespace) -> dict[str, Any]:
         for each in (own, peer):
             _add_external_issuer(each.cluster, holder)
         rows.append(("in transit", *_beside(own, peer, "external", arguments)))
-        return {"tables": [Table(("issuer's key", "certificates/s", "beside", "certificates/s", "ratio"), rows)]}
+        return {
+            "tables": [
+                Table(
+                    ("issuer's key", "certificates/s", "CPU, µs", "beside", "certificates/s", "CPU, µs", "ratio"), rows
+                )
+            ]
+        }
 
 
 def main() -> None:

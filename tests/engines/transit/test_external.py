@@ -5,12 +5,12 @@ import base64
 import msgspec
 import pytest
 from cryptography.hazmat.primitives.asymmetric import ec
-from tests.support.external_keys import linked_key
 
 from conclave.engines.transit import external
 from conclave.engines.transit.keyset import Key, KeyVersion
 from conclave.engines.transit.primitives import KEY_TYPES
 from tests.clients import client, rejection
+from tests.support.external_keys import linked_key
 from tests.support.fakes import data_of
 
 NEW = {"type": "external-key", "external_key_ref": "hsm:aes"}

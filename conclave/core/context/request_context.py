@@ -24,7 +24,7 @@ from conclave.core.leases.jobs import Job, JobKind, Jobs
 from conclave.core.leases.secret_leases import LeaseOptions
 from conclave.core.leases.store import LeaseRecord
 from conclave.core.policy.acl import Acl
-from conclave.core.policy.passwords import DEFAULT_POLICY, generate_password, stored_policy
+from conclave.core.policy.passwords import DEFAULT_POLICY, PasswordPolicy, generate_password, stored_policy
 from conclave.core.routing.locations import Location
 from conclave.core.routing.mounts import SYSTEM_PATH, Mount, MountTable, normalize
 from conclave.core.scope import Scope
@@ -370,14 +370,21 @@ class RequestContext(FeatureGates, MountContext):
 
     @override
     def password(self, policy: str = "") -> str:
+        return generate_password(self._password_policy(policy), self.view.random)
+
+    @override
+    def password_bits(self, policy: str = "") -> int:
+        return self._password_policy(policy).bits
+
+    def _password_policy(self, policy: str) -> PasswordPolicy:
         if not policy:
-            return generate_password(DEFAULT_POLICY, self.view.random)
+            return DEFAULT_POLICY
         system = MountTable(self.view.area(AREA_MOUNTS)).at(SYSTEM_PATH)
         assert system is not None, "sys/ is always mounted"
         stored = stored_policy(self.view.mount_storage(system.uuid), policy)
         if stored is None:
             raise InvalidRequest(f"unknown password policy {policy!r}")
-        return generate_password(stored.policy, self.view.random)
+        return stored.policy
 
     @override
     async def in_thread(self, work: Callable[[], T]) -> T:

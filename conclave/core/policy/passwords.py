@@ -70,6 +70,11 @@ class PasswordPolicy(Struct, frozen=True, dict=True):
         """The number of ways to choose the characters and their order."""
         return prod(map(len, self.charsets)) * factorial(self.length)
 
+    @property
+    def bits(self) -> int:
+        """A measure of its strength: the random bits in the choice of the characters."""
+        return prod(map(len, self.charsets)).bit_length() - 1
+
 
 DEFAULT_POLICY: Final = PasswordPolicy(
     20, tuple(CharsetRule(charset, 1) for charset in (ascii_lowercase, ascii_uppercase, digits, "-"))

@@ -37,6 +37,8 @@ PAUSE_SECONDS_MAX: Final = 600
 
 A version that expires before its period ends is rotated as long before its expiry.
 """
+ENOUGH_BITS: Final = 80
+"""A password policy may be weakened down to this. Its author must not be able to make a secret guessable."""
 _FAILED: Final = "kv-v2/rotate-fail"
 
 
@@ -63,6 +65,11 @@ def rotate(ctx: MountContext, path: str, secret: Secret, chosen: Collection[str]
     if secret.is_deleted(ctx.now_ns):
         raise InvalidRequest("the newest version is deleted or destroyed; undelete it, or write a new one first")
     _check_lifetime(ctx, secret)  # The mount's setting may have changed.
+    for policy in set(keys.values()):
+        if ctx.password_bits(policy) < (upkeep.bits_min or {}).get(policy, 0):
+            raise InvalidRequest(
+                f"the password policy {policy!r} has become weaker; restore it, or choose another in `generate`"
+            )
     before = data_of(ctx.storage, path, secret, secret.current_version) if secret.current_version else b"{}"
     data = bounded(merge_patch(before, json.encode({key: ctx.password(policy) for key, policy in keys.items()})))
     if keys == upkeep.generate:
@@ -155,7 +162,7 @@ def with_keys(upkeep: Upkeep, given: Mapping[str, Any], wall_ns: int) -> Upkeep:
             f"each has at most {NAME_CHARACTERS_MAX} characters, which must be printable"
         )
     if not generate:
-        return structs.replace(upkeep, generate=None, rotated_ns=0)
+        return structs.replace(upkeep, generate=None, rotated_ns=0, bits_min=None)
     return structs.replace(upkeep, generate=generate, rotated_ns=upkeep.rotated_ns or wall_ns)
 
 
@@ -164,12 +171,17 @@ def is_changed(before: Upkeep, after: Upkeep) -> bool:
     return (before.generate, before.due_ns) != (after.generate, after.due_ns)
 
 
-def apply(ctx: MountContext, path: str, before: Secret, after: Secret) -> None:
-    """Check new metadata, and move the task. Unchanged settings pass, so that other clients can still write."""
+def apply(ctx: MountContext, path: str, before: Secret, after: Secret) -> Secret:
+    """Check and complete new metadata, and move the task. Unchanged settings pass, so that other clients can still write."""
     old, new = before.upkeep or NO_UPKEEP, after.upkeep or NO_UPKEEP
-    for _, policy in keys_of(after).items() - keys_of(before).items():
-        ctx.password(policy)
+    if new.generate:
+        chosen = {policy for _, policy in new.generate.items() - keys_of(before).items()}
+        bits = {each: min(ctx.password_bits(each), ENOUGH_BITS) for each in chosen} | (old.bits_min or {})
+        after = structs.replace(
+            after, upkeep=structs.replace(new, bits_min={each: bits[each] for each in new.generate.values()})
+        )
     if old.due_ns != new.due_ns or before.delete_version_after_seconds != after.delete_version_after_seconds:
         _check_lifetime(ctx, after)
     if is_changed(old, new):
         plan(ctx, path, after)
+    return after

@@ -68,6 +68,7 @@ class Upkeep(Struct, array_like=True, frozen=True, gc=False):
     rotation_period_seconds: int = 0
     generate: dict[str, str] | None = None  # password policies by key; never empty
     rotated_ns: int = 0  # with `generate`: the date from which the period counts
+    bits_min: dict[str, int] | None = None  # with `generate`: the strength that each policy must keep
 
     @property
     def due_ns(self) -> int:

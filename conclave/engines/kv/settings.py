@@ -105,8 +105,7 @@ def save_metadata(
         metadata_version=secret.metadata_version + 1,
         **given_settings(ctx, body),
     )
-    generating.apply(ctx, path, secret, changed)
-    save(ctx, path, changed)
+    save(ctx, path, generating.apply(ctx, path, secret, changed))
 
 
 def upkeep_after(ctx: Context, secret: Secret, body: MetadataWrite | MetadataPatch) -> Upkeep:

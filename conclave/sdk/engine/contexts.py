@@ -309,6 +309,9 @@ class MountContext(Context, Protocol):
             InvalidRequest: there is no such key, or this mount has no grant for it.
         """
 
+    def password_bits(self, policy: str = "") -> int:
+        """Return the random bits in a result of `password`."""
+
     def password(self, policy: str = "") -> str:
         """Return a new password that follows a password policy; by default, 20 letters, digits and dashes.
 

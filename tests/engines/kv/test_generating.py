@@ -261,3 +261,12 @@ def test_an_expiry_that_ends_the_schedule_is_reported_once(vault, monkeypatch):
 
     assert [version_after(vault, HOUR + 1) for _ in range(2)] == [2, 2]
     assert events == [("kv-v2/rotate-fail", "data/a")]
+
+
+def test_the_author_of_a_password_policy_cannot_make_a_value_guessable(vault):
+    vault.write(POLICY, {"policy": DIGITS["policy"].replace("0123456789", "0")})
+    data_of(vault.write(METADATA, SETTINGS))
+
+    assert ("has become weaker" in rejection(vault.write(ROTATE)), version_after(vault, HOUR + 1)) == (True, 1)
+    vault.write(POLICY, {"policy": DIGITS["policy"].replace("30", "28")})
+    assert is_done(vault.write(ROTATE))

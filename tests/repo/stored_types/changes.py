@@ -27,6 +27,7 @@ CHANGES: Final[dict[str, Change]] = {
     "engines.pki.store.catalog:Key.external_ref": Gated(Feature.EXTERNAL_KEYS, "engines.pki.store.catalog"),
     "engines.pki.store.catalog:Key.public_der": Gated(Feature.EXTERNAL_KEYS, "engines.pki.store.catalog"),
     "engines.kv.records:Upkeep.rotated_ns": Gated(Feature.GENERATED_VALUES, "engines.kv.settings"),
+    "engines.kv.records:Upkeep.bits_min": Gated(Feature.GENERATED_VALUES, "engines.kv.settings"),
     "engines.transit.keyset:KeyVersion.external_ref": Gated(Feature.EXTERNAL_KEYS, "engines.transit.external"),
     "core.state.clock:_Offset.steps": _STEPS,
     "core.state.clock:_Offset.unconfirmed_ns": _STEPS,

@@ -3,6 +3,7 @@
 * The schedule is a record beside the configuration, with a task of the same name. The task does what `rotate-root` does.
 * Tools write the first secret again and again. Such a write keeps the rotated one. To recognize it, the record has bcrypt
   hashes of the secrets that clients wrote and rotations replaced. No client knows a generated secret.
+* An older version or another server has left no hashes. So an unknown password must log in before it replaces a rotated one.
 """
 
 import asyncio
@@ -33,12 +34,16 @@ REPLACED_MAX: Final = 16
 PERIOD_SECONDS_MAX: Final = 100 * 365 * 86_400
 """So that the time of the task can be stored."""
 PROBE_SECONDS_MAX: Final = 5
-"""How long a write tries to find out whether the account was reset."""
+"""How long a write tries to find out which secret logs in."""
 SWITCH_SECONDS: Final = 300
 """The time that a due rotation gets, because clouds accept a new secret late. Then it is overdue, and starts again."""
 KEPT: Final = (
     "a rotation has replaced the credential in this request, so the rotated one is kept; "
     "if the account was reset to the old one, write it with overwrite_rotated=true"
+)
+UNPROVEN: Final = (
+    "the password in this request does not log in, and a rotation may have chosen the stored one; "
+    "leave it out to keep the stored one, or write it with overwrite_rotated=true"
 )
 
 
@@ -51,6 +56,7 @@ class RootSchedule(Struct, frozen=True, array_like=True):
         is_generated: whether the current secret comes from a rotation.
         outgoing: the hash of the current secret, if a client wrote it and a rotation has begun.
         replaced: the hashes of earlier ones.
+        is_imported: whether the current secret comes from another server, which may have rotated it.
     """
 
     timing: Timing = Timing()
@@ -60,6 +66,7 @@ class RootSchedule(Struct, frozen=True, array_like=True):
     is_generated: bool = False
     outgoing: str = ""
     replaced: tuple[str, ...] = ()
+    is_imported: bool = False
 
     @property
     def is_active(self) -> bool:
@@ -96,6 +103,16 @@ class RootCredential(Rotation, ABC):
         del ctx, sent
         return False
 
+    async def would_lock_out(self, ctx: MountContext, sent: Any) -> bool:
+        """Tell whether the stored secret logs in, and the sent one does not."""
+        del ctx, sent
+        return False
+
+    def may_be_rotated(self, ctx: Context) -> bool:
+        """Tell whether the stored secret may be the only copy."""
+        record = self._load(ctx)
+        return record.is_generated or record.is_imported
+
     # -- the configuration --
 
     def write(self, ctx: MountContext, sent: S, store: Callable[[MountContext, S], Response]) -> Response | Later:
@@ -105,11 +122,27 @@ class RootCredential(Rotation, ABC):
             fields = await self.screened(ctx, sent)
             return await ctx.atomically(lambda step: store(step, fields))
 
-        if self._is_suspect(ctx, sent) and self._load(ctx).replaced and self.login(ctx, sent) != self.login(ctx):
+        has_history = self._load(ctx).replaced or self.may_be_rotated(ctx)
+        if has_history and self._is_suspect(ctx, sent) and self.login(ctx, sent) != self.login(ctx):
             return later()
         return store(ctx, sent)
 
     async def screened(self, ctx: MountContext, sent: S) -> S:
+        """Return the fields of a write that may be stored.
+
+        Raises:
+            InvalidRequest: a secret that does not log in would replace a rotated one.
+        """
+        fields = await self.without_known_secret(ctx, sent)
+        if not (self._is_suspect(ctx, fields) and self.may_be_rotated(ctx)):
+            return fields
+        with suppress(Unavailable, OSError), within(PROBE_SECONDS_MAX):
+            async with asyncio.timeout(seconds_left()):
+                if not await self.would_lock_out(ctx, fields):
+                    return fields
+        raise InvalidRequest(UNPROVEN)
+
+    async def without_known_secret(self, ctx: MountContext, sent: S) -> S:
         """Return the fields of a write, without a secret that is stored already or that a rotation has replaced."""
         if not self._is_suspect(ctx, sent):
             return sent
@@ -142,9 +175,15 @@ class RootCredential(Rotation, ABC):
             if not before.is_active or timing.schedule not in {"", before.timing.schedule}:
                 record = replace(record, since_ns=step.now_ns, has_failed=False)
         if getattr(sent, self.secret_fields[0], None) is not None:
-            record = replace(record, is_generated=False)
+            record = replace(record, is_generated=False, is_imported=False)
         if record != before or record.is_active:  # The write may have corrected the cause of a failure.
             self._store_schedule(step, record)
+
+    def mark_imported(self, step: MountContext) -> None:
+        """Let the schedule wait for a write of the configuration: the other server may still use the account."""
+        if self.login(step)[1]:
+            self._store_schedule(step, replace(self._load(step), is_imported=True))
+        step.unschedule(self.schedule_task)
 
     def described(self, ctx: Context) -> dict[str, Any]:
         """Return the schedule, for a read of the configuration."""

@@ -5,8 +5,12 @@ import hmac
 
 import pytest
 
+from conclave.core.leases.jobs import Job, JobKind, Jobs
 from conclave.sdk.errors import InvalidCredentials, NotFound
+from conclave.sdk.root_credentials import UNPROVEN
+from tests.engines.ldap.world import CONFIG, memory_directory
 from tests.support.fakes import data_of, on_loop, started_vault
+from tests.support.loops import on_real_loop
 from tests.system.importing.test_translation import findings_of, mount, read
 
 GSUITE = {"provider": "gsuite", "gsuite_service_account": "/no/such/key.json"}
@@ -87,7 +91,6 @@ async def test_a_radius_user_that_openbao_never_found_grants_nothing():
         ("kubernetes", {"host": "https://127.0.0.1"}, "own pod"),
         ("ldap", {"deny_null_bind": False}, "empty passwords"),
         ("ldap", {"rotation_period": 3600}, "without its schedule"),
-        ("ldap", {"rotation_period": 3600 * 10**9, "binddn": "cn=a", "bindpass": "b"}, "both servers rotate"),
     ],
 )
 @on_loop
@@ -95,3 +98,27 @@ async def test_a_configuration_that_works_differently_is_reported(kind, config, 
     monkeypatch.setattr("conclave.sdk.connectors.kubernetes_client.POD_DIRECTORY", tmp_path)
     async with started_vault() as fake:
         assert named in (await findings_of(fake, method(kind, {"config": config})))[f"auth/{kind}/config"]
+
+
+@on_real_loop
+async def test_an_imported_schedule_waits_and_its_password_is_protected(monkeypatch):
+    memory_directory(monkeypatch)
+    config = CONFIG | {"rotation_period": 3600 * 10**9}
+    async with started_vault() as fake:
+        assert "schedule waits" in str(await findings_of(fake, method("ldap", {"config": config})))
+        task = Job(JobKind.TASK, "root-schedules/config", (await read(fake, "sys/auth/ldap"))["uuid"], 0).path
+
+        assert UNPROVEN in str(await fake.write("auth/ldap/config", {"bindpass": "first"}))
+        assert Jobs(fake.view()).at(task) is None
+        data_of(await fake.write("auth/ldap/config", {"disable_automated_rotation": False}))
+        assert Jobs(fake.view()).at(task) is not None
+
+
+@on_loop
+async def test_an_imported_aws_key_is_not_replaced_by_half():
+    async with started_vault() as fake:
+        await findings_of(fake, method("aws", {"config/client": {"access_key": "AKIANEW", "secret_key": "rotated"}}))
+
+        assert "write both" in str(await fake.write("auth/aws/config/client", {"access_key": "AKIAFIRST"}))
+        data_of(await fake.write("auth/aws/config/client", {"access_key": "AKIANEW"}))
+        data_of(await fake.write("auth/aws/config/client", {"access_key": "AKIAOTHER", "secret_key": "other"}))

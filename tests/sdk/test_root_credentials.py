@@ -3,7 +3,7 @@
 import pytest
 
 from conclave.sdk import InvalidRequest, Unavailable
-from conclave.sdk.root_credentials import KEPT
+from conclave.sdk.root_credentials import KEPT, UNPROVEN, RootCredential
 from conclave.sdk.testing import Server
 from tests.engines.ldap.world import CONFIG, KEEPER, memory_directory
 from tests.sdk import test_rotation
@@ -112,6 +112,36 @@ def test_the_first_password_does_not_discard_an_unconfirmed_one(vault, system):
     assert vault.write(DB, LOGIN | {"verify_connection": True}).warnings == [KEPT]
 
 
+def test_an_unverified_wrong_password_does_not_replace_a_rotated_one(vault, system):
+    second = {"password": "second", "verify_connection": False}
+    vault.write(ROOT)
+
+    with pytest.raises(InvalidRequest, match=UNPROVEN):
+        vault.write(DB, second)
+
+    system.passwords["keeper"] = "second"
+    assert not vault.write(DB, second).warnings
+
+
+@pytest.mark.parametrize(("table", "mount", "below"), [("mounts", "ldap", ""), ("auth", "auth/ldap", "config/")])
+def test_ldap_keeps_a_password_that_an_older_version_has_rotated(monkeypatch, table, mount, below):
+    memory_directory(monkeypatch)
+    with Server() as vault:
+        vault.write(f"sys/{table}/ldap", {"type": "ldap"})
+        vault.write(f"{mount}/config", CONFIG)
+        with monkeypatch.context() as older:
+            older.setattr(RootCredential, "_store_schedule", lambda *_: None)
+            vault.write(f"{mount}/{below}rotate-root")
+
+        for _ in range(2):
+            with pytest.raises(InvalidRequest, match=UNPROVEN):
+                vault.write(f"{mount}/config", CONFIG)
+            vault.write(f"{mount}/{below}rotate-root")
+
+        memory_directory(monkeypatch)
+        assert not vault.write(f"{mount}/config", CONFIG).warnings
+
+
 def test_a_login_proves_that_the_account_was_reset(vault, system):
     vault.write(ROOT)
     system.passwords["keeper"] = "first"
@@ -164,6 +194,15 @@ def test_findings_have_pages_and_need_the_right_to_read(vault, system):
     limited = overdue(vault.with_token(vault.write("auth/token/create", {"policies": "one"}).auth.client_token))
 
     assert [[each["path"] for each in page["findings"]] for page in (second, limited)] == [[f"{DB}2"], [DB]]
+
+
+def test_a_drill_rotates_nothing_and_reports_the_delay(vault, system):
+    vault.write(DB, HOURLY)
+    vault._running.fake.vault.jobs.is_paused = True
+
+    vault.advance(7200)
+
+    assert (system.passwords["keeper"], len(overdue(vault)["findings"])) == ("first", 1)
 
 
 def test_a_missed_window_is_reported_and_waits_for_the_next(vault, system):

@@ -56,7 +56,7 @@ class RootPassword(RootPasswordRotation):
         templated = structs.replace(sent, connection_url=address)
         for password in {written, unquote(written), re.sub(r"^'|'$|\\(.)", r"\1", written)}:
             if password and stored.current and (stored.next or password != stored.current):
-                screened = await self.screened(ctx, structs.replace(templated, password=password))
+                screened = await self.without_known_secret(ctx, structs.replace(templated, password=password))
                 if screened.password is None:
                     return templated
         return sent
@@ -89,12 +89,16 @@ class RootPassword(RootPasswordRotation):
     async def was_reset(self, ctx: MountContext, sent: WriteConnection) -> bool:
         kept = changed_connection(stored_connection(ctx, self._name), structs.replace(sent, password=None))
         settings = structs.replace(settings_of(ctx, kept), is_new=True)
-        async with aclosing((await load_plugin(kept.plugin))(settings)) as opened:
-            try:
-                await verify(opened)
-            except NotReached:
-                return await _logs_in(ctx, settings, sent.password or "")
-        return False
+        return not await _connects(settings) and await _logs_in(ctx, settings, sent.password or "")
+
+    @override
+    async def would_lock_out(self, ctx: MountContext, sent: WriteConnection) -> bool:
+        before = stored_connection(ctx, self._name)
+        written = changed_connection(before, sent)
+        if written.is_verified:  # The write itself logs in.
+            return False
+        settings = structs.replace(settings_of(ctx, written), is_new=True)
+        return not await _connects(settings) and await _connects(settings_of(ctx, before))
 
     @override
     def check(self, ctx: Context) -> None:
@@ -256,6 +260,15 @@ async def _set_password(ctx: MountContext, name: str, username: str, password: s
 
 async def _reach(ctx: MountContext, name: str) -> None:
     await call(ctx, name, "verify", lambda db: db.verify())
+
+
+async def _connects(settings: Settings) -> bool:
+    async with aclosing((await load_plugin(settings.plugin))(settings)) as opened:
+        try:
+            await verify(opened)
+        except NotReached:
+            return False
+    return True
 
 
 async def _logs_in(ctx: Context, settings: Settings, password: str) -> bool:

@@ -33,7 +33,7 @@ from conclave.providers.aws.settings import AwsSettings, Key
 from conclave.sdk.connectors.http_client import NotSent
 from conclave.sdk.connectors.locks import is_postponed, latest
 from conclave.sdk.connectors.retries import Backoff
-from conclave.sdk.engine import Context, MountContext, Response
+from conclave.sdk.engine import Context, Later, MountContext, Response
 from conclave.sdk.errors import InvalidRequest, RequestError, Unavailable
 from conclave.sdk.formats import clean_value
 from conclave.sdk.root_credentials import RootCredential
@@ -84,6 +84,14 @@ class RootKey(RootCredential):
     @override
     def login(self, ctx: Context, sent: Any = None) -> tuple[str, str]:
         return "", self._secret(ctx) if sent is None else clean_value(sent.secret_key)
+
+    @override
+    def write(self, ctx: MountContext, sent: Any, store: Callable[[MountContext, Any], Response]) -> Response | Later:
+        # Tools take the id of a rotated key for drift, and may write the first one without its secret.
+        is_alone = sent.access_key and sent.secret_key is None and not sent.overwrite_rotated
+        if is_alone and self.may_be_rotated(ctx) and clean_value(sent.access_key) != self.load(ctx).access_key:
+            raise InvalidRequest("the stored secret_key belongs to another access_key; write both, or neither")
+        return super().write(ctx, sent, store)
 
     @override
     def check(self, ctx: Context) -> None:

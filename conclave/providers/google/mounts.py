@@ -172,7 +172,7 @@ ROOT_KEY: Final = _RootKey(ACCESS, "gcp/root-rotate", "config", subject="the mou
 
 
 def _secret_of(credentials: Credentials | None) -> str:
-    return json.encode(credentials).decode()
+    return json.encode(credentials).decode() if credentials else ""
 
 
 def _own_key(access: Access) -> Credentials:

@@ -89,6 +89,16 @@ class BindRotation(RootPasswordRotation, EntryRotation):
         return not await _binds(ctx, kept) and await _binds(ctx, replace(kept, passwords=(config.bindpass,)))
 
     @override
+    async def would_lock_out(self, ctx: MountContext, sent: Struct) -> bool:
+        before = self._stored(ctx)
+        written = self.settings_of(ctx, overwritten(before, sent).replacing(before))
+        return not await _binds(ctx, written) and await _binds(ctx, self.settings_of(ctx, before))
+
+    @override
+    def may_be_rotated(self, ctx: Context) -> bool:
+        return bool(self._stored(ctx).rotated_ns) or super().may_be_rotated(ctx)
+
+    @override
     def schedule(self, step: MountContext) -> None:
         super().schedule(step)
         config = self._stored(step)

@@ -22,7 +22,7 @@ def noting_rejection(ctx: ImportContext, path: str) -> Iterator[None]:
 
 
 def import_root_schedule(ctx: ImportContext, root: RootCredential, config: Record) -> None:
-    """Start the source's schedule for a configuration that has just been stored, or report why that is impossible."""
+    """Copy the source's schedule for a configuration that has just been stored, or report why that is impossible."""
     period, window = (
         config.seconds(name) if config.integer(name) >= NANOSECONDS else config.integer(name)  # Either unit is read.
         for name in ("rotation_period", "rotation_window")
@@ -35,9 +35,10 @@ def import_root_schedule(ctx: ImportContext, root: RootCredential, config: Recor
     except RequestError as error:
         remedy = "correct that; then write rotation_period, or rotation_schedule and rotation_window"
         ctx.note(root.path, f"it is imported without its schedule: {error}", remedy)
+    root.mark_imported(ctx)
     if root.is_scheduled(ctx):
-        text = "both servers rotate its credential on a schedule, and the first rotation locks the other server out"
-        ctx.note(root.path, text, "set disable_automated_rotation=true on both while both run")
+        text = "its rotation schedule waits, because a rotation by either server locks the other one out"
+        ctx.note(root.path, text, "stop the old server; then write disable_automated_rotation=false to start it")
 
 
 def unfinished_rotations(ctx: ImportContext, kind: str, name_field: str) -> Iterator[tuple[str, Record]]:

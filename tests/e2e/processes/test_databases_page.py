@@ -15,7 +15,7 @@ pytestmark = pytest.mark.programs("psql")
 
 @pytest.mark.slow
 def test_the_commands_create_and_revoke_an_account(tmp_path: Path) -> None:
-    script = commands_of("guides/secrets/databases.md")
+    script = commands_of("guides/secrets/databases.md") + commands_of("guides/secrets/root-rotation.md")
 
     with postgres_server() as database, dev_server(conclave(), tmp_path) as server:
         user, password = database.ADMIN
@@ -24,5 +24,6 @@ def test_the_commands_create_and_revoke_an_account(tmp_path: Path) -> None:
         done = follow(script.replace("db.example.com:5432", f"127.0.0.1:{database.port}"), variables | access)
 
         assert re.search(r"\n v-\S+ +\| 20\d\d-", done.stdout), done.stdout
+        assert re.search(r"\n20\d\d-\S+Z\n?$", done.stdout), "the time of the next rotation"
         assert database.ask("SELECT count(*) FROM pg_roles WHERE rolname LIKE 'v-%'") == "0"
         assert database.ask("SELECT 1", ("conclave", "first")) is None  # nobody else knows its password

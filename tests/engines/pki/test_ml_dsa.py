@@ -5,11 +5,12 @@ from base64 import b64decode
 from pathlib import Path
 
 import pytest
+from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 
 from conclave.formats import pem
 from tests.clients import rejection
-from tests.engines.pki.world import Mount, parsed
+from tests.engines.pki.world import Mount, parsed, value_of
 from tests.support.programs import program
 
 
@@ -28,6 +29,17 @@ def test_an_exported_root_is_imported_and_signs(pki: Mount, bits: int) -> None:
     assert pki.read("issuer/pq")["revocation_signature_algorithm"] == f"MLDSA{bits}"
 
 
+def test_a_certificate_has_only_the_usages_that_sign(pki: Mount) -> None:
+    pki.patch("roles/any", key_type="mldsa")
+    request = pki.write("intermediate/generate/internal", common_name="a", key_type="mldsa")["csr"]
+
+    for each in (pki.issue(), pki.write("sign/any", csr=request), pki.write("sign-verbatim", csr=request)):
+        usage = value_of(parsed(each), x509.KeyUsage)
+        assert (usage.digital_signature, usage.key_agreement, usage.key_encipherment) == (True, False, False)
+    pki.patch("roles/any", key_usage="KeyEncipherment")
+    assert "can only sign" in pki.rejection("issue/any", common_name="a")
+
+
 def test_other_parameter_sets_are_rejected(pki: Mount) -> None:
     pki.root("pq", key_type="mldsa")
     pki.patch("roles/any", key_type="mldsa", key_bits=65)
@@ -40,9 +52,13 @@ def test_other_parameter_sets_are_rejected(pki: Mount) -> None:
 
 def test_keys_roles_and_issuers_wait_for_older_members(pki: Mount) -> None:
     root = Mount(pki.vault, "other").root("pq", key_type="mldsa")
+    request = pki.write("intermediate/generate/internal", common_name="a", key_type="mldsa")["csr"]
+    pki.patch("roles/any", key_type="any")
     pki.vault.add_member(6)
 
-    for path in ("keys/generate/internal", "roles/pq"):
+    for path in ("sign/any", "sign-verbatim", "root/sign-intermediate"):
+        assert "ML-DSA" in rejection(pki.vault.write(f"pki/{path}", {"csr": request}))
+    for path in ("keys/generate/internal", "roles/pq", "issue/any"):
         assert "ML-DSA" in rejection(pki.vault.write(f"pki/{path}", {"key_type": "mldsa"}))
     assert "ML-DSA" in rejection(pki.vault.write("pki/config/ca", {"pem_bundle": root["certificate"]}))
 

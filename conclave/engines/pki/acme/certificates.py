@@ -9,6 +9,7 @@ from conclave.engines.pki.acme.exchange import Call, Responder
 from conclave.engines.pki.acme.identifiers import read_request
 from conclave.engines.pki.acme.problems import Problem, missing, reported_as
 from conclave.engines.pki.acme.records import ORDERS, SERIALS, Order, Status
+from conclave.engines.pki.encoding.extensions import for_key
 from conclave.engines.pki.encoding.formats import serial_text, written_der
 from conclave.engines.pki.issuance import leaves
 from conclave.engines.pki.issuance.drafts import Issued
@@ -40,6 +41,7 @@ async def finalize(call: Call, order_id: str) -> Responder:
         if request.key == call.key.public().key:
             raise Problem("badCSR", "the certificate's key must differ from the account's key")
         draft = authority.draft(call.ctx, call.directory.policy, identifiers, request)
+        draft.extensions = for_key(draft.extensions, request.key)  # Rejected here, because a retry would not help.
     try:
         certificate = await draft.sign(call.ctx, request.key)
     except (HolderFailed, InvalidRequest) as error:  # Strangers must not learn about holders and grants.

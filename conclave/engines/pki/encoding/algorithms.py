@@ -41,7 +41,7 @@ class KeyKind(NamedTuple):
         return self.bits <= 256 and self.type != "mldsa"
 
     def require(self, ctx: Context) -> None:
-        """Before storing such a key, or a role for it, wait for members that cannot read it."""
+        """Before storing such a key, or a role or certificate for it, wait for members that cannot read it."""
         if self.type == "mldsa":
             ctx.require(Feature.ML_DSA_CERTIFICATES)
 

@@ -12,7 +12,7 @@ from conclave.engines.pki.encoding.algorithms import PublicKey
 from conclave.engines.pki.encoding.formats import SigningRequest, parse_oid
 from conclave.engines.pki.encoding.settings import Locations, check_url
 from conclave.sdk import InvalidRequest
-from conclave.sdk.x509 import Certificate
+from conclave.sdk.x509 import Certificate, MlDsaPublicKey
 
 E = TypeVar("E", bound=x509.ExtensionType)
 Extension: TypeAlias = x509.Extension[x509.ExtensionType]
@@ -29,6 +29,8 @@ KEY_USAGES: Final = {
     "encipheronly": "encipher_only",
     "decipheronly": "decipher_only",
 }
+"""In the order of their bits."""
+_SIGNING_USAGES: Final = frozenset({"digitalsignature", "contentcommitment", "certsign", "crlsign"})
 PURPOSES: Final = {
     "any": "2.5.29.37.0",
     "serverauth": "1.3.6.1.5.5.7.3.1",
@@ -98,6 +100,18 @@ def key_usage(names: Iterable[str]) -> list[Extension]:
     except ValueError:
         raise InvalidRequest("key_usage: EncipherOnly and DecipherOnly need KeyAgreement") from None
     return [extension(usage, is_critical=True)] if wanted else []
+
+
+def for_key(listed: Iterable[Extension], key: PublicKey) -> list[Extension]:
+    """Return the last extension of each OID. An ML-DSA key keeps only the usages that sign (RFC 9881, section 5)."""
+    found = {each.oid: each for each in listed}
+    if isinstance(key, MlDsaPublicKey) and (usage := found.get(x509.KeyUsage.oid)):
+        bits = int.from_bytes(usage.value.public_bytes()[3:4])  # It may be `encoded`.
+        kept = _SIGNING_USAGES.intersection(name for at, name in enumerate(KEY_USAGES) if bits & (0x80 >> at))
+        if not kept:
+            raise InvalidRequest("an ML-DSA key can only sign; add DigitalSignature to key_usage")
+        (found[usage.oid],) = key_usage(kept)
+    return list(found.values())
 
 
 def purposes(names: Iterable[str], oids: Iterable[str]) -> list[Extension]:

@@ -12,7 +12,7 @@ from msgspec import Struct
 
 from conclave.engines.pki.encoding import der
 from conclave.engines.pki.encoding.algorithms import PrivateKey, PublicKey, Scheme, kind_of, scheme_for
-from conclave.engines.pki.encoding.extensions import Extension, key_identifier
+from conclave.engines.pki.encoding.extensions import Extension, for_key, key_identifier
 from conclave.engines.pki.encoding.fields import KEYSTORE_FORMATS, CertificateFields
 from conclave.engines.pki.encoding.formats import (
     SigningRequest,
@@ -90,7 +90,7 @@ class Draft(Struct):
             serial_number=self.serial,
             not_valid_before=moment(self.validity[0]),
             not_valid_after=moment(self.validity[1]),
-            extensions=list({each.oid: each for each in listed}.values()),
+            extensions=for_key(listed, key),
         )
         try:
             if private is None:

@@ -131,7 +131,7 @@ class AuthorityOperations(Engine):
             listed.append(extension(x509.BasicConstraints(ca=True, path_length=None), is_critical=True))
         private = await requested_key(ctx, exported, body)
         scheme = scheme_for(kind_of(private.public_key()), body.signature_bits, body.use_pss)
-        content = der.request_content(subject, private.public_key(), listed)
+        content = der.request_content(subject, private.public_key(), extensions.for_key(listed, private.public_key()))
         csr = der.signed(content, scheme, await signature(ctx, private, scheme, content))
 
         def store(step: MountContext) -> Response:
@@ -159,6 +159,7 @@ class AuthorityOperations(Engine):
         issuer = catalog_of(ctx.storage).signer(issuer_ref or body.issuer_ref or DEFAULT)
         csr, role = parse_csr(body.csr), body.as_role()
         check_key(role, csr.kind)
+        csr.kind.require(ctx)
         subject, listed = _intermediate_content(ctx, issuer, body, csr)
         period = validity(ctx, role, body, issuer, "" if body.enforce_leaf_not_after_behavior else "permit")
         if period[1] > issuer.not_after:
@@ -196,6 +197,7 @@ class AuthorityOperations(Engine):
         certificate = await draft.sign(ctx, key)
 
         def respond(step: Context) -> Response:
+            catalog_of(step.storage).signer(issuer.id)  # It may be deleted or revoked by now.
             emit_certificate(step, "pki/sign", certificate.serial, certificate.not_after)
             return Response({"certificate": written_der(certificate.der), "issuing_ca": issuer.pem})
 

@@ -310,7 +310,8 @@ FIGURES: dict[str, list[float]] = {
     "OCSP with an external key": [
         ocsp_cache.KNOWN_SIGNATURES_PER_SECOND,
         ocsp_cache.OTHER_SIGNATURES_PER_SECOND,
-        ocsp_cache.WAITING_MAX,
+        ocsp_cache.KNOWN_WAITING_MAX,
+        ocsp_cache.OTHER_WAITING_MAX,
         ocsp_cache.RESPONSES_MAX,
     ],
     "ACME request": [acme_routes.BODY_BYTES_MAX],

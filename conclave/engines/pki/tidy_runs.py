@@ -7,6 +7,7 @@ leader continues an interrupted run.
 import asyncio
 from collections.abc import Callable
 from enum import Enum, StrEnum, auto
+from itertools import islice, takewhile
 from typing import Annotated, Final, TypeAlias
 
 from msgspec import Meta, Struct, field
@@ -17,7 +18,7 @@ from conclave.engines.pki.operations.issuers import remove_issuers
 from conclave.engines.pki.store import crl
 from conclave.engines.pki.store.catalog import editable_catalog
 from conclave.engines.pki.store.crl_store import FULL, CrlStore
-from conclave.engines.pki.store.inventory import CERTIFICATES, REVOCATIONS
+from conclave.engines.pki.store.inventory import CERTIFICATES, PAUSE, REVOCATIONS, Place
 from conclave.sdk import MountContext, Response, Step, Storage, common, ignored, older_name_of
 from conclave.sdk.fields.marks import DURATION_TEXT
 from conclave.sdk.formats import NANOSECONDS, Seconds, parse_duration_ns
@@ -26,7 +27,7 @@ TASK: Final = "tidy"
 STEP_RECORDS_MAX: Final = 48
 """Certificates that one step removes, in about 4 ms; a revocation costs three times as much."""
 HOLDER_WAIT_NS_MAX: Final = 60 * NANOSECONDS
-"""An older run does not wait for a CRL from an external key, and leaves the remaining revocations to the next run."""
+"""An older run does not wait for a CRL from an external key, and leaves its revocations to the next run."""
 TASK_NS_MAX: Final = 6 * NANOSECONDS
 """After this time the task schedules itself again, well within the time limit of tasks."""
 _RUN: Final = "tidy/run"
@@ -85,6 +86,7 @@ class Run(Struct, array_like=True):
     phase: int = 0  # an index of `PHASES`
     counts: dict[str, int] = {}  # by their names in `tidy-status`
     acme: cleanup.Progress = field(default_factory=cleanup.Progress)
+    skipped: tuple[int, str] | None = None  # the expiry and hexadecimal serial number of the last revocation that stays
 
     def cutoff(self, buffer_seconds: int) -> int:
         """Return the second before which a record must have expired."""
@@ -183,7 +185,7 @@ def _tidy_revocations(ctx: MountContext, run: Run) -> Progress:
     if not (options.tidy_revoked_certs or options.tidy_revocation_list):
         return Progress.DONE
     cutoff = run.cutoff(options.revoked_safety_buffer or options.safety_buffer)
-    serials = REVOCATIONS.expired(ctx.storage, cutoff, min(options.page_size, STEP_RECORDS_MAX // 3))
+    serials = _next_revocations(ctx.storage, run, cutoff)
     for serial in serials:
         revocation = REVOCATIONS.get(ctx.storage, serial)
         assert revocation is not None, "a record and its index entry change together"
@@ -194,7 +196,13 @@ def _tidy_revocations(ctx: MountContext, run: Run) -> Progress:
         published = store.published(FULL)
         if published is not None and published.selection.cutoff <= revocation.expires_at:
             is_late = ctx.wall_ns - run.started_ns > HOLDER_WAIT_NS_MAX
-            return Progress.DONE if is_late and crl.external_ref(ctx, revocation.authority) else Progress.WAITING
+            if not (is_late and crl.external_ref(ctx, revocation.authority)):
+                return Progress.WAITING
+            if run.skipped is None:
+                run.skipped = 0, "0"  # Start again, in order.
+                return Progress.MORE
+            run.skipped = revocation.expires_at, f"{serial:x}"
+            continue
         store.remove(revocation.position)
         REVOCATIONS.remove(ctx.storage, serial)
         stored = CERTIFICATES.get(ctx.storage, serial)
@@ -202,6 +210,16 @@ def _tidy_revocations(ctx: MountContext, run: Run) -> Progress:
             CERTIFICATES.remove(ctx.storage, serial)
         run.count("revoked_cert_deleted_count")
     return Progress.MORE if serials else Progress.DONE
+
+
+def _next_revocations(storage: Storage, run: Run, cutoff: int) -> list[int]:
+    """Return the serial numbers for one step. Only a run that skips some needs them in order, which costs more."""
+    limit = min(run.options.page_size, STEP_RECORDS_MAX // 3)
+    if run.skipped is None:
+        return REVOCATIONS.expired(storage, cutoff, limit)
+    places = REVOCATIONS.by_expiry(storage, Place(run.skipped[0], int(run.skipped[1], 16)))
+    expired = takewhile(lambda place: place.expires_at < cutoff, places)
+    return list(islice((place.serial for place in expired if place != PAUSE), limit))
 
 
 def _tidy_issuers(ctx: MountContext, run: Run) -> Progress:

@@ -1,6 +1,7 @@
 """Issuers whose keys stay with a holder, also while that holder fails."""
 
 from base64 import b64encode
+from collections.abc import Awaitable, Callable
 from contextlib import ExitStack
 from typing import Any
 
@@ -9,13 +10,19 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.serialization import Encoding
 from cryptography.x509 import ocsp
-from tests.support.external_keys import linked_key
 
 from conclave.engines.pki.encoding.algorithms import key_kind
 from conclave.engines.pki.encoding.formats import written_key
-from conclave.engines.pki.store.ocsp_cache import OTHER_SIGNATURES_PER_SECOND, WAITING_MAX, OcspCache
+from conclave.engines.pki.store.ocsp_cache import (
+    OTHER_SIGNATURES_PER_SECOND,
+    OTHER_WAITING_MAX,
+    RESPONSES_MAX,
+    Answer,
+    OcspCache,
+)
 from tests.clients import rejection
 from tests.engines.pki.world import HOUR, KEY, Mount, csr, parsed
+from tests.support.external_keys import linked_key
 
 GRANT = "sys/external-keys/configs/hsm/keys/ca/grants/pki"
 
@@ -27,6 +34,15 @@ def external_root(pki: Mount, key: Any = KEY, **fields: Any) -> Any:
     pki.write("config/issuers", default="hsm")
     assert pki.listed() == []
     return holder
+
+
+def during_next_call(holder: Any, change: Callable[[], Awaitable[object]]) -> None:
+    async def call(request: Any) -> Any:
+        del holder.call
+        await change()
+        return await holder.call(request)
+
+    holder.call = call
 
 
 def ask(pki: Mount, issued: Any, *, serial: int = 0, nonce: bytes = b"") -> ocsp.OCSPResponse:
@@ -107,6 +123,8 @@ def test_a_revocation_is_stored_while_its_crl_cannot_be_signed(
     assert "the revocation is stored" in response.warnings[0]
     assert (pki.listed(), pki.read("issuer/hsm")["crl_overdue"]) == ([], True)
     assert [pki.revoked("issuer/root/issue/any")] == pki.listed(issuer="root")
+    if fault != "hanging":
+        pki.wait(lambda: pki.vault.fake.pipeline.metrics.rotation_failures.value > 0)
     holder.is_down = False
     holder.resume()
     pki.vault.write(GRANT, {})
@@ -151,7 +169,7 @@ def test_nonces_and_unknown_serial_numbers_have_a_budget_of_their_own(pki: Mount
 def test_unfinished_signatures_hold_back_only_their_own_kind() -> None:
     cache = OcspCache()
     with ExitStack() as stack:
-        for _ in range(WAITING_MAX):
+        for _ in range(OTHER_WAITING_MAX):
             stack.enter_context(cache.waiting(is_known=False))
 
         assert (cache.spend(0, is_known=False), cache.spend(0, is_known=True)) == (False, True)
@@ -160,12 +178,53 @@ def test_unfinished_signatures_hold_back_only_their_own_kind() -> None:
 
 def test_tidy_ends_during_an_outage_and_catches_up_later(pki: Mount) -> None:
     holder, serial = external_root(pki), pki.revoked(ttl="1h")
+    pki.revoked("issuer/root/issue/any", ttl="90m")
     pki.pass_time(2 * HOUR)
     holder.is_down = True
 
     pki.respond("tidy", tidy_revoked_certs=True, safety_buffer=1)
     pki.pass_time(61)
 
-    assert (pki.tidied()["revoked_cert_deleted_count"], pki.listed()) == (0, [serial])
+    assert (pki.tidied()["revoked_cert_deleted_count"], pki.listed()) == (1, [serial])
     holder.is_down = False
     assert (pki.tidy(tidy_revoked_certs=True)["revoked_cert_deleted_count"], pki.listed()) == (1, [])
+
+
+def test_unknown_serial_numbers_do_not_displace_cached_responses() -> None:
+    cache, known = OcspCache(), Answer("issuer", b"", 60, is_known=True)
+    cache.put(known, 0, b"kept")
+
+    for number in range(RESPONSES_MAX + 1):
+        cache.put(Answer("issuer", number.to_bytes(4), 60), 0, b"other")
+
+    assert cache.get(known, 0, 60) == b"kept"
+
+
+@pytest.mark.parametrize(("deleted", "reason"), [(GRANT, "grant"), ("pki/issuer/hsm", "issuer")])
+@pytest.mark.parametrize("path", ["issue/any", "root/sign-self-issued"])
+def test_no_certificate_outlasts_a_deletion_during_its_signature(
+    pki: Mount, path: str, deleted: str, reason: str
+) -> None:
+    fields = {"common_name": "a"} if path == "issue/any" else {"certificate": pki.read("issuer/root")["certificate"]}
+    during_next_call(external_root(pki), lambda: pki.vault.fake.delete(deleted))
+
+    assert reason in pki.rejection(path, **fields)
+
+
+def test_a_revocation_during_the_signature_of_a_crl_is_in_the_next(pki: Mount) -> None:
+    holder, second = external_root(pki), pki.issue()
+    first = pki.issue()
+    during_next_call(holder, lambda: pki.vault.fake.write("pki/revoke", {"serial_number": second["serial_number"]}))
+
+    pki.write("revoke", serial_number=first["serial_number"])
+    pki.wait(lambda: not pki.read("issuer/hsm")["crl_overdue"])
+
+    assert pki.listed() == [parsed(each).serial_number for each in (first, second)]
+
+
+def test_an_expired_certificate_is_not_revoked_silently(pki: Mount) -> None:
+    external_root(pki)
+    issued = pki.issue(ttl="1m")
+    pki.pass_time(120)
+
+    assert "already expired" in pki.respond("revoke", serial_number=issued["serial_number"]).warnings[0]

@@ -29,5 +29,7 @@ async def signature(ctx: MountContext, key: SigningKey, scheme: Scheme, message:
     """
     if isinstance(key, LinkedKey):
         salt_bytes = scheme.hash_bits // 8 if scheme.is_pss else None
-        return await ctx.external_key(key.reference).sign(message, key.public, scheme.hash, pss_salt_bytes=salt_bytes)
+        signed = await ctx.external_key(key.reference).sign(message, key.public, scheme.hash, pss_salt_bytes=salt_bytes)
+        ctx.external_key(key.reference)  # The grant may have ended during the wait.
+        return signed
     return await ctx.in_thread(lambda: scheme.sign(key, message))

@@ -92,7 +92,7 @@ class _Draft(Struct, frozen=True):
 
 async def _sparingly(ctx: MountContext, key: LinkedKey, draft: _Draft, *, is_known: bool) -> Response:
     """Respond within the budget of an external key. Beyond it, a nonce is ignored (RFC 5019, section 2.2.1)."""
-    cache, answer, now = OcspCache.of(ctx, key.reference), draft.answer, draft.now
+    cache, answer, now = OcspCache.of(ctx, key.reference), draft.answer._replace(is_known=is_known), draft.now
     has_nonce = bool(draft.nonces) and cache.spend(ctx.now_ns, is_known=False)
     if not has_nonce and (fresh := cache.get(answer, now, min(FRESH_SECONDS_MAX, answer.lifetime_seconds // 2))):
         return _response(fresh)

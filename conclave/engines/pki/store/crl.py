@@ -188,6 +188,8 @@ def update_at_once(ctx: MountContext, authority: str) -> None:
 
 async def run_task(ctx: MountContext, authority: str) -> Step:
     """Build a CRL that is due; the last step publishes it, and plans the next."""
+    if issuer := _signer(ctx, authority):
+        ctx.emit_on_failure("pki/crl-rotate-fail", f"issuer/{issuer.id}/crl", issuer_id=issuer.id)
     build = _due_build(ctx, authority)
     try:
         publish = None if build is None else await build.cooperatively(ctx)

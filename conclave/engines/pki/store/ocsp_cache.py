@@ -3,7 +3,7 @@
 A response is found by its `Answer`, which each request reads from storage. So a revocation needs no invalidation.
 """
 
-from collections import Counter, OrderedDict
+from collections import Counter, OrderedDict, defaultdict
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final, NamedTuple
@@ -14,13 +14,14 @@ from conclave.sdk import MountContext
 from conclave.sdk.formats import NANOSECONDS
 
 RESPONSES_MAX: Final = 10_000
-"""About 10 MB with RSA-2048."""
+"""For stored certificates, and as many for others, which must not displace them. About 10 MB with RSA-2048."""
 KNOWN_SIGNATURES_PER_SECOND: Final = 50
 """For stored certificates. Their number is finite, so the cache soon has those in use."""
 OTHER_SIGNATURES_PER_SECOND: Final = 5
 """For nonces and unknown serial numbers, which a stranger can invent without end."""
-WAITING_MAX: Final = 10
-"""Unfinished signatures of each of these two kinds. So the queue of a slow holder keeps room for ACME."""
+KNOWN_WAITING_MAX: Final = 10
+OTHER_WAITING_MAX: Final = 2
+"""Unfinished signatures of these two kinds. They share one queue with ACME, so each delays all later ones."""
 
 
 class Answer(NamedTuple):
@@ -29,6 +30,7 @@ class Answer(NamedTuple):
     issuer_id: str
     status: bytes  # the certificate and its status, encoded
     lifetime_seconds: int
+    is_known: bool = False  # whether the mount stores the certificate or its revocation
 
 
 class _NoSettings(Struct, frozen=True):
@@ -37,7 +39,7 @@ class _NoSettings(Struct, frozen=True):
 
 class OcspCache:
     def __init__(self) -> None:
-        self._responses: OrderedDict[Answer, tuple[int, bytes]] = OrderedDict()
+        self._responses: dict[bool, OrderedDict[Answer, tuple[int, bytes]]] = defaultdict(OrderedDict)
         self._second = 0
         self._spent: Counter[bool] = Counter()
         self._waiting: Counter[bool] = Counter()
@@ -49,23 +51,24 @@ class OcspCache:
 
     def get(self, answer: Answer, now: int, age_seconds_max: int) -> bytes | None:
         """Return a response that is at most so old."""
-        found = self._responses.get(answer)
+        found = self._responses[answer.is_known].get(answer)
         if found is None or not 0 <= now - found[0] <= age_seconds_max:
             return None
-        self._responses.move_to_end(answer)
+        self._responses[answer.is_known].move_to_end(answer)
         return found[1]
 
     def put(self, answer: Answer, now: int, response: bytes) -> None:
         """Keep a response that has no nonce."""
-        self._responses[answer] = now, response
-        if len(self._responses) > RESPONSES_MAX:
-            self._responses.popitem(last=False)
+        responses = self._responses[answer.is_known]
+        responses[answer] = now, response
+        if len(responses) > RESPONSES_MAX:
+            responses.popitem(last=False)
 
     def spend(self, now_ns: int, *, is_known: bool) -> bool:
         """Count a signature; return whether this second's budget has it."""
         if now_ns // NANOSECONDS != self._second:
             self._second, self._spent = now_ns // NANOSECONDS, Counter()
-        if self._waiting[is_known] >= WAITING_MAX:
+        if self._waiting[is_known] >= (KNOWN_WAITING_MAX if is_known else OTHER_WAITING_MAX):
             return False
         self._spent[is_known] += 1
         return self._spent[is_known] <= (KNOWN_SIGNATURES_PER_SECOND if is_known else OTHER_SIGNATURES_PER_SECOND)

@@ -269,4 +269,4 @@ def test_the_author_of_a_password_policy_cannot_make_a_value_guessable(vault):
 
     assert ("has become weaker" in rejection(vault.write(ROTATE)), version_after(vault, HOUR + 1)) == (True, 1)
     vault.write(POLICY, {"policy": DIGITS["policy"].replace("30", "28")})
-    assert is_done(vault.write(ROTATE))
+    assert data_of(vault.write(ROTATE))["version"] == 2

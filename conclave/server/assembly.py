@@ -44,6 +44,7 @@ from conclave.storage.state.store import LmdbState
 from conclave.system.assembly import STOP_SECONDS_MAX, NodeOptions, VaultNode, bounded
 from conclave.system.background.declared_audit import check
 from conclave.system.backup.schedule import remove_unfinished
+from conclave.system.external_keys.hsm import Libraries
 from conclave.system.join.requests import JoinTarget
 from conclave.system.lifecycle import Lifecycle
 from conclave.system.seals import load_seals
@@ -112,8 +113,7 @@ class Server:
             snapshot_schedule=schedule,
             archive_paths=[Path(each) for each in config.snapshots.allowed_paths if each],
             webhook_rules=AddressRules(config.webhooks.allowed_addresses),
-            pkcs11_aliases=config.pkcs11_aliases,
-            pkcs11_namespaces=config.pkcs11_namespaces,
+            pkcs11_libraries=Libraries(config.pkcs11_aliases, config.pkcs11_namespaces, config.seal),
             directory=self._storage.directory,
             time_directory=config.storage.data_directory,
             advice_on_corruption=self._storage.advice_on_corruption,

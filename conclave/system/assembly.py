@@ -97,8 +97,7 @@ class NodeOptions(Struct, frozen=True, kw_only=True):
     snapshot_schedule: Schedule | None = None
     archive_paths: Sequence[Path] = ()
     webhook_rules: AddressRules = field(default_factory=AddressRules)
-    pkcs11_aliases: Mapping[str, str] = {}
-    pkcs11_namespaces: Sequence[str] = ()
+    pkcs11_libraries: Libraries | None = None
     directory: Path | None = None
     time_directory: Path | None = None
     advice_on_corruption: str = WHAT_TO_DO_ABOUT_CORRUPTION
@@ -168,7 +167,7 @@ class VaultNode(Services):
         self.replication = Replication(vault, self.snapshots, self.archives)
         self.recovery = Recovery(vault)
         self.webhooks = Webhooks(vault, options.webhook_rules)
-        self.external_keys = ExternalKeys(vault, Libraries(options.pkcs11_aliases, options.pkcs11_namespaces))
+        self.external_keys = ExternalKeys(vault, options.pkcs11_libraries or Libraries({}))
         self.reporting = Reporting(vault)
         self.namespace_rotation = NamespaceRotation(vault, self.archives)
         self.namespace_shares = NamespaceShares(vault, self.namespace_rotation)

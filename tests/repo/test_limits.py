@@ -144,7 +144,7 @@ from conclave.system.backup import founding
 from conclave.system.backup.recovery import loaded
 from conclave.system.events import filters, hub, selection, subscriber
 from conclave.system.external_keys import calls as holder_calls
-from conclave.system.external_keys import line as holder_line
+from conclave.system.external_keys import limits as holder_limits
 from conclave.system.external_keys import records as external_keys
 from conclave.system.importing import imports as snapshot_imports
 from conclave.system.importing import marker
@@ -251,7 +251,11 @@ FIGURES: dict[str, list[float]] = {
         external_keys.GRANTS_MAX,
         external_keys.NAME_CHARACTERS_MAX,
     ],
-    "calls to a key's holder": [holder_line.CALLS_MAX, holder_line.ANONYMOUS_CALLS_MAX, holder_calls.CALL_SECONDS_MAX],
+    "calls to a key's holder": [
+        holder_limits.CALLS_MAX,
+        holder_limits.ANONYMOUS_CALLS_MAX,
+        holder_calls.CALL_SECONDS_MAX,
+    ],
     "imported kv secret": [kv_importing.VERSIONS_MAX],
     "`.env` file": [FILE_BYTES_MAX, dotenv.LINES_MAX, dotenv.SPACES_MAX],
     "variable of `run`": [VARIABLE_BYTES_MAX + 1, MASKED_BYTES_MIN],

@@ -76,6 +76,14 @@ class Holder(Protocol):
         """Close it; calls in progress fail."""
 
 
+class SealKey(Struct, frozen=True):
+    """The token and key of a `seal "pkcs11"`; an empty field matches any value."""
+
+    slot: str
+    token_label: str
+    key: KeySettings
+
+
 class Login(Struct, frozen=True):
     """The first message to a library's process."""
 
@@ -85,6 +93,7 @@ class Login(Struct, frozen=True):
     label: str
     serial: str
     encrypts_in_token: bool
+    seal_keys: tuple[SealKey, ...]
 
 
 class Result(Struct, frozen=True):

@@ -10,7 +10,7 @@ import importlib.util
 import socket
 import subprocess
 import sys
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 from weakref import WeakValueDictionary
@@ -18,6 +18,7 @@ from weakref import WeakValueDictionary
 from msgspec import msgpack
 from typing_extensions import override
 
+from conclave.config.seals import Pkcs11Seal, Seal
 from conclave.sdk.connectors.external_calls import external_call
 from conclave.sdk.errors import InvalidRequest, Unavailable
 from conclave.system.external_keys.calls import (
@@ -26,8 +27,10 @@ from conclave.system.external_keys.calls import (
     LOGIN_SECONDS_MAX,
     Call,
     Holder,
+    KeySettings,
     Login,
     Result,
+    SealKey,
     framed,
 )
 from conclave.system.external_keys.settings import Settings
@@ -36,6 +39,8 @@ RESTART_SECONDS: Final = 1.0
 """The pause after a new process has failed; calls get its fault meanwhile."""
 EXIT_SECONDS_MAX: Final = 1.0
 """The time to log out, before the process is killed."""
+PROCESSES_MAX: Final = 48
+"""Of a namespace: one for each configuration, and some for verifications. Terraform writes ten at a time."""
 REJECTED_PINS_MAX: Final = 1024
 WRONG_PIN: Final = (
     "the token rejected the PIN, so it is not sent again; write another pin, or this one with verify=false"
@@ -47,10 +52,16 @@ _CLOSED: Final = Result(fault="session", reason="the connection has just been cl
 class Libraries:
     """The keys `pkcs11_aliases` and `pkcs11_namespaces`, and what the node knows about logins, by their digests."""
 
-    def __init__(self, aliases: Mapping[str, str], namespaces: Iterable[str]) -> None:
+    def __init__(self, aliases: Mapping[str, str], namespaces: Iterable[str] = (), seals: Iterable[Seal] = ()) -> None:
         self.rejected: deque[bytes] = deque(maxlen=REJECTED_PINS_MAX)
-        self.turns: WeakValueDictionary[bytes, asyncio.Lock] = WeakValueDictionary()
+        self.login_locks: WeakValueDictionary[bytes, asyncio.Lock] = WeakValueDictionary()
+        self.process_counts: Counter[str] = Counter()  # by namespace
         self._aliases = aliases
+        self._seal_keys = tuple(
+            SealKey(each.slot, each.token_label, KeySettings(label=each.key_label, id=each.key_id))
+            for each in seals
+            if isinstance(each, Pkcs11Seal)
+        )
         self._namespaces = {"", *(each.strip("/") for each in namespaces)}
 
     def login(self, settings: Settings, namespace_path: str) -> Login:
@@ -59,9 +70,7 @@ class Libraries:
             raise Unavailable("this namespace is not in pkcs11_namespaces of the active node's configuration")
         if not (path := self._aliases.get(settings.lib or "")):
             raise Unavailable("lib must be a name in pkcs11_aliases of the active node's configuration")
-        token = int(settings.slot, 0) if settings.slot else None, settings.token_label or "", settings.serial or ""
-        # The line break of `pin=@FILE` would cost one of the few attempts.
-        return Login(path, (settings.pin or "").rstrip("\r\n"), *token, bool(settings.disable_software_encryption))
+        return Login(path, *_pin_and_token(settings), bool(settings.disable_software_encryption), self._seal_keys)
 
     def allow_again(self, settings: Settings) -> None:
         """Allow one more attempt with a rejected PIN."""
@@ -79,7 +88,7 @@ class Hsm(Holder):
         self._namespace_path = namespace_path
         self._libraries = libraries
         self._note_rejection = note_rejection
-        self._turn = asyncio.Lock()
+        self._lock = asyncio.Lock()
         self._running: asyncio.Task[Result] | None = None
         self._process: _Process | None = None
         self._failure = _CLOSED
@@ -90,18 +99,18 @@ class Hsm(Holder):
     async def call(self, call: Call) -> bytes:
         login = self._libraries.login(self._settings, self._namespace_path)
         async with external_call("pkcs11", call.action):
-            await self._turn.acquire()
+            await self._lock.acquire()
             # The response must be read even if the caller gives up: it may say that the PIN is wrong.
             self._running = asyncio.create_task(self._run(login, call))
-            self._running.add_done_callback(self._end_turn)
+            self._running.add_done_callback(self._unlock)
             result = await asyncio.shield(self._running)
             if result.fault:
                 raise (InvalidRequest if result.fault == "call" else Unavailable)(result.reason)
         return result.data
 
-    def _end_turn(self, _task: object) -> None:
+    def _unlock(self, _task: object) -> None:
         self._running = None
-        self._turn.release()
+        self._lock.release()
 
     async def _run(self, login: Login, call: Call) -> Result:
         """Use the session; a new one if there is none, or if it has ended."""
@@ -122,7 +131,7 @@ class Hsm(Holder):
         if importlib.util.find_spec("pkcs11") is None:
             return Result(fault="session", reason='the active node needs the extra "pkcs11" of conclave-vault')
         libraries, digest = self._libraries, login_digest(self._settings)
-        async with libraries.turns.setdefault(digest, asyncio.Lock()):
+        async with libraries.login_locks.setdefault(digest, asyncio.Lock()):
             if self._is_closed:
                 return _CLOSED
             if digest not in libraries.rejected:
@@ -134,7 +143,11 @@ class Hsm(Holder):
 
     async def _ask(self, message: Login | Call, seconds: float) -> Result:
         try:
-            self._process = self._process or _Process()
+            if self._process is None:
+                if self._libraries.process_counts[self._namespace_path] >= PROCESSES_MAX:
+                    return Result(fault="session", reason="this namespace has too many open sessions; try again")
+                self._process = _Process()
+                self._libraries.process_counts[self._namespace_path] += 1
             async with asyncio.timeout(seconds):
                 result = await self._process.ask(message)
         except TimeoutError:
@@ -149,6 +162,7 @@ class Hsm(Holder):
         process, self._process = self._process, None
         if process is not None:
             await process.stop()
+            self._libraries.process_counts[self._namespace_path] -= 1
 
     @override
     def keep_credentials(self) -> None:
@@ -161,7 +175,7 @@ class Hsm(Holder):
             await asyncio.wait([self._running], timeout=EXIT_SECONDS_MAX)
         if self._running is not None and self._process is not None:
             self._process.child.kill()
-        async with self._turn:
+        async with self._lock:
             await self._stop()
 
 
@@ -198,5 +212,9 @@ class _Process:
 
 def login_digest(settings: Settings) -> bytes:
     """Identify a token and a PIN."""
-    login = settings.lib, settings.slot, settings.serial, settings.token_label, settings.pin
-    return hashlib.sha256(msgpack.encode([each or "" for each in login])).digest()
+    return hashlib.sha256(msgpack.encode((settings.lib, *_pin_and_token(settings)))).digest()
+
+
+def _pin_and_token(settings: Settings) -> tuple[str, int | None, str, str]:
+    pin = (settings.pin or "").rstrip("\r\n")  # The line break of `pin=@FILE` would cost one of the few attempts.
+    return pin, int(settings.slot, 0) if settings.slot else None, settings.token_label or "", settings.serial or ""

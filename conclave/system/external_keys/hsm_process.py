@@ -26,6 +26,7 @@ from conclave.system.external_keys.calls import (
     KeySettings,
     Login,
     Result,
+    SealKey,
     framed,
 )
 from conclave.system.pkcs11_tokens import GCM, HASHES, decrypted, encrypted, logged_in
@@ -123,6 +124,8 @@ def _perform(session: Any, login: Login, call: Call) -> bytes:
         key = _find(session, call.key, ObjectClass.PRIVATE_KEY)
     except pkcs11.NoSuchKey:
         key = _find(session, call.key, ObjectClass.SECRET_KEY)
+    if any(_is_seal_key(session.token, key, each) for each in login.seal_keys):  # It would decrypt the root key.
+        raise _Unfit("the seal's key cannot be an external key")
     if call.action == "sign":
         return _sign(key, call)
     is_aes = key.key_type == KeyType.AES
@@ -150,6 +153,11 @@ def _perform(session: Any, login: Login, call: Call) -> bytes:
 
 def _find(session: Any, key: KeySettings, kind: ObjectClass) -> Any:
     return session.get_key(kind, label=key.label or None, id=key.id_bytes or None)
+
+
+def _is_seal_key(token: Any, key: Any, seal: SealKey) -> bool:
+    is_same_token = seal.token_label in ("", token.label) and (not seal.slot or int(seal.slot, 0) == token.slot.slot_id)
+    return is_same_token and seal.key.label in ("", key.label) and seal.key.id_bytes in (b"", key.id)
 
 
 def _check_use(key: Any, call: Call, mechanism: Mechanism | None, ability: str) -> None:

@@ -23,6 +23,7 @@ from conclave.system.external_keys.records import Config, KeyTable
 from conclave.system.external_keys.service import ExternalKeys
 from conclave.system.external_keys.settings import (
     Settings,
+    changed_fields,
     check_kept_secrets,
     check_key_settings,
     check_settings,
@@ -35,6 +36,9 @@ S = TypeVar("S", Settings, KeySettings)
 _CONFIG: Final = "external-keys/configs/{config}"
 _KEY: Final = _CONFIG + "/keys/{key}"
 _GRANT: Final = _KEY + "/grants/{mount...}"
+_KEY_SELECTORS: Final = ("name", "version", "label", "id", "rsa_oaep_hash", "namespace", "mount_path")
+"""The fields whose change nearly always selects another key. The following ones also change when a holder moves."""
+_HOLDER_SELECTORS: Final = ("address", "lib", "slot", "serial", "token_label")
 
 
 class WriteConfig(Settings, frozen=True):
@@ -71,14 +75,16 @@ class ExternalKeyOperations:
         """Say how to reach an HSM or a transit engine. A write replaces all fields; a patch keeps the others."""
         ctx.require(Feature.EXTERNAL_KEYS)
         settings = _new_settings(ctx, config, body)
+        stored = _table(ctx).find_config(config)
+        warnings = await _check_change(ctx, config, "", stored.settings, settings, verify=body.verify) if stored else []
         if body.verify:
             with _verifying():
-                await self.service.try_out(ctx.view.namespace, config, settings)
+                await self.service.verify(ctx.view.namespace, settings)
 
         def store(step: Context) -> Response:
             new, old = _new_settings(step, config, body), _table(step).find_config(config)
             _table(step).put_config(config, Config(new, bool(old and old.is_pin_rejected and new.pin and not body.pin)))
-            return Response()
+            return Response(warnings=warnings)
 
         response = await ctx.conclude(store)
         if body.pin and not body.verify:
@@ -113,12 +119,14 @@ class ExternalKeyOperations:
 
         def store(step: Context) -> Response:
             _table(step).put_key(config, key, new_settings(step))
-            return Response()
+            return Response(warnings=warnings)
 
         check_key_settings(settings := new_settings(ctx), _table(ctx).config(config).settings.plugin)
+        old = _table(ctx).find_key(config, key)
+        warnings = await _check_change(ctx, config, key, old.settings, settings, verify=body.verify) if old else []
         if body.verify:
             with _verifying():
-                public_key_of(await self.service.line(ctx.view.namespace, config).call(Call("public_key", settings)))
+                public_key_of(await self.service.holder(ctx.view.namespace, config).call(Call("public_key", settings)))
         return store
 
     @operation(_KEY, delete=True, works=Works.IN_NAMESPACES)
@@ -180,29 +188,50 @@ def _verifying() -> Iterator[None]:
         raise InvalidRequest(f"verification failed: {error}") from None
 
 
+async def _check_change(ctx: RequestContext, config: str, key: str, old: S, new: S, *, verify: bool) -> list[str]:
+    """Reject a change that gives a mount another key, and return the warnings for one that may do so."""
+    changed = changed_fields(old, new, _KEY_SELECTORS + _HOLDER_SELECTORS)
+    if not changed or not (use := await _find_use(ctx, config, key)):
+        return []
+    risk = f'{use}; if the new "{changed[0]}" selects another key, its ciphertexts and issuers stop working'
+    if verify and changed[0] in _KEY_SELECTORS:
+        raise InvalidRequest(f"{risk}. To rotate, link a second key. To correct the link, add verify=false")
+    return [risk]
+
+
 async def _deletion(ctx: RequestContext, config: str, key: str, delete: Callable[[KeyTable], None]) -> Step:
     """Return a step that deletes a key, or without one a configuration, if no mount uses it."""
 
-    def check(view: StateView, mount: Mount) -> None:
-        engine = view.engine_of(mount)
-        for reference in engine.external_keys(view.mount_storage(mount.uuid)) if engine else ():
-            if reference == f"{config}:{key}" or (not key and reference.startswith(f"{config}:")):
-                raise InvalidRequest(f'key "{reference}" is in use by mount "{mount.path}"; delete it there first')
+    def check(use: str) -> None:
+        if use:
+            raise InvalidRequest(f"{use}; delete it there first")
 
     def step(inner: Context) -> Response:
         table = _table(inner)
-        granted = {
-            each.uuid: each
-            for name in ([key] if key else table.keys(config))
-            for each in table.granted_mounts(config, name)
-        }
+        names = [key] if key else table.keys(config)
+        granted = {each.uuid: each for name in names for each in table.granted_mounts(config, name)}
         for mount in granted.values():  # Only these can have begun to use it meanwhile.
-            check(core_context(inner).view, mount)
+            check(_use_by(core_context(inner).view, mount, config, key))
         delete(table)
         return Response()
 
+    check(await _find_use(ctx, config, key))
+    return step
+
+
+async def _find_use(ctx: RequestContext, config: str, key: str) -> str:
+    """Say which mount uses a key, or without one any key of a configuration; "" if none does."""
     mounts = ctx.view.router.mounts if _table(ctx).keys(config) else ()
     await ctx.view.load_engines(mounts)
     async for mount in cooperatively(mounts, 16):
-        check(ctx.view, mount)
-    return step
+        if use := _use_by(ctx.view, mount, config, key):
+            return use
+    return ""
+
+
+def _use_by(view: StateView, mount: Mount, config: str, key: str) -> str:
+    engine = view.engine_of(mount)
+    for reference in engine.external_keys(view.mount_storage(mount.uuid)) if engine else ():
+        if reference == f"{config}:{key}" or (not key and reference.startswith(f"{config}:")):
+            return f'key "{reference}" is in use by mount "{mount.path}"'
+    return ""

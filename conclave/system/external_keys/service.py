@@ -7,7 +7,6 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import partial
 from typing import Final, TypeVar
-from weakref import WeakValueDictionary
 
 from cryptography.hazmat.primitives.asymmetric.types import PublicKeyTypes
 from cryptography.hazmat.primitives.hashes import HashAlgorithm
@@ -24,11 +23,11 @@ from conclave.core.state.view import StateView
 from conclave.sdk.connectors.deadlines import within
 from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine.external_keys import ExternalKey, HolderFailed
-from conclave.sdk.errors import InvalidRequest, RequestError, TooManyRequests, Unavailable
+from conclave.sdk.errors import InvalidRequest, RequestError, Unavailable
 from conclave.system.external_keys import signatures
 from conclave.system.external_keys.calls import CALL_SECONDS_MAX, Call, Holder, KeySettings
 from conclave.system.external_keys.hsm import WRONG_PIN, Hsm, Libraries, login_digest
-from conclave.system.external_keys.line import Line
+from conclave.system.external_keys.limits import LimitedHolder
 from conclave.system.external_keys.records import Config, KeyTable
 from conclave.system.external_keys.settings import Settings
 from conclave.system.external_keys.transit import Transit
@@ -41,8 +40,6 @@ SEARCH_SECONDS: Final = 600
 """How often the leader looks for tokens that it does not renew yet, such as those of a namespace that was sealed."""
 WARNING_SECONDS: Final = 60
 """The least time between two log lines about one configuration."""
-TRIALS_MAX: Final = 10
-"""Configurations of a namespace that are verified at once; each may take a process. Terraform writes ten at a time."""
 ON_LOOP_BYTES_MAX: Final = 256 * 1024
 """A longer message is hashed in a thread."""
 
@@ -59,7 +56,6 @@ class ExternalKeys:
         self.fakes: dict[str | None, Holder] = {}
         self.metrics = vault.pipeline.metrics
         self._vault = vault
-        self._trials: WeakValueDictionary[str, asyncio.Semaphore] = WeakValueDictionary()
 
     def key(self, ctx: RequestContext, reference: str, *, is_anonymous: bool) -> ExternalKey:
         """Implement `MountContext.external_key`."""
@@ -68,33 +64,31 @@ class ExternalKeys:
             raise NeedsLeader
         return _Key(self, ctx, reference, settings, is_anonymous)
 
-    def line(self, namespace: Namespace, config: str) -> Line:
+    def holder(self, namespace: Namespace, config: str) -> LimitedHolder:
         """Return the holder of a configuration as it is committed now, so that an older request opens no older one."""
         if not self._vault.leads:
             raise Unavailable("this node no longer leads; try again")
-        table = KeyTable(self._view().within(namespace))
+        table = self._table(namespace)
         record = table.config(config)
         if record.is_pin_rejected:
             raise Unavailable(WRONG_PIN)
-        new_line = partial(self._new_line, namespace, config)
-        return self._vault.jobs.resource(table.system.info(0, 0), f"external-keys/{config}", record.settings, new_line)
+        new_holder = partial(self._new_holder, namespace)
+        return self._vault.jobs.resource(
+            table.system.info(0, 0), f"external-keys/{config}", record.settings, new_holder
+        )
 
-    async def try_out(self, namespace: Namespace, config: str, settings: Settings) -> None:
+    async def verify(self, namespace: Namespace, settings: Settings) -> None:
         """Log in with settings that are not stored yet. Raises like `Holder.call`."""
-        old = KeyTable(self._view().within(namespace)).find_config(config)
-        if old and old.is_pin_rejected and login_digest(old.settings) == login_digest(settings):
+        if any(each.is_pin_rejected for each in _same_logins(self._table(namespace), settings).values()):
             raise Unavailable(WRONG_PIN)
-        places = self._trials.setdefault(namespace.id, asyncio.Semaphore(TRIALS_MAX))
-        if places.locked():
-            raise TooManyRequests("too many configurations are being verified; try again")
-        async with places, contextlib.aclosing(self._new_line(namespace, config, settings)) as line:
-            await line.call(Call("check"))
+        async with contextlib.aclosing(self._new_holder(namespace, settings)) as holder:
+            await holder.call(Call("check"))
 
-    def _new_line(self, namespace: Namespace, config: str, settings: Settings) -> Line:
+    def _new_holder(self, namespace: Namespace, settings: Settings) -> LimitedHolder:
         if settings.plugin == "transit":
-            return Line(self.fakes.get(settings.address) or Transit(settings))
-        note = partial(self._store_rejection, namespace, config, settings)
-        return Line(Hsm(settings, namespace.path, self.libraries, lambda: self._vault.spawn(note())))
+            return LimitedHolder(self.fakes.get(settings.address) or Transit(settings))
+        note = partial(self._store_rejection, namespace, settings)
+        return LimitedHolder(Hsm(settings, namespace.path, self.libraries, lambda: self._vault.spawn(note())))
 
     def close(self, system_uuid: str, config: str) -> None:
         """Close the holder of a configuration after its current calls."""
@@ -114,24 +108,32 @@ class ExternalKeys:
         if self._vault.jobs.is_paused:
             return
         with contextlib.suppress(RequestError):
-            for config in KeyTable(self._view().within(namespace)).configs():
+            for config in self._table(namespace).configs():
                 with contextlib.suppress(Unavailable):  # a rejected PIN
-                    self.line(namespace, config).holder.keep_credentials()
+                    self.holder(namespace, config).client.keep_credentials()
 
-    async def _store_rejection(self, namespace: Namespace, config: str, settings: Settings) -> None:
-        """Keep the next leader from sending a rejected PIN."""
+    async def _store_rejection(self, namespace: Namespace, settings: Settings) -> None:
+        """Keep the next leader from sending a rejected PIN, also for another configuration."""
 
         def store(view: StateView) -> None:
             table = KeyTable(view.within(namespace))
-            if table.find_config(config) == Config(settings):
-                table.put_config(config, Config(settings, is_pin_rejected=True))
+            for config, record in _same_logins(table, settings).items():
+                table.put_config(config, Config(record.settings, is_pin_rejected=True))
 
         with contextlib.suppress(ClusterError, RequestError):  # The next call tries again.
             await self._vault.commit(self._vault.scope(Level.JOBS), store)
 
+    def _table(self, namespace: Namespace) -> KeyTable:
+        return KeyTable(self._view().within(namespace))
+
     def _view(self) -> StateView:
         vault = self._vault
         return vault.pipeline.committed(vault.store.overlay, vault.serving_keys().barrier, vault.store.now_ns())
+
+
+def _same_logins(table: KeyTable, settings: Settings) -> dict[str, Config]:
+    records = {config: table.config(config) for config in table.configs()}
+    return {config: each for config, each in records.items() if login_digest(each.settings) == login_digest(settings)}
 
 
 @dataclass
@@ -158,8 +160,8 @@ class _Key(ExternalKey):
     ) -> bytes:
         call = Call("sign", self.settings, message, is_prehashed=is_prehashed, pss_salt_bytes=pss_salt_bytes)
         call = await self._computed(call, partial(signatures.prepared, call, public_key, algorithm))
-        with self._line() as line:
-            signature = await line.call(call, is_anonymous=self.is_anonymous)
+        with self._holder() as holder:
+            signature = await holder.call(call, is_anonymous=self.is_anonymous)
             await self._computed(call, partial(signatures.check, signature, call, public_key, algorithm))
         return signature
 
@@ -172,29 +174,29 @@ class _Key(ExternalKey):
         return await self._call(Call("decrypt", self.settings, ciphertext, associated_data))
 
     async def _call(self, call: Call) -> bytes:
-        with self._line() as line:
-            return await line.call(call, is_anonymous=self.is_anonymous)
+        with self._holder() as holder:
+            return await holder.call(call, is_anonymous=self.is_anonymous)
 
     async def _computed(self, call: Call, work: Callable[[], T]) -> T:
         return work() if len(call.data) <= ON_LOOP_BYTES_MAX else await self.ctx.in_thread(work)
 
     @contextlib.contextmanager
-    def _line(self) -> Iterator[Line]:
+    def _holder(self) -> Iterator[LimitedHolder]:
         """Limit, count and explain one call. A client without a token learns nothing about the holder."""
         namespace, config, metrics = self.ctx.view.namespace, self.reference.partition(":")[0], self.service.metrics
         now = asyncio.get_running_loop().time
-        began, result, line = now(), "failure", None
+        began, result, holder = now(), "failure", None
         try:
             with within(CALL_SECONDS_MAX):
-                yield (line := self.service.line(namespace, config))
+                yield (holder := self.service.holder(namespace, config))
             result = "success"
         except (InvalidRequest, Unavailable) as error:
             cause, is_public = f'external key "{self.reference}": {error}', not self.ctx.plan.is_authenticated
             if isinstance(error, InvalidRequest) and not is_public:
                 result = "rejected"
                 raise InvalidRequest(cause) from None
-            if line is not None and line.next_warning_at <= now():
-                line.next_warning_at = now() + WARNING_SECONDS
+            if holder is not None and holder.next_warning_at <= now():
+                holder.next_warning_at = now() + WARNING_SECONDS
                 log.warning("cannot use an external key", extra={"namespace": namespace.path, "reason": cause})
             raise HolderFailed("the external key is unavailable; try again" if is_public else cause) from None
         finally:

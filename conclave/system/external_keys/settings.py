@@ -98,9 +98,13 @@ def check_settings(settings: Settings) -> None:
 def check_kept_secrets(old: Settings, new: Settings, sent: Settings) -> None:
     """Reject a patch that would send a stored secret to another receiver."""
     for secret, names in _RECEIVERS.items():
-        changed = [name for name in names if (getattr(old, name) or None) != (getattr(new, name) or None)]
-        if changed and getattr(new, secret) and not getattr(sent, secret):
+        if (changed := changed_fields(old, new, names)) and getattr(new, secret) and not getattr(sent, secret):
             raise InvalidRequest(f'send "{secret}" again when "{changed[0]}" changes')
+
+
+def changed_fields(old: Struct, new: Struct, names: Collection[str]) -> list[str]:
+    """Return those of the named fields that differ."""
+    return [name for name in names if (getattr(old, name, None) or None) != (getattr(new, name, None) or None)]
 
 
 def check_key_settings(key: KeySettings, plugin: str) -> None:

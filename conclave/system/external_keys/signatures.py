@@ -13,6 +13,7 @@ from msgspec import structs
 from conclave.sdk.errors import InvalidRequest, Unavailable
 from conclave.system.external_keys.calls import Call
 
+_PKCS1_PADDING_BYTES: Final = 11
 _UNHASHED: Final = (ed25519.Ed25519PublicKey, mldsa.MLDSA44PublicKey, mldsa.MLDSA65PublicKey, mldsa.MLDSA87PublicKey)
 _RAW_BY_LENGTH: Final[dict[int, Callable[[bytes], PublicKeyTypes]]] = {
     length: kind.from_public_bytes for length, kind in zip((32, 1312, 1952, 2592), _UNHASHED, strict=True)
@@ -36,6 +37,8 @@ def prepared(call: Call, public_key: PublicKeyTypes, algorithm: hashes.HashAlgor
     if algorithm is None:
         if not isinstance(public_key, rsa.RSAPublicKey) or call.pss_salt_bytes is not None:
             raise InvalidRequest("this signature needs a hash algorithm")
+        if len(call.data) > public_key.key_size // 8 - _PKCS1_PADDING_BYTES:
+            raise InvalidRequest("the input is too long for this key")
         return structs.replace(call, is_prehashed=True)
     if call.is_prehashed and len(call.data) != algorithm.digest_size:
         raise InvalidRequest(f"a digest of {algorithm.name} has {algorithm.digest_size} bytes")

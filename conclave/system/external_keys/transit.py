@@ -7,7 +7,7 @@ import asyncio
 import base64
 from collections.abc import Coroutine
 from contextvars import Context
-from typing import Any, Final, TypeVar
+from typing import Any, Final, TypeAlias, TypeVar
 from urllib.parse import quote
 from weakref import WeakValueDictionary
 
@@ -55,6 +55,9 @@ class _Response(Struct, frozen=True):
     errors: tuple[str, ...] = ()
 
 
+_Results: TypeAlias = tuple[_Data, ...] | RequestError
+
+
 class Transit(Holder):
     """Kept connections to one engine."""
 
@@ -72,10 +75,8 @@ class Transit(Holder):
                 server_name=settings.tls_server_name or "",
             )
         )
-        self._batches: dict[
-            Call, tuple[list[bytes], asyncio.Task[tuple[_Data, ...] | RequestError]]
-        ] = {}  # not sent yet
-        self._turns: WeakValueDictionary[Call, asyncio.Semaphore] = WeakValueDictionary()
+        self._batches: dict[Call, tuple[list[bytes], asyncio.Task[_Results]]] = {}  # not sent yet
+        self._semaphores: WeakValueDictionary[Call, asyncio.Semaphore] = WeakValueDictionary()
         self._tasks: set[asyncio.Task[Any]] = set()
         self._renewal: asyncio.Task[None] | None = None
 
@@ -115,7 +116,7 @@ class Transit(Holder):
         kind = structs.replace(call, data=b"") if len(call.data) <= BATCHED_BYTES_MAX else call
         if kind not in self._batches or len(self._batches[kind][0]) >= BATCH_INPUTS_MAX:
             inputs: list[bytes] = []
-            self._batches[kind] = inputs, self._spawn(self._sign_in_turn(kind, inputs))
+            self._batches[kind] = inputs, self._spawn(self._sign_batch(kind, inputs))
         inputs, task = self._batches[kind]
         position = len(inputs)
         inputs.append(call.data)
@@ -128,10 +129,13 @@ class Transit(Holder):
             raise Unavailable(f"{self._address} does not sign: {error[:REASON_CHARACTERS_MAX]}")
         return _decoded(results[position].signature.removeprefix(_prefix(call.key)))
 
-    async def _sign_in_turn(self, kind: Call, inputs: list[bytes]) -> tuple[_Data, ...] | RequestError:
+    async def _sign_batch(self, kind: Call, inputs: list[bytes]) -> _Results:
         """Return an error instead of raising it, because all callers may have given up."""
         try:
-            async with asyncio.timeout(CALL_SECONDS_MAX), self._turns.setdefault(kind, asyncio.Semaphore(BATCHES_MAX)):
+            async with (
+                asyncio.timeout(CALL_SECONDS_MAX),
+                self._semaphores.setdefault(kind, asyncio.Semaphore(BATCHES_MAX)),
+            ):
                 self._end_batch(kind, inputs)
                 data = await self._use("sign", kind.key, _signing_fields(kind, inputs))
                 return data.batch_results or (data,)
@@ -157,6 +161,8 @@ class Transit(Holder):
             reply = await self._client.call(*request, headers=self._headers)
         except ConnectionLost:  # The server may have closed a kept connection. Each of these calls can be repeated.
             reply = await self._client.call(*request, headers=self._headers)
+        if 300 <= reply.status < 400:
+            raise Unavailable(f"{self._address} redirects, but the token goes to no other address; use the active node")
         response = reply.read(_Response) if reply.body else _Response()
         if reply.is_success or (response.data and response.data.batch_results):
             return response

@@ -9,6 +9,7 @@ import sys
 import pytest
 from cryptography.hazmat.primitives import hashes
 
+from conclave.config.seals import Pkcs11Seal
 from conclave.core.routing.namespaces import ROOT_NAMESPACE
 from conclave.sdk import HolderFailed, InvalidRequest
 from conclave.sdk.connectors.http_client import HttpClient
@@ -43,7 +44,7 @@ from pkcs11 import Attribute, KeyType
 
 with pkcs11.lib(sys.argv[1]).get_token(token_label="conclave").open(rw=True, user_pin=sys.argv[2]) as session:
     session.generate_keypair(KeyType.RSA, 2048, label="rsa", store=True)
-    session.generate_key(KeyType.AES, 256, label="orders", store=True)
+    session.generate_key(KeyType.AES, 256, label="orders", id=b"\\7", store=True)
     for label, kind, oid in (("root-ca", KeyType.EC, "06052b81040022"), ("ed", KeyType.EC_EDWARDS, "06032b6570")):
         domain = session.create_domain_parameters(kind, {Attribute.EC_PARAMS: bytes.fromhex(oid)}, local=True)
         domain.generate_keypair(label=label, store=True)
@@ -88,7 +89,7 @@ def named(holder, name):
 
 
 def child_of(fake):
-    return fake.node.external_keys.line(ROOT_NAMESPACE, "hsm").holder._process.child
+    return fake.node.external_keys.holder(ROOT_NAMESPACE, "hsm").client._process.child
 
 
 @pytest.fixture(params=["token", "bao"])
@@ -167,6 +168,8 @@ async def test_bad_calls_keep_the_session(token):
             await key.sign(b"", await key.public_key(), hashes.SHA256())
         with pytest.raises(InvalidRequest):
             await key.decrypt(bytes(256))
+        with pytest.raises(InvalidRequest, match="too long"):
+            await key.sign(bytes(246), await key.public_key(), None)
         assert "no such key" in str(await fake.write(f"{CONFIG}/keys/b", {"id": "0x99"}))
         assert child_of(fake) is child
 
@@ -182,18 +185,45 @@ async def test_a_rejected_pin_is_sent_once_even_by_the_next_leader(token, monkey
     monkeypatch.setattr(hsm, "_Process", counted)
     async with vault_with(token, pin="wrong", verify=False) as fake:
         key = await granted(fake, label="orders", verify=False)
-        other = fake.write(f"{CONFIGS}/other", HSM | {"pin": "wrong"})
+        data_of(await fake.write(f"{CONFIGS}/idle", HSM | {"pin": "wrong", "verify": False}))
+        other = fake.write(f"{CONFIGS}/other", HSM | {"pin": "wrong\n"})
         failures = await asyncio.gather(other, key.encrypt(b"a"), key.encrypt(b"b"), return_exceptions=True)
         fake.node.external_keys.libraries.rejected.clear()
         fake.vault.jobs.close_resources()
 
         assert all("rejected the PIN" in str(each) for each in failures)
         assert "rejected the PIN" in str(await fake.write(CONFIG, HSM | {"pin": "wrong"}))
+        assert "rejected the PIN" in str(await fake.write(f"{CONFIGS}/idle/keys/a", {"label": "orders"}))
         with pytest.raises(HolderFailed, match="rejected the PIN"):
             await key.encrypt(b"c")
         assert len(started) == 1
         data_of(await fake.write(CONFIG, HSM))
         assert await key.encrypt(b"d")
+
+
+@on_real_loop
+async def test_the_seals_key_cannot_be_used_by_any_name(token):
+    seals = [Pkcs11Seal(token_label="conclave", key_label="orders"), Pkcs11Seal(slot="0x99", key_label="rsa")]
+    async with vault_with_user() as fake:
+        fake.node.external_keys.libraries = hsm.Libraries({"softhsm": token.keys["lib"]}, (), seals)
+        data_of(await fake.write(CONFIG, HSM | {"verify": False}))
+
+        for name in ({"label": "orders"}, {"id": "07"}):
+            with pytest.raises(InvalidRequest, match="the seal's key"):
+                await (await granted(fake, verify=False, **name)).decrypt(bytes(60))
+        assert await granted(fake, label="rsa")
+
+
+@on_real_loop
+async def test_processes_are_limited_and_end_with_their_configuration(token, monkeypatch):
+    monkeypatch.setattr(hsm, "PROCESSES_MAX", 1)
+    async with vault_with(token) as fake:
+        await granted(fake, label="orders")
+        child = child_of(fake)
+
+        assert "too many open sessions" in str(await fake.write(f"{CONFIGS}/other", HSM))
+        data_of(await fake.delete(CONFIG))
+        await until(lambda: child.poll() is not None)
 
 
 def test_the_guide_works(token, bao, tmp_path):

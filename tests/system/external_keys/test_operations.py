@@ -7,6 +7,7 @@ from conclave.system.external_keys.hsm import Libraries
 from conclave.testing.vault import data_of
 from tests.support.external_keys import CONFIGS, linked_key
 from tests.support.fakes import on_loop
+from tests.system.backup.recovery.test_mounts import disabled
 from tests.system.external_keys.user import PRIVATE, vault_with_user
 
 CONFIG = f"{CONFIGS}/hsm"
@@ -105,6 +106,33 @@ async def test_a_key_in_use_cannot_be_deleted_even_without_its_grant(path):
         await fake.delete("sys/mounts/user")
         data_of(await fake.delete(path))
         assert isinstance(await fake.list(f"{CONFIG}/keys/"), NotFound)
+
+
+@pytest.mark.parametrize(("path", "patch"), [(CONFIG, {"mount_path": "other"}), (KEY, {"version": 2})])
+@on_loop
+async def test_a_link_in_use_changes_only_on_purpose(path, patch):
+    async with vault_with_user() as fake:
+        await linked_key(fake, "hsm:ca", PRIVATE, "user")
+        await fake.write("user/used/hsm:ca")
+        await linked_key(fake, "hsm:ca", PRIVATE)
+
+        assert "add verify=false" in str(await fake.ask(Operation.PATCH, path, patch))
+        assert "in use" in (await fake.ask(Operation.PATCH, path, patch | {"verify": False})).warnings[0]
+
+
+@on_loop
+async def test_a_recovered_mount_gets_only_a_new_grant():
+    async with vault_with_user() as fake:
+        await fake.write("sys/mounts/app", {"type": "transit"})
+        await linked_key(fake, "hsm:old", PRIVATE, "app")
+        past = await disabled(fake, "sys/mounts/app")
+        await linked_key(fake, "hsm:new", PRIVATE, "app")
+
+        data_of(await past.recover("sys/mounts/app"))
+
+        kind = {"type": "external-key"}
+        assert "missing grant" in str(await fake.write("app/keys/a", kind | {"external_key_ref": "hsm:old"}))
+        data_of(await fake.write("app/keys/a", kind | {"external_key_ref": "hsm:new"}))
 
 
 @on_loop

@@ -6,7 +6,7 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from conclave.sdk import HolderFailed, Response
-from conclave.system.external_keys.line import ANONYMOUS_CALLS_MAX, CALLS_MAX
+from conclave.system.external_keys.limits import ANONYMOUS_CALLS_MAX, CALLS_MAX
 from conclave.testing.vault import data_of
 from tests.support.external_keys import linked_key
 from tests.support.fakes import on_loop, started_standby

@@ -55,6 +55,7 @@ from conclave.system.backup.recovery.auth_methods import (
 )
 from conclave.system.backup.recovery.loaded import NOT_LOADED, LoadedSnapshot
 from conclave.system.backup.recovery.sources import Source, has_changed, is_copy
+from conclave.system.external_keys.records import KeyTable
 
 log = logging.getLogger(__name__)
 
@@ -327,6 +328,7 @@ def _enable(copy: _Copy, engine: Engine, past: StateView, old: Mount, step: Moun
     view.root.area(AREA_UNFINISHED_MOUNTS).delete(mount.uuid)
     MountTable(view.area(AREA_MOUNTS)).put(mount)
     index_mount(view, mount)
+    KeyTable(view).bind_grants(mount.path, mount.uuid)
     engine.after_recovery(core_context(step).for_mount(mount))
     if engine.clock_task:  # as after a restore
         Jobs(view).plan(Job(JobKind.TASK, engine.clock_task, mount.uuid, view.now_ns))

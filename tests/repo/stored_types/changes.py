@@ -28,6 +28,7 @@ CHANGES: Final[dict[str, Change]] = {
     "engines.pki.store.catalog:Key.public_der": Gated(Feature.EXTERNAL_KEYS, "engines.pki.store.catalog"),
     "engines.kv.records:Upkeep.rotated_ns": Gated(Feature.GENERATED_VALUES, "engines.kv.settings"),
     "engines.kv.records:Upkeep.bits_min": Gated(Feature.GENERATED_VALUES, "engines.kv.settings"),
+    "engines.pki.tidy_runs:Run.skipped": Harmless("It is set only for external keys, which need upgraded members."),
     "engines.transit.keyset:KeyVersion.external_ref": Gated(Feature.EXTERNAL_KEYS, "engines.transit.external"),
     "core.state.clock:_Offset.steps": _STEPS,
     "core.state.clock:_Offset.unconfirmed_ns": _STEPS,

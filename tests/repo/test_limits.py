@@ -94,6 +94,7 @@ from conclave.engines.ssh import roles as ssh_roles
 from conclave.engines.ssh import rules as ssh_rules
 from conclave.engines.totp import engine as totp
 from conclave.engines.transit import batches, keyset
+from conclave.engines.transit import external as transit_external
 from conclave.engines.transit.engine import RULED_VERSIONS_MAX
 from conclave.formats import dotenv, hcl
 from conclave.formats.gotemplate.budget import AGENT_BUDGET, SERVER_BUDGET
@@ -268,6 +269,7 @@ FIGURES: dict[str, list[float]] = {
     "owner of a secret": [OWNER_CHARACTERS_MAX],
     "transit key": [keyset.VERSIONS_MAX, keyset.VERSIONS_BYTES_MAX, RULED_VERSIONS_MAX],
     "transit batch": [batches.ITEMS_MAX],
+    "transit request with an external key": [transit_external.ITEMS_MAX, transit_external.BODY_BYTES_MAX],
     "ssh request": [ssh_roles.BODY_BYTES_MAX, ssh_rules.PRINCIPALS_MAX],
     "ssh issuers": [
         ssh_issuers.ISSUERS_MAX,

@@ -63,7 +63,7 @@ def test_an_operation_is_chosen_on_the_overview(site, page):
     page.get_by_label("Choose an operation").select_option(label="Encryption key status")
     page.get_by_role("button", name="Open", exact=True).click()
 
-    expect(page.get_by_text("Install time")).to_be_visible()
+    expect(page.get_by_text("Install time", exact=True)).to_be_visible()
 
 
 @pytest.mark.ui

@@ -145,6 +145,7 @@ from conclave.system.backup import founding
 from conclave.system.backup.recovery import loaded
 from conclave.system.events import filters, hub, selection, subscriber
 from conclave.system.external_keys import calls as holder_calls
+from conclave.system.external_keys import hsm
 from conclave.system.external_keys import limits as holder_limits
 from conclave.system.external_keys import records as external_keys
 from conclave.system.importing import imports as snapshot_imports
@@ -251,6 +252,7 @@ FIGURES: dict[str, list[float]] = {
         external_keys.KEYS_MAX,
         external_keys.GRANTS_MAX,
         external_keys.NAME_CHARACTERS_MAX,
+        hsm.PROCESSES_MAX,
     ],
     "calls to a key's holder": [
         holder_limits.CALLS_MAX,

@@ -11,9 +11,10 @@ from conclave.engines.transit.backups import BackupOperations, name_in_backup
 from conclave.engines.transit.certificates import CertificateOperations
 from conclave.engines.transit.crypt import CryptOperations
 from conclave.engines.transit.exports import ExportOperations
+from conclave.engines.transit.external import references
 from conclave.engines.transit.imports import ImportOperations
 from conclave.engines.transit.keys import KeyOperations
-from conclave.engines.transit.keyset import KEYS, Key, find
+from conclave.engines.transit.keyset import Key, find
 from conclave.engines.transit.rotation import RotationOperations
 from conclave.engines.transit.sign import SignOperations
 from conclave.sdk import MountContext, Spelling, Storage
@@ -99,8 +100,7 @@ class Transit(
 
     @override
     def external_keys(self, storage: Storage) -> Iterable[str]:
-        keys = filter(None, (storage.get(KEYS.path(name), Key) for name in storage.list(KEYS.path(""))))
-        return (each.external_ref for key in keys for each in key.versions.values() if each.external_ref)
+        return references(storage)
 
     @override
     def other_names(self, ctx: MountContext, path: str, values: Mapping[str, str]) -> Iterable[Mapping[str, str]]:

@@ -4,20 +4,21 @@ A handler first checks each item and finds its key, because a standby leaves the
 calls follow one by one, so a batch takes one place at the holder. Formats: measured with OpenBao 2.7.2.
 """
 
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from types import MappingProxyType
 from typing import Annotated, Any, Final, TypeAlias
 
+from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec, padding, rsa
 from msgspec import Meta, structs
 
 from conclave.engines.transit import batches, keyset, primitives, signatures
 from conclave.engines.transit.batches import Item
-from conclave.engines.transit.keyset import HMAC_KEY_BYTES, KeyVersion
+from conclave.engines.transit.keyset import HMAC_KEY_BYTES, KEYS, Key, KeyVersion
 from conclave.engines.transit.primitives import EXTERNAL, HASHES, KeyType, PublicKey
 from conclave.engines.transit.signatures import MU, SignatureRules
-from conclave.sdk import ExternalKey, Feature, InvalidRequest, Later, MountContext, Response, Step
+from conclave.sdk import ExternalKey, Feature, InvalidRequest, Later, MountContext, Response, Step, Storage
 
 ITEMS_MAX: Final = 256
 """Items of a batch; each is a call to the holder."""
@@ -41,14 +42,26 @@ def check_reference(kind: KeyType, reference: str, verb: str) -> None:
         raise InvalidRequest("must provide type=external-key to use external_key_ref")
 
 
+def references(storage: Storage) -> Iterator[str]:
+    """Return the external keys of all versions in a mount."""
+    keys = filter(None, (storage.get(KEYS.path(name), Key) for name in storage.list(KEYS.path(""))))
+    return (each.external_ref for key in keys for each in key.versions.values() if each.external_ref)
+
+
+async def _public_text(ctx: MountContext, reference: str) -> str:
+    public = await ctx.external_key(reference).public_key()
+    return "" if public is None else primitives.public_text(_for_signatures(public))
+
+
 async def link(ctx: MountContext, reference: str) -> Callable[[MountContext], KeyVersion]:
     """Ask the holder for the public key, and return what creates the version in the step that stores it."""
     ctx.require(Feature.EXTERNAL_KEYS)
-    public = await ctx.external_key(reference).public_key()
-    public_text = "" if public is None else primitives.public_text(_for_signatures(public))
+    public_text = await _public_text(ctx, reference)
 
     def version(step: MountContext) -> KeyVersion:
         step.external_key(reference)  # It may have been deleted meanwhile.
+        if reference in references(step.storage):  # A second name would bypass the first one's policies and limits.
+            raise InvalidRequest(f'a key of this mount already uses "{reference}"; link another external key')
         return KeyVersion(step.now_ns, b"", step.random(HMAC_KEY_BYTES), public_text, external_ref=reference)
 
     return version
@@ -61,11 +74,11 @@ async def fetch_public_key(ctx: MountContext, task: str) -> Step | None:
     version = key.versions.get(number) if key else None
     if version is None or version.public_text or not version.external_ref:
         return None
-    linked = await link(ctx, version.external_ref)
+    public_text = await _public_text(ctx, version.external_ref)
 
     def store(step: MountContext) -> Response:
         if (current := keyset.find(step, name)) and current.versions.get(number) == version:
-            completed = structs.replace(version, public_text=linked(step).public_text)
+            completed = structs.replace(version, public_text=public_text)
             keyset.save(step, current.with_changed(number, completed))
         return Response()
 
@@ -88,12 +101,20 @@ def _for_signatures(public: object) -> PublicKey:
     return public
 
 
+def _signed_bytes(message: bytes, rules: SignatureRules) -> bytes:
+    if not rules.signs_digest:
+        return message
+    digest = hashes.Hash(HASHES[rules.hash_name])
+    digest.update(message)
+    return digest.finalize()
+
+
 async def sign(held: ExternalKey, public: PublicKey, message: bytes, rules: SignatureRules) -> bytes:
     """Return a signature in the form of `signatures.sign`."""
     if rules.hash_name == MU:
         raise InvalidRequest(f"hash_algorithm={MU} is not supported for keys of type external-key")
     if not isinstance(public, rsa.RSAPublicKey | ec.EllipticCurvePublicKey):
-        return await held.sign(message, public, None)
+        return await held.sign(_signed_bytes(message, rules), public, None)
     algorithm, salt_bytes = HASHES.get(rules.hash_name), None
     if algorithm and rules.is_prehashed and len(message) != algorithm.digest_size:
         raise InvalidRequest(f"a hash of {rules.hash_name} has {algorithm.digest_size} bytes")
@@ -112,7 +133,7 @@ def verifies(public: PublicKey, message: bytes, signature: bytes, rules: Signatu
     if isinstance(public, ec.EllipticCurvePublicKey) and rules.marshaling == "jws":
         with suppress(ValueError, OverflowError):
             signature = signatures.to_jws(signature, public.curve)
-    return signatures.verifies(public, message, signature, rules)
+    return signatures.verifies(public, _signed_bytes(message, rules), signature, rules)
 
 
 def run(

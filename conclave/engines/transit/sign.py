@@ -6,7 +6,7 @@ from collections.abc import Callable
 from functools import cache, partial
 from typing import Annotated, Any, Final
 
-from msgspec import Meta, Raw, Struct
+from msgspec import Meta, Raw, Struct, structs
 
 from conclave.engines.transit import batches, external, keyset, primitives, signatures
 from conclave.engines.transit.batches import MISSING
@@ -140,7 +140,9 @@ class SignOperations(Engine):
         if not key.kind.signs:
             raise InvalidRequest(f"key type {key.type} does not support signing")
         if key.kind is EXTERNAL:
-            prepare = partial(_external_sign, ctx, key, body.key_version, cache(partial(_rules, ctx, body, algorithm)))
+            prepare = partial(
+                _external_sign, ctx, key, body.key_version, cache(partial(_external_rules, ctx, body, algorithm))
+            )
             return external.run(ctx, items, Item(input=body.input), prepare, on_error={"key_version": 0})
         rules = _rules(ctx, body, algorithm, key.type)
         each = key.kind.private_microseconds
@@ -176,7 +178,7 @@ class SignOperations(Engine):
             check: Callable[[Item], dict[str, Any]] = partial(_check_hmac, key, hash_name)
             each = HMAC_MICROSECONDS
         elif key.kind is EXTERNAL:
-            prepare = partial(_external_check, ctx, key, cache(partial(_rules, ctx, body, algorithm)))
+            prepare = partial(_external_check, ctx, key, cache(partial(_external_rules, ctx, body, algorithm)))
             return external.run(ctx, items, given[0], prepare, on_error={"valid": False})
         else:
             if not key.kind.signs:
@@ -327,6 +329,16 @@ def _signature(payload: str, rules: SignatureRules) -> bytes:
         return primitives.decode_base64(payload)
     except ValueError:
         raise InvalidRequest("invalid base64 signature value") from None
+
+
+def _external_rules(ctx: Context, body: Sign, algorithm: str, key_type: str) -> SignatureRules:
+    """As in OpenBao, a named hash also applies to Ed25519 and ML-DSA, whose internal keys ignore it."""
+    rules = _rules(ctx, body, algorithm, key_type)
+    is_named = (algorithm or body.hash_algorithm or body.algorithm) in HASHES
+    if not is_named or body.prehashed or not key_type.startswith(("ed25519", "mldsa-")):
+        return rules
+    ctx.warn(f"this external key signs the input's {rules.hash_name} hash; to sign the input itself, name no hash")
+    return structs.replace(rules, signs_digest=True)
 
 
 def _external_sign(

@@ -32,6 +32,7 @@ class SignatureRules(Struct, frozen=True):
     marshaling: str = "asn1"  # for ECDSA: "asn1" or "jws"
     rsa_scheme: str = "pss"  # or "pkcs1v15"
     salt_bytes: int = SALT_AUTO  # for PSS; or SALT_AUTO, SALT_AS_HASH
+    signs_digest: bool = False  # for external Ed25519 and ML-DSA keys: the input's hash is the message
 
 
 def sign(key: PrivateKey, message: bytes, rules: SignatureRules) -> bytes:

@@ -8,6 +8,7 @@ from tests.e2e.importing.moves import started_move
 from tests.support.harness import wait_until
 
 pytestmark = pytest.mark.suite("external_keys")
+PURE_TYPES = ["ed25519", "mldsa-44"]
 
 
 @pytest.fixture(scope="module")
@@ -15,6 +16,11 @@ def move(tmp_path_factory, bao):
     with started_move(tmp_path_factory.mktemp("move"), "bao") as started:
         link(started.source, "ca", bao)
         started.source.write("ca-transit/keys/data/config", exportable=True)
+        for kind in PURE_TYPES:
+            bao.server.write(f"held/keys/{kind}", type=kind)
+            started.source.write(f"sys/external-keys/configs/ca/keys/{kind}", name=kind, version=1)
+            started.source.write(f"sys/external-keys/configs/ca/keys/{kind}/grants/ca-transit")
+            started.source.write(f"ca-transit/keys/{kind}", type="external-key", external_key_ref=f"ca:{kind}")
         started.run()
         yield started
 
@@ -55,6 +61,19 @@ def test_signatures_verify_whose_options_openbao_has_ignored(move, signed_with, 
     checked = move.target.write("ca-transit/verify/intermediate", input=message, signature=signature, **verified_with)
 
     assert checked["data"]["valid"]
+
+
+@pytest.mark.parametrize("key", PURE_TYPES)
+@pytest.mark.parametrize(
+    ("suffix", "options"),
+    [("", {}), ("/sha2-256", {}), ("", {"algorithm": "sha2-384"}), ("", {"hash_algorithm": "sha2-512"})],
+)
+def test_both_servers_apply_a_named_hash_to_keys_that_need_none(move, key, suffix, options):
+    for one, other in ((move.source, move.target), (move.target, move.source)):
+        fields = {"input": "aGk=", **options}
+        signature = one.write(f"ca-transit/sign/{key}{suffix}", **fields)["data"]["signature"]
+
+        assert other.write(f"ca-transit/verify/{key}{suffix}", signature=signature, **fields)["data"]["valid"]
 
 
 def test_a_key_stays_the_same_but_is_not_exportable(move):

@@ -39,7 +39,7 @@ def call(vault, path, **fields):
 
 def test_data_moves_to_a_new_version_and_trimming_frees_the_old_key(vault):
     made = call(vault, "datakey/plaintext/aes", associated_data="YQ==")
-    add(vault, "next", b"n" * 32)
+    vault.run(linked_key(vault.fake, "hsm:next", b"n" * 32, "t"))
     assert call(vault, "keys/aes/rotate", external_key_ref="hsm:next")["keys"] == {"1": "hsm:aes", "2": "hsm:next"}
     moved = call(vault, "rewrap/aes", ciphertext=made["ciphertext"], associated_data="YQ==")["ciphertext"]
     assert "t/" in rejection(vault.delete(f"{LINKS}/aes"))
@@ -121,6 +121,9 @@ SETTINGS = {"exportable": True, "allow_plaintext_backup": True, "auto_rotate_per
         ("keys/new", {**NEW, "convergent_encryption": True}, "convergent"),
         ("keys/new", {"type": "external-key"}, "must provide external_key_ref"),
         ("keys/new", {"external_key_ref": "hsm:aes"}, "must provide type"),
+        ("keys/new", NEW, "already uses"),
+        ("keys/ec/rotate", {"external_key_ref": "hsm:aes"}, "already uses"),
+        ("keys/aes/rotate", {"external_key_ref": "hsm:aes"}, "already uses"),
         ("keys/own", NEW, "already exists"),
         ("keys/own/rotate", {"external_key_ref": "hsm:aes"}, "must provide type"),
         ("keys/aes/rotate", {}, "must provide external_key_ref"),

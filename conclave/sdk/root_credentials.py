@@ -3,7 +3,8 @@
 * The schedule is a record beside the configuration, with a task of the same name. The task does what `rotate-root` does.
 * Tools write the first secret again and again. Such a write keeps the rotated one. To recognize it, the record has bcrypt
   hashes of the secrets that clients wrote and rotations replaced. No client knows a generated secret.
-* An older version or another server has left no hashes. So an unknown password must log in before it replaces a rotated one.
+* An older version or another server has left no hashes. So logins decide whether another secret may replace one that no
+  client has written here. If they prove nothing, only a secret that is known to be rotated stays.
 """
 
 import asyncio
@@ -42,7 +43,7 @@ KEPT: Final = (
     "if the account was reset to the old one, write it with overwrite_rotated=true"
 )
 UNPROVEN: Final = (
-    "the password in this request does not log in, and a rotation may have chosen the stored one; "
+    "the credential in this request does not log in, and a rotation may have chosen the stored one; "
     "leave it out to keep the stored one, or write it with overwrite_rotated=true"
 )
 
@@ -56,7 +57,7 @@ class RootSchedule(Struct, frozen=True, array_like=True):
         is_generated: whether the current secret comes from a rotation.
         outgoing: the hash of the current secret, if a client wrote it and a rotation has begun.
         replaced: the hashes of earlier ones.
-        is_imported: whether the current secret comes from another server, which may have rotated it.
+        is_written: whether a client wrote the current secret. After an upgrade or an import, its origin is unknown.
     """
 
     timing: Timing = Timing()
@@ -66,7 +67,7 @@ class RootSchedule(Struct, frozen=True, array_like=True):
     is_generated: bool = False
     outgoing: str = ""
     replaced: tuple[str, ...] = ()
-    is_imported: bool = False
+    is_written: bool = False
 
     @property
     def is_active(self) -> bool:
@@ -103,15 +104,17 @@ class RootCredential(Rotation, ABC):
         del ctx, sent
         return False
 
+    @abstractmethod
     async def would_lock_out(self, ctx: MountContext, sent: Any) -> bool:
-        """Tell whether the stored secret logs in, and the sent one does not."""
-        del ctx, sent
-        return False
+        """Tell whether the sent secret is refused and the stored one logs in; raise `RequestError` if that is unknown."""
+
+    def is_rotated(self, ctx: Context) -> bool:
+        """Tell whether the stored secret is known to come from a rotation."""
+        return self._load(ctx).is_generated
 
     def may_be_rotated(self, ctx: Context) -> bool:
         """Tell whether the stored secret may be the only copy."""
-        record = self._load(ctx)
-        return record.is_generated or record.is_imported
+        return bool(self.login(ctx)[1]) and not self._load(ctx).is_written
 
     # -- the configuration --
 
@@ -136,10 +139,15 @@ class RootCredential(Rotation, ABC):
         fields = await self.without_known_secret(ctx, sent)
         if not (self._is_suspect(ctx, fields) and self.may_be_rotated(ctx)):
             return fields
-        with suppress(Unavailable, OSError), within(PROBE_SECONDS_MAX):
-            async with asyncio.timeout(seconds_left()):
-                if not await self.would_lock_out(ctx, fields):
-                    return fields
+        try:
+            with within(PROBE_SECONDS_MAX):
+                async with asyncio.timeout(seconds_left()):
+                    if not await self.would_lock_out(ctx, fields):
+                        return fields
+        except (RequestError, OSError) as error:
+            if not self.is_rotated(ctx):
+                return fields
+            raise InvalidRequest(f"{UNPROVEN} ({str(error) or 'no response in time'})") from None
         raise InvalidRequest(UNPROVEN)
 
     async def without_known_secret(self, ctx: MountContext, sent: S) -> S:
@@ -175,15 +183,9 @@ class RootCredential(Rotation, ABC):
             if not before.is_active or timing.schedule not in {"", before.timing.schedule}:
                 record = replace(record, since_ns=step.now_ns, has_failed=False)
         if getattr(sent, self.secret_fields[0], None) is not None:
-            record = replace(record, is_generated=False, is_imported=False)
+            record = replace(record, is_generated=False, is_written=True)
         if record != before or record.is_active:  # The write may have corrected the cause of a failure.
             self._store_schedule(step, record)
-
-    def mark_imported(self, step: MountContext) -> None:
-        """Let the schedule wait for a write of the configuration: the other server may still use the account."""
-        if self.login(step)[1]:
-            self._store_schedule(step, replace(self._load(step), is_imported=True))
-        step.unschedule(self.schedule_task)
 
     def described(self, ctx: Context) -> dict[str, Any]:
         """Return the schedule, for a read of the configuration."""
@@ -209,7 +211,10 @@ class RootCredential(Rotation, ABC):
     def _is_suspect(self, ctx: Context, sent: Struct) -> bool:
         has_secret = bool(getattr(sent, self.secret_fields[0])) and not schedule_fields(sent).overwrite_rotated
         account, secret = self.login(ctx)
-        return has_secret and bool(secret) and self.login(ctx, sent)[0] == account
+        if not (has_secret and secret):
+            return False
+        sent_account, sent_secret = self.login(ctx, sent)
+        return sent_account == account and bool(sent_secret)
 
     # -- rotations --
 

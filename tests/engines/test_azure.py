@@ -9,8 +9,10 @@ from datetime import datetime
 import pytest
 
 from conclave.engines.azure.applications import Work
+from conclave.sdk.root_credentials import UNPROVEN
 from tests.clients import client, is_done, rejection
 from tests.methods.test_token_import import Old
+from tests.sdk.test_root_credentials import older_version
 from tests.support.events import recorded
 from tests.support.identity_provider import NOW
 from tests.support.providers.azure import (
@@ -429,6 +431,16 @@ def test_a_secret_that_an_operator_writes_during_a_rotation_stays(vault, azure):
     pass_time_until(vault, lambda: azure.created == [OWNER])
 
     assert works(azure, issue(vault, ROLE))
+
+
+def test_a_credential_that_an_older_version_has_rotated_stays(vault, azure):
+    with older_version():
+        vault.write("azure/rotate-root")
+        pass_time_until(vault, lambda: not azure.accepts(CLIENT, SECRET))
+
+    assert rejection(vault.write("azure/config", azure.config)).endswith(UNPROVEN)
+    azure.passwords[OWNER] = {"of": ROOT_OBJECT, "secretText": "by hand", "displayName": None}
+    assert is_done(vault.write("azure/config", {"client_secret": "by hand"}))
 
 
 def test_a_rotation_keeps_leased_passwords_and_those_of_others(vault, azure):

@@ -121,4 +121,4 @@ async def test_an_imported_aws_key_is_not_replaced_by_half():
 
         assert "write both" in str(await fake.write("auth/aws/config/client", {"access_key": "AKIAFIRST"}))
         data_of(await fake.write("auth/aws/config/client", {"access_key": "AKIANEW"}))
-        data_of(await fake.write("auth/aws/config/client", {"access_key": "AKIAOTHER", "secret_key": "other"}))
+        data_of(await fake.write("auth/aws/config/client", {"access_key": "AKIAOTHER", "overwrite_rotated": True}))

@@ -1,5 +1,7 @@
 """Schedules and repeated writes of a mount's own credential, mostly with a database in memory."""
 
+from contextlib import contextmanager
+
 import pytest
 
 from conclave.sdk import InvalidRequest, Unavailable
@@ -12,6 +14,14 @@ system, vault = test_rotation.system, test_rotation.vault
 DB, ROOT = "database/config/db", "database/rotate-root/db"
 LOGIN = {"plugin_name": "memory-database-plugin", "username": "keeper", "password": "first"}
 HOURLY, NIGHTLY = {"rotation_period": "1h"}, {"rotation_schedule": "0 3 * * *", "rotation_window": "1h"}
+
+
+@contextmanager
+def older_version():
+    """Let rotations leave no record."""
+    with pytest.MonkeyPatch.context() as older:
+        older.setattr(RootCredential, "_store_schedule", lambda root, step, _: root.forget(step))
+        yield
 
 
 def overdue(vault, **query):
@@ -129,8 +139,7 @@ def test_ldap_keeps_a_password_that_an_older_version_has_rotated(monkeypatch, ta
     with Server() as vault:
         vault.write(f"sys/{table}/ldap", {"type": "ldap"})
         vault.write(f"{mount}/config", CONFIG)
-        with monkeypatch.context() as older:
-            older.setattr(RootCredential, "_store_schedule", lambda *_: None)
+        with older_version():
             vault.write(f"{mount}/{below}rotate-root")
 
         for _ in range(2):
@@ -140,6 +149,31 @@ def test_ldap_keeps_a_password_that_an_older_version_has_rotated(monkeypatch, ta
 
         memory_directory(monkeypatch)
         assert not vault.write(f"{mount}/config", CONFIG).warnings
+
+
+def test_a_password_of_unknown_origin_stays_only_on_proof(vault, system):
+    unverified = LOGIN | {"verify_connection": False}
+    with older_version():
+        vault.write(ROOT)
+
+    with pytest.raises(InvalidRequest, match=UNPROVEN):
+        vault.write(DB, unverified)
+    system.passwords["keeper"] = "lost"
+    vault.write(DB, unverified)
+
+    system.denied = 0
+    vault.write(DB, unverified | {"password": "second"})
+    assert system.denied == 0, "a written password needs no probe"
+
+
+def test_a_rotated_password_stays_while_nothing_logs_in(vault, system):
+    second = {"password": "second", "verify_connection": False}
+    vault.write(ROOT)
+    system.passwords["keeper"] = "lost"
+
+    with pytest.raises(InvalidRequest, match=UNPROVEN):
+        vault.write(DB, second)
+    vault.write(DB, second | {"overwrite_rotated": True})
 
 
 def test_a_login_proves_that_the_account_was_reset(vault, system):

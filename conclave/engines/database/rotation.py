@@ -97,8 +97,10 @@ class RootPassword(RootPasswordRotation):
         written = changed_connection(before, sent)
         if written.is_verified:  # The write itself logs in.
             return False
-        settings = structs.replace(settings_of(ctx, written), is_new=True)
-        return not await _connects(settings) and await _connects(settings_of(ctx, before))
+        if await _connects(structs.replace(settings_of(ctx, written), is_new=True)):
+            return False
+        await _reach(ctx, self._name)  # Its failure proves nothing: the database may be down.
+        return True
 
     @override
     def check(self, ctx: Context) -> None:

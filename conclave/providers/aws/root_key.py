@@ -29,7 +29,7 @@ from conclave.providers.aws.access_keys import (
 )
 from conclave.providers.aws.client import AwsClient
 from conclave.providers.aws.replies import AwsError
-from conclave.providers.aws.settings import AwsSettings, Key
+from conclave.providers.aws.settings import AwsSettings, Key, check_settings
 from conclave.sdk.connectors.http_client import NotSent
 from conclave.sdk.connectors.locks import is_postponed, latest
 from conclave.sdk.connectors.retries import Backoff
@@ -92,6 +92,13 @@ class RootKey(RootCredential):
         if is_alone and self.may_be_rotated(ctx) and clean_value(sent.access_key) != self.load(ctx).access_key:
             raise InvalidRequest("the stored secret_key belongs to another access_key; write both, or neither")
         return super().write(ctx, sent, store)
+
+    @override
+    async def would_lock_out(self, ctx: MountContext, sent: Any) -> bool:
+        stored = self.load(ctx)
+        names = (*self.secret_fields, "region", "iam_endpoint", "sts_endpoint", "sts_region")
+        given = {name: value for name in names if (value := getattr(sent, name, None)) is not None}
+        return not await _logs_in(check_settings(replace(stored, **given))) and await _logs_in(stored)
 
     @override
     def check(self, ctx: Context) -> None:
@@ -212,6 +219,20 @@ class RootKey(RootCredential):
                 self.resume_later(step, RESUME_SECONDS, is_cleanup=rotation.new is None)
 
         await ctx.atomically(save)
+
+
+async def _logs_in(settings: AwsSettings) -> bool:
+    """Tell whether AWS knows a key, whatever its rights. A configured endpoint comes before a default one."""
+    has_only_sts = settings.sts_endpoint and not settings.iam_endpoint
+    async with aclosing(AwsClient(settings)) as client:
+        try:
+            await (client.sts("GetCallerIdentity") if has_only_sts else client.iam("GetUser"))
+        except AwsError as error:
+            if error.code in _UNKNOWN_KEY:
+                return False
+            if error.code != "AccessDenied":
+                raise
+    return True
 
 
 async def _create_unrecorded(client: AwsClient, username: str) -> Key:

@@ -133,7 +133,7 @@ def write_account(ctx: Context, sent: AccountFields) -> Account:
         raise InvalidRequest("write client_secret again together with a new authority_host")
     if account.client_secret != before.client_secret:
         account = structs.replace(account, expires_ns=0)
-    _completed(ctx, account)
+    completed(ctx, account)
     ctx.storage.put(ACCOUNT_PATH, account)
     return account
 
@@ -193,7 +193,7 @@ def account_of(ctx: Context) -> Account:
     Raises:
         InvalidRequest: the mount is not configured.
     """
-    return _completed(ctx, ctx.storage.recall(ACCOUNT_PATH, Account) or Account())
+    return completed(ctx, ctx.storage.recall(ACCOUNT_PATH, Account) or Account())
 
 
 def node_variable(ctx: Context, name: str) -> str:
@@ -201,7 +201,8 @@ def node_variable(ctx: Context, name: str) -> str:
     return "" if ctx.request.namespace else clean_value(os.environ.get(name, ""))
 
 
-def _completed(ctx: Context, account: Account) -> Account:
+def completed(ctx: Context, account: Account) -> Account:
+    """Fill empty fields from the node's environment; raise `InvalidRequest` if the account stays incomplete."""
     names = ["tenant_id", "environment", "client_id", *([] if account.authority_host else ["client_secret"])]
     filled = {name: getattr(account, name) or node_variable(ctx, f"AZURE_{name.upper()}") for name in names}
     account = checked(structs.replace(account, **filled))

@@ -10,13 +10,13 @@ writes other credentials in between, the task removes the new password instead.
 
 import logging
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import aclosing, contextmanager
 from typing import Final
 
 from msgspec import Struct, structs
 from typing_extensions import override
 
-from conclave.providers.azure.account import ACCOUNT_PATH, PASSWORD_SECONDS, Account, account_of
+from conclave.providers.azure.account import ACCOUNT_PATH, PASSWORD_SECONDS, Account, account_of, completed
 from conclave.providers.azure.passwords import (
     ListedPassword,
     Registration,
@@ -26,7 +26,7 @@ from conclave.providers.azure.passwords import (
     remove_password,
 )
 from conclave.providers.azure.resource_ids import is_same
-from conclave.providers.azure.session import REPLICATION_NS, NotReplicated, Session
+from conclave.providers.azure.session import REPLICATION_NS, Connection, NotReplicated, Session
 from conclave.providers.azure.tokens import LoginRejected
 from conclave.sdk.auth.checks import overwritten
 from conclave.sdk.connectors.http_client import NotSent
@@ -82,6 +82,16 @@ class _RootSecret(RootCredential):
         stored = ctx.storage.get(ACCOUNT_PATH, Account) or Account()
         account = stored if sent is None else overwritten(stored, sent)
         return clean_value(account.client_id).lower(), clean_value(account.client_secret)
+
+    @override
+    async def would_lock_out(self, ctx: MountContext, sent: Struct) -> bool:
+        stored = account_of(ctx)
+        written = completed(ctx, overwritten(stored, sent))
+        return not await _logs_in(ctx, written) and await _logs_in(ctx, stored)
+
+    @override
+    def is_rotated(self, ctx: Context) -> bool:
+        return bool((ctx.storage.get(ACCOUNT_PATH, Account) or Account()).expires_ns) or super().is_rotated(ctx)
 
     @override
     def check(self, ctx: Context) -> None:
@@ -211,6 +221,15 @@ async def _undo(ctx: MountContext, rotation: Rotation) -> None:
         return
     if is_recent and not is_removed:
         raise NotReplicated("Azure may not have replicated the password of a failed rotation yet")
+
+
+async def _logs_in(ctx: MountContext, account: Account) -> bool:
+    async with aclosing(Connection(account)) as connection:
+        try:
+            await connection.tokens.get(ctx, account.cloud.graph)
+        except LoginRejected:
+            return False
+    return True
 
 
 async def _own_application(azure: Session) -> Registration:

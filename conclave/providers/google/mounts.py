@@ -11,7 +11,7 @@ from typing import Annotated, Any, ClassVar, Final
 from msgspec import Meta, json, structs
 from typing_extensions import override
 
-from conclave.providers.google.api import Access, Google, ServiceAccount
+from conclave.providers.google.api import Access, Google, Rejected, ServiceAccount
 from conclave.providers.google.credentials import CLOUD_SCOPE, Credentials, read_credentials
 from conclave.providers.google.keys import Key, adopt, create_key, remove_key, retire
 from conclave.sdk.connectors.deadlines import seconds_left, within
@@ -89,7 +89,8 @@ async def access_change(
     text = clean_value(sent.credentials or "")
     credentials = await ctx.in_thread(lambda: read_credentials(text)) if text else None
     if credentials is not None:
-        screened = await ROOT_KEY.screened(ctx, structs.replace(sent, credentials=_secret_of(credentials)))
+        cleaned = structs.replace(sent, credentials=_secret_of(credentials), custom_endpoint=endpoints)
+        screened = await ROOT_KEY.screened(ctx, cleaned)
         sent = screened if screened.credentials is None else sent
 
     def store(step: MountContext, is_disabled: bool) -> Response:
@@ -98,8 +99,7 @@ async def access_change(
             if access.is_generated and access.credentials:
                 retire(step, _key_of(access.credentials))  # Its private half is lost now.
             access = Access(credentials, access.endpoints)
-        merged = {name: address for name, address in (access.endpoints | endpoints).items() if address}
-        step.storage.put(ACCESS, structs.replace(access, endpoints=merged))
+        step.storage.put(ACCESS, structs.replace(access, endpoints=_merged(access, endpoints)))
         ROOT_KEY.save(step, sent, is_disabled=is_disabled)
         return Response()
 
@@ -116,6 +116,10 @@ def _endpoint(name: str, text: str, services: Collection[str]) -> str:
     if len(address) > ENDPOINT_CHARACTERS_MAX or {"@", "?", "#"}.intersection(address):
         raise InvalidRequest(f"the custom endpoint {name} must be a short address without a login or a query")
     return address
+
+
+def _merged(access: Access, endpoints: dict[str, str]) -> dict[str, str]:
+    return {name: address for name, address in (access.endpoints | endpoints).items() if address}
 
 
 def _key_of(credentials: Credentials) -> Key:
@@ -157,6 +161,16 @@ class _RootKey(RootCredential):
         return "", _secret_of(access_of(ctx).credentials) if sent is None else sent.credentials
 
     @override
+    async def would_lock_out(self, ctx: MountContext, sent: Any) -> bool:
+        stored = access_of(ctx)
+        written = Access(json.decode(sent.credentials, type=Credentials), _merged(stored, sent.custom_endpoint))
+        return not await _logs_in(ctx, written) and await _logs_in(ctx, stored)
+
+    @override
+    def is_rotated(self, ctx: Context) -> bool:
+        return access_of(ctx).is_generated
+
+    @override
     def check(self, ctx: Context) -> None:
         _own_key(access_of(ctx))
 
@@ -179,6 +193,14 @@ def _own_key(access: Access) -> Credentials:
     if access.credentials is None:
         raise InvalidRequest("configuration does not have credentials: only a key in config can be rotated")
     return access.credentials
+
+
+async def _logs_in(ctx: MountContext, access: Access) -> bool:
+    try:
+        await Google(ctx, access).exchange(_own_key(access), [CLOUD_SCOPE])
+    except Rejected:
+        return False
+    return True
 
 
 async def _finish_now(

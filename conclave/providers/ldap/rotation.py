@@ -95,8 +95,8 @@ class BindRotation(RootPasswordRotation, EntryRotation):
         return not await _binds(ctx, written) and await _binds(ctx, self.settings_of(ctx, before))
 
     @override
-    def may_be_rotated(self, ctx: Context) -> bool:
-        return bool(self._stored(ctx).rotated_ns) or super().may_be_rotated(ctx)
+    def is_rotated(self, ctx: Context) -> bool:
+        return bool(self._stored(ctx).rotated_ns) or super().is_rotated(ctx)
 
     @override
     def schedule(self, step: MountContext) -> None:

@@ -27,6 +27,7 @@ _OPERATIONS: Final = {
     "namespace": "create update delete lock unlock seal unseal",
     "pki": (
         "issue sign revoke issuer-create issuer-update issuer-revoke issuer-delete default-issuer-change crl-rotate"
+        " crl-rotate-fail"
     ),
     "policy": "write delete",
     "transit": "rotate",

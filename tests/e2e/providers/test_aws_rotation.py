@@ -3,9 +3,11 @@
 import pytest
 
 from conclave.providers.aws import access_keys
+from conclave.sdk.root_credentials import UNPROVEN
 from tests.clients import is_done, rejection
 from tests.engines.aws import conftest
 from tests.engines.aws.world import key_of
+from tests.sdk.test_root_credentials import older_version
 from tests.support.events import recorded
 from tests.support.providers.moto import texts
 
@@ -195,3 +197,13 @@ def test_a_static_key_is_served_after_a_rejected_deletion_but_not_after_an_uncon
     world.write("aws/static-roles/web")
     world.pass_time(31)
     assert world.aws.identity(static_key(world))
+
+
+def test_a_credential_that_an_older_version_has_rotated_stays(world):
+    with older_version():
+        world.write(ROTATE)
+    other = world.aws.user("other", "/", "iam:ListUsers")
+
+    assert rejection(world.vault.write("aws/config/root", world.aws.config)).endswith(UNPROVEN)
+    world.write(ROTATE)
+    world.write("aws/config/root", access_key=other.access_key, secret_key=other.secret_key)

@@ -7,8 +7,10 @@ import msgspec
 import pytest
 
 from conclave.sdk import Operation
+from conclave.sdk.root_credentials import UNPROVEN
 from tests.clients import rejection
 from tests.engines.gcp.world import BACKUP, KEYS, NOTHING, ROLESET, ROOT, SHOP, STATIC, bindings
+from tests.sdk.test_root_credentials import older_version
 from tests.support.fakes import data_of
 
 NONSENSE = (200, b"<html>")
@@ -207,3 +209,12 @@ def test_the_draft_of_an_older_release_is_removed(world, monkeypatch):
     world.wait(2)
 
     assert world.made() == NOTHING
+
+
+def test_a_credential_that_an_older_version_has_rotated_stays(world):
+    first = {"credentials": world.google.key_file(ROOT)}
+    world.vault.write("gcp/config", first)
+    with older_version():
+        data_of(world.vault.write("gcp/config/rotate-root", {}))
+
+    assert rejection(world.vault.write("gcp/config", first)).endswith(UNPROVEN)

@@ -33,8 +33,8 @@ class Threads(FakeContext):
         return work()
 
 
-def context_with_key(kind: str, body: Any) -> Threads:
-    """Return the context of a request with this body, in whose mount there is a key k."""
+def context_with_key(kind: str, body: Any) -> Any:
+    """Return the context of a request with this body, in whose mount there is a key k. It stands for a `MountContext`."""
     ctx = Threads(request=request_for(Operation.UPDATE, "transit/x/k", body))
     keyset.save(ctx, Key("k", kind, {1: keyset.new_version(ctx, KEY_TYPES[kind])}))
     return ctx

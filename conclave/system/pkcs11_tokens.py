@@ -1,4 +1,4 @@
-"""What the seal and external keys share of PKCS #11: the login, and encryption. It needs the extra `pkcs11`."""
+"""What the seal and external keys share of PKCS #11: finding a token, and encryption. It needs the extra `pkcs11`."""
 
 import contextlib
 import os
@@ -21,14 +21,11 @@ _NONCE_BYTES: Final = 12
 
 
 @contextlib.contextmanager
-def logged_in(
-    path: str, pin: str | None, slot: int | None, label: str, serial: str = "", *, writes: bool = False
-) -> Iterator[Any]:
-    """Initialise a library, and yield a session of the first token that fits; raises `NoSuchToken` if none does."""
+def found_token(path: str, slot: int | None, label: str, serial: str = "") -> Iterator[Any]:
+    """Initialise a library, and yield the first token that fits; raises `NoSuchToken` if none does."""
     library = pkcs11.lib(path)
     try:
-        with _token(library, slot, label, serial).open(user_pin=pin, rw=writes) as session:
-            yield session
+        yield _token(library, slot, label, serial)
     finally:
         library.finalize()
 

@@ -94,6 +94,7 @@ class Login(Struct, frozen=True):
     serial: str
     encrypts_in_token: bool
     seal_keys: tuple[SealKey, ...]
+    is_pin_suspect: bool = False  # Some token has rejected it, perhaps this one under another name.
 
 
 class Result(Struct, frozen=True):

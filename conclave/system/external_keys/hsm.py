@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 from weakref import WeakValueDictionary
 
-from msgspec import msgpack
+from msgspec import msgpack, structs
 from typing_extensions import override
 
 from conclave.config.seals import Pkcs11Seal, Seal
@@ -53,8 +53,8 @@ class Libraries:
     """The keys `pkcs11_aliases` and `pkcs11_namespaces`, and what the node knows about logins, by their digests."""
 
     def __init__(self, aliases: Mapping[str, str], namespaces: Iterable[str] = (), seals: Iterable[Seal] = ()) -> None:
-        self.rejected: deque[bytes] = deque(maxlen=REJECTED_PINS_MAX)
-        self.login_locks: WeakValueDictionary[bytes, asyncio.Lock] = WeakValueDictionary()
+        self.rejected: deque[tuple[bytes, bytes]] = deque(maxlen=REJECTED_PINS_MAX)
+        self.login_locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()  # by library
         self.process_counts: Counter[str] = Counter()  # by namespace
         self._aliases = aliases
         self._seal_keys = tuple(
@@ -131,10 +131,12 @@ class Hsm(Holder):
         if importlib.util.find_spec("pkcs11") is None:
             return Result(fault="session", reason='the active node needs the extra "pkcs11" of conclave-vault')
         libraries, digest = self._libraries, login_digest(self._settings)
-        async with libraries.login_locks.setdefault(digest, asyncio.Lock()):
+        # Simultaneous logins would all see that the token has attempts left.
+        async with libraries.login_locks.setdefault(login.path, asyncio.Lock()):
             if self._is_closed:
                 return _CLOSED
             if digest not in libraries.rejected:
+                login = structs.replace(login, is_pin_suspect=any(pin == digest[0] for pin, _ in libraries.rejected))
                 if (result := await self._ask(login, LOGIN_SECONDS_MAX)).fault != "pin":
                     return result
                 libraries.rejected.append(digest)
@@ -210,9 +212,10 @@ class _Process:
                 await asyncio.sleep(_POLL_SECONDS)
 
 
-def login_digest(settings: Settings) -> bytes:
-    """Identify a token and a PIN."""
-    return hashlib.sha256(msgpack.encode((settings.lib, *_pin_and_token(settings)))).digest()
+def login_digest(settings: Settings) -> tuple[bytes, bytes]:
+    """Identify a PIN, and the name of its token."""
+    pin, *token = _pin_and_token(settings)
+    return hashlib.sha256(pin.encode()).digest(), hashlib.sha256(msgpack.encode((settings.lib, token))).digest()
 
 
 def _pin_and_token(settings: Settings) -> tuple[str, int | None, str, str]:

@@ -15,7 +15,7 @@ from asn1crypto.core import Null
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import padding, rsa
 from msgspec import msgpack
-from pkcs11 import Attribute, KeyType, Mechanism, ObjectClass
+from pkcs11 import Attribute, KeyType, Mechanism, ObjectClass, TokenFlag
 from pkcs11.util.ec import encode_ec_public_key, encode_ecdsa_signature
 from pkcs11.util.rsa import encode_rsa_public_key
 
@@ -29,7 +29,7 @@ from conclave.system.external_keys.calls import (
     SealKey,
     framed,
 )
-from conclave.system.pkcs11_tokens import GCM, HASHES, decrypted, encrypted, logged_in
+from conclave.system.pkcs11_tokens import GCM, HASHES, decrypted, encrypted, found_token
 
 _SIGNING: Final = {
     KeyType.EC: Mechanism.ECDSA,
@@ -37,8 +37,9 @@ _SIGNING: Final = {
     KeyType.ML_DSA: Mechanism.ML_DSA,
     KeyType.RSA: Mechanism.RSA_PKCS,
 }
-_WRONG_PIN: Final = (pkcs11.PinIncorrect, pkcs11.PinInvalid, pkcs11.PinLenRange)
 _OF_DEVICE: Final = (pkcs11.DeviceError, pkcs11.DeviceMemory, pkcs11.DeviceRemoved, pkcs11.UserNotLoggedIn)
+_OF_CONNECTION: Final = (pkcs11.TokenNotPresent, pkcs11.SessionClosed, pkcs11.SessionHandleInvalid, pkcs11.SessionCount)
+_MAY_LOCK: Final = "the PIN is locked, or another attempt could lock it; check it, and log in with the vendor's tool"
 _ED25519_BYTES: Final = 32
 _CIPHERTEXT_BYTES_MIN: Final = 28
 """A nonce and a tag."""
@@ -57,16 +58,36 @@ def main() -> None:
     ):
         login = msgpack.decode(_receive(), type=Login)
         try:
-            session = stack.enter_context(
-                logged_in(login.path, login.pin or None, login.slot, login.label, login.serial)
+            session = _log_in(
+                stack.enter_context(found_token(login.path, login.slot, login.label, login.serial)), login
             )
         except RuntimeError as error:  # the base of the library's errors
-            fault = Result(fault="session", reason=f"cannot log in: {_cause(error)}")
-            node.sendall(framed(Result(fault="pin") if isinstance(error, _WRONG_PIN) else fault))
+            session = Result(fault="session", reason=f"cannot log in: {_cause(error)}")
+        if isinstance(session, Result):
+            node.sendall(framed(session))
             return
+        stack.enter_context(session)
         node.sendall(framed(Result()))
         while True:
             node.sendall(framed(_result(session, login, msgpack.decode(_receive(), type=Call))))
+
+
+def _log_in(token: Any, login: Login) -> Any:
+    """Return a session, or a `Result` with the fault. The last attempt is left to the seal, which may share the PIN."""
+    if not login.pin:
+        return token.open()
+    has_failures = TokenFlag.USER_PIN_COUNT_LOW in token.flags
+    if token.flags & (TokenFlag.USER_PIN_FINAL_TRY | TokenFlag.USER_PIN_LOCKED) or (
+        has_failures and login.is_pin_suspect
+    ):
+        return Result(fault="session", reason=_MAY_LOCK)
+    token.open().close()  # A token that fails without the PIN has not rejected it.
+    try:
+        return token.open(user_pin=login.pin)
+    except pkcs11.PKCS11Error as error:
+        if isinstance(error, _OF_CONNECTION) or (isinstance(error, _OF_DEVICE) and not has_failures):
+            raise
+        return Result(fault="pin")
 
 
 def _receive() -> bytes:

@@ -16,6 +16,7 @@ from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine import Context, Feature, Operation, Response, Step, Works, operation
 from conclave.sdk.errors import InvalidRequest, Unavailable
 from conclave.sdk.fields.bodies import convert_fields, decode_as_sent
+from conclave.sdk.fields.marks import common
 from conclave.sdk.hints import hints
 from conclave.sdk.listing import Page, list_keys
 from conclave.system.external_keys.calls import LOGIN_SECONDS_MAX, Call, KeySettings
@@ -41,12 +42,14 @@ _KEY_SELECTORS: Final = ("name", "version", "label", "id", "rsa_oaep_hash", "nam
 _HOLDER_SELECTORS: Final = ("address", "lib", "slot", "serial", "token_label")
 
 
+@common("plugin", "lib", "token_label", "pin", "address", "token", "mount_path")
 class WriteConfig(Settings, frozen=True):
     """A configuration of external keys."""
 
     verify: Annotated[bool, Meta(description="Log in to the holder first.")] = True
 
 
+@common("label", "id", "name", "version")
 class WriteKey(KeySettings, frozen=True):
     """An external key."""
 
@@ -100,16 +103,19 @@ class ExternalKeyOperations:
         self.service.close(ctx.mount.uuid, config)
         return response
 
+    @hints(title="List the keys")
     @operation(_CONFIG + "/keys", list=Page, works=Works.IN_NAMESPACES)
     def list_external_keys(self, ctx: Context, config: str, body: Page) -> Response:
         """List the keys of a configuration."""
         return list_keys(_table(ctx).keys(config), body)
 
+    @hints(title="Show or link a key")
     @operation(_KEY, read=True, works=Works.IN_NAMESPACES)
     def read_external_key(self, ctx: Context, config: str, key: str) -> Response:
         """Show which key of the holder is linked."""
         return Response(shown(_table(ctx).key(config, key).settings))
 
+    @hints(title="Link a key")
     @operation(_KEY, update=WriteKey, patch=WriteKey, works=Works.IN_NAMESPACES)
     async def write_external_key(self, ctx: RequestContext, config: str, key: str, body: WriteKey) -> Step:
         """Link a key that the holder already has. Its grants stay."""
@@ -129,16 +135,19 @@ class ExternalKeyOperations:
                 public_key_of(await self.service.holder(ctx.view.namespace, config).call(Call("public_key", settings)))
         return store
 
+    @hints(title="Unlink a key")
     @operation(_KEY, delete=True, works=Works.IN_NAMESPACES)
     async def delete_external_key(self, ctx: RequestContext, config: str, key: str) -> Step:
         """Delete the link to a key, unless a mount uses it. The holder keeps the key."""
         return await _deletion(ctx, config, key, lambda table: table.delete_key(config, key))
 
+    @hints(title="List the grants of a key")
     @operation(_KEY + "/grants", list=Page, works=Works.IN_NAMESPACES)
     def list_external_grants(self, ctx: Context, config: str, key: str, body: Page) -> Response:
         """List the mounts that may use a key."""
         return list_keys(sorted(_table(ctx).grants(config, key)), body)
 
+    @hints(title="Grant a key to a mount")
     @operation(_GRANT, update=True, works=Works.IN_NAMESPACES)
     def write_external_grant(self, ctx: RequestContext, config: str, key: str, mount: str) -> Response:
         """Let a mount of this namespace use a key. The grant follows the mount, and ends with it."""
@@ -148,6 +157,7 @@ class ExternalKeyOperations:
             ctx.advise(f'this namespace has no mount at "{path}"; the first one there gets the grant')
         return Response()
 
+    @hints(title="Withdraw a grant")
     @operation(_GRANT, delete=True, works=Works.IN_NAMESPACES)
     def delete_external_grant(self, ctx: Context, config: str, key: str, mount: str) -> Response:
         """Stop a mount from using a key."""

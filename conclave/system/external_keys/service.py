@@ -59,9 +59,9 @@ class ExternalKeys:
 
     def key(self, ctx: RequestContext, reference: str, *, is_anonymous: bool) -> ExternalKey:
         """Implement `MountContext.external_key`."""
-        settings = KeyTable(ctx.view).granted(reference, ctx.mount.uuid, ctx.mount.path)
         if not self._vault.leads and ctx.attempt is None and ctx.run_step is None:  # a read on a standby
             raise NeedsLeader
+        settings = KeyTable(ctx.view).granted(reference, ctx.mount.uuid, ctx.mount.path)
         return _Key(self, ctx, reference, settings, is_anonymous)
 
     def holder(self, namespace: Namespace, config: str) -> LimitedHolder:

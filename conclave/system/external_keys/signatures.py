@@ -16,7 +16,10 @@ from conclave.system.external_keys.calls import Call
 _PKCS1_PADDING_BYTES: Final = 11
 _UNHASHED: Final = (ed25519.Ed25519PublicKey, mldsa.MLDSA44PublicKey, mldsa.MLDSA65PublicKey, mldsa.MLDSA87PublicKey)
 _RAW_BY_LENGTH: Final[dict[int, Callable[[bytes], PublicKeyTypes]]] = {
-    length: kind.from_public_bytes for length, kind in zip((32, 1312, 1952, 2592), _UNHASHED, strict=True)
+    32: ed25519.Ed25519PublicKey.from_public_bytes,
+    1312: mldsa.MLDSA44PublicKey.from_public_bytes,
+    1952: mldsa.MLDSA65PublicKey.from_public_bytes,
+    2592: mldsa.MLDSA87PublicKey.from_public_bytes,
 }
 
 

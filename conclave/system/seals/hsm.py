@@ -16,7 +16,7 @@ from pkcs11 import Attribute, KeyType, Mechanism, ObjectClass
 from conclave.config.seals import Pkcs11Seal
 from conclave.sdk.seals import BlockingService, SealFailed, secret_text
 from conclave.storage.barrier.seal import StoredKey
-from conclave.system.pkcs11_tokens import GCM, decrypted, encrypted, logged_in
+from conclave.system.pkcs11_tokens import GCM, decrypted, encrypted, found_token
 
 T = TypeVar("T")
 
@@ -106,7 +106,10 @@ class Hsm(BlockingService):
             raise SealFailed(_WRONG_PIN)
         block = self._block
         try:
-            with logged_in(block.lib, pin, self._slot, block.token_label, writes=block.generate_key) as session:
+            with (
+                found_token(block.lib, self._slot, block.token_label) as token,
+                token.open(user_pin=pin, rw=block.generate_key) as session,
+            ):
                 yield session
         except pkcs11.PinIncorrect:
             self._rejected_pin = pin

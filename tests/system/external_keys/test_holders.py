@@ -202,6 +202,18 @@ async def test_a_rejected_pin_is_sent_once_even_by_the_next_leader(token, monkey
 
 
 @on_real_loop
+async def test_a_rejected_pin_is_not_sent_under_another_name_of_the_token(token):
+    async with vault_with_user() as fake:
+        fake.node.external_keys.libraries = hsm.Libraries(dict.fromkeys(("softhsm", "same"), token.keys["lib"]))
+        writes = [fake.write(CONFIG, HSM | {"lib": lib, "pin": "wrong"}) for lib in ("softhsm", "same")]
+        failures = str(await asyncio.gather(*writes))
+
+        assert "rejected the PIN" in failures
+        assert "could lock it" in failures
+        data_of(await fake.write(CONFIG, HSM))
+
+
+@on_real_loop
 async def test_the_seals_key_cannot_be_used_by_any_name(token):
     seals = [Pkcs11Seal(token_label="conclave", key_label="orders"), Pkcs11Seal(slot="0x99", key_label="rsa")]
     async with vault_with_user() as fake:

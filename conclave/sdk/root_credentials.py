@@ -156,7 +156,7 @@ class RootCredential(Rotation, ABC):
             return sent
         digest, hashes = _digest(*self.login(ctx, sent)), self._load(ctx).replaced
         if not equal(digest.encode(), _digest(*self.login(ctx)).encode()):
-            if not (hashes and await ctx.in_thread(lambda: any(password_fits(digest, each) for each in hashes))):
+            if not hashes or not await ctx.in_thread(lambda: any(password_fits(digest, each) for each in hashes)):
                 return sent
             with suppress(RequestError, OSError), within(PROBE_SECONDS_MAX):
                 async with asyncio.timeout(seconds_left()):

@@ -347,6 +347,7 @@ def test_the_reference_lists_exactly_the_types_in_the_source():
     rotating = "".join(source for source in sources if re.search(r"conclave.sdk.(rotation|root_credentials)", source))
     rotations = re.findall(r'"([a-z]+/(?:root-rotate|rotate|static-creds-create))"', rotating)
     emitted |= {each + ending for each in rotations for ending in ("", "-fail")}
+    emitted.update(re.findall(r': Final = "([a-z0-9-]+/[a-z-]+-fail)"', "".join(sources)))
     listed = {
         each for cell in re.findall(r"^\| (.+?) \|", page, re.MULTILINE) for each in re.findall(r"`(\S+/\S+)`", cell)
     }

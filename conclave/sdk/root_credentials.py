@@ -4,7 +4,7 @@
 * Tools write the first secret again and again. Such a write keeps the rotated one. To recognize it, the record has bcrypt
   hashes of the secrets that clients wrote and rotations replaced. No client knows a generated secret.
 * An older version or another server has left no hashes. So logins decide whether another secret may replace one that no
-  client has written here. If they prove nothing, only a secret that is known to be rotated stays.
+  client has written here. If they prove nothing, the stored one stays: it may be the only copy.
 """
 
 import asyncio
@@ -108,10 +108,6 @@ class RootCredential(Rotation, ABC):
     async def would_lock_out(self, ctx: MountContext, sent: Any) -> bool:
         """Tell whether the sent secret is refused and the stored one logs in; raise `RequestError` if that is unknown."""
 
-    def is_rotated(self, ctx: Context) -> bool:
-        """Tell whether the stored secret is known to come from a rotation."""
-        return self._load(ctx).is_generated
-
     def may_be_rotated(self, ctx: Context) -> bool:
         """Tell whether the stored secret may be the only copy."""
         return bool(self.login(ctx)[1]) and not self._load(ctx).is_written
@@ -145,8 +141,6 @@ class RootCredential(Rotation, ABC):
                     if not await self.would_lock_out(ctx, fields):
                         return fields
         except (RequestError, OSError) as error:
-            if not self.is_rotated(ctx):
-                return fields
             raise InvalidRequest(f"{UNPROVEN} ({str(error) or 'no response in time'})") from None
         raise InvalidRequest(UNPROVEN)
 

@@ -151,7 +151,7 @@ def test_ldap_keeps_a_password_that_an_older_version_has_rotated(monkeypatch, ta
         assert not vault.write(f"{mount}/config", CONFIG).warnings
 
 
-def test_a_password_of_unknown_origin_stays_only_on_proof(vault, system):
+def test_a_password_of_unknown_origin_stays_even_if_nothing_logs_in(vault, system):
     unverified = LOGIN | {"verify_connection": False}
     with older_version():
         vault.write(ROOT)
@@ -159,7 +159,9 @@ def test_a_password_of_unknown_origin_stays_only_on_proof(vault, system):
     with pytest.raises(InvalidRequest, match=UNPROVEN):
         vault.write(DB, unverified)
     system.passwords["keeper"] = "lost"
-    vault.write(DB, unverified)
+    with pytest.raises(InvalidRequest, match=UNPROVEN):
+        vault.write(DB, unverified)
+    vault.write(DB, unverified | {"overwrite_rotated": True})
 
     system.denied = 0
     vault.write(DB, unverified | {"password": "second"})

@@ -90,10 +90,6 @@ class _RootSecret(RootCredential):
         return not await _logs_in(ctx, written) and await _logs_in(ctx, stored)
 
     @override
-    def is_rotated(self, ctx: Context) -> bool:
-        return bool((ctx.storage.get(ACCOUNT_PATH, Account) or Account()).expires_ns) or super().is_rotated(ctx)
-
-    @override
     def check(self, ctx: Context) -> None:
         account_of(ctx)
         if not self.login(ctx)[1]:

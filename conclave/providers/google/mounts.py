@@ -167,10 +167,6 @@ class _RootKey(RootCredential):
         return not await _logs_in(ctx, written) and await _logs_in(ctx, stored)
 
     @override
-    def is_rotated(self, ctx: Context) -> bool:
-        return access_of(ctx).is_generated
-
-    @override
     def check(self, ctx: Context) -> None:
         _own_key(access_of(ctx))
 

@@ -95,10 +95,6 @@ class BindRotation(RootPasswordRotation, EntryRotation):
         return not await _binds(ctx, written) and await _binds(ctx, self.settings_of(ctx, before))
 
     @override
-    def is_rotated(self, ctx: Context) -> bool:
-        return bool(self._stored(ctx).rotated_ns) or super().is_rotated(ctx)
-
-    @override
     def schedule(self, step: MountContext) -> None:
         super().schedule(step)
         config = self._stored(step)

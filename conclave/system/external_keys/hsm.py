@@ -11,7 +11,8 @@ import socket
 import subprocess
 import sys
 from collections import Counter, deque
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from typing import Final
 from weakref import WeakValueDictionary
 
@@ -39,6 +40,8 @@ RESTART_SECONDS: Final = 1.0
 """The pause after a new process has failed; calls get its fault meanwhile."""
 EXIT_SECONDS_MAX: Final = 1.0
 """The time to log out, before the process is killed."""
+TURN_SECONDS_MAX: Final = 3.0
+"""The wait for a login under another name of a token. That may be the same token, or another HSM that hangs."""
 PROCESSES_MAX: Final = 48
 """Of a namespace: one for each configuration, and some for verifications. Terraform writes ten at a time."""
 REJECTED_PINS_MAX: Final = 1024
@@ -54,7 +57,7 @@ class Libraries:
 
     def __init__(self, aliases: Mapping[str, str], namespaces: Iterable[str] = (), seals: Iterable[Seal] = ()) -> None:
         self.rejected: deque[tuple[bytes, bytes]] = deque(maxlen=REJECTED_PINS_MAX)
-        self.login_locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()  # by library
+        self._locks: WeakValueDictionary[str | bytes, asyncio.Lock] = WeakValueDictionary()
         self.process_counts: Counter[str] = Counter()  # by namespace
         self._aliases = aliases
         self._seal_keys = tuple(
@@ -71,6 +74,15 @@ class Libraries:
         if not (path := self._aliases.get(settings.lib or "")):
             raise Unavailable("lib must be a name in pkcs11_aliases of the active node's configuration")
         return Login(path, *_pin_and_token(settings), bool(settings.disable_software_encryption), self._seal_keys)
+
+    @asynccontextmanager
+    async def turn(self, library: str, token: bytes) -> AsyncIterator[None]:
+        """Wait for other logins: simultaneous ones would all see that the token has attempts left."""
+        async with self._locks.setdefault(token, asyncio.Lock()), AsyncExitStack() as held:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(TURN_SECONDS_MAX):
+                    await held.enter_async_context(self._locks.setdefault(library, asyncio.Lock()))
+            yield
 
     def allow_again(self, settings: Settings) -> None:
         """Allow one more attempt with a rejected PIN."""
@@ -131,8 +143,7 @@ class Hsm(Holder):
         if importlib.util.find_spec("pkcs11") is None:
             return Result(fault="session", reason='the active node needs the extra "pkcs11" of conclave-vault')
         libraries, digest = self._libraries, login_digest(self._settings)
-        # Simultaneous logins would all see that the token has attempts left.
-        async with libraries.login_locks.setdefault(login.path, asyncio.Lock()):
+        async with libraries.turn(login.path, digest[1]):
             if self._is_closed:
                 return _CLOSED
             if digest not in libraries.rejected:

@@ -59,9 +59,13 @@ async def link(ctx: MountContext, reference: str) -> Callable[[MountContext], Ke
     public_text = await _public_text(ctx, reference)
 
     def version(step: MountContext) -> KeyVersion:
-        step.external_key(reference)  # It may have been deleted meanwhile.
+        held = step.external_key(reference)  # It may have been deleted meanwhile.
         if reference in references(step.storage):  # A second name would bypass the first one's policies and limits.
-            raise InvalidRequest(f'a key of this mount already uses "{reference}"; link another external key')
+            if not held.may_grant():
+                raise InvalidRequest(
+                    f'a key of this mount already uses "{reference}"; sharing it needs the right to grant it'
+                )
+            step.warn(f'a key of this mount already uses "{reference}", so each can decrypt and sign for the other')
         return KeyVersion(step.now_ns, b"", step.random(HMAC_KEY_BYTES), public_text, external_ref=reference)
 
     return version

@@ -19,6 +19,9 @@ class ExternalKey(Protocol):
     with these arguments.
     """
 
+    def may_grant(self) -> bool:
+        """Tell whether the client's policies let it grant this key to the mount."""
+
     async def public_key(self) -> PublicKeyTypes | None:
         """Ask the holder for the public key; None for a symmetric key. Store it, and pass it to `sign`."""
 

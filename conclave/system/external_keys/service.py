@@ -13,6 +13,7 @@ from cryptography.hazmat.primitives.hashes import HashAlgorithm
 from typing_extensions import override
 
 from conclave.cluster.errors import ClusterError
+from conclave.core.context.equivalents import permits
 from conclave.core.context.request_context import RequestContext
 from conclave.core.levels import Level
 from conclave.core.node.vault import Vault
@@ -22,6 +23,7 @@ from conclave.core.scope import Scope
 from conclave.core.state.view import StateView
 from conclave.sdk.connectors.deadlines import within
 from conclave.sdk.cooperative import cooperatively
+from conclave.sdk.engine import Operation
 from conclave.sdk.engine.external_keys import ExternalKey, HolderFailed
 from conclave.sdk.errors import InvalidRequest, RequestError, Unavailable
 from conclave.system.external_keys import signatures
@@ -143,6 +145,12 @@ class _Key(ExternalKey):
     reference: str
     settings: KeySettings
     is_anonymous: bool
+
+    @override
+    def may_grant(self) -> bool:
+        config, _, name = self.reference.partition(":")
+        path = f"sys/external-keys/configs/{config}/keys/{name}/grants/{self.ctx.mount.path.rstrip('/')}"
+        return permits(self.ctx, path, Operation.UPDATE)
 
     @override
     async def public_key(self) -> PublicKeyTypes | None:

@@ -121,9 +121,6 @@ SETTINGS = {"exportable": True, "allow_plaintext_backup": True, "auto_rotate_per
         ("keys/new", {**NEW, "convergent_encryption": True}, "convergent"),
         ("keys/new", {"type": "external-key"}, "must provide external_key_ref"),
         ("keys/new", {"external_key_ref": "hsm:aes"}, "must provide type"),
-        ("keys/new", NEW, "already uses"),
-        ("keys/ec/rotate", {"external_key_ref": "hsm:aes"}, "already uses"),
-        ("keys/aes/rotate", {"external_key_ref": "hsm:aes"}, "already uses"),
         ("keys/own", NEW, "already exists"),
         ("keys/own/rotate", {"external_key_ref": "hsm:aes"}, "must provide type"),
         ("keys/aes/rotate", {}, "must provide external_key_ref"),
@@ -157,3 +154,12 @@ def test_what_an_external_key_cannot_do_is_a_bad_request(vault, path, fields, me
 
     assert said.startswith("InvalidRequest")
     assert message in said
+
+
+@pytest.mark.parametrize("path", ["keys/new", "keys/ec/rotate", "keys/aes/rotate"])
+def test_only_a_client_that_may_grant_a_key_can_give_it_a_second_name(vault, path):
+    vault.write("sys/policies/acl/p", {"policy": 'path "t/*" { capabilities = ["create", "update"] }'})
+    token = vault.new_token(policies=["p"]).client_token
+
+    assert "needs the right to grant it" in rejection(vault.write(f"t/{path}", NEW, token=token))
+    assert "can decrypt and sign for the other" in str(vault.write(f"t/{path}", NEW).warnings)

@@ -25,6 +25,8 @@ T = TypeVar("T")
 BATCHES_MAX: Final = 2
 """Simultaneous calls with the same key and parameters. With one, a lost connection would stop them all."""
 BATCH_INPUTS_MAX: Final = 64
+GATHERED_INPUTS_MAX: Final = 32
+"""A batch of this size waits for no more, because reads wait while its results are stored."""
 BATCHED_BYTES_MAX: Final = 16 * 1024
 """A longer message gets a call of its own."""
 _DEFAULT_ADDRESS: Final = "https://127.0.0.1:8200"
@@ -136,6 +138,7 @@ class Transit(Holder):
                 asyncio.timeout(CALL_SECONDS_MAX),
                 self._semaphores.setdefault(kind, asyncio.Semaphore(BATCHES_MAX)),
             ):
+                await _gather(inputs)
                 self._end_batch(kind, inputs)
                 data = await self._use("sign", kind.key, _signing_fields(kind, inputs))
                 return data.batch_results or (data,)
@@ -197,6 +200,14 @@ class Transit(Holder):
         await self._client.aclose()
         await asyncio.gather(*self._tasks, return_exceptions=True)
         await self._client.aclose()  # One of them may just have been opening it.
+
+
+async def _gather(inputs: list[bytes]) -> None:
+    """Wait while a batch grows: the leader starts a burst of certificates one in each iteration of the event loop."""
+    count = 0
+    while count < len(inputs) < GATHERED_INPUTS_MAX:
+        count = len(inputs)
+        await asyncio.sleep(0)
 
 
 def _signing_fields(call: Call, inputs: list[bytes]) -> dict[str, Any]:

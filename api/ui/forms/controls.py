@@ -98,7 +98,8 @@ class Control:
         self._has_record = bool(record)
         self.can_keep = self._has_record and field.kept_while is not None
         is_unread = self._has_record and self.saved is None and (self.can_keep or confidential.takes_secret(field))
-        self.is_withheld = is_secret or (is_unread and bool((record or {}).get(field.set_if, True)))
+        may_be_set = bool((record or {}).get(field.set_if, field.set_if != field.name))
+        self.is_withheld = is_secret or (is_unread and may_be_set)
         self.widget = widget or _widget_of(field, saved)
         self._show_saved(field.default if self._shows_default else saved)
         self.options = [Option(each) for each in field.choices or field.offered]

@@ -147,7 +147,10 @@ def ignored(reason: str) -> Meta:
 
 
 def confidential(*, set_if: str = "") -> Meta:
-    """Mark a secret. `set_if` names a value of the read that is empty or false while this secret is not set."""
+    """Mark a secret. `set_if` names a value of the read that is empty or false while this secret is not set.
+
+    That is the secret's own name if reads have a placeholder only while it is set.
+    """
     return _for_forms(is_confidential=True, set_if=set_if)
 
 

@@ -17,6 +17,7 @@ from conclave.sdk.engine import Context, Feature, Operation, Response, Step, Wor
 from conclave.sdk.errors import InvalidRequest, Unavailable
 from conclave.sdk.fields.bodies import convert_fields, decode_as_sent
 from conclave.sdk.fields.marks import common
+from conclave.sdk.fields.stored_fields import KeepStored, with_stored
 from conclave.sdk.hints import hints
 from conclave.sdk.listing import Page, list_keys
 from conclave.system.external_keys.calls import LOGIN_SECONDS_MAX, Call, KeySettings
@@ -28,6 +29,7 @@ from conclave.system.external_keys.settings import (
     check_kept_secrets,
     check_key_settings,
     check_settings,
+    secrets_of,
     shown,
 )
 from conclave.system.external_keys.signatures import public_key_of
@@ -47,6 +49,7 @@ class WriteConfig(Settings, frozen=True):
     """A configuration of external keys."""
 
     verify: Annotated[bool, Meta(description="Log in to the holder first.")] = True
+    keep_stored: KeepStored = msgspec.field(default_factory=list)
 
 
 @common("label", "id", "name", "version")
@@ -173,8 +176,10 @@ def _table(ctx: Context) -> KeyTable:
 
 def _new_settings(ctx: Context, config: str, body: WriteConfig) -> Settings:
     settings = _merged(ctx, Settings, body, lambda: _table(ctx).config(config).settings)
+    old = _table(ctx).find_config(config)
+    settings = with_stored(settings, body.keep_stored, secrets_of(old.settings) if old else {})
     check_settings(settings)
-    if old := _table(ctx).find_config(config):
+    if old:
         check_kept_secrets(old.settings, settings, body)
     return settings
 

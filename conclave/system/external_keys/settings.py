@@ -9,7 +9,7 @@ from msgspec import Meta, Struct
 
 from conclave.sdk.connectors.http_client import check_address
 from conclave.sdk.errors import InvalidRequest
-from conclave.sdk.fields.marks import MULTILINE, NOT_SECRET, confidential, one_of
+from conclave.sdk.fields.marks import MULTILINE, NOT_SECRET, confidential, kept_while, one_of
 from conclave.system.external_keys.calls import KeySettings
 
 REDACTED: Final = "(redacted)"
@@ -45,16 +45,32 @@ class Settings(Struct, frozen=True, omit_defaults=True):
 
     plugin: Annotated[str, Meta(description='"pkcs11" or "transit"; required.'), one_of(*_FIELDS)] = ""
     address: Annotated[str | None, Meta(description="transit: the server; by default https://127.0.0.1:8200.")] = None
-    token: Annotated[str | None, Meta(description="transit: a token of that server; required."), confidential()] = None
+    token: Annotated[
+        str | None,
+        Meta(description="transit: a token of that server; required."),
+        confidential(set_if="token"),
+        kept_while(*_RECEIVERS["token"]),
+    ] = None
     namespace: Annotated[str | None, Meta(description="transit: the namespace of the engine.")] = None
     mount_path: Annotated[str | None, Meta(description='transit: the path of the engine; by default "transit".')] = None
     tls_server_name: Annotated[str | None, Meta(description="transit: the name in the server's certificate.")] = None
     tls_skip_verify: Annotated[bool | None, Meta(description="transit: accept any certificate.")] = None
     tls_ca_cert_bytes: Annotated[str | None, Meta(description="transit: the trusted CAs, as PEM."), MULTILINE] = None
     tls_client_cert_bytes: Annotated[str | None, Meta(description="transit: a client certificate."), MULTILINE] = None
-    tls_client_key_bytes: Annotated[str | None, Meta(description="transit: its key."), confidential(), MULTILINE] = None
+    tls_client_key_bytes: Annotated[
+        str | None,
+        Meta(description="transit: its key."),
+        confidential(set_if="tls_client_key_bytes"),
+        kept_while("tls_client_cert_bytes"),
+        MULTILINE,
+    ] = None
     lib: Annotated[str | None, Meta(description="pkcs11: a name in the nodes' `pkcs11_aliases`; required.")] = None
-    pin: Annotated[str | None, Meta(description="pkcs11: the user's PIN."), confidential()] = None
+    pin: Annotated[
+        str | None,
+        Meta(description="pkcs11: the user's PIN."),
+        confidential(set_if="pin"),
+        kept_while(*_RECEIVERS["pin"]),
+    ] = None
     slot: Annotated[str | None, Meta(description="pkcs11: the number of the token's slot.")] = None
     serial: Annotated[str | None, Meta(description="pkcs11: the token's serial number.")] = None
     token_label: Annotated[str | None, Meta(description="pkcs11: the token's label."), NOT_SECRET] = None
@@ -70,6 +86,11 @@ class Settings(Struct, frozen=True, omit_defaults=True):
 def shown(settings: Settings | KeySettings) -> dict[str, Any]:
     """Return the fields that are set, without secrets."""
     return {name: REDACTED if name in _SECRETS else value for name, value in msgspec.to_builtins(settings).items()}
+
+
+def secrets_of(settings: Settings) -> dict[str, str | None]:
+    """Return the fields that reads do not show."""
+    return {name: getattr(settings, name) for name in _SECRETS}
 
 
 def check_settings(settings: Settings) -> None:
@@ -96,7 +117,7 @@ def check_settings(settings: Settings) -> None:
 
 
 def check_kept_secrets(old: Settings, new: Settings, sent: Settings) -> None:
-    """Reject a patch that would send a stored secret to another receiver."""
+    """Reject a change that would send a stored secret to another receiver."""
     for secret, names in _RECEIVERS.items():
         if (changed := changed_fields(old, new, names)) and getattr(new, secret) and not getattr(sent, secret):
             raise InvalidRequest(f'send "{secret}" again when "{changed[0]}" changes')

@@ -6,7 +6,7 @@ from conclave.sdk import InvalidRequest, NotFound, Operation
 from conclave.system.external_keys.hsm import Libraries
 from conclave.testing.vault import data_of
 from tests.support.external_keys import CONFIGS, linked_key
-from tests.support.fakes import on_loop
+from tests.support.fakes import on_loop, started_vault
 from tests.system.backup.recovery.test_mounts import disabled
 from tests.system.external_keys.user import PRIVATE, vault_with_user
 
@@ -145,3 +145,16 @@ async def test_a_namespace_gets_neither_the_keys_of_its_parent_nor_the_libraries
 
         assert "does not exist" in str(await fake.read("team/user/sign"))
         assert "pkcs11_namespaces" in str(await fake.write(f"team/{CONFIG}", HSM))
+
+
+@on_loop
+async def test_a_write_keeps_a_stored_pin_only_for_the_same_token():
+    async with started_vault() as fake:
+        path, fields = "sys/external-keys/configs/a", {"plugin": "pkcs11", "lib": "a", "slot": "1", "verify": False}
+        await fake.write(path, fields | {"pin": "1234"})
+
+        await fake.write(path, fields | {"keep_stored": ["pin"], "disable_software_encryption": True})
+        moved = await fake.write(path, fields | {"keep_stored": ["pin"], "slot": "2"})
+
+        assert data_of(await fake.read(path)).keys() >= {"pin", "disable_software_encryption"}
+        assert 'send "pin" again' in str(moved)

@@ -124,10 +124,10 @@ def test_an_edit_leaves_the_untouched_fields_as_they_are(name, outside):  # noqa
         shown = Inputs(page).values
         addresses = {each for field in fields_of(WRITES[name]) for each in field.kept_while or ()}
         retyped = [key.removeprefix("field.") for key, text in shown.items() if key.startswith("field.") and text]
-        retyped = [field for field in retyped if field not in {*RECORDS[name].shown, *addresses}]
+        retyped = [field for field in retyped if field not in {*RECORDS[name].shown, *addresses, "verify"}]
 
         for touched in ([], retyped[:1], retyped[-1:]):  # with another fingerprint, the same text is parsed and sent
-            saved = submit(person, page, **{f"was.{field}": "other" for field in touched})
+            saved = submit(person, page, {"verify": None}, **{f"was.{field}": "other" for field in touched})
 
             assert saved.status_code == 200, (touched, text_of(saved))
             assert record.values() == before, touched

@@ -15,6 +15,7 @@ from conclave.sdk.engine import Operation, Response
 from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied, RequestError
 from tests.clients import auth_of, client, rejection
 from tests.support.fakes import FakeVault, data_of, on_loop, request_for, started_vault
+from tests.support.loops import THREAD_SECONDS
 
 
 async def _with_bob(vault: FakeVault, **fields: object) -> None:
@@ -144,7 +145,10 @@ async def test_guesses_that_were_begun_before_the_lock_are_rejected_right_or_wro
         await _with_bob(vault)
         guesses = ["no"] * (DEFAULTS.threshold + 4) + ["pw"]
 
-        outcomes = await asyncio.gather(*(_login(vault, guess) for guess in guesses))
+        wrong = asyncio.gather(*(_login(vault, guess) for guess in guesses[:-1]))
+        await asyncio.sleep(THREAD_SECONDS / 2)  # Threads that begin together end in any order.
+        assert vault.vault.pipeline.lockouts.is_empty
+        outcomes = [await _login(vault, guesses[-1]), *await wrong]
 
         assert not any(isinstance(outcome, Response) for outcome in outcomes)
         assert sum(isinstance(outcome, PermissionDenied) for outcome in outcomes) == len(guesses) - DEFAULTS.threshold

@@ -80,7 +80,7 @@ def test_after_a_change_only_that_mount_is_read(opened: list[str]) -> None:
             await fake.write("sys/mounts/m7/tune", {"description": "changed"})
             await fake.read("m7/x")
 
-            assert set(opened) == {"new%2F", "m7%2F"}
+            assert set(opened) == {"new%2F", "m7%2F", "sys%2F"}  # sys/ has the grants of external keys
 
     play()
 

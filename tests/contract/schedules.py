@@ -1,6 +1,6 @@
 """What the clouds' tests of a scheduled rotation share."""
 
-from conclave.sdk.root_credentials import KEPT
+from conclave.sdk.root_credentials.credential import KEPT
 from conclave.testing.contract.server import TrialServer
 
 

@@ -9,7 +9,7 @@ from datetime import datetime
 import pytest
 
 from conclave.engines.azure.applications import Work
-from conclave.sdk.root_credentials import UNPROVEN
+from conclave.sdk.root_credentials.credential import UNPROVEN
 from tests.clients import client, is_done, rejection
 from tests.methods.test_token_import import Old
 from tests.sdk.test_root_credentials import older_version

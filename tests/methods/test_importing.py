@@ -7,7 +7,7 @@ import pytest
 
 from conclave.core.leases.jobs import Job, JobKind, Jobs
 from conclave.sdk.errors import InvalidCredentials, NotFound
-from conclave.sdk.root_credentials import UNPROVEN
+from conclave.sdk.root_credentials.credential import UNPROVEN
 from tests.engines.ldap.world import CONFIG, memory_directory
 from tests.support.fakes import data_of, on_loop, started_vault
 from tests.support.loops import on_real_loop

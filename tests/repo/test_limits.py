@@ -137,7 +137,7 @@ from conclave.sdk.connectors import http_client, paging
 from conclave.sdk.databases import scram
 from conclave.sdk.fields import bodies, cidrs, metadata, role_templates, yaml_text
 from conclave.sdk.messages import REASON_CHARACTERS_MAX
-from conclave.sdk.root_credentials import REPLACED_MAX
+from conclave.sdk.root_credentials.credential import REPLACED_MAX
 from conclave.storage.barrier import sorted_names, tree
 from conclave.system import access
 from conclave.system import seals as seal_services

@@ -5,7 +5,7 @@ from contextlib import contextmanager
 import pytest
 
 from conclave.sdk import InvalidRequest, Unavailable
-from conclave.sdk.root_credentials import KEPT, UNPROVEN, RootCredential
+from conclave.sdk.root_credentials.credential import KEPT, UNPROVEN, RootCredential
 from conclave.sdk.testing import Server
 from tests.engines.ldap.world import CONFIG, KEEPER, memory_directory
 from tests.sdk import test_rotation

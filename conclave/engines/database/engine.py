@@ -65,7 +65,7 @@ from conclave.sdk.engine.reports import roles_in
 from conclave.sdk.engine.restores import Compared, Loss
 from conclave.sdk.fields.cron import is_new_form
 from conclave.sdk.listing import VISITED_AT_ONCE
-from conclave.sdk.root_credentials import ROOT_SCHEDULES
+from conclave.sdk.root_credentials.schedule import ROOT_SCHEDULES
 
 UNIQUE = "Role and Static Role names must be unique"
 REPORTED_ROLES: Final = roles_in("role/", area="roles/")

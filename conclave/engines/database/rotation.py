@@ -24,7 +24,8 @@ from conclave.sdk import Context, InternalError, InvalidRequest, MountContext, N
 from conclave.sdk.databases import NotReached, PartlyApplied, Purpose, Rejected, Settings
 from conclave.sdk.formats import NANOSECONDS
 from conclave.sdk.listing import VISITED_AT_ONCE
-from conclave.sdk.root_credentials import ROOT_SCHEDULES, RootPasswordRotation
+from conclave.sdk.root_credentials.credential import RootPasswordRotation
+from conclave.sdk.root_credentials.schedule import ROOT_SCHEDULES
 from conclave.sdk.rotation import PasswordRotation, Passwords
 
 STATIC_TASK: Final = "static/"

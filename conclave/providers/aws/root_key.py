@@ -36,7 +36,7 @@ from conclave.sdk.connectors.retries import Backoff
 from conclave.sdk.engine import Context, Later, MountContext, Response
 from conclave.sdk.errors import InvalidRequest, RequestError, Unavailable
 from conclave.sdk.formats import clean_value
-from conclave.sdk.root_credentials import RootCredential
+from conclave.sdk.root_credentials.credential import RootCredential
 from conclave.sdk.rotation import await_backup
 
 log = logging.getLogger(__name__)

@@ -35,7 +35,7 @@ from conclave.sdk.crypto import new_uuid
 from conclave.sdk.engine import Context, MountContext, Response
 from conclave.sdk.errors import InternalError, InvalidRequest
 from conclave.sdk.formats import NANOSECONDS, clean_value
-from conclave.sdk.root_credentials import RootCredential
+from conclave.sdk.root_credentials.credential import RootCredential
 from conclave.sdk.rotation import await_backup
 
 log = logging.getLogger(__name__)

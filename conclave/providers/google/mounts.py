@@ -24,7 +24,7 @@ from conclave.sdk.fields.marks import HIDDEN, MULTILINE, confidential
 from conclave.sdk.fields.root_rotation import ScheduleFields, described_rotation
 from conclave.sdk.formats import NANOSECONDS, Seconds, clean_value
 from conclave.sdk.hints import hints
-from conclave.sdk.root_credentials import RootCredential
+from conclave.sdk.root_credentials.credential import RootCredential
 from conclave.sdk.rotation import RESUME_SECONDS, await_backup
 
 ACCESS: Final = "access"

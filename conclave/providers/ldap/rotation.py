@@ -14,7 +14,8 @@ from conclave.sdk.auth.checks import overwritten
 from conclave.sdk.connectors.http_client import NotSent
 from conclave.sdk.connectors.ldap_client import DirectoryRejection, DirectorySettings, EntryChange, hidden
 from conclave.sdk.formats import NANOSECONDS
-from conclave.sdk.root_credentials import ROOT_SCHEDULES, RootPasswordRotation
+from conclave.sdk.root_credentials.credential import RootPasswordRotation
+from conclave.sdk.root_credentials.schedule import ROOT_SCHEDULES
 from conclave.sdk.rotation import PasswordRotation, Passwords
 
 _OTHER: Final = 80

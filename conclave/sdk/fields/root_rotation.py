@@ -1,6 +1,6 @@
 """The fields with which Vault Enterprise changes the password of a mount's own account on a schedule. Pure.
 
-Clients such as Terraform send them empty, and expect them in a read. `sdk/root_credentials.py` applies them.
+Clients such as Terraform send them empty, and expect them in a read. `sdk/root_credentials/` applies them.
 """
 
 from typing import Annotated, Any, Final, TypeAlias

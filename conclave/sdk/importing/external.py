@@ -8,7 +8,7 @@ from conclave.sdk.fields.root_rotation import ScheduleFields
 from conclave.sdk.formats import NANOSECONDS
 from conclave.sdk.importing.importer import ImportContext
 from conclave.sdk.importing.record import Record
-from conclave.sdk.root_credentials import RootCredential
+from conclave.sdk.root_credentials.credential import RootCredential
 
 
 @contextmanager

@@ -31,7 +31,7 @@ from conclave.sdk.engine import Feature, Operation
 from conclave.sdk.engine.reports import Certificates, Checked, Facts, Stored
 from conclave.sdk.errors import InvalidRequest, Unavailable
 from conclave.sdk.records import Records
-from conclave.sdk.root_credentials import ROOT_SCHEDULES, RootSchedule
+from conclave.sdk.root_credentials.schedule import ROOT_SCHEDULES, RootSchedule
 from conclave.sdk.search import Detail
 from conclave.system.reports import findings
 from conclave.system.reports.findings import Criteria, Finding, Place

@@ -3,7 +3,7 @@
 import pytest
 
 from conclave.providers.aws import access_keys
-from conclave.sdk.root_credentials import UNPROVEN
+from conclave.sdk.root_credentials.credential import UNPROVEN
 from tests.clients import is_done, rejection
 from tests.engines.aws import conftest
 from tests.engines.aws.world import key_of

@@ -7,7 +7,7 @@ import msgspec
 import pytest
 
 from conclave.sdk import Operation
-from conclave.sdk.root_credentials import UNPROVEN
+from conclave.sdk.root_credentials.credential import UNPROVEN
 from tests.clients import rejection
 from tests.engines.gcp.world import BACKUP, KEYS, NOTHING, ROLESET, ROOT, SHOP, STATIC, bindings
 from tests.sdk.test_root_credentials import older_version

@@ -42,7 +42,7 @@ from conclave.sdk.engine import Engine, MountContext, Operation, Response
 from conclave.sdk.engine.reports import USE_TIMES
 from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied, RequestError
 from conclave.sdk.listing import all_paths
-from conclave.sdk.root_credentials import ROOT_SCHEDULES
+from conclave.sdk.root_credentials.schedule import ROOT_SCHEDULES
 from conclave.storage.errors import StorageError
 from conclave.system.backup.recovery.auth_methods import (
     METHOD_SET_BACK,

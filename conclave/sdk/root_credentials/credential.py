@@ -20,16 +20,14 @@ from typing_extensions import override
 from conclave.sdk.connectors.deadlines import seconds_left, within
 from conclave.sdk.crypto import equal, hash_password, hmac_sha256, password_fits
 from conclave.sdk.engine import Context, Feature, Later, MountContext, Response
-from conclave.sdk.engine.times import Times
 from conclave.sdk.errors import InternalError, InvalidRequest, RequestError, Unavailable
 from conclave.sdk.fields.root_rotation import schedule_fields
 from conclave.sdk.formats import NANOSECONDS, rfc3339
-from conclave.sdk.rotation import CALL_SHARE, PasswordRotation, Rotation, Timing
+from conclave.sdk.root_credentials.schedule import ROOT_SCHEDULES, RootSchedule
+from conclave.sdk.rotation import CALL_SHARE, PasswordRotation, Rotation
 
 S = TypeVar("S", bound=Struct)
 
-ROOT_SCHEDULES: Final = "root-schedules/"
-"""The directory of the records, and the start of their tasks. The API path of the configuration follows."""
 REPLACED_MAX: Final = 16
 """Written secrets that are recognized: the first, and the latest others. Each costs a write 50 ms in a thread."""
 PERIOD_SECONDS_MAX: Final = 100 * 365 * 86_400
@@ -46,37 +44,6 @@ UNPROVEN: Final = (
     "the credential in this request does not log in, and a rotation may have chosen the stored one; "
     "leave it out to keep the stored one, or write it with overwrite_rotated=true"
 )
-
-
-class RootSchedule(Struct, frozen=True, array_like=True):
-    """The stored record. New fields go last, with defaults.
-
-    Attributes:
-        since_ns: the last rotation, or the start of the schedule.
-        has_failed: whether an attempt has failed since then.
-        is_generated: whether the current secret comes from a rotation.
-        outgoing: the hash of the current secret, if a client wrote it and a rotation has begun.
-        replaced: the hashes of earlier ones.
-        is_written: whether a client wrote the current secret. After an upgrade or an import, its origin is unknown.
-    """
-
-    timing: Timing = Timing()
-    is_disabled: bool = False
-    since_ns: int = 0
-    has_failed: bool = False
-    is_generated: bool = False
-    outgoing: str = ""
-    replaced: tuple[str, ...] = ()
-    is_written: bool = False
-
-    @property
-    def is_active(self) -> bool:
-        """Whether rotations are scheduled."""
-        return self.timing != Timing() and not self.is_disabled
-
-    def due_ns(self, times: Times) -> int:
-        """Return when an active schedule is due, or was."""
-        return self.timing.due_ns(times, self.since_ns)
 
 
 class RootCredential(Rotation, ABC):

@@ -12,11 +12,13 @@ from conclave.core.audit.broker import DEVICES_MAX
 from conclave.core.audit.chain.table import RUNS_MAX
 from conclave.core.identity.attributes import ENTRIES_MAX
 from conclave.core.request.activity import RETENTION_MONTHS_MAX
+from conclave.core.request.approvals import history
 from conclave.core.request.approvals.records import NAMESPACE_REQUESTS_MAX
 from conclave.engines.identity.oidc.records import KINDS
 from conclave.methods.cert.method import ROLES_MAX
 from conclave.methods.cert.revocation_lists import LISTS_MAX
 from conclave.sdk.testing import Server
+from conclave.system.external_keys.records import CONFIGS_MAX, KEYS_MAX
 from conclave.system.webhooks.records import WEBHOOKS_EACH_MAX
 from conclave.testing.contract.growth import check_growth
 from tests.core.test_all_routes import BUILT_IN, MOUNTS
@@ -104,10 +106,11 @@ BOUNDED: Final[dict[str, dict[str, int]]] = {
         for top, depths in {"certs/": 2, "revoked/": 2, "*-dated/": 6}.items()
         for depth in range(depths)
     },
-    "sys/": {"webhooks/": WEBHOOKS_EACH_MAX},
+    "sys/": {"webhooks/": WEBHOOKS_EACH_MAX, "external-keys/configs/": CONFIGS_MAX, "external-keys/keys/*/": KEYS_MAX},
 }
 """The directories of a mount that are read in one step, each with the limit of its names."""
 BOUNDED_IN_CORE: Final = {
+    "@tokens/approval-times/": history.ENTRIES_MAX,
     "@audit/": DEVICES_MAX,
     "@audit-chain/": RUNS_MAX,
     "@activity/months/": RETENTION_MONTHS_MAX,

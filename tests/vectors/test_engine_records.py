@@ -19,6 +19,7 @@ from conclave.sdk.totp import CodeKey
 
 VERSIONS = "82" + "01" + "9405c4046b6b6b6bc40468686868a0" + "02" + "9406c4046c6c6c6cc40469696969a3707562"
 VERSIONS_WITH_CHAINS = (
+VERSIONS_WITH_REFERENCES = "82019605c4046b6b6b6bc40468686868a0a0a0029606c4046c6c6c6cc40469696969a3707562a0a0"
     "82" + "01" + "9505c4046b6b6b6bc40468686868a0a0" + "02" + "9506c4046c6c6c6cc40469696969a3707562a0"
 )
 KEY_FIELDS = "a16b" + "ac6165733235362d67636d3936" + VERSIONS + "02010000" + "c3c3c2c2c2c2" + "cd0e10" + "00"
@@ -60,7 +61,7 @@ KEYRING = keyring.Keyring(keyring.Key(PUBLIC, KeyPair({}, b"k"), 1, 2, 3), None,
 @pytest.mark.parametrize(
     ("record", "written"),
     [
-        (KEY, "dc0014" + KEY_FIELDS.replace(VERSIONS, VERSIONS_WITH_CHAINS) + "c2c3c2c2" + "00"),
+        (KEY, "dc0014" + KEY_FIELDS.replace(VERSIONS, VERSIONS_WITH_REFERENCES) + "c2c3c2c2" + "00"),
         (Issuers({"i": Issuer("i", "n", b"k", "p")}, "i"), "92" + "81a169" + "95a169a16ec4016ba170a0" + "a169"),
         (
             Role("ca", "u", "*", ttl=1, max_ttl=2, allow_user_certificates=True, allow_subdomains=True),
@@ -69,7 +70,7 @@ KEYRING = keyring.Keyring(keyring.Key(PUBLIC, KeyPair({}, b"k"), 1, 2, 3), None,
         (Password("u", "i", "r", 5, 4), "95a175a169a1720504"),
         (totp.Key(CodeKey(b"k"), "i", "a", 1), "94" + "94c4016ba453484131061e" + "a169a16101"),
         (totp.UsedCodes({"1": 2}), "9181a13102"),
-        (SECRET, SECRET_BYTES),
+        (SECRET, "dc0010" + SECRET_FIELDS + "96a16f0102c000c0"),
         (signer_config.Config("i", "a", 1, 2, 3), "95a169a161010203"),
         (KEYRING, "93" + "95" + PUBLIC_BYTES + "9280c4016b010203" + "c0" + "9194" + PUBLIC_BYTES + "040506"),
         (rules.Rules({"r": rules.Rule(["n"], ["s"], ["a"], 1, denies=True)}), "9181a172" + "9591a16e91a17391a16101c3"),
@@ -106,3 +107,7 @@ def test_a_secret_without_authors_opens() -> None:
     opened = msgspec.msgpack.decode(bytes.fromhex(written), type=Secret)
 
     assert opened == msgspec.structs.replace(SECRET, versions=versions, authors={}, updated_by=0, upkeep=None)
+
+
+def test_a_secret_without_generated_keys_opens() -> None:
+    assert msgspec.msgpack.decode(bytes.fromhex(SECRET_BYTES), type=Secret) == SECRET

@@ -5,7 +5,7 @@ from typing import Any, Final
 from msgspec import Struct
 
 from conclave.sdk import Collection
-from conclave.sdk.rotation import Timing
+from conclave.sdk.fields.timing import Timing
 
 
 class Connection(Struct, frozen=True, array_like=True):

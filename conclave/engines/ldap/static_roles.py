@@ -44,8 +44,8 @@ from conclave.sdk import (
 )
 from conclave.sdk.connectors.locks import locked
 from conclave.sdk.engine.reports import roles_in
+from conclave.sdk.fields.timing import PERIOD_SECONDS_MIN
 from conclave.sdk.formats import NANOSECONDS, Seconds, rfc3339
-from conclave.sdk.rotation import PERIOD_SECONDS_MIN
 
 DN_CHARACTERS_MAX: Final = 4_096
 NEVER: Final = "0001-01-01T00:00:00Z"

@@ -34,7 +34,7 @@ class Field(Struct, frozen=True):
         is_text_map: whether it takes an object whose values are all strings.
         declared_by: the full name of the Struct, or of the base class, that declares it.
         label: what forms call it; only the web interface sets this.
-        is_confidential: None if the declaration does not say. `marks.py` explains this and the attributes after it.
+        is_confidential: None if the declaration does not say. `marks.py` explains this and those up to `group`.
     """
 
     name: str
@@ -49,9 +49,6 @@ class Field(Struct, frozen=True):
     is_data: bool = False
     common_place: int = 0
     is_kept: bool = False
-    is_text_map: bool = False
-    declared_by: str = ""
-    label: str = ""
     is_confidential: bool | None = None
     set_if: str = ""
     redaction: str | None = None
@@ -67,6 +64,9 @@ class Field(Struct, frozen=True):
     reset_value: str | int | None = None
     kept_while: tuple[str, ...] | None = None
     group: str = ""
+    is_text_map: bool = False
+    declared_by: str = ""
+    label: str = ""
 
 
 @cache

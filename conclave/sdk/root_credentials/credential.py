@@ -23,7 +23,7 @@ from conclave.sdk.engine import Context, Feature, Later, MountContext, Response
 from conclave.sdk.errors import InternalError, InvalidRequest, RequestError, Unavailable
 from conclave.sdk.fields.root_rotation import schedule_fields
 from conclave.sdk.formats import NANOSECONDS, rfc3339
-from conclave.sdk.root_credentials.schedule import ROOT_SCHEDULES, RootSchedule
+from conclave.sdk.root_credentials.schedule import ROOT_SCHEDULES, SWITCH_SECONDS, RootSchedule
 from conclave.sdk.rotation import CALL_SHARE, PasswordRotation, Rotation
 
 S = TypeVar("S", bound=Struct)
@@ -34,8 +34,6 @@ PERIOD_SECONDS_MAX: Final = 100 * 365 * 86_400
 """So that the time of the task can be stored."""
 PROBE_SECONDS_MAX: Final = 5
 """How long a write tries to find out which secret logs in."""
-SWITCH_SECONDS: Final = 300
-"""The time that a due rotation gets, because clouds accept a new secret late. Then it is overdue, and starts again."""
 KEPT: Final = (
     "a rotation has replaced the credential in this request, so the rotated one is kept; "
     "if the account was reset to the old one, write it with overwrite_rotated=true"

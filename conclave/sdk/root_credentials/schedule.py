@@ -5,10 +5,12 @@ from typing import Final
 from msgspec import Struct
 
 from conclave.sdk.engine.times import Times
-from conclave.sdk.rotation import Timing
+from conclave.sdk.fields.timing import Timing
 
 ROOT_SCHEDULES: Final = "root-schedules/"
 """The directory of the records, and the start of their tasks. The API path of the configuration follows."""
+SWITCH_SECONDS: Final = 300
+"""The time that a due rotation gets, because clouds accept a new secret late. Then it is overdue, and starts again."""
 
 
 class RootSchedule(Struct, frozen=True, array_like=True):

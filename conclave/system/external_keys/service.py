@@ -32,7 +32,6 @@ from conclave.system.external_keys.hsm import WRONG_PIN, Hsm, Libraries, login_d
 from conclave.system.external_keys.limits import LimitedHolder
 from conclave.system.external_keys.records import Config, KeyTable
 from conclave.system.external_keys.settings import Settings
-from conclave.system.external_keys.transit import Transit
 
 log = logging.getLogger(__name__)
 
@@ -88,6 +87,8 @@ class ExternalKeys:
 
     def _new_holder(self, namespace: Namespace, settings: Settings) -> LimitedHolder:
         if settings.plugin == "transit":
+            from conclave.system.external_keys.transit import Transit  # noqa: PLC0415  (saves an idle node memory)
+
             return LimitedHolder(self.fakes.get(settings.address) or Transit(settings))
         note = partial(self._store_rejection, namespace, settings)
         return LimitedHolder(Hsm(settings, namespace.path, self.libraries, lambda: self._vault.spawn(note())))

@@ -7,7 +7,6 @@ from typing import Annotated, Any, Final
 import msgspec
 from msgspec import Meta, Struct
 
-from conclave.sdk.connectors.http_client import check_address
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.marks import MULTILINE, NOT_SECRET, confidential, kept_while, one_of
 from conclave.system.external_keys.calls import KeySettings
@@ -107,6 +106,8 @@ def check_settings(settings: Settings) -> None:
         if settings.slot and not _SLOT.fullmatch(settings.slot):
             raise InvalidRequest("slot must be a number, such as 1 or 0x2f")
         return
+    from conclave.sdk.connectors.http_client import check_address  # noqa: PLC0415  (saves an idle node memory)
+
     _require(settings, "token")
     if settings.address and re.search("[@?#]", check_address(settings.address, "address")):
         raise InvalidRequest("address must have no login, query or fragment")

@@ -15,8 +15,7 @@ from conclave.formats.durations import NANOSECONDS
 from conclave.formats.timestamps import rfc3339
 from conclave.sdk.engine.reports import Expiring, Facts
 from conclave.sdk.engine.times import Times
-from conclave.sdk.root_credentials.credential import SWITCH_SECONDS
-from conclave.sdk.root_credentials.schedule import RootSchedule
+from conclave.sdk.root_credentials.schedule import SWITCH_SECONDS, RootSchedule
 from conclave.system.reports.settings import Kind
 
 

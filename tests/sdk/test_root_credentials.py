@@ -5,7 +5,7 @@ from contextlib import contextmanager
 import pytest
 
 from conclave.sdk import InvalidRequest, Unavailable
-from conclave.sdk.root_credentials.credential import KEPT, UNPROVEN, RootCredential
+from conclave.sdk.root_credentials.credential import KEPT, UNPROVEN, UNTRIED, RootCredential
 from conclave.sdk.testing import Server
 from tests.engines.ldap.world import CONFIG, KEEPER, memory_directory
 from tests.sdk import test_rotation
@@ -159,7 +159,7 @@ def test_a_password_of_unknown_origin_stays_even_if_nothing_logs_in(vault, syste
     with pytest.raises(InvalidRequest, match=UNPROVEN):
         vault.write(DB, unverified)
     system.passwords["keeper"] = "lost"
-    with pytest.raises(InvalidRequest, match=UNPROVEN):
+    with pytest.raises(InvalidRequest, match=UNTRIED):
         vault.write(DB, unverified)
     vault.write(DB, unverified | {"overwrite_rotated": True})
 
@@ -173,7 +173,7 @@ def test_a_rotated_password_stays_while_nothing_logs_in(vault, system):
     vault.write(ROOT)
     system.passwords["keeper"] = "lost"
 
-    with pytest.raises(InvalidRequest, match=UNPROVEN):
+    with pytest.raises(InvalidRequest, match=UNTRIED):
         vault.write(DB, second)
     vault.write(DB, second | {"overwrite_rotated": True})
 

@@ -38,6 +38,10 @@ KEPT: Final = (
     "a rotation has replaced the credential in this request, so the rotated one is kept; "
     "if the account was reset to the old one, write it with overwrite_rotated=true"
 )
+UNTRIED: Final = (
+    "no login succeeds, and the stored credential may be the only copy of a rotated one; "
+    "try again when its server responds, or discard it with overwrite_rotated=true"
+)
 UNPROVEN: Final = (
     "the credential in this request does not log in, and a rotation may have chosen the stored one; "
     "leave it out to keep the stored one, or write it with overwrite_rotated=true"
@@ -106,7 +110,7 @@ class RootCredential(Rotation, ABC):
                     if not await self.would_lock_out(ctx, fields):
                         return fields
         except (RequestError, OSError) as error:
-            raise InvalidRequest(f"{UNPROVEN} ({str(error) or 'no response in time'})") from None
+            raise InvalidRequest(f"{UNTRIED} ({str(error) or 'no response in time'})") from None
         raise InvalidRequest(UNPROVEN)
 
     async def without_known_secret(self, ctx: MountContext, sent: S) -> S:

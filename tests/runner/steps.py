@@ -112,7 +112,9 @@ SUITES = {
         "default consul nomad mongod rabbitmq-server kube-apiserver",
     ),
     "external_keys": Step(
-        "a CA with its keys in SoftHSM and in OpenBao, which fail", _suite("external_keys"), "default"
+        "a CA with its keys in SoftHSM and in OpenBao, which fail",
+        _suite("external_keys", "tests/system/external_keys"),
+        "default",
     ),
     "acme": Step(
         "real ACME clients",

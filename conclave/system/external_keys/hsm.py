@@ -11,8 +11,7 @@ import socket
 import subprocess
 import sys
 from collections import Counter, deque
-from collections.abc import AsyncIterator, Callable, Iterable, Mapping
-from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 from weakref import WeakValueDictionary
 
@@ -40,8 +39,6 @@ RESTART_SECONDS: Final = 1.0
 """The pause after a new process has failed; calls get its fault meanwhile."""
 EXIT_SECONDS_MAX: Final = 1.0
 """The time to log out, before the process is killed."""
-TURN_SECONDS_MAX: Final = 3.0
-"""The wait for a login under another name of a token. That may be the same token, or another HSM that hangs."""
 PROCESSES_MAX: Final = 48
 """Of a namespace: one for each configuration, and some for verifications. Terraform writes ten at a time."""
 REJECTED_PINS_MAX: Final = 1024
@@ -57,7 +54,7 @@ class Libraries:
 
     def __init__(self, aliases: Mapping[str, str], namespaces: Iterable[str] = (), seals: Iterable[Seal] = ()) -> None:
         self.rejected: deque[tuple[bytes, bytes]] = deque(maxlen=REJECTED_PINS_MAX)
-        self._locks: WeakValueDictionary[str | bytes, asyncio.Lock] = WeakValueDictionary()
+        self._locks: WeakValueDictionary[tuple[str, bytes], asyncio.Lock] = WeakValueDictionary()
         self.process_counts: Counter[str] = Counter()  # by namespace
         self._aliases = aliases
         self._seal_keys = tuple(
@@ -75,14 +72,9 @@ class Libraries:
             raise Unavailable("lib must be a name in pkcs11_aliases of the active node's configuration")
         return Login(path, *_pin_and_token(settings), bool(settings.disable_software_encryption), self._seal_keys)
 
-    @asynccontextmanager
-    async def turn(self, library: str, token: bytes) -> AsyncIterator[None]:
-        """Wait for other logins: simultaneous ones would all see that the token has attempts left."""
-        async with self._locks.setdefault(token, asyncio.Lock()), AsyncExitStack() as held:
-            with suppress(TimeoutError):
-                async with asyncio.timeout(TURN_SECONDS_MAX):
-                    await held.enter_async_context(self._locks.setdefault(library, asyncio.Lock()))
-            yield
+    def lock(self, library: str, digest: bytes) -> asyncio.Lock:
+        """Return the lock for the logins with one PIN, or under one name of a token."""
+        return self._locks.setdefault((library, digest), asyncio.Lock())
 
     def allow_again(self, settings: Settings) -> None:
         """Allow one more attempt with a rejected PIN."""
@@ -143,7 +135,8 @@ class Hsm(Holder):
         if importlib.util.find_spec("pkcs11") is None:
             return Result(fault="session", reason='the active node needs the extra "pkcs11" of conclave-vault')
         libraries, digest = self._libraries, login_digest(self._settings)
-        async with libraries.turn(login.path, digest[1]):
+        # Simultaneous logins would all see that the token has attempts left. The same PIN may mean the same token.
+        async with libraries.lock(login.path, digest[1]), libraries.lock(login.path, digest[0]):
             if self._is_closed:
                 return _CLOSED
             if digest not in libraries.rejected:

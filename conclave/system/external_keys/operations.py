@@ -177,7 +177,11 @@ def _table(ctx: Context) -> KeyTable:
 def _new_settings(ctx: Context, config: str, body: WriteConfig) -> Settings:
     settings = _merged(ctx, Settings, body, lambda: _table(ctx).config(config).settings)
     old = _table(ctx).find_config(config)
-    settings = with_stored(settings, body.keep_stored, secrets_of(old.settings) if old else {})
+    # A sent secret cannot also be kept: `check_kept_secrets` would let the stored one go to a new receiver.
+    stored = secrets_of(old.settings) if old else {}
+    settings = with_stored(
+        settings, body.keep_stored, {name: stored[name] for name in stored if not getattr(body, name)}
+    )
     check_settings(settings)
     if old:
         check_kept_secrets(old.settings, settings, body)

@@ -158,3 +158,6 @@ async def test_a_write_keeps_a_stored_pin_only_for_the_same_token():
 
         assert data_of(await fake.read(path)).keys() >= {"pin", "disable_software_encryption"}
         assert 'send "pin" again' in str(moved)
+        assert "send it again" in str(
+            await fake.write(path, fields | {"keep_stored": ["pin"], "slot": "2", "pin": "x"})
+        )

@@ -93,7 +93,7 @@ SUITES = {
         + _pytest(
             "",
             "--suite=import --timeout=300 --dist loadfile tests/e2e/importing "
-            "tests/cli/test_kv_trees.py tests/cli/test_kv_paths.py",
+            "tests/cli/test_kv_trees.py tests/cli/test_kv_paths.py tests/cli/test_kv_generated.py",
             CORES,
         ),
         f"default {_PROVIDERS} rabbitmq-server",
@@ -113,7 +113,7 @@ SUITES = {
     ),
     "external_keys": Step(
         "a CA with its keys in SoftHSM and in OpenBao, which fail",
-        _suite("external_keys", "tests/system/external_keys"),
+        _suite("external_keys", "tests/system/external_keys tests/engines/pki/test_ml_dsa.py"),
         "default",
     ),
     "acme": Step(

@@ -63,7 +63,7 @@ def test_keys_roles_and_issuers_wait_for_older_members(pki: Mount) -> None:
     assert "ML-DSA" in rejection(pki.vault.write("pki/config/ca", {"pem_bundle": root["certificate"]}))
 
 
-@pytest.mark.suite("vault")
+@pytest.mark.suite("external_keys")
 def test_openssl_verifies_request_chain_crl_ocsp_and_key_store(pki: Mount, tmp_path: Path) -> None:
     binary = program("c_rehash").with_name("openssl")  # conda-forge's
 

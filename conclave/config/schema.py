@@ -633,6 +633,12 @@ class ServerConfig(Struct, frozen=True):
         tuple[str, ...],
         Meta(description="The namespaces that may use these libraries, besides the root. Wrong PINs can lock a token."),
     ] = ()
+    pkcs11_encryption_keys: Annotated[
+        tuple[str, ...],
+        Meta(
+            description="The labels of external keys that may encrypt and decrypt in the seal's token. Others only sign."
+        ),
+    ] = ()
     pid_file: Annotated[str, Meta(description="Write this process's id here, and remove it on exit.")] = ""
     default_lease_ttl_seconds: Annotated[
         float, Meta(ge=1, le=SECONDS_MAX, description="Lifetime of tokens and leases for which nothing else is set.")

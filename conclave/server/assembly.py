@@ -113,7 +113,9 @@ class Server:
             snapshot_schedule=schedule,
             archive_paths=[Path(each) for each in config.snapshots.allowed_paths if each],
             webhook_rules=AddressRules(config.webhooks.allowed_addresses),
-            pkcs11_libraries=Libraries(config.pkcs11_aliases, config.pkcs11_namespaces, config.seal),
+            pkcs11_libraries=Libraries(
+                config.pkcs11_aliases, config.pkcs11_namespaces, config.seal, config.pkcs11_encryption_keys
+            ),
             directory=self._storage.directory,
             time_directory=config.storage.data_directory,
             advice_on_corruption=self._storage.advice_on_corruption,

@@ -94,6 +94,7 @@ class Login(Struct, frozen=True):
     serial: str
     encrypts_in_token: bool
     seal_keys: tuple[SealKey, ...]
+    encryption_keys: tuple[str, ...] = ()  # the labels in a seal's token that are no earlier keys of the seal
     is_pin_suspect: bool = False  # Some token has rejected it, perhaps this one under another name.
 
 

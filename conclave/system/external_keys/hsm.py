@@ -50,13 +50,20 @@ _CLOSED: Final = Result(fault="session", reason="the connection has just been cl
 
 
 class Libraries:
-    """The keys `pkcs11_aliases` and `pkcs11_namespaces`, and what the node knows about logins, by their digests."""
+    """The configuration's `pkcs11_` keys, and what the node knows about logins, by their digests."""
 
-    def __init__(self, aliases: Mapping[str, str], namespaces: Iterable[str] = (), seals: Iterable[Seal] = ()) -> None:
+    def __init__(
+        self,
+        aliases: Mapping[str, str],
+        namespaces: Iterable[str] = (),
+        seals: Iterable[Seal] = (),
+        encryption_keys: Iterable[str] = (),
+    ) -> None:
         self.rejected: deque[tuple[bytes, bytes]] = deque(maxlen=REJECTED_PINS_MAX)
         self._locks: WeakValueDictionary[tuple[str, bytes], asyncio.Lock] = WeakValueDictionary()
         self.process_counts: Counter[str] = Counter()  # by namespace
         self._aliases = aliases
+        self._encryption_keys = tuple(encryption_keys)
         self._seal_keys = tuple(
             SealKey(each.slot, each.token_label, KeySettings(label=each.key_label, id=each.key_id))
             for each in seals
@@ -70,7 +77,13 @@ class Libraries:
             raise Unavailable("this namespace is not in pkcs11_namespaces of the active node's configuration")
         if not (path := self._aliases.get(settings.lib or "")):
             raise Unavailable("lib must be a name in pkcs11_aliases of the active node's configuration")
-        return Login(path, *_pin_and_token(settings), bool(settings.disable_software_encryption), self._seal_keys)
+        return Login(
+            path,
+            *_pin_and_token(settings),
+            bool(settings.disable_software_encryption),
+            self._seal_keys,
+            self._encryption_keys,
+        )
 
     def lock(self, library: str, digest: bytes) -> asyncio.Lock:
         """Return the lock for the logins with one PIN, or under one name of a token."""

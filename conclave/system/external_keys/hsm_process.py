@@ -26,7 +26,6 @@ from conclave.system.external_keys.calls import (
     KeySettings,
     Login,
     Result,
-    SealKey,
     framed,
 )
 from conclave.system.pkcs11_tokens import GCM, HASHES, decrypted, encrypted, found_token
@@ -145,8 +144,7 @@ def _perform(session: Any, login: Login, call: Call) -> bytes:
         key = _find(session, call.key, ObjectClass.PRIVATE_KEY)
     except pkcs11.NoSuchKey:
         key = _find(session, call.key, ObjectClass.SECRET_KEY)
-    if any(_is_seal_key(session.token, key, each) for each in login.seal_keys):  # It would decrypt the root key.
-        raise _Unfit("the seal's key cannot be an external key")
+    _check_seals(session.token, key, login, call)
     if call.action == "sign":
         return _sign(key, call)
     is_aes = key.key_type == KeyType.AES
@@ -176,9 +174,17 @@ def _find(session: Any, key: KeySettings, kind: ObjectClass) -> Any:
     return session.get_key(kind, label=key.label or None, id=key.id_bytes or None)
 
 
-def _is_seal_key(token: Any, key: Any, seal: SealKey) -> bool:
-    is_same_token = seal.token_label in ("", token.label) and (not seal.slot or int(seal.slot, 0) == token.slot.slot_id)
-    return is_same_token and seal.key.label in ("", key.label) and seal.key.id_bytes in (b"", key.id)
+def _check_seals(token: Any, key: Any, login: Login, call: Call) -> None:
+    """A seal's key would decrypt the root key. Its earlier keys open old backups, and only the operator knows them."""
+    for seal in login.seal_keys:
+        if seal.token_label not in ("", token.label) or (seal.slot and int(seal.slot, 0) != token.slot.slot_id):
+            continue
+        if seal.key.label in ("", key.label) and seal.key.id_bytes in (b"", key.id):
+            raise _Unfit("the seal's key cannot be an external key")
+        if call.action in ("encrypt", "decrypt") and key.label not in login.encryption_keys:
+            raise _Unfit(
+                "this token is the seal's; if the key never was, list its label in the nodes' pkcs11_encryption_keys"
+            )
 
 
 def _check_use(key: Any, call: Call, mechanism: Mechanism | None, ability: str) -> None:

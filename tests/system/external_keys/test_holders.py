@@ -227,6 +227,19 @@ async def test_the_seals_key_cannot_be_used_by_any_name(token):
 
 
 @on_real_loop
+async def test_in_the_seals_token_only_listed_keys_decrypt(token):
+    seals = [Pkcs11Seal(token_label="conclave", key_label="current")]
+    async with vault_with_user() as fake:
+        fake.node.external_keys.libraries = hsm.Libraries({"softhsm": token.keys["lib"]}, (), seals, ["orders"])
+        data_of(await fake.write(CONFIG, HSM))
+
+        listed = await granted(fake, label="orders")
+        assert await listed.decrypt(await listed.encrypt(b"a")) == b"a"
+        with pytest.raises(InvalidRequest, match="pkcs11_encryption_keys"):
+            await (await granted(fake, verify=False, label="rsa")).decrypt(bytes(256))
+
+
+@on_real_loop
 async def test_processes_are_limited_and_end_with_their_configuration(token, monkeypatch):
     monkeypatch.setattr(hsm, "PROCESSES_MAX", 1)
     async with vault_with(token) as fake:

@@ -85,7 +85,7 @@ class SealKey(Struct, frozen=True):
 
 
 class Login(Struct, frozen=True):
-    """The first message to a library's process."""
+    """The first two messages to a library's process: one finds the token, and one logs in."""
 
     path: str
     pin: str

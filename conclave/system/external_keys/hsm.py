@@ -60,7 +60,8 @@ class Libraries:
         encryption_keys: Iterable[str] = (),
     ) -> None:
         self.rejected: deque[tuple[bytes, bytes]] = deque(maxlen=REJECTED_PINS_MAX)
-        self._locks: WeakValueDictionary[tuple[str, bytes], asyncio.Lock] = WeakValueDictionary()
+        # Each name of a token has a lock, and so has its serial number.
+        self.login_locks: WeakValueDictionary[bytes, asyncio.Lock] = WeakValueDictionary()
         self.process_counts: Counter[str] = Counter()  # by namespace
         self._aliases = aliases
         self._encryption_keys = tuple(encryption_keys)
@@ -84,10 +85,6 @@ class Libraries:
             self._seal_keys,
             self._encryption_keys,
         )
-
-    def lock(self, library: str, digest: bytes) -> asyncio.Lock:
-        """Return the lock for the logins with one PIN, or under one name of a token."""
-        return self._locks.setdefault((library, digest), asyncio.Lock())
 
     def allow_again(self, settings: Settings) -> None:
         """Allow one more attempt with a rejected PIN."""
@@ -147,18 +144,25 @@ class Hsm(Holder):
     async def _log_in(self, login: Login) -> Result:
         if importlib.util.find_spec("pkcs11") is None:
             return Result(fault="session", reason='the active node needs the extra "pkcs11" of conclave-vault')
-        libraries, digest = self._libraries, login_digest(self._settings)
-        # Simultaneous logins would all see that the token has attempts left. The same PIN may mean the same token.
-        async with libraries.lock(login.path, digest[1]), libraries.lock(login.path, digest[0]):
+        digest = login_digest(self._settings)
+        async with self._libraries.login_locks.setdefault(digest[1], asyncio.Lock()):
             if self._is_closed:
                 return _CLOSED
-            if digest not in libraries.rejected:
-                login = structs.replace(login, is_pin_suspect=any(pin == digest[0] for pin, _ in libraries.rejected))
-                if (result := await self._ask(login, LOGIN_SECONDS_MAX)).fault != "pin":
-                    return result
-                libraries.rejected.append(digest)
+            if digest not in self._libraries.rejected and (result := await self._try_pin(login, digest)).fault != "pin":
+                return result
         self._note_rejection()
         return Result(fault="pin", reason=WRONG_PIN)
+
+    async def _try_pin(self, login: Login, digest: tuple[bytes, bytes]) -> Result:
+        """Find the token's serial number first: simultaneous logins under other names would all see attempts left."""
+        libraries = self._libraries
+        if (found := await self._ask(login, LOGIN_SECONDS_MAX)).fault:
+            return found
+        async with libraries.login_locks.setdefault(found.data, asyncio.Lock()):
+            login = structs.replace(login, is_pin_suspect=any(pin == digest[0] for pin, _ in libraries.rejected))
+            if (result := await self._ask(login, LOGIN_SECONDS_MAX)).fault == "pin":
+                libraries.rejected.append(digest)
+        return result
 
     async def _ask(self, message: Login | Call, seconds: float) -> Result:
         try:

@@ -1,4 +1,4 @@
-"""The process that loads a PKCS#11 library. Its standard input is a socket: a `Login`, then calls, each with a `Result`.
+"""The process that loads a PKCS#11 library. Its standard input is a socket: `Login` twice, then calls. Each gets a `Result`.
 
 It looks a key up for each call, because an old handle can name another key. Source: PKCS #11 version 3.2.
 """
@@ -57,9 +57,11 @@ def main() -> None:
     ):
         login = msgpack.decode(_receive(), type=Login)
         try:
-            session = _log_in(
-                stack.enter_context(found_token(login.path, login.slot, login.label, login.serial)), login
-            )
+            token = stack.enter_context(found_token(login.path, login.slot, login.label, login.serial))
+            # The node sends the login again when no other process logs in to this token. Its flags may be new by then.
+            node.sendall(framed(Result(token.serial)))
+            login = msgpack.decode(_receive(), type=Login)
+            session = _log_in(token.slot.get_token(), login)
         except RuntimeError as error:  # the base of the library's errors
             session = Result(fault="session", reason=f"cannot log in: {_cause(error)}")
         if isinstance(session, Result):
@@ -144,7 +146,7 @@ def _perform(session: Any, login: Login, call: Call) -> bytes:
         key = _find(session, call.key, ObjectClass.PRIVATE_KEY)
     except pkcs11.NoSuchKey:
         key = _find(session, call.key, ObjectClass.SECRET_KEY)
-    _check_seals(session.token, key, login, call)
+    _check_seals(session, key, login, call)
     if call.action == "sign":
         return _sign(key, call)
     is_aes = key.key_type == KeyType.AES
@@ -174,17 +176,23 @@ def _find(session: Any, key: KeySettings, kind: ObjectClass) -> Any:
     return session.get_key(kind, label=key.label or None, id=key.id_bytes or None)
 
 
-def _check_seals(token: Any, key: Any, login: Login, call: Call) -> None:
+def _check_seals(session: Any, key: Any, login: Login, call: Call) -> None:
     """A seal's key would decrypt the root key. Its earlier keys open old backups, and only the operator knows them."""
+    token = session.token
+    # Chosen RSA signatures without a hash can be combined into a decryption.
+    is_unhashed = call.action == "sign" and not call.hash_name and key.key_type == KeyType.RSA
     for seal in login.seal_keys:
         if seal.token_label not in ("", token.label) or (seal.slot and int(seal.slot, 0) != token.slot.slot_id):
             continue
         if seal.key.label in ("", key.label) and seal.key.id_bytes in (b"", key.id):
             raise _Unfit("the seal's key cannot be an external key")
-        if call.action in ("encrypt", "decrypt") and key.label not in login.encryption_keys:
-            raise _Unfit(
-                "this token is the seal's; if the key never was, list its label in the nodes' pkcs11_encryption_keys"
-            )
+        if is_unhashed or call.action in ("encrypt", "decrypt"):
+            if key.label not in login.encryption_keys:
+                raise _Unfit(
+                    "the seal uses this token; if it never used this key, list the key in pkcs11_encryption_keys"
+                )
+            if len(list(session.get_objects({Attribute.CLASS: key.object_class, Attribute.LABEL: key.label}))) > 1:
+                raise _Unfit("a key in pkcs11_encryption_keys needs a label of its own")
 
 
 def _check_use(key: Any, call: Call, mechanism: Mechanism | None, ability: str) -> None:

@@ -159,6 +159,8 @@ class Hsm(Holder):
         if (found := await self._ask(login, LOGIN_SECONDS_MAX)).fault:
             return found
         async with libraries.login_locks.setdefault(found.data, asyncio.Lock()):
+            if self._is_closed:
+                return _CLOSED
             login = structs.replace(login, is_pin_suspect=any(pin == digest[0] for pin, _ in libraries.rejected))
             if (result := await self._ask(login, LOGIN_SECONDS_MAX)).fault == "pin":
                 libraries.rejected.append(digest)

@@ -59,7 +59,7 @@ def main() -> None:
         try:
             token = stack.enter_context(found_token(login.path, login.slot, login.label, login.serial))
             # The node sends the login again when no other process logs in to this token. Its flags may be new by then.
-            node.sendall(framed(Result(token.serial)))
+            node.sendall(framed(Result(token.serial + token.label.encode())))
             login = msgpack.decode(_receive(), type=Login)
             session = _log_in(token.slot.get_token(), login)
         except RuntimeError as error:  # the base of the library's errors

@@ -128,3 +128,11 @@ def loopback_only(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[N
     monkeypatch.setattr(socket.socket, "connect", connect)
     yield
     assert refused == []
+
+
+@pytest.fixture(autouse=True, scope="session")
+def _with_advice():
+    """Commands in this process advise as at a terminal."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("CONCLAVE_ADVICE", "true")
+        yield

@@ -198,6 +198,11 @@ class Call:
         return self.argument(position).strip().strip("/")
 
     @property
+    def wants_advice(self) -> bool:
+        """Whether to add advice to Vault's messages. Scripts compare these, so they must ask for it."""
+        return self.stderr.isatty() or os.environ.get("CONCLAVE_ADVICE", "").lower() in ("1", "true")
+
+    @property
     def can_prompt(self) -> bool:
         return self.stdin.isatty() and not self.flags.boolean("non-interactive")
 
@@ -285,7 +290,9 @@ def parse_call(declared: Command, words: Sequence[str], environment: Mapping[str
     try:
         check_count(declared.arguments, len(parsed.arguments))
     except UsageError as error:
-        raise UsageError(f"{error}\nUsage: conclave {declared.usage}") from None
+        if call.wants_advice:
+            error.args = (f"{error}\nUsage: conclave {declared.usage}",)
+        raise
     return call
 
 

@@ -134,7 +134,7 @@ def _call(declared: Command, words: list[str]) -> int:
         is_guarded = isinstance(error, Rejected) and error.cause.endswith(NEEDS_APPROVAL)
         if is_guarded and not call.flags.boolean("wait-for-approval"):
             error.args = (f"{error}\nAdd -wait-for-approval to ask for one.",)
-        elif advice := advice_for(error):
+        elif call.wants_advice and (advice := advice_for(error)):
             error.args = (f"{str(error).rstrip()}\n{advice}",)
         raise
 

@@ -77,7 +77,7 @@ def show_field(call: Call, value: Any, *, missing: str, names: Iterable[str] = (
         CommandError: it does not exist; the message is `missing`, with the nearest of `names`.
     """
     if value is None:
-        known = sorted(names)
+        known = sorted(names) if call.wants_advice else []
         others = f"\nIts fields: {shortened(', '.join(known), 400)}" if known else ""
         raise CommandError(missing + (did_you_mean(call.flags.text("field"), known) or others))
     if call.format == "json":

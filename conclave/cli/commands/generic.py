@@ -42,7 +42,8 @@ def read(call: Call) -> int:
     if secret is None:
         from conclave.cli.hints.advice import mount_advice
 
-        raise ServerError(f"No value found at {path}{mount_advice(call.client.settings, path)}")
+        advice = mount_advice(call.client.settings, path) if call.wants_advice else ""
+        raise ServerError(f"No value found at {path}{advice}")
     return show_secret(call, secret)
 
 
@@ -89,7 +90,7 @@ def _send_fields(call: Call, method: str, path: str, data: dict[str, Any] | None
     def advice() -> str:
         from conclave.cli.hints.advice import field_advice
 
-        return field_advice(call.client.settings, path, data) if data else ""
+        return field_advice(call.client.settings, path, data) if data and call.wants_advice else ""
 
     try:
         secret = call.client.write(path, data, method=method)
@@ -145,7 +146,7 @@ def _list(call: Call, verb: str) -> int:
         params["limit"] = str(call.flags.integer("limit"))
     with doing(f"Error {verb}ning {path}" if verb == "scan" else f"Error {verb}ing {path}"):
         secret = call.client.list_names(path, params, verb=verb)
-    if secret is None:
+    if secret is None and call.wants_advice:
         from conclave.cli.hints.advice import mount_advice
 
         if lines := mount_advice(call.client.settings, path):

@@ -120,7 +120,7 @@ def _read(call: Call) -> tuple[KvPath, Secret]:
             response = json_object(error.body)
             if not (response.get("data") or response.get("warnings")):
                 raise
-            if about := (response.get("data") or {}).get("metadata"):
+            if call.wants_advice and (about := (response.get("data") or {}).get("metadata")):
                 undo = f"conclave kv undelete -versions={version}" if version else "conclave kv undelete"
                 state = "destroyed" if about.get("destroyed") else f"deleted; `{undo}` restores it"
                 call.warn(f"Version {about.get('version')} is {state}.")
@@ -193,7 +193,8 @@ def patch(call: Call) -> int:
     try:
         secret = _merge_here(call, place, data) if method == "rw" else _merge_there(call, place, data)
     except Missing as error:
-        error.args = (f"{str(error).rstrip()}\n\n{place.shown} is missing or deleted.{advice_at(call, place)}",)
+        if call.wants_advice:
+            error.args = (f"{str(error).rstrip()}\n\n{place.shown} is missing or deleted.{advice_at(call, place)}",)
         raise
     return show_version(call, secret, place)
 

@@ -22,6 +22,8 @@ def may_probe(call: Call, *, has_unlimited_uses: bool | None) -> bool:
 
 def probed(call: Call, look: Callable[[Probe], str]) -> str:
     """Return what `look` finds; "" if the token cannot find out."""
+    if not call.wants_advice:
+        return ""
     probe = Probe(call.client.settings)
     with suppress(CommandError):
         if not call.client.settings.show and may_probe(call, has_unlimited_uses=probe.has_unlimited_uses):

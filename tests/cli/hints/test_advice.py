@@ -122,3 +122,9 @@ def test_correct_names_get_no_warning(served):
     listed = served("secrets", "list", "-namespace=/")
 
     assert {(each.code, each.err) for each in (policy, written, deleted, listed)} == {(0, "")}
+
+
+def test_a_script_gets_only_the_words_of_vault(served):
+    served.unset("CONCLAVE_ADVICE")
+
+    assert served("read", "tow/web").err == "No value found at tow/web\n"

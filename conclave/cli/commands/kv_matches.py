@@ -39,7 +39,8 @@ def matching(call: Call, place: KvPath, family: str, numbers: Sequence[str] = ()
         text = " ".join(["Nothing matched." if all(problems) else "Warning:", *filter(None, problems)])
         if all(problems) and family in ("destroy", "undelete"):
             raise ServerError(text)
-        call.warn(text)
+        if call.wants_advice or family in ("destroy", "undelete"):
+            call.warn(text)
 
 
 def _problems(call: Call, place: KvPath, family: str, numbers: Sequence[str], *, is_changed: bool) -> list[str]:

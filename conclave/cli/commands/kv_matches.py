@@ -39,13 +39,13 @@ def matching(call: Call, place: KvPath, family: str, numbers: Sequence[str] = ()
         text = " ".join(["Nothing matched." if all(problems) else "Warning:", *filter(None, problems)])
         if all(problems) and family in ("destroy", "undelete"):
             raise ServerError(text)
-        if call.wants_advice or family in ("destroy", "undelete"):
-            call.warn(text)
+        call.warn(text)
 
 
 def _problems(call: Call, place: KvPath, family: str, numbers: Sequence[str], *, is_changed: bool) -> list[str]:
     """Return a sentence for each target that is missed, and "" for the others; none if the token cannot find out."""
-    if not (place.key and place.is_kv):
+    is_reported = call.wants_advice or family in ("destroy", "undelete")
+    if not (place.key and place.is_kv and is_reported):
         return []
     probe = Probe(call.client.settings)
     try:

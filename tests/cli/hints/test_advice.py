@@ -128,3 +128,4 @@ def test_a_script_gets_only_the_words_of_vault(served):
     served.unset("CONCLAVE_ADVICE")
 
     assert served("read", "tow/web").err == "No value found at tow/web\n"
+    assert served("kv", "delete", "two/absent").err == ""

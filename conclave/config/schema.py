@@ -633,10 +633,11 @@ class ServerConfig(Struct, frozen=True):
         tuple[str, ...],
         Meta(description="The namespaces that may use these libraries, besides the root. Wrong PINs can lock a token."),
     ] = ()
-    pkcs11_encryption_keys: Annotated[
+    non_seal_keys: Annotated[
         tuple[str, ...],
         Meta(
-            description="The labels of external keys that may encrypt and decrypt in the seal's token. Others only sign."
+            description="External keys that [resemble a seal's key](security.md#external-keys), but that no seal has used: "
+            "labels in a token, or `ADDRESS/MOUNT/NAME` for transit."
         ),
     ] = ()
     pid_file: Annotated[str, Meta(description="Write this process's id here, and remove it on exit.")] = ""

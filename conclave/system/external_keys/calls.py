@@ -9,6 +9,7 @@ CALL_SECONDS_MAX: Final = 8.0
 LOGIN_SECONDS_MAX: Final = 30
 """The limit for loading a library and logging in. That goes on after its caller has given up."""
 LENGTH_BYTES: Final = 4
+SEALS_KEY: Final = "the key of a present or retired seal cannot be an external key"
 _MECHANISMS: Final = {
     "AES_GCM": 0x1087,
     "ECDSA": 0x1041,
@@ -76,12 +77,20 @@ class Holder(Protocol):
         """Close it; calls in progress fail."""
 
 
-class SealKey(Struct, frozen=True):
-    """The token and key of a `seal "pkcs11"`; an empty field matches any value."""
+class SealKey(Struct, array_like=True, frozen=True):
+    """The key of a seal; an empty field matches any value. Stored; new fields go last, with defaults."""
 
-    slot: str
-    token_label: str
+    type: str
+    location: str  # the label of a token, or the address and path of a transit engine
     key: KeySettings
+    slot: str = ""
+
+
+class SealKeys(Struct, frozen=True):
+    """The keys of present and retired seals, and the node's `non_seal_keys`."""
+
+    keys: frozenset[SealKey] = frozenset()
+    non_seal_keys: tuple[str, ...] = ()
 
 
 class Login(Struct, frozen=True):
@@ -93,8 +102,7 @@ class Login(Struct, frozen=True):
     label: str
     serial: str
     encrypts_in_token: bool
-    seal_keys: tuple[SealKey, ...]
-    encryption_keys: tuple[str, ...] = ()  # the labels in a seal's token that are no earlier keys of the seal
+    seals: SealKeys
     is_pin_suspect: bool = False  # Some token has rejected it, perhaps this one under another name.
 
 

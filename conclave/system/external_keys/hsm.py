@@ -18,7 +18,6 @@ from weakref import WeakValueDictionary
 from msgspec import msgpack, structs
 from typing_extensions import override
 
-from conclave.config.seals import Pkcs11Seal, Seal
 from conclave.sdk.connectors.external_calls import external_call
 from conclave.sdk.errors import InvalidRequest, Unavailable
 from conclave.system.external_keys.calls import (
@@ -27,10 +26,9 @@ from conclave.system.external_keys.calls import (
     LOGIN_SECONDS_MAX,
     Call,
     Holder,
-    KeySettings,
     Login,
     Result,
-    SealKey,
+    SealKeys,
     framed,
 )
 from conclave.system.external_keys.settings import Settings
@@ -52,39 +50,21 @@ _CLOSED: Final = Result(fault="session", reason="the connection has just been cl
 class Libraries:
     """The configuration's `pkcs11_` keys, and what the node knows about logins, by their digests."""
 
-    def __init__(
-        self,
-        aliases: Mapping[str, str],
-        namespaces: Iterable[str] = (),
-        seals: Iterable[Seal] = (),
-        encryption_keys: Iterable[str] = (),
-    ) -> None:
+    def __init__(self, aliases: Mapping[str, str], namespaces: Iterable[str] = ()) -> None:
         self.rejected: deque[tuple[bytes, bytes]] = deque(maxlen=REJECTED_PINS_MAX)
         # Each name of a token has a lock, and so has its serial number.
         self.login_locks: WeakValueDictionary[bytes, asyncio.Lock] = WeakValueDictionary()
         self.process_counts: Counter[str] = Counter()  # by namespace
         self._aliases = aliases
-        self._encryption_keys = tuple(encryption_keys)
-        self._seal_keys = tuple(
-            SealKey(each.slot, each.token_label, KeySettings(label=each.key_label, id=each.key_id))
-            for each in seals
-            if isinstance(each, Pkcs11Seal)
-        )
         self._namespaces = {"", *(each.strip("/") for each in namespaces)}
 
-    def login(self, settings: Settings, namespace_path: str) -> Login:
+    def login(self, settings: Settings, namespace_path: str, seals: SealKeys) -> Login:
         """Return the login of a configuration; raises `Unavailable` if this node does not allow it."""
         if namespace_path.strip("/") not in self._namespaces:
             raise Unavailable("this namespace is not in pkcs11_namespaces of the active node's configuration")
         if not (path := self._aliases.get(settings.lib or "")):
             raise Unavailable("lib must be a name in pkcs11_aliases of the active node's configuration")
-        return Login(
-            path,
-            *_pin_and_token(settings),
-            bool(settings.disable_software_encryption),
-            self._seal_keys,
-            self._encryption_keys,
-        )
+        return Login(path, *_pin_and_token(settings), bool(settings.disable_software_encryption), seals)
 
     def allow_again(self, settings: Settings) -> None:
         """Allow one more attempt with a rejected PIN."""
@@ -96,11 +76,17 @@ class Hsm(Holder):
     """Passes one call at a time to the process. `note_rejection` is called whenever the PIN is found to be rejected."""
 
     def __init__(
-        self, settings: Settings, namespace_path: str, libraries: Libraries, note_rejection: Callable[[], object]
+        self,
+        settings: Settings,
+        namespace_path: str,
+        libraries: Libraries,
+        seals: SealKeys,
+        note_rejection: Callable[[], object],
     ) -> None:
         self._settings = settings
         self._namespace_path = namespace_path
         self._libraries = libraries
+        self._seals = seals
         self._note_rejection = note_rejection
         self._lock = asyncio.Lock()
         self._running: asyncio.Task[Result] | None = None
@@ -111,7 +97,7 @@ class Hsm(Holder):
 
     @override
     async def call(self, call: Call) -> bytes:
-        login = self._libraries.login(self._settings, self._namespace_path)
+        login = self._libraries.login(self._settings, self._namespace_path, self._seals)
         async with external_call("pkcs11", call.action):
             await self._lock.acquire()
             # The response must be read even if the caller gives up: it may say that the PIN is wrong.

@@ -10,12 +10,13 @@ from typing import Final, TypeVar
 
 from cryptography.hazmat.primitives.asymmetric.types import PublicKeyTypes
 from cryptography.hazmat.primitives.hashes import HashAlgorithm
+from msgspec import structs
 from typing_extensions import override
 
 from conclave.cluster.errors import ClusterError
 from conclave.core.context.equivalents import permits
 from conclave.core.context.request_context import RequestContext
-from conclave.core.levels import Level
+from conclave.core.levels import RESTART_SECONDS, Level
 from conclave.core.node.vault import Vault
 from conclave.core.request.authorization import NeedsLeader
 from conclave.core.routing.namespaces import ROOT_NAMESPACE, Namespace
@@ -27,7 +28,7 @@ from conclave.sdk.engine import Operation
 from conclave.sdk.engine.external_keys import ExternalKey, HolderFailed
 from conclave.sdk.errors import InvalidRequest, RequestError, Unavailable
 from conclave.system.external_keys import signatures
-from conclave.system.external_keys.calls import CALL_SECONDS_MAX, Call, Holder, KeySettings
+from conclave.system.external_keys.calls import CALL_SECONDS_MAX, Call, Holder, KeySettings, SealKeys
 from conclave.system.external_keys.hsm import WRONG_PIN, Hsm, Libraries, login_digest
 from conclave.system.external_keys.limits import LimitedHolder
 from conclave.system.external_keys.records import Config, KeyTable
@@ -49,10 +50,12 @@ class ExternalKeys:
     """The holders of one node.
 
     Attributes:
+        seals: those of the configuration, and those that this node has found in the state.
         fakes: for tests, the holders that stand for some addresses.
     """
 
-    def __init__(self, vault: Vault, libraries: Libraries) -> None:
+    def __init__(self, vault: Vault, libraries: Libraries, seals: SealKeys) -> None:
+        self.seals = seals
         self.libraries = libraries
         self.fakes: dict[str | None, Holder] = {}
         self.metrics = vault.pipeline.metrics
@@ -86,12 +89,26 @@ class ExternalKeys:
             await holder.call(Call("check"))
 
     def _new_holder(self, namespace: Namespace, settings: Settings) -> LimitedHolder:
+        seals = self._known_seals()
         if settings.plugin == "transit":
             from conclave.system.external_keys.transit import Transit  # noqa: PLC0415  (saves an idle node memory)
 
-            return LimitedHolder(self.fakes.get(settings.address) or Transit(settings))
+            return LimitedHolder(self.fakes.get(settings.address) or Transit(settings, seals))
         note = partial(self._store_rejection, namespace, settings)
-        return LimitedHolder(Hsm(settings, namespace.path, self.libraries, lambda: self._vault.spawn(note())))
+        return LimitedHolder(Hsm(settings, namespace.path, self.libraries, seals, lambda: self._vault.spawn(note())))
+
+    async def record_seals(self, scope: Scope) -> None:
+        """Store the keys of the configured seals; after a restore, also those that the snapshot lacks."""
+        keys = self._known_seals().keys
+        while not keys <= self._table(ROOT_NAMESPACE).seal_keys():
+            with contextlib.suppress(ClusterError, RequestError):
+                if await self._vault.commit(scope, lambda view: KeyTable(view).add_seal_keys(keys)):
+                    return
+            await asyncio.sleep(RESTART_SECONDS)  # Writes are refused for the moment.
+
+    def _known_seals(self) -> SealKeys:
+        self.seals = structs.replace(self.seals, keys=self.seals.keys | self._table(ROOT_NAMESPACE).seal_keys())
+        return self.seals
 
     def close(self, system_uuid: str, config: str) -> None:
         """Close the holder of a configuration after its current calls."""

@@ -24,6 +24,21 @@ def commands_of(page: str) -> str:
     return "".join(re.findall(r"^```sh\n(.*?)^```", (DOCS / page).read_text("utf-8"), re.DOTALL | re.MULTILINE))
 
 
+def check_output(page: str, printed: str) -> None:
+    """Check that the commands of a page have printed the lines that it shows, in their order.
+
+    A `text` block directly after an `sh` block is its output, or a part of it. "…" stands for text that varies.
+    """
+    blocks = re.findall(
+        r"^```sh\n(?:(?!```).*\n)*```\n\n```text\n((?:.*\n)*?)```", (DOCS / page).read_text("utf-8"), re.MULTILINE
+    )
+    assert blocks, f"{page} shows no output"
+    remaining = (" ".join(line.split()) for line in printed.splitlines())
+    for shown in (" ".join(line.split()) for line in "".join(blocks).splitlines() if line.strip(" …")):
+        pattern = re.compile(".*".join(map(re.escape, shown.split("…"))))
+        assert any(map(pattern.fullmatch, remaining)), f"{page} shows {shown!r}, but the output is:\n{printed}"
+
+
 def administrator(address: str, root_token: str = "root", ca_cert: str = "") -> str:
     """Set up the tutorial's policy and user on a server, and return the token of a new login."""
     client, password = Client(Settings(address, root_token, ca_cert=ca_cert)), {"password": "of-the-administrator"}

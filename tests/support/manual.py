@@ -5,9 +5,10 @@ A root token passes every check, so it would hide a capability that the tutorial
 
 import re
 import subprocess
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
-from typing import Any
+from textwrap import dedent
+from typing import Any, NamedTuple
 
 from conclave.client.api import Client
 from conclave.client.settings import Settings
@@ -16,6 +17,8 @@ DOCS = Path(__file__).resolve().parents[2] / "docs"
 _TUTORIAL = (DOCS / "tutorials/setup.md").read_text("utf-8")
 [(POLICY_NAME, POLICY)] = re.findall(r"policy write (admin) - <<'END'\n(.*?)^END", _TUTORIAL, re.DOTALL | re.MULTILINE)
 [USER] = re.findall(rf"auth/userpass/users/(\w+) token_policies={POLICY_NAME} password=-", _TUTORIAL)
+_BLOCK = re.compile(r"^ *```sh\n(.*?)^ *```$(?:\s*```text\n(.*?)^ *```$)?", re.DOTALL | re.MULTILINE)
+_COLOUR = re.compile(r"\x1b\[[\d;]*m")
 _issued: set[str] = set()
 
 
@@ -24,19 +27,37 @@ def commands_of(page: str) -> str:
     return "".join(re.findall(r"^```sh\n(.*?)^```", (DOCS / page).read_text("utf-8"), re.DOTALL | re.MULTILINE))
 
 
-def check_output(page: str, printed: str) -> None:
-    """Check that the commands of a page have printed the lines that it shows, in their order.
+class Block(NamedTuple):
+    """An `sh` block, and the `text` block directly after it, which shows its output or some of its lines."""
 
-    A `text` block directly after an `sh` block is its output, or a part of it. "…" stands for text that varies.
+    commands: str
+    output: str
+
+    def check(self, printed: str) -> None:
+        """Check that the lines of `output` were printed, in their order. "…" stands for text that varies."""
+        remaining = (" ".join(line.split()) for line in _COLOUR.sub("", printed).splitlines())
+        for shown in (" ".join(line.split()) for line in self.output.splitlines() if line.strip(" …")):
+            pattern = re.compile(".*".join(map(re.escape, shown.split("…"))))
+            assert any(map(pattern.fullmatch, remaining)), f"the page shows {shown!r}, but the output is:\n{printed}"
+
+
+def blocks_of(page: str) -> list[Block]:
+    """Return the shell blocks of a page, also those in the items of a list."""
+    found = _BLOCK.findall((DOCS / page).read_text("utf-8"))
+    return [Block(dedent(commands), dedent(output)) for commands, output in found]
+
+
+def check_output(page: str, printed: str | Sequence[str]) -> None:
+    """Check that the commands of a page have printed the lines that it shows.
+
+    Args:
+        printed: the output of the whole page, or that of each block. Only the latter finds a line under the wrong block.
     """
-    blocks = re.findall(
-        r"^```sh\n(?:(?!```).*\n)*```\n\n```text\n((?:.*\n)*?)```", (DOCS / page).read_text("utf-8"), re.MULTILINE
-    )
-    assert blocks, f"{page} shows no output"
-    remaining = (" ".join(line.split()) for line in printed.splitlines())
-    for shown in (" ".join(line.split()) for line in "".join(blocks).splitlines() if line.strip(" …")):
-        pattern = re.compile(".*".join(map(re.escape, shown.split("…"))))
-        assert any(map(pattern.fullmatch, remaining)), f"{page} shows {shown!r}, but the output is:\n{printed}"
+    blocks = blocks_of(page)
+    whole = Block("".join(each.commands for each in blocks), "".join(each.output for each in blocks))
+    assert whole.output.strip(" …\n"), f"{page} shows no output"
+    for block, output in [(whole, printed)] if isinstance(printed, str) else zip(blocks, printed, strict=True):
+        block.check(output)
 
 
 def administrator(address: str, root_token: str = "root", ca_cert: str = "") -> str:
@@ -68,3 +89,8 @@ def follow(
     done = subprocess.run(command, env=variables, capture_output=True, text=True, check=False, **options)
     assert done.returncode == exit_code, done.stdout + done.stderr
     return done
+
+
+def follow_blocks(scripts: Iterable[str], variables: Mapping[str, str], **options: Any) -> list[str]:
+    """Run scripts in one shell as `follow` does, and return the output of each, together with its errors."""
+    return follow("exec 2>&1\n" + "\nprintf '\\0'\n".join(scripts), variables, **options).stdout.split("\0")

@@ -98,7 +98,7 @@ class ExternalKeys:
         return LimitedHolder(Hsm(settings, namespace.path, self.libraries, seals, lambda: self._vault.spawn(note())))
 
     async def record_seals(self, scope: Scope) -> None:
-        """Store the keys of the configured seals; after a restore, also those that the snapshot lacks."""
+        """Store the keys of the configured seals; after a forced restore, also those of the replaced state."""
         keys = self._known_seals().keys
         while not keys <= self._table(ROOT_NAMESPACE).seal_keys():
             with contextlib.suppress(ClusterError, RequestError):

@@ -1,14 +1,20 @@
 """A pair of clusters that release 0.3.0 has set up."""
 
+import random
 import shutil
 import signal
 
 import pytest
 
+from conclave import SERVED_VERSION
 from tests.e2e.backup.archives import CONFIG, wait_archived, write
+from tests.e2e.processes.chaos import VERSIONS_MAX, NodeRuntime, Run
+from tests.e2e.processes.load import MOUNT, Load, places_of
 from tests.e2e.replication import regions
+from tests.e2e.upgrade.alarms import no_alarm
 from tests.e2e.upgrade.released import packs, program_of, unpacked
 from tests.e2e.upgrade.test_rotation import BEFORE_EPOCHS, key_status, rotate_all
+from tests.e2e.upgrade.test_upgrade import CLIENTS
 from tests.support.harness import wait_until
 
 
@@ -61,3 +67,51 @@ def test_a_secondary_that_is_upgraded_last_waits_and_then_follows_the_rotation(t
 
         wait_until(lambda: key_status(west)["oldest_term"] == term, "the earlier key terms have ended")
         assert west.read(west.leader(), "a") == {"value": "before"}
+
+
+def versions(*clusters):
+    return {cluster.insist(node, "GET", "sys/seal-status")["version"] for cluster in clusters for node in cluster.nodes}
+
+
+def secrets(cluster):
+    names = cluster.get(cluster.leader(), f"{MOUNT}/metadata?scan=true")["keys"]
+    return {name: cluster.read(cluster.leader(), name) for name in names}
+
+
+def upgrade_by_the_guide(cluster, run):
+    for node in [*cluster.standbys(), last := cluster.leader()]:
+        if node is last:
+            cluster.insist(node, "PUT", "sys/step-down", {})
+            wait_until(lambda: cluster.leader() is not last, "an upgraded node leads")
+        with run.fault("upgrade", node):
+            assert node.end(signal.SIGTERM) == 0
+            node.more_environment = {}
+            node.start()
+            cluster.unseal(node)
+            cluster.wait_whole()
+
+
+@pytest.mark.long
+@pytest.mark.timeout(600)
+def test_both_clusters_are_upgraded_under_load_without_a_failed_request(tmp_path):
+    unpacked(packs()[-1], tmp_path / "release")
+    released = {"is_forked": False, "more_environment": program_of(tmp_path / "release")}
+    with regions.paired(tmp_path, size=3, **released) as (east, west):
+        assert SERVED_VERSION not in versions(east, west)
+        write(east, f"{MOUNT}/config", max_versions=VERSIONS_MAX)
+        load = Load(places_of(east.nodes), east.token, canary="canary-of-an-upgrade", seed=1, clients=CLIENTS)
+        with load, no_alarm([*east.nodes, *west.nodes]):
+            run = Run(east, load, None, NodeRuntime({}, {}, {}), random.Random(1))
+            upgrade_by_the_guide(west, run)
+            upgrade_by_the_guide(east, run)
+            verdict = run.finish()
+        written = secrets(east)
+        regions.catch_up(west, east)
+        regions.switch_over(east, west)
+
+        assert versions(east, west) == {SERVED_VERSION}
+        assert secrets(west) == written != {}
+    restarts = {event.node: event for event in verdict.events}
+    failures = load.history.failures_between(0, float("inf"))
+    assert verdict.complaints == []
+    assert [each for each in failures if not restarts[each.node].at <= each.at <= restarts[each.node].ended_at] == []

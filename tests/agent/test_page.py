@@ -17,15 +17,16 @@ from conclave.agent.templates.functions import FUNCTIONS
 from conclave.client.cloud_logins import CLOUDS, login_type
 from tests.agent.stand import Server
 from tests.support.harness import environment
-from tests.support.manual import administrator, commands_of, shell_for
+from tests.support.manual import administrator, check_output, commands_of, shell_for
 
 DOCS = Path(__file__).resolve().parents[2] / "docs"
+GUIDES = ["guides/clients/agent.md", "guides/clients/proxy.md"]
 REFERENCE = (DOCS / "reference/agent.md").read_text(encoding="utf-8")
 
 
 @pytest.mark.servers
 def test_the_commands_work_as_they_stand(server: Server, tmp_path: Path) -> None:
-    script = commands_of("guides/clients/agent.md") + "wait $!"
+    script = "".join(map(commands_of, GUIDES)) + "wait $!"
     variables = environment(tmp_path, VAULT_ADDR=server.address, VAULT_TOKEN=administrator(server.address))
 
     with subprocess.Popen(
@@ -41,6 +42,8 @@ def test_the_commands_work_as_they_stand(server: Server, tmp_path: Path) -> None
     assert "postgres://shop:opensesame@db/shop\n" in output
     assert "\nconnecting as shop\n" in output
     assert output.endswith("opensesame")
+    for page in GUIDES:
+        check_output(page, output)
     generated, _ = load([tmp_path / "generated.hcl"], {})
     assert [each.name for each in generated.env_template] == ["DB_PASSWORD", "DB_USER"]
 

@@ -13,7 +13,7 @@ from conclave.client.api import Client
 from conclave.client.settings import Settings
 from tests.agent.stand import BAO, dev_server
 from tests.support.harness import conclave, environment, wait_until
-from tests.support.manual import administrator, commands_of, follow
+from tests.support.manual import administrator, check_output, commands_of, follow
 from tests.support.outside import outside_server
 from tests.support.programs import program
 
@@ -62,6 +62,7 @@ def test_the_commands_of_the_guide_work_as_they_stand(real):
 
     done = follow(script, real.environment | {"VAULT_TOKEN": token})
 
+    check_output("guides/clients/run.md", done.stdout)
     assert done.stdout.endswith("shop\nshared-key\n" * 2 + "postgres://shop:p%40ss%2Fword@db/shop\nthe key is *****\n")
     assert done.stderr == ""
 

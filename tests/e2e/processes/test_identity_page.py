@@ -1,4 +1,4 @@
-"""The shell blocks of docs/guides/auth/identity.md work through a standby."""
+"""The shell blocks of the guides about entities work through a standby."""
 
 import re
 import shlex
@@ -8,9 +8,10 @@ from pathlib import Path
 import pytest
 
 from tests.support.harness import environment, started
-from tests.support.manual import administrator, commands_of, follow
+from tests.support.manual import administrator, check_output, commands_of, follow
 
 ROOT = Path(__file__).resolve().parents[3]
+PAGES = [f"guides/auth/{name}.md" for name in ("identity", "identity-tokens", "oidc-provider", "mfa")]
 APP = (
     "import sys, time; from tests.engines.identity.company import code_at; print(code_at(sys.argv[1], time.time_ns()))"
 )
@@ -18,7 +19,7 @@ APP = (
 
 @pytest.mark.slow
 def test_the_commands_on_the_page_work(tmp_path: Path) -> None:
-    script = commands_of("guides/auth/identity.md")
+    script = "".join(map(commands_of, PAGES))
     script = script.replace("123456", f'$({shlex.join([sys.executable, "-c", APP])} "$URL")')
 
     with started(tmp_path) as cluster:
@@ -28,4 +29,5 @@ def test_the_commands_on_the_page_work(tmp_path: Path) -> None:
 
     assert "\nread\n" in done.stdout
     assert re.search(r"^active +true$", done.stdout, re.MULTILINE)
-    assert done.stdout.endswith("carol")
+    for page in PAGES:
+        check_output(page, done.stdout)

@@ -14,7 +14,7 @@ from tests.support.certificates import CA, LOOPBACK, issue
 from tests.support.harness import conclave, environment, free_ports, wait_until
 from tests.support.identity_provider import IdentityProvider
 from tests.support.kubernetes_cluster import Cluster
-from tests.support.manual import administrator, commands_of, follow
+from tests.support.manual import administrator, check_output, commands_of, follow
 from tests.support.outside import Asked, HttpResponse, outside_server
 from tests.support.radius_server import SECRET, radius_server
 from tests.support.slapd import ADMIN, BASE, slapd_server
@@ -31,15 +31,18 @@ class Shell:
         token = administrator(f"https://{address}", ca_cert=str(directory / "vault-ca.pem"))
         self._settings = {"VAULT_ADDR": f"https://{address}", "VAULT_TOKEN": token, "VAULT_CACERT": "vault-ca.pem"}
 
-    def run(self, page: str, files: dict[str, str], replacements: dict[str, str], **variables: str) -> str:
-        """Return the output of a page's commands."""
-        script = commands_of(page)
+    def run(self, pages: list[str], files: dict[str, str], replacements: dict[str, str], **variables: str) -> str:
+        """Run the commands of some pages, check the output that they show, and return all of it."""
+        script = "".join(map(commands_of, pages))
         for name, text in files.items():
             (self._directory / name).write_text(text)
         for example, local in replacements.items():
             assert example in script
             script = script.replace(example, local)
-        return follow(script, environment(self._directory, **self._settings, **variables)).stdout
+        output = follow(script, environment(self._directory, **self._settings, **variables)).stdout
+        for page in pages:
+            check_output(page, output)
+        return output
 
 
 @pytest.fixture(scope="module")
@@ -79,10 +82,11 @@ def test_single_sign_on(shell: Shell) -> None:
         provider.address = web.address
         slapd.add_group("ops", slapd.add_person("alice", uid=["alice"]))
         output = shell.run(
-            "guides/auth/single-sign-on.md",
+            [f"guides/auth/{name}.md" for name in ("single-sign-on", "ci-jobs", "ldap", "radius")],
             {"token.jwt": provider.token(aud="conclave", repository="example/shop"), "directory-ca.pem": ROOT.pem},
             {
                 "https://idp.example.com": web.address,
+                "https://ci.example.com": web.address,
                 "ldap.example.com": f"127.0.0.1:{slapd.secure_port}",
                 "dc=example,dc=com": BASE,
                 "radius.example.com": f"127.0.0.1 port={radius.config['port']}",
@@ -111,7 +115,7 @@ def test_let_pods_log_in(shell: Shell) -> None:
             "/var/run/secrets/kubernetes.io/serviceaccount/": "",
         }
 
-        output = shell.run("guides/auth/pods.md", files, local)
+        output = shell.run(["guides/auth/pods.md"], files, local)
 
     assert "correct-horse" in output
     assert policies_of_logins(output) == [["default", "shop"]]
@@ -122,7 +126,7 @@ def test_log_in_with_a_certificate(shell: Shell) -> None:
     files = {"clients-ca.pem": ROOT.pem, "web.pem": web.pem, "web.key": web.key_pem}
 
     output = shell.run(
-        "guides/auth/certificate-logins.md", files | {"clients.crl": ROOT.revocation_list(web).decode()}, {}
+        ["guides/auth/certificate-logins.md"], files | {"clients.crl": ROOT.revocation_list(web).decode()}, {}
     )
 
     assert policies_of_logins(output) == [["default", "web"]]

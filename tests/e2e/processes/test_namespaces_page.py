@@ -1,4 +1,4 @@
-"""The shell blocks of docs/guides/auth/namespaces.md work through a standby."""
+"""The shell blocks of the guides about namespaces work through a standby."""
 
 import re
 from pathlib import Path
@@ -6,7 +6,9 @@ from pathlib import Path
 import pytest
 
 from tests.support.harness import environment, started
-from tests.support.manual import administrator, commands_of, follow
+from tests.support.manual import administrator, check_output, commands_of, follow
+
+PAGES = ["guides/auth/namespaces.md", "guides/auth/sealed-namespaces.md"]
 
 
 @pytest.mark.slow
@@ -14,9 +16,10 @@ def test_the_commands_on_the_page_work(tmp_path: Path) -> None:
     with started(tmp_path) as cluster:
         address = cluster.standbys()[0].address
         variables = environment(tmp_path, VAULT_ADDR=address, VAULT_TOKEN=administrator(address, cluster.token))
-        done = follow(commands_of("guides/auth/namespaces.md"), variables)
+        done = follow("".join(map(commands_of, PAGES)), variables)
 
-    assert "tiger" in done.stdout
+    for page in PAGES:
+        check_output(page, done.stdout)
     assert re.findall(r"^Sealed +(\w+)$", done.stdout, re.MULTILINE) == ["true", "false", "true", "true", "false"]
     assert "The 5 new shares are in effect" in done.stdout
     assert done.stdout.count("deletion scheduled") == 2

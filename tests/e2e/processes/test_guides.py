@@ -9,7 +9,7 @@ import pytest
 
 from tests.agent.stand import dev_server
 from tests.support.harness import conclave, environment
-from tests.support.manual import administrator, follow
+from tests.support.manual import administrator, check_output, follow
 
 pytestmark = pytest.mark.programs("curl")
 
@@ -17,9 +17,10 @@ GUIDES = Path(__file__).resolve().parents[3] / "docs" / "guides"
 EXPECTED = {
     "../reference/kubernetes-signer.md": ['"state": "pending"', "state signing"],
     "auth/approle.md": ["correct-horse", "the old secret id is rejected"],
+    "auth/leases.md": ["ssh/creds/otp/"],
     "auth/policies.md": ['path "secret/data/app/db" {', "3 of 3 results are as expected"],
     "auth/temporary-access.md": ["correct-horse", "creation_ttl 1h", "ran dana (userpass)", "access has ended"],
-    "auth/tokens.md": ["revoked on every node", "hvb.", "s3cret", "ssh/creds/otp/"],
+    "auth/tokens.md": ["revoked on every node", "hvb.", "s3cret"],
     "clients/terraform.md": ["correct-horse", '"key":"abc"'],
     "operate/quotas.md": ["max_leases 5000"],
     "secrets/generated-values.md": ["next_rotation_time", "the key has changed", "generate map[session_key:]"],
@@ -29,21 +30,26 @@ EXPECTED = {
     "secrets/totp.md": ["valid true"],
 }
 """Parts of each page's output, besides its `text` blocks. One space stands for several."""
+CONTINUED = {"auth/policies.md": ["auth/checking-policies.md"]}
+"""The pages whose examples build on those of another page."""
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("page", EXPECTED)
 def test_the_examples_print_what_the_page_says(page: str, tmp_path: Path) -> None:
-    blocks = re.findall(r"^```(\w+)\n(.*?)^```", (GUIDES / page).read_text("utf-8"), re.DOTALL | re.MULTILINE)
+    texts = {name: (GUIDES / name).read_text("utf-8") for name in (page, *CONTINUED.get(page, ()))}
+    blocks = re.findall(r"^```(\w+)\n(.*?)^```", "".join(texts.values()), re.DOTALL | re.MULTILINE)
     commands = [
         code if kind == "sh" else shlex.join([sys.executable, "-c", code])
         for kind, code in blocks
         if kind in ("sh", "python")
     ]
-    expected = [*EXPECTED[page], *(re.sub(" +", " ", text) for kind, text in blocks if kind == "text")]
 
     with dev_server(conclave(), tmp_path) as server:
         variables = environment(tmp_path, VAULT_ADDR=server.address, VAULT_TOKEN=administrator(server.address))
         done = follow("\n".join(commands), variables)
 
-    assert [part for part in expected if part not in re.sub(" +", " ", done.stdout)] == [], done.stdout
+    assert [part for part in EXPECTED[page] if part not in re.sub(" +", " ", done.stdout)] == [], done.stdout
+    for name, text in texts.items():
+        if "```text" in text:
+            check_output(f"guides/{name}", done.stdout)

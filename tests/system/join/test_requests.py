@@ -33,12 +33,14 @@ class Leader:
         self.status = 200
         self.response: bytes = b"{}"
         self.asked: list[tuple[str, dict[str, Any]]] = []
+        self.headers = ""
         leader = self
 
         class Handler(BaseHTTPRequestHandler):
             def do_POST(self) -> None:
                 body = self.rfile.read(int(self.headers["Content-Length"]))
                 leader.asked.append((self.path, msgspec.json.decode(body)))
+                leader.headers += str(self.headers)
                 self.send_response(leader.status)
                 self.send_header("Content-Length", str(len(leader.response)))
                 self.end_headers()
@@ -118,6 +120,20 @@ def test_a_challenge_comes_with_what_unsealing_takes(leader: Leader) -> None:
 
     assert ask(leader.target) == Challenge(b"sealed", SealConfig(5, 3))
     assert leader.asked == [(requests.CHALLENGE_PATH, {"server_id": "n2"})]
+
+
+def test_a_joining_node_sends_no_credentials_from_its_environment(
+    leader: Leader, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for prefix in ("VAULT", "BAO"):
+        monkeypatch.setenv(f"{prefix}_TOKEN", "confidential")
+        monkeypatch.setenv(f"{prefix}_HEADERS", '{"Authorization": "confidential"}')
+
+    rejection(lambda: ask(leader.target))
+
+    assert leader.asked == [(requests.CHALLENGE_PATH, {"server_id": "n2"})]
+    assert "X-Vault-Request" in leader.headers
+    assert "confidential" not in leader.headers
 
 
 def test_the_proof_brings_a_membership(leader: Leader) -> None:

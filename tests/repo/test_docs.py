@@ -23,6 +23,9 @@ PAGES = sorted(DOCS.rglob("*.md"))
 EVERYWHERE = [*ROOT.glob("*.md"), *PAGES, *(ROOT / "tests").rglob("*.md")]
 FROM_OPENSSL = ("failed to verify certificate: unable to get local issuer certificate", "certificate is not valid for")
 """Messages that the command line passes on."""
+EMERGENCIES = [DOCS / "guides/operate/troubleshooting.md", *sorted(DOCS.glob("guides/emergencies/*.md"))]
+NOT_A_MESSAGE = re.compile(r"^(conclave|operator|raft|systemctl|journalctl|chown|df) |^[-\[]| = ")
+"""Commands, flags and configuration."""
 
 
 def headings(page: str) -> set[str]:
@@ -98,10 +101,10 @@ def test_every_file_that_a_page_names_exists(page: Path) -> None:
 
 
 def anchors(page: Path) -> set[str]:
-    """Return the names that links to headings of a page can have."""
+    """Return the names that links into a page can have."""
     text = re.sub(r"^```.*?^```$", "", page.read_text(encoding="utf-8"), flags=re.MULTILINE | re.DOTALL)
     headings = [re.sub(r"[^\w\s-]", "", heading).lower() for heading in re.findall(r"^#+ (.+)$", text, re.MULTILINE)]
-    return {re.sub(r"[-\s]+", "-", heading) for heading in headings}
+    return {re.sub(r"[-\s]+", "-", heading) for heading in headings} | set(re.findall(r'<a id="(.+?)">', text))
 
 
 @pytest.mark.parametrize("page", EVERYWHERE, ids=lambda page: str(page.relative_to(ROOT)))
@@ -130,21 +133,37 @@ def test_every_page_is_linked_from_an_index() -> None:
     assert [page for page in PAGES if page not in {*linked, DOCS / "index.md"}] == []
 
 
-def test_every_message_that_troubleshooting_explains_is_one_of_ours() -> None:
-    texts = {
+@pytest.fixture(scope="module")
+def our_texts() -> str:
+    return "\0".join(
         node.value.decode("latin-1") if isinstance(node.value, bytes) else node.value
         for file in source_files()
         for node in ast.walk(ast.parse(file.read_text(encoding="utf-8")))
         if isinstance(node, ast.Constant) and isinstance(node.value, str | bytes)
-    }
-    rows = re.findall(
-        r"^\| `([^`]+)`", (DOCS / "guides/operate/troubleshooting.md").read_text(encoding="utf-8"), re.MULTILINE
     )
-    quoted = {part.strip() for row in rows for part in row.split("…")} - {"", *FROM_OPENSSL}
 
-    assert len(rows) > 25
-    all_texts = "\0".join(texts)
-    assert [part for part in sorted(quoted) if part not in all_texts] == []
+
+def quoted_messages(page: Path) -> list[str]:
+    """Return the code spans of several words that are not commands, and the lines of text blocks that follow no command."""
+    text = re.sub(r"^ +", "", page.read_text(encoding="utf-8"), flags=re.MULTILINE)
+    blocks = re.findall(r"(?<!```\n\n)^```text\n(.*?)^```", text, re.MULTILINE | re.DOTALL)
+    prose = re.sub(r"^```.*?^```$", "", text, flags=re.MULTILINE | re.DOTALL).replace("\n", " ")
+    quoted = re.findall(r"`([^`]+)`", prose) + "".join(blocks).splitlines()
+    return [each for each in quoted if " " in each and not NOT_A_MESSAGE.search(each)]
+
+
+@pytest.mark.parametrize("page", EMERGENCIES, ids=lambda page: page.name)
+def test_every_message_that_an_emergency_page_quotes_is_one_of_ours(page: Path, our_texts: str) -> None:
+    parts = {part.strip() for message in quoted_messages(page) for part in re.split(r"…|  ", message)}
+
+    assert [part for part in sorted(parts - {*FROM_OPENSSL}) if part not in our_texts] == []
+
+
+def test_troubleshooting_leads_from_messages_to_every_emergency_page() -> None:
+    index, *pages = EMERGENCIES
+
+    assert len(quoted_messages(index)) > 20
+    assert [page.name for page in pages if f"(../emergencies/{page.name}" not in index.read_text("utf-8")] == []
 
 
 def test_no_page_installs_conclave_by_a_name_on_pypi() -> None:

@@ -14,6 +14,8 @@ from tests.clients import client
 from tests.support.harness import conclave
 
 ROOT = Path(__file__).resolve().parents[2]
+(GROUP,) = yaml.safe_load(ALERTS.read_text())["groups"]
+RUNBOOKS = {rule["alert"]: ROOT / rule["annotations"]["runbook"] for rule in GROUP["rules"]}
 
 
 @pytest.mark.parametrize("file", [ALERTS, DASHBOARD], ids=lambda file: file.name)
@@ -54,11 +56,18 @@ def test_the_total_of_new_tokens_starts_at_zero():
         assert (before, total.value) == (0, 1)
 
 
-def test_each_alert_names_its_section_in_the_manual():
-    page = "docs/guides/operate/troubleshooting.md"
-    sections = re.findall(r"^### (Conclave\w+)$", (ROOT / page).read_text(), re.MULTILINE)
-    (group,) = yaml.safe_load(ALERTS.read_text())["groups"]
+@pytest.mark.parametrize("alert", RUNBOOKS)
+def test_each_alert_links_to_an_emergency_page_that_names_it(alert):
+    page = RUNBOOKS[alert]
 
-    runbooks = {rule["alert"]: rule["annotations"]["runbook"] for rule in group["rules"]}
+    assert page.parent == ROOT / "docs/guides/emergencies"
+    assert alert in re.findall(r"\w+", page.read_text("utf-8"))
 
-    assert runbooks == {name: f"{page}#{name.lower()}" for name in sections}
+
+def test_the_anchors_that_released_rules_link_to_lead_to_the_same_pages():
+    index = ROOT / "docs/guides/operate/troubleshooting.md"
+    links = re.findall(r'<a id="(\w+)"></a>`(\w+)`(?=.*\]\((.+)\))', index.read_text("utf-8"))
+
+    found = {alert: (anchor, (index.parent / link).resolve()) for anchor, alert, link in links}
+
+    assert found == {alert: (alert.lower(), page) for alert, page in RUNBOOKS.items()}

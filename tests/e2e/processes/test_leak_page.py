@@ -11,7 +11,7 @@ import pytest
 from tests.e2e.backup.archives import write
 from tests.e2e.replication.regions import become_primary, local_archive, region, start_secondary, wait_status
 from tests.support.harness import STATIC_SEAL, conclave, environment, started
-from tests.support.manual import administrator, follow
+from tests.support.manual import administrator, check_output, follow
 
 pytestmark = pytest.mark.slow
 ROOT = Path(__file__).resolve().parents[3]
@@ -58,7 +58,7 @@ def test_the_commands_on_the_page_work_through_a_standby(tmp_path):
 
         done = run_at_a_terminal(script, variables)
 
-        assert "The new shares are verified and in effect" in done.stdout
+        check_output("guides/operate/leak.md", done.stdout)
         newest, oldest = re.findall(r"^(?:Key|Oldest) Term +(\d+)", done.stdout, re.MULTILINE)[-2:]
         assert newest == oldest
         assert east.get(standby, "sys/rotate/all")["warnings"] == []

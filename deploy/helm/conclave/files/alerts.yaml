@@ -8,167 +8,167 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "No node is active. Requests fail."
-          runbook: docs/guides/operate/troubleshooting.md#conclavenoactivenode
+          runbook: docs/guides/emergencies/no-leader.md
       - alert: ConclaveSealed
         expr: vault_core_unsealed == 0
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} is sealed."
-          runbook: docs/guides/operate/troubleshooting.md#conclavesealed
+          runbook: docs/guides/emergencies/sealed.md
       - alert: ConclaveMemberDown
         expr: up == 0 and on (job, namespace) last_over_time(vault_core_active[1d])
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "A node is missing, or gives no metrics."
-          runbook: docs/guides/operate/troubleshooting.md#conclavememberdown
+          runbook: docs/guides/emergencies/node-lost.md
       - alert: ConclaveMemberUnhealthy
         expr: vault_autopilot_node_healthy == 0 and on (job, namespace, instance) vault_core_active == 1
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.node_id }} is sealed, unhealthy, or does not keep up with the leader."
-          runbook: docs/guides/operate/troubleshooting.md#conclavememberunhealthy
+          runbook: docs/guides/emergencies/node-unhealthy.md
       - alert: ConclaveNodeUnhealthy
         expr: vault_core_condition == 1 and ignoring (condition) vault_core_healthy == 0
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} is unhealthy: {{ $labels.condition }}."
-          runbook: docs/guides/operate/troubleshooting.md#conclavenodeunhealthy
+          runbook: docs/guides/emergencies/node-unhealthy.md
       - alert: ConclaveNodeWarning
         expr: vault_core_condition == 1 and ignoring (condition) vault_core_healthy == 1
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has a warning: {{ $labels.condition }}."
-          runbook: docs/guides/operate/troubleshooting.md#conclavenodewarning
+          runbook: docs/guides/emergencies/node-unhealthy.md
       - alert: ConclaveSnapshotOverdue
         expr: vault_autosnapshots_age_seconds > 2 * vault_autosnapshots_interval_seconds
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has missed a scheduled snapshot."
-          runbook: docs/guides/operate/troubleshooting.md#conclavesnapshotoverdue
+          runbook: docs/guides/emergencies/backup-fails.md
       - alert: ConclaveArchiveFailing
         expr: max by (job, namespace, name) (vault_autosnapshots_archive_failing) == 1
         for: 2m
         labels: {severity: critical}
         annotations:
           summary: "The archive {{ $labels.name }} is failing. A disaster could lose new writes."
-          runbook: docs/guides/operate/troubleshooting.md#conclavearchivefailing
+          runbook: docs/guides/emergencies/backup-fails.md
       - alert: ConclaveArchivePaused
         expr: max by (job, namespace, name) (vault_autosnapshots_archive_paused) == 1
         for: 5m
         labels: {severity: critical}
         annotations:
           summary: "The archive {{ $labels.name }} is paused. This cluster does not write to it."
-          runbook: docs/guides/operate/troubleshooting.md#conclavearchivepaused
+          runbook: docs/guides/emergencies/backup-fails.md
       - alert: ConclaveArchiveStale
         expr: max by (job, namespace, name) (vault_autosnapshots_archive_lag_seconds) > 25 * 3600
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: "The archive {{ $labels.name }} has nothing from the last 25 hours."
-          runbook: docs/guides/operate/troubleshooting.md#conclavearchivestale
+          runbook: docs/guides/emergencies/backup-fails.md
       - alert: ConclaveReplicationLag
         expr: max by (job, namespace) (vault_replication_dr_lag_seconds) > 120
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "The secondary is more than two minutes behind. Its primary may be down."
-          runbook: docs/guides/operate/troubleshooting.md#conclavereplicationlag
+          runbook: docs/guides/emergencies/replication-fails.md
       - alert: ConclaveReplicationFailing
         expr: max by (job, namespace) (vault_replication_dr_failing) == 1
         for: 5m
         labels: {severity: critical}
         annotations:
           summary: "The secondary does not follow a primary."
-          runbook: docs/guides/operate/troubleshooting.md#conclavereplicationfailing
+          runbook: docs/guides/emergencies/replication-fails.md
       - alert: ConclaveReplicationMismatch
         expr: increase(vault_replication_dr_mismatches[1h]) > 0
         labels: {severity: warning}
         annotations:
           summary: "The secondary's state differed from the archive."
-          runbook: docs/guides/operate/troubleshooting.md#conclavereplicationmismatch
+          runbook: docs/guides/emergencies/replication-fails.md
       - alert: ConclaveStoreUnavailable
         expr: vault_store_available == 0
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} cannot use the external store. Repair the store, and do not restart the nodes."
-          runbook: docs/guides/operate/troubleshooting.md#conclavestoreunavailable
+          runbook: docs/guides/emergencies/store-unavailable.md
       - alert: ConclaveFrequentElections
         expr: sum by (job, namespace) (increase(vault_raft_state_leader[15m])) > 5
         labels: {severity: warning}
         annotations:
           summary: "The leader changes often. Check disks, network and CPU limits."
-          runbook: docs/guides/operate/troubleshooting.md#conclavefrequentelections
+          runbook: docs/guides/emergencies/slow.md
       - alert: ConclaveSlowCommits
         expr: rate(vault_raft_commitTime_sum[5m]) / rate(vault_raft_commitTime_count[5m]) > 250
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "Commits take more than 250 ms on average."
-          runbook: docs/guides/operate/troubleshooting.md#conclaveslowcommits
+          runbook: docs/guides/emergencies/slow.md
       - alert: ConclaveWorkerRestarts
         expr: increase(vault_runtime_worker_restarts[15m]) > 2
         labels: {severity: warning}
         annotations:
           summary: "Workers of {{ $labels.instance }} end repeatedly."
-          runbook: docs/guides/operate/troubleshooting.md#conclaveworkerrestarts
+          runbook: docs/guides/emergencies/slow.md
       - alert: ConclaveAuditFailure
         expr: increase(vault_audit_log_request_failure[5m]) + increase(vault_audit_log_response_failure[5m]) > 0
         labels: {severity: critical}
         annotations:
           summary: "An audit device of {{ $labels.instance }} cannot write."
-          runbook: docs/guides/operate/troubleshooting.md#conclaveauditfailure
+          runbook: docs/guides/emergencies/audit-fails.md
       - alert: ConclaveAuditCheckpointsFail
         expr: increase(vault_audit_checkpoint_failure[2m]) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} cannot commit the checkpoints of its audit chain."
-          runbook: docs/guides/operate/troubleshooting.md#conclaveauditcheckpointsfail
+          runbook: docs/guides/emergencies/audit-fails.md
       - alert: ConclaveIrrevocableLeases
         expr: vault_expire_num_irrevocable_leases > 0
         for: 1h
         labels: {severity: warning}
         annotations:
           summary: "Expired credentials cannot be revoked."
-          runbook: docs/guides/operate/troubleshooting.md#conclaveirrevocableleases
+          runbook: docs/guides/emergencies/external-system-fails.md
       - alert: ConclaveProviderUnhealthy
         expr: vault_auth_provider_healthy == 0 and vault_auth_provider_consecutive_failures > 2
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.mount_point }} cannot reach its provider. Logins fail."
-          runbook: docs/guides/operate/troubleshooting.md#conclaveproviderunhealthy
+          runbook: docs/guides/emergencies/external-system-fails.md
       - alert: ConclaveWebhookBehind
         expr: vault_webhook_lag_seconds > 900
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "The webhook {{ $labels.webhook }} is more than 15 minutes behind."
-          runbook: docs/guides/operate/troubleshooting.md#conclavewebhookbehind
+          runbook: docs/guides/emergencies/webhook-fails.md
       - alert: ConclaveWebhookMissedEvents
         expr: increase(vault_webhook_gaps[1h]) > 0
         labels: {severity: warning}
         annotations:
           summary: "A webhook has missed events."
-          runbook: docs/guides/operate/troubleshooting.md#conclavewebhookmissedevents
+          runbook: docs/guides/emergencies/webhook-fails.md
       - alert: ConclaveSecretsOverdue
         expr: max by (job, namespace, kind) (vault_reports_findings{kind=~"expired-secret|overdue-secret"}) > 0
         for: 1h
         labels: {severity: warning}
         annotations:
           summary: "Secrets have expired, or are overdue for rotation."
-          runbook: docs/guides/operate/troubleshooting.md#conclavesecretsoverdue
+          runbook: docs/guides/emergencies/secrets-overdue.md
       - alert: ConclaveRotationFails
         expr: increase(vault_rotation_failures[1h]) > 2
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "A scheduled rotation fails repeatedly."
-          runbook: docs/guides/operate/troubleshooting.md#conclaverotationfails
+          runbook: docs/guides/emergencies/external-system-fails.md

@@ -6,12 +6,13 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.acme.hosts import Hosts, conclave_with
-from tests.e2e.acme.programs import running, shell
+from tests.e2e.acme.programs import running
 from tests.support.harness import environment, free_ports, wait_until
-from tests.support.manual import administrator, commands_of
+from tests.support.manual import administrator, blocks_of, check_output, follow_blocks
 from tests.support.nginx import nginx_in
 
 pytestmark = pytest.mark.programs("curl", "openssl")
+PAGE = "tutorials/own-ca.md"
 
 
 @pytest.mark.slow
@@ -25,7 +26,7 @@ def test_the_commands_give_nginx_a_certificate_and_renew_it(hosts: Hosts, tmp_pa
         "-dev-root-token-id=root",
         f"-dev-listen-address=127.0.0.1:{api}",
     )
-    script = commands_of("tutorials/own-ca.md")
+    scripts = [f"\n{block.commands}" for block in blocks_of(PAGE)]
     local = {
         "\ncertbot ": '\ncertbot --config-dir le --work-dir le --logs-dir le --server "$VAULT_ADDR/v1/pki/acme/directory" ',
         "\ncurl ": f"\ncurl --connect-to ::127.0.0.1:{https} ",
@@ -38,16 +39,16 @@ def test_the_commands_give_nginx_a_certificate_and_renew_it(hosts: Hosts, tmp_pa
         "/var/www": str(tmp_path),
     }
     for text, replacement in local.items():
-        assert text in script
-        script = script.replace(text, replacement)
+        assert text in "".join(scripts)
+        scripts = [script.replace(text, replacement) for script in scripts]
 
     with (
         running(server, tmp_path / "conclave.log", "server started!", variables),
         running(nginx_in(tmp_path), tmp_path / "nginx.log", "start worker process", variables) as nginx,
     ):
         variables["VAULT_TOKEN"] = administrator(variables["VAULT_ADDR"])
-        shown = shell(script, variables | {"NGINX": str(nginx)}, stdin="a long passphrase\n")
+        shown = follow_blocks(scripts, variables | {"NGINX": str(nginx)}, stdin=None, input="a long passphrase\n")
 
-        assert "Hello over TLS" in shown
+        check_output(PAGE, shown)
         renewed = (tmp_path / "le/archive/www.example.internal/cert2.pem").read_text()
         wait_until(lambda: ssl.get_server_certificate(("127.0.0.1", https)) == renewed, "nginx has the new certificate")

@@ -5,6 +5,7 @@ import contextlib
 import http.client
 import json
 import os
+import re
 import ssl
 import threading
 from collections.abc import Iterator, Sequence
@@ -13,6 +14,7 @@ from pathlib import Path
 
 import httpx
 import pytest
+import yaml
 from cryptography import x509
 
 from tests.e2e.chart.pods import GATEWAY, Pod, make_bridge, run
@@ -20,10 +22,11 @@ from tests.e2e.chart.release import Release
 from tests.e2e.chart.rendering import HA, POSTGRESQL, TLS
 from tests.kubernetes.api_server import NAMESPACE, Json, api_server
 from tests.kubernetes.proxy import proxy
-from tests.kubernetes.reviews import annotated_pod, patched, review_of
+from tests.kubernetes.reviews import TOKEN_MOUNT, TOKEN_VOLUME, annotated_pod, patched, review_of
 from tests.support.certificates import issue
 from tests.support.database_servers import running
 from tests.support.harness import ask, wait_until
+from tests.support.manual import blocks_of
 from tests.support.stores.postgresql import LOGIN, PostgresStore
 
 pytestmark = pytest.mark.suite("chart")
@@ -192,6 +195,37 @@ def test_a_cluster_with_tls_is_set_up_by_the_job_and_a_pod_gets_a_changing_secre
 
     assert app.terminate(app.spec["initContainers"][-1]) == 0
     assert "bad token" in pods[0].exec(f"! vault token lookup {app.file('vault-secrets', 'token')} 2>&1")
+
+
+def test_the_tutorial_gives_a_pod_a_changing_secret(release: Release) -> None:
+    """This runs what the page runs in pods. tests/e2e/kubernetes/test_tutorial.py runs its helm and kubectl."""
+    _, install, log_in, peers, grant, create, read, change, log_out = blocks_of("tutorials/kubernetes.md")
+    release.api.add("Secret", "seal", data={"key": base64.b64encode(os.urandom(32)).decode()})
+    first, *others = release.install(*re.findall(r"--set (?!global.image)(\S+)", install.commands))
+    injector = release.start_from("deployments", "vault-agent-injector", "injector")
+    job = release.start_from("jobs", "vault-init", "init")
+    assert job.wait(job.main) == 0
+    wait_ready(first, *others, injector)
+    token = release.api.secret("vault-keys")["root-token"].decode()
+    wait_for_voters(first, token)
+
+    first.exec(f"printf %s {token} | {log_in.commands.rpartition('|')[2]}")
+    peers.check(first.exec(peers.commands))
+    local = grant.commands.replace("https://kubernetes.default.svc", release.api.address)
+    grant.check(first.exec(local.replace("=default", f"={NAMESPACE}")))
+
+    pod = yaml.safe_load(re.split(r"END'?\n", create.commands)[1])
+    pod["spec"] |= {"volumes": [TOKEN_VOLUME], "securityContext": {"runAsUser": 0, "runAsGroup": 0}}
+    pod["spec"]["containers"][0] |= {"image": release.image, "volumeMounts": [TOKEN_MOUNT]}
+    app = release.start(admitted(release, pod))
+    app.main["readinessProbe"] = {"exec": {"command": ["echo", "running"]}}
+    wait_ready(app)
+    read.check(app.exec(read.commands.partition(" -- ")[2]))
+
+    first.exec(change.commands.splitlines()[0])
+    wait_until(lambda: app.file("vault-secrets", "password") != "first", "the file changes", START_SECONDS_MAX)
+    change.check(app.exec(change.commands.partition(" -- ")[2]))
+    first.exec(log_out.commands.partition(" -- ")[2] + "! vault token lookup")
 
 
 def test_with_a_seal_a_replaced_pod_serves_by_itself(release: Release) -> None:

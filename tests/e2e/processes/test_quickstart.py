@@ -4,40 +4,32 @@ Installing is left out: test_packages.py does that. The server listens at a free
 environment or by its replacing the port on the page.
 """
 
-import re
 import signal
 import subprocess
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from tests.support.harness import environment, free_ports, wait_until
+from tests.support.manual import Block, blocks_of, follow_blocks
 
 pytestmark = pytest.mark.programs("curl")
 
-ROOT = Path(__file__).resolve().parents[3]
 PORT_ON_THE_PAGE = "127.0.0.1:8200"
-BLOCK = re.compile(r"(?P<before>[^\n]*)\n\n```sh\n(?P<commands>.*?)^```", re.DOTALL | re.MULTILINE)
 
 
-def script_of(blocks: Iterator[re.Match[str]]) -> str:
-    """Return the blocks as one script; a block that is announced as denied has to fail."""
-    lines = ["set -eu"]
-    for block in blocks:
-        if "permission denied" in block["before"]:
-            lines.append(f"if ( {block['commands']} ); then exit 99; fi")
-        else:
-            lines.append(block["commands"])
-    return "\n".join(lines)
+def script_of(block: Block) -> str:
+    """Return the commands of a block; if the page shows them as denied, they have to fail."""
+    return f"if ( {block.commands} ); then exit 99; fi" if "permission denied" in block.output else block.commands
 
 
-@pytest.mark.parametrize("page", ["README.md", "docs/tutorials/quickstart.md"])
+@pytest.mark.parametrize("page", ["../README.md", "tutorials/quickstart.md"])
 def test_the_commands_on_the_page_work_as_they_stand(page: str, tmp_path: Path) -> None:
     address = f"127.0.0.1:{free_ports(1)[0]}"
-    blocks = list(BLOCK.finditer((ROOT / page).read_text(encoding="utf-8")))
-    begins = next(number for number, block in enumerate(blocks) if "conclave server -dev" in block["commands"])
-    server, client = script_of(iter(blocks[: begins + 1])), script_of(iter(blocks[begins + 1 :]))
+    blocks = blocks_of(page)
+    begins = next(number for number, block in enumerate(blocks) if "conclave server -dev" in block.commands)
+    scripts = [script_of(block).replace(PORT_ON_THE_PAGE, address) for block in blocks]
+    server = "\n".join(["set -eu", *scripts[: begins + 1]])
     log = tmp_path / "log"
     with log.open("wb") as opened:
         first_terminal = subprocess.Popen(
@@ -50,17 +42,12 @@ def test_the_commands_on_the_page_work_as_they_stand(page: str, tmp_path: Path) 
         wait_until(
             lambda: "server started!" in log.read_text() or first_terminal.poll() is not None, "the server has started"
         )
-        done = subprocess.run(
-            ["bash", "-c", client.replace(PORT_ON_THE_PAGE, address)],
-            capture_output=True,
-            text=True,
-            check=False,
-            env=environment(tmp_path),
-            cwd=tmp_path,
-        )
+        assert first_terminal.poll() is None, log.read_text()
+        outputs = follow_blocks(scripts[begins + 1 :], environment(tmp_path))
     finally:
         first_terminal.send_signal(signal.SIGTERM)
         first_terminal.wait(30)
 
-    assert done.returncode == 0, done.stdout + done.stderr + log.read_text()
-    assert "s3cret" in done.stdout
+    for block, output in zip(blocks[begins:], [log.read_text(), *outputs], strict=True):
+        block.check(output.replace(address, PORT_ON_THE_PAGE))
+    assert "s3cret" in "".join(outputs)

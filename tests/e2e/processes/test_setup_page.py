@@ -30,11 +30,12 @@ import pytest
 
 from tests.support.buckets import Bucket
 from tests.support.harness import environment, free_ports, wait_until
+from tests.support.manual import blocks_of
 
 pytestmark = pytest.mark.programs("curl", "openssl")
 
 ROOT = Path(__file__).resolve().parents[3]
-PAGE = ROOT / "docs" / "tutorials/setup.md"
+PAGE = "tutorials/setup.md"
 TERMINAL = "import os, pty, sys; sys.exit(os.waitstatus_to_exitcode(pty.spawn(sys.argv[1:])))"
 PASSWORD = "correct horse"
 Typed: TypeAlias = Mapping[str, Sequence[str]]
@@ -149,13 +150,16 @@ def machines(tmp_path: Path, bucket: Bucket) -> Iterator[list[Machine]]:
 
 
 def follow(machines: Sequence[Reader]) -> None:
-    """Do what the page says, on three machines, and check what it promises."""
+    """Do what the page says, on three machines, and compare the output of each block."""
     first, *others = machines
-    blocks = iter(re.findall(r"^```sh\n(.*?)^```", PAGE.read_text(encoding="utf-8"), re.DOTALL | re.MULTILINE))
+    blocks = iter(blocks_of(PAGE))
 
     def on(chosen: Sequence[Reader], **typed: list[str]) -> str:
         block = next(blocks)
-        return "".join(machine.type(block, typed) for machine in chosen)
+        outputs = [machine.type(block.commands, typed) for machine in chosen]
+        for output in outputs:
+            block.check(output)
+        return "".join(outputs)
 
     on(machines)  # install
     on([first])  # certificates
@@ -171,18 +175,12 @@ def follow(machines: Sequence[Reader]) -> None:
     on([first], Token=[root])
     on([first], New=[PASSWORD])
     on([first], Password=[PASSWORD])
-    secret = on([first])
-    drilled = on([first], Key=shares[2:])
+    on([first])  # the application
+    on([first])  # backups
+    on([first], Key=shares[2:])
     checked = on([first])
 
     assert next(blocks, None) is None
-    assert "role_id" in secret
-    assert "secret_id" in secret
-    assert re.search(r"^secret/ +kv +\d+ +1\s*$", drilled, re.MULTILINE), drilled
-    assert re.search(r"^State +running", checked, re.MULTILINE), checked
-    assert len(re.findall(r"^node-\d .* true\s*$", checked, re.MULTILINE)) == 3, checked
-    assert re.search(r"^Healthy: +true", checked, re.MULTILINE), checked
-    assert '"type":"response"' in checked
     assert root not in checked
 
 

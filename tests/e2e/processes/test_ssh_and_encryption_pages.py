@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.harness import Cluster, Node, environment
-from tests.support.manual import administrator, commands_of, follow
+from tests.support.manual import administrator, blocks_of, check_output, commands_of, follow, follow_blocks
 from tests.support.programs import program
 from tests.support.servers import postgres_server
 
@@ -95,7 +95,7 @@ def test_the_page_about_encryption_keeps_a_column_readable(variables: dict[str, 
         user, password = database.ADMIN
         access = {"PGHOST": "127.0.0.1", "PGPORT": str(database.port), "PGUSER": user, "PGPASSWORD": password}
 
-        lines = follow(commands_of("tutorials/encryption.md"), variables | access).stdout.splitlines()
+        outputs = follow_blocks([each.commands for each in blocks_of("tutorials/encryption.md")], variables | access)
 
-        assert {"card: 4111 1111", "card after the rotation: 4111 1111", "found: 7", "Success!"} <= set(lines)
+        check_output("tutorials/encryption.md", outputs)
         assert database.ask("SELECT left(card, 9) FROM customers") == "vault:v2:"

@@ -636,8 +636,8 @@ class ServerConfig(Struct, frozen=True):
     non_seal_keys: Annotated[
         tuple[str, ...],
         Meta(
-            description="External keys that [resemble a seal's key](security.md#external-keys), but that no seal has used: "
-            "labels in a token, or `ADDRESS/MOUNT/NAME` for transit."
+            description="External keys that no seal has ever used. They also decrypt "
+            "[keys that were encrypted elsewhere](security.md#external-keys)."
         ),
     ] = ()
     pid_file: Annotated[str, Meta(description="Write this process's id here, and remove it on exit.")] = ""

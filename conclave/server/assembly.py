@@ -45,7 +45,6 @@ from conclave.system.assembly import STOP_SECONDS_MAX, NodeOptions, VaultNode, b
 from conclave.system.background.declared_audit import check
 from conclave.system.backup.schedule import remove_unfinished
 from conclave.system.external_keys.hsm import Libraries
-from conclave.system.external_keys.seal_keys import configured_seal_keys
 from conclave.system.join.requests import JoinTarget
 from conclave.system.lifecycle import Lifecycle
 from conclave.system.seals import load_seals
@@ -115,7 +114,7 @@ class Server:
             archive_paths=[Path(each) for each in config.snapshots.allowed_paths if each],
             webhook_rules=AddressRules(config.webhooks.allowed_addresses),
             pkcs11_libraries=Libraries(config.pkcs11_aliases, config.pkcs11_namespaces),
-            seal_keys=configured_seal_keys(config.seal, config.non_seal_keys),
+            non_seal_keys=config.non_seal_keys,
             directory=self._storage.directory,
             time_directory=config.storage.data_directory,
             advice_on_corruption=self._storage.advice_on_corruption,

@@ -47,7 +47,6 @@ from conclave.system.backup.archiving.service import TRIAL_PREFIX, Archives
 from conclave.system.backup.recovery.service import Recovery
 from conclave.system.backup.schedule import Schedule, ScheduledSnapshots
 from conclave.system.backup.snapshots import Snapshots
-from conclave.system.external_keys.calls import SealKeys
 from conclave.system.external_keys.hsm import Libraries
 from conclave.system.external_keys.service import ExternalKeys
 from conclave.system.keys.authority import follow_authority, replace_authority
@@ -99,7 +98,7 @@ class NodeOptions(Struct, frozen=True, kw_only=True):
     archive_paths: Sequence[Path] = ()
     webhook_rules: AddressRules = field(default_factory=AddressRules)
     pkcs11_libraries: Libraries | None = None
-    seal_keys: SealKeys = field(default_factory=SealKeys)
+    non_seal_keys: Sequence[str] = ()
     directory: Path | None = None
     time_directory: Path | None = None
     advice_on_corruption: str = WHAT_TO_DO_ABOUT_CORRUPTION
@@ -169,7 +168,7 @@ class VaultNode(Services):
         self.replication = Replication(vault, self.snapshots, self.archives)
         self.recovery = Recovery(vault)
         self.webhooks = Webhooks(vault, options.webhook_rules)
-        self.external_keys = ExternalKeys(vault, options.pkcs11_libraries or Libraries({}), options.seal_keys)
+        self.external_keys = ExternalKeys(vault, options.pkcs11_libraries or Libraries({}), options.non_seal_keys)
         self.reporting = Reporting(vault)
         self.namespace_rotation = NamespaceRotation(vault, self.archives)
         self.namespace_shares = NamespaceShares(vault, self.namespace_rotation)
@@ -244,7 +243,6 @@ class VaultNode(Services):
             Work(Level.JOBS, "history of approvals", lambda scope: trim_approval_history(vault, scope)),
             Work(Level.JOBS, "webhooks", self.webhooks.start),
             Work(Level.JOBS, "tokens of external keys", self.external_keys.renew_tokens),
-            Work(Level.JOBS, "record of seals", self.external_keys.record_seals),
         ]
 
     # -- starting and stopping --

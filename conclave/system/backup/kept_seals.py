@@ -1,7 +1,6 @@
 """A restore keeps the present shares and keys of each namespace, as it keeps those of the cluster.
 
 A seal has all earlier keys, so it opens the values of the snapshot. This needs no key, and so covers sealed namespaces.
-The record of the seals' keys stays too, because those keys still open later backups (`external_keys/seal_keys.py`).
 """
 
 import contextlib
@@ -13,11 +12,9 @@ from conclave.core.node.vault import Vault
 from conclave.core.routing.namespaces import REKEY_RESULTS, SHARE_BACKUPS, Namespace, NamespaceSeal
 from conclave.core.seal.namespace_seals import succeeds
 from conclave.core.state.view import AREA_NAMESPACES, AREA_UNSEALED, StateView
-from conclave.sdk.errors import InvalidRequest
 from conclave.storage.errors import Corrupt
 from conclave.storage.state.scratch import no_space
 from conclave.system.backup.setbacks.walks import all_namespaces, walk
-from conclave.system.external_keys.records import KeyTable
 
 
 async def keep_seals(vault: Vault, restored: StateView) -> None:
@@ -27,8 +24,6 @@ async def keep_seals(vault: Vault, restored: StateView) -> None:
 
 
 def _steps(live: StateView, restored: StateView) -> Generator[None, None, None]:
-    with contextlib.suppress(Corrupt, InvalidRequest):  # A damaged or salvaged state may lack the record, or `sys/`.
-        KeyTable(restored).add_seal_keys(KeyTable(live).seal_keys())
     for namespace in all_namespaces(restored):
         if namespace.seal is not None:
             with contextlib.suppress(Corrupt):  # A restore must be able to repair the live record.

@@ -9,7 +9,6 @@ CALL_SECONDS_MAX: Final = 8.0
 LOGIN_SECONDS_MAX: Final = 30
 """The limit for loading a library and logging in. That goes on after its caller has given up."""
 LENGTH_BYTES: Final = 4
-SEALS_KEY: Final = "the key of a present or retired seal cannot be an external key"
 _MECHANISMS: Final = {
     "AES_GCM": 0x1087,
     "ECDSA": 0x1041,
@@ -77,22 +76,6 @@ class Holder(Protocol):
         """Close it; calls in progress fail."""
 
 
-class SealKey(Struct, array_like=True, frozen=True):
-    """The key of a seal; an empty field matches any value. Stored; new fields go last, with defaults."""
-
-    type: str
-    location: str  # the label of a token, or the address and path of a transit engine
-    key: KeySettings
-    slot: str = ""
-
-
-class SealKeys(Struct, frozen=True):
-    """The keys of present and retired seals, and the node's `non_seal_keys`."""
-
-    keys: frozenset[SealKey] = frozenset()
-    non_seal_keys: tuple[str, ...] = ()
-
-
 class Login(Struct, frozen=True):
     """The first two messages to a library's process: one finds the token, and one logs in."""
 
@@ -102,7 +85,6 @@ class Login(Struct, frozen=True):
     label: str
     serial: str
     encrypts_in_token: bool
-    seals: SealKeys
     is_pin_suspect: bool = False  # Some token has rejected it, perhaps this one under another name.
 
 

@@ -28,7 +28,6 @@ from conclave.system.external_keys.calls import (
     Holder,
     Login,
     Result,
-    SealKeys,
     framed,
 )
 from conclave.system.external_keys.settings import Settings
@@ -58,13 +57,13 @@ class Libraries:
         self._aliases = aliases
         self._namespaces = {"", *(each.strip("/") for each in namespaces)}
 
-    def login(self, settings: Settings, namespace_path: str, seals: SealKeys) -> Login:
+    def login(self, settings: Settings, namespace_path: str) -> Login:
         """Return the login of a configuration; raises `Unavailable` if this node does not allow it."""
         if namespace_path.strip("/") not in self._namespaces:
             raise Unavailable("this namespace is not in pkcs11_namespaces of the active node's configuration")
         if not (path := self._aliases.get(settings.lib or "")):
             raise Unavailable("lib must be a name in pkcs11_aliases of the active node's configuration")
-        return Login(path, *_pin_and_token(settings), bool(settings.disable_software_encryption), seals)
+        return Login(path, *_pin_and_token(settings), bool(settings.disable_software_encryption))
 
     def allow_again(self, settings: Settings) -> None:
         """Allow one more attempt with a rejected PIN."""
@@ -76,17 +75,11 @@ class Hsm(Holder):
     """Passes one call at a time to the process. `note_rejection` is called whenever the PIN is found to be rejected."""
 
     def __init__(
-        self,
-        settings: Settings,
-        namespace_path: str,
-        libraries: Libraries,
-        seals: SealKeys,
-        note_rejection: Callable[[], object],
+        self, settings: Settings, namespace_path: str, libraries: Libraries, note_rejection: Callable[[], object]
     ) -> None:
         self._settings = settings
         self._namespace_path = namespace_path
         self._libraries = libraries
-        self._seals = seals
         self._note_rejection = note_rejection
         self._lock = asyncio.Lock()
         self._running: asyncio.Task[Result] | None = None
@@ -97,7 +90,7 @@ class Hsm(Holder):
 
     @override
     async def call(self, call: Call) -> bytes:
-        login = self._libraries.login(self._settings, self._namespace_path, self._seals)
+        login = self._libraries.login(self._settings, self._namespace_path)
         async with external_call("pkcs11", call.action):
             await self._lock.acquire()
             # The response must be read even if the caller gives up: it may say that the PIN is wrong.

@@ -22,12 +22,10 @@ from pkcs11.util.rsa import encode_rsa_public_key
 from conclave.system.external_keys.calls import (
     LENGTH_BYTES,
     LOGIN_SECONDS_MAX,
-    SEALS_KEY,
     Call,
     KeySettings,
     Login,
     Result,
-    SealKeys,
     framed,
 )
 from conclave.system.pkcs11_tokens import GCM, HASHES, decrypted, encrypted, found_token
@@ -148,7 +146,6 @@ def _perform(session: Any, login: Login, call: Call) -> bytes:
         key = _find(session, call.key, ObjectClass.PRIVATE_KEY)
     except pkcs11.NoSuchKey:
         key = _find(session, call.key, ObjectClass.SECRET_KEY)
-    _check_seals(session, key, login.seals, call)
     if call.action == "sign":
         return _sign(key, call)
     is_aes = key.key_type == KeyType.AES
@@ -176,25 +173,6 @@ def _perform(session: Any, login: Login, call: Call) -> bytes:
 
 def _find(session: Any, key: KeySettings, kind: ObjectClass) -> Any:
     return session.get_key(kind, label=key.label or None, id=key.id_bytes or None)
-
-
-def _check_seals(session: Any, key: Any, seals: SealKeys, call: Call) -> None:
-    """A seal's token may also hold its earlier keys. A token can move to another slot, or get another label."""
-    token = session.token
-    # Chosen RSA signatures without a hash can be combined into a decryption.
-    is_unhashed = call.action == "sign" and not call.hash_name and key.key_type == KeyType.RSA
-    is_suspect = False
-    for seal in (each for each in seals.keys if each.type == "pkcs11"):
-        is_same_key = seal.key.label in ("", key.label) and seal.key.id_bytes in (b"", key.id)
-        is_same_token = seal.location in ("", token.label)
-        if is_same_key and is_same_token and (not seal.slot or int(seal.slot, 0) == token.slot.slot_id):
-            raise _Unfit(SEALS_KEY)
-        is_suspect |= is_same_key or is_same_token
-    if is_suspect and (is_unhashed or call.action in ("encrypt", "decrypt")):
-        if key.label not in seals.non_seal_keys:
-            raise _Unfit("a seal may have used this token; if it never used this key, list the label in non_seal_keys")
-        if len(list(session.get_objects({Attribute.CLASS: key.object_class, Attribute.LABEL: key.label}))) > 1:
-            raise _Unfit("a key in non_seal_keys needs a label of its own")
 
 
 def _check_use(key: Any, call: Call, mechanism: Mechanism | None, ability: str) -> None:

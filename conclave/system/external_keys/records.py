@@ -13,7 +13,7 @@ from msgspec import Struct
 from conclave.core.routing.mounts import SYSTEM_PATH, Mount, MountTable, check_path
 from conclave.core.state.view import AREA_MOUNTS, StateView
 from conclave.sdk.errors import InvalidRequest
-from conclave.system.external_keys.calls import KeySettings, SealKey
+from conclave.system.external_keys.calls import KeySettings
 from conclave.system.external_keys.settings import Settings, check_key_settings, check_settings
 
 CONFIGS_MAX: Final = 32
@@ -27,7 +27,6 @@ _NAME: Final = re.compile(rf"\w[\w.-]{{0,{NAME_CHARACTERS_MAX - 1}}}", re.ASCII)
 _CONFIGS: Final = "external-keys/configs"
 _KEYS: Final = "external-keys/keys"
 _WAITING: Final = "external-keys/waiting"
-_SEALS: Final = "external-keys/seals"
 
 
 class Config(Struct, array_like=True, frozen=True):
@@ -48,12 +47,6 @@ class Waiting(Struct, array_like=True, frozen=True):
     """The stored grants without a mount: configuration, key and path. New fields go last, with defaults."""
 
     grants: tuple[tuple[str, str, str], ...] = ()
-
-
-class UsedSeals(Struct, array_like=True, frozen=True):
-    """The stored keys of present and retired seals, in the root namespace. New fields go last, with defaults."""
-
-    keys: frozenset[SealKey] = frozenset()
 
 
 class KeyTable:
@@ -157,13 +150,6 @@ class KeyTable:
             old = self.key(config, key)
             self._storage.put(f"{_KEYS}/{config}/{key}", Key(old.settings, (*old.mount_uuids, mount_uuid)))
         self._put_waiting(self._waiting() - bound)
-
-    def seal_keys(self) -> frozenset[SealKey]:
-        return (self._storage.recall(_SEALS, UsedSeals) or UsedSeals()).keys
-
-    def add_seal_keys(self, keys: frozenset[SealKey]) -> None:
-        if not keys <= (stored := self.seal_keys()):
-            self._storage.put(_SEALS, UsedSeals(stored | keys))
 
     def _waiting(self) -> set[tuple[str, str, str]]:
         return set((self._storage.recall(_WAITING, Waiting) or Waiting()).grants)

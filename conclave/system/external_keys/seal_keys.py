@@ -1,42 +1,39 @@
-"""Keeps the keys of the cluster's seals from being external keys, which would decrypt the root key.
+"""Keeps an external key from revealing or forging what a seal has encrypted with the same key. Pure. See ADR 0050.
 
-A retired seal's key still opens old backups. So the leader records each configured seal, and no record is ever removed.
-A holder has many names, so a key that only resembles a seal's is refused too, unless the node lists it in `non_seal_keys`.
-Only a library's process sees a token's names, so `hsm_process.py` has the check for PKCS #11.
+No node knows the keys of all seals: retired ones open old backups, and other clusters share the holder. But every seal
+encrypts a value of the same form. Users' values of that form get a suffix before they go to the holder, and one without
+the suffix is never returned. Both plugins use authenticated encryption or OAEP, so nobody can add it to a ciphertext.
 """
 
-from collections.abc import Iterable
+import re
+from typing import Final
+from urllib.parse import quote
 
-from conclave.config.seals import Pkcs11Seal, Seal, TransitSeal
-from conclave.sdk.errors import InvalidRequest
-from conclave.system.external_keys.calls import SEALS_KEY, KeySettings, SealKey, SealKeys
+from conclave.system.external_keys.calls import KeySettings
+from conclave.system.external_keys.settings import Settings, shown
 
-
-def configured_seal_keys(seals: Iterable[Seal], non_seal_keys: Iterable[str] = ()) -> SealKeys:
-    """Return the keys of those seals that a plugin could reach, also of disabled ones."""
-    keys = set()
-    for seal in seals:
-        if isinstance(seal, Pkcs11Seal):
-            keys.add(SealKey("pkcs11", seal.token_label, KeySettings(label=seal.key_label, id=seal.key_id), seal.slot))
-        elif isinstance(seal, TransitSeal):
-            engine = engine_location(seal.url, seal.namespace, seal.mount_path)
-            keys.add(SealKey("transit", engine, KeySettings(name=seal.key_name)))
-    return SealKeys(frozenset(keys), tuple(non_seal_keys))
+SUFFIX: Final = b";conclave-data-1"
+_SEALED: Final = re.compile(rb'.{32}|\["[A-Za-z0-9+/]{43}="\]', re.DOTALL)
+"""A key of 256 bits; Vault and OpenBao also store their root key as JSON."""
+_SEALED_BYTES: Final = (32, 48)
+_LOCATION: Final = ("address", "tls_server_name", "namespace", "mount_path", "lib", "slot", "serial", "token_label")
 
 
-def check_transit_key(seals: SealKeys, engine: str, key: KeySettings) -> None:
-    """Raise `InvalidRequest` if a key of the engine at this location may be a seal's."""
-    engines = {each.location for each in seals.keys if each.type == "transit" and _name(each.key) == _name(key)}
-    if engine in engines:
-        raise InvalidRequest(SEALS_KEY)
-    if engines and (entry := f"{engine}/{key.name}") not in seals.non_seal_keys:
-        raise InvalidRequest(f'a seal\'s key has this name; if this is another key, list "{entry}" in non_seal_keys')
+def may_be_sealed(plaintext: bytes) -> bool:
+    """Whether a value has the form of those that seals encrypt."""
+    return _SEALED.fullmatch(plaintext) is not None
 
 
-def engine_location(address: str, namespace: str, mount_path: str) -> str:
-    """Return "ADDRESS/NAMESPACE/MOUNT"."""
-    return "/".join(filter(None, (each.strip().strip("/") for each in (address, namespace, mount_path))))
+def has_suffix(plaintext: bytes) -> bool:
+    """Whether it is such a value with one or more suffixes. Encryption adds one more, so that decryption can remove one."""
+    return any(
+        may_be_sealed(plaintext[:length]) and plaintext[length:] == SUFFIX * max((len(plaintext) - length) // len(SUFFIX), 1)
+        for length in _SEALED_BYTES
+    )
 
 
-def _name(key: KeySettings) -> str:
-    return (key.name or "").strip().strip("/").casefold()
+def key_location(settings: Settings, key: KeySettings) -> str:
+    """Return a key's entry for `non_seal_keys`. It has each field that selects the key, because the API can change them."""
+    fields = shown(settings) | shown(key)
+    names = (*_LOCATION, "name", "label", "id")
+    return ";".join(f"{name}={quote(fields[name], safe=':/')}" for name in names if fields.get(name))

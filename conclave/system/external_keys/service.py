@@ -3,20 +3,19 @@
 import asyncio
 import contextlib
 import logging
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass
 from functools import partial
 from typing import Final, TypeVar
 
 from cryptography.hazmat.primitives.asymmetric.types import PublicKeyTypes
 from cryptography.hazmat.primitives.hashes import HashAlgorithm
-from msgspec import structs
 from typing_extensions import override
 
 from conclave.cluster.errors import ClusterError
 from conclave.core.context.equivalents import permits
 from conclave.core.context.request_context import RequestContext
-from conclave.core.levels import RESTART_SECONDS, Level
+from conclave.core.levels import Level
 from conclave.core.node.vault import Vault
 from conclave.core.request.authorization import NeedsLeader
 from conclave.core.routing.namespaces import ROOT_NAMESPACE, Namespace
@@ -28,10 +27,11 @@ from conclave.sdk.engine import Operation
 from conclave.sdk.engine.external_keys import ExternalKey, HolderFailed
 from conclave.sdk.errors import InvalidRequest, RequestError, Unavailable
 from conclave.system.external_keys import signatures
-from conclave.system.external_keys.calls import CALL_SECONDS_MAX, Call, Holder, KeySettings, SealKeys
+from conclave.system.external_keys.calls import CALL_SECONDS_MAX, Call, Holder, KeySettings
 from conclave.system.external_keys.hsm import WRONG_PIN, Hsm, Libraries, login_digest
 from conclave.system.external_keys.limits import LimitedHolder
 from conclave.system.external_keys.records import Config, KeyTable
+from conclave.system.external_keys.seal_keys import SUFFIX, has_suffix, key_location, may_be_sealed
 from conclave.system.external_keys.settings import Settings
 
 log = logging.getLogger(__name__)
@@ -50,13 +50,12 @@ class ExternalKeys:
     """The holders of one node.
 
     Attributes:
-        seals: those of the configuration, and those that this node has found in the state.
         fakes: for tests, the holders that stand for some addresses.
     """
 
-    def __init__(self, vault: Vault, libraries: Libraries, seals: SealKeys) -> None:
-        self.seals = seals
+    def __init__(self, vault: Vault, libraries: Libraries, non_seal_keys: Collection[str]) -> None:
         self.libraries = libraries
+        self.non_seal_keys = non_seal_keys
         self.fakes: dict[str | None, Holder] = {}
         self.metrics = vault.pipeline.metrics
         self._vault = vault
@@ -81,6 +80,10 @@ class ExternalKeys:
             table.system.info(0, 0), f"external-keys/{config}", record.settings, new_holder
         )
 
+    def location(self, namespace: Namespace, reference: str, key: KeySettings) -> str:
+        """Return the `key_location` of the key that `holder` reaches now."""
+        return key_location(self._table(namespace).config(reference.partition(":")[0]).settings, key)
+
     async def verify(self, namespace: Namespace, settings: Settings) -> None:
         """Log in with settings that are not stored yet. Raises like `Holder.call`."""
         if any(each.is_pin_rejected for each in _same_logins(self._table(namespace), settings).values()):
@@ -89,26 +92,12 @@ class ExternalKeys:
             await holder.call(Call("check"))
 
     def _new_holder(self, namespace: Namespace, settings: Settings) -> LimitedHolder:
-        seals = self._known_seals()
         if settings.plugin == "transit":
             from conclave.system.external_keys.transit import Transit  # noqa: PLC0415  (saves an idle node memory)
 
-            return LimitedHolder(self.fakes.get(settings.address) or Transit(settings, seals))
+            return LimitedHolder(self.fakes.get(settings.address) or Transit(settings))
         note = partial(self._store_rejection, namespace, settings)
-        return LimitedHolder(Hsm(settings, namespace.path, self.libraries, seals, lambda: self._vault.spawn(note())))
-
-    async def record_seals(self, scope: Scope) -> None:
-        """Store the keys of the configured seals; after a forced restore, also those of the replaced state."""
-        keys = self._known_seals().keys
-        while not keys <= self._table(ROOT_NAMESPACE).seal_keys():
-            with contextlib.suppress(ClusterError, RequestError):
-                if await self._vault.commit(scope, lambda view: KeyTable(view).add_seal_keys(keys)):
-                    return
-            await asyncio.sleep(RESTART_SECONDS)  # Writes are refused for the moment.
-
-    def _known_seals(self) -> SealKeys:
-        self.seals = structs.replace(self.seals, keys=self.seals.keys | self._table(ROOT_NAMESPACE).seal_keys())
-        return self.seals
+        return LimitedHolder(Hsm(settings, namespace.path, self.libraries, lambda: self._vault.spawn(note())))
 
     def close(self, system_uuid: str, config: str) -> None:
         """Close the holder of a configuration after its current calls."""
@@ -193,11 +182,23 @@ class _Key(ExternalKey):
 
     @override
     async def encrypt(self, plaintext: bytes, associated_data: bytes = b"") -> bytes:
+        if has_suffix(plaintext) or (may_be_sealed(plaintext) and self._location() not in self.service.non_seal_keys):
+            plaintext += SUFFIX
         return await self._call(Call("encrypt", self.settings, plaintext, associated_data))
 
     @override
     async def decrypt(self, ciphertext: bytes, associated_data: bytes = b"") -> bytes:
-        return await self._call(Call("decrypt", self.settings, ciphertext, associated_data))
+        location = self._location()  # The configuration can change during the call.
+        plaintext = await self._call(Call("decrypt", self.settings, ciphertext, associated_data))
+        if may_be_sealed(plaintext) and location not in self.service.non_seal_keys:
+            raise InvalidRequest(
+                f'external key "{self.reference}": this ciphertext was made elsewhere, and could hold an unseal key; '
+                f'if no seal has ever used the key, add "{location}" to non_seal_keys of every node'
+            )
+        return plaintext.removesuffix(SUFFIX) if has_suffix(plaintext) else plaintext
+
+    def _location(self) -> str:
+        return self.service.location(self.ctx.view.namespace, self.reference, self.settings)
 
     async def _call(self, call: Call) -> bytes:
         with self._holder() as holder:

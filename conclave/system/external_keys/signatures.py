@@ -13,7 +13,8 @@ from msgspec import structs
 from conclave.sdk.errors import InvalidRequest, Unavailable
 from conclave.system.external_keys.calls import Call
 
-_PKCS1_PADDING_BYTES: Final = 11
+DIGEST_INFO_BYTES_MAX: Final = 83
+"""That of SHA-512. RSA signatures of longer chosen inputs can be combined into a decryption, also of a seal's ciphertext."""
 _UNHASHED: Final = (ed25519.Ed25519PublicKey, mldsa.MLDSA44PublicKey, mldsa.MLDSA65PublicKey, mldsa.MLDSA87PublicKey)
 _RAW_BY_LENGTH: Final[dict[int, Callable[[bytes], PublicKeyTypes]]] = {
     32: ed25519.Ed25519PublicKey.from_public_bytes,
@@ -40,8 +41,8 @@ def prepared(call: Call, public_key: PublicKeyTypes, algorithm: hashes.HashAlgor
     if algorithm is None:
         if not isinstance(public_key, rsa.RSAPublicKey) or call.pss_salt_bytes is not None:
             raise InvalidRequest("this signature needs a hash algorithm")
-        if len(call.data) > public_key.key_size // 8 - _PKCS1_PADDING_BYTES:
-            raise InvalidRequest("the input is too long for this key")
+        if len(call.data) > DIGEST_INFO_BYTES_MAX:
+            raise InvalidRequest(f"the input is too long: without a hash, it has at most {DIGEST_INFO_BYTES_MAX} bytes")
         return structs.replace(call, is_prehashed=True)
     if call.is_prehashed and len(call.data) != algorithm.digest_size:
         raise InvalidRequest(f"a digest of {algorithm.name} has {algorithm.digest_size} bytes")

@@ -16,8 +16,7 @@ from typing_extensions import override
 
 from conclave.sdk.connectors.http_client import REASON_CHARACTERS_MAX, ConnectionLost, HttpClient, HttpSettings
 from conclave.sdk.errors import InvalidRequest, RequestError, Unavailable
-from conclave.system.external_keys.calls import CALL_SECONDS_MAX, Call, Holder, KeySettings, SealKeys
-from conclave.system.external_keys.seal_keys import check_transit_key, engine_location
+from conclave.system.external_keys.calls import CALL_SECONDS_MAX, Call, Holder, KeySettings
 from conclave.system.external_keys.settings import Settings
 from conclave.system.seals.transit import keep_renewed
 
@@ -64,11 +63,9 @@ _Results: TypeAlias = tuple[_Data, ...] | RequestError
 class Transit(Holder):
     """Kept connections to one engine."""
 
-    def __init__(self, settings: Settings, seals: SealKeys) -> None:
+    def __init__(self, settings: Settings) -> None:
         self._address = (settings.address or _DEFAULT_ADDRESS).strip()
         self._mount = (settings.mount_path or "transit").strip("/")
-        self._location = engine_location(self._address, settings.namespace or "", self._mount)
-        self._seals = seals
         headers = {"X-Vault-Token": settings.token, "X-Vault-Namespace": settings.namespace, "X-Vault-Request": "true"}
         self._headers = {name: value.strip() for name, value in headers.items() if value}
         self._client = HttpClient(
@@ -156,7 +153,6 @@ class Transit(Holder):
             del self._batches[kind]
 
     async def _use(self, action: str, key: KeySettings, fields: dict[str, Any] | None = None) -> _Data:
-        check_transit_key(self._seals, self._location, key)
         data = (await self._send(f"{self._mount}/{action}/{key.name}", fields)).data
         if data is None:
             raise Unavailable(_UNEXPECTED)

@@ -8,6 +8,7 @@ from conclave.sdk.errors import Unavailable
 from conclave.sdk.fields.bodies import convert_fields
 from conclave.system.external_keys.calls import KeySettings
 from conclave.system.external_keys.records import Config, KeyTable
+from conclave.system.external_keys.seal_keys import key_location
 from conclave.system.external_keys.settings import Settings
 from conclave.system.importing.target import Obstacles
 
@@ -36,8 +37,19 @@ def import_external_keys(namespace: NamespaceImport, obstacles: Obstacles) -> No
                 table.put_key(config, key, convert_fields(KeySettings, fields))
                 paths = set(entry.get("grants") or ())
                 table.put_grants(config, key, paths & namespace.mounts.keys())
+                _note_data_keys(namespace, table, config, key)
                 for mount in sorted(paths - namespace.mounts.keys()):
                     grant = f"{namespace.path}{path}/keys/{key}/grants/{mount}"
                     namespace.run.report.skip(
                         grant, "no imported mount has this path", "write the grant if you need it"
                     )
+
+
+def _note_data_keys(namespace: NamespaceImport, table: KeyTable, config: str, key: str) -> None:
+    if any(mount.type == "transit" for mount in table.granted_mounts(config, key)):
+        location = key_location(table.config(config).settings, table.key(config, key).settings)
+        namespace.run.report.note(
+            f"{namespace.path}{CONFIGS}{config}/keys/{key}",
+            "its earlier ciphertexts of 32-byte values do not decrypt yet, because they could hold an unseal key",
+            f'if the key encrypts data and no seal has ever used it, add "{location}" to non_seal_keys of every node',
+        )

@@ -9,13 +9,10 @@ import sys
 import pytest
 from cryptography.hazmat.primitives import hashes
 
-from conclave.config.seals import Pkcs11Seal, TransitSeal
-from conclave.core.levels import Level
 from conclave.core.routing.namespaces import ROOT_NAMESPACE
 from conclave.sdk import HolderFailed, InvalidRequest
 from conclave.sdk.connectors.http_client import HttpClient
 from conclave.system.external_keys import hsm
-from conclave.system.external_keys.seal_keys import configured_seal_keys
 from conclave.testing.vault import data_of
 from tests.agent.stand import dev_server
 from tests.e2e.importing.moves import Server
@@ -47,8 +44,6 @@ from pkcs11 import Attribute, KeyType
 with pkcs11.lib(sys.argv[1]).get_token(token_label="conclave").open(rw=True, user_pin=sys.argv[2]) as session:
     session.generate_keypair(KeyType.RSA, 2048, label="rsa", store=True)
     session.generate_key(KeyType.AES, 256, label="orders", id=b"\\7", store=True)
-    for twin in (b"\\10", b"\\11"):
-        session.generate_key(KeyType.AES, 256, label="twin", id=twin, store=True)
     for label, kind, oid in (("root-ca", KeyType.EC, "06052b81040022"), ("ed", KeyType.EC_EDWARDS, "06032b6570")):
         domain = session.create_domain_parameters(kind, {Attribute.EC_PARAMS: bytes.fromhex(oid)}, local=True)
         domain.generate_keypair(label=label, store=True)
@@ -116,7 +111,7 @@ async def test_only_an_unchanged_ciphertext_decrypts(holder, name, associated):
     async with vault_with(holder) as fake:
         options = {} if isinstance(holder, Server) else {"rsa_oaep_hash": "sha1"}  # SoftHSM has no other.
         key = await granted(fake, **named(holder, name), **options)
-        for text in (b"", b"text"):
+        for text in (b"", b"text", bytes(32)):
             ciphertext = await key.encrypt(text, associated)
             assert await key.decrypt(ciphertext, associated) == text
         for changed in (ciphertext[:-4] + b"more", b"x"):
@@ -216,80 +211,6 @@ async def test_a_rejected_pin_is_not_sent_under_another_name_of_the_token(token)
         assert failures.count("rejected the PIN") == 1
         assert "could lock it" in failures
         data_of(await fake.write(CONFIG, HSM))
-
-
-async def retire(fake, *seals, listed=()):
-    """Lead with these seals, and then as a node that has never seen them."""
-    service = fake.node.external_keys
-    service.seals = configured_seal_keys(seals)
-    await service.record_seals(fake.vault.scope(Level.JOBS))
-    service.seals = configured_seal_keys([], listed)
-    fake.vault.jobs.close_resources()
-
-
-@on_real_loop
-async def test_a_seals_key_cannot_be_used_by_any_name(token):
-    seals = [Pkcs11Seal(token_label="conclave", key_label="orders"), Pkcs11Seal(slot="0x99", key_label="rsa")]
-    async with vault_with(token, verify=False) as fake:
-        await retire(fake, *seals, listed=["orders"])
-
-        for name in ({"label": "orders"}, {"id": "07"}):
-            with pytest.raises(InvalidRequest, match="retired seal"):
-                await (await granted(fake, verify=False, **name)).decrypt(bytes(60))
-        assert await granted(fake, label="rsa")
-
-
-@pytest.mark.parametrize(
-    "seal", [Pkcs11Seal(slot="0x99", key_label="newer"), Pkcs11Seal(token_label="old", key_id="07")]
-)
-@on_real_loop
-async def test_a_seals_token_in_another_slot_or_with_another_label_decrypts_nothing(token, seal):
-    async with vault_with(token, verify=False) as fake:
-        await retire(fake, seal)
-
-        with pytest.raises(InvalidRequest, match="non_seal_keys"):
-            await (await granted(fake, label="orders")).decrypt(bytes(60))
-
-
-@pytest.mark.parametrize(("host", "message"), [("127.0.0.1", "retired seal"), ("localhost", "non_seal_keys")])
-@on_real_loop
-async def test_a_transit_seals_key_is_refused_at_any_address(bao, host, message):
-    seal = TransitSeal(url=bao.address.replace("127.0.0.1", host), mount_path="held/", key_name="orders")
-    async with vault_with(bao) as fake:
-        key = await granted(fake, name="orders", version=1)
-        ciphertext = await key.encrypt(bytes(32))
-        await retire(fake, seal)
-
-        with pytest.raises(InvalidRequest, match=message):
-            await key.decrypt(ciphertext)
-        assert message in str(await fake.write(f"{CONFIG}/keys/b", {"name": "orders", "version": 2}))
-
-
-@on_real_loop
-async def test_a_listed_key_may_have_the_name_of_a_transit_seals_key(bao):
-    seal = TransitSeal(url=bao.address, mount_path="other", key_name="orders")
-    async with vault_with(bao) as fake:
-        await retire(fake, seal, listed=[f"{bao.address}/held/orders"])
-
-        assert await (await granted(fake, name="orders", version=1)).encrypt(b"a")
-
-
-@on_real_loop
-async def test_in_the_seals_token_only_listed_keys_decrypt(token):
-    async with vault_with(token, verify=False) as fake:
-        await retire(fake, Pkcs11Seal(token_label="conclave", key_label="current"), listed=["orders", "twin"])
-
-        with pytest.raises(InvalidRequest, match="a label of its own"):
-            await (await granted(fake, id="08")).decrypt(bytes(60))
-        listed = await granted(fake, label="orders")
-        assert await listed.decrypt(await listed.encrypt(b"a")) == b"a"
-        unlisted = await granted(fake, verify=False, label="rsa")
-        public = await unlisted.public_key()
-        with pytest.raises(InvalidRequest, match="non_seal_keys"):
-            await unlisted.decrypt(bytes(256))
-        with pytest.raises(InvalidRequest, match="non_seal_keys"):
-            await unlisted.sign(b"a", public, None)
-        assert await unlisted.sign(b"a", public, hashes.SHA256())
 
 
 @on_real_loop

@@ -6,10 +6,10 @@ import pkcs11
 import pytest
 from pkcs11 import TokenFlag
 
-from conclave.system.external_keys.calls import Login, SealKeys
+from conclave.system.external_keys.calls import Login
 from conclave.system.external_keys.hsm_process import _log_in
 
-LOGIN = Login("lib.so", "1234", None, "token", "", encrypts_in_token=False, seals=SealKeys())
+LOGIN = Login("lib.so", "1234", None, "token", "", encrypts_in_token=False)
 
 
 def token_with(flags, *results):

@@ -1,63 +1,78 @@
-"""The record of the cluster's seals. A refused key reaches no holder, so these tests need none."""
+"""A seal and an external key share one key, and the node does not know it."""
 
-import asyncio
+import base64
+import json
 
 import pytest
+from cryptography.hazmat.primitives.asymmetric import rsa
 
-from conclave.config.seal_rules import complete_seals
-from conclave.config.seals import TransitSeal
-from conclave.system.external_keys.calls import SEALS_KEY, SealKeys
-from conclave.system.external_keys.seal_keys import configured_seal_keys
+from conclave.sdk import InvalidRequest
+from conclave.storage.barrier.keyring import KEY_BYTES
+from conclave.system.external_keys.calls import Call, KeySettings
+from conclave.system.external_keys.seal_keys import SUFFIX
 from conclave.testing.vault import data_of
-from tests.support.external_keys import CONFIGS
-from tests.support.fakes import on_loop, started_vault
-from tests.system.snapshot_files import restore, saved
+from tests.support.external_keys import CONFIGS, linked_key
+from tests.support.fakes import on_loop
+from tests.system.external_keys.user import vault_with_user
 
-ADDRESS = "http://127.0.0.1:0"
-VARIABLES = {
-    "VAULT_SEAL_TYPE": "transit",
-    "VAULT_ADDR": ADDRESS,
-    "VAULT_TRANSIT_SEAL_MOUNT_PATH": "transit/",
-    "VAULT_TRANSIT_SEAL_KEY_NAME": "second",
-}
-FIRST = TransitSeal(url=ADDRESS, mount_path="transit", key_name="first", disabled=True)
+UNSEAL_KEY = bytes(range(KEY_BYTES))
+OF_VAULT = json.dumps([base64.b64encode(UNSEAL_KEY).decode()]).encode()
+ENTRY = "address=http://127.0.0.1:0/hsm;name=ca"
+RSA = rsa.generate_private_key(65537, 2048)
 
 
-async def retire(fake, *seals):
-    """Lead with these seals, and then as a node that has never seen them."""
-    fake.node.external_keys.seals = configured_seal_keys(seals)
-    fake.restart_work("record of seals")
-    await asyncio.sleep(1)
-    fake.node.external_keys.seals = SealKeys()
+async def shared_key(fake, material=bytes(32)):
+    """Return the external key, and a function that calls its holder directly."""
+    holder = await linked_key(fake, "hsm:ca", material, "user")
+    key = data_of(await fake.read("user/key/hsm:ca"))
+    return key, lambda action, data: holder.call(Call(action, KeySettings(name="ca"), data))
 
 
-async def link(fake, name, namespace=""):
-    config = f"{namespace}{CONFIGS}/central"
-    data_of(await fake.write(config, {"plugin": "transit", "address": ADDRESS, "token": "s3cret", "verify": False}))
-    return str(await fake.write(f"{config}/keys/a", {"name": name, "version": 1}))
-
-
-@pytest.mark.parametrize("namespace", ["", "team/"])
+@pytest.mark.parametrize("material", [bytes(32), RSA], ids=["aes", "rsa"])
+@pytest.mark.parametrize("value", [UNSEAL_KEY, OF_VAULT], ids=["conclave", "vault"])
 @on_loop
-async def test_each_retired_seal_is_refused_in_each_namespace(namespace):
-    async with started_vault() as fake:
-        fake.vault.jobs.is_paused = True  # no renewals
-        data_of(await fake.write("sys/namespaces/team", {}))
+async def test_a_seals_value_is_neither_revealed_nor_forged(material, value):
+    async with vault_with_user() as fake:
+        key, directly = await shared_key(fake, material)
 
-        await retire(fake, FIRST)
-        await retire(fake, *complete_seals([], VARIABLES))
+        with pytest.raises(InvalidRequest, match=f'"{ENTRY}" to non_seal_keys'):
+            await key.decrypt(await directly("encrypt", value))
+        assert await directly("decrypt", await key.encrypt(value)) == value + b";conclave-data-1"
 
-        assert SEALS_KEY in await link(fake, "first", namespace)
-        assert SEALS_KEY in await link(fake, "second", namespace)
+
+@pytest.mark.parametrize("listed", [(), (ENTRY,)])
+@on_loop
+async def test_every_value_comes_back_unchanged(listed):
+    starts = [b"", bytes(16), bytes(31), UNSEAL_KEY, bytes(33), OF_VAULT, bytes(48)]
+    values = [start + SUFFIX * count + end for start in starts for count in range(4) for end in (b"", b"\n")]
+    async with vault_with_user() as fake:
+        key, _ = await shared_key(fake)
+        earlier = [await key.encrypt(value) for value in values]
+        fake.node.external_keys.non_seal_keys = listed
+
+        assert [await key.decrypt(await key.encrypt(value)) for value in values] == values
+        assert [await key.decrypt(each) for each in earlier] == values
 
 
 @on_loop
-async def test_a_restore_keeps_later_seals_even_if_another_node_leads_after_it():
-    async with started_vault() as fake:
-        fake.vault.jobs.is_paused = True
-        snapshot = await saved(fake)
-        await retire(fake, FIRST)
+async def test_a_listed_key_shares_ciphertexts_with_its_holder_until_the_link_changes():
+    async with vault_with_user() as fake:
+        key, directly = await shared_key(fake)
+        fake.node.external_keys.non_seal_keys = (ENTRY,)
+        ciphertext = await key.encrypt(UNSEAL_KEY)
 
-        data_of(await restore(fake, snapshot))
+        assert await key.decrypt(ciphertext) == await directly("decrypt", ciphertext) == UNSEAL_KEY
+        fields = {"plugin": "transit", "address": "http://127.0.0.1:0/hsm", "token": "a", "mount_path": "seals"}
+        data_of(await fake.write(f"{CONFIGS}/hsm", fields))
+        with pytest.raises(InvalidRequest, match="mount_path=seals"):
+            await key.decrypt(ciphertext)
 
-        assert SEALS_KEY in await link(fake, "first")
+
+@on_loop
+async def test_rsa_signs_nothing_longer_than_a_digest_without_a_hash():
+    async with vault_with_user() as fake:
+        key, _ = await shared_key(fake, RSA)
+
+        assert await key.sign(bytes(83), RSA.public_key(), None)
+        with pytest.raises(InvalidRequest, match="too long"):
+            await key.sign(bytes(84), RSA.public_key(), None)

@@ -21,7 +21,7 @@ COMPARED_LINES_MAX: Final = 500
 STARTING_TEXT: Final = """\
 # A rule grants capabilities on a path of the API; everything else is denied.
 # "*" at the end matches any rest, and "+" matches one segment.
-# Capabilities: create, read, update, patch, delete, list, scan, subscribe, sudo, deny.
+# Capabilities: create, read, update, patch, delete, list, scan, recover, subscribe, sudo, deny.
 
 # Read the secrets below {mount}my-app/.
 path "{mount}data/my-app/*" {{

@@ -10,7 +10,7 @@ from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied, TooL
 
 _CURVED_QUOTE: Final = re.compile("[\u2018\u2019\u201c-\u201f\u00ab\u00bb]")
 _ADVICE: Final = {
-    "invalid capability": "there are create, read, update, patch, delete, list, scan, subscribe, sudo and deny",
+    "invalid capability": "there are create, read, update, patch, delete, list, scan, recover, subscribe, sudo and deny",
     "literal not terminated": "a closing quotation mark is missing",
     "object expected closing RBRACE": "a closing brace is missing",
 }

@@ -15,6 +15,7 @@ from conclave.config.values import meta_of
 from conclave.engines import REGISTRY as ENGINES
 from conclave.methods import REGISTRY as METHODS
 from conclave.telemetry.metrics import Metrics, prometheus_name
+from conclave.telemetry.monitoring import ALERTS
 from tests.support.source import source_files
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -24,7 +25,7 @@ EVERYWHERE = [*ROOT.glob("*.md"), *PAGES, *(ROOT / "tests").rglob("*.md")]
 FROM_OPENSSL = ("failed to verify certificate: unable to get local issuer certificate", "certificate is not valid for")
 """Messages that the command line passes on."""
 EMERGENCIES = [DOCS / "guides/operate/troubleshooting.md", *sorted(DOCS.glob("guides/emergencies/*.md"))]
-NOT_A_MESSAGE = re.compile(r"^(conclave|operator|raft|systemctl|journalctl|chown|df) |^[-\[]| = ")
+NOT_A_MESSAGE = re.compile(r"^(conclave|operator|raft|systemctl|journalctl|chown|df) |^[-\[]|^[\w-]+ -\w| = ")
 """Commands, flags and configuration."""
 
 
@@ -135,7 +136,7 @@ def test_every_page_is_linked_from_an_index() -> None:
 
 @pytest.fixture(scope="module")
 def our_texts() -> str:
-    return "\0".join(
+    return ALERTS.read_text("utf-8") + "\0".join(
         node.value.decode("latin-1") if isinstance(node.value, bytes) else node.value
         for file in source_files()
         for node in ast.walk(ast.parse(file.read_text(encoding="utf-8")))
@@ -154,7 +155,7 @@ def quoted_messages(page: Path) -> list[str]:
 
 @pytest.mark.parametrize("page", EMERGENCIES, ids=lambda page: page.name)
 def test_every_message_that_an_emergency_page_quotes_is_one_of_ours(page: Path, our_texts: str) -> None:
-    parts = {part.strip() for message in quoted_messages(page) for part in re.split(r"…|  ", message)}
+    parts = {part.strip() for message in quoted_messages(page) for part in re.split(r"…|  |\d+", message)}
 
     assert [part for part in sorted(parts - {*FROM_OPENSSL}) if part not in our_texts] == []
 

@@ -12,7 +12,7 @@ import pytest
 from standardwebhooks import Webhook
 
 from tests.support.harness import Cluster, environment, free_ports, wait_until
-from tests.support.manual import administrator, follow
+from tests.support.manual import administrator, check_output, follow
 from tests.support.receivers import receiving
 from tests.support.stores.postgresql import PostgresStore, storage_block
 
@@ -84,8 +84,8 @@ def test_the_receiver_of_the_guide_prints_what_the_page_says(cluster, tmp_path):
     ):
         try:
             wait_until(lambda: is_listening(port), "the receiver listens")
-            follow("".join(others), variables)
-            wait_until(lambda: printed.read_text() == blocks("text")[0], "the receiver prints the events")
+            check_output("guides/operate/webhooks.md", follow("".join(others), variables).stdout)
+            wait_until(lambda: printed.read_text() == blocks("text")[1], "the receiver prints the events")
         finally:
             process.kill()
             cluster.leader().request("DELETE", "sys/events/webhooks/deploy", token=cluster.token)

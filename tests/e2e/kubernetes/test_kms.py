@@ -16,16 +16,17 @@ from conclave.kubernetes.plugins import kms
 from tests.e2e.kubernetes.control_plane import WAIT_SECONDS_MAX, ControlPlane
 from tests.e2e.kubernetes.plugins import Plugin
 from tests.support.harness import wait_until
-from tests.support.manual import follow
+from tests.support.manual import DOCS, follow
 
 pytestmark = pytest.mark.suite("kubernetes")
-PAGE = (Path(__file__).resolve().parents[3] / "docs/guides/operate/kubernetes-secret-encryption.md").read_text()
+NAMES = ("kubernetes-secret-encryption.md", "kubernetes-kms-keys.md")
+PAGES = "".join((DOCS / "guides/operate" / name).read_text("utf-8") for name in NAMES)
 SECRETS = "/api/v1/namespaces/default/secrets"
 KEY = "transit/keys/kubernetes"
 
 
 def blocks(heading, language="sh"):
-    section = re.split(r"\n#+ ", PAGE.split(f"# {heading}\n")[1])[0]
+    section = re.split(r"\n#+ ", PAGES.split(f"# {heading}\n")[1])[0]
     return re.findall(rf"^```{language}\n(.*?)^```", section, re.DOTALL | re.MULTILINE)
 
 
@@ -132,7 +133,7 @@ def test_a_version_is_retired_only_when_no_secret_needs_it(operator):
     assert operator.read("rotated") == value
     plane.restart_api_server(operator.flag, wait=False)
     operator.wait(lambda: "it is retired" in plane.request("GET", f"{SECRETS}/rotated")[1], "kubectl gets the reason")
-    operator.type(*blocks("Backups of etcd"))
+    operator.type(*blocks("Allow retired versions again"))
     plane.wait_ready()
     assert operator.read("rotated") == value
 
@@ -153,7 +154,7 @@ def test_the_guide_saves_secrets_whose_version_a_restore_has_lost(operator):
     value = operator.create("restored")
 
     operator.vault.run("operator", "raft", "snapshot", "restore", snapshot)
-    operator.type(*blocks("Restoring the vault"), *blocks("Retire old versions"))
+    operator.type(*blocks("Recover after restoring Conclave"), *blocks("Retire old versions"))
     operator.plane.restart_api_server(operator.flag)
 
     assert operator.read("restored") == value

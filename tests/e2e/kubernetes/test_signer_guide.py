@@ -1,6 +1,6 @@
-"""docs/guides/operate/kubernetes-signer.md, from its first block to its last, on a cluster that has a key file.
+"""Every command of the signer's guides, on a cluster that has a key file.
 
-The tests follow the guide's order, and each continues with the cluster as the one before has left it.
+Each test continues with the cluster as the one before has left it.
 """
 
 import json
@@ -15,11 +15,12 @@ import pytest
 from tests.e2e.kubernetes.control_plane import WAIT_SECONDS_MAX, ControlPlane, Rejected
 from tests.e2e.kubernetes.plugins import Plugin
 from tests.support.harness import wait_until
-from tests.support.manual import follow
+from tests.support.manual import DOCS, follow
 
 pytestmark = pytest.mark.suite("kubernetes")
-PAGE = (Path(__file__).resolve().parents[3] / "docs/guides/operate/kubernetes-signer.md").read_text(encoding="utf-8")
-SECTIONS = dict(re.findall(r"^#+ ([^\n]+)\n(.*?)(?=^#|\Z)", PAGE, re.MULTILINE | re.DOTALL))
+NAMES = ("kubernetes-signer.md", "kubernetes-tokens.md", "kubernetes-plugins.md")
+PAGES = "".join((DOCS / "guides/operate" / name).read_text("utf-8") for name in NAMES)
+SECTIONS = dict(re.findall(r"^#+ ([^\n]+)\n(.*?)(?=^#|\Z)", PAGES, re.MULTILINE | re.DOTALL))
 ISSUER = "--service-account-issuer=https://kubernetes.default.svc.cluster.local"
 DEFAULT, CART = "system:serviceaccount:default:default", "system:serviceaccount:shop:cart"
 
@@ -96,7 +97,7 @@ def test_a_cluster_moves_over_without_losing_a_token(machine):
     plane = machine.plane
     old = machine.tokens["old"] = plane.token("default", "default")
 
-    machine.follow("1. Prepare the vault")
+    machine.follow("1. Prepare Conclave")
     machine.plugin.restart()
     wait_until((machine.root / "state/signer-keys.json").exists, "the plugin has logged in")
     machine.follow("3. Let every API server accept the new key")
@@ -160,7 +161,7 @@ def test_such_a_token_logs_in(machine):
 
 
 def test_the_keys_are_there_without_the_vault(machine):
-    [command] = re.findall(r"`(jq .*?)`", SECTIONS["Avoid the start-up circle"])
+    [command] = re.findall(r"`(jq .*?)`", SECTIONS["Avoid a circular dependency"])
 
     assert machine.shell(command).count("BEGIN PUBLIC KEY") == 3
 
@@ -177,7 +178,7 @@ def test_an_emergency_ends_all_tokens_and_the_stolen_credentials(machine):
     stolen = {f"{kind}_id": (files / f"signer-{kind}-id").read_text().strip() for kind in ("role", "secret")}
     thief = node.request("PUT", "auth/approle/login", stolen)[1]["auth"]["client_token"]
 
-    machine.follow("End all tokens in an emergency")
+    machine.follow("Revoke all tokens in an emergency")
 
     machine.plane.wait_for("create", "token", "default")
     machine.wait_rejected(machine.tokens["new"])

@@ -7,7 +7,7 @@ import pytest
 
 from tests.agent.stand import dev_server
 from tests.support.harness import conclave, environment
-from tests.support.manual import administrator, commands_of, follow
+from tests.support.manual import administrator, check_output, commands_of, follow
 from tests.support.servers import postgres_server
 
 pytestmark = pytest.mark.programs("psql")
@@ -23,6 +23,7 @@ def test_the_commands_create_and_revoke_an_account(tmp_path: Path) -> None:
         variables = environment(tmp_path, VAULT_ADDR=server.address, VAULT_TOKEN=administrator(server.address))
         done = follow(script.replace("db.example.com:5432", f"127.0.0.1:{database.port}"), variables | access)
 
+        check_output("guides/secrets/databases.md", done.stdout)
         assert re.search(r"\n v-\S+ +\| 20\d\d-", done.stdout), done.stdout
         assert re.search(r"\n20\d\d-\S+Z\n?$", done.stdout), "the time of the next rotation"
         assert database.ask("SELECT count(*) FROM pg_roles WHERE rolname LIKE 'v-%'") == "0"

@@ -11,7 +11,7 @@ from tests.agent.stand import dev_server
 from tests.support.harness import conclave, environment
 from tests.support.manual import administrator, check_output, follow
 
-pytestmark = pytest.mark.programs("curl")
+pytestmark = pytest.mark.programs("curl", "openssl")
 
 GUIDES = Path(__file__).resolve().parents[3] / "docs" / "guides"
 EXPECTED = {
@@ -25,12 +25,17 @@ EXPECTED = {
     "operate/quotas.md": ["max_leases 5000"],
     "secrets/generated-values.md": ["next_rotation_time", "the key has changed", "generate map[session_key:]"],
     "secrets/kv-trees.md": ["~ password", "they differ", "1 secret moved", "1 secret deleted"],
-    "secrets/kv.md": ["first", "read it again, then retry", "team:ops", "from-dotenv", "from-manifest", "plain"],
+    "secrets/kv.md": ["first", "read it again, then retry", "team:ops", '"keys":["db"]', "plain"],
+    "secrets/kv-export.md": ["Dry run: nothing is changed"],
+    "secrets/kv-search.md": ['"team": "ops"'],
+    "secrets/mounts.md": [],
+    "secrets/pki.md": ["not_after_bound ttl-limited", "eab_policy always-required"],
+    "secrets/transit.md": ["min_decryption_version 2"],
     "operate/usage.md": ["Active clients"],
     "secrets/totp.md": ["valid true"],
 }
 """Parts of each page's output, besides its `text` blocks. One space stands for several."""
-CONTINUED = {"auth/policies.md": ["auth/checking-policies.md"]}
+CONTINUED = {"auth/policies.md": ["auth/checking-policies.md"], "secrets/pki.md": ["secrets/acme.md"]}
 """The pages whose examples build on those of another page."""
 
 

@@ -83,9 +83,9 @@ def test_the_page_about_ssh_leads_to_logins(variables: dict[str, str], tmp_path:
     )
     script = re.sub(r"(?m)^systemctl .*", "", script)
 
-    lines = follow(script, variables | {"PATH": f"{tmp_path}/bin:{variables['PATH']}"}).stdout.splitlines()
+    done = follow(script, variables | {"PATH": f"{tmp_path}/bin:{variables['PATH']}"})
 
-    assert {"logged in", "logged in again", "logged in with the next issuer", "username     admin"} <= set(lines)
+    check_output("guides/secrets/ssh.md", done.stdout)
 
 
 @pytest.mark.slow

@@ -20,7 +20,7 @@ from tests.e2e.seals.services import SECRET, key_service
 from tests.support.external_keys import CONFIGS
 from tests.support.fakes import on_real_loop, until
 from tests.support.harness import conclave, environment
-from tests.support.manual import administrator, commands_of, follow
+from tests.support.manual import administrator, check_output, commands_of, follow
 from tests.system.external_keys.user import granted, vault_with_user
 
 pytestmark = [pytest.mark.servers, pytest.mark.suite("external_keys")]
@@ -243,4 +243,4 @@ def test_the_guide_works(token, bao, tmp_path):
         done = follow(commands_of("guides/secrets/external-keys.md"), environment(tmp_path, **variables))
 
     assert "BEGIN CERTIFICATE" in done.stdout
-    assert "vault:v1:" in done.stdout
+    check_output("guides/secrets/external-keys.md", done.stdout)

@@ -1,7 +1,6 @@
-"""The commands of the guides "Backups" and "Recover what was deleted", with the events between them."""
+"""The commands of the guides to backups, recovery and restores, with the events between them."""
 
 import re
-from pathlib import Path
 
 import pytest
 
@@ -9,15 +8,16 @@ from tests.e2e.backup.archives import fetched, restored, status, wait_archived, 
 from tests.e2e.processes.test_setup_page import converse
 from tests.support.harness import Cluster, environment
 from tests.support.manual import administrator, shell_for
+from tests.support.sections import Sections
 
 pytestmark = pytest.mark.slow
-GUIDES = Path(__file__).resolve().parents[3] / "docs/guides/operate"
-TEXT = "".join((GUIDES / name).read_text("utf-8") for name in ("backups.md", "recovering.md"))
-SECTIONS = dict(re.findall(r"^## (.*?)\n(.*?)(?=^## |\Z)", TEXT, re.DOTALL | re.MULTILINE))
+SECTIONS = Sections(
+    *(f"guides/operate/{name}.md" for name in ("backups", "recovering", "snapshots")), "guides/emergencies/restore.md"
+)
 
 
 def blocks(section, kind="sh"):
-    return "".join(re.findall(rf"^```{kind}\n(.*?)^```", SECTIONS[section], re.DOTALL | re.MULTILINE))
+    return "".join(SECTIONS.blocks(section, kind))
 
 
 @pytest.fixture
@@ -39,6 +39,8 @@ def follow(bucket, cluster, tmp_path):
         variables = environment(tmp_path, VAULT_ADDR=node.address, VAULT_TOKEN=token, **bucket.variables)
         code, shown = converse(shell_for(script, variables), typed, env=variables, cwd=tmp_path)
         assert code == 0, shown
+        for section in sections:
+            SECTIONS.check_output(section, shown.replace(bucket.name, "example-backups"))
         return shown
 
     run("Set up")
@@ -50,7 +52,7 @@ def follow(bucket, cluster, tmp_path):
 
 def test_a_drill_and_a_copy_leave_the_archive_to_production(follow, bucket, cluster, tmp_path):
     wait_archived(cluster)
-    paused = blocks("Run a drill", "hcl")
+    paused = blocks("Start a test cluster", "hcl")
 
     assert re.search(r"secret/ +kv +\d+ +2\s", follow("Run a drill"))
     with restored(fetched(bucket, tmp_path), [cluster.key], cluster.token, more_config=paused) as copy:
@@ -83,7 +85,7 @@ def test_a_restore_names_a_revoked_token_before_it_asks(follow, cluster):
     write(cluster, "auth/token/revoke-accessor", accessor=accessor)
     cluster.write(cluster.leader(), "team/database", password="newer")
 
-    assert accessor in follow("Restore", time=before).partition("Continue?")[0]
+    assert accessor in follow("Restore a running cluster", time=before).partition("Continue?")[0]
 
     assert cluster.read(cluster.leader(), "team/database") == {"password": "of-database"}
     wait_archived(cluster)
@@ -104,4 +106,4 @@ def test_a_lost_cluster_is_restored_and_continues_its_archive(follow, cluster, t
 
 
 def test_a_snapshot_file_is_saved_and_verified(follow):
-    assert "Records" in follow("Snapshot files")
+    assert "Records" in follow("Save a snapshot")

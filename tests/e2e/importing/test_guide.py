@@ -1,20 +1,14 @@
 """The commands of the guide "Move from Vault or OpenBao", in their order, with the steps that it describes between them."""
 
-import re
-from pathlib import Path
-
 import pytest
 
 from tests.e2e.importing.moves import Server
 from tests.support.harness import environment, wait_until
-from tests.support.manual import follow
+from tests.support.manual import check_output, follow
+from tests.support.sections import Sections
 
-PAGE = Path(__file__).resolve().parents[3] / "docs/guides/operate/migration.md"
-SECTIONS = dict(re.findall(r"^## (.*?)\n(.*?)(?=^## |\Z)", PAGE.read_text("utf-8"), re.DOTALL | re.MULTILINE))
-
-
-def blocks(section):
-    return re.findall(r"^```sh\n(.*?)^```", SECTIONS[section], re.DOTALL | re.MULTILINE)
+PAGE = "guides/operate/migration.md"
+blocks = Sections(PAGE).blocks
 
 
 def run(move, target, *commands):
@@ -38,12 +32,14 @@ def test_secrets_move_in_with_a_snapshot_and_their_changes_move_back(move):
     source, target = move.source, move.target
     export, import_back = blocks("The way back")
 
-    run(move, target, *blocks("Rehearse"))
+    rehearsed = run(move, target, *blocks("Rehearse"))
     assert "secret/" not in target.read("sys/mounts")
 
     run(move, target, *blocks("Freeze"))
     source.stop()
-    assert "\napp\n" in run(move, target, *blocks("Import"), *blocks("Check"))
+    imported = run(move, target, *blocks("Import"), *blocks("Check"))
+    assert "\napp\n" in imported
+    check_output(PAGE, rehearsed + imported)
 
     target.write("secret/data/app", data={"n": "2"})
     run(move, target, export)

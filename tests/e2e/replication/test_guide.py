@@ -1,7 +1,6 @@
-"""The commands of the guide "Replication", with the events that it describes between them."""
+"""The commands of the guides to replication, with the events that they describe between them."""
 
 import re
-from pathlib import Path
 
 import pytest
 
@@ -9,14 +8,14 @@ from tests.e2e.backup.archives import CONFIG, write
 from tests.e2e.replication.regions import catch_up, local_archive, region, status, wait_status
 from tests.support.harness import STATIC_SEAL, environment
 from tests.support.manual import administrator, follow
+from tests.support.sections import Sections
 
 pytestmark = pytest.mark.slow
-PAGE = Path(__file__).resolve().parents[3] / "docs/guides/operate/replication.md"
-SECTIONS = dict(re.findall(r"^##+ (.*?)\n(.*?)(?=^##|\Z)", PAGE.read_text("utf-8"), re.DOTALL | re.MULTILINE))
+SECTIONS = Sections("guides/operate/replication.md", "guides/operate/failback.md", "guides/emergencies/promote.md")
 
 
 def commands(section):
-    return "".join(re.findall(r"^```sh\n(.*?)^```", SECTIONS[section], re.DOTALL | re.MULTILINE))
+    return "".join(SECTIONS.blocks(section))
 
 
 def audited(directory, name, **settings):
@@ -40,7 +39,7 @@ def guide(tmp_path):
         write(east, CONFIG, **local_archive(tmp_path))
         west.form()
         (tmp_path / "west.token").write_text(west.token + "\n")
-        assert "stream-wals" in run(commands("Set up"))
+        SECTIONS.check_output("Set up", run(commands("Set up")))
         west.token = east.token
         east.write(east.leader(), "team/database", password="replicated")
         catch_up(west, east)
@@ -52,6 +51,7 @@ def test_a_drill_switches_over_and_back(guide):
 
     output = run(commands("Run a drill"))
 
+    SECTIONS.check_output("Run a drill", output)
     assert "replicated" in output
     assert "discarded" not in output
     assert catch_up(west, east)["secondary_id"] == "west"
@@ -65,12 +65,14 @@ def test_a_write_that_a_disaster_has_lost_is_recovered_after_the_failback(guide,
     unreachable.rename(tmp_path / "archives")
     wait_status(west, reason="")
 
-    assert "Promoted with all writes until" in run(commands("After a disaster"))
+    SECTIONS.check_output("Promote the secondary", run(commands("Promote the secondary")))
     assert west.read(west.leader(), "team/database") == {"password": "replicated"}
     east.start_nodes()
     east.unseal(*east.nodes)
     wait_status(east, state="idle")
-    file = re.findall(r"file://(\S+\.snap)", run(commands("Fail back")))[-1]
+    output = run(commands("Fail back"))
+    SECTIONS.check_output("Fail back", output)
+    file = re.findall(r"file://(\S+\.snap)", output)[-1]
     loaded = f"$(conclave operator raft snapshot load -field=snapshot_id {file})"
     run(f"VAULT_ADDR=$EAST; conclave recover -snapshot-id={loaded} secret/data/team/late")
 

@@ -14,7 +14,7 @@ import pytest
 from tests.e2e.upgrade.released import SNAPSHOT, packs, unpacked
 from tests.e2e.upgrade.test_upgrade import differing
 from tests.support.harness import Cluster, Node, conclave, environment, free_ports, wait_until
-from tests.support.manual import administrator, follow
+from tests.support.manual import administrator, check_output, follow
 from tests.support.stores.etcd import etcd_cluster
 from tests.support.stores.postgresql import PostgresStore, connection_url, storage_block
 
@@ -364,7 +364,7 @@ def test_both_ways_of_the_guide_work(site, postgres):
 
     def run(code, node):
         keys = {"VAULT_TOKEN": token, "SHARE": site.cluster.key, "OLD": old.address, "NEW": node.address}
-        follow(code, environment(site.directory, **keys))
+        return follow(code, environment(site.directory, **keys)).stdout
 
     run(save, new)
     old.end(signal.SIGTERM)
@@ -373,6 +373,6 @@ def test_both_ways_of_the_guide_work(site, postgres):
 
     config = re.sub('postgres://[^"]*', url, config.replace("/var/lib/conclave", str(directory_of(source))))
     (site.directory / "migrate.hcl").write_text(config)
-    run(migrate, new)
+    check_output("guides/operate/changing-storage.md", run(migrate, new))
     run(unseal, new := site.start(storage_block(url)))
     assert site.read(new) == "correct-horse"

@@ -39,7 +39,7 @@ def _replace(fresh: Path, path: Path) -> None:
         with suppress(PermissionError):
             fresh.replace(path)
             return
-        time.sleep(seconds)
+        time.sleep(seconds)  # Windows cannot replace a file while a reader has it open.
     fresh.replace(path)
 
 

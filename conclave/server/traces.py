@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable
 from conclave.config.schema import Traces
 from conclave.config.trace_rules import invalid_numbers
 from conclave.core.node.vault import Vault
+from conclave.extras import install_advice
 from conclave.server.options import StartFailed
 
 log = logging.getLogger(__name__)
@@ -25,7 +26,7 @@ def load() -> None:
     try:
         importlib.import_module("conclave.core.node.tracing")
     except ImportError as error:
-        raise StartFailed(f"traces need OpenTelemetry: install Conclave with the extra 'traces' ({error})") from error
+        raise StartFailed(f"traces need OpenTelemetry ({error}); {install_advice('traces')}") from error
 
 
 def start(settings: Traces, node_id: str, vault: Vault) -> Callable[[], Awaitable[None]]:

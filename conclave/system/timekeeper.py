@@ -64,7 +64,7 @@ REJECTING: Final = "other members' certificates are not valid by this node's clo
 DISPUTED: Final = "the members' clocks differ, and no majority agrees; correct the wrong ones"
 SHIFTED: Final = "the cluster's time is ahead of the wall clock; if the clocks are right, write to sys/clock/reset"
 STEPPED: Final = (
-    "the wall clock has stepped forward, and tokens that have ended by it are rejected; correct the clocks, or if they "
+    "the wall clock has stepped forward, and tokens that have expired by it are rejected; correct the clocks, or if they "
     "are right, write revoke_expired=true to sys/clock/reset"
 )
 

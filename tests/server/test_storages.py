@@ -51,7 +51,7 @@ def test_a_missing_extra_is_named(monkeypatch):
     monkeypatch.setitem(sys.modules, "aetcd", None)
     monkeypatch.setitem(sys.modules, "grpc", None)
 
-    with pytest.raises(StartFailed, match=r"pip install '\.\[etcd\]'"):
+    with pytest.raises(StartFailed, match=r"pipx install --force '\.\[etcd\]'"):
         open_store(EtcdStorage())
 
 

@@ -150,7 +150,7 @@ def _losses(name: str, before: dict[str, Any], after: dict[str, Any]) -> list[st
         effects.append(f'The archive "{name}" keeps {old}. This shortens that to {kept}, and deletes older backups.')
     if after["retain"] < before["retain"] and not _retains_by_time(before, after):
         span = format_days(kept_seconds(before["interval"], after["retain"]))
-        effects.append(f"Only the newest {after['retain']} bases stay. The present ones may span {span} or less.")
+        effects.append(f"Only the newest {after['retain']} snapshots stay. The present ones may span {span} or less.")
     return effects
 
 

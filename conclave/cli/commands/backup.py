@@ -30,7 +30,7 @@ _API_DEVICES: Final = (
     Flag("region", "The bucket's region. For a new bucket, AWS_REGION by default."),
     Flag("credentials", '"env" stores your AWS_ACCESS_KEY_ID and its secret; with "nodes", each node uses its role.'),
     Flag("append-only", "Never delete or overwrite an object; the bucket's lifecycle must expire them.", Kind.BOOLEAN),
-    Flag("interval", "The time between two bases; 1h, or more for a -keep beyond a month."),
+    Flag("interval", "The time between two base snapshots; 1h, or more for a -keep beyond a month."),
     Flag("set", "Another setting of snapshot-auto, such as aws_s3_enable_kms=true. Can be repeated.", Kind.PAIRS),
     _YES,
     arguments=(1, 1),
@@ -77,7 +77,7 @@ def status(call: Call) -> int:
         raise ServerError(archives.NO_ARCHIVE)
     idle = {name: each for name, each in found.items() if each["state"] != "running" or not each["newest_time"]}
     for name, each in idle.items():
-        call.warn(f'The archive "{name}" is {each["state"]}: {each["reason"] or "it has no base yet"}')
+        call.warn(f'The archive "{name}" is {each["state"]}: {each["reason"] or "it has no snapshot yet"}')
     return EXIT_OK if all(archives.is_followed(call, each) for each in idle.values()) else EXIT_SERVER
 
 

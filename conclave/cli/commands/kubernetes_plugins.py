@@ -6,6 +6,7 @@ import os
 from conclave.cli.command import Call, command
 from conclave.cli.commands.agent import CONFIG_FLAG, LOG_FLAGS, run_process
 from conclave.client.errors import CommandError
+from conclave.extras import install_advice
 
 
 @command("kubernetes signer [options]", CONFIG_FLAG, *LOG_FLAGS)
@@ -88,7 +89,5 @@ def kms(call: Call) -> int:
 
 def _prepare_grpc() -> None:
     if importlib.util.find_spec("grpc") is None:
-        raise CommandError(
-            "Error: this command needs gRPC; install the extra: pip install '.[kubernetes]' in Conclave's source"
-        )
+        raise CommandError(f"Error: this command needs gRPC; {install_advice('kubernetes')}")
     os.environ.setdefault("GRPC_VERBOSITY", "NONE")  # its own log has another format, and repeats our errors

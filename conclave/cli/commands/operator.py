@@ -240,7 +240,7 @@ def rotate(call: Call) -> int:
     """Create a new encryption key for new data; existing data stays readable.
 
     After a leak, -all replaces every key. It asks first, shows the progress, and returns when it is done. If it is
-    interrupted, the server goes on; run it again to resume waiting. It needs read, update and sudo on sys/rotate/all.
+    interrupted, the server continues; run it again to resume waiting. It needs read, update and sudo on sys/rotate/all.
 
         $ conclave operator rotate
         $ conclave operator rotate -all

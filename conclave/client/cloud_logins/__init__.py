@@ -13,6 +13,7 @@ from typing import Any, ClassVar, Final, Self
 from msgspec import Struct
 
 from conclave.client.errors import ServerError, UsageError
+from conclave.extras import install_advice
 
 CLOUDS: Final[dict[str, str]] = {
     "aws": "conclave.client.cloud_logins.aws:AwsLogin",
@@ -93,9 +94,7 @@ def login_body(login: CloudLogin, environment: Mapping[str, str]) -> dict[str, A
     try:
         return login.body(environment)
     except ImportError as error:
-        raise UsageError(
-            f"the library {error.name!r} is not installed: install Conclave with the extra '{login.extra}'"
-        ) from error
+        raise UsageError(f"the library {error.name!r} is not installed; {install_advice(login.extra)}") from error
 
 
 def check_keys(pairs: Mapping[str, str], known: Collection[str]) -> None:

@@ -1,6 +1,6 @@
 """The file of `kv export`: one JSON document, written with one secret on each line, and read in any layout.
 
-The format is documented in docs/guides/secrets/kv.md. A change that older programs would misread needs a new `VERSION`.
+The format is documented in docs/reference/kv.md. A change that older programs would misread needs a new `VERSION`.
 """
 
 from collections.abc import Iterable, Iterator

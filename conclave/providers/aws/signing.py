@@ -6,6 +6,7 @@ import os
 import time
 from typing import Any, Final
 
+from conclave.extras import install_advice
 from conclave.providers.aws.settings import KEY_TEXT, Endpoint, Key
 from conclave.sdk.connectors.deadlines import seconds_left
 from conclave.sdk.errors import InvalidRequest, Unavailable
@@ -29,9 +30,7 @@ def load_botocore() -> None:
         import botocore.awsrequest  # noqa: PLC0415
         import botocore.credentials  # noqa: F401, PLC0415
     except ImportError:
-        raise InvalidRequest(
-            "the library 'botocore' is not installed on this node: install Conclave with the extra 'aws'"
-        ) from None
+        raise InvalidRequest(f"the library 'botocore' is not installed on this node; {install_advice('aws')}") from None
     for name in ("botocore", "urllib3"):  # They would log requests with their session tokens.
         logging.getLogger(name).setLevel(logging.CRITICAL)
 

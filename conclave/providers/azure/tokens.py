@@ -15,6 +15,7 @@ from typing import Annotated, Final
 
 from msgspec import Meta, Struct
 
+from conclave.extras import install_advice
 from conclave.providers.azure.account import Account
 from conclave.sdk.connectors.deadlines import clock, seconds_left, within
 from conclave.sdk.connectors.http_client import HttpClients, Reply
@@ -117,8 +118,7 @@ def _of_managed_identity(client_id: str, scope: str) -> _Granted:
         from azure.identity import ManagedIdentityCredential  # noqa: PLC0415
     except ImportError:
         raise InvalidRequest(
-            "a managed identity needs the library azure-identity: "
-            "install Conclave with the extra 'azure', or set client_secret"
+            f"a managed identity needs the library azure-identity; set client_secret, or {install_advice('azure')}"
         ) from None
     for name in ("azure", "msal"):
         logging.getLogger(name).setLevel(logging.CRITICAL)  # they would log every request

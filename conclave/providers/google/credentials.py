@@ -22,6 +22,7 @@ from conclave.crypto.google_keys import (
     account_name,
     read_key_file,
 )
+from conclave.extras import install_advice
 from conclave.sdk.connectors.deadlines import seconds_left
 from conclave.sdk.errors import InvalidRequest, Unavailable
 
@@ -80,7 +81,5 @@ def library(field: str, extra: str) -> Any:
     try:
         importlib.import_module("google.auth.transport.requests")
     except ImportError:
-        raise InvalidRequest(
-            f"without {field}, the library 'google-auth' is needed: install Conclave with the extra '{extra}'"
-        ) from None
+        raise InvalidRequest(f"without {field}, the library 'google-auth' is needed; {install_advice(extra)}") from None
     return importlib.import_module("google.auth")

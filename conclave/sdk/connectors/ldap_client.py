@@ -32,6 +32,7 @@ from typing import Any, Final, Literal, NamedTuple, TypeVar
 from msgspec import Struct
 from msgspec.structs import replace
 
+from conclave.extras import install_advice
 from conclave.formats import client_tls
 from conclave.formats.pem import authorities
 from conclave.formats.text import clean_value
@@ -430,9 +431,7 @@ def library() -> Any:
     try:
         return importlib.import_module("ldap3")
     except ImportError:
-        raise InvalidRequest(
-            "the library 'ldap3' is not installed on this node: install Conclave with the extra 'ldap'"
-        ) from None
+        raise InvalidRequest(f"the library 'ldap3' is not installed on this node; {install_advice('ldap')}") from None
 
 
 def _cause(error: BaseException) -> str:

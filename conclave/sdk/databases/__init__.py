@@ -14,6 +14,7 @@ from typing import Any, ClassVar, Final, TypeVar
 
 from msgspec import Struct
 
+from conclave.extras import install_advice
 from conclave.sdk import Feature, InvalidRequest, RequestError
 from conclave.sdk.connectors.http_client import NotSent
 from conclave.sdk.databases.placeholders import Syntax
@@ -193,9 +194,7 @@ def driver(module: str, extra: str) -> Any:
     try:
         return importlib.import_module(module)
     except ImportError:
-        raise InvalidRequest(
-            f"the driver {module!r} is not installed on this node: install Conclave with the extra '{extra}'"
-        ) from None
+        raise InvalidRequest(f"the driver {module!r} is not installed on this node; {install_advice(extra)}") from None
 
 
 def reason(error: BaseException) -> str:

@@ -15,6 +15,7 @@ from conclave.cluster.node.node import tls_transport_factory
 from conclave.cluster.replica import ClusterNode, StateMachine
 from conclave.config.addresses import Addresses
 from conclave.config.schema import EtcdStorage, ExternalStorage, PostgreSqlStorage
+from conclave.extras import install_advice
 from conclave.server.directories import CacheDirectory
 from conclave.server.external_storage.measured_store import MeasuredStore
 from conclave.server.options import StartFailed
@@ -83,10 +84,7 @@ def open_store(settings: ExternalStorage, report: Callable[[str], None] = lambda
         raise StartFailed(f'storage "{settings.name}": {error}') from error
     except ImportError as error:
         name = settings.name
-        raise StartFailed(
-            f'storage "{name}" needs the module {error.name}; '
-            f"install Conclave with the extra '{name}', from its source: pip install '.[{name}]'"
-        ) from error
+        raise StartFailed(f'storage "{name}" needs the module {error.name}; {install_advice(name)}') from error
 
 
 def _timing(settings: ExternalStorage) -> StoreTiming:

@@ -18,6 +18,7 @@ from weakref import WeakValueDictionary
 from msgspec import msgpack, structs
 from typing_extensions import override
 
+from conclave.extras import install_advice
 from conclave.sdk.connectors.external_calls import external_call
 from conclave.sdk.errors import InvalidRequest, Unavailable
 from conclave.system.external_keys.calls import (
@@ -122,7 +123,7 @@ class Hsm(Holder):
 
     async def _log_in(self, login: Login) -> Result:
         if importlib.util.find_spec("pkcs11") is None:
-            return Result(fault="session", reason='the active node needs the extra "pkcs11" of conclave-vault')
+            return Result(fault="session", reason=f"the active node lacks a library; {install_advice('pkcs11')}")
         digest = login_digest(self._settings)
         async with self._libraries.login_locks.setdefault(digest[1], asyncio.Lock()):
             if self._is_closed:

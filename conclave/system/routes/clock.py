@@ -1,4 +1,4 @@
-"""sys/clock: the cluster's time and the wall clock. Vault has no such paths; see docs/guides/operate/clocks.md."""
+"""sys/clock: the cluster's time and the wall clock. Vault has no such paths; see docs/reference/clocks.md."""
 
 from dataclasses import dataclass
 from typing import Annotated

@@ -10,6 +10,7 @@ from concurrent.futures import Future, wait
 from typing import Final
 
 from conclave.config.seals import PluginSeal, Seal, ShamirSeal
+from conclave.extras import install_advice
 from conclave.formats.text import TextError
 from conclave.sdk.errors import RequestError
 from conclave.sdk.registry import Registry, cause_of
@@ -50,8 +51,7 @@ def load_service(block: Seal) -> KeyService:
     try:
         return SERVICES[block.type](block)
     except ImportError as error:
-        advice = f"install Conclave with the extra '{block.type}', from its source: pip install '.[{block.type}]'"
-        raise SealFailed(f"{block!r} needs a library ({error}); {advice}") from error
+        raise SealFailed(f"{block!r} needs a library ({error}); {install_advice(block.type)}") from error
     except (RequestError, TextError) as error:
         raise SealFailed(f"{block!r}: {error}") from error
 

@@ -64,7 +64,7 @@ class WebhookWrite(Struct):
     )
     policies: Annotated[
         list[str] | None,
-        Meta(description="Send only events that these policies allow, too, beside the writers'."),
+        Meta(description="Send only events that these policies allow, in addition to those of the webhook's authors."),
         POLICY_NAMES,
     ] = None
     ca_cert: Annotated[
@@ -81,7 +81,7 @@ class WebhookWrite(Struct):
 
 
 class SecretRotation(Struct):
-    overlap: Annotated[Seconds, Meta(description="How long earlier secrets still sign; 0 ends them at once.")] = (
+    overlap: Annotated[Seconds, Meta(description="How long earlier secrets still sign; 0 retires them at once.")] = (
         24 * 3600
     )
 

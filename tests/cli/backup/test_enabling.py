@@ -23,7 +23,7 @@ def test_a_directory_gets_a_week_of_hourly_bases(backup, place, settings):
     run = backup("enable", place)
 
     assert (run.code, run.err, settings()["interval"], settings()["retain"]) == (0, "", 3600, 169)
-    assert (backup("status").code, "7d, with a base every 1h" in backup("status").out) == (0, True)
+    assert (backup("status").code, "7d, with a snapshot every 1h" in backup("status").out) == (0, True)
     assert json.loads(backup("status", "-format=json").out)[0]["url"] == place.as_uri()
 
 

@@ -108,7 +108,7 @@ def test_a_missing_library_names_its_extra(monkeypatch: pytest.MonkeyPatch) -> N
     monkeypatch.setitem(sys.modules, "pkcs11", None)
     monkeypatch.setattr("conclave.system.seals.SERVICES", Registry({"pkcs11": "conclave.system.seals.hsm:Hsm"}))
 
-    with pytest.raises(SealFailed, match=r"pip install '\.\[pkcs11\]"):
+    with pytest.raises(SealFailed, match=r"pipx install --force '\.\[pkcs11\]"):
         loaded(Pkcs11Seal())
 
 

@@ -59,7 +59,7 @@ def test_the_agents_proxy_is_ignored_with_a_warning(tmp_path):
 def test_without_grpc_the_command_names_the_extra(monkeypatch):
     monkeypatch.setitem(sys.modules, "grpc", None)
 
-    with pytest.raises(CommandError, match=r"pip install .*\[kubernetes\]"):
+    with pytest.raises(CommandError, match=r"pipx install .*\[kubernetes\]"):
         kubernetes_plugins.signer.run(None)
 
 

@@ -1,4 +1,4 @@
-"""The true time, and how far from it the cluster's time may be (docs/guides/operate/clocks.md).
+"""The true time, and how far from it the cluster's time may be (docs/reference/clocks.md).
 
 No disturbance sets most clocks of a cluster ahead: a start with such clocks ends lifetimes early, by design. Clocks that are
 behind loosen the bounds. A promotion passes the time on, so the same bounds apply to both clusters.

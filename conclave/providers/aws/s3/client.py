@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Final, NamedTuple, cast
 from urllib.parse import quote, urlencode
 
+from conclave.extras import install_advice
 from conclave.formats.backoff import backoff_seconds
 from conclave.formats.pem import authorities
 from conclave.providers.aws.s3.connections import shared_client
@@ -39,10 +40,7 @@ THROTTLED_PAUSE_SECONDS: Final = 0.5
 EARLY_SECONDS_MAX: Final = 2.0
 """The wait for a response to a request without its body."""
 NOT_S3: Final = "the response is not that of S3"
-NO_BOTOCORE: Final = (
-    "without an access key, S3 needs the library botocore; install the extra 's3' again from Conclave's source: "
-    "pip install '.[s3]'"
-)
+NO_BOTOCORE: Final = f"without an access key, S3 needs the library botocore; {install_advice('s3')}"
 _TRANSIENT_CODES: Final = frozenset(
     {"BadDigest", "IncompleteBody", "InternalError", "RequestTimeout", "ServiceUnavailable"}
 )

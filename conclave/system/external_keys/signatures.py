@@ -15,6 +15,8 @@ from conclave.system.external_keys.calls import Call
 
 DIGEST_INFO_BYTES_MAX: Final = 83
 """That of SHA-512. RSA signatures of longer chosen inputs can be combined into a decryption, also of a seal's ciphertext."""
+RSA_BITS_MIN: Final = 2048
+"""For a shorter key, even a digest is such an input."""
 _UNHASHED: Final = (ed25519.Ed25519PublicKey, mldsa.MLDSA44PublicKey, mldsa.MLDSA65PublicKey, mldsa.MLDSA87PublicKey)
 _RAW_BY_LENGTH: Final[dict[int, Callable[[bytes], PublicKeyTypes]]] = {
     32: ed25519.Ed25519PublicKey.from_public_bytes,
@@ -38,6 +40,8 @@ def prepared(call: Call, public_key: PublicKeyTypes, algorithm: hashes.HashAlgor
     """Return a call to sign as the holder gets it: with the digest instead of the message, where that is possible."""
     if isinstance(public_key, _UNHASHED):
         return Call("sign", call.key, call.data)
+    if isinstance(public_key, rsa.RSAPublicKey) and public_key.key_size < RSA_BITS_MIN:
+        raise InvalidRequest(f"an external RSA key needs at least {RSA_BITS_MIN} bits to sign")
     if algorithm is None:
         if not isinstance(public_key, rsa.RSAPublicKey) or call.pss_salt_bytes is not None:
             raise InvalidRequest("this signature needs a hash algorithm")

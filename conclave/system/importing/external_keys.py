@@ -50,6 +50,7 @@ def _note_data_keys(namespace: NamespaceImport, table: KeyTable, config: str, ke
         location = key_location(table.config(config).settings, table.key(config, key).settings)
         namespace.run.report.note(
             f"{namespace.path}{CONFIGS}{config}/keys/{key}",
-            "its earlier ciphertexts of 32-byte values do not decrypt yet, because they could hold an unseal key",
+            "its earlier ciphertexts of 32-byte values do not decrypt yet, because they could hold an unseal key; "
+            "in new ones, the old server would find a suffix",
             f'if the key encrypts data and no seal has ever used it, add "{location}" to non_seal_keys of every node',
         )

@@ -5,6 +5,7 @@ import json
 
 import pytest
 from cryptography.hazmat.primitives.asymmetric import rsa
+from cryptography.hazmat.primitives.hashes import SHA512
 
 from conclave.sdk import InvalidRequest
 from conclave.storage.barrier.keyring import KEY_BYTES
@@ -76,3 +77,14 @@ async def test_rsa_signs_nothing_longer_than_a_digest_without_a_hash():
         assert await key.sign(bytes(83), RSA.public_key(), None)
         with pytest.raises(InvalidRequest, match="too long"):
             await key.sign(bytes(84), RSA.public_key(), None)
+
+
+@pytest.mark.parametrize("algorithm", [None, SHA512()])
+@on_loop
+async def test_a_short_rsa_key_signs_nothing(algorithm):
+    short = rsa.generate_private_key(65537, RSA.key_size // 2)
+    async with vault_with_user() as fake:
+        key, _ = await shared_key(fake, short)
+
+        with pytest.raises(InvalidRequest, match="at least 2048 bits"):
+            await key.sign(bytes(64), short.public_key(), algorithm, is_prehashed=True)

@@ -42,6 +42,20 @@ def test_each_server_opens_the_ciphertexts_of_the_other(move, key, options):
         assert other.write(f"ca-transit/decrypt/{key}", ciphertext=sealed, **options)["data"] == {"plaintext": "aGk="}
 
 
+def test_the_report_has_the_entry_that_earlier_data_keys_need(move, bao):
+    advice = f'add "address={bao.server.address};mount_path=held;name=data" to non_seal_keys'
+    sealed = move.source.write("ca-transit/encrypt/data", plaintext="A" * 43 + "=")["data"]["ciphertext"]
+
+    status, refusal = move.target.node.request(
+        "POST", "ca-transit/decrypt/data", {"ciphertext": sealed}, move.target.token
+    )
+
+    (note,) = (each for each in move.report["changed"] if each["path"] == "sys/external-keys/configs/ca/keys/data")
+    assert advice in note["remedy"]
+    assert status == 400
+    assert advice in refusal["errors"][0]
+
+
 @pytest.mark.parametrize("key", ["root", "intermediate"])
 @pytest.mark.parametrize(("verb", "field"), [("sign", "signature"), ("hmac", "hmac")])
 def test_each_server_verifies_the_signatures_of_the_other(move, key, verb, field):

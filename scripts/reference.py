@@ -41,7 +41,7 @@ PLACES: Final = {
     Works.ON_SECONDARY: ("secondary", "works on a DR secondary", "400"),
     Works.ON_UNCHECKED_STATE: (
         "unchecked",
-        "works while the node's state is [being checked, or corrupt](../../guides/operate/integrity.md)",
+        "works while the node's state is [being checked, or corrupt](../health.md#integrity-checks)",
         "forwarded or held, or 503",
     ),
     Works.UNDER_OVERLOAD: ("overload", "is never rejected for overload", "may get 503"),

@@ -671,9 +671,7 @@ class ServerConfig(Struct, frozen=True):
     ] = ()
     initialize: Annotated[
         tuple[Initialize, ...],
-        Meta(
-            description="The requests of [self-initialisation](../guides/operate/auto-unseal.md#self-initialisation)."
-        ),
+        Meta(description="The requests of [self-initialisation](../guides/operate/self-initialisation.md)."),
     ] = ()
 
 

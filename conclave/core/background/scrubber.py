@@ -7,7 +7,7 @@ LMDB has no checksums. So a round checks that
 * a lookup finds each record, and the record decrypts: every bit of it, and of its storage key, is unchanged.
 
 A damaged key makes its record look absent, which no request can notice. So the round after unsealing runs without pauses, and
-the node does not serve from its state meanwhile (`core/state/gate.py`). See docs/guides/operate/integrity.md.
+the node does not serve from its state meanwhile (`core/state/gate.py`). See docs/reference/health.md.
 """
 
 import asyncio

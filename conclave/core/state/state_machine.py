@@ -57,7 +57,7 @@ FLUSH_POLL_SECONDS: Final = 0.05
 
 WHAT_TO_DO_ABOUT_CORRUPTION: Final = (
     "this node repairs itself from a healthy member; if there is none, start one, or restore a snapshot into a new data "
-    "directory (see 'Repair a damaged state' in the manual)"
+    'directory (see "A node\'s data is corrupt" in the manual)'
 )
 RESTORING: Final = "a snapshot is being restored"
 

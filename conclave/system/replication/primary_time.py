@@ -30,7 +30,7 @@ OFFSET_KEY: Final = replication_key("clock offset of the primary")
 EARLY_EXPIRY: Final = (
     "the primary's cluster time is about {} seconds behind this cluster's, as after a pause of its machines. "
     "Until this cluster has taken that time, a promotion revokes tokens and leases up to that much too early; "
-    "check this cluster's clocks, write to its sys/clock/reset, and see 'Clocks' in the manual"
+    "check this cluster's clocks, write to its sys/clock/reset, and see 'A clock is wrong' in the manual"
 )
 
 

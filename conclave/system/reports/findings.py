@@ -47,7 +47,7 @@ class Criteria(Struct, frozen=True):
 
 
 class Finding(Struct, frozen=True):
-    """A row of a report. Times are empty if there are none; the guide describes the fields."""
+    """A row of a report. Times are empty if there are none; the manual describes the fields."""
 
     kind: Kind
     path: str

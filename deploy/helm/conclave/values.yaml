@@ -1,4 +1,4 @@
-# The keys are those of HashiCorp's Vault chart and of OpenBao's chart. docs/guides/operate/migration.md lists the differences.
+# The keys are those of HashiCorp's Vault chart and of OpenBao's chart. docs/reference/import.md lists the differences.
 # "-" in a switch leaves the choice to the chart. Annotations, labels, affinities, tolerations, selectors and security
 # contexts may be YAML, or a string that is rendered as a template.
 

@@ -76,7 +76,7 @@ def test_a_node_without_descriptors_says_so_and_resumes(single: Cluster) -> None
 
     with limited([main], last_spare + 1):  # Only the spare descriptors are left, for health checks.
         wait_for_health(node, 474, "file_descriptors")
-    with limited([main], 3):
+    with limited(node.pids(), 3):
         assert node.health() == 0
 
     wait_for_health(node, 200)

@@ -27,7 +27,8 @@ def may_be_sealed(plaintext: bytes) -> bool:
 def has_suffix(plaintext: bytes) -> bool:
     """Whether it is such a value with one or more suffixes. Encryption adds one more, so that decryption can remove one."""
     return any(
-        may_be_sealed(plaintext[:length]) and plaintext[length:] == SUFFIX * max((len(plaintext) - length) // len(SUFFIX), 1)
+        may_be_sealed(plaintext[:length])
+        and plaintext[length:] == SUFFIX * max((len(plaintext) - length) // len(SUFFIX), 1)
         for length in _SEALED_BYTES
     )
 

@@ -374,7 +374,8 @@ def _external_seal(
     held, associated = _external_cipher(ctx, key, number, padding), batches.decoded(item.associated_data)
 
     async def seal(plaintext: bytes) -> dict[str, Any]:
-        return {"ciphertext": keyset.join(number, await held.encrypt(plaintext, associated)), "key_version": number}
+        sealed = await held.encrypt(plaintext, associated, owner=key.versions[number].hmac_key)
+        return {"ciphertext": keyset.join(number, sealed), "key_version": number}
 
     return seal
 
@@ -382,7 +383,8 @@ def _external_seal(
 def _external_open(ctx: MountContext, key: Key, item: Item, padding: str) -> Callable[[], Awaitable[bytes]]:
     number, payload = key.split(item.ciphertext, "ciphertext")
     sealed, associated = batches.decoded(payload, "invalid ciphertext: "), batches.decoded(item.associated_data)
-    return partial(_external_cipher(ctx, key, number, padding).decrypt, sealed, associated)
+    held = _external_cipher(ctx, key, number, padding)
+    return partial(held.decrypt, sealed, associated, owner=key.versions[number].hmac_key)
 
 
 def _external_cipher(ctx: MountContext, key: Key, number: int, padding: str) -> ExternalKey:

@@ -44,8 +44,11 @@ class ExternalKey(Protocol):
             pss_salt_bytes: for RSA, the length of PSS's salt; None for PKCS #1 v1.5.
         """
 
-    async def encrypt(self, plaintext: bytes, associated_data: bytes = b"") -> bytes:
-        """Return the ciphertext, with its nonce if it has one."""
+    async def encrypt(self, plaintext: bytes, associated_data: bytes = b"", *, owner: bytes = b"") -> bytes:
+        """Return the ciphertext, with its nonce if it has one.
 
-    async def decrypt(self, ciphertext: bytes, associated_data: bytes = b"") -> bytes:
+        `owner` is a stored random value. A plaintext with the form of an unseal key decrypts only with the same one.
+        """
+
+    async def decrypt(self, ciphertext: bytes, associated_data: bytes = b"", *, owner: bytes = b"") -> bytes:
         """Return the plaintext of a result of `encrypt`."""

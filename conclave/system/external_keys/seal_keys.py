@@ -3,19 +3,22 @@
 No node knows the keys of all seals: retired ones open old backups, and other clusters share the holder. But every seal
 encrypts a value of the same form. Users' values of that form get a suffix before they go to the holder, and one without
 the suffix is never returned. Both plugins use authenticated encryption or OAEP, so nobody can add it to a ciphertext.
+Each owner has its own suffix, because a seal may encrypt through an external key of another cluster.
 """
 
 import re
+from hashlib import blake2b
 from typing import Final
 from urllib.parse import quote
 
 from conclave.system.external_keys.calls import KeySettings
 from conclave.system.external_keys.settings import Settings, shown
 
-SUFFIX: Final = b";conclave-data-1"
+SUFFIX_BYTES: Final = 32
+_LABEL: Final = b";conclave-data-1"
 _SEALED: Final = re.compile(rb'.{32}|\["[A-Za-z0-9+/]{43}="\]', re.DOTALL)
 """A key of 256 bits; Vault and OpenBao also store their root key as JSON."""
-_SEALED_BYTES: Final = (32, 48)
+_SUFFIXED: Final = re.compile(rb"(?:%b)(?:%b.{16})+" % (_SEALED.pattern, _LABEL), re.DOTALL)
 _LOCATION: Final = ("address", "tls_server_name", "namespace", "mount_path", "lib", "slot", "serial", "token_label")
 
 
@@ -26,11 +29,12 @@ def may_be_sealed(plaintext: bytes) -> bool:
 
 def has_suffix(plaintext: bytes) -> bool:
     """Whether it is such a value with one or more suffixes. Encryption adds one more, so that decryption can remove one."""
-    return any(
-        may_be_sealed(plaintext[:length])
-        and plaintext[length:] == SUFFIX * max((len(plaintext) - length) // len(SUFFIX), 1)
-        for length in _SEALED_BYTES
-    )
+    return _SUFFIXED.fullmatch(plaintext) is not None
+
+
+def suffix_of(owner: bytes) -> bytes:
+    """Return the suffix for an owner's secret."""
+    return _LABEL + blake2b(owner, digest_size=SUFFIX_BYTES - len(_LABEL), person=_LABEL).digest()
 
 
 def key_location(settings: Settings, key: KeySettings) -> str:

@@ -31,7 +31,7 @@ from conclave.system.external_keys.calls import CALL_SECONDS_MAX, Call, Holder, 
 from conclave.system.external_keys.hsm import WRONG_PIN, Hsm, Libraries, login_digest
 from conclave.system.external_keys.limits import LimitedHolder
 from conclave.system.external_keys.records import Config, KeyTable
-from conclave.system.external_keys.seal_keys import SUFFIX, has_suffix, key_location, may_be_sealed
+from conclave.system.external_keys.seal_keys import SUFFIX_BYTES, has_suffix, key_location, may_be_sealed, suffix_of
 from conclave.system.external_keys.settings import Settings
 
 log = logging.getLogger(__name__)
@@ -181,21 +181,23 @@ class _Key(ExternalKey):
         return signature
 
     @override
-    async def encrypt(self, plaintext: bytes, associated_data: bytes = b"") -> bytes:
+    async def encrypt(self, plaintext: bytes, associated_data: bytes = b"", *, owner: bytes = b"") -> bytes:
         if has_suffix(plaintext) or (may_be_sealed(plaintext) and self._location() not in self.service.non_seal_keys):
-            plaintext += SUFFIX
+            plaintext += suffix_of(owner)
         return await self._call(Call("encrypt", self.settings, plaintext, associated_data))
 
     @override
-    async def decrypt(self, ciphertext: bytes, associated_data: bytes = b"") -> bytes:
+    async def decrypt(self, ciphertext: bytes, associated_data: bytes = b"", *, owner: bytes = b"") -> bytes:
         location = self._location()  # The configuration can change during the call.
         plaintext = await self._call(Call("decrypt", self.settings, ciphertext, associated_data))
-        if may_be_sealed(plaintext) and location not in self.service.non_seal_keys:
+        is_suffixed = has_suffix(plaintext)
+        is_foreign = not plaintext.endswith(suffix_of(owner)) if is_suffixed else may_be_sealed(plaintext)
+        if is_foreign and location not in self.service.non_seal_keys:
             raise InvalidRequest(
                 f'external key "{self.reference}": this ciphertext was made elsewhere, and could hold an unseal key; '
                 f'if no seal has ever used the key, add "{location}" to non_seal_keys of every node'
             )
-        return plaintext.removesuffix(SUFFIX) if has_suffix(plaintext) else plaintext
+        return plaintext[:-SUFFIX_BYTES] if is_suffixed else plaintext
 
     def _location(self) -> str:
         return self.service.location(self.ctx.view.namespace, self.reference, self.settings)

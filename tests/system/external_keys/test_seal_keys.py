@@ -10,7 +10,7 @@ from cryptography.hazmat.primitives.hashes import SHA512
 from conclave.sdk import InvalidRequest
 from conclave.storage.barrier.keyring import KEY_BYTES
 from conclave.system.external_keys.calls import Call, KeySettings
-from conclave.system.external_keys.seal_keys import SUFFIX
+from conclave.system.external_keys.seal_keys import suffix_of
 from conclave.testing.vault import data_of
 from tests.support.external_keys import CONFIGS, linked_key
 from tests.support.fakes import on_loop
@@ -38,14 +38,22 @@ async def test_a_seals_value_is_neither_revealed_nor_forged(material, value):
 
         with pytest.raises(InvalidRequest, match=f'"{ENTRY}" to non_seal_keys'):
             await key.decrypt(await directly("encrypt", value))
-        assert await directly("decrypt", await key.encrypt(value)) == value + b";conclave-data-1"
+        assert await directly("decrypt", await key.encrypt(value)) == value + b";conclave-data-1" + bytes.fromhex(
+            "d68358277584902644e1fe7ffb0101cf"
+        )
 
 
 @pytest.mark.parametrize("listed", [(), (ENTRY,)])
 @on_loop
 async def test_every_value_comes_back_unchanged(listed):
     starts = [b"", bytes(16), bytes(31), UNSEAL_KEY, bytes(33), OF_VAULT, bytes(48)]
-    values = [start + SUFFIX * count + end for start in starts for count in range(4) for end in (b"", b"\n")]
+    values = [
+        start + suffix_of(owner) * count + end
+        for start in starts
+        for owner in (b"", b"other")
+        for count in range(4)
+        for end in (b"", b"\n")
+    ]
     async with vault_with_user() as fake:
         key, _ = await shared_key(fake)
         earlier = [await key.encrypt(value) for value in values]
@@ -88,3 +96,19 @@ async def test_a_short_rsa_key_signs_nothing(algorithm):
 
         with pytest.raises(InvalidRequest, match="at least 2048 bits"):
             await key.sign(bytes(64), short.public_key(), algorithm, is_prehashed=True)
+
+
+@on_loop
+async def test_what_a_seal_encrypts_through_one_transit_key_is_not_revealed_by_another():
+    async with vault_with_user() as fake:
+        await linked_key(fake, "hsm:ca", bytes(32), "seals", "team")
+        for mount in ("seals", "team"):
+            await fake.mount(f"{mount}/", "transit")
+            data_of(await fake.write(f"{mount}/keys/a", {"type": "external-key", "external_key_ref": "hsm:ca"}))
+        plain = {"plaintext": base64.b64encode(UNSEAL_KEY).decode()}
+        sealed = {"ciphertext": data_of(await fake.write("seals/encrypt/a", plain))["ciphertext"]}
+
+        assert data_of(await fake.write("seals/decrypt/a", sealed)) == plain
+        assert "non_seal_keys" in str(await fake.write("team/decrypt/a", sealed))
+        fake.node.external_keys.non_seal_keys = (ENTRY,)
+        assert data_of(await fake.write("team/decrypt/a", sealed)) == plain

@@ -101,9 +101,9 @@ async def test_a_short_rsa_key_signs_nothing(algorithm):
 @on_loop
 async def test_what_a_seal_encrypts_through_one_transit_key_is_not_revealed_by_another():
     async with vault_with_user() as fake:
-        await linked_key(fake, "hsm:ca", bytes(32), "seals", "team")
         for mount in ("seals", "team"):
             await fake.mount(f"{mount}/", "transit")
+            await linked_key(fake, "hsm:ca", bytes(32), mount)
             data_of(await fake.write(f"{mount}/keys/a", {"type": "external-key", "external_key_ref": "hsm:ca"}))
         plain = {"plaintext": base64.b64encode(UNSEAL_KEY).decode()}
         sealed = {"ciphertext": data_of(await fake.write("seals/encrypt/a", plain))["ciphertext"]}

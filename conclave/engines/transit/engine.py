@@ -14,7 +14,7 @@ from conclave.engines.transit.exports import ExportOperations
 from conclave.engines.transit.external import references
 from conclave.engines.transit.imports import ImportOperations
 from conclave.engines.transit.keys import KeyOperations
-from conclave.engines.transit.keyset import Key, find
+from conclave.engines.transit.keyset import Key, KeyVersion, find
 from conclave.engines.transit.rotation import RotationOperations
 from conclave.engines.transit.sign import SignOperations
 from conclave.sdk import MountContext, Spelling, Storage
@@ -24,6 +24,11 @@ from conclave.sdk.errors import InvalidRequest
 RULED_VERSIONS_MAX: Final = 200
 """Versions that rules may tell apart in a request for a whole key; each costs a match in the same step."""
 _EXPORTS: Final = ("export/{_kind}/{name}", "export/{_kind}/{name}/{version}")
+
+
+def _secret_of(version: KeyVersion) -> bytes:
+    """Return what is lost with a version. Another link to its external key does not decrypt its data keys."""
+    return version.hmac_key if version.external_ref else version.key
 
 
 def _version_in_path(text: str) -> str:
@@ -79,7 +84,7 @@ class Transit(
             Loss.KEY_VERSIONS,
             "key/",
             Key,
-            lambda key: [version.key or version.external_ref.encode() for version in key.versions.values()],
+            lambda key: [_secret_of(version) for version in key.versions.values()],
             lambda name, _: f"keys/{name}",
         ),
         Compared(
@@ -87,7 +92,7 @@ class Transit(
             "key/",
             Key,
             lambda key: [
-                version.key or version.external_ref.encode()
+                _secret_of(version)
                 for number, version in key.versions.items()
                 if number >= key.min_decryption_version and not key.is_soft_deleted
             ],

@@ -7,6 +7,8 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric import rsa
 from cryptography.hazmat.primitives.hashes import SHA512
 
+from conclave.engines.transit.engine import Transit
+from conclave.engines.transit.keyset import Key, KeyVersion
 from conclave.sdk import InvalidRequest
 from conclave.storage.barrier.keyring import KEY_BYTES
 from conclave.system.external_keys.calls import Call, KeySettings
@@ -112,3 +114,26 @@ async def test_what_a_seal_encrypts_through_one_transit_key_is_not_revealed_by_a
         assert "non_seal_keys" in str(await fake.write("team/decrypt/a", sealed))
         fake.node.external_keys.non_seal_keys = (ENTRY,)
         assert data_of(await fake.write("team/decrypt/a", sealed)) == plain
+
+
+@on_loop
+async def test_a_data_key_survives_rotation_rewrap_and_trim():
+    async with vault_with_user() as fake:
+        await fake.mount("team/", "transit")
+        await linked_key(fake, "hsm:ca", bytes(32), "team")
+        await fake.write("team/keys/a", {"type": "external-key", "external_key_ref": "hsm:ca"})
+        made = data_of(await fake.write("team/datakey/plaintext/a", {}))
+        await fake.write("team/keys/a/rotate", {"external_key_ref": "hsm:ca"})
+        newer = data_of(await fake.write("team/rewrap/a", {"ciphertext": made["ciphertext"]}))
+        await fake.write("team/keys/a/config", {"min_decryption_version": 2, "min_encryption_version": 2})
+        await fake.write("team/keys/a/trim", {"min_available_version": 2})
+
+        assert data_of(await fake.read("team/keys/a"))["min_available_version"] == 2
+        opened = data_of(await fake.write("team/decrypt/a", {"ciphertext": newer["ciphertext"]}))
+        assert opened["plaintext"] == made["plaintext"]
+
+
+def test_a_restore_tells_two_links_to_one_key_apart():
+    old, new = (Key("a", "external-key", {1: KeyVersion(0, b"", each, external_ref="hsm:ca")}) for each in (b"1", b"2"))
+
+    assert [len(each.values_of(new, 0) - each.values_of(old, 0)) for each in Transit.compared] == [1, 1]

@@ -4,6 +4,6 @@
 def install_advice(extra: str) -> str:
     """Say how to add an extra to an installation."""
     return (
-        f"install Conclave with the extra '{extra}': in its source, run `pipx install --force '.[{extra}]'` "
-        f"or `deploy/install /opt/conclave {extra}`, and name your other extras, too"
+        f"install Conclave with the extra '{extra}', and restart it: in its source, run "
+        f"`deploy/install /opt/conclave {extra}`, or `pipx install --force '.[{extra}]'` with your other extras"
     )

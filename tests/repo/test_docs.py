@@ -7,6 +7,7 @@ import sys
 from pathlib import Path
 
 import pytest
+import yaml
 from msgspec import Struct, structs
 
 from conclave.cli.registry import REGISTRY as COMMANDS
@@ -120,7 +121,9 @@ def test_every_link_leads_to_something(page: Path) -> None:
 
 
 def test_every_page_is_in_the_menu() -> None:
-    listed = re.findall(r"[\w./-]+\.md$", (ROOT / "mkdocs.yml").read_text(), re.MULTILINE)
+    listed = re.findall(
+        r"[\w./-]+\.md$", yaml.safe_dump(yaml.safe_load((ROOT / "mkdocs.yml").read_text())["nav"]), re.MULTILINE
+    )
     missing = [str(page.relative_to(DOCS)) for page in PAGES if str(page.relative_to(DOCS)) not in listed]
 
     assert not missing, f"add to `nav` in mkdocs.yml: {missing}"

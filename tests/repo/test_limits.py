@@ -17,7 +17,9 @@ from conclave.api.ui.forms import references
 from conclave.api.ui.held_requests import BROWSER_REQUESTS_MAX
 from conclave.api.ui.pages.kv import environments
 from conclave.api.ui.pages.kv import form as kv_form
+from conclave.api.ui.pages.mounts import contents as mount_contents
 from conclave.api.ui.pages.reports import DOWNLOAD_BYTES_MAX
+from conclave.api.ui.pages.search import named as named_search
 from conclave.cli.run import secret_parts
 from conclave.cli.run.masking import MASKED_BYTES_MIN
 from conclave.cli.run.sources import FOLDER_NAMES_MAX
@@ -426,6 +428,8 @@ FIGURES: dict[str, list[float]] = {
     "selection list in a form": [references.OPTIONS_MAX, PAGE_NAMES, references.READS_MAX],
     "members of a group": [references.OPTIONS_MAX],
     "editors of a secret": [kv_form.ROWS_MAX, kv_form.KEYS_MAX],
+    "search for policies and roles": [named_search.LISTS_MAX, named_search.NAMES_MAX],
+    "count before a mount is disabled": [mount_contents.NAMES_MAX, mount_contents.LISTS_MAX],
     "comparison of folders": [
         environments.FOLDERS_MAX,
         environments.PAGE_SECRETS,

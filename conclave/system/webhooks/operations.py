@@ -64,7 +64,7 @@ class WebhookWrite(Struct):
     )
     policies: Annotated[
         list[str] | None,
-        Meta(description="Send only events that these policies allow, in addition to those of the webhook's authors."),
+        Meta(description="Send only events that both these policies and those of the webhook's writers allow."),
         POLICY_NAMES,
     ] = None
     ca_cert: Annotated[

@@ -109,7 +109,7 @@ class Program:
         family, deadline = self._family([]), time.monotonic() + STOP_SECONDS_MAX
         _send(family, signal.SIGTERM)
         while (family := self._family(family)) and time.monotonic() < deadline:
-            time.sleep(0.05)  # Only a parent can wait for a process.
+            time.sleep(0.05)  # Poll, because only a parent can wait for a process.
         _send(family, signal.SIGKILL)
         self._process.wait()
         self._witness.close()

@@ -118,7 +118,7 @@ nav:
               - Limit requests and leases: guides/operate/quotas.md
               - Move from Vault or OpenBao: guides/operate/migration.md
           - Backups and replication:
-              - Back up to S3: guides/operate/backups.md
+              - Back up continuously: guides/operate/backups.md
               - Configure a bucket or a directory: guides/operate/buckets.md
               - Work with snapshot files: guides/operate/snapshots.md
               - Recover what was deleted: guides/operate/recovering.md

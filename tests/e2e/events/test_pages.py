@@ -7,7 +7,7 @@ import pytest
 from tests.support.harness import Cluster, environment
 from tests.support.manual import DOCS, administrator, check_output, commands_of, follow
 
-pytestmark = pytest.mark.suite("events")
+pytestmark = [pytest.mark.suite("events"), pytest.mark.programs("jq")]
 
 
 @pytest.fixture(scope="module")
@@ -30,4 +30,4 @@ def variables(tmp_path_factory):
 def test_the_commands_print_what_the_page_shows(name, variables):
     page = f"guides/operate/{name}"
 
-    check_output(page, follow(commands_of(page), variables).stdout)
+    check_output(page, follow(commands_of(page).replace("/var/log/conclave", "vault-1"), variables).stdout)

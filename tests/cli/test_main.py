@@ -41,7 +41,7 @@ def test_no_command_of_the_client_imports_the_server() -> None:
     shown = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout
 
     packages = {name.split(".")[1] for name in shown.split() if name.startswith("conclave.")}
-    assert packages == {"_moved", "cli", "client", "crypto", "formats", "revision"}
+    assert packages == {"_moved", "cli", "client", "crypto", "extras", "formats", "revision"}
 
 
 @pytest.mark.parametrize("name", sorted(REGISTRY))

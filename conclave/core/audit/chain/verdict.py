@@ -258,6 +258,21 @@ class _Judge:
                 yield f"{scan.name}: the first {scan.unchained} records have no chain field, and were not verified"
             if not scan.is_complete:
                 yield f"{scan.name}: too many findings; the rest of the file was not read"
+        yield from self._absent_logs()
+
+    def _absent_logs(self) -> Iterator[str]:
+        """These are no findings: each device may be verified alone, and an old log may be deleted on purpose."""
+        logs, nodes = {log for log, _ in self._parts}, self._scope.nodes
+        absent: dict[str, list[Checkpoint]] = defaultdict(list)
+        for each in self._checkpoints:
+            if each.log not in logs and (not nodes or each.node_id in nodes):
+                absent[each.log].append(each)
+        for log, runs in sorted(absent.items()):
+            records, last_ns = sum(each.records for each in runs), max(each.time_ns for each in runs)
+            yield (
+                f"log {log} of device {self._devices[log]} was NOT verified: the cluster has checkpoints of {records} "
+                f"records until {rfc3339(last_ns)}, but none was found in these files; add its files"
+            )
 
 
 def _counts(checkpoints: Mapping[str, Checkpoint], parts: Sequence[_Part]) -> dict[str, int]:

@@ -195,3 +195,22 @@ def test_reading_stops_after_too_many_findings(log):
 
     assert {each.kind for each in verdict.findings} == {"duplicated"}
     assert "not read" in verdict.notes[0]
+
+
+def test_a_log_with_checkpoints_but_without_files_is_named(tmp_path):
+    old, new = tmp_path / "old.log", tmp_path / "new.log"
+
+    async def written():
+        async with started_vault() as fake:
+            for file in (old, new):
+                await fake.delete("sys/audit/file")
+                await enable(fake, file)
+                await work(fake)
+            return await proof_of(fake)
+
+    proof = asyncio.run(written())
+    verdict, absent = proof.verify(new.read_bytes()), link_of(old.read_bytes().splitlines()[-1]).log
+
+    assert verdict.valid
+    assert [note.partition(":")[0] for note in verdict.notes] == [f"log {absent} of device file/ was NOT verified"]
+    assert proof.verify(old.read_bytes(), new.read_bytes()).notes == []

@@ -21,6 +21,10 @@ from conclave.formats.text import TextError
 
 EXIT_FINDINGS: Final = 3
 FINDINGS_SHOWN_MAX: Final = 10
+UNCHAINED: Final = (
+    'No record has a chain, so none can be verified. The likely cause: the audit device lacks the option chain = "true". '
+    "If it had that option when it wrote these records, they were changed."
+)
 
 T = TypeVar("T")
 
@@ -40,6 +44,8 @@ def verify_files(call: Call) -> int:
     except TextError as error:
         raise CommandError(f"Error reading {error}") from None
     verdict = judge(scans, checkpoints, scope, ends_ns)
+    if any(each.unchained for each in scans) and not any(each.has_links for each in scans):
+        call.warn(UNCHAINED)
     if not show_document(call, msgspec.to_builtins(verdict)):
         call.out("\n".join(_lines(verdict)))
     return EXIT_OK if verdict.valid else EXIT_FINDINGS

@@ -568,3 +568,35 @@ def test_a_renewed_lease_is_shown(shell: Shell) -> None:
     run = shell("lease", "renew", "-format=json", "-increment=2h", "database/creds/app/x")
 
     assert json.loads(run.out).items() >= lease.items()
+
+
+@pytest.mark.parametrize(
+    ("operation", "path", "meant"),
+    [
+        ("read", "secret/a/db", "secret/data/a/db\n"),
+        ("list", "secret/a/", "secret/metadata/a/\n"),
+        ("read", "secret/data/a", ""),
+        ("read", "v1/a", ""),
+        ("read", "hidden/a", ""),
+    ],
+)
+def test_an_explanation_names_the_api_path_of_a_versioned_secret(shell, monkeypatch, operation, path, meant):
+    monkeypatch.setenv("CONCLAVE_ADVICE", "1")
+    mounts = {"secret/": {"options": {"version": "2"}}, "v1/": {"options": None}}
+    shell.server.respond("PUT /v1/sys/policies/explain", body=envelope(data=REJECTED))
+    shell.server.respond("GET /v1/sys/internal/ui/mounts", body=envelope(data={"secret": mounts}))
+    shell.server.respond(
+        "GET /v1/sys/internal/ui/mounts/secret/?uses=true", body=envelope(data={"conclave_unlimited_uses": True})
+    )
+
+    assert shell("policy", "explain", operation, path).err.rpartition("the API path: ")[2] == meant
+
+
+@pytest.mark.parametrize(("line", "is_record"), [('{"time":"2026-01-01T00:00:00Z"}\n', True), ("text\n", False)])
+def test_an_audit_log_without_any_chain_gets_its_likely_cause(shell, tmp_path, line, is_record):
+    shell.server.respond("GET /v1/sys/audit-chain", body=envelope(data={"checkpoints": []}))
+    (tmp_path / "audit.log").write_text(line * 2)
+
+    run = shell("audit", "verify", str(tmp_path / "audit.log"))
+
+    assert (run.code, run.err.startswith("No record has a chain")) == (3, is_record)

@@ -8,6 +8,7 @@ from typing import IO, Any
 from conclave.cli.command import FORMAT, Call, command, doing
 from conclave.cli.flags import Flag, Kind
 from conclave.cli.hints.absence import missing_policy, noting_absence, probed
+from conclave.cli.hints.advice import kv_path_advice
 from conclave.cli.output import change, show_document, show_warnings
 from conclave.cli.reading import document, text
 from conclave.cli.spelling import did_you_mean
@@ -138,6 +139,8 @@ def explain(call: Call) -> int:
         found = _explained(call, request)
     if not show_document(call, found):
         call.out(_explanation_text(found))
+    if advice := probed(call, partial(kv_path_advice, call.argument(0), call.argument(1))):
+        call.warn(advice.lstrip())
     return EXIT_OK
 
 

@@ -68,6 +68,7 @@ class Scan(Struct, eq=False):
         unchained: the number of records without the field at its start.
         contradicted: authentic records that differ from their checkpoint.
         is_complete: False if it has too many interruptions.
+        has_links: whether any line has the field, authentic or not.
     """
 
     name: str
@@ -78,6 +79,7 @@ class Scan(Struct, eq=False):
     unchained: int = 0
     contradicted: list[Place] = []
     is_complete: bool = True
+    has_links: bool = False
 
 
 class _Dated(Struct):
@@ -143,6 +145,7 @@ class _Scanner:
 
     def take(self, line: _Line, link: Link | None, epoch: str) -> None:
         """Add the next line; `link` is None unless it is authentic."""
+        self.result.has_links |= line.link is not None
         doubtful, self._doubtful = self._doubtful, None
         if doubtful is not None:
             self._settle(doubtful, is_torn=link is not None and link.number == 1 and self._is_torn(doubtful, line))

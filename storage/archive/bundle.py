@@ -106,7 +106,7 @@ async def download(archive: Archive, numbers: range) -> AsyncGenerator[Segment, 
 def check_base(base: Base, sha256: bytes) -> None:
     """Raise `Corrupt` unless a base has this checksum."""
     if sha256 != base.checksum:
-        raise Corrupt(f"the base {base.name} is damaged or was replaced: its checksum is wrong")
+        raise Corrupt(f"the base snapshot {base.name} is damaged or was replaced: its checksum is wrong")
 
 
 def read_contents(source: IO[bytes]) -> Contents | None:
@@ -129,7 +129,7 @@ def read_contents(source: IO[bytes]) -> Contents | None:
     if start != contents.encode() or contents.first_segment > contents.last_segment:
         raise Corrupt("the start of the file is damaged")
     if _BASE_OFFSET + contents.base_bytes > size_bytes:
-        raise Corrupt("the file is cut short in its base")
+        raise Corrupt("the file is cut short in its base snapshot")
     return contents
 
 
@@ -173,5 +173,5 @@ class _Chain:
             and header.since_ns <= contents.date_ns <= header.until_ns
         ):
             raise Corrupt(
-                f"segments {contents.first_segment} to {header.number} do not lead from the base to that time"
+                f"segments {contents.first_segment} to {header.number} do not lead from the base snapshot to that time"
             )

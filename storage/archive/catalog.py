@@ -67,7 +67,7 @@ class Archive(Objects):
         """Return the only archive of a store, or raise `NotArchived`."""
         prefixes = sorted({found[1] for name in await store.list() if (found := re.match(BASE_NAME, name))})
         if not prefixes:
-            raise NotArchived(f"{store.url()} has no archive, or all its bases are missing")
+            raise NotArchived(f"{store.url()} has no archive, or all its base snapshots are missing")
         if len(prefixes) > 1:
             raise NotArchived(
                 f"{store.url()} has several archives; choose one with -file-prefix: {', '.join(prefixes)}"
@@ -278,7 +278,7 @@ class Archive(Objects):
     async def find_index(self, period: Period, index: int) -> Plan:
         """Plan the replay of a period up to an entry; raises like `find`."""
         if not period.base.index <= index <= period.last.last.index:
-            raise NotArchived(f"entry {index} cannot be reached from the base {period.base.name}")
+            raise NotArchived(f"entry {index} cannot be reached from the base snapshot {period.base.name}")
         last = await self._bisect(period.last, lambda header: header.last.index >= index)
         return Plan(last, last.until_ns, index)
 
@@ -306,9 +306,11 @@ class Archive(Objects):
         for previous, segment in pairwise([each or await self.require(number) for number, each in found]):
             segment.check_link(previous)
         if (size_bytes := (await self.bases()).get(base.name)) is None:
-            raise Corrupt(f"the base for that time is missing, or no longer retained: {self.store.url(base.name)}")
+            raise Corrupt(
+                f"the base snapshot for that time is missing, or no longer retained: {self.store.url(base.name)}"
+            )
         if size_bytes != base.size_bytes:
-            raise Corrupt(f"the base {base.name} is damaged or was replaced: its size is wrong")
+            raise Corrupt(f"the base snapshot {base.name} is damaged or was replaced: its size is wrong")
 
     async def _period_ends(self, number: int) -> AsyncGenerator[Header, None]:
         """Yield the last intact segment of each base, from this number down."""
@@ -337,7 +339,9 @@ class Archive(Objects):
                 high = middle
         found = await self.require(low)
         if found.header.base != end.base:
-            raise Corrupt(f"segments {low} and {end.number} name different bases: one belongs to another archive")
+            raise Corrupt(
+                f"segments {low} and {end.number} name different base snapshots: one belongs to another archive"
+            )
         return found.header
 
     async def _header(self, number: int) -> Header | None:

@@ -60,7 +60,7 @@ def list_times(url: str, *, file_prefix: str, open_bucket: OpenBucket, warn: Cal
         archive = await _open(url, file_prefix, open_bucket)
         found = await archive.survey(tries_bases=True)
         if not (periods := found.restorable(found.periods)):
-            reason = "; ".join(found.warnings) or "no base has its segments"
+            reason = "; ".join(found.warnings) or "no base snapshot has its segments"
             raise Unusable(f"the archive in {archive.store.url()} cannot restore any time: {reason}")
         for warning in found.warnings:
             warn(warning)

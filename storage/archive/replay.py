@@ -97,7 +97,9 @@ class Replay:
         if contents and base and self._last:
             check_base(self._last.header.base, base.digest.digest())
             if meta.index != self._last.header.base.index:
-                raise SnapshotMismatch(f"the base does not end at the entry that segment {contents.last_segment} names")
+                raise SnapshotMismatch(
+                    f"the base snapshot does not end at the entry that segment {contents.last_segment} names"
+                )
             segments, version = contents.last_segment - contents.first_segment + 1, max(meta.version, self._version)
             result = structs.replace(result, date_ns=contents.date_ns, version=version, segments=segments)
         self._checked = checking, result

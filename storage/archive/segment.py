@@ -195,7 +195,7 @@ class Segment:
         if self.header.number != number:
             raise Corrupt(f"segment {number} is misplaced: it has the content of segment {self.header.number}")
         if not 1 <= self.header.base.first_segment <= self.header.base.segment <= number:
-            raise Corrupt(f"segment {number} is damaged: it names a later base")
+            raise Corrupt(f"segment {number} is damaged: it names a later base snapshot")
 
     @property
     def entries(self) -> list[Entry]:

@@ -75,7 +75,7 @@ def test_a_wrong_time_gives_no_file(fetch, file, time, message):
 @pytest.mark.parametrize(
     ("place", "fault", "message"),
     [
-        (0, "missing", "bases are missing"),
+        (0, "missing", "base snapshots are missing"),
         (0, "damaged", ".snap is damaged"),
         (0, "foreign", "was replaced"),
         (2, "missing", "segment 2 is missing"),

@@ -22,7 +22,7 @@ _LOADED: Final = "sys/storage/raft/snapshot-load"
     *OUTPUT_FLAGS,
     Flag("archive", "Load from the archive with this name in snapshot-auto, instead of a file."),
     TIME._replace(help=f"{TIME.help} It needs -archive."),
-    Flag("url", "With -archive: the URL of one of its bases."),
+    Flag("url", "With -archive: the URL of one of its base snapshots."),
     arguments=(0, 1),
 )
 def load(call: Call) -> int:

@@ -5,7 +5,7 @@ from typing import Any, Final
 from conclave.cli.command import Call
 from conclave.cli.flags import Flag, Kind
 
-REVOKE: Final = Flag("revoke-batch-tokens", "End all batch tokens, which the old keys could forge.", Kind.BOOLEAN)
+REVOKE: Final = Flag("revoke-batch-tokens", "Revoke all batch tokens, which the old keys could forge.", Kind.BOOLEAN)
 EXPIRY: Final = "old_batch_keys_expire_time"
 
 

@@ -42,7 +42,7 @@ SEALED_NAMESPACES: Final = (
     "Run `conclave namespace unseal`"
 )
 STALLED_ARCHIVE: Final = (
-    "the archive {name} is {state}, and may lack a base with the new keys until it runs again; "
+    "the archive {name} is {state}, and may lack a base snapshot with the new keys until it runs again; "
     "sys/storage/raft/snapshot-auto/status/{name} has the reason"
 )
 

@@ -90,10 +90,10 @@ UNREACHABLE: Final = (
     "cannot read the archive; the active node's log has the reason. "
     "If the bucket's credentials have changed, pair this cluster again, or write them to its snapshot-auto configuration"
 )
-RELOADING: Final = "loading a base from the archive"
+RELOADING: Final = "loading a base snapshot from the archive"
 ENDED_KEYS: Final = (
-    "the archive's newest base was written with replaced keys. If the primary's state has gone back, pair this cluster "
-    "again; otherwise the base is forged, so change the bucket's credentials"
+    "the archive's newest base snapshot was written with replaced keys. If the primary's state has gone back, "
+    "pair this cluster again; otherwise the base snapshot is forged, so change the bucket's credentials"
 )
 DIVERGED: Final = "the state differs from the archive, and is loaded again"
 
@@ -307,7 +307,7 @@ class Follower:
             await self._stop(is_revoked=True)
         elif header.is_reset and upstream:
             if not await self._skip_ahead(is_linked=True):
-                raise Corrupt(f"the archive ends with an older base than segment {header.number} names")
+                raise Corrupt(f"the archive ends with an older base snapshot than segment {header.number} names")
         else:
             self._require_version(segment)
             if await self.replayer.replay(segment, sent or self.keyring):
@@ -437,7 +437,9 @@ class Follower:
             self._authenticate(claim)
             await self._stop(is_superseded=True)
         elif is_later:
-            raise Unpaired("the archive's newest base has no keyring for this cluster; the primary may have revoked it")
+            raise Unpaired(
+                "the archive's newest base snapshot has no keyring for this cluster; the primary may have revoked it"
+            )
         else:
             return False
         return True

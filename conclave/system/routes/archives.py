@@ -64,13 +64,15 @@ class ArchiveWrite(Struct):
         str | None, Meta(description="The prefix in the bucket, or a directory within the server's `allowed_paths`.")
     ] = None
     file_prefix: Annotated[str | None, Meta(description="Starts each name; `vault-snapshot` by default.")] = None
-    interval: Annotated[Seconds | None, Meta(description="The time between two bases; required.")] = None
-    retain: Annotated[int | None, Meta(description="How many bases are kept, with their segments; 1 by default.")] = (
-        None
+    interval: Annotated[Seconds | None, Meta(description="The time between two base snapshots; required.")] = None
+    retain: Annotated[
+        int | None, Meta(description="How many base snapshots are kept, with their segments; 1 by default.")
+    ] = None
+    keep_existing: Annotated[bool, Meta(description="Raise `retain` to the number of base snapshots in the place.")] = (
+        False
     )
-    keep_existing: Annotated[bool, Meta(description="Raise `retain` to the number of bases in the place.")] = False
     sync_interval: Annotated[
-        str | None, Meta(description="The time between two segments; `1s` by default. 0 stores only bases.")
+        str | None, Meta(description="The time between two segments; `1s` by default. 0 stores only base snapshots.")
     ] = None
     take_over: Annotated[bool, Meta(description="Claim an archive of another cluster, which then pauses.")] = False
     force: Annotated[bool, Meta(description="With `take_over`: also from a working DR primary, which is demoted.")] = (
@@ -80,7 +82,8 @@ class ArchiveWrite(Struct):
         bool | None, Meta(description="Never delete or overwrite an object; the bucket's lifecycle does the retention.")
     ] = None
     local_max_space: Annotated[
-        int | None, Meta(description="The most bytes in the directory, including one more base; 0 for no limit.")
+        int | None,
+        Meta(description="The most bytes in the directory, including one more base snapshot; 0 for no limit."),
     ] = None
     aws_s3_bucket: Annotated[str | None, Meta(description="The bucket.")] = None
     aws_s3_region: Annotated[str | None, Meta(description="The bucket's region.")] = None
@@ -248,7 +251,7 @@ def _kept_seconds(settings: ArchiveSettings) -> int:
 
 def _raised_retention(settings: ArchiveSettings, *, takes_over: bool) -> str:
     if not takes_over:
-        return f"this place already has {settings.retain} bases, so that many are kept; lower retain for fewer"
+        return f"this place already has {settings.retain} base snapshots, so that many are kept; lower retain for fewer"
     span = format_days(_kept_seconds(settings))
     raised = (
         f"the previous owner kept more backups, so retain is now {settings.retain}, which keeps {span} "
@@ -313,7 +316,7 @@ def _validate(settings: ArchiveSettings) -> None:
     if not 1 <= settings.interval_seconds <= INTERVAL_SECONDS_MAX:
         raise InvalidRequest("interval is required, from one second to one year")
     if not SYNC_SECONDS_MIN <= (settings.sync_interval_seconds or 1) <= INTERVAL_SECONDS_MAX:
-        raise InvalidRequest("sync_interval is from 10ms to one year, or 0 for bases only")
+        raise InvalidRequest("sync_interval is from 10ms to one year, or 0 for base snapshots only")
     if not 1 <= settings.retain <= RETAIN_MAX:
         raise InvalidRequest(f"retain is from 1 to {RETAIN_MAX}")
     if not 0 <= settings.local_max_space < 1 << 63:
@@ -344,7 +347,7 @@ def _store(
         )
     is_claim = settings.generation > max(before.generation if before else 0, 1)
     if is_claim and not settings.is_append_only:  # The previous owner's `retain` may be higher.
-        ctx.warn(f"after the next interval, retain={settings.retain} also deletes the previous owner's bases")
+        ctx.warn(f"after the next interval, retain={settings.retain} also deletes the previous owner's base snapshots")
     for warning in warnings:
         ctx.warn(warning)
     store_archives(ctx.view, others | {name: settings})

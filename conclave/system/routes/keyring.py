@@ -23,7 +23,7 @@ from conclave.system.keys.batch import EXPIRY_FIELD, old_keys_expiry
 from conclave.system.keys.inventory import NAMESPACES_MAX, install_times, namespace_install_times
 
 RevokesBatchTokens = Annotated[
-    bool, Meta(description="End all batch tokens, which the old keys could forge."), needs(Feature.KEY_EPOCHS)
+    bool, Meta(description="Revoke all batch tokens, which the old keys could forge."), needs(Feature.KEY_EPOCHS)
 ]
 
 

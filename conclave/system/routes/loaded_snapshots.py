@@ -36,7 +36,7 @@ class ArchivedState(Struct):
     """A state in an archive; the newest by default."""
 
     time: Annotated[str | None, Meta(description="The time of the state, in RFC 3339.")] = None
-    url: Annotated[str | None, Meta(description="A base of this archive, such as `last_snapshot_url`.")] = None
+    url: Annotated[str | None, Meta(description="A base snapshot of this archive, such as `last_snapshot_url`.")] = None
 
 
 @dataclass
@@ -115,7 +115,7 @@ class LoadedSnapshotOperations:
         if wanted.url is not None:  # It is only compared, so it cannot lead anywhere else.
             base = next((each for each in await archive.bases() if archive.store.url(each) == wanted.url), None)
             if base is None:
-                raise InvalidRequest("url is not that of a base in this archive")
+                raise InvalidRequest("url is not that of a base snapshot in this archive")
             return partial(archive.store.stream, base)
         try:
             date_ns = None if wanted.time is None else parse_rfc3339(wanted.time)

@@ -79,9 +79,9 @@ class PrimaryEnable(Struct):
 
 class Revocation(Struct):
     id: Annotated[str, Meta(description="The secondary's name; empty to revoke only the batch tokens.")] = ""
-    revoke_batch_tokens: Annotated[bool, Meta(description="End all batch tokens, which the secondary could forge.")] = (
-        False
-    )
+    revoke_batch_tokens: Annotated[
+        bool, Meta(description="Revoke all batch tokens, which the secondary could forge.")
+    ] = False
 
 
 class Demotion(Struct):
@@ -117,7 +117,7 @@ class PrimaryOperations:
         if role.is_primary and role.archive != body.archive:
             raise InvalidRequest(f"this cluster is already a DR primary, with the archive {role.archive!r}")
         if not settings.sync_interval_seconds:
-            raise InvalidRequest("this archive stores only bases; replication needs a sync_interval above 0")
+            raise InvalidRequest("this archive stores only base snapshots; replication needs a sync_interval above 0")
         self._running_writer(body.archive)
         store_role(ctx.view, Role(Mode.PRIMARY, body.archive, role.cluster_id or new_uuid(ctx.random)))
         return Response()

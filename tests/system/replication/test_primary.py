@@ -64,7 +64,7 @@ async def test_a_primary_needs_an_archive_with_segments(tmp_path):
     async with sites(tmp_path, 1) as (site,):
         with pytest.raises(InvalidRequest, match="no snapshot-auto configuration"):
             await site.dr("primary/enable", archive=ARCHIVE)
-        with pytest.raises(InvalidRequest, match="only bases"):
+        with pytest.raises(InvalidRequest, match="only base snapshots"):
             await site.become_primary(sync_interval="0")
         for route in ("demote", "disable", "revoke-secondary", "secondary-token"):
             with pytest.raises(InvalidRequest, match="not a DR primary"):

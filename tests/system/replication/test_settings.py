@@ -274,4 +274,4 @@ async def test_a_take_over_keeps_the_bases_of_a_slightly_higher_retention(tmp_pa
         await asyncio.sleep(1)
 
         assert bases.keys() <= (await archive_of(old).bases()).keys()
-        assert "retain=3 also deletes the previous owner's bases" in str(taken.warnings)
+        assert "retain=3 also deletes the previous owner's base snapshots" in str(taken.warnings)

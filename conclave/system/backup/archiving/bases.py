@@ -76,7 +76,7 @@ class Bases:
         """Raise `ObjectStoreError` if the next base for `verify_new` has to wait."""
         if self._failures.are_too_many:
             raise ObjectStoreError(
-                f"{FAILURES_MAX} bases have failed their verification: {self._last_failure}; "
+                f"{FAILURES_MAX} base snapshots have failed their verification: {self._last_failure}; "
                 "the next one follows within an hour, or when you write the settings again"
             )
 
@@ -95,7 +95,7 @@ class Bases:
             status.saving_since_ns, status.last_save_ns = 0, (began_ns, wall_ns())
         if saved.is_matched:
             self.matched_name = base.name
-        log.info("archived a base", extra={"file": base.name, "size_bytes": base.size_bytes})
+        log.info("archived a base snapshot", extra={"file": base.name, "size_bytes": base.size_bytes})
         return base
 
     async def verify_new(self, base: Base, head: Header | None = None) -> None:

@@ -20,7 +20,7 @@ log = logging.getLogger(__name__)
 
 SAMPLE_SECONDS: Final = 60.0
 """The pause between two samples while all bases are readable; a bucket charges for each read."""
-UNREADABLE: Final = "some times are not shown, because their bases cannot be read: {}"
+UNREADABLE: Final = "some times are not shown, because their base snapshots cannot be read: {}"
 
 
 class Sampler:

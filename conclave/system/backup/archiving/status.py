@@ -13,7 +13,7 @@ from conclave.system.backup.archive_settings import ArchiveSettings
 
 log = logging.getLogger(__name__)
 
-LOST: Final = "objects of the archive are lost, so it starts again with a new base; earlier times may be gone"
+LOST: Final = "objects of the archive are lost, so it starts again with a new base snapshot; earlier times may be gone"
 KNOWN_SECONDS_MAX: Final = 60.0
 """A status with an older listing says so."""
 OUTDATED: Final = (

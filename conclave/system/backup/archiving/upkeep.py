@@ -42,8 +42,8 @@ SECONDS_PER_PAGE: Final = 5.0
 DAY_NS: Final = 86_400 * NANOSECONDS
 OLDER_LOST: Final = "older objects of the archive are lost or damaged; the gaps show which times cannot be restored"
 IN_VAIN: Final = (
-    "several new bases were lost or failed their verification; check the storage. "
-    "The next base follows within an hour, or when you write the settings again"
+    "several new base snapshots were lost or failed their verification; check the storage. "
+    "The next base snapshot follows within an hour, or when you write the settings again"
 )
 
 

@@ -481,7 +481,9 @@ class Writer:
             elif head.base.is_reset and head.base.name != self._bases.matched_name:
                 await self._compare_reset(head.base)
         except (Corrupt, SnapshotMismatch, WrongKey) as error:
-            faults["verification"] = f"the archive failed its verification, and starts again with a new base: {error}"
+            faults["verification"] = (
+                f"the archive failed its verification, and starts again with a new base snapshot: {error}"
+            )
             self._upkeep.note_damage(self.status.head or head)
             raise
 

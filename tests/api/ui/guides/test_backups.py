@@ -166,4 +166,4 @@ def test_retention_covers_the_bases_that_a_place_already_has(vault, operator, se
     result = text_of(set_up(operator, days="1"))
 
     assert vault.data(CONFIG)["retain"] == 31
-    assert "already has 31 bases" in result
+    assert "already has 31 base snapshots" in result

@@ -191,7 +191,7 @@ def test_the_report_names_all_that_differs(w):
         "db/config/other": "no plugin oracle-database-plugin",
         "db/roles/other": "its connection 'other' is not imported",
         "db/roles/keys": "no keys",
-        "db/config/scheduled": "on a schedule",
+        "db/config/scheduled": "its rotation schedule waits",
         "db/static-roles/local": "another time zone",
         "db/config/texts": "connection_details.tls",
         "db/config/unusable": "connect_timeout",

@@ -458,7 +458,7 @@ class Metrics:
             "autosnapshots.archive.newest_time_seconds", "The last time that an archive restores.", "name"
         )
         self.archive_verified = LabelledGauge(
-            "autosnapshots.archive.verified_time_seconds", "When a base was last verified.", "name"
+            "autosnapshots.archive.verified_time_seconds", "When a base snapshot was last verified.", "name"
         )
         self.archive_gaps = LabelledGauge(
             "autosnapshots.archive.gaps", "Periods that an archive cannot restore.", "name"

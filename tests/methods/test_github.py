@@ -172,3 +172,7 @@ def test_a_failing_github_lets_nobody_in(vault, github):
 
         assert rejection(log_in(vault)).startswith(start)
         assert not github.failures
+
+
+def test_a_team_keeps_the_case_in_which_it_was_written(vault):
+    assert data_of(vault.read("auth/github/map/teams/platform-team"))["key"] == "Platform-Team"

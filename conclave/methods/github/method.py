@@ -83,7 +83,7 @@ class GitHub(MapOperations):
 
     type = "github"
     recoverable = (Recoverable("map/teams/{key}"), Recoverable("map/users/{key}"))
-    spellings = (Spelling("map/teams/{key}", str.lower), Spelling("map/users/{key}", str.lower))
+    spellings = tuple(Spelling(f"map/{kind}/{{key}}", str.lower, keeps_typed=True) for kind in ("teams", "users"))
     names_ignore_case = True
     importer = "conclave.methods.github.importing:GitHubImporter"
     feature = Feature.PROVIDERS

@@ -244,7 +244,7 @@ def _changed(user: User, sent: TokenFields) -> User:
 def _known(ctx: Context, username: str) -> User:
     user = USERS.get(ctx, username)
     if user is None:
-        raise InvalidReference("username does not exist")
+        raise InvalidReference("1 error occurred:\n\t* username does not exist\n\n")
     return user
 
 

@@ -103,14 +103,16 @@ def test_an_upgrade_keeps_changes_of_the_rule_for_logrotate(dist: Path) -> None:
 
 
 def test_a_secret_survives_an_upgrade_and_the_removal_of_the_package(debian: Callable[[str], str]) -> None:
-    debian("apt-get install -y /dist/*.deb; dpkg --verify conclave; ! systemctl is-active conclave")
+    debian(
+        "apt-get install -y --no-install-recommends /dist/*.deb; dpkg --verify conclave; ! systemctl is-active conclave"
+    )
     debian(". /usr/share/bash-completion/completions/conclave; complete -p conclave")
     debian(f"{CONFIGURE}\nsystemctl enable --now conclave")
     keys = json.loads(debian("conclave operator init -key-shares=1 -key-threshold=1 -format=json"))
     restart = f"systemctl restart conclave; conclave operator unseal {keys['unseal_keys_b64'][0]}"
     debian(f"{restart}; conclave login {keys['root_token']}; conclave secrets enable kv; conclave kv put kv/a value=1")
 
-    debian(f"{BUILD_NEXT}\napt-get install -y /next.deb")
+    debian(f"{BUILD_NEXT}\napt-get install -y --no-install-recommends /next.deb")
     assert debian(READ) == "1", "the node is still unsealed"
     assert __version__ in debian("conclave status")
     debian("conclave secrets enable totp")
@@ -124,5 +126,5 @@ def test_a_secret_survives_an_upgrade_and_the_removal_of_the_package(debian: Cal
     assert len(debian("ls -d /usr/lib/conclave/venv.*").split()) == 1, "unused environments are removed"
 
     debian("apt-get purge -y conclave; test ! -e /usr/lib/conclave; ! systemctl is-active conclave")
-    debian(f"apt-get install -y /next.deb; {CONFIGURE}\n{restart}")
+    debian(f"apt-get install -y --no-install-recommends /next.deb; {CONFIGURE}\n{restart}")
     assert debian(READ) == "1"

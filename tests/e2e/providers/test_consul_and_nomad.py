@@ -1,6 +1,7 @@
 """The same requests give the same responses as on Vault, and the same tokens in the real Consul and Nomad."""
 
 import base64
+import signal
 
 import httpx
 import pytest
@@ -197,7 +198,7 @@ def test_a_token_is_deleted_if_the_node_dies_before_the_response(tmp_path, kind,
             response = server.call(asked.method, asked.path.removeprefix("/v1/") + query, asked.body)
             if asked.method == "PUT":
                 created.add(response.json()["AccessorID"])
-                conclave.node.process.kill()
+                conclave.node.process.send_signal(signal.SIGKILL)
             return response.status_code, response.content
 
         with outside_server(relay) as proxy:
@@ -205,7 +206,7 @@ def test_a_token_is_deleted_if_the_node_dies_before_the_response(tmp_path, kind,
             conclave.write(f"{kind}/{role_path(kind)}", policies="reader")
             with pytest.raises(httpx.TransportError):
                 conclave.send("GET", f"{kind}/creds/app")
-            conclave.node.process.wait()
+            conclave.node.process.wait(30)
             assert created & server.accessors()
 
             conclave.start()

@@ -25,6 +25,7 @@ from conclave.client.errors import (
     OutputOnly,
     Rejected,
     ServerError,
+    Unreachable,
 )
 from conclave.client.http_proxy import proxy_for
 from conclave.client.responses import HttpReply, Secret, held_request, json_object, rejection, secret_of
@@ -143,7 +144,7 @@ class Client:
         Raises:
             Missing: status 404.
             Rejected: any other error status.
-            Unreachable: there was no response.
+            Unreachable: there was no response, or a redirect that is not followed.
             Held: the request needs an approval, and the client does not wait.
             OutputOnly: the request must be shown, not sent.
         """
@@ -219,11 +220,7 @@ class Client:
         sent = self._build("POST", path, params, None)
         sent.headers.update([NO_APPROVAL])
         self._reject_dry_run()
-        reply = self._transport.stream(sent, pieces).reply()
-        if reply.status in _REDIRECTS:
-            target = printable(reply.header("location")).partition("/v1/")[0]
-            raise ServerError(f"the server redirects to {target}; run the command again with that -address")
-        return self._checked(sent, reply)
+        return self._checked(sent, self._transport.stream(sent, pieces).reply())
 
     def _build(
         self, method: str, path: str, params: Mapping[str, Any] | None, body: bytes | IO[bytes] | None
@@ -264,6 +261,11 @@ class Client:
         return self._transport.request(sent, _REDIRECTS, lambda _: False, keeps_alive=self._keeps_alive)
 
     def _checked(self, sent: HttpRequest, reply: Reply) -> HttpReply:
+        if 300 <= reply.status < 400:  # a second one, as during a change of leader, or one that may not be followed
+            target = printable(re.split(r"/v1/|\?", reply.header("location"))[0]) or "another path"
+            raise Unreachable(
+                f"the request was not executed: the server redirects to {target}; try again, or use the active node's address"
+            )
         warnings = "" if reply.body else reply.header("x-conclave-warnings")
         body = b'{"warnings":%b}' % warnings.encode() if warnings else reply.body
         response = HttpReply(reply.status, body, sent.method, sent.url)

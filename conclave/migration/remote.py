@@ -180,8 +180,6 @@ class Remote:
                     raise Refused(method, path, error, fields) from None
                 raise
         self._has_responded = True
-        if reply.status >= HTTPStatus.MULTIPLE_CHOICES:
-            raise ServerError(f"{reply.url} redirects to another server; use the address of the active node")
         return reply
 
     def _retries_after(self, error: Rejected | NoResponse) -> int:

@@ -122,7 +122,7 @@ def test_a_redirect_does_not_take_the_token_to_the_other_server(shell, server, s
 
     run = shell("operator", "import", f"-from={source.address}")
 
-    assert "redirects to another server" in run.err
+    assert f"redirects to {server.address};" in run.err
     assert "hvs.old" not in str(server.seen)
 
 

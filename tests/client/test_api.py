@@ -198,11 +198,13 @@ def test_one_redirect_is_followed_with_the_same_method_and_body(server: FakeServ
     assert server.seen[1].headers["X-Vault-Token"] == "hvs.t"
 
 
-def test_a_second_redirect_is_not_followed(server: FakeServer) -> None:
-    server.respond("GET /v1/a", 307, Location="/v1/b")
-    server.respond("GET /v1/b", 307, Location="/v1/a")
+@pytest.mark.parametrize("method", ["GET", "PUT", "DELETE"])
+def test_a_second_redirect_is_an_error_and_no_success(server: FakeServer, method: str) -> None:
+    server.respond(f"{method} /v1/a", 307, Location="/v1/b")
+    server.respond(f"{method} /v1/b", 307, Location="/v1/a")
 
-    client(server).request("GET", "a")
+    with pytest.raises(Unreachable, match="not executed"):
+        client(server).request(method, "a")
 
     assert [seen.path for seen in server.seen] == ["/v1/a", "/v1/b"]
 
@@ -210,9 +212,9 @@ def test_a_second_redirect_is_not_followed(server: FakeServer) -> None:
 def test_redirects_can_be_switched_off(server: FakeServer) -> None:
     server.respond("GET /v1/a", 307, Location="/v1/b")
 
-    response = client(server, are_redirects_followed=False).request("GET", "a")
+    with pytest.raises(Unreachable, match="not executed"):
+        client(server, are_redirects_followed=False).request("GET", "a")
 
-    assert response.status == 307
     assert len(server.seen) == 1
 
 

@@ -54,6 +54,6 @@ class _Sender:
             if not self._loop.is_running():  # This thread would keep the process from ending.
                 raise ServerError("the node is stopping")
         reply = HttpReply(*call.result(), method, path)
-        if reply.status >= 400:
+        if reply.status >= 300:
             raise rejection(reply, "")
         return reply

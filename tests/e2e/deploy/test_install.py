@@ -12,10 +12,11 @@ import pytest
 ROOT = Path(__file__).parents[3]
 PYTHON = os.path.realpath(sys.executable)
 WITHOUT_PIP = f"""
+[ "$2" != 'import ensurepip, venv' ] || exit 0
 [ "$2" = venv ] || exec "{PYTHON}" "$@"
 "{PYTHON}" "$@" --without-pip && ln -s /bin/true .venv/bin/pip
 """
-"""This interpreter, except that the pip of its environments does nothing."""
+"""This interpreter, except that it needs no ensurepip, and the pip of its environments does nothing."""
 
 
 @pytest.fixture

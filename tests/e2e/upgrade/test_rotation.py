@@ -177,7 +177,7 @@ def test_the_release_rejects_the_snapshot_and_the_directory_of_an_upgraded_singl
         cluster.initialize()
         restart(cluster, node, **UPGRADED)  # This alone wraps the member secrets.
         snapshot = ask(node, "GET", "sys/storage/raft/snapshot", token=cluster.token)[1]
-        node.end()
+        node.end(signal.SIGTERM)  # A killed node may not have flushed the new version to its state yet.
         node.configure(more_environment=program_of(tmp_path))
 
         (status, response), started = restore(empty, snapshot, ""), node.run("server")

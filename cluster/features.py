@@ -1,8 +1,9 @@
 """The cluster version, and the features that wait for it. Pure.
 
-Each program has a protocol version. The cluster version is the lowest one among the members. A feature whose data or messages
-an older program would misread is in the table with the first protocol that has it, and waits until the cluster version
-reaches that. So a rolling upgrade delays the new features only. Source: etcd's cluster version and its capabilities.
+Each program has a protocol version. The leader records the lowest one among the members as the cluster version. A feature
+whose data or messages an older program would misread is in the table with the first protocol that has it, and waits until the
+cluster version reaches that. So a rolling upgrade delays the new features only. Source: etcd's cluster version and its
+capabilities.
 """
 
 from enum import Enum, unique

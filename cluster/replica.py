@@ -322,7 +322,7 @@ class Membership(Protocol):
     """Membership operations; changes work on the leader only."""
 
     def cluster_version(self) -> int:
-        """Return the lowest protocol version among the members, at most this program's. Every login calls this."""
+        """Return the protocol version that is recorded for all members, at most this program's. Every login calls this."""
 
     def peers(self) -> Sequence[Peer]:
         """Return every member, this node included, in order of node id."""

@@ -13,7 +13,9 @@ directory. So a node with a wiped or replaced disk is a new member, whatever its
 data never returns under its old id.
 
 Once every member has a newer protocol (`features.PROTOCOL`), an entry raises the version of the membership record to it.
-Older programs reject such a record, so they cannot serve data that they would misread.
+Older programs reject such a record, so they cannot serve data that they would misread. The state is flushed later than
+the log, so a node raises the version of its identity's `seed` before it writes that entry. Every release checks the seed
+before it takes part, and names the cause; it would report another `Identity.version` as a bug.
 """
 
 from collections.abc import Sequence
@@ -78,7 +80,8 @@ class Identity(Struct, array_like=True, frozen=True):
     Attributes:
         incarnation: random, generated when the directory was created.
         raft_id: 0 while this node is not in a cluster.
-        seed: the membership at the time of joining, used until the log has a newer one.
+        seed: the membership at the time of joining, used until the log has a newer one. Entries raise its version,
+            even uncommitted ones.
         is_removed: this member has been removed, for good.
         installing: index and term of a snapshot that is replacing the state; (0, 0): none.
     """
@@ -143,6 +146,11 @@ def change_for(kind: ConfChangeKind, member: Member, *, version: int = 0) -> Con
     return ConfChangeV2((ConfChange(kind, member.raft_id),), context=_encode(told))
 
 
+def version_of(change: ConfChangeV2) -> int:
+    """Return the version to which a change raises the record; 0: none."""
+    return _decode_raising(change.context).version if change.context else 0
+
+
 def apply_change(record: MembershipRecord, change: ConfChangeV2, conf_state: ConfState) -> MembershipRecord:
     """Return the membership after a change has taken effect.
 
@@ -152,17 +160,16 @@ def apply_change(record: MembershipRecord, change: ConfChangeV2, conf_state: Con
         conf_state: the resulting configuration of the core.
     """
     members = {member.raft_id: member for member in record.members}
-    removed, version = list(record.removed), record.version
+    removed = list(record.removed)
     for single in change.changes:
         if single.kind is ConfChangeKind.REMOVE:
             if members.pop(single.node, None) is not None:
                 removed.append(single.node)
         elif change.context:
             members[single.node] = _decode_member(change.context)
-            version = max(version, _decode_raising(change.context).version)
     return structs.replace(
         record,
-        version=version,
+        version=max(record.version, version_of(change)),
         conf_state=conf_state,
         members=tuple(members[raft_id] for raft_id in sorted(members)),
         removed=tuple(removed[-REMOVED_IDS_MAX:]),

@@ -254,13 +254,13 @@ class Roster:
                 return Member(member.raft_id, member.node_id, *said, member.incarnation, member.may_vote)
         return None
 
-    def cluster_version(self, now: float) -> int:
-        """Return the lowest protocol version among the members. The record vouches for those that are silent."""
-        recorded = self.record.version
+    def cluster_version(self) -> int:
+        """Return the recorded version, or the protocol of a member that was rolled back before it got the record."""
+        version = min(self.record.version, PROTOCOL)
         for known in self._known.values():
-            if known.announce is not None and known.announce.protocol < recorded:
-                recorded = known.announce.protocol
-        return PROTOCOL if recorded >= PROTOCOL else max(recorded, self._running_version(now))
+            if known.announce is not None and known.announce.protocol < version:
+                version = known.announce.protocol
+        return version
 
     def unrecorded_version(self, now: float) -> int:
         """Return the version that all members run, if the record has an earlier one; otherwise 0."""

@@ -20,11 +20,18 @@ from msgspec import structs
 from typing_extensions import override
 
 from conclave.cluster.clocks import Clocks
-from conclave.cluster.errors import DiskFailed, NotAlone
+from conclave.cluster.errors import ClusterError, DiskFailed, NotAlone
 from conclave.cluster.features import PROTOCOL
 from conclave.cluster.health import Health, LeaderWatch
 from conclave.cluster.membership.authority import Authority, Issued
-from conclave.cluster.membership.records import Identity, MembershipRecord, decode_record, encode_identity
+from conclave.cluster.membership.records import (
+    Identity,
+    MembershipRecord,
+    decode_record,
+    encode_identity,
+    encode_record,
+    version_of,
+)
 from conclave.cluster.membership.renewal import Renewal
 from conclave.cluster.membership.roster import Roster
 from conclave.cluster.node.discovery import Discovery
@@ -32,7 +39,7 @@ from conclave.cluster.node.dispatch import Handler, Links
 from conclave.cluster.node.housekeeping import Housekeeping
 from conclave.cluster.node.member_changes import Members
 from conclave.cluster.node.repair import Repair, is_in_doubt
-from conclave.cluster.raft import AppendJob, Snapshot
+from conclave.cluster.raft import AppendJob, ConfChangeV2, Snapshot
 from conclave.cluster.replica import AutopilotRules, NodeState, StateMachine
 from conclave.cluster.replication.driver import Driver, Observer
 from conclave.cluster.replication.persistence import SaveIdentity, Writer
@@ -49,6 +56,7 @@ from conclave.storage.wal.store import LogStore
 
 log = logging.getLogger(__name__)
 
+UPGRADE_SECONDS_MAX: Final = 5.0
 SOURCE_LOST_SECONDS_MAX: Final = 1.0
 """How long the sender of a snapshot may be disconnected before the receiver gives up."""
 
@@ -217,6 +225,11 @@ class Components(Observer):
         self.housekeeping.start()
         self._repair_task = asyncio.get_running_loop().create_task(self._repair.run(), name="repair")
         self.driver.schedule()
+        if self.driver.is_only_voter:  # Its start ends its upgrade, so its first request has the new features.
+            with contextlib.suppress(ClusterError):  # A halted node keeps running, to report its fault.
+                await self.driver.watch.until(
+                    lambda: not self.roster.unrecorded_version(self._clock()), timeout_seconds=UPGRADE_SECONDS_MAX
+                )
 
     async def stop(self) -> None:
         """Stop taking part. This does not hand over leadership; call `Members.step_down` before."""
@@ -265,6 +278,14 @@ class Components(Observer):
         self.housekeeping.wake()
         if leader:
             self.rpcs.superseded(leader)
+
+    @override
+    def change_received(self, change: ConfChangeV2) -> None:
+        """Make older programs reject this directory before its log has entries that they would misread."""
+        if (version := version_of(change)) > self._seed.version:
+            self._seed = structs.replace(self._seed, version=version)
+            self.identity = structs.replace(self.identity, seed=encode_record(self._seed))
+            self._writer.submit(SaveIdentity(encode_identity(self.identity)), lambda: None)
 
     @override
     def membership_changed(self, record: MembershipRecord) -> None:

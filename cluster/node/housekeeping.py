@@ -170,10 +170,10 @@ class Housekeeping:
 
     async def _check_members(self) -> None:
         if self._driver.node_state is NodeState.LEADER:
+            await self._members.record_upgrade()
             await self._members.promote_chosen(self._clock())
             await self._members.remove_dead(self._clock())
             await self._members.correct_addresses()
-            await self._members.record_upgrade()
 
     # -- the log --
 

@@ -368,7 +368,7 @@ class Node(ClusterNode):
 
     @override
     def cluster_version(self) -> int:
-        return PROTOCOL if self._part is None else self._part.roster.cluster_version(self._runtime.clock())
+        return PROTOCOL if self._part is None else self._part.roster.cluster_version()
 
     @override
     def peers(self) -> Sequence[Peer]:
@@ -431,7 +431,7 @@ class Node(ClusterNode):
             certificate_pem=certificate_pem,
             authority_pem=authority_pem,
             private_key_pem=key,
-            seed=encode_record(MembershipRecord(conf_state=ConfState((raft_id,)), members=(member,))),
+            seed=encode_record(MembershipRecord(PROTOCOL, ConfState((raft_id,)), (member,))),
         )
         transport = self._listening(identity)
         kind, data = encode_conf_change(change_for(ConfChangeKind.ADD_VOTER, member, version=PROTOCOL))

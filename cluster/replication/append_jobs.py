@@ -14,7 +14,7 @@ from collections.abc import Callable, Sequence
 
 from msgspec import structs
 
-from conclave.cluster.raft import AppendJob, Message
+from conclave.cluster.raft import AppendJob, ConfChangeV2, EntryKind, Message, decode_conf_change
 from conclave.cluster.replication.compaction import RetainedBytes
 from conclave.cluster.replication.persistence import Append, Done, Writer, append_record
 
@@ -25,6 +25,7 @@ class AppendJobs:
     Args:
         writer: makes the log durable.
         snapshot_offered: called with a job whose snapshot must be installed before anything else is written.
+        change_received: called with each membership change before its entry is written.
         durable: called with the responses of a job once it and all earlier jobs are durable.
 
     Attributes:
@@ -36,11 +37,13 @@ class AppendJobs:
         writer: Writer,
         *,
         snapshot_offered: Callable[[AppendJob], None],
+        change_received: Callable[[ConfChangeV2], None],
         durable: Callable[[Sequence[Message]], None],
     ) -> None:
         self.retained = RetainedBytes()
         self._writer = writer
         self._snapshot_offered = snapshot_offered
+        self._change_received = change_received
         self._durable = durable
         self._generation = 0
         self._installing: AppendJob | None = None
@@ -81,6 +84,9 @@ class AppendJobs:
         self._writer.submit(Append(None, []), self._of_this_core(step))
 
     def _write(self, job: AppendJob) -> None:
+        for entry in job.entries:
+            if entry.kind is not EntryKind.NORMAL:
+                self._change_received(decode_conf_change(entry))
         if job.entries:
             self.retained.appended(job.entries[-1].index, (len(entry.data) for entry in job.entries))
         responses = job.responses

@@ -88,6 +88,9 @@ class Observer(Protocol):
     def leader_changed(self, leader: int) -> None:
         """Handle a new leader; 0: unknown."""
 
+    def change_received(self, change: ConfChangeV2) -> None:
+        """Handle a membership change that may not be committed. Writes from here are durable before its entry."""
+
     def membership_changed(self, record: MembershipRecord) -> None:
         """Handle a change of the members."""
 
@@ -165,7 +168,12 @@ class Driver:
         self._node_state_term = 0
         self._revealed_index = 0
         self._outbox = Outbox(lambda: self._raft, self._send_frame, lambda: self.may_change)
-        self._jobs = AppendJobs(writer, snapshot_offered=self._snapshot_offered, durable=self._durable)
+        self._jobs = AppendJobs(
+            writer,
+            snapshot_offered=self._snapshot_offered,
+            change_received=observer.change_received,
+            durable=self._durable,
+        )
         for index, size in newest_sizes(log, entries_max=TRAILING_ENTRIES, bytes_max=TRAILING_BYTES):
             self._jobs.retained.appended(index, (size,))
         self.applied = AppliedLog(raft_id, machine, self._change_applied, health.message(Check.STATE))

@@ -178,7 +178,7 @@ def test_a_version_is_recorded_only_while_every_member_runs_it(protocol: int, he
         found.announced(raft_id, structs.replace(announce("n"), protocol=its_protocol))
 
     assert found.unrecorded_version(10.1) == unrecorded
-    assert (found.cluster_version(10.1) >= 3) is bool(unrecorded)
+    assert found.cluster_version() <= RECORD.version  # Features wait for the record.
 
 
 @pytest.mark.parametrize("version", [1, 3, PROTOCOL])
@@ -186,7 +186,7 @@ def test_the_record_tells_the_version_of_silent_members(version: int) -> None:
     found = roster()
     found.set_record(structs.replace(RECORD, version=version))
 
-    assert found.cluster_version(10.0) == version
+    assert found.cluster_version() == version
 
 
 def silence(found: Roster, raft_id: int, now: float) -> float:

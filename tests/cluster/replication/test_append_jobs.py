@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Sequence
 
-from conclave.cluster.raft import AppendJob, Entry, HardState, Message, MessageKind, Snapshot, SnapshotMeta
+from conclave.cluster.raft import AppendJob, Entry, EntryKind, HardState, Message, MessageKind, Snapshot, SnapshotMeta
 from conclave.cluster.replication.append_jobs import AppendJobs
 from conclave.cluster.replication.persistence import Append, Job
 
@@ -22,7 +22,13 @@ class Disk:
         self.pending: list[tuple[Job, Callable[[], None]]] = []
         self.durable: list[int] = []
         self.offered: list[AppendJob] = []
-        self.jobs = AppendJobs(self, snapshot_offered=self.offered.append, durable=self._durable)
+        self.written_before_changes: list[list[list[int]]] = []
+        self.jobs = AppendJobs(
+            self,
+            snapshot_offered=self.offered.append,
+            change_received=lambda _: self.written_before_changes.append(self.written),
+            durable=self._durable,
+        )
         self.jobs.begin()
 
     @property
@@ -125,3 +131,16 @@ def test_a_step_behind_all_writes_is_taken_once_and_not_for_an_earlier_core() ->
 
     assert disk.durable == [1]
     assert steps == ["of this core"]
+
+
+def test_a_membership_change_is_reported_after_an_installation_and_before_its_write():
+    disk = Disk()
+    disk.jobs.add(job(10, OFFER))
+    disk.jobs.add(job(11))
+    disk.jobs.add(AppendJob(HardState(1, 0, 0), (Entry(1, 12, EntryKind.CONF_CHANGE_V2),), None, (), must_sync=True))
+    assert disk.written_before_changes == []
+
+    disk.jobs.resume()
+
+    assert disk.written_before_changes == [[[], [11]]]
+    assert disk.written == [[], [11], [12]]

@@ -1,5 +1,6 @@
 """All keys are replaced in the data of each release. Its snapshots still open, and its audit logs still verify."""
 
+import shutil
 import signal
 
 import pytest
@@ -175,12 +176,17 @@ def test_the_release_rejects_the_snapshot_and_the_directory_of_an_upgraded_singl
         node, empty = cluster.nodes
         cluster.start_nodes()
         cluster.initialize()
+        node.end(signal.SIGTERM)
+        state = node.data / "state"
+        shutil.copytree(state, tmp_path / "flushed")
         restart(cluster, node, **UPGRADED)  # This alone wraps the member secrets.
         snapshot = ask(node, "GET", "sys/storage/raft/snapshot", token=cluster.token)[1]
-        node.end(signal.SIGTERM)  # A killed node may not have flushed the new version to its state yet.
+        node.end()
+        shutil.rmtree(state)
+        (tmp_path / "flushed").rename(state)  # as after a kill before the first flush
         node.configure(more_environment=program_of(tmp_path))
 
         (status, response), started = restore(empty, snapshot, ""), node.run("server")
 
         assert (status, b"newer version" in response) == (400, True), response
-        assert (started.returncode, "a newer version wrote it" in started.stderr) == (1, True)
+        assert (started.returncode, "a newer version wrote it" in started.stderr) == (1, True), started.stderr

@@ -16,7 +16,7 @@ PROTOCOL: Final = 7
 3   commit c90a1c8; 1, 2 and 4 were never released
 5   commit 98a0df56 (0.2.0)
 6   commit 955d98d3 (0.3.0)
-7   0.4.0
+7   commit afa8ed49 (0.4.0)
 """
 
 

@@ -11,7 +11,7 @@ import pytest
 from conclave.cluster.features import PROTOCOL
 from tests.e2e.processes.stores.findings import stops_of, stored
 from tests.e2e.upgrade.alarms import no_alarm
-from tests.e2e.upgrade.released import packs, program_of, unpacked
+from tests.e2e.upgrade.released import older_packs, packs, program_of, unpacked
 from tests.e2e.upgrade.test_upgrade import let_lead
 from tests.support.harness import started, wait_until
 from tests.support.stores.etcd import etcd_cluster
@@ -34,9 +34,14 @@ def block(request, monkeypatch):
         server.remove()
 
 
+@pytest.fixture(params=sorted({older_packs()[-1], packs()[-1]}), ids=lambda path: path.name.partition(".")[0])
+def packed(request):
+    return request.param
+
+
 @pytest.fixture
-def cluster(tmp_path, block):
-    unpacked(packs()[-1], tmp_path)
+def cluster(tmp_path, block, packed):
+    unpacked(packed, tmp_path)
     with started(tmp_path, storage=block, more_environment=program_of(tmp_path)) as cluster:
         yield cluster
 
@@ -95,7 +100,7 @@ def lock_out(cluster, user):
     assert is_locked(cluster, user)
 
 
-def test_the_last_release_is_upgraded_node_by_node(cluster, block):
+def test_the_last_release_is_upgraded_node_by_node(cluster, block, packed):
     first, second, last = cluster.nodes
     cluster.insist(first, "POST", "sys/auth/userpass", {"type": "userpass"})
 
@@ -107,7 +112,7 @@ def test_the_last_release_is_upgraded_node_by_node(cluster, block):
         restart(cluster, second, **program_of(cluster.directory))
         let_lead(cluster, second)
         restart(cluster, second)
-        assert stored(cluster)[0].version < PROTOCOL
+        assert (stored(cluster)[0].version < PROTOCOL) == (packed in older_packs())
 
         restart(cluster, last)
         wait_until(lambda: stored(cluster)[0].version == PROTOCOL, "the upgrade is final")

@@ -9,6 +9,7 @@ from urllib.parse import quote
 import msgspec
 from msgspec import Struct
 
+from conclave.cluster.features import PROTOCOL
 from tests.e2e.upgrade.contents import LIFE, Question
 from tests.e2e.upgrade.contents_6 import NOWHERE
 from tests.support.harness import Cluster, Node
@@ -19,6 +20,7 @@ NAMES: Final = ("a", "b", "c")
 SNAPSHOT: Final = "saved.snap"
 QUESTIONS: Final = "questions.json"
 PROGRAM: Final = "program"
+PROTOCOLS: Final = {"format-1": 0, "format-6": 3, "format-7": 5, "format-8": 6, "format-9": 7}
 PASSING: Final = frozenset(
     {
         "request_id",
@@ -49,6 +51,11 @@ class Pack(Struct):
 def packs() -> list[Path]:
     """Return the packed releases, one for each storage format."""
     return sorted(HERE.glob("format-*.tar.xz"))
+
+
+def older_packs() -> list[Path]:
+    """Return the releases with a lower protocol version than this program's. They must reject its data."""
+    return [each for each in packs() if PROTOCOLS[each.name.partition(".")[0]] < PROTOCOL]
 
 
 def extract(archive: tarfile.TarFile, directory: Path) -> None:

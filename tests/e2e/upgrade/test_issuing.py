@@ -9,7 +9,7 @@ import pytest
 
 from conclave.core.node.forwarding import UNKNOWN_OUTCOME
 from conclave.core.request.outcomes import LOST_IN_THE_MIDST
-from tests.e2e.upgrade.released import ask, cluster_in, packs, unpacked
+from tests.e2e.upgrade.released import ask, cluster_in, older_packs, packs, unpacked
 from tests.e2e.upgrade.test_upgrade import let_lead, restore
 from tests.support.harness import Cluster, Node, wait_until
 from tests.support.servers import PostgresServer, postgres_server
@@ -122,8 +122,8 @@ def test_certificates_and_accounts_are_issued_throughout_an_upgrade(tmp_path: Pa
 
 
 @pytest.mark.slow
-def test_the_last_release_rejects_a_snapshot_of_this_version(tmp_path: Path) -> None:
-    unpacked(packs()[-1], tmp_path)
+def test_a_release_with_an_older_protocol_rejects_a_snapshot_of_this_version(tmp_path: Path) -> None:
+    unpacked(older_packs()[-1], tmp_path)
     (tmp_path / "new").mkdir()
     old, new = cluster_in(tmp_path), Cluster(tmp_path / "new")
     old.nodes[0].configure(data=tmp_path / "data-new")

@@ -12,7 +12,17 @@ import pytest
 from tests.e2e.processes.chaos import VERSIONS_MAX, NodeRuntime, Run
 from tests.e2e.processes.load import MOUNT, Load, places_of
 from tests.e2e.upgrade.alarms import no_alarm
-from tests.e2e.upgrade.released import SNAPSHOT, Pack, ask, cluster_in, differences, packs, program_of, unpacked
+from tests.e2e.upgrade.released import (
+    SNAPSHOT,
+    Pack,
+    ask,
+    cluster_in,
+    differences,
+    older_packs,
+    packs,
+    program_of,
+    unpacked,
+)
 from tests.support.harness import Cluster, Node, wait_until
 
 CLIENTS = 4
@@ -114,11 +124,16 @@ def test_a_released_cluster_is_upgraded_node_by_node_under_load(
         assert ask(cluster.leader(), "POST", "sys/mounts/pki", {"type": "pki"}, cluster.token)[0] == 204
         cluster.stop()
         cluster.configure(more_environment=program_of(tmp_path))
-        rejections = cluster.at_once(lambda node: node.run("server"))
+        if packed in older_packs():
+            ends = cluster.at_once(lambda node: node.run("server"))
+            assert [(each.returncode, "a newer version wrote it" in each.stderr) for each in ends] == [(1, True)] * 3
+        else:
+            cluster.start_nodes()
+            cluster.unseal(*cluster.nodes)
+            assert ask(cluster.leader(), "GET", "first/kv/a", None, cluster.token)[1]["data"] == {"k": "v"}
     finally:
         cluster.stop()
 
-    assert [(each.returncode, "a newer version wrote it" in each.stderr) for each in rejections] == [(1, True)] * 3
     assert verdict.complaints == []
     assert [event.failed for event in verdict.events] == [[], [], [], []]
 

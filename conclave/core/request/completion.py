@@ -47,7 +47,7 @@ class Completion:
         if plan.is_local or not request.wrap_ttl_seconds or not wrapping.is_wrappable(response):
             return response  # the leader wraps another node's response about itself later
         if login is not None and mount is not None and wrapping.is_unfinished_login(response.auth):
-            return Response(wrap_info=strangers.wrap_unfinished_login(view, response, request, mount, login))
+            return strangers.wrap_unfinished_login(view, response, request, mount, login)
         strangers.admit_wrapping(response, plan, request, view)
         return Response(wrap_info=wrapping.wrap(view, response, request))
 

@@ -18,12 +18,13 @@ from conclave.core.login import tickets
 from conclave.core.request import wrapping
 from conclave.core.routing.mounts import Mount
 from conclave.core.state.view import AREA_TOKENS, StateView
-from conclave.sdk.engine import Login, Request, Response, WrapInfo
+from conclave.sdk.engine import Login, Request, Response
 from conclave.sdk.errors import InvalidRequest, PermissionDenied
 
 CANNOT_WRAP: Final = (
     "permission denied: wrapping needs a login, or a token that is not a wrapping token; omit X-Vault-Wrap-TTL"
 )
+_SHORTENED: Final = f"the wrapping token lasts only {tickets.LIFETIME_SECONDS} seconds, because the login waits for MFA"
 _TICKET: Final = "mfa-wrapping"
 
 
@@ -58,7 +59,7 @@ def admit_wrapping(response: Response, plan: Plan, request: Request, view: State
 
 def wrap_unfinished_login(
     view: StateView, response: Response, request: Request, mount: Mount, login: Login
-) -> WrapInfo:
+) -> Response:
     """Wrap the demand for a second factor, and revoke the wrapping token of the user's previous one."""
     user = f"{mount.accessor}/{login.alias_name.lower()}"
     before = tickets.redeem(view, _TICKET, user, _Wrapping)
@@ -67,7 +68,7 @@ def wrap_unfinished_login(
     ttl_seconds = min(request.wrap_ttl_seconds, tickets.LIFETIME_SECONDS)
     info = wrapping.wrap(view, response, structs.replace(request, wrap_ttl_seconds=ttl_seconds))
     tickets.issue(view, _TICKET, user, _Wrapping(info.accessor))
-    return info
+    return Response(wrap_info=info, warnings=[_SHORTENED] if ttl_seconds < request.wrap_ttl_seconds else [])
 
 
 def check_step(plan: Plan, view: StateView, response: Response | None = None) -> None:

@@ -4,7 +4,7 @@ The token's policy only allows unwrapping. As in Vault, its cubbyhole has two re
 text, and `wrapinfo`, the time and path of its creation. Unwrapping returns the response and revokes the token in one
 atomic step, so if two clients try, one gets the response, and the other an error.
 
-A wrapping lasts at most as long as a lease of the mount that has responded. `strangers.py` decides who gets one.
+A wrapping lasts as long as its client asks, even beyond `max_lease_ttl`. `strangers.py` decides who gets one.
 
 A wrapping token may hold a request instead (`approvals/`). It has no use limit, so that an early attempt does not spend it.
 
@@ -23,7 +23,6 @@ from conclave.core.leases.revocation import register_token, revoke_token, tokens
 from conclave.core.request.namespace_routing import UNWRAPPING_PATHS, check_open
 from conclave.core.request.outcomes import json_text
 from conclave.core.routing.mounts import CUBBYHOLE_PATH, MountTable
-from conclave.core.state.router_cache import router_for
 from conclave.core.state.view import AREA_MOUNTS, AREA_TOKENS, StateView
 from conclave.core.tokens.cubbyholes import cubbyhole_of
 from conclave.core.tokens.store import TokenRecord
@@ -97,7 +96,7 @@ def auth_in_cubbyhole(response: Response, path: str) -> Auth | None:
 
 
 def wrap(view: StateView, response: Response, request: Request) -> WrapInfo:
-    """Store the response of a request for the requested lifetime or the mount's maximum, and return its location."""
+    """Store the response of a request for the requested lifetime, and return its location."""
     lease = response.lease or Lease("", 0, renewable=False)
     data = b"null" if response.data is None else json_text(response.data)
     reject_long_value(data)
@@ -116,13 +115,8 @@ def wrap(view: StateView, response: Response, request: Request) -> WrapInfo:
     text = msgspec.json.encode(wrapped).decode()
     # The receiver of the token compares this path with the one that it expects.
     path = _creation_path(structs.replace(request, path=request.typed_path) if request.typed_path else request)
-    info, _ = _put_away(view, text, _lifetime_seconds(view, path, request.wrap_ttl_seconds), path)
+    info, _ = _put_away(view, text, request.wrap_ttl_seconds, path)
     return structs.replace(info, wrapped_accessor=_accessor_in(response))
-
-
-def _lifetime_seconds(view: StateView, path: str, wanted_seconds: int) -> int:
-    mount = router_for(view, path).locate(path).mount
-    return min(wanted_seconds, (mount.max_lease_ttl_seconds if mount else 0) or view.limits.max_lease_ttl_seconds)
 
 
 def wrap_request(
@@ -218,7 +212,7 @@ def _status_of(wrapped: _Wrapped) -> int:
 
 
 def rewrap(ctx: RequestContext, text: str = "") -> Response:
-    """Move a wrapped response to a new token with the same lifetime, up to the mount's maximum, and revoke the old one.
+    """Move a wrapped response to a new token with the same lifetime, and revoke the old one.
 
     Raises:
         InvalidRequest: as for `unwrap`.
@@ -230,8 +224,7 @@ def rewrap(ctx: RequestContext, text: str = "") -> Response:
     text_of_response = _take(owner, record)
     if is_unfinished_login(msgspec.json.decode(text_of_response, type=_Wrapped).auth):
         raise InvalidRequest(UNFINISHED_LOGIN)
-    ttl_seconds = _lifetime_seconds(owner, info.creation_path, info.creation_ttl)
-    moved, _ = _put_away(owner, text_of_response, ttl_seconds, info.creation_path)
+    moved, _ = _put_away(owner, text_of_response, info.creation_ttl, info.creation_path)
     return Response(wrap_info=moved)
 
 

@@ -111,6 +111,16 @@ def test_a_first_factor_holds_one_wrapping_token_for_as_long_as_its_login_waits(
     assert auth_of(unwrapped(vault, finished)).client_token
 
 
+@pytest.mark.parametrize(("seconds", "is_cut"), [(300, False), (301, True)])
+def test_an_unfinished_login_warns_if_its_wrapping_is_cut(vault: Client, seconds: int, *, is_cut: bool) -> None:
+    demand_codes(vault)
+
+    outcome = log_in(vault, wrap_ttl_seconds=seconds)
+
+    assert isinstance(outcome, Response)
+    assert any("only 300 seconds" in each for each in outcome.warnings) == is_cut
+
+
 @pytest.mark.parametrize("path", ["unwrap", "rewrap"])
 def test_an_unfinished_login_cannot_move_to_another_wrapping_token(vault: Client, path: str) -> None:
     demand_codes(vault)

@@ -5,10 +5,12 @@ import pytest
 from conclave.core.node.writes import OLDER_LEADER
 from conclave.core.request.outcomes import Outcome
 from conclave.core.request.wrapping import NOTHING_GIVEN
+from conclave.formats.durations import DURATION_NS_MAX, NANOSECONDS
 from conclave.sdk.engine import Operation, Response, WrapInfo
 from tests.clients import Client, client, rejection
 from tests.support.fakes import data_of, on_loop, started_standby, started_vault
 
+NINETY_DAYS = 90 * 86_400
 NODE_PATHS = ["sys/host-info", "sys/loggers", "sys/config/state/sanitized"]
 
 
@@ -128,25 +130,31 @@ async def test_an_older_leader_is_not_asked_to_wrap_what_a_node_tells_of_itself(
         assert rejection(outcome) == f"Unavailable: {OLDER_LEADER}"
 
 
-@pytest.mark.parametrize(
-    ("path", "seconds"), [("secret/config", 600), ("team/kv/config", 300), ("sys/loggers", 2_764_800)]
-)
-def test_a_wrapping_lasts_at_most_as_long_as_a_lease_of_its_mount(path: str, seconds: int) -> None:
+@pytest.mark.parametrize("path", ["secret/config", "team/kv/config", "sys/loggers", "sys/internal/ui/mounts"])
+def test_a_wrapping_lasts_as_long_as_its_client_asks(path: str) -> None:
     with client() as vault:
         vault.write("sys/mounts/secret/tune", {"max_lease_ttl": 600})
         vault.write("sys/namespaces/team")
         vault.write("team/sys/mounts/kv", {"type": "kv-v2", "config": {"max_lease_ttl": 300}})
+        timely, late = (vault.read(path, wrap_ttl_seconds=NINETY_DAYS) for _ in range(2))
 
-        info = wrap_info_of(vault.read(path, wrap_ttl_seconds=87_600 * 3600))
-        vault.fake.clock.advance(seconds)
+        vault.pass_time(NINETY_DAYS - 60)
+        response = unwrapped(vault, timely)
+        vault.pass_time(60)
 
-        assert info.ttl == seconds
-        assert "not valid" in rejection(vault.write("sys/wrapping/unwrap", token=info.token))
+        assert wrap_info_of(timely).ttl == NINETY_DAYS
+        assert response.data is not None
+        assert "not valid" in rejection(vault.write("sys/wrapping/unwrap", token=wrap_info_of(late).token))
 
 
-def test_rewrapping_takes_a_lower_maximum() -> None:
+@pytest.mark.parametrize("seconds", [NINETY_DAYS, DURATION_NS_MAX // NANOSECONDS + 1])
+def test_rewrapping_keeps_a_long_lifetime(seconds: int) -> None:
     with client() as vault:
-        info = wrap_info_of(vault.read("secret/config", wrap_ttl_seconds=3600))
-        vault.write("sys/mounts/secret/tune", {"max_lease_ttl": 600})
+        info = wrap_info_of(vault.read("secret/config", wrap_ttl_seconds=seconds))
 
-        assert wrap_info_of(vault.write("sys/wrapping/rewrap", token=info.token)).ttl == 600
+        moved = vault.write("sys/wrapping/rewrap", token=info.token)
+        vault.pass_time(NINETY_DAYS - 60)
+
+        found = data_of(vault.write("auth/token/lookup-accessor", {"accessor": wrap_info_of(moved).accessor}))
+        assert found["creation_ttl"] == seconds
+        assert unwrapped(vault, moved).data is not None

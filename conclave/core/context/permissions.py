@@ -35,6 +35,8 @@ _WRAPPING_POLICY: Final = Policy(
         Rule("*", frozenset({"deny"})),  # also the operations that other tokens may use without a rule
     ),
 )
+OIDC_PROVIDERS: Final = "identity/oidc/provider/"
+"""Starts the path of an OIDC access token. Such a token gets no session, because it is only for `userinfo`."""
 
 _SESSION_BYTES: Final = 1200
 """Beside its record; mostly the audit parts."""
@@ -257,7 +259,9 @@ def _new_session(view: StateView, text: str, key: bytes) -> Session | None:
 def _read_session(view: StateView, text: str) -> Session | None:
     storage = view.area(AREA_TOKENS)
     record = Tokens(view).find(storage, text)
-    return None if record is None else Session(record, valid_until_ns(storage, record))
+    if record is None or (record.is_batch and record.path.startswith(OIDC_PROVIDERS)):
+        return None
+    return Session(record, valid_until_ns(storage, record))
 
 
 _SESSIONS: Final[Results[bytes, Session]] = Results()

@@ -115,6 +115,16 @@ def test_pkce_is_required_of_public_clients_and_cannot_be_dropped(company: Compa
     assert "id_token" in public.exchange(public.authorize(code_challenge=VERIFIER)["code"], code_verifier=VERIFIER)
 
 
+@pytest.mark.parametrize("seconds", [0, 3600])
+def test_an_access_token_is_no_token_where_no_rule_is_needed(company: Company, app: Application, seconds: int) -> None:
+    token = app.exchange(app.authorize()["code"])["access_token"]
+
+    for path in ("mounts", "mounts/cubbyhole", "token", "resultant-acl"):
+        outcome = company.vault.read(f"sys/internal/ui/{path}", token=token, wrap_ttl_seconds=seconds)
+        assert "permission denied" in rejection(outcome)
+    assert userinfo(company, token)["sub"] == company.alice
+
+
 def test_an_access_token_is_for_its_providers_userinfo_only(company: Company, app: Application) -> None:
     token = app.exchange(app.authorize()["code"])["access_token"]
     meta = company.put("auth/token/lookup", token=token)["meta"]

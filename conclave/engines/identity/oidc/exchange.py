@@ -1,6 +1,6 @@
 """The provider's token and userinfo endpoints, which applications call.
 
-An access token is a batch token without policies and without an entity, so only `userinfo` accepts it. Both endpoints check
+An access token is a batch token without policies and without an entity, and only `userinfo` accepts it. Both endpoints check
 the client and its assignments again. Source: OpenID Connect Core 1.0, sections 3.1.3 and 5.3; RFC 6749; RFC 9068.
 """
 
@@ -11,6 +11,7 @@ from urllib.parse import unquote_plus
 
 from msgspec import Meta
 
+from conclave.core.context.permissions import OIDC_PROVIDERS
 from conclave.core.context.request_context import RequestContext
 from conclave.core.identity.entities import Entity
 from conclave.core.leases.revocation import tokens_of
@@ -179,4 +180,4 @@ def _scope_claims(ctx: RequestContext, provider: Provider, entity: Entity, scope
 
 def _token_path(provider: Provider) -> str:
     """Return the path that marks a provider's access tokens; all other batch tokens have a path below `auth/`."""
-    return f"identity/oidc/provider/{provider.name}/token"
+    return f"{OIDC_PROVIDERS}{provider.name}/token"

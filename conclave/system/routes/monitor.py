@@ -1,7 +1,8 @@
 """sys/monitor and sys/in-flight-req: this node's current log, and its requests in progress.
 
-The log is a stream of lines at any level, even one that the node itself does not log. It ends when the client disconnects. A
-slow client loses lines instead of using up the server's memory, and gets their number.
+The log is a stream of lines at any level, even one that the node itself does not log. It ends when the client disconnects,
+its token loses access, or the node is sealed. A slow client loses lines instead of using up the server's memory, and
+gets their number.
 
 Source: Vault's API pages "sys/monitor" and "sys/in-flight-req"; messages recorded from a real server.
 """
@@ -10,17 +11,20 @@ import asyncio
 from collections import deque
 from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass
+from functools import partial
 from typing import Annotated, Final
 
 from msgspec import Meta, Struct
 
+from conclave.core.context.plans import Plan
 from conclave.core.context.request_context import RequestContext
 from conclave.core.node.vault import Vault
 from conclave.formats.durations import NANOSECONDS
 from conclave.formats.timestamps import rfc3339
-from conclave.sdk.engine import Context, Request, Response, Works, operation
-from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.engine import Request, Response, Works, operation
+from conclave.sdk.errors import InvalidRequest, RequestError
 from conclave.sdk.hints import hints
+from conclave.storage.errors import Corrupt
 from conclave.system.routes.provided import Provided, Watch
 
 LINES_MAX: Final = 4096
@@ -28,7 +32,7 @@ LINES_MAX: Final = 4096
 WATCHERS_MAX: Final = 16
 """Limit of simultaneous clients, because each line is formatted for each of them."""
 QUIET_SECONDS: Final = 1.0
-"""How often a stream without lines checks that its client is still connected."""
+"""How often a stream without lines checks that its client is still connected and authorized."""
 _LEVELS: Final = {"trace": "trace", "debug": "debug", "info": "info", "notice": "info", "warn": "warn"} | {
     "warning": "warn",
     "err": "error",
@@ -51,9 +55,13 @@ class LogStream:
         watch: starts to deliver lines.
         level, form: the selected lines and their format.
         closed: called once at the end.
+        authorize: raises if the client may no longer read the log.
     """
 
-    def __init__(self, watch: Watch, level: str, form: str, closed: Callable[[], None]) -> None:
+    def __init__(
+        self, watch: Watch, level: str, form: str, closed: Callable[[], None], authorize: Callable[[], None]
+    ) -> None:
+        self._authorize = authorize
         self._lines: deque[str] = deque()
         self._dropped = 0
         self._closed: Callable[[], None] | None = closed
@@ -74,6 +82,11 @@ class LogStream:
             self._arrived.clear()
             if not self._lines:
                 await self._wait()
+            try:
+                self._authorize()
+            except (RequestError, Corrupt) as error:
+                yield f"(the stream has ended: {' '.join(str(error).split())})\n".encode()
+                return
             lines, dropped = list(self._lines), self._dropped
             self._lines.clear()
             self._dropped = 0
@@ -131,9 +144,8 @@ class MonitorOperations:
         return Response(shown, is_bare=True)
 
     @operation("monitor", read=MonitorFields, is_local=True, works=Works.ON_SECONDARY | Works.ON_UNCHECKED_STATE)
-    def monitor(self, ctx: Context, body: MonitorFields) -> Response:
+    def monitor(self, ctx: RequestContext, body: MonitorFields) -> Response:
         """Stream this node's log."""
-        del ctx
         level = _LEVELS.get(body.log_level.lower())
         if level is None:
             raise InvalidRequest("unknown log level")
@@ -141,9 +153,14 @@ class MonitorOperations:
             raise InvalidRequest("unknown log format")
         if self.watchers >= WATCHERS_MAX:
             raise InvalidRequest(f"{WATCHERS_MAX} clients are already monitoring this node's log")
-        stream = LogStream(self.provided.watch_log, level, body.log_format, self._left)
+        authorize = partial(self._authorize, ctx.plan, ctx.request)
+        stream = LogStream(self.provided.watch_log, level, body.log_format, self._left, authorize)
         self.watchers += 1
         return Response(download=stream, content_type="text/plain; charset=utf-8")
+
+    def _authorize(self, plan: Plan, request: Request) -> None:
+        view = self.vault.view(self.vault.serving_keys(), self.vault.store.reading())
+        self.vault.pipeline.authorizer.reauthorize(plan, request, view, None)
 
     def _left(self) -> None:
         self.watchers -= 1

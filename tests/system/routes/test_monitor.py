@@ -7,10 +7,13 @@ from typing import Any
 import pytest
 
 from conclave.core.state.http_settings import InFlight
+from conclave.core.tokens.operation_tokens import add_operation_token, delete_operation_token
 from conclave.sdk.engine import Operation
+from conclave.storage.errors import Corrupt
 from conclave.system.routes.monitor import LINES_MAX, WATCHERS_MAX, LogStream, MonitorOperations
-from tests.clients import client, rejection
-from tests.support.fakes import on_loop, request_for
+from tests.clients import auth_of, client, rejection
+from tests.support.fakes import on_loop, request_for, started_vault
+from tests.support.roles import started_secondary
 
 
 class Log:
@@ -35,7 +38,7 @@ async def first(stream: LogStream) -> bytes:
 @on_loop
 async def test_lines_come_as_they_are_logged_and_end_with_the_client() -> None:
     log, left = Log(), list[str]()
-    stream = LogStream(log.watch, "debug", "json", lambda: left.append("left"))
+    stream = LogStream(log.watch, "debug", "json", lambda: left.append("left"), lambda: None)
     log.write("one")
     log.write("two")
     await asyncio.sleep(0)
@@ -51,7 +54,7 @@ async def test_lines_come_as_they_are_logged_and_end_with_the_client() -> None:
 @on_loop
 async def test_a_client_that_reads_too_slowly_is_told_what_it_lost() -> None:
     log = Log()
-    stream = LogStream(log.watch, "info", "standard", lambda: None)
+    stream = LogStream(log.watch, "info", "standard", lambda: None, lambda: None)
     for number in range(LINES_MAX + 3):
         log.write(str(number))
     await asyncio.sleep(0)
@@ -73,6 +76,81 @@ async def test_a_client_that_reads_too_slowly_is_told_what_it_lost() -> None:
 def test_what_cannot_be_shown_is_rejected(query: dict[str, Any], cause: str) -> None:
     with client() as vault:
         assert rejection(vault.read("sys/monitor", query=query)) == f"InvalidRequest: {cause}"
+
+
+async def monitored(fake: Any, token: str) -> Callable[[], Any]:
+    """Start a stream; return a function that logs a line, and returns the next piece, or None after the end."""
+    log = Log()
+    fake.node.provided.watch_log = log.watch
+    pieces = aiter((await fake.read("sys/monitor", token=token)).download)
+
+    async def next_piece() -> Any:
+        log.write("line")
+        return await anext(pieces, None)
+
+    assert await next_piece() == b"line\n"
+    return next_piece
+
+
+async def watcher(fake: Any, kind: str) -> str:
+    await fake.write("sys/policies/acl/watch", {"policy": 'path "sys/monitor" { capabilities = ["read"] }'})
+    return auth_of(await fake.write("auth/token/create", {"type": kind, "policies": ["watch"], "ttl": 60})).client_token
+
+
+@pytest.mark.parametrize(
+    ("kind", "path", "fields"),
+    [
+        ("batch", "sys/rotate", {"revoke_batch_tokens": True}),
+        ("service", "auth/token/revoke-self", {}),  # its parent
+        ("service", "sys/policies/acl/watch", {"policy": 'path "a" { capabilities = ["read"] }'}),
+        ("service", "sys/seal", {}),
+    ],
+)
+@on_loop
+async def test_a_stream_ends_when_its_token_loses_access(kind: str, path: str, fields: dict[str, Any]) -> None:
+    async with started_vault() as fake:
+        next_piece = await monitored(fake, await watcher(fake, kind))
+
+        await fake.write(path, fields)
+
+        assert (await next_piece()).startswith(b"(the stream has ended: ")
+        assert await next_piece() is None
+
+
+@on_loop
+async def test_a_stream_lasts_as_long_as_its_token_is_renewed() -> None:
+    async with started_vault() as fake:
+        token = await watcher(fake, "service")
+        next_piece = await monitored(fake, token)
+        await fake.write("auth/token/renew-self", {"increment": 120}, token=token)
+
+        fake.clock.advance(90)
+        assert await next_piece() == b"line\n"
+        fake.clock.advance(90)
+        assert b"permission denied" in await next_piece()
+
+
+@on_loop
+async def test_a_stream_continues_on_a_corrupt_node() -> None:
+    async with started_vault() as fake:
+        next_piece = await monitored(fake, fake.root)
+
+        fake.store.note_corruption(Corrupt("why"))
+
+        assert await next_piece() == b"line\n"
+
+
+@on_loop
+async def test_a_stream_of_a_secondary_ends_with_its_operation_token() -> None:
+    async with started_secondary() as fake:
+        add_operation_token(view := fake.view(), "hvs.operation")
+        await fake.commit(view)
+        next_piece = await monitored(fake, "hvs.operation")
+
+        delete_operation_token(view := fake.view(), "hvs.operation")
+        await fake.commit(view)
+
+        assert b"permission denied" in await next_piece()
 
 
 def test_only_some_clients_can_watch_at_once() -> None:

@@ -17,7 +17,7 @@ from typing import Final
 import msgspec
 
 from bench.comparisons.running import say
-from bench.fleet.report import comparisons
+from bench.fleet.report import comparisons, on_all_nodes
 from bench.fleet.rounds import Series
 from bench.harness.clusters import PEERS
 from bench.reporting.results import RESULTS, Result, recorded
@@ -82,13 +82,15 @@ def filled(text: str, results: Mapping[str, Result]) -> str:
 
 
 def _block(name: str, results: Mapping[str, Result]) -> str:
-    """`name` is "origin", "summary", or a part and the number of one of its tables."""
+    """`name` is "origin", "summary", "encryption", or a part and the number of one of its tables."""
     if not results:
         return NOT_MEASURED
     if name == "origin":
         return _origin(results["fleet"])
     if name == "summary":
         return _fleet_summary(results["fleet"]) + _failover_summary(results["failover"])
+    if name == "encryption":
+        return _encryption(results["barrier"])
     part, number = name.split()
     tables, place = results[part].figures["tables"], int(number) - 1
     return msgspec.convert(tables[place], Table).as_markdown() if place < len(tables) else NOT_MEASURED
@@ -103,14 +105,25 @@ def _origin(result: Result) -> str:
     )
 
 
+def _encryption(result: Result) -> str:
+    """Leave out the layers in between: they have caches, so their times do not add up."""
+    layers = msgspec.convert(result.figures["tables"][1], Table)
+    bare, barrier, *_, request = layers.rows
+    return Table(("work", *layers.heads[1:]), [bare, barrier, request]).as_markdown()
+
+
 def _fleet_summary(result: Result) -> str:
-    compared = comparisons(msgspec.convert(result.figures["series"], list[Series]))
+    measured = msgspec.convert(result.figures["series"], list[Series])
+    compared, spread = comparisons(measured), comparisons(on_all_nodes(measured))["reads"]
+    routing = (
+        f"  That is with clients at the leader; spread over all nodes, they get {spread.ratio:.1f} times the reads.\n"
+    )
     reads, mix, starts = (compared[name].rounded_ratio for name in ("reads", "mix", "starts"))
     return (
         f"* With TLS, an audit file and {result.settings['apps']:,} applications, Conclave serves about **{reads} times "
         f"the reads**, {mix} times the mixed requests\n  and {starts} times the pod starts of the faster of Vault and "
         f"OpenBao. Three nodes and the clients share {result.machine['cores']} cores.\n"
-    )
+    ) + (routing if compared["reads"].ours.routing == "leader" else "")
 
 
 def _failover_summary(result: Result) -> str:

@@ -11,7 +11,7 @@ from bench.reporting.tables import Row, Table
 
 WORKERS: Final = "1"
 RECORD_HEADS: Final = ("record", "bare, µs", "barrier, µs", "ratio", "95 % interval", "ratio to a fixed nonce")
-LAYER_HEADS: Final = ("layer, with those before it", "read, µs", "write, µs")
+LAYER_HEADS: Final = ("layer", "read, µs", "write, µs")
 
 
 def main() -> None:

@@ -65,10 +65,15 @@ def rates(measured: Sequence[Series]) -> Table:
 
 
 def rates_on_all_nodes(measured: Sequence[Series]) -> Table:
-    """Like `rates`, with the first fleet's clients on all nodes. The others keep their faster routing."""
+    """Like `rates`, with the first fleet's clients on all nodes."""
+    return rates(on_all_nodes(measured))
+
+
+def on_all_nodes(measured: Sequence[Series]) -> list[Series]:
+    """Leave out the first fleet's series with clients at the leader. The others keep their faster routing."""
     first = measured[0].fleet
     ours = {each.workload: each for each in measured if each.fleet == first and each.routing == "all"}
-    return rates([*ours.values(), *(each for each in measured if each.fleet != first and each.workload in ours)])
+    return [*ours.values(), *(each for each in measured if each.fleet != first and each.workload in ours)]
 
 
 def costs(measured: Sequence[Series]) -> Table:

@@ -38,7 +38,8 @@ audit "file" "log" {
   }
 }
 
-# Encrypted backups that this node saves by itself. Copy them to another place.
+# Encrypted snapshots on this node's disk. They are lost with the machine, so reports do not count them as a backup.
+# For backups, run `conclave backup enable`: see docs/guides/operate/backups.md.
 snapshots {
   path     = "/var/backups/conclave"
   interval = "1h"

@@ -1,5 +1,6 @@
 """The package's rule for the audit log, with the real logrotate and a stand-in for systemctl."""
 
+import json
 import os
 import subprocess
 from pathlib import Path
@@ -7,7 +8,8 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.events.test_audit_chain import audited, load, verify
-from tests.support.harness import wait_until
+from tests.support.harness import environment, wait_until
+from tests.support.manual import administrator, blocks_of, follow
 from tests.support.programs import program
 
 ROOT = Path(__file__).parents[3]
@@ -42,6 +44,26 @@ def test_a_chain_stays_intact_through_rotations_under_load(tmp_path):
     assert code == 0, output
     assert [each.suffix == ".gz" for each in files] == [False, True, True, False]
     assert {each.stat().st_mode & 0o777 for each in files} == {0o600}
+
+
+@pytest.mark.programs("jq")
+def test_the_guide_finds_a_person_in_rotated_files_and_behind_a_child_token(tmp_path):
+    [search] = [each.commands for each in blocks_of("guides/operate/audit.md") if "jq" in each.commands]
+    with audited(tmp_path, 1) as cluster:
+        node = cluster.leader()
+        token = administrator(node.address, cluster.token)
+        child = node.request("PUT", "auth/token/create", {}, token)[1]["auth"]
+        for day in (1, 2):
+            node.request("GET", "secret/data/shop/db", None, child["client_token"])
+            rotate(tmp_path, f'[ "$1" != reload ] || kill -HUP {node.pids()[0]}')
+            wait_until((tmp_path / "audit.log").exists, "the new file exists")
+            max(tmp_path.glob("audit.log-*")).rename(tmp_path / f"audit.log-2001091{day}-100000000{day}")
+
+        variables = environment(tmp_path, VAULT_ADDR=node.address, VAULT_TOKEN=token)
+        lines = follow(search.replace("/var/log/conclave", str(tmp_path)), variables).stdout.splitlines()
+
+    assert list(tmp_path.glob("audit.log-*.gz"))
+    assert [json.loads(line)[1] for line in lines if line.startswith("[")] == [child["entity_id"]] * 3
 
 
 @pytest.mark.parametrize(

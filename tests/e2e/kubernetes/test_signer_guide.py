@@ -157,7 +157,7 @@ def test_a_new_key_is_published_before_it_signs(machine):
 
 
 def test_such_a_token_logs_in(machine):
-    assert re.search(r"token_meta_service_account_name +cart", machine.follow("Log in to Conclave with such a token"))
+    assert "service_account_name:cart" in machine.follow("Log in to Conclave with such a token")
 
 
 def test_the_keys_are_there_without_the_vault(machine):

@@ -1,11 +1,13 @@
 """The shell blocks of the pages about logins, typed in their order, with local providers in the place of example.com."""
 
+import json
 import re
 import subprocess
 import sys
 import time
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 from urllib.parse import urlencode
 
 import pytest
@@ -39,10 +41,23 @@ class Shell:
         for example, local in replacements.items():
             assert example in script
             script = script.replace(example, local)
-        output = follow(script, environment(self._directory, **self._settings, **variables)).stdout
+        (self._directory / ".vault-token").unlink(missing_ok=True)
+        output = follow(f"exec 2>&1\n{script}", environment(self._directory, **self._settings, **variables)).stdout
         for page in pages:
             check_output(page, output)
         return output
+
+    def ask(self, command: str) -> Any:
+        """Return the JSON that a command prints."""
+        variables = environment(self._directory, **self._settings, VAULT_FORMAT="json")
+        return json.loads(follow(f"conclave {command}", variables).stdout)
+
+    def lifetime_of_hidden_login(self, path: str, output: str) -> int:
+        """Check that the last run has neither printed nor stored a token; return the seconds that its login has left."""
+        assert "hvs." not in output
+        assert not (self._directory / ".vault-token").exists()
+        [lease] = self.ask(f"list sys/leases/lookup/{path}")
+        return int(self.ask(f"lease lookup {path}/{lease}")["data"]["ttl"])
 
 
 @pytest.fixture(scope="module")
@@ -82,11 +97,10 @@ def test_single_sign_on(shell: Shell) -> None:
         provider.address = web.address
         slapd.add_group("ops", slapd.add_person("alice", uid=["alice"]))
         output = shell.run(
-            [f"guides/auth/{name}.md" for name in ("single-sign-on", "ci-jobs", "ldap", "radius")],
-            {"token.jwt": provider.token(aud="conclave", repository="example/shop"), "directory-ca.pem": ROOT.pem},
+            [f"guides/auth/{name}.md" for name in ("single-sign-on", "ldap", "radius")],
+            {"directory-ca.pem": ROOT.pem},
             {
                 "https://idp.example.com": web.address,
-                "https://ci.example.com": web.address,
                 "ldap.example.com": f"127.0.0.1:{slapd.secure_port}",
                 "dc=example,dc=com": BASE,
                 "radius.example.com": f"127.0.0.1 port={radius.config['port']}",
@@ -102,8 +116,21 @@ def test_single_sign_on(shell: Shell) -> None:
             RADIUS_SECRET=SECRET,
         )
 
-    expected = [["develop", "staff"], ["deploy"], ["operate"], ["network"]]
+    expected = [["develop", "staff"], ["operate"], ["network"]]
     assert policies_of_logins(output) == [["default", *names] for names in expected]
+    assert re.findall(r"^token_duration +(.*)", output, re.MULTILINE) == ["8h"] * 3
+
+
+def test_a_job_gets_a_short_token_that_is_neither_printed_nor_stored(shell: Shell) -> None:
+    provider = IdentityProvider(int(time.time()))
+    with outside_server(provider.respond) as web:
+        provider.address = web.address
+        files = {"token.jwt": provider.token(aud="conclave", repository="example/shop")}
+
+        output = shell.run(["guides/auth/ci-jobs.md"], files, {"https://ci.example.com": web.address})
+
+    assert shell.lifetime_of_hidden_login("auth/jwt/login", output) <= 600
+    assert shell.ask("read auth/jwt/role/deploy")["data"]["token_max_ttl"] == 3600
 
 
 def test_let_pods_log_in(shell: Shell) -> None:
@@ -113,12 +140,14 @@ def test_let_pods_log_in(shell: Shell) -> None:
         local = {
             "https://kubernetes.example.com:6443": api.address,
             "/var/run/secrets/kubernetes.io/serviceaccount/": "",
+            "renew >/dev/null": "renew >/dev/null; conclave read -field=policies auth/token/lookup-self",
         }
 
         output = shell.run(["guides/auth/pods.md"], files, local)
 
     assert "correct-horse" in output
-    assert policies_of_logins(output) == [["default", "shop"]]
+    assert "[default shop]" in output
+    assert shell.lifetime_of_hidden_login("auth/kubernetes/login", output) <= 3600
 
 
 def test_log_in_with_a_certificate(shell: Shell) -> None:
@@ -129,4 +158,4 @@ def test_log_in_with_a_certificate(shell: Shell) -> None:
         ["guides/auth/certificate-logins.md"], files | {"clients.crl": ROOT.revocation_list(web).decode()}, {}
     )
 
-    assert policies_of_logins(output) == [["default", "web"]]
+    assert shell.lifetime_of_hidden_login("auth/cert/login", output) <= 3600

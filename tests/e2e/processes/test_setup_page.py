@@ -20,6 +20,7 @@ import re
 import shutil
 import signal
 import socket
+import ssl
 import subprocess
 import sys
 from collections.abc import Iterator, Mapping, Sequence
@@ -187,3 +188,13 @@ def follow(machines: Sequence[Reader]) -> None:
 @pytest.mark.slow
 def test_the_page_sets_up_a_cluster_as_it_stands(machines: list[Machine]) -> None:
     follow(machines)
+
+    for machine in machines:
+        context = ssl.create_default_context(cafile=machine.root / "etc/conclave/ca.pem")
+        context.verify_flags |= ssl.VERIFY_X509_STRICT | ssl.VERIFY_X509_PARTIAL_CHAIN  # the defaults of Python 3.13
+        host = f"127.0.0.{machine.number}"
+        for name in (host, "vault.example.com"):
+            with socket.create_connection((host, machine.ports[0])) as connection:
+                context.wrap_socket(connection, server_hostname=name).close()
+    renewed = machines[0].type("conclave token renew -increment=700h", {})
+    assert re.search(r"token_duration +[78]h", renewed)

@@ -1,7 +1,7 @@
 """A seal: the unseal key is encrypted with a passphrase. A real seal would call a key service instead.
 
 seal "passphrase" {
-  passphrase = "file:///run/secrets/passphrase"
+  passphrase = "file:///etc/conclave/passphrase"
 }
 """
 

@@ -22,7 +22,8 @@ from conclave.sdk.engine import Storage
 from conclave.sdk.errors import InvalidRequest
 
 LENGTH_MIN: Final = 4
-LENGTH_MAX: Final = 100
+LENGTH_MAX: Final = 512
+"""The work grows with the square of the length, and one step may generate 32 values for kv."""
 CHARSET_CHARACTERS_MAX: Final = 10_000
 """Limit of the characters in all rules of one policy."""
 _SPARE_BYTES: Final = 8
@@ -105,6 +106,13 @@ def parse_password_policy(text: str) -> PasswordPolicy:
     return policy
 
 
+def unknown_keys(text: str) -> list[str]:
+    """Return the keys of a valid policy that have no effect."""
+    body = hcl.parse(text).body
+    in_rules = {item.key for block in body.blocks("rule") for item in block.value.items}
+    return sorted(({item.key for item in body.items} - {"length", "rule"}) | (in_rules - {"charset", "min-chars"}))
+
+
 def generate_password(policy: PasswordPolicy, random: Callable[[int], bytes]) -> str:
     """Generate a password that follows a policy.
 
@@ -116,8 +124,8 @@ def generate_password(policy: PasswordPolicy, random: Callable[[int], bytes]) ->
     choices = _below(policy.choice_count, random)
     characters: list[str] = []
     for charset in policy.charsets:
-        choices, chosen = divmod(choices, len(charset))
-        choices, place = divmod(choices, len(characters) + 1)
+        choices, choice = divmod(choices, len(charset) * (len(characters) + 1))
+        place, chosen = divmod(choice, len(charset))
         characters.insert(place, charset[chosen])  # inserting at random places gives a uniform shuffle
     return "".join(characters)
 

@@ -8,7 +8,13 @@ from typing import Annotated, Final
 
 from msgspec import Meta, Struct
 
-from conclave.core.policy.passwords import DIRECTORY, StoredPasswordPolicy, generate_password, parse_password_policy
+from conclave.core.policy.passwords import (
+    DIRECTORY,
+    StoredPasswordPolicy,
+    generate_password,
+    parse_password_policy,
+    unknown_keys,
+)
 from conclave.core.policy.policies import PARSED_AT_ONCE_MAX, decode_text
 from conclave.sdk.engine import Context, Later, Response, Step, Works, operation
 from conclave.sdk.engine.recoverable import Recoverable
@@ -19,6 +25,8 @@ from conclave.sdk.listing import Page, list_names
 
 POLICY_CHARACTERS_MAX: Final = 64 * 1024
 """The longest accepted document."""
+NAMES_CHARACTERS_MAX: Final = 200
+"""Of the unknown keys in a warning, which travels in a header."""
 
 
 @common("policy")
@@ -57,11 +65,14 @@ class PasswordOperations:
             raise InvalidRequest("unsupported entropy source seal: randomness comes from the operating system only")
         if body.entropy_source not in ("", "platform"):
             raise InvalidRequest(f"1 error occurred:\n\t* unsupported entropy source {body.entropy_source}\n\n")
-        parsed = await ctx.in_thread(lambda: parse_password_policy(text))
+        parsed, unknown = await ctx.in_thread(lambda: (parse_password_policy(text), unknown_keys(text)))
         stored = StoredPasswordPolicy(text, body.entropy_source, parsed if len(text) > PARSED_AT_ONCE_MAX else None)
 
         def store(step: Context) -> Response:
             step.storage.put(f"{DIRECTORY}/{name}", stored)
+            if unknown:
+                names = ", ".join(map(repr, unknown))[:NAMES_CHARACTERS_MAX]
+                step.advise(f"ignored keys: {names}; a policy has length and rule, and a rule charset and min-chars")
             return Response()
 
         return store

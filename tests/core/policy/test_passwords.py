@@ -35,8 +35,8 @@ def test_json_says_the_same() -> None:
         ('length = 8\nrule "charset" { charset = "" }', "no charset specified"),
         ('length = 8\nrule "charset" { charset = "a" min-chars = 9 }', "require at least 9 characters but 8 is"),
         ('length = 8\nrule "word" { charset = "a" }', "unrecognized rule type word"),
-        ('length = 3\nrule "charset" { charset = "a" }', "between 4 and 100 characters"),
-        ('length = 101\nrule "charset" { charset = "a" }', "between 4 and 100 characters"),
+        ('length = 3\nrule "charset" { charset = "a" }', "between 4 and 512 characters"),
+        ('length = 513\nrule "charset" { charset = "a" }', "between 4 and 512 characters"),
         ('length = "x"\nrule "charset" { charset = "a" }', "length must be a whole number"),
         ('length = 8\nrule "charset" { charset = 5 }', "charset must be a string"),
         ('length = 8\nrule "charset" { charset = "a\\n" }', "printable"),
@@ -95,3 +95,26 @@ def test_every_character_is_equally_likely_at_every_place() -> None:
 
     assert len(counts) == 4 * 2**3
     assert len(set(counts.values())) == 1
+
+
+@pytest.mark.parametrize("length", [128, 512])
+def test_a_password_can_be_as_long_as_a_key_in_hex(length: int) -> None:
+    with client() as vault:
+        assert not vault.write("sys/policies/password/pp", {"policy": POLICY.replace("20", str(length))}).warnings
+
+        assert len(vault.data("sys/policies/password/pp/generate")["password"]) == length
+
+
+@pytest.mark.parametrize(
+    ("document", "key"),
+    [
+        (POLICY.replace("min-chars", "min_chars"), "min_chars"),
+        (POLICY.replace("rule", "rules", 1), "rules"),
+        (POLICY + "\nmin-chars = 1", "min-chars"),
+        ('{"length": 8, "rule": [{"charset": {"charset": "ab", "minChars": 2}}]}', "minChars"),
+    ],
+)
+def test_a_warning_names_an_unknown_key(document: str, key: str) -> None:
+    with client() as vault:
+        assert f"ignored keys: '{key}';" in vault.write("sys/policies/password/pp", {"policy": document}).warnings[0]
+        assert vault.data("sys/policies/password/pp/generate")

@@ -1,4 +1,4 @@
-"""The number of alternative names of a certificate."""
+"""The alternative names of a certificate, and their number."""
 
 import pytest
 from cryptography import x509
@@ -43,3 +43,23 @@ def test_a_certificate_has_up_to_a_thousand_names(vault, count):
 )
 def test_a_rejection_names_the_limit(vault, fields, limit):
     assert f"at most {limit}" in rejection(vault.write("pki/issue/web", {"common_name": hosts(1)[0], **fields}))
+
+
+@pytest.mark.parametrize(
+    ("name", "emails"),
+    [
+        ("Help Desk (help@example.org)", []),
+        ("José <jose@example.org>", []),
+        pytest.param("(" * 1000 + "@example.org", [], id="nested"),
+        ("help@example.org", ["help@example.org"]),
+    ],
+)
+def test_a_common_name_that_only_mentions_an_address_is_no_alternative_name(vault, name, emails):
+    vault.write("pki/roles/any", {"allow_any_name": True, "enforce_hostnames": False, "key_type": "ec", "ttl": "1h"})
+
+    issued = data_of(vault.write("pki/issue/any", {"common_name": name, "alt_names": "example.org"}))
+
+    certificate = x509.load_pem_x509_certificate(issued["certificate"].encode())
+    alternatives = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+    assert alternatives.get_values_for_type(x509.RFC822Name) == emails
+    assert "not allowed" in rejection(vault.write("pki/issue/web", {"common_name": name}))

@@ -149,7 +149,7 @@ class Names(Struct):
                 names += map(x509.IPAddress, dict.fromkeys(self.addresses))
             if self.uris:
                 names += map(x509.UniformResourceIdentifier, dict.fromkeys(self.uris))
-        except ValueError:
+        except (ValueError, RecursionError):
             raise InvalidRequest("an alternative name is malformed, or has characters outside ASCII") from None
         return [extension(x509.SubjectAlternativeName(names), is_critical=not subject.rdns)] if names else []
 
@@ -158,9 +158,20 @@ def names_in(fields: CertificateFields, common_name: str = "") -> Names:
     """Return the subject's names and the other names of a request; a `common_name` overrides the field."""
     names = Names(common_name or clean_value(fields.common_name), fields.serial_number, _cleaned(fields.user_ids))
     names.others += map(other_name, _cleaned(fields.other_sans))
-    if names.common_name and not fields.exclude_cn_from_sans:
+    if names.common_name and not fields.exclude_cn_from_sans and not _only_mentions_address(names.common_name):
         names.add(names.common_name)
     return names
+
+
+def _only_mentions_address(name: str) -> bool:
+    """Tell whether a name has an "@", but is a text such as "Help Desk (help@example.org)"."""
+    if "@" not in name or len(name) > TEXT_CHARACTERS_MAX:
+        return False
+    try:
+        x509.RFC822Name(name)
+    except (ValueError, RecursionError):  # The parser of addresses recurses into parentheses.
+        return name.isascii() or " " in name  # An international address is rejected later, not dropped in silence.
+    return False
 
 
 def organization_parts(organization: Organization) -> list[x509.RelativeDistinguishedName]:

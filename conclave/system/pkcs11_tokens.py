@@ -1,4 +1,4 @@
-"""What the seal and external keys share of PKCS #11: finding a token, and encryption. It needs the extra `pkcs11`."""
+"""What the seal and external keys share of PKCS #11: finding tokens and keys, and encryption. It needs the extra `pkcs11`."""
 
 import contextlib
 import os
@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from typing import Any, Final
 
 import pkcs11
-from pkcs11 import MGF, Mechanism
+from pkcs11 import MGF, Attribute, Mechanism, ObjectClass
 
 GCM: Final = "gcm"
 """The method of AES keys. That of an RSA key is the name of OAEP's hash."""
@@ -37,16 +37,34 @@ def _token(library: Any, slot: int | None, label: str, serial: str) -> Any:
     raise pkcs11.NoSuchToken
 
 
+def public_half(private: Any) -> Any:
+    """Return the public key of a private key. Some tokens give each half its own label, and others give neither an id."""
+    label, key_id = attribute(private, Attribute.LABEL), attribute(private, Attribute.ID)
+    for names in ({"label": label, "id": key_id}, {"id": key_id}, {"label": label}):
+        if all(names.values()):
+            with contextlib.suppress(pkcs11.NoSuchKey, pkcs11.MultipleObjectsReturned):
+                return private.session.get_key(ObjectClass.PUBLIC_KEY, private.key_type, **names)
+    raise pkcs11.NoSuchKey
+
+
+def attribute(key: Any, name: Attribute) -> Any:
+    """Return an optional attribute, or None. Libraries report a missing one with various errors."""
+    try:
+        return key[name]
+    except pkcs11.PKCS11Error:
+        return None
+
+
 def encrypted(key: Any, method: str, plaintext: bytes, associated_data: bytes = b"") -> bytes:
     """Return the ciphertext; with AES, between its nonce and its tag."""
     nonce = os.urandom(_NONCE_BYTES) if method == GCM else b""
     return nonce + bytes(key.encrypt(plaintext, **_parameters(method, nonce, associated_data)))
 
 
-def decrypted(key: Any, method: str, ciphertext: bytes, associated_data: bytes = b"") -> bytes:
-    """Return the plaintext of a result of `encrypted`."""
+def decrypted(key: Any, method: str, ciphertext: bytes, associated_data: bytes = b"", *, pin: str | None) -> bytes:
+    """Return the plaintext of a result of `encrypted`. `pin` is for a key that wants it at each use."""
     start = _NONCE_BYTES if method == GCM else 0
-    return bytes(key.decrypt(ciphertext[start:], **_parameters(method, ciphertext[:start], associated_data)))
+    return bytes(key.decrypt(ciphertext[start:], pin=pin, **_parameters(method, ciphertext[:start], associated_data)))
 
 
 def _parameters(method: str, nonce: bytes, associated_data: bytes) -> dict[str, Any]:

@@ -45,7 +45,7 @@ class ExternalKey(Protocol):
         """
 
     async def encrypt(self, plaintext: bytes, associated_data: bytes = b"", *, owner: bytes = b"") -> bytes:
-        """Return the ciphertext, with its nonce if it has one.
+        """Return the ciphertext, with its nonce if it has one. The first one is also decrypted, as a check.
 
         `owner` is a stored random value. A plaintext with the form of an unseal key decrypts only with the same one.
         """

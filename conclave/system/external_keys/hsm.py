@@ -1,12 +1,13 @@
 """The plugin "pkcs11". Each configuration has a child process with one session (`hsm_process.py`).
 
 A process that hangs, crashes or loses its session is replaced. A rejected PIN is not sent again, because tokens lock the
-user after a few attempts.
+user after a few attempts. Only a failed login pauses the configuration; any other fault fails one call.
 """
 
 import asyncio
 import hashlib
 import importlib.util
+import logging
 import socket
 import subprocess
 import sys
@@ -33,8 +34,12 @@ from conclave.system.external_keys.calls import (
 )
 from conclave.system.external_keys.settings import Settings
 
+log = logging.getLogger(__name__)
+
 RESTART_SECONDS: Final = 1.0
-"""The pause after a new process has failed; calls get its fault meanwhile."""
+"""The pause after a failed login; calls get its fault meanwhile. It doubles with each further one."""
+RESTART_SECONDS_MAX: Final = 30.0
+"""The longest pause. Unclear faults replace no process for as long, once that has not helped: bad input may cause them."""
 EXIT_SECONDS_MAX: Final = 1.0
 """The time to log out, before the process is killed."""
 PROCESSES_MAX: Final = 48
@@ -76,17 +81,26 @@ class Hsm(Holder):
     """Passes one call at a time to the process. `note_rejection` is called whenever the PIN is found to be rejected."""
 
     def __init__(
-        self, settings: Settings, namespace_path: str, libraries: Libraries, note_rejection: Callable[[], object]
+        self,
+        settings: Settings,
+        namespace_path: str,
+        libraries: Libraries,
+        note_rejection: Callable[[], object],
+        *,
+        is_pin_suspect: bool,
     ) -> None:
         self._settings = settings
         self._namespace_path = namespace_path
         self._libraries = libraries
         self._note_rejection = note_rejection
+        self._is_pin_suspect = is_pin_suspect
         self._lock = asyncio.Lock()
         self._running: asyncio.Task[Result] | None = None
         self._process: _Process | None = None
         self._failure = _CLOSED
         self._next_start_at = 0.0
+        self._pause_seconds = RESTART_SECONDS
+        self._keeps_process_until = 0.0
         self._is_closed = False
 
     @override
@@ -110,15 +124,23 @@ class Hsm(Holder):
         """Use the session; a new one if there is none, or if it has ended."""
         if self._is_closed:
             return _CLOSED
-        if self._process is not None and (result := await self._ask(call, CALL_SECONDS_MAX)).fault != "session":
-            return result
         now = asyncio.get_running_loop().time
+        if self._process is not None:
+            result = await self._ask(call, CALL_SECONDS_MAX)
+            if result.fault != "session" and (result.fault != "unclear" or now() < self._keeps_process_until):
+                return result
+            await self._stop()
         if now() < self._next_start_at:
             return self._failure
-        if not (result := await self._log_in(login)).fault:
-            result = await self._ask(call, CALL_SECONDS_MAX)
-        if result.fault == "session":
-            self._failure, self._next_start_at = result, now() + RESTART_SECONDS
+        if (result := await self._log_in(login)).fault:
+            detail = result.data.decode()
+            log.warning("cannot log in to an HSM", extra={"lib": login.path, "reason": result.reason, "detail": detail})
+            self._failure, self._next_start_at = result, now() + self._pause_seconds
+            self._pause_seconds = min(2 * self._pause_seconds, RESTART_SECONDS_MAX)
+            return result
+        self._pause_seconds = RESTART_SECONDS
+        if (result := await self._ask(call, CALL_SECONDS_MAX)).fault == "unclear":
+            self._keeps_process_until = now() + RESTART_SECONDS_MAX
         return result
 
     async def _log_in(self, login: Login) -> Result:
@@ -128,8 +150,11 @@ class Hsm(Holder):
         async with self._libraries.login_locks.setdefault(digest[1], asyncio.Lock()):
             if self._is_closed:
                 return _CLOSED
-            if digest not in self._libraries.rejected and (result := await self._try_pin(login, digest)).fault != "pin":
-                return result
+            return self._reject_pin() if digest in self._libraries.rejected else await self._try_pin(login, digest)
+
+    def _reject_pin(self) -> Result:
+        if (digest := login_digest(self._settings)) not in self._libraries.rejected:
+            self._libraries.rejected.append(digest)
         self._note_rejection()
         return Result(fault="pin", reason=WRONG_PIN)
 
@@ -141,10 +166,8 @@ class Hsm(Holder):
         async with libraries.login_locks.setdefault(found.data, asyncio.Lock()):
             if self._is_closed:
                 return _CLOSED
-            login = structs.replace(login, is_pin_suspect=any(pin == digest[0] for pin, _ in libraries.rejected))
-            if (result := await self._ask(login, LOGIN_SECONDS_MAX)).fault == "pin":
-                libraries.rejected.append(digest)
-        return result
+            is_suspect = self._is_pin_suspect or any(pin == digest[0] for pin, _ in libraries.rejected)
+            return await self._ask(structs.replace(login, is_pin_suspect=is_suspect), LOGIN_SECONDS_MAX)
 
     async def _ask(self, message: Login | Call, seconds: float) -> Result:
         try:
@@ -161,7 +184,7 @@ class Hsm(Holder):
             result = Result(fault="session", reason="the library's process has ended, or cannot start")
         if result.fault in ("pin", "session"):
             await self._stop()
-        return result
+        return self._reject_pin() if result.fault == "pin" else result
 
     async def _stop(self) -> None:
         process, self._process = self._process, None

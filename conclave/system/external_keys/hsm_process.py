@@ -11,9 +11,9 @@ from typing import Any, Final
 
 import pkcs11
 from asn1crypto.algos import DigestInfo
-from asn1crypto.core import Null
-from cryptography.hazmat.primitives import hashes
-from cryptography.hazmat.primitives.asymmetric import padding, rsa
+from asn1crypto.core import Null, OctetString
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import padding
 from msgspec import msgpack
 from pkcs11 import Attribute, KeyType, Mechanism, ObjectClass, TokenFlag
 from pkcs11.util.ec import encode_ec_public_key, encode_ecdsa_signature
@@ -23,12 +23,13 @@ from conclave.system.external_keys.calls import (
     LENGTH_BYTES,
     LOGIN_SECONDS_MAX,
     Call,
+    Fault,
     KeySettings,
     Login,
     Result,
     framed,
 )
-from conclave.system.pkcs11_tokens import GCM, HASHES, decrypted, encrypted, found_token
+from conclave.system.pkcs11_tokens import GCM, HASHES, attribute, decrypted, encrypted, found_token, public_half
 
 _SIGNING: Final = {
     KeyType.EC: Mechanism.ECDSA,
@@ -36,16 +37,24 @@ _SIGNING: Final = {
     KeyType.ML_DSA: Mechanism.ML_DSA,
     KeyType.RSA: Mechanism.RSA_PKCS,
 }
+_OF_PIN: Final = (pkcs11.PinIncorrect, pkcs11.PinInvalid, pkcs11.PinLenRange, pkcs11.PinExpired, pkcs11.PinLocked)
 _OF_DEVICE: Final = (pkcs11.DeviceError, pkcs11.DeviceMemory, pkcs11.DeviceRemoved, pkcs11.UserNotLoggedIn)
 _OF_CONNECTION: Final = (pkcs11.TokenNotPresent, pkcs11.SessionClosed, pkcs11.SessionHandleInvalid, pkcs11.SessionCount)
 _MAY_LOCK: Final = "the PIN is locked, or another attempt could lock it; check it, and log in with the vendor's tool"
+_LAST_ATTEMPT: Final = TokenFlag.USER_PIN_FINAL_TRY | TokenFlag.USER_PIN_LOCKED
 _ED25519_BYTES: Final = 32
+_EC_POINT_BYTES: Final = (57, 65, 97, 133)
+"""Of P-224 to P-521. Most tokens wrap a point in an octet string, and only the length shows that."""
 _CIPHERTEXT_BYTES_MIN: Final = 28
 """A nonce and a tag."""
 
 
 class _Unfit(Exception):
     """The key cannot do what the call asks."""
+
+
+class _MayLock(pkcs11.PKCS11Error):
+    """The key wants the PIN, but the token has no attempt to spare."""
 
 
 def main() -> None:
@@ -63,32 +72,40 @@ def main() -> None:
             login = msgpack.decode(_receive(), type=Login)
             session = _log_in(token.slot.get_token(), login)
         except RuntimeError as error:  # the base of the library's errors
-            session = Result(fault="session", reason=f"cannot log in: {_cause(error)}")
+            session = Result(str(error).encode(errors="replace"), "session", f"cannot log in: {_cause(error)}")
         if isinstance(session, Result):
             node.sendall(framed(session))
             return
         stack.enter_context(session)
         node.sendall(framed(Result()))
-        while True:
-            node.sendall(framed(_result(session, login, msgpack.decode(_receive(), type=Call))))
+        _serve(node, session, login)
 
 
 def _log_in(token: Any, login: Login) -> Any:
     """Return a session, or a `Result` with the fault. The last attempt is left to the seal, which may share the PIN."""
     if not login.pin:
         return token.open()
-    has_failures = TokenFlag.USER_PIN_COUNT_LOW in token.flags
-    if token.flags & (TokenFlag.USER_PIN_FINAL_TRY | TokenFlag.USER_PIN_LOCKED) or (
-        has_failures and login.is_pin_suspect
-    ):
+    if token.flags & _LAST_ATTEMPT or (login.is_pin_suspect and TokenFlag.USER_PIN_COUNT_LOW in token.flags):
         return Result(fault="session", reason=_MAY_LOCK)
-    token.open().close()  # A token that fails without the PIN has not rejected it.
     try:
         return token.open(user_pin=login.pin)
-    except pkcs11.PKCS11Error as error:
-        if isinstance(error, _OF_CONNECTION) or (isinstance(error, _OF_DEVICE) and not has_failures):
-            raise
+    except _OF_PIN:
         return Result(fault="pin")
+
+
+def _serve(node: socket.socket, first: Any, login: Login) -> None:
+    """Perform calls. A failed one can leave its operation active, so the next gets a new session, which shares the login."""
+    session = first
+    while True:
+        result = _result(session, login, msgpack.decode(_receive(), type=Call))
+        if result.fault not in ("", "pin", "session"):
+            with contextlib.suppress(pkcs11.PKCS11Error):  # Some tokens have only one session.
+                if session is not first:
+                    session.close()
+                session = first.token.open()
+            if not _is_logged_in(session, login):
+                result = Result(fault="session", reason=result.reason)
+        node.sendall(framed(result))
 
 
 def _receive() -> bytes:
@@ -110,22 +127,26 @@ def _result(session: Any, login: Login, call: Call) -> Result:
     except (ValueError, OverflowError):
         return Result(fault="call", reason="the input does not fit the key, or the key's type is not supported")
     except pkcs11.PKCS11Error as error:
-        # Libraries report bad input with general errors, too. That must not cost the session.
-        is_general = isinstance(error, pkcs11.GeneralError | pkcs11.FunctionFailed) or type(error) is pkcs11.PKCS11Error
-        has_valid_input = call.action == "public_key" or (
-            call.hash_name and (call.pss_salt_bytes or 0) <= len(call.data)
-        )
-        if isinstance(error, _OF_DEVICE) or (is_general and has_valid_input) or not _is_logged_in(session):
-            return Result(fault="session", reason=_cause(error))
-        is_missing = isinstance(error, pkcs11.NoSuchKey | pkcs11.MultipleObjectsReturned)
-        has_failed = call.action != "decrypt" and is_general
-        return Result(fault="key" if is_missing or has_failed else "call", reason=_cause(error))
+        return Result(fault=_fault(error, call), reason=_cause(error))
 
 
-def _is_logged_in(session: Any) -> bool:
+def _fault(error: Exception, call: Call) -> Fault:
+    if isinstance(error, _OF_PIN) or isinstance(error.__context__, _OF_PIN):  # Ending the operation can fail, too.
+        return "pin"
+    if isinstance(error, _OF_CONNECTION):
+        return "session"
+    # Libraries use these errors both for their own faults and for bad input, above all for a damaged ciphertext.
+    is_general = type(error) in (pkcs11.GeneralError, pkcs11.FunctionFailed, pkcs11.PKCS11Error)
+    if isinstance(error, _OF_DEVICE) or (is_general and call.action != "decrypt"):
+        return "unclear"
+    return "key" if isinstance(error, pkcs11.NoSuchKey | pkcs11.MultipleObjectsReturned | _MayLock) else "call"
+
+
+def _is_logged_in(session: Any, login: Login) -> bool:
     try:
-        session.generate_random(8)
-        return bool(list(session.get_objects({Attribute.PRIVATE: True})))
+        with contextlib.suppress(pkcs11.RandomNoRNG, pkcs11.FunctionNotSupported):
+            session.generate_random(8)
+        return not login.pin or any(True for _ in session.get_objects({Attribute.PRIVATE: True}))
     except pkcs11.PKCS11Error:
         return False
 
@@ -134,7 +155,8 @@ def _cause(error: Exception) -> str:
     """Name an error without its message, which may have a path of the node."""
     known: dict[type, str] = {
         pkcs11.NoSuchToken: "the token is not present",
-        pkcs11.NoSuchKey: "the token has no such key; a key pair needs both halves",
+        pkcs11.NoSuchKey: "the token has no such key; name a pair's private key, and give its public key the same id",
+        _MayLock: _MAY_LOCK,
         pkcs11.MultipleObjectsReturned: "the token has several such keys; set both label and id",
         pkcs11.PKCS11Error: "the library cannot be loaded, or reports an error of its vendor",
     }
@@ -147,10 +169,10 @@ def _perform(session: Any, login: Login, call: Call) -> bytes:
     except pkcs11.NoSuchKey:
         key = _find(session, call.key, ObjectClass.SECRET_KEY)
     if call.action == "sign":
-        return _sign(key, call)
+        return _sign(key, call, _pin_for(key, login))
     is_aes = key.key_type == KeyType.AES
     if call.action == "public_key":
-        return b"" if is_aes else _encoded(_find(session, call.key, ObjectClass.PUBLIC_KEY))
+        return b"" if is_aes else _encoded(key)
     mechanism = {KeyType.AES: Mechanism.AES_GCM, KeyType.RSA: Mechanism.RSA_PKCS_OAEP}.get(key.key_type)
     _check_use(key, call, mechanism, call.action if is_aes else "decrypt")
     method = GCM if is_aes else (call.key.rsa_oaep_hash or "sha256").lower()
@@ -159,16 +181,22 @@ def _perform(session: Any, login: Login, call: Call) -> bytes:
     if call.action == "decrypt":
         if len(call.data) < _CIPHERTEXT_BYTES_MIN:
             raise _Unfit("the ciphertext is too short")
-        return decrypted(key, method, call.data, call.associated_data)
-    key = key if is_aes else _find(session, call.key, ObjectClass.PUBLIC_KEY)
+        return decrypted(key, method, call.data, call.associated_data, pin=None if is_aes else _pin_for(key, login))
     if is_aes or login.encrypts_in_token:
+        key = key if is_aes else public_half(key)
         _check_use(key, call, mechanism, "encrypt")
         return encrypted(key, method, call.data, call.associated_data)
-    numbers = rsa.RSAPublicNumbers(
-        int.from_bytes(key[Attribute.PUBLIC_EXPONENT]), int.from_bytes(key[Attribute.MODULUS])
-    )
+    public: Any = serialization.load_der_public_key(_encoded(key))
     algorithm = getattr(hashes, method.upper())()
-    return numbers.public_key().encrypt(call.data, padding.OAEP(padding.MGF1(algorithm), algorithm, None))
+    return bytes(public.encrypt(call.data, padding.OAEP(padding.MGF1(algorithm), algorithm, None)))
+
+
+def _pin_for(key: Any, login: Login) -> str | None:
+    if not (login.pin and attribute(key, Attribute.ALWAYS_AUTHENTICATE)):
+        return None
+    if key.session.token.slot.get_token().flags & _LAST_ATTEMPT:
+        raise _MayLock
+    return login.pin
 
 
 def _find(session: Any, key: KeySettings, kind: ObjectClass) -> Any:
@@ -182,21 +210,27 @@ def _check_use(key: Any, call: Call, mechanism: Mechanism | None, ability: str) 
         raise _Unfit(f"this needs CKM_{mechanism.name}, but the key's mechanism is {call.key.mechanism}")
 
 
-def _encoded(key: Any) -> bytes:
-    match key.key_type:
+def _encoded(private: Any) -> bytes:
+    """Return the public key of a private key."""
+    match private.key_type:
         case KeyType.EC:
-            return encode_ec_public_key(key)
+            public = public_half(private)
+            if len(point := public[Attribute.EC_POINT]) in _EC_POINT_BYTES:
+                point = OctetString(point).dump()
+            wrapped: Any = {Attribute.EC_PARAMS: public[Attribute.EC_PARAMS], Attribute.EC_POINT: point}
+            return encode_ec_public_key(wrapped)
         case KeyType.RSA:
-            return encode_rsa_public_key(key)
-        case KeyType.EC_EDWARDS:  # Some tokens wrap the point in an octet string.
-            point = bytes(key[Attribute.EC_POINT])
+            has_numbers = attribute(private, Attribute.MODULUS) and attribute(private, Attribute.PUBLIC_EXPONENT)
+            return encode_rsa_public_key(private if has_numbers else public_half(private))
+        case KeyType.EC_EDWARDS:
+            point = bytes(public_half(private)[Attribute.EC_POINT])
             return point if len(point) == _ED25519_BYTES else point[2:]
         case KeyType.ML_DSA:
-            return bytes(key[Attribute.VALUE])
+            return bytes(public_half(private)[Attribute.VALUE])
     raise _Unfit("the type of the key is not supported")
 
 
-def _sign(key: Any, call: Call) -> bytes:
+def _sign(key: Any, call: Call, pin: str | None) -> bytes:
     mechanism, data, parameter = _SIGNING.get(key.key_type), call.data, None
     if key.key_type == KeyType.RSA and call.pss_salt_bytes is not None:
         if call.hash_name not in HASHES:
@@ -206,7 +240,7 @@ def _sign(key: Any, call: Call) -> bytes:
         algorithm = {"algorithm": call.hash_name.replace("-", "_"), "parameters": Null()}
         data = DigestInfo({"digest_algorithm": algorithm, "digest": data}).dump()
     _check_use(key, call, mechanism, "sign")
-    signature = bytes(key.sign(data, mechanism=mechanism, mechanism_param=parameter))
+    signature = bytes(key.sign(data, mechanism=mechanism, mechanism_param=parameter, pin=pin))
     return encode_ecdsa_signature(signature) if key.key_type == KeyType.EC else signature
 
 

@@ -89,7 +89,8 @@ class ExternalKeyOperations:
 
         def store(step: Context) -> Response:
             new, old = _new_settings(step, config, body), _table(step).find_config(config)
-            _table(step).put_config(config, Config(new, bool(old and old.is_pin_rejected and new.pin and not body.pin)))
+            record = msgspec.structs.replace(old, settings=new) if old and new.pin and not body.pin else Config(new)
+            _table(step).put_config(config, record)
             return Response(warnings=warnings)
 
         response = await ctx.conclude(store)
@@ -135,7 +136,9 @@ class ExternalKeyOperations:
         warnings = await _check_change(ctx, config, key, old.settings, settings, verify=body.verify) if old else []
         if body.verify:
             with _verifying():
-                public_key_of(await self.service.holder(ctx.view.namespace, config).call(Call("public_key", settings)))
+                holder = self.service.holder(ctx.view.namespace, config)
+                holder.proofs.clear()  # The same settings may name a new key.
+                public_key_of(await holder.call(Call("public_key", settings)))
         return store
 
     @hints(title="Unlink a key")
@@ -164,9 +167,11 @@ class ExternalKeyOperations:
     @operation(_GRANT, delete=True, works=Works.IN_NAMESPACES)
     def delete_external_grant(self, ctx: Context, config: str, key: str, mount: str) -> Response:
         """Stop a mount from using a key."""
-        table = _table(ctx)
-        if table.find_key(config, key):
-            table.put_grants(config, key, table.grants(config, key) - {normalize(mount, is_auth=False)})
+        table, path = _table(ctx), normalize(mount, is_auth=False)
+        if path in (grants := table.grants(config, key)):
+            table.put_grants(config, key, grants - {path})
+        else:
+            ctx.advise(f'nothing was deleted: "{path}" has no grant for "{config}:{key}"; a grant moves with its mount')
         return Response()
 
 

@@ -1,7 +1,7 @@
 """The configurations, keys and grants of a namespace, in the storage of its `sys/`.
 
-A grant has its mount's id, so it follows a move, and a later mount at the same path does not inherit it. A grant for a free
-path waits for the first mount there.
+A grant has its mount's id, so it follows a move within the namespace, and a later mount at the same path does not inherit it.
+A grant for a free path waits for the first mount there.
 """
 
 import re
@@ -34,6 +34,7 @@ class Config(Struct, array_like=True, frozen=True):
 
     settings: Settings
     is_pin_rejected: bool = False
+    is_rejection_certain: bool = False  # Release 0.4.0 also took other failures of a login for a rejection.
 
 
 class Key(Struct, array_like=True, frozen=True):
@@ -150,6 +151,14 @@ class KeyTable:
             old = self.key(config, key)
             self._storage.put(f"{_KEYS}/{config}/{key}", Key(old.settings, (*old.mount_uuids, mount_uuid)))
         self._put_waiting(self._waiting() - bound)
+
+    def end_grants(self, mount_uuid: str) -> None:
+        """Remove the grants of a mount."""
+        for config in self.configs():
+            for key in self.keys(config):
+                if mount_uuid in (old := self.key(config, key)).mount_uuids:
+                    others = tuple(each for each in old.mount_uuids if each != mount_uuid)
+                    self._storage.put(f"{_KEYS}/{config}/{key}", Key(old.settings, others))
 
     def _waiting(self) -> set[tuple[str, str, str]]:
         return set((self._storage.recall(_WAITING, Waiting) or Waiting()).grants)

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import hmac
 import logging
 from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass
@@ -29,7 +30,7 @@ from conclave.sdk.errors import InvalidRequest, RequestError, Unavailable
 from conclave.system.external_keys import signatures
 from conclave.system.external_keys.calls import CALL_SECONDS_MAX, Call, Holder, KeySettings
 from conclave.system.external_keys.hsm import WRONG_PIN, Hsm, Libraries, login_digest
-from conclave.system.external_keys.limits import LimitedHolder
+from conclave.system.external_keys.limits import CALLS_MAX, LimitedHolder
 from conclave.system.external_keys.records import Config, KeyTable
 from conclave.system.external_keys.seal_keys import SUFFIX_BYTES, has_suffix, key_location, may_be_sealed, suffix_of
 from conclave.system.external_keys.settings import Settings
@@ -44,6 +45,11 @@ WARNING_SECONDS: Final = 60
 """The least time between two log lines about one configuration."""
 ON_LOOP_BYTES_MAX: Final = 256 * 1024
 """A longer message is hashed in a thread."""
+_TRANSIT_REMEDY: Final = "The holder's token needs update on the key's decrypt path"
+_HSM_REMEDY: Final = (
+    "Link an RSA key again with verify=false and an rsa_oaep_hash that the HSM has, such as sha1; "
+    "replace an AES key with an RSA key"
+)
 
 
 class ExternalKeys:
@@ -73,7 +79,7 @@ class ExternalKeys:
             raise Unavailable("this node no longer leads; try again")
         table = self._table(namespace)
         record = table.config(config)
-        if record.is_pin_rejected:
+        if record.is_rejection_certain:
             raise Unavailable(WRONG_PIN)
         new_holder = partial(self._new_holder, namespace)
         return self._vault.jobs.resource(
@@ -86,7 +92,7 @@ class ExternalKeys:
 
     async def verify(self, namespace: Namespace, settings: Settings) -> None:
         """Log in with settings that are not stored yet. Raises like `Holder.call`."""
-        if any(each.is_pin_rejected for each in _same_logins(self._table(namespace), settings).values()):
+        if any(each.is_rejection_certain for each in _same_logins(self._table(namespace), settings).values()):
             raise Unavailable(WRONG_PIN)
         async with contextlib.aclosing(self._new_holder(namespace, settings)) as holder:
             await holder.call(Call("check"))
@@ -95,9 +101,13 @@ class ExternalKeys:
         if settings.plugin == "transit":
             from conclave.system.external_keys.transit import Transit  # noqa: PLC0415  (saves an idle node memory)
 
-            return LimitedHolder(self.fakes.get(settings.address) or Transit(settings))
+            return LimitedHolder(self.fakes.get(settings.address) or Transit(settings), running_max=CALLS_MAX // 2)
         note = partial(self._store_rejection, namespace, settings)
-        return LimitedHolder(Hsm(settings, namespace.path, self.libraries, lambda: self._vault.spawn(note())))
+        is_suspect = any(each.is_pin_rejected for each in _same_logins(self._table(namespace), settings).values())
+        hsm = Hsm(
+            settings, namespace.path, self.libraries, lambda: self._vault.spawn(note()), is_pin_suspect=is_suspect
+        )
+        return LimitedHolder(hsm, running_max=1)
 
     def close(self, system_uuid: str, config: str) -> None:
         """Close the holder of a configuration after its current calls."""
@@ -127,7 +137,7 @@ class ExternalKeys:
         def store(view: StateView) -> None:
             table = KeyTable(view.within(namespace))
             for config, record in _same_logins(table, settings).items():
-                table.put_config(config, Config(record.settings, is_pin_rejected=True))
+                table.put_config(config, Config(record.settings, is_pin_rejected=True, is_rejection_certain=True))
 
         with contextlib.suppress(ClusterError, RequestError):  # The next call tries again.
             await self._vault.commit(self._vault.scope(Level.JOBS), store)
@@ -176,7 +186,7 @@ class _Key(ExternalKey):
         call = Call("sign", self.settings, message, is_prehashed=is_prehashed, pss_salt_bytes=pss_salt_bytes)
         call = await self._computed(call, partial(signatures.prepared, call, public_key, algorithm))
         with self._holder() as holder:
-            signature = await holder.call(call, is_anonymous=self.is_anonymous)
+            signature = await self._ask(holder, call)
             await self._computed(call, partial(signatures.check, signature, call, public_key, algorithm))
         return signature
 
@@ -184,7 +194,24 @@ class _Key(ExternalKey):
     async def encrypt(self, plaintext: bytes, associated_data: bytes = b"", *, owner: bytes = b"") -> bytes:
         if has_suffix(plaintext) or (may_be_sealed(plaintext) and self._location() not in self.service.non_seal_keys):
             plaintext += suffix_of(owner)
-        return await self._call(Call("encrypt", self.settings, plaintext, associated_data))
+        with self._holder() as holder:
+            ciphertext = await self._ask(holder, Call("encrypt", self.settings, plaintext, associated_data))
+            if (proof := (self.settings, bool(associated_data))) not in holder.proofs:
+                await self._prove(holder, Call("decrypt", self.settings, ciphertext, associated_data), plaintext)
+                holder.proofs.append(proof)
+        return ciphertext
+
+    async def _prove(self, holder: LimitedHolder, call: Call, plaintext: bytes) -> None:
+        """Decrypt a key's first ciphertext before anybody relies on it. A holder may well be able to encrypt only."""
+        try:
+            if hmac.compare_digest(await self._ask(holder, call), plaintext):
+                return
+            failure: RequestError = InvalidRequest("the plaintext differs")
+        except (InvalidRequest, Unavailable) as error:
+            failure = error
+        remedy = _TRANSIT_REMEDY if self.settings.name else _HSM_REMEDY
+        kind = InvalidRequest if isinstance(failure, InvalidRequest) else Unavailable
+        raise kind(f"the key cannot decrypt its own ciphertext: {failure}. {remedy}")
 
     @override
     async def decrypt(self, ciphertext: bytes, associated_data: bytes = b"", *, owner: bytes = b"") -> bytes:
@@ -204,7 +231,12 @@ class _Key(ExternalKey):
 
     async def _call(self, call: Call) -> bytes:
         with self._holder() as holder:
-            return await holder.call(call, is_anonymous=self.is_anonymous)
+            return await self._ask(holder, call)
+
+    async def _ask(self, holder: LimitedHolder, call: Call) -> bytes:
+        token = self.ctx.token_record
+        client = token and (token.entity_id or token.accessor or token.created_ns)  # A batch token has no accessor.
+        return await holder.call(call, self.ctx.mount.uuid, (self.reference, client), is_anonymous=self.is_anonymous)
 
     async def _computed(self, call: Call, work: Callable[[], T]) -> T:
         return work() if len(call.data) <= ON_LOOP_BYTES_MAX else await self.ctx.in_thread(work)

@@ -449,6 +449,8 @@ def _move(ctx: RequestContext, source: str, target: str) -> None:
         new.engines_of(mount).require(mount.engine_key)  # its declarations go into the index
     revoke_moved(old, mount)
     _index_mount(ctx, new, mount)
+    if old.namespace.id != new.namespace.id:  # Nobody could see or delete the grants from an earlier time there.
+        KeyTable(new).end_grants(mount.uuid)
     KeyTable(new).bind_grants(new_path, mount.uuid)
     # Two events, because a subscriber may be allowed to see only one of the paths.
     emit_mount(old, "auth/move-from" if mount.is_auth else "mount/move-from", mount)

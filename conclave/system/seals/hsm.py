@@ -16,12 +16,12 @@ from pkcs11 import Attribute, KeyType, Mechanism, ObjectClass
 from conclave.config.seals import Pkcs11Seal
 from conclave.sdk.seals import BlockingService, SealFailed, secret_text
 from conclave.storage.barrier.seal import StoredKey
-from conclave.system.pkcs11_tokens import GCM, decrypted, encrypted, found_token
+from conclave.system.pkcs11_tokens import GCM, attribute, decrypted, encrypted, found_token, public_half
 
 T = TypeVar("T")
 
-_CLASSES: Final = {Mechanism.AES_GCM: ObjectClass.SECRET_KEY, Mechanism.RSA_PKCS_OAEP: ObjectClass.PUBLIC_KEY}
-"""The class of the key that encrypts, by mechanism."""
+_CLASSES: Final = {Mechanism.AES_GCM: ObjectClass.SECRET_KEY, Mechanism.RSA_PKCS_OAEP: ObjectClass.PRIVATE_KEY}
+"""The class of the key that decrypts, by mechanism."""
 _WRONG_PIN: Final = "the token rejected the PIN; it is not tried again until it changes or the node restarts"
 
 
@@ -84,7 +84,8 @@ class Hsm(BlockingService):
 
         def decrypt(session: Any) -> bytes:
             key = session.get_key(kind, label=label or None, id=bytes.fromhex(key_id) or None)
-            return decrypted(key, method, stored.ciphertext)
+            pin = secret_text(self._block.pin, "pin") if attribute(key, Attribute.ALWAYS_AUTHENTICATE) else None
+            return decrypted(key, method, stored.ciphertext, pin=pin)
 
         return _login.run(self, decrypt)
 
@@ -92,7 +93,8 @@ class Hsm(BlockingService):
         names = {"label": self._block.key_label or None, "id": self._id or None}
         for kind in self._classes:
             with contextlib.suppress(pkcs11.NoSuchKey):
-                return session.get_key(kind, **names)
+                key = session.get_key(kind, **names)
+                return key if kind == ObjectClass.SECRET_KEY else public_half(key)
         if not self._block.generate_key or ObjectClass.SECRET_KEY not in self._classes:
             raise SealFailed(f"the token has no suitable key {self._block.key_label or self._block.key_id!r}")
         template = {Attribute.SENSITIVE: True, Attribute.EXTRACTABLE: False}

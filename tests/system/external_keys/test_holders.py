@@ -5,14 +5,17 @@ import contextlib
 import signal
 import subprocess
 import sys
+from types import SimpleNamespace
 
 import pytest
 from cryptography.hazmat.primitives import hashes
 
+from conclave.core.levels import Level
 from conclave.core.routing.namespaces import ROOT_NAMESPACE
 from conclave.sdk import HolderFailed, InvalidRequest
 from conclave.sdk.connectors.http_client import HttpClient
 from conclave.system.external_keys import hsm
+from conclave.system.external_keys.records import Config, KeyTable
 from conclave.testing.vault import data_of
 from tests.agent.stand import dev_server
 from tests.e2e.importing.moves import Server
@@ -47,6 +50,39 @@ with pkcs11.lib(sys.argv[1]).get_token(token_label="conclave").open(rw=True, use
     for label, kind, oid in (("root-ca", KeyType.EC, "06052b81040022"), ("ed", KeyType.EC_EDWARDS, "06032b6570")):
         domain = session.create_domain_parameters(kind, {Attribute.EC_PARAMS: bytes.fromhex(oid)}, local=True)
         domain.generate_keypair(label=label, store=True)
+
+    def like_a_yubikey(label):
+        public, private = {Attribute.LABEL: "public " + label}, {Attribute.ALWAYS_AUTHENTICATE: True}
+        return dict(label=label, id=label.encode(), store=True, public_template=public, private_template=private)
+
+    curve = {Attribute.EC_PARAMS: bytes.fromhex("06082a8648ce3d030107")}
+    domain = session.create_domain_parameters(KeyType.EC, curve, local=True)
+    domain.generate_keypair(**like_a_yubikey("piv"))
+    session.generate_keypair(KeyType.RSA, 2048, **like_a_yubikey("piv-rsa"))
+    session.generate_keypair(KeyType.RSA, 2048, label="only-private", store=True)[0].destroy()
+    public, _ = domain.generate_keypair(label="raw-point", store=True)
+    kept = {name: public[name] for name in (Attribute.CLASS, Attribute.KEY_TYPE, Attribute.LABEL, Attribute.TOKEN)}
+    session.create_object(kept | curve | {Attribute.EC_POINT: public[Attribute.EC_POINT][2:]})
+    public.destroy()
+"""
+_FAULTY = """
+import pkcs11
+from conclave.system.external_keys import hsm_process
+
+def decrypted(*arguments, **options):
+    raise pkcs11.DeviceError
+
+hsm_process.decrypted = decrypted
+hsm_process._pin_for = lambda key, login: "changed" if key.label == "piv" else None
+hsm_process.main()
+"""
+_SEAL = """
+import asyncio, sys
+from conclave.config.seals import Pkcs11Seal
+from conclave.system.seals.hsm import Hsm
+
+block = Pkcs11Seal(lib=sys.argv[1], pin=sys.argv[2], token_label="conclave", key_label="piv-rsa", rsa_oaep_hash="sha1")
+asyncio.run(Hsm(block).store(bytes(32)))
 """
 
 
@@ -225,8 +261,107 @@ async def test_processes_are_limited_and_end_with_their_configuration(token, mon
         await until(lambda: child.poll() is not None)
 
 
+@on_real_loop
+async def test_keys_need_not_look_like_the_defaults_of_softhsm(token):
+    async with vault_with(token, verify=False, disable_software_encryption=True) as fake:
+        labels = [{"label": label} for label in ("piv", "raw-point", "only-private", "piv-rsa")]
+        for names in ({"id": b"piv".hex()}, {"id": b"piv".hex(), "label": "piv"}, *labels):
+            key = await granted(fake, **names, rsa_oaep_hash="sha1")
+            assert await key.sign(b"text", await key.public_key(), hashes.SHA256())
+        assert await key.decrypt(await key.encrypt(b"text")) == b"text"
+
+
+def test_the_seal_takes_such_a_key_too(token):
+    subprocess.run([sys.executable, "-c", _SEAL, token.keys["lib"], SECRET], check=True)
+
+
+@on_real_loop
+async def test_a_hash_that_the_token_lacks_encrypts_nothing(token):
+    async with vault_with(token, verify=False) as fake:
+        assert await (await granted(fake, label="rsa", rsa_oaep_hash="sha1")).encrypt(b"text")
+
+        with pytest.raises(InvalidRequest, match=r"cannot decrypt its own.*rsa_oaep_hash"):
+            await (await granted(fake, label="rsa", verify=False)).encrypt(b"text")
+
+
+@on_real_loop
+async def test_a_token_that_may_not_decrypt_encrypts_nothing(bao):
+    bao.write("sys/policies/acl/half", policy='path "held/encrypt/*" { capabilities = ["update"] }')
+    async with vault_with(bao, token=bao.write("auth/token/create", policies=["half"])["auth"]["client_token"]) as fake:
+        with pytest.raises(HolderFailed, match=r"403.*needs update"):
+            await (await granted(fake, name="orders", version=1, verify=False)).encrypt(b"text")
+
+
+@pytest.fixture
+def faulty(token, monkeypatch):
+    """The started processes, in which decryption blames the device, and the key "piv" gets a wrong PIN."""
+    del token
+    started, popen = [], subprocess.Popen
+
+    def start(_command, **options):
+        started.append(popen([sys.executable, "-c", _FAULTY], **options))
+        return started[-1]
+
+    monkeypatch.setattr(hsm, "subprocess", SimpleNamespace(Popen=start))
+    return started
+
+
+@on_real_loop
+async def test_input_that_the_token_takes_for_its_own_fault_stops_no_other_call(token, faulty):
+    async with vault_with(token, verify=False) as fake:
+        key = await granted(fake, label="rsa")
+
+        for _ in range(5):
+            with pytest.raises(HolderFailed, match="DeviceError"):
+                await key.decrypt(bytes(256))
+            assert await key.sign(b"text", await key.public_key(), hashes.SHA256())
+
+        assert len(faulty) == 2
+
+
+@on_real_loop
+async def test_a_pin_that_a_signature_finds_wrong_is_not_sent_again(token, faulty):
+    async with vault_with(token, verify=False) as fake:
+        key = await granted(fake, label="piv")
+        public = await key.public_key()
+
+        for _ in range(2):
+            with pytest.raises(HolderFailed, match="rejected the PIN"):
+                await key.sign(b"text", public, hashes.SHA256())
+
+        assert len(faulty) == 1
+
+
+@on_real_loop
+async def test_an_uncertain_rejection_holds_only_while_the_token_counts_a_failure(token):
+    def reject_as_0_4_0(view):
+        KeyTable(view).put_config("hsm", Config(KeyTable(view).config("hsm").settings, is_pin_rejected=True))
+
+    async with vault_with(token) as fake:
+        await fake.vault.commit(fake.vault.scope(Level.JOBS), reject_as_0_4_0)
+        fake.vault.jobs.close_resources()
+        assert await (await granted(fake, label="orders")).encrypt(b"text")
+
+        await fake.write(f"{CONFIGS}/other", HSM | {"pin": "wrong"})
+        assert "could lock it" in str(await fake.write(CONFIG, HSM))
+        data_of(await fake.write(CONFIG, HSM | {"verify": False}))
+        await granted(fake, label="orders")
+
+
+@on_real_loop
+async def test_only_the_log_has_the_message_of_the_loader(tmp_path, caplog):
+    async with vault_with_user() as fake:
+        fake.node.external_keys.libraries = hsm.Libraries({"softhsm": str(tmp_path / "typo.so")})
+
+        failure = str(await fake.write(CONFIG, HSM))
+
+    assert "cannot be loaded" in failure
+    assert "typo.so" not in failure
+    assert any("No such file" in getattr(record, "detail", "") for record in caplog.records)
+
+
 def test_the_guide_works(token, bao, tmp_path):
-    rules = {"keys": "read", "encrypt": "update"}
+    rules = {"keys": "read", "encrypt": "update", "decrypt": "update"}
     policy = "".join(f'path "held/{path}/orders" {{ capabilities = ["{right}"] }}\n' for path, right in rules.items())
     bao.write("sys/policies/acl/orders", policy=policy)
     auth = bao.write("auth/token/create", policies=["orders"], period="1h")["auth"]

@@ -161,3 +161,29 @@ async def test_a_write_keeps_a_stored_pin_only_for_the_same_token():
         assert "send it again" in str(
             await fake.write(path, fields | {"keep_stored": ["pin"], "slot": "2", "pin": "x"})
         )
+
+
+@on_loop
+async def test_deleting_a_grant_at_the_old_path_of_its_mount_warns():
+    async with vault_with_user() as fake:
+        await linked_key(fake, "hsm:ca", PRIVATE, "user")
+        data_of(await fake.write("sys/remount", {"from": "user", "to": "moved"}))
+
+        assert "nothing was deleted" in (await fake.delete(f"{KEY}/grants/user")).warnings[0]
+        assert "nothing was deleted" in (await fake.delete(f"{KEY}-typo/grants/moved")).warnings[0]
+        assert not (await fake.delete(f"{KEY}/grants/moved")).warnings
+        assert "missing grant" in str(await fake.read("moved/sign"))
+
+
+@on_loop
+async def test_a_mount_returns_from_another_namespace_with_only_new_grants():
+    async with vault_with_user() as fake:
+        await fake.write("sys/namespaces/team")
+        await linked_key(fake, "hsm:ca", PRIVATE, "user")
+        data_of(await fake.write("sys/remount", {"from": "user", "to": "team/user"}))
+        await linked_key(fake, "hsm:new", PRIVATE, "user")
+
+        data_of(await fake.write("sys/remount", {"from": "team/user", "to": "user"}))
+
+        assert "missing grant" in str(await fake.read("user/sign"))
+        assert data_of(await fake.read("user/key/hsm:new"))

@@ -1,16 +1,22 @@
 """Calls to a holder that fails, hangs or has another key."""
 
 import asyncio
+import contextlib
+from itertools import pairwise
+from types import SimpleNamespace
+from unittest.mock import AsyncMock, Mock
 
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from conclave.sdk import HolderFailed, Response
+from conclave.system.external_keys import hsm
+from conclave.system.external_keys.calls import Result
 from conclave.system.external_keys.limits import ANONYMOUS_CALLS_MAX, CALLS_MAX
 from conclave.testing.vault import data_of
-from tests.support.external_keys import linked_key
+from tests.support.external_keys import CONFIGS, linked_key
 from tests.support.fakes import on_loop, started_standby
-from tests.system.external_keys.user import PRIVATE, User, vault_with_user
+from tests.system.external_keys.user import PRIVATE, User, granted, vault_with_user
 
 
 @on_loop
@@ -86,3 +92,47 @@ async def test_a_new_leader_renews_the_tokens_of_unused_keys():
         await asyncio.sleep(1)
 
         assert holder.is_renewed
+
+
+@contextlib.asynccontextmanager
+async def vault_with_process(monkeypatch, ask):
+    monkeypatch.setattr(hsm, "_Process", lambda: SimpleNamespace(ask=ask, stop=AsyncMock(), child=Mock()))
+    async with vault_with_user() as fake:
+        fake.node.external_keys.libraries = hsm.Libraries({"soft": "library.so"})
+        data_of(await fake.write(f"{CONFIGS}/hsm", {"plugin": "pkcs11", "lib": "soft", "slot": "1", "verify": False}))
+        await granted(fake, label="ca", verify=False)
+        yield fake
+
+
+@on_loop
+async def test_a_flood_of_a_slow_hsm_fails_only_its_own_requests(monkeypatch):
+    async def ask(_message):
+        await asyncio.sleep(0.3)
+        return Result(PRIVATE.sign(b"text", ec.ECDSA(hashes.SHA256())))
+
+    async with vault_with_process(monkeypatch, ask) as fake:
+        other = (await fake.write("auth/token/create", {})).auth.client_token
+        flood = asyncio.gather(*(fake.read("user/sign") for _ in range(CALLS_MAX + 50)))
+        await asyncio.sleep(1)
+
+        for _ in range(5):
+            assert data_of(await fake.read("user/sign", token=other))
+        assert not flood.done()
+        assert "too many calls" in str(await flood)
+        assert data_of(await fake.read("user/sign"))
+
+
+@on_loop
+async def test_failed_logins_are_repeated_with_growing_pauses(monkeypatch):
+    attempts = []
+
+    async def ask(_message):
+        attempts.append(second)
+        return Result(fault="session", reason="cannot log in")
+
+    async with vault_with_process(monkeypatch, ask) as fake:
+        for second in range(100):  # noqa: B007  (`ask` reads it)
+            assert "cannot log in" in str(await fake.read("user/sign"))
+            await asyncio.sleep(1.001)
+
+    assert [later - earlier for earlier, later in pairwise(attempts)] == [1, 2, 4, 8, 16, 30, 30]

@@ -6,6 +6,11 @@ A release empties the table.
 
 from typing import Final
 
-from tests.repo.stored_types.rules import Change
+from tests.repo.stored_types.rules import Change, Harmless, NotStored
 
-CHANGES: Final[dict[str, Change]] = {}
+CHANGES: Final[dict[str, Change]] = {
+    "system.external_keys.calls:Result": NotStored("it goes only from a node's child process to that node"),
+    "system.external_keys.records:Config.is_rejection_certain": Harmless(
+        "older members go by is_pin_rejected; without the field, the PIN is tried at most once more"
+    ),
+}

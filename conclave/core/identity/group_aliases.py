@@ -56,19 +56,23 @@ class GroupAliases:
         """Yield all aliases, unordered, reading each on demand."""
         return filter(None, map(self.find, all_paths(self._storage, "group_alias")))
 
-    def save(self, alias: Alias, group: Group) -> Alias:
-        """Store a new or changed alias as the only one of a group, and return its stored form.
-
-        Raises:
-            InvalidRequest: the name belongs to another group, or the group cannot have an alias.
-            Unavailable: the name has another spelling, which some member would not tell from it.
-        """
+    def check(self, alias: Alias, group: Group) -> None:
+        """Raise `InvalidRequest` if the name belongs to another group, or the group cannot have an alias."""
         check_name(alias.name)
         if group.type != EXTERNAL:
             raise InvalidRequest("alias can't be set on an internal group")
         holder = self.named(alias.mount_accessor, alias.name)
         if holder is not None and holder.id != alias.id:
             raise InvalidRequest("combination of mount and group alias name is already in use")
+
+    def save(self, alias: Alias, group: Group) -> Alias:
+        """Store a new or changed alias as the only one of a group, and return its stored form.
+
+        Raises:
+            InvalidRequest: as for `check`.
+            Unavailable: the name has another spelling, which some member would not tell from it.
+        """
+        self.check(alias, group)
         if alias == self.of(group.id):
             return alias  # renewals of older tokens rely on the time of the last change
         for former in (self.find(alias.id), self.of(group.id)):

@@ -1,14 +1,16 @@
 """group-alias: the names of external groups at auth mounts."""
 
-from typing import Annotated
+from collections.abc import Coroutine
+from typing import Annotated, Any, TypeAlias
 
 import msgspec
 from msgspec import Meta
 
-from conclave.core.context.request_context import RequestContext
+from conclave.core.context.request_context import RequestContext, core_context
 from conclave.core.identity.attributes import Alias
 from conclave.core.identity.groups import EXTERNAL, Group
 from conclave.engines.identity.aliases import check_accessor, ids_response, list_aliases_in, read_response
+from conclave.engines.identity.members import MEMBERS_AT_ONCE, few_members, replace_members
 from conclave.engines.identity.records import TrimmedIds, group_aliases, identities, new_group
 from conclave.sdk import (
     AUTH_ACCESSORS,
@@ -19,12 +21,15 @@ from conclave.sdk import (
     Later,
     Page,
     Response,
+    Step,
     common,
     hints,
     normalized,
     operation,
     or_not_found,
 )
+
+Saved: TypeAlias = Response | Coroutine[Any, Any, Step]
 
 
 @common("name", "mount_accessor", "canonical_id")
@@ -41,7 +46,7 @@ class WriteGroupAlias(TrimmedIds):
 
 class GroupAliasOperations(Engine):
     @operation("group-alias", update=WriteGroupAlias)
-    def write_group_alias(self, ctx: RequestContext, body: WriteGroupAlias) -> Response:
+    def write_group_alias(self, ctx: RequestContext, body: WriteGroupAlias) -> Saved:
         """Create a group alias, with a group of its own if none is named, or change the one with this id."""
         return _save(ctx, body, body.id)
 
@@ -60,7 +65,7 @@ class GroupAliasOperations(Engine):
 
     @operation("group-alias/id/{alias_id}", update=WriteGroupAlias)
     @hints(creates=False)
-    def change_group_alias(self, ctx: RequestContext, alias_id: str, body: WriteGroupAlias) -> Response:
+    def change_group_alias(self, ctx: RequestContext, alias_id: str, body: WriteGroupAlias) -> Saved:
         """Change a group alias."""
         return _save(ctx, body, alias_id)
 
@@ -73,7 +78,33 @@ class GroupAliasOperations(Engine):
         return Response()
 
 
-def _save(ctx: RequestContext, body: WriteGroupAlias, alias_id: str) -> Response:
+def _save(ctx: RequestContext, body: WriteGroupAlias, alias_id: str) -> Saved:
+    """Store an alias. A group that comes to another mount loses its members, because no login would remove them."""
+    alias, group = _checked(ctx, body, alias_id)
+    former, is_new_group = group_aliases(ctx).of(group.id), not (alias_id or body.canonical_id)
+    if is_new_group or (former is not None and former.mount_accessor == alias.mount_accessor):
+        return ids_response(group_aliases(ctx).save(alias, group))
+    members = few_members(identities(ctx).groups, group)
+    if members is not None and len(members) <= MEMBERS_AT_ONCE:
+        return _move(ctx, alias, group)
+
+    async def in_steps() -> Step:
+        # The alias changes last, so that a repeated request finishes the work. The client may need the group until then.
+        own_id = "" if ctx.token is None else ctx.token.entity_id
+        kept = [own_id] if own_id and group.id in identities(ctx).direct_group_ids(own_id) else []
+        await replace_members(ctx, group, kept, lambda same: same)
+        return lambda step: _move(core_context(step), *_checked(core_context(step), body, alias_id))
+
+    return in_steps()
+
+
+def _move(ctx: RequestContext, alias: Alias, group: Group) -> Response:
+    groups = identities(ctx).groups
+    groups.remove_entities(group.id, [each for piece in groups.members(group) for each in piece])
+    return ids_response(group_aliases(ctx).save(alias, group))
+
+
+def _checked(ctx: RequestContext, body: WriteGroupAlias, alias_id: str) -> tuple[Alias, Group]:
     before = group_aliases(ctx).find(alias_id)
     if alias_id and before is None:
         raise InvalidRequest("invalid group alias ID")
@@ -85,7 +116,8 @@ def _save(ctx: RequestContext, body: WriteGroupAlias, alias_id: str) -> Response
     group = _group_of(ctx, body, before)
     alias = before or identities(ctx).new_alias(name="", mount_accessor="", entity_id=group.id)
     changed = msgspec.structs.replace(alias, name=body.name, mount_accessor=body.mount_accessor)
-    return ids_response(group_aliases(ctx).save(changed, group))
+    group_aliases(ctx).check(changed, group)
+    return changed, group
 
 
 def _group_of(ctx: RequestContext, body: WriteGroupAlias, before: Alias | None) -> Group:

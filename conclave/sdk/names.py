@@ -12,7 +12,7 @@ ROOT_NAME: Final = "root"
 """The name and id of the root namespace in responses."""
 AUTH_PREFIX: Final = "auth/"
 """The start of each auth method's path."""
-_GENERATED: Final = re.compile(r"entity[_-][0-9a-f]{8}(?:[0-9a-f-]{28})?(?:\.\w+)?")
+GENERATED_NAME: Final = re.compile(r"entity[_-][0-9a-f]{8}(?:[0-9a-f-]{28})?(?:\.\w+)?")
 """The name of an entity that a login has created: here, in Vault or in OpenBao."""
 
 
@@ -21,7 +21,7 @@ def display_name(name: str, aliases: Iterable[Mapping[str, Any]]) -> str:
 
     Each alias has `name`, `mount_path`, `mount_type` and perhaps `metadata`, as in the API. The result may not be unique.
     """
-    for alias in aliases if _GENERATED.fullmatch(name) else ():
+    for alias in aliases if GENERATED_NAME.fullmatch(name) else ():
         if login := login_name(alias):
             return f"{login} ({table_path_of(alias['mount_path']).rstrip('/')})"
     return name

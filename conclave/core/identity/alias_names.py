@@ -3,6 +3,7 @@
 Names compare exactly, as OpenID Connect requires of `sub`. Case is ignored only if the auth method declares that
 (`Engine.names_ignore_case`), or the mount has the option of the same name. It is an option and not a field of the mount,
 because earlier releases and Vault store options, too: operators can set it before an upgrade or an import.
+Without the option, the e-mail address of a login ignores ASCII case (`core/login/accounts.py`).
 
 The index does not depend on that choice, so the choice can change at any time:
 
@@ -30,13 +31,16 @@ from conclave.sdk.records import Records
 CASE_OPTION: Final = "names_ignore_case"
 SPELLINGS_MAX: Final = 64
 """Limit of the aliases at one mount that differ only in case, because a lookup reads all of them."""
+CASE_ADVICE: Final = f"if case does not matter, set the auth mount's option {CASE_OPTION} to true"
 NOT_UPGRADED: Final = (
     "this name differs only in case from an alias at the auth mount; "
-    "it can have its own alias once every node of the cluster is upgraded"
+    "it can have its own alias once every node of the cluster is upgraded; "
+    f"{CASE_ADVICE}"
 )
 UNDECIDED: Final = (
-    "a user or group whose name differs in case from its alias no longer matches it; "
-    f"set the mount's option {CASE_OPTION} to true for names such as e-mail addresses, or else to false"
+    "a user's e-mail address matches its alias in any ASCII case unless the claim is sub, "
+    "but groups and other names must match exactly; "
+    f"set the mount's option {CASE_OPTION} to true to ignore case in all names, or to false to compare all exactly"
 )
 _SYMBOLS: Final = re.compile("[\u03f4\u2126\u212a\u212b]")
 """The symbols for theta, ohm, kelvin and ångström. They have the lower case of letters, but are not their capitals."""
@@ -97,8 +101,13 @@ class AliasIndex:
             if alias.name == name:
                 return alias
         if found and self._rules.ignores_case(mount_accessor):
-            return next((alias for alias in found if _symbols(alias.name) == _symbols(name)), None)
+            return next(iter(self.in_any_case(mount_accessor, name)), None)
         return None
+
+    def in_any_case(self, mount_accessor: str, name: str) -> list[Alias]:
+        """Return the aliases that a name matches if case is ignored, the oldest first."""
+        found = self.at(self._keys(mount_accessor, name)[-1], mount_accessor, name)
+        return [alias for alias in found if _symbols(alias.name) == _symbols(name)]
 
     def spellings(self, mount_accessor: str, name: str) -> list[Alias]:
         """Return the aliases at an auth mount whose names equal this one in lower case."""
@@ -179,12 +188,12 @@ def _symbols(name: str) -> list[int]:
 def ignores_case(view: StateView, mount_accessor: str) -> bool:
     """Whether names that differ only in case are one name at the auth mount with this accessor."""
     mount = view.router.auth_mounts.get(mount_accessor)
-    return mount is not None and (_choice_of(mount) == "true" or _method_ignores_case(view, mount))
+    return mount is not None and (case_choice(mount) == "true" or _method_ignores_case(view, mount))
 
 
 def is_undecided(view: StateView, mount: Mount) -> bool:
-    """Whether a mount compares names exactly without anybody having chosen that, although their spelling may vary."""
-    has_choice = _choice_of(mount) in ("true", "false")
+    """Whether nobody has chosen how a mount compares names, although their spelling may vary."""
+    has_choice = case_choice(mount) in ("true", "false")
     return not (has_choice or mount.engine_key in _GENERATED_NAMES or _method_ignores_case(view, mount))
 
 
@@ -194,14 +203,15 @@ def check_case_option(view: StateView, mount: Mount) -> None:
     Raises:
         InvalidRequest: it is not a boolean, or contradicts the auth method.
     """
-    if _choice_of(mount) not in ("", "true", "false"):
+    if case_choice(mount) not in ("", "true", "false"):
         raise InvalidRequest(f'the option {CASE_OPTION} must be "true" or "false"')
-    if _choice_of(mount) == "false" and _method_ignores_case(view, mount):
+    if case_choice(mount) == "false" and _method_ignores_case(view, mount):
         raise InvalidRequest(f"the option {CASE_OPTION} cannot be false: the names of {mount.type} always ignore case")
 
 
-def _choice_of(mount: Mount) -> str:
-    return (mount.options or {}).get(CASE_OPTION, "").lower()
+def case_choice(mount: Mount | None) -> str:
+    """Return the option of an auth mount; empty if it is not set."""
+    return mount.options.get(CASE_OPTION, "").lower() if mount and mount.options else ""
 
 
 def _method_ignores_case(view: StateView, mount: Mount) -> bool:

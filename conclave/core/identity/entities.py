@@ -20,7 +20,7 @@ from typing import Final
 import msgspec
 from msgspec import Struct
 
-from conclave.core.identity.alias_names import EXACT, AliasIndex, NameRules
+from conclave.core.identity.alias_names import CASE_ADVICE, EXACT, AliasIndex, NameRules
 from conclave.core.identity.attributes import ENTRIES_MAX, Alias, check_attributes, check_name, name_key
 from conclave.core.identity.disabled_methods import DisabledMethods
 from conclave.core.identity.group_aliases import GroupAliases
@@ -33,18 +33,18 @@ from conclave.crypto.primitives import Random, hash_text, new_uuid
 from conclave.sdk.errors import InvalidRequest, PermissionDenied
 from conclave.sdk.fields.metadata import check_metadata
 from conclave.sdk.listing import all_paths
+from conclave.sdk.names import GENERATED_NAME
 from conclave.sdk.records import Records
 
 CLEARED_BYTES_MAX: Final = 256 * 1024
 """Limit of entity data written by one step while the aliases of a removed mount are deleted."""
 MISSPELLED_USER: Final = (
     "permission denied: the name differs only in case from the alias of an entity that is disabled or needs a second factor; "
-    "an administrator must create an alias for this spelling, or let the auth mount ignore case"
+    f"an administrator must create an alias for this spelling; {CASE_ADVICE}"
 )
 MISSPELLED_GROUP: Final = (
     "permission denied: under another name or spelling, this user is in a group that needs a second factor; "
-    "an administrator must create a group alias for this spelling, add this name to the group, "
-    "or let the auth mount ignore case"
+    f"an administrator must create a group alias for this spelling, or add this name to the group; {CASE_ADVICE}"
 )
 
 
@@ -300,6 +300,30 @@ class Identities:
     def alias_named(self, mount_accessor: str, name: str) -> Alias | None:
         """Return the alias that a name stands for at the auth mount with this accessor."""
         return self.names.named(mount_accessor, name)
+
+    def main_spelling(self, mount_accessor: str, name: str) -> str:
+        """Return the spelling that a user has if the mount's option ignores case.
+
+        While case mattered, a login as `Kate` may have created an empty entity. That must not hide the one of `kate`.
+        """
+        found = self.names.in_any_case(mount_accessor, name)
+        own = self.alias_named(mount_accessor, name) if len(found) > 1 else None
+        if own is None:
+            return name
+        return next((each for each in (own, *found) if not self._is_empty(each.entity_id)), found[0]).name
+
+    def _is_empty(self, entity_id: str) -> bool:
+        """Whether an entity has only what logins give it: a generated name, one alias, and external groups."""
+        entity = self.entity(entity_id)
+        return entity is None or (
+            entity
+            == Entity(entity.id, entity.name, entity.created_ns, entity.updated_ns, alias_ids=entity.alias_ids[:1])
+            and GENERATED_NAME.fullmatch(entity.name) is not None
+            and not (self.mfa.authenticators(entity_id) or self.mfa.naming({entity_id}))
+            and all(
+                group.type == EXTERNAL for group in map(self.groups.head, self.direct_group_ids(entity_id)) if group
+            )
+        )
 
     def aliases(self) -> Iterator[Alias]:
         """Yield all aliases, unordered, reading each on demand."""

@@ -7,39 +7,58 @@ A policy may grant and restrict at once, so a login never gets the policies of a
 lose a restriction that way, it is rejected.
 """
 
+import re
 from collections.abc import Collection, Iterable
 from typing import Final
 
 from msgspec import structs
 
+from conclave.core.identity.alias_names import CASE_ADVICE, case_choice, is_undecided
 from conclave.core.identity.entities import Identities
 from conclave.core.policy.acl import Acl
 from conclave.core.policy.policies import PolicyStore
 from conclave.core.state.view import AREA_POLICIES, StateView
 from conclave.sdk.engine import Login
+from conclave.sdk.engine.responses import SubjectLogin
 from conclave.sdk.errors import PermissionDenied
 
 RESTRICTED_ENTITY: Final = (
     "permission denied: another name or spelling of this user has an entity whose policies have restrictions; "
-    "an administrator must give them to this name's entity, merge the entities, or create an alias for a new spelling"
+    "an administrator must give them to this name's entity, merge the entities, or create an alias for a new spelling; "
+    f"{CASE_ADVICE}"
 )
 RESTRICTED_GROUP: Final = (
     "permission denied: under another name or spelling, this user is in a group whose policies have restrictions; "
-    "an administrator must create a group alias for this spelling, or add this name to the group"
+    f"an administrator must create a group alias for this spelling, or add this name to the group; {CASE_ADVICE}"
 )
 RESTRICTED_NAME: Final = (
     "permission denied: another name of this user has policies with restrictions at the auth method; "
     "log in with that name, or ask an administrator to give them to this name, too"
 )
+_ADDRESS: Final = re.compile(r"[^\s@:/|]+@[^\s@:/|]+")
+"""An e-mail address, but not an id that ends with one, such as an ARN."""
 
 
 def with_known_alias(view: StateView, mount_accessor: str, login: Login) -> Login:
-    """Return the login under the first of its `account_names` that has an alias; unchanged if none has."""
+    """Return the login under the spelling of its alias, or the first of its `account_names` that has one."""
     if not login.account_names:
-        return login
+        name = known_spelling(view, mount_accessor, login.alias_name, is_id=isinstance(login, SubjectLogin))
+        return login if name == login.alias_name else structs.replace(login, alias_name=name)
     identities = Identities.of(view)
     known = (name for name in login.account_names if identities.alias_named(mount_accessor, name) is not None)
     return structs.replace(login, alias_name=next(known, login.alias_name))
+
+
+def known_spelling(view: StateView, mount_accessor: str, name: str, *, is_id: bool) -> str:
+    """Return the spelling under which a user's alias is found. An id may look like an e-mail address, but is none."""
+    mount = view.router.auth_mounts.get(mount_accessor)
+    if case_choice(mount) == "true":
+        return Identities.of(view).main_spelling(mount_accessor, name)
+    if is_id or mount is None or not _ADDRESS.fullmatch(name) or not is_undecided(view, mount):
+        return name
+    known = [alias.name for alias in Identities.of(view).names.spellings(mount_accessor, name)]
+    equal = (each for each in known if each.encode().lower() == name.encode().lower())  # Bytes fold only ASCII.
+    return name if name in known else next(equal, name)
 
 
 def entities_of(view: StateView, mount_accessor: str, login: Login) -> Iterable[str]:

@@ -6,13 +6,13 @@ path of the login, so `sys/leases/revoke-prefix/auth/userpass/` revokes all toke
 Source: Vault's page "Tokens", "Token time-to-live, periodic tokens, and explicit max TTLs".
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
 from msgspec import UNSET, msgpack
 
 from conclave.core.context.permissions import RESPONSE_WRAPPING, policies_of
-from conclave.core.identity.alias_names import NameRules, ignores_case
+from conclave.core.identity.alias_names import CASE_ADVICE, NameRules, case_choice, ignores_case
 from conclave.core.identity.entities import NOBODY, EntityRights, Identities
 from conclave.core.leases.revocation import register_token, tokens_of
 from conclave.core.login import accounts
@@ -44,6 +44,7 @@ class _Resolved(NamedTuple):
     of_entities: tuple[str, ...]
     of_groups: tuple[str, ...]
     size_bytes: int  # with its key
+    warnings: tuple[str, ...] = ()
 
 
 class ResumedLogin(Login, frozen=True):
@@ -92,7 +93,8 @@ def complete_login(
     if is_batch and parameters.num_uses:
         raise InvalidRequest('batch tokens cannot have "num_uses" set; remove token_num_uses, or issue service tokens')
     lived = lifetime(parameters, mount, created_ns=view.now_ns, now_ns=view.now_ns)
-    entity_id, rights, groups = entity_of(view, mount.accessor, login, cluster_version)
+    warnings = list(lived.warnings)
+    entity_id, rights, groups = entity_of(view, mount.accessor, login, cluster_version, warnings)
     text, record = tokens_of(view).create(
         view.area(AREA_TOKENS),
         now_ns=view.now_ns,
@@ -114,7 +116,7 @@ def complete_login(
         cluster_version=cluster_version,
     )
     register_token(view, record, login.role)
-    return auth_of(record, text, lived.ttl_seconds, rights), list(lived.warnings)
+    return auth_of(record, text, lived.ttl_seconds, rights), warnings
 
 
 def _bound_cidrs(parameters: TokenParameters, remote_address: str) -> list[str]:
@@ -139,10 +141,13 @@ def _longest(parameters: TokenParameters, mount: MountInfo) -> int:
     return least(mount.max_lease_ttl_seconds, parameters.max_ttl_seconds, parameters.explicit_max_ttl_seconds)
 
 
-def entity_of(view: StateView, mount_accessor: str, login: Login, cluster_version: int = 0) -> LoginEntity:
+def entity_of(
+    view: StateView, mount_accessor: str, login: Login, cluster_version: int = 0, warnings: list[str] | None = None
+) -> LoginEntity:
     """Return the entity of a login, a new one for an unknown name, and set its external groups at the mount.
 
     If that changes nothing, the result is cached. So a repeated login reads few records, whatever its groups.
+    `warnings` gets an entry for each alias that the login misses only by case.
     """
     found = (
         _ENTITIES.get(view, _key_of(view, mount_accessor, login, cluster_version)) if login.alias_name else _NO_ENTITY
@@ -155,6 +160,8 @@ def entity_of(view: StateView, mount_accessor: str, login: Login, cluster_versio
         if others:
             own = with_default(login.parameters.policies, no_default=login.parameters.no_default_policy)
             accounts.check_kept(view, others, [*own, *found.entity.rights.policies], message)
+    if found.warnings and warnings is not None and not case_choice(view.router.auth_mounts.get(mount_accessor)):
+        warnings += found.warnings
     return found.entity
 
 
@@ -186,9 +193,23 @@ def _resolve_entity(view: StateView, key: bytes) -> _Resolved:
     other_ids = {alias.entity_id for alias in aliases if alias is not None} - {entity.id}
     of_entities = {policy for each in other_ids for policy in identities.rights(each).policies}
     of_groups = {policy for group in missed for policy in group.policies}
-    count = 1 + sum(map(len, (rights.policies, names or (), of_entities, of_groups)))
+    warnings = (
+        () if is_case_ignored else tuple(_missed_by_case(identities, mount_accessor, name, groups or (), names or ()))
+    )
+    count = 1 + sum(map(len, (rights.policies, names or (), of_entities, of_groups, warnings)))
     result = LoginEntity(entity.id, rights, kept_names(names))
-    return _Resolved(result, tuple(of_entities), tuple(of_groups), 2 * len(key) + _NAME_BYTES * count)
+    return _Resolved(result, tuple(of_entities), tuple(of_groups), 2 * len(key) + _NAME_BYTES * count, warnings)
+
+
+def _missed_by_case(
+    identities: Identities, accessor: str, name: str, groups: Sequence[str], joined: Sequence[str]
+) -> Iterator[str]:
+    """Yield a warning for each alias that a login would have if case were ignored. A user's name may be a credential."""
+    if identities.main_spelling(accessor, name) != name:
+        yield f"this user's name differs only in case from an alias, and does not get its entity; {CASE_ADVICE}"
+    for group in sorted(set(groups).difference(joined)):
+        if any(each.name not in joined for each in identities.group_aliases.names.in_any_case(accessor, group)):
+            yield f'the group "{group}" differs only in case from an alias, and does not get its policies; {CASE_ADVICE}'
 
 
 _NO_ENTITY: Final = _Resolved(LoginEntity("", NOBODY, None), (), (), 0)

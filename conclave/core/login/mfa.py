@@ -102,7 +102,8 @@ class SecondFactors:
             login.confirm(storage)
         if not any(each.is_personal or each.covers(mount) for each in _records(view).enforcements().values()):
             return None
-        entity_id, _, groups = issue.entity_of(view, mount.accessor, login, cluster_version)
+        warnings = [_UNFINISHED]
+        entity_id, _, groups = issue.entity_of(view, mount.accessor, login, cluster_version, warnings)
         demands = _demands(view, mount, login, entity_id)
         if not demands:
             return None
@@ -123,7 +124,7 @@ class SecondFactors:
         earlier = self._unfinished.get(view.namespace.id, entity_id) or []
         latest = tickets.keep_latest(view, earlier, _TICKET, request_id, UNFINISHED_MAX)
         self._unfinished.put(view.namespace.id, entity_id, latest)
-        return _requirement(request_id, demands), [_UNFINISHED]
+        return _requirement(request_id, demands), warnings
 
     def finish(self, view: StateView, request_id: str, codes: Codes) -> tuple[Mount, UnfinishedLogin]:
         """Check the codes of an unfinished login, and return it with its mount. After a rejection, it stays unfinished.

@@ -8,6 +8,7 @@ from conclave.core.context.equivalents import check_guards
 from conclave.core.context.request_context import RequestContext
 from conclave.core.identity.entities import Entity
 from conclave.core.identity.groups import Group
+from conclave.core.login.accounts import known_spelling
 from conclave.engines.identity.entities import Entities
 from conclave.engines.identity.groups import Groups
 from conclave.engines.identity.records import TrimmedIds
@@ -84,7 +85,8 @@ def _found(entities: Entities, body: Lookup) -> Entity | None:
     if body.name:
         return entities.find_named(body.name)
     store = entities.store
-    alias = (
-        store.alias(body.alias_id) if body.alias_id else store.alias_named(body.alias_mount_accessor, body.alias_name)
-    )
+    name = known_spelling(
+        entities.ctx.view, body.alias_mount_accessor, body.alias_name, is_id=True
+    )  # It may be a `sub`.
+    alias = store.alias(body.alias_id) if body.alias_id else store.alias_named(body.alias_mount_accessor, name)
     return None if alias is None else entities.find(alias.entity_id)

@@ -18,6 +18,7 @@ from conclave.sdk.auth.checks import check_unchanged
 from conclave.sdk.auth.identity_provider import LOGIN_ENDPOINTS, Provider
 from conclave.sdk.auth.named_roles import role_path
 from conclave.sdk.connectors.deadlines import clock
+from conclave.sdk.engine.responses import SubjectLogin
 from conclave.sdk.formats import NANOSECONDS
 from conclave.sdk.jwt import (
     ALGORITHMS,
@@ -211,6 +212,7 @@ def _login(attempt: Attempt, claims: Claims) -> Login:
             check_unchanged(storage, role_path(name), role)
 
     is_counted = role.type == BROWSER  # at its beginning
-    return Login(
+    kind = SubjectLogin if role.user_claim in ("sub", "/sub") else Login
+    return kind(
         user, user, role.parameters, metadata, confirm=confirm, groups=groups, role=name, is_role_counted=is_counted
     )

@@ -106,6 +106,10 @@ class Login(Struct, frozen=True):
     """The groups of `possible_names`. The login is rejected if it lacks one with a restriction, or with MFA."""
 
 
+class SubjectLogin(Login, frozen=True):
+    """A login whose `alias_name` is an id, such as the claim `sub`. Its case matters even if it looks like an address."""
+
+
 class IssuedToken(Struct, frozen=True):
     """A token of this auth method that is being renewed."""
 

@@ -90,3 +90,25 @@ def _new_decoder(as_type: type[T]) -> Callable[[bytes], T]:
             raise UnsupportedFormat(f"a record is not a {as_type.__name__}: {error}") from error
 
     return decode_record
+
+
+class WatchedRecords(Records):
+    """Notes the paths that are read, so that a later request can tell whether their records have changed."""
+
+    __slots__ = ("paths",)
+
+    def __init__(self, records: Records) -> None:
+        super().__init__(records.directory)
+        self.paths: list[str] = []
+
+    def get(self, path: str, as_type: Any = None) -> Any:
+        self.paths.append(path)
+        return super().get(path, as_type)
+
+    def recall(self, path: str, as_type: Any) -> Any:
+        self.paths.append(path)
+        return super().recall(path, as_type)
+
+    def list(self, path: str = "", *, after: str = "", limit: int | None = None) -> list[str]:
+        self.paths.append(path.rstrip("/") + "/")
+        return super().list(path, after=after, limit=limit)

@@ -6,8 +6,8 @@ path of the login, so `sys/leases/revoke-prefix/auth/userpass/` revokes all toke
 Source: Vault's page "Tokens", "Token time-to-live, periodic tokens, and explicit max TTLs".
 """
 
-from collections.abc import Iterator, Sequence
-from typing import Final, NamedTuple
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, Final, NamedTuple
 
 from msgspec import UNSET, msgpack
 
@@ -16,6 +16,7 @@ from conclave.core.identity.alias_names import CASE_ADVICE, NameRules, case_choi
 from conclave.core.identity.entities import NOBODY, EntityRights, Identities
 from conclave.core.leases.revocation import register_token, tokens_of
 from conclave.core.login import accounts
+from conclave.core.routing.mounts import TOKEN_PATH, Mount
 from conclave.core.state.derived import Derived
 from conclave.core.state.view import AREA_IDENTITY, AREA_TOKENS, StateView
 from conclave.core.tokens.store import BATCH, SERVICE, TokenRecord, with_default
@@ -27,6 +28,10 @@ from conclave.sdk.names import ROOT, table_path_of
 
 GROUP_CHARACTERS_MAX: Final = 8192
 """Limit of the group names in a token's record, because thousands of records are cached."""
+UNUSABLE_LIMIT: Final = (
+    "its logins fail, because the mount issues batch tokens, which cannot count uses; "
+    "remove token_num_uses, or issue service tokens"
+)
 
 
 class LoginEntity(NamedTuple):
@@ -244,6 +249,17 @@ def auth_of(record: TokenRecord, text: str, lease_seconds: int, rights: EntityRi
         orphan=not record.parent,
         num_uses=record.num_uses,
     )
+
+
+def may_force_batch(mount: Mount) -> bool:
+    """Whether a mount's logins can get batch tokens that their role has not asked for."""
+    return _TYPES.get(mount.token_type) == BATCH and mount.is_auth and mount.path != TOKEN_PATH
+
+
+def has_unusable_limit(mount: Mount, shown: Mapping[str, Any]) -> bool:
+    """Whether a role, a user or a configuration, as the API shows it, limits the uses of batch tokens."""
+    parameters = TokenParameters(type=shown.get("token_type", ""))
+    return bool(shown.get("token_num_uses")) and _token_type(parameters, mount.token_type) == BATCH
 
 
 def _token_type(parameters: TokenParameters, mount_token_type: str) -> str:

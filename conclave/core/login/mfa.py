@@ -31,7 +31,7 @@ from conclave.formats.durations import NANOSECONDS
 from conclave.formats.text import clean_value, one_word
 from conclave.sdk.engine import Auth, Login, Request
 from conclave.sdk.errors import InvalidRequest, PermissionDenied
-from conclave.sdk.records import Records
+from conclave.sdk.records import WatchedRecords
 
 Codes: TypeAlias = Sequence[tuple[str, str]]
 """Pairs of a method's id or name, and a code."""
@@ -97,7 +97,7 @@ class SecondFactors:
         Raises:
             PermissionDenied: the codes in the header do not suffice, or the login has no valid entity.
         """
-        storage = _WatchedRecords(view.mount_storage(mount.uuid))
+        storage = WatchedRecords(view.mount_storage(mount.uuid))  # `confirm` itself cannot be stored.
         if login.confirm is not None:
             login.confirm(storage)
         if not any(each.is_personal or each.covers(mount) for each in _records(view).enforcements().values()):
@@ -252,25 +252,3 @@ def _digests(view: StateView, mount: Mount, paths: Iterable[str]) -> dict[str, b
     # A recovered mount has the old accessor and records, but must not finish the old logins.
     own = {"recovered-as": mount.uuid.encode()} if mount.is_recovered else {}
     return {path: hashlib.sha256(content(path)).digest() for path in paths} | own
-
-
-class _WatchedRecords(Records):
-    """Notes the paths that `Login.confirm` reads, because the function itself cannot be stored for the second request."""
-
-    __slots__ = ("paths",)
-
-    def __init__(self, records: Records) -> None:
-        super().__init__(records.directory)
-        self.paths: list[str] = []
-
-    def get(self, path: str, as_type: Any = None) -> Any:
-        self.paths.append(path)
-        return super().get(path, as_type)
-
-    def recall(self, path: str, as_type: Any) -> Any:
-        self.paths.append(path)
-        return super().recall(path, as_type)
-
-    def list(self, path: str = "", *, after: str = "", limit: int | None = None) -> list[str]:
-        self.paths.append(path.rstrip("/") + "/")
-        return super().list(path, after=after, limit=limit)

@@ -69,3 +69,16 @@ def test_a_mount_whose_names_now_compare_exactly_is_named_unless_it_has_chosen(t
         }
         assert found == {"subjects": False, "mail": True}
         assert "at auth/subjects/, a user" in str(move.findings("identity/")["identity/entity-alias"])
+
+
+def test_a_role_with_a_use_limit_at_a_mount_for_batch_tokens_is_named(tmp_path):
+    with started_move(tmp_path, "vault") as move:
+        move.source.write("sys/auth/approle", type="approle", config={"token_type": "batch"})
+        move.source.write("auth/approle/role/limited", token_num_uses=3)
+        move.source.write("auth/approle/role/plain", token_ttl=60)
+
+        move.run()
+
+        found = move.findings("auth/approle/")
+        assert list(found) == ["auth/approle/role/limited"]
+        assert "batch tokens" in str(found)

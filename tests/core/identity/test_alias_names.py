@@ -13,6 +13,7 @@ from conclave.core.request.outcomes import Outcome
 from conclave.core.state.view import AREA_IDENTITY
 from conclave.crypto.primitives import hash_text
 from conclave.methods import REGISTRY
+from conclave.sdk.engine import Response
 from tests.clients import Client, auth_of, client, is_done, rejection
 from tests.core.identity.test_external_groups import Reporting
 from tests.engines.identity.company import code_at, request_id
@@ -47,6 +48,11 @@ class Provider:
     def policies_of(self, name: str, *groups: str) -> list[str]:
         return auth_of(self.login(name, *groups)).identity_policies or []
 
+    def warnings_of(self, name: str, *groups: str) -> list[str]:
+        response = self.login(name, *groups)
+        assert isinstance(response, Response)
+        return list(response.warnings)
+
     def alias(self, kind: str, name: str, **fields: str) -> Outcome:
         return self.vault.write(f"identity/{kind}-alias", {"name": name, "mount_accessor": self.accessor, **fields})
 
@@ -76,18 +82,74 @@ def sso() -> Iterator[Provider]:
 # -- exact names --
 
 
-@pytest.mark.parametrize("subject", ["Kate", f"{KELVIN}ate"])
-def test_a_jwt_subject_in_another_case_does_not_get_the_entity(sso: Provider, subject: str) -> None:
+@pytest.mark.parametrize(
+    ("claim", "names", "is_same"),
+    [
+        ("sub", ("kate", "Kate"), False),
+        ("sub", ("kate", f"{KELVIN}ate"), False),
+        ("sub", ("kate@example.com", "Kate@example.com"), False),
+        ("/sub", ("kate@example.com", "Kate@example.com"), False),
+        ("email", ("kate@example.com", "Kate@Example.com"), True),
+        ("upn", ("Jörg@example.com", "jörg@example.com"), True),
+        ("email", ("jörg@example.com", "jÖrg@example.com"), False),
+        ("email", ("kate@example.com", f"{KELVIN}ate@example.com"), False),
+        ("name", ("kate", "Kate"), False),
+        ("workflow", ("org/ci.yml@main", "org/ci.yml@Main"), False),
+    ],
+)
+def test_only_an_address_that_is_no_subject_ignores_ascii_case(
+    sso: Provider, claim: str, names: tuple[str, str], is_same: bool
+) -> None:
     vault = sso.vault
     vault.write("sys/auth/jwt", {"type": "jwt"})
     vault.write("auth/jwt/config", {"jwt_validation_pubkeys": [pem(RSA)], "default_role": "r"})
-    vault.write("auth/jwt/role/r", {"role_type": "jwt", "user_claim": "sub", "bound_audiences": "app"})
+    user = {"user_claim": claim, "user_claim_json_pointer": claim.startswith("/")}
+    vault.write("auth/jwt/role/r", {"role_type": "jwt", "bound_audiences": "app"} | user)
     claims = {"aud": "app", "exp": vault.fake.view().wall_ns // 10**9 + 60}
-    logins = [{"jwt": sign(claims | {"sub": each}, RSA)} for each in ("kate", subject)]
+    logins = [{"jwt": sign(claims | {claim.lstrip("/"): each}, RSA)} for each in names]
 
     first, second = (auth_of(vault.write("auth/jwt/login", each, token="")).entity_id for each in logins)
 
-    assert first != second
+    assert (first == second) is is_same
+
+
+def test_the_option_false_keeps_addresses_apart_without_a_warning(sso: Provider) -> None:
+    sso.ignore_case("false")
+
+    assert sso.entity_of("a@example.com") != sso.entity_of("A@example.com")
+    assert sso.warnings_of("A@example.com", "Kube-Admins") == []
+
+
+def test_each_login_that_misses_an_alias_by_case_is_warned(sso: Provider) -> None:
+    for _ in range(3):
+        user, group = sso.warnings_of("Kate", "Kube-Admins", "unknown")
+        assert all("names_ignore_case" in each for each in (user, group))
+        assert "Kube-Admins" in group
+    assert sso.warnings_of("kate", "kube-admins", "Kube-Admins") == []
+    sso.enforce(auth_method_accessors=sso.accessor)
+    assert group in sso.warnings_of("kate", "Kube-Admins")
+
+
+def test_the_option_brings_back_the_entity_that_an_empty_one_hides(sso: Provider) -> None:
+    assert sso.policies_of("Kate", "kube-admins") == ["kube"]
+
+    sso.ignore_case()
+
+    assert sso.entity_of("Kate") == sso.look_up("entity", "Kate") == sso.kate
+    sso.vault.write(f"identity/entity/id/{sso.kate}", {"disabled": True})
+    assert "permission denied" in rejection(sso.login("Kate"))
+
+
+@pytest.mark.parametrize(
+    "fields", [{"policies": "own"}, {"name": "other"}, {"metadata": {"a": "b"}}, {"disabled": True}]
+)
+def test_a_spelling_keeps_an_entity_that_is_not_empty(sso: Provider, fields: dict[str, Any]) -> None:
+    own = sso.entity_of("Kate")
+    sso.vault.write(f"identity/entity/id/{own}", fields)
+
+    sso.ignore_case()
+
+    assert sso.look_up("entity", "Kate") == own
 
 
 @pytest.mark.parametrize("names", [("ann", "Ann", "ANN"), ("ANN", "Ann", "ann"), (f"{KELVIN}im", "Kim", "kim")])

@@ -303,3 +303,25 @@ def test_a_survey_takes_a_step_for_each_auth_mount(vault: Client, monkeypatch: p
     vault.write("sys/policies/access", {"path": "a", "operation": "read"})
 
     assert order[:3] == ["auth/a/config", "others", "auth/b/config"]
+
+
+@pytest.mark.parametrize("names", ["a", "abcdefghijklmno"])
+@pytest.mark.parametrize("is_new_alias", [False, True])
+def test_a_group_loses_its_members_when_its_alias_changes_the_mount(
+    vault: Client, names: str, is_new_alias: bool
+) -> None:
+    external(vault)
+    members, alias = log_in(vault, names), vault.data(GROUP)["alias"]
+    vault.write("sys/auth/jwt", {"type": "jwt"})
+    renamed = {name: alias[name] for name in ("mount_accessor", "canonical_id" if is_new_alias else "id")} | {
+        "name": "h"
+    }
+    moved = renamed | {"mount_accessor": vault.data("sys/auth/jwt")["accessor"]}
+    data_of(vault.write("identity/group-alias", renamed))
+    assert rejection(vault.write("identity/group-alias", moved | {"name": "x" * 600}))
+    check_members(vault, members)
+
+    data_of(vault.write("identity/group-alias", moved))
+
+    check_members(vault, [])
+    assert vault.data(GROUP)["alias"]["mount_accessor"] == moved["mount_accessor"]

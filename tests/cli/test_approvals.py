@@ -92,6 +92,14 @@ def test_a_write_runs_only_at_its_release_after_all_approvals(shell, office):
     assert office.stored() == {"password": "new"}
 
 
+def test_ignored_fields_are_named_apart_from_the_data(shell, office):
+    accessor, _ = filed(shell, "write", f"{office.name}/config", "max_versions=1", "CAS_required=true")
+
+    shown = shell("approval", "read", accessor).out
+
+    assert re.search(r'Data +{"max_versions":"1"}\nIgnored fields +CAS_required\n', shown)
+
+
 @on_both
 def test_commands_wait_for_their_results(shell, office, meanwhile):
     meanwhile(office.decide)

@@ -1,5 +1,6 @@
 """Requests that need approvals: list, read, approve, deny, withdraw."""
 
+from collections.abc import Iterable
 from contextlib import suppress
 from typing import Any, Final
 
@@ -57,7 +58,7 @@ def read(call: Call) -> int:
     with doing("Error reading the request"):
         found = _open_or_ended(call, {"accessor": clean_value(call.argument(0))})["data"]
     if found.get("is_outdated"):
-        call.warn("The secret has changed since this request was sent, so it cannot run. It must be sent again.")
+        call.warn("The object or secret has changed since this request was sent, so it must be sent again.")
     if show_document(call, found):
         return EXIT_OK
     return show_rows(call, [[name, text] for name, text in _facts(found).items() if text])
@@ -142,6 +143,8 @@ def _facts(found: dict[str, Any]) -> dict[str, str]:
         "Removes": _names(changes.get("removed")),
         "Query": found.get("request_query") and compact_json(found["request_query"]),
         "Data": found.get("request_data") and compact_json(found["request_data"]),
+        "Ignored fields": _names(found.get("ignored_data")),
+        "Ignored query": _names(found.get("ignored_query")),
         "Requested": _time(found.get("creation_time")),
         "Expires": "" if found.get("end_time") else _time(found.get("expire_time")),
         "Ended": _time(found.get("end_time")),
@@ -157,7 +160,7 @@ def _facts(found: dict[str, Any]) -> dict[str, str]:
     return {name: printable(text or "") for name, text in facts.items()}
 
 
-def _names(keys: list[str] | None) -> str:
+def _names(keys: Iterable[str] | None) -> str:
     return ", ".join(key if key.isidentifier() else compact_json(key) for key in keys or ())
 
 

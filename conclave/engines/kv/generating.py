@@ -24,6 +24,7 @@ from conclave.engines.kv.records import (
 )
 from conclave.sdk import Context, InvalidRequest, MountContext
 from conclave.sdk.fields.bodies import bounded, merge_patch
+from conclave.sdk.fields.marks import nested
 from conclave.sdk.formats import NANOSECONDS, format_duration
 
 TASKS: Final = "rotate/"
@@ -42,11 +43,18 @@ ENOUGH_BITS: Final = 80
 _FAILED: Final = "kv-v2/rotate-fail"
 
 
+class _Options(Struct):
+    cas: int = 0
+
+
+Options = Annotated[dict[str, Any], Meta(description="`cas`: the version to replace, 0 for none."), nested(_Options)]
+
+
 class Rotation(Struct):
     """A rotation on request."""
 
     keys: Annotated[list[str], Meta(description="The generated keys that get new values; all by default.")] = []
-    options: Annotated[dict[str, Any], Meta(description="`cas`: the version to replace, 0 for none.")] = {}
+    options: Options = {}
 
 
 def keys_of(secret: Secret | None, chosen: Collection[str] = ()) -> dict[str, str]:

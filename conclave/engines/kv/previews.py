@@ -1,11 +1,12 @@
 """What a request would do to a secret, for approvers and policies, in both versions of the engine."""
 
 from contextlib import suppress
+from hashlib import sha256
 
 from msgspec import Raw, Struct, json
 
 from conclave.engines.kv import generating
-from conclave.engines.kv.records import NO_UPKEEP, UNVERSIONED, Secret, data_of, load
+from conclave.engines.kv.records import NO_UPKEEP, UNVERSIONED, Secret, data_of, load, revision_of
 from conclave.engines.kv.settings import MetadataPatch, MetadataWrite, upkeep_after
 from conclave.sdk import Context, Operation
 from conclave.sdk.engine.previews import IncludedWrite, Preview
@@ -26,30 +27,39 @@ def unversioned(ctx: Context, path: str) -> Preview | None:
     if ctx.request.operation not in (Operation.UPDATE, Operation.DELETE) or not path or path.endswith("/"):
         return None
     record = UNVERSIONED + path
-    return Preview(path, ctx.storage.revision(record), ctx.storage.get(record), canonical_object(ctx.request.body))
+    data = canonical_object(ctx.request.body) if ctx.request.operation is Operation.UPDATE else b"{}"
+    return Preview(path, ctx.storage.revision(record), ctx.storage.get(record), data)
 
 
 def versioned(ctx: Context, path: str) -> Preview | None:
-    """Preview a request that replaces, patches or removes the newest version."""
+    """Preview a change of a secret. Its revision covers what the request overwrites: versions, settings, or both."""
     area, _, name = path.partition("/")
     request, secret = ctx.request, load(ctx, name) or Secret(0, 0)
     number, data, is_patch = secret.current_version, b"{}", request.operation is Operation.PATCH
-    match area, request.operation:
-        case "data", Operation.UPDATE | Operation.PATCH if data := bytes(decode_fields(_Data, request)[0].data):
-            canonical_object(data)
-        case "data" | "metadata", Operation.DELETE:
-            pass
-        case "delete" | "destroy", Operation.UPDATE if number in decode_fields(_Versions, request)[0].versions:
-            pass
-        case "metadata" | "rotate", _ if write := generating_write(ctx, path):
-            data, is_patch = json.encode(write.fields["data"]), True
-        case _:
-            return None
     newest, revision, current = secret.versions.get(number), str(number), None
     if newest is not None and newest.is_readable(ctx.now_ns):
         # Numbers start again after a removal. The record's own revision would also change with the metadata.
         revision, current = f"{number}@{newest.created_ns}", data_of(ctx.storage, name, secret, number)
-    return Preview(f"data/{name}", revision, current, data, is_patch)
+    settings, has_keys = f"{secret.metadata_version}@{secret.created_ns}", True
+    match area, request.operation:
+        case "data", Operation.UPDATE | Operation.PATCH if data := bytes(decode_fields(_Data, request)[0].data):
+            canonical_object(data)
+        case "data", Operation.DELETE:
+            pass
+        case "metadata", Operation.DELETE:
+            revision = revision_of(ctx, name)
+        case "delete" | "undelete" | "destroy", Operation.UPDATE:
+            named = set(decode_fields(_Versions, request)[0].versions)
+            versions = (secret.versions[each] for each in sorted(named & secret.versions.keys()))
+            states = [(each.created_ns, each.deletion_ns, each.is_destroyed) for each in versions]
+            revision, has_keys = sha256(json.encode(states)).hexdigest(), number in named and area != "undelete"
+        case "metadata" | "rotate", _ if write := generating_write(ctx, path):
+            revision, data, is_patch = f"{revision} {settings}", json.encode(write.fields["data"]), True
+        case "metadata", Operation.UPDATE | Operation.PATCH:
+            revision, has_keys = settings, False
+        case _:
+            return None
+    return Preview(f"data/{name}", revision, current, data, is_patch, has_keys, secret.updated_ns)
 
 
 def generating_write(ctx: Context, path: str) -> IncludedWrite | None:

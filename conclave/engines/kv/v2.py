@@ -100,7 +100,7 @@ class Write(Struct):
     """A new version."""
 
     data: Annotated[Raw, Meta(description="The secret: a JSON object.")] = Raw(b"")
-    options: Annotated[dict[str, Any], Meta(description="`cas`: the version to replace, 0 for none.")] = {}
+    options: generating.Options = {}
     version: Annotated[int, Meta(description="Ignored.")] = 0
 
 

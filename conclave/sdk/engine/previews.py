@@ -11,10 +11,12 @@ class Preview(Struct, frozen=True):
 
     Attributes:
         read_path: reads the secret, relative to the mount. The right to do so decides what a client is shown.
-        revision: changes with each write of the secret, and tells nothing about its content.
+        revision: changes with each write that the request would overwrite, and tells nothing about its content.
         current: the secret's JSON text; None if it is absent or deleted.
         data: the object that replaces it; an empty one for a deletion.
         is_patch: whether `data` is a merge patch instead.
+        has_keys: False if the request changes only settings or older versions.
+        updated_ns: the wall time of the secret's last write; 0 if it is unknown.
     """
 
     read_path: str
@@ -22,6 +24,8 @@ class Preview(Struct, frozen=True):
     current: bytes | None
     data: bytes = b"{}"
     is_patch: bool = False
+    has_keys: bool = True
+    updated_ns: int = 0
 
 
 class IncludedWrite(Struct, frozen=True):

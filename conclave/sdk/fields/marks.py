@@ -37,6 +37,7 @@ DENIED_AS: Final = "denied_as"
 IMPLIED_BY: Final = "implied_by"
 OLDER_NAME_OF: Final = "older_name_of"
 IN_PATH: Final = "in_path"
+NESTED: Final = "nested"
 FORM: Final = "form."
 """Starts the marks that set an attribute of `descriptions.Field`."""
 COMMON_NAMES: Final = "__conclave_common__"
@@ -129,6 +130,11 @@ def older_name_of(name: str) -> Meta:
 def in_path(placeholder: str) -> Meta:
     """Mark a field that another route of the handler takes from this placeholder. Rules for the field hold for both."""
     return Meta(extra={IN_PATH: placeholder})
+
+
+def nested(fields: type[Struct]) -> Meta:
+    """Mark an object of which the handler takes only these fields. Approvers see its other entries as ignored."""
+    return Meta(extra={NESTED: fields})
 
 
 def needs(feature: Feature) -> Meta:

@@ -197,3 +197,11 @@ def test_no_linked_page_fails_or_files_a_request_if_everything_is_guarded(site, 
 
     assert [link for link in links if alice.get(site.address + link).status_code != 200] == []
     assert office.inbox() == []
+
+
+def test_ignored_values_are_named_and_are_not_in_the_data(site, office, person):
+    site.api("POST", f"{office.secret}?ttl=5m", {"data": {"a": "1"}, "<b>": "decoy"}, office.alice)
+    bob, address = person(office.bob), INBOX + office.inbox()[0]
+
+    assert re.search("Ignored fields <b> .* Ignored query ttl ", text_of(bob.get(address)))
+    assert "decoy" not in bob.submit(address, "reveal", part="data").text

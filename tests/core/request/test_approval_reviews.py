@@ -152,19 +152,6 @@ def test_any_write_in_between_stops_a_write_even_with_equal_values(readers, path
         readers.unwrap(info)
 
 
-def test_patches_and_deletions_run_while_they_affect_the_same_keys(readers):
-    carol = readers.carol
-    sent = [carol.patch(SECRET, {"data": {key: "x"}}) for key in ("same", "other")]
-    sent += [carol.write("secret/destroy/a", {"versions": [2]}), carol.delete(SECRET)]
-
-    for info in [readers.approved(each) for each in sent]:
-        readers.unwrap(info)
-
-    versions = readers.server.read("secret/metadata/a").data["versions"]
-    assert versions["2"]["destroyed"]
-    assert versions["4"]["deletion_time"]
-
-
 @pytest.mark.parametrize(
     "call", [("delete", SECRET), *(("patch", SECRET, {"data": {"new": each}}) for each in ("x", None))]
 )

@@ -16,7 +16,7 @@ from conclave.core.policy.control_groups import ControlGroup
 from conclave.core.request import wrapping
 from conclave.core.request.approvals import history
 from conclave.core.request.approvals.approvers import Approvers
-from conclave.core.request.approvals.changes import OUTDATED, has_changed, preview_of, revision_of
+from conclave.core.request.approvals.changes import OUTDATED, has_changed, preview_of
 from conclave.core.request.approvals.records import (
     BODY_BYTES_MAX,
     Approval,
@@ -75,7 +75,7 @@ def hold(ctx: RequestContext, operation: Operation, group: ControlGroup) -> Resp
         group.factors,
         last_restore(view).time_ns,
         reason=request.approval_reason,
-        revision=revision_of(preview_of(ctx)) if is_tracked else None,
+        revision=preview.revision if is_tracked and (preview := preview_of(ctx)) else None,
     )
     held = HeldRequest(view, record, approval)
     counted_as = _counted_as(view, token) or requester.token_hash
@@ -175,7 +175,7 @@ def use_approval(ctx: RequestContext, operation: Operation, current: ControlGrou
         raise PermissionDenied("permission denied: the request needs other approvals now; send it again")
     if current is not None and current.requires_reason and not held.approval.reason:
         raise PermissionDenied("permission denied: the request needs a reason now; send it again")
-    if has_changed(preview_of(ctx), held.approval.revision):
+    if has_changed(preview_of(ctx), held):
         # Clients recognize a conflict by Vault's words.
         raise InvalidRequest(f"{OUTDATED} (check-and-set parameter did not match the current version)")
     history.note(held, Ending.RAN)

@@ -70,7 +70,7 @@ class Approval(Struct, array_like=True, frozen=True):
     authorizations: tuple[Decision, ...] = ()
     denial: Decision | None = None
     reason: str = ""  # the requester's
-    revision: str | None = None  # of the secret that it changes; see `changes.py`
+    revision: str | None = None  # of the object that it changes; see `changes.py`
 
 
 class Ending(StrEnum):

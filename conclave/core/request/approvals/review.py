@@ -4,17 +4,18 @@ from collections.abc import Callable, Iterable, Iterator
 from functools import cached_property
 from typing import Any, Final, TypeAlias
 
-from msgspec import Raw, structs
+from msgspec import structs
 
 from conclave.core.context.equivalents import permits
 from conclave.core.context.permissions import acl_of
 from conclave.core.context.request_context import RequestContext
-from conclave.core.context.targets import target_at
+from conclave.core.context.targets import match_of, router_at, target_at
 from conclave.core.identity.entities import Identities
 from conclave.core.identity.groups import GroupHead
 from conclave.core.policy.control_groups import APPROVALS_MAX, Factor
 from conclave.core.request.approvals.approvers import Approvers, names_any
 from conclave.core.request.approvals.changes import changed_keys, has_changed, preview_of
+from conclave.core.request.approvals.content import content_of
 from conclave.core.request.approvals.holding import token_hash
 from conclave.core.request.approvals.records import ROUTES, Decision, Ending, HeldRequest, find_request, listed_factors
 from conclave.core.request.namespace_routing import check_open
@@ -25,8 +26,7 @@ from conclave.formats.timestamps import rfc3339
 from conclave.sdk.engine import Operation
 from conclave.sdk.engine.previews import Preview
 from conclave.sdk.errors import InvalidRequest, PermissionDenied, RequestError
-from conclave.sdk.fields.bodies import canonical_object
-from conclave.sdk.names import display_name
+from conclave.sdk.names import display_name, login_name
 
 DENIED: Final = "this request was denied"
 Find: TypeAlias = Callable[[StateView, str], HeldRequest | None]
@@ -52,6 +52,8 @@ class Review:
         self.is_member = self.approvers.is_member(self.token)
         is_same_token = token_hash(ctx.request) == held.approval.requester.token_hash
         self.is_own = is_same_token or self.approvers.is_requester(self.token)
+        # A token of a child namespace must not learn the people and groups of its parent.
+        self.is_visible = held.home.namespace.is_within(self.token.namespace_id)
         self._entity = self.approvers.identities.resolve_entity(held.approval.requester.entity_id)
         self._acl = acl_of(ctx.view, self.token)
 
@@ -76,7 +78,7 @@ class Review:
     def is_listed(self) -> bool:
         """Whether the client's lists have it. The history is only for the requester and the approvers."""
         if self.held.ending is None:
-            return self.is_own or self.may_decide
+            return self.is_visible and (self.is_own or self.may_decide)
         return self.is_own or self.is_approver or self.approvers.has_denied(self.token)
 
     @property
@@ -166,18 +168,20 @@ class Review:
 
     def content(self) -> dict[str, Any]:
         """Return the request's values, if the client may see them."""
-        held, query = self.held, self.held.approval.query
         if not self._sees_values:
             return {"request_data": None}
-        body = held.get("body")
-        if not body:
-            return {"request_data": query or None}
-        return {"request_data": Raw(canonical_object(body))} | ({"request_query": query} if query else {})
+        view, request = self.held.view, self._held_context.request
+        location = router_at(view, request.path).locate(request.path, view.namespace)
+        engine = None if location.mount is None else view.engine_of(location.mount)
+        route = None if engine is None else match_of(engine, location.relative_path, request.operation)
+        if engine is None or route is None:
+            raise InvalidRequest("this node has no handler for the request's path, so it cannot show what would run")
+        return content_of(request, engine, route)
 
     @property
     def is_outdated(self) -> bool:
-        """Whether its secret has changed, so that it cannot run."""
-        return has_changed(self._preview, self.held.approval.revision)
+        """Whether its object has changed, so that it cannot run."""
+        return has_changed(self._preview, self.held)
 
     def effect(self) -> dict[str, Any]:
         """Return the keys that it changes, or that it is outdated, if the client may know the secret's keys.
@@ -193,13 +197,15 @@ class Review:
             return nothing
         if self.is_outdated:
             return {"changes": None, "is_outdated": True}
+        if not preview.has_keys or self.held.approval.revision is None:
+            return nothing
         compares = may_read and not preview.is_patch
         changes = {**changed_keys(preview, compares_values=compares), "values_compared": compares}
         return {"changes": changes, "is_outdated": False}
 
     @cached_property
     def _preview(self) -> Preview | None:
-        return None if self.held.approval.revision is None else preview_of(self._held_context)
+        return preview_of(self._held_context)
 
     @cached_property
     def _held_context(self) -> RequestContext:
@@ -223,7 +229,8 @@ class Review:
         place = {"namespace_id": home.namespace.shown_id}
         mounts = home.router.auth_mounts
         aliases = [
-            {"ID": each.id, "name": each.name, "mount_accessor": each.mount_accessor, "mount_type": mount.type} | place
+            {"ID": each.id, "mount_accessor": each.mount_accessor, "mount_type": mount.type, **place}
+            | {"name": login_name({"name": each.name, "mount_type": mount.type, "metadata": each.metadata})}
             for each in identities.aliases_of(entity)
             if (mount := mounts.get(each.mount_accessor))
         ]

@@ -1,0 +1,79 @@
+"""Separates the values of a held request that take effect from those that its handler ignores. Pure.
+
+Otherwise, a requester could show `?ttl=5m` or `"TTL": "5m"` to the approver, and get the default of eight hours.
+A value counts as ignored only if that is certain, because hiding one that takes effect would be worse.
+"""
+
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import Any, Final
+
+from msgspec import Struct
+
+from conclave.formats.text import clean_value
+from conclave.sdk.engine import Engine, Match, Operation, Request
+from conclave.sdk.errors import RequestError
+from conclave.sdk.fields.bodies import converters_of, decode_as_sent
+from conclave.sdk.fields.decoded import decoded_fields
+from conclave.sdk.fields.marks import IGNORED, IN_PATH, NESTED, OLDER_NAME_OF, marked_fields
+
+_WHOLE_BODY: Final = frozenset({("kv", "{path...}"), ("cubbyhole", "{path...}"), ("system", "wrapping/wrap")})
+"""The built-in routes whose writes take any fields."""
+_WITH_REVISION: Final = frozenset({("kv", "{path...}"), ("kv", "metadata/{path...}")})
+"""Where these declare no fields, they take `revision` from the query."""
+_SET_IF_EMPTY: Final = ("token_", "secret_id_")
+"""The starts of the fields that override their older names even with an empty value."""
+
+
+def content_of(request: Request, engine: Engine, route: Match) -> dict[str, Any]:
+    """Return `request_data`, and those of `request_query`, `ignored_data` and `ignored_query` that are not empty."""
+    body, query, declared = decode_as_sent(request.body) or {}, dict(request.query), route.declaration
+    has_body, place = request.operation in (Operation.UPDATE, Operation.PATCH), (engine.type, declared.pattern)
+    used_body: dict[str, Any] = {}
+    used_query: dict[str, Any] = {}
+    if declared.fields is not None and has_body:
+        overridden = {name: body.pop(name) for name in set(_overridden(request, engine, route)) if name in body}
+        used_body = _take(body, declared.fields)
+        body |= overridden
+    elif declared.fields is not None:
+        used_query = _take(query, declared.fields)
+    elif not type(engine).__module__.startswith("conclave."):  # A plugin may read the request itself.
+        used_body, used_query, body, query = body, query, {}, {}
+    else:
+        if has_body and place in _WHOLE_BODY:
+            used_body, body = body, {}
+        if "revision" in query and place in _WITH_REVISION:
+            used_query = {"revision": query.pop("revision")}
+    parts = {"request_query": used_body and used_query, "ignored_data": body, "ignored_query": query}
+    data = used_body or used_query or ({} if has_body and request.body else None)
+    return {"request_data": data} | {name: part for name, part in parts.items() if part}
+
+
+def _take(given: dict[str, Any], fields: type[Struct]) -> dict[str, Any]:
+    """Remove the values that these fields use, and return them. An unused entry of an object stays, as "config.TTL"."""
+    names = set(fields.__struct_encode_fields__) - {field.encode_name for field, _ in marked_fields(fields, IGNORED)}
+    used = {name: given.pop(name) for name in sorted(names & given.keys())}
+    for field, inner in marked_fields(fields, NESTED):
+        with suppress(KeyError, ValueError, TypeError):  # It is absent, or the handler rejects it.
+            entries = converters_of(fields)[field.encode_name](used[field.encode_name])
+            used[field.encode_name] = _take(entries, inner)
+            given |= {f"{field.encode_name}.{name}": value for name, value in entries.items()}
+    return used
+
+
+def _overridden(request: Request, engine: Engine, route: Match) -> Iterator[str]:
+    """Yield the fields of a write that yield to its path, or to their current name."""
+    fields, arguments = route.declaration.fields, route.arguments
+    assert fields is not None, "the caller has checked that"
+    yield from (field.encode_name for field, name in marked_fields(fields, IN_PATH) if arguments.get(name))
+    if engine.type == "identity" and arguments:  # These have no mark, because `name` renames at a path with an id.
+        yield from ("id", *arguments)
+    with suppress(RequestError):  # The handler rejects it, too.
+        decoded = decoded_fields(request, route.declaration, arguments)
+        for field, name in marked_fields(fields, OLDER_NAME_OF):
+            if (current := decoded.get(name)) is not None and current.sent is not None:
+                values = (
+                    clean_value(each) if isinstance(each, str) else each for each in current.decode(current.sent) or ()
+                )
+                if name.startswith(_SET_IF_EMPTY) or any(values):
+                    yield field.encode_name

@@ -1,0 +1,239 @@
+"""What runs is what the approver saw, and it never runs over a later change."""
+
+import json
+
+import pytest
+from msgspec import structs
+
+from conclave.core.request.approvals import holding
+from conclave.core.request.approvals.changes import changed_keys, preview_of
+from conclave.crypto.primitives import hash_text
+from conclave.sdk.engine import Operation
+from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied
+from conclave.testing.server import Server
+from tests.core.request.test_approvals import INBOX, SECRET, Outside, Team, ask, held
+
+METADATA, POLICY, USER = "secret/metadata/a", "sys/policies/acl/p", "auth/userpass/users/u"
+ROLE, GROUP, TUNE = "auth/token/roles/r", "identity/group/name/g", "sys/mounts/kv/tune"
+DATA = {"data": {"password": "x"}}
+WRITE, PATCH = ("write", SECRET, DATA), ("patch", SECRET, DATA)
+
+
+@pytest.fixture
+def team():
+    with Server(engines=[Outside]) as server:
+        team = Team(server)
+        for kind in ("kv", "outside"):
+            server.mount(kind)
+        server.write("kv/a", {"a": "1"})
+        server.write(ROLE, {"orphan": True})
+        server.write(GROUP, {"policies": "a"})
+        team.policy("p", "# first")
+        team.policy("common", 'path "sys/control-group/authorize" { capabilities = ["update"] }')
+        team.guard("*")
+        yield team
+
+
+def call(client, verb, *arguments):
+    return getattr(client, verb)(*arguments)
+
+
+def review(team, operation, path, body, query):
+    sending = team.fake.ask(Operation(operation), path, body, token=team.carol.token, query=query)
+    return ask(team.bob, "request", held(team.server.run(sending)))
+
+
+# -- ignored values --
+
+
+@pytest.mark.parametrize(
+    ("path", "used", "ignored"),
+    [
+        ("auth/token/create/r", {}, {"Policies": ["reader"], "TTL": "5m", "p\u043elicies": "a"}),
+        ("auth/token/create/r", {"ttl": "8h"}, {"lease": "5m"}),
+        ("auth/token/create/r", {"ttl": "0", "lease": "8h"}, {}),
+        (ROLE, {"token_explicit_max_ttl": 0}, {"explicit_max_ttl": "5m", "role_name": "other"}),
+        ("sys/policy/p", {"policy": "", "rules": "# a"}, {}),
+        ("sys/leases/revoke/a/b", {}, {"lease_id": "c"}),
+        (GROUP, {"policies": "admin"}, {"name": "other", "id": "other"}),
+        ("identity/group/id/x", {"name": "renamed"}, {"id": "other"}),
+        ("sys/mounts/new", {"type": "kv"}, {"seal_wrap": True}),
+        ("auth/token/tidy", {}, {"dry_run": True}),
+        ("kv/a", {"Any": 1.5, "path": 10**30}, {}),
+    ],
+)
+def test_a_write_shows_only_the_fields_that_take_effect(team, path, used, ignored):
+    shown = review(team, "update", path, used | ignored, {"ttl": "5m"})
+
+    assert (shown["request_data"], shown.get("ignored_data", {})) == (used, ignored)
+    assert (shown.get("request_query"), shown["ignored_query"]) == (None, {"ttl": "5m"})
+
+
+@pytest.mark.parametrize("path", ["cubbyhole/a", "sys/wrapping/wrap", "outside/a"])
+def test_a_handler_that_takes_any_body_shows_all_of_it(team, path):
+    team.policy("default", "# nothing")
+
+    assert review(team, "update", path, {"a": 1}, {})["request_data"] == {"a": 1}
+
+
+@pytest.mark.parametrize(
+    ("operation", "path", "used"),
+    [
+        ("read", SECRET, {"version": "1"}),
+        ("delete", SECRET, {}),
+        ("delete", "kv/a", {"revision": "r"}),
+        ("list", "kv/", {"limit": "1"}),
+    ],
+)
+def test_other_operations_ignore_a_body_and_an_unknown_query(team, operation, path, used):
+    shown = review(team, operation, path, {"versions": [1]}, used | {"dry_run": "true"})
+
+    assert shown["request_data"] == (used or None)
+    assert (shown["ignored_data"], shown["ignored_query"]) == ({"versions": [1]}, {"dry_run": "true"})
+
+
+def test_a_body_does_not_hide_the_keys_of_a_deletion(team):
+    assert review(team, "delete", "kv/a", {"a": "1"}, {})["changes"]["removed"] == ["a"]
+
+
+@pytest.mark.parametrize(
+    ("path", "body", "used", "ignored"),
+    [
+        (SECRET, {"options": {"cas": 1, "ttl": 2}}, {"options": {"cas": 1}}, {"options.ttl": 2}),
+        (SECRET, {"options": [{"CAS": 1}]}, {"options": {}}, {"options.CAS": 1}),
+    ],
+)
+def test_unknown_entries_of_an_object_are_ignored(team, path, body, used, ignored):
+    shown = review(team, "update", path, body, {})
+
+    assert (shown["request_data"], shown["ignored_data"]) == (used, ignored)
+
+
+# -- later changes --
+
+
+def versions(verb, number):
+    return "write", f"secret/{verb}/a", {"versions": [number]}
+
+
+CONFLICTS = [
+    (PATCH, [WRITE]),
+    (("delete", SECRET), [WRITE]),
+    (("delete", METADATA), [WRITE]),
+    (("delete", METADATA), [("write", METADATA, {"max_versions": 5})]),
+    (("patch", METADATA, {"max_versions": 1}), [("write", METADATA, {"max_versions": 5})]),
+    (versions("destroy", 2), [WRITE]),
+    (versions("destroy", 1), [("delete", METADATA), WRITE, WRITE]),
+    (versions("undelete", 1), [versions("delete", 1)]),
+    (("delete", "kv/a"), [("write", "kv/a", {"a": "2"})]),
+    (("write", "secret/config", {"max_versions": 1}), [("write", "secret/config", {"max_versions": 5})]),
+    (("write", POLICY, {"policy": "# a"}), [("write", POLICY, {"policy": "# b"})]),
+    (("delete", "sys/policy/P"), [("write", POLICY, {"policy": "# b"})]),
+    (("delete", ROLE), [("write", ROLE, {"orphan": False})]),
+    (("write", GROUP, {"policies": "b"}), [("write", GROUP, {"policies": "c"})]),
+    (("write", TUNE, {"max_lease_ttl": "2h"}), [("write", TUNE, {"max_lease_ttl": "1h"})]),
+    (("delete", "sys/mounts/kv"), [("delete", "sys/mounts/kv"), ("mount", "kv")]),
+]
+
+
+@pytest.mark.parametrize(("approved", "later"), CONFLICTS, ids=str)
+def test_a_later_change_stops_a_request_until_it_is_sent_again(team, approved, later):
+    info = team.approved(call(team.carol, *approved))
+    team.server.advance(1)
+
+    for each in later:
+        call(team.server, *each)
+
+    assert ask(team.bob, "request", info)["is_outdated"]
+    with pytest.raises(InvalidRequest, match="has changed"):
+        team.unwrap(info)
+    again = team.approved(call(team.carol, *approved))
+    team.server.advance(61)
+    team.unwrap(again)
+
+
+@pytest.mark.parametrize(
+    ("approved", "later"),
+    [
+        (versions("destroy", 1), WRITE),
+        (("write", METADATA, {"custom_metadata": {"a": "b"}}), WRITE),
+        (("read", SECRET), WRITE),
+        (("delete", POLICY), ("write", f"{POLICY}2", {"policy": "# b"})),
+        (("delete", ROLE), ("write", "auth/token/create/r")),
+        (("write", TUNE, {"max_lease_ttl": "2h"}), ("mount", "kv", "other")),
+    ],
+    ids=str,
+)
+def test_a_change_that_a_request_does_not_overwrite_does_not_stop_it(team, approved, later):
+    info = team.approved(call(team.carol, *approved))
+    team.server.advance(1)
+
+    call(team.server, *later)
+
+    team.unwrap(info)
+
+
+@pytest.mark.parametrize("path", [USER, f"{USER}/password"])
+def test_a_password_that_no_read_shows_is_not_overwritten(team, path):
+    team.server.write("sys/auth/userpass", {"type": "userpass"})
+    team.server.write(USER, {"password": "first"})
+    info = team.approved(team.carol.write(path, {"password": "approved"}))
+
+    team.server.write(f"{USER}/password", {"password": "later"})
+
+    with pytest.raises(InvalidRequest, match="has changed"):
+        team.unwrap(info)
+
+
+def test_a_trimmed_slash_does_not_hide_the_secret(team):
+    team.server.write(TUNE, {"trim_request_trailing_slashes": True})
+    info = team.approved(team.carol.write("kv/a/", {"a": "approved"}))
+
+    team.server.write("kv/a", {"a": "later"})
+
+    assert ask(team.bob, "request", info)["is_outdated"]
+
+
+def test_a_patch_that_release_0_4_0_has_held_runs_unless_the_secret_is_newer(team, monkeypatch):
+    def with_hash_of_names(ctx):
+        names = json.dumps(changed_keys(preview_of(ctx), compares_values=False), separators=(",", ":"))
+        return structs.replace(preview_of(ctx), revision=hash_text(names, "conclave-held"))
+
+    with monkeypatch.context() as older:
+        older.setattr(holding, "preview_of", with_hash_of_names)
+        first, second = (team.approved(call(team.carol, *PATCH)) for _ in range(2))
+    team.server.advance(1)
+
+    assert team.unwrap(first).data["version"] == 2
+    with pytest.raises(InvalidRequest, match="has changed"):
+        team.unwrap(second)
+
+
+# -- the requester --
+
+
+def test_a_review_names_an_approle_without_its_role_id(team):
+    team.server.write("sys/auth/approle", {"type": "approle"})
+    team.server.write("auth/approle/role/ci", {"token_policies": "guard", "role_id": "a-credential"})
+    secret_id = team.server.write("auth/approle/role/ci/secret-id").data["secret_id"]
+    auth = team.server.write("auth/approle/login", {"role_id": "a-credential", "secret_id": secret_id}).auth
+
+    shown = ask(team.bob, "request", held(team.server.with_token(auth.client_token).read(SECRET)))
+
+    assert "a-credential" not in str(shown)
+    assert [each["name"] for each in shown["request_entity"]["aliases"]] == ["ci"]
+
+
+def test_a_child_namespace_does_not_see_the_requests_of_its_parent(team):
+    team.server.write("sys/namespaces/app")
+    root = team.server.in_namespace("app")
+    root.mount("kv")
+    admin = root.with_policy('path "*" { capabilities = ["read", "update", "list", "sudo"] }')
+
+    info = held(team.carol.write("app/kv/a", {"b": "c"}))
+
+    assert root.list(INBOX) == [info.accessor]
+    with pytest.raises(NotFound):
+        admin.list(INBOX)
+    with pytest.raises(PermissionDenied):
+        ask(admin, "request", info)

@@ -7,15 +7,17 @@ neither the findings, nor where a page ends, nor the cursor. There is no index: 
 import asyncio
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
-from itertools import takewhile
+from itertools import chain, takewhile
 from typing import Final, NamedTuple
 
 from msgspec import structs
 
+from conclave.core.context.own_reads import OwnRead
 from conclave.core.context.targets import target_at
 from conclave.core.identity.alias_names import UNDECIDED, is_undecided
 from conclave.core.identity.entities import Identities
 from conclave.core.leases.revocation import tokens_of
+from conclave.core.login.issue import UNUSABLE_LIMIT, has_unusable_limit, may_force_batch
 from conclave.core.node.vault import Vault
 from conclave.core.policy.acl import Acl
 from conclave.core.policy.lint import check_unchanged
@@ -28,7 +30,7 @@ from conclave.core.threads.pool import Requester
 from conclave.core.tokens.store import listed_accessor
 from conclave.core.uses.times import UseTimes, read_times
 from conclave.sdk.engine import Feature, Operation
-from conclave.sdk.engine.reports import Certificates, Checked, Facts, Stored
+from conclave.sdk.engine.reports import Certificates, Checked, Facts, Stored, roles_in
 from conclave.sdk.errors import InvalidRequest, Unavailable
 from conclave.sdk.records import Records
 from conclave.sdk.root_credentials.schedule import ROOT_SCHEDULES, RootSchedule
@@ -50,6 +52,8 @@ _POLICIES: Final = "policies/acl/"
 _DEADLINE_KINDS: Final = frozenset({Kind.EXPIRED_SECRET, Kind.EXPIRING_SECRET, Kind.OVERDUE_SECRET})
 _RANKS: Final = {kind: rank for rank, kind in enumerate(Kind)}
 _NO_FACTS: Final = Facts()
+_USERS: Final = roles_in("user/", area="users/")
+"""Where an auth method without roles may have the settings of tokens, besides its configuration."""
 
 
 class Examined(NamedTuple):
@@ -116,7 +120,7 @@ class Survey:
             walks = self._walks(mount) if self._acl.reaches(mount.path) else {}
             for area, walk in sorted(walks.items()):
                 base = mount.path + area
-                if start[: len(base)] <= base and (base.startswith(prefix) or prefix.startswith(base)):
+                if start[: len(base)] <= base and (area == " " or base.startswith(prefix) or prefix.startswith(base)):
                     yield from walk(start[len(base) :] if start.startswith(base) else "", prefix[len(base) :])
             yield None
 
@@ -142,6 +146,9 @@ class Survey:
         # A single node has no mixed versions, so a report of only this kind always names these mounts.
         if mount.is_auth and (kinds == {Kind.INCOMPATIBLE} or self._wants_check(Feature.EXACT_NAMES)):
             walks[""] = partial(self._exact_names, mount)
+        if Kind.INCOMPATIBLE in kinds and may_force_batch(mount):
+            roles = next((each for each in engine.reported if isinstance(each, Stored)), _USERS)
+            walks[" "] = partial(self._use_limits, mount, roles)
         if mount.path == TOKEN_PATH and Kind.ROOT_TOKEN in kinds:
             walks[_ACCESSORS] = self._root_tokens
         return walks
@@ -209,12 +216,24 @@ class Survey:
                 yield None
 
     def _exact_names(self, mount: Mount, start: str, prefix: str) -> Steps:
-        """Name an auth mount whose aliases compare exactly without a choice, for a client that may read its settings."""
+        """Name an auth mount that has not chosen how its aliases compare, for a client that may read its settings."""
         view, tuning = self._view, f"{SYSTEM_PATH}mounts/{mount.path}tune"
         if start or prefix or not is_undecided(view, mount) or not self._may_read(tuning):
             return
         if Identities.of(view).has_aliases_at(mount.accessor):
             yield Examined(mount.path, [Finding(Kind.INCOMPATIBLE, mount.path, mount.path, detail=UNDECIDED)])
+
+    def _use_limits(self, mount: Mount, roles: Stored, start: str, _prefix: str) -> Steps:
+        """Walk the settings of tokens. They span several areas, so their positions are in one of their own, a space."""
+        listed = (step and step.position.removeprefix(mount.path) for step in self._stored(mount, roles, start[1:], ""))
+        for path in chain(() if start else (_CONFIG,), listed):
+            if path and (whole := mount.path + path).startswith(self._criteria.prefix) and self._may_read(whole):
+                shown = OwnRead(self._view, self._node.pipeline.runtime, mount, path).data() or {}
+                found = Finding(Kind.INCOMPATIBLE, whole, mount.path, detail=UNUSABLE_LIMIT)
+                position = "" if path == _CONFIG else f"/{path.removeprefix(roles.area)}"
+                yield Examined(f"{mount.path} {position}", [found] if has_unusable_limit(mount, shown) else ())
+            else:
+                yield None
 
     def _may_read(self, path: str) -> bool:
         target = target_at(self._view, path, Operation.READ)

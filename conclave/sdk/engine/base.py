@@ -206,7 +206,7 @@ class Engine:
     def preview_change(self, ctx: Context, path: str) -> Preview | None:
         """Tell approvers what `ctx.request` would do to a secret, without doing it; None if it changes none.
 
-        An approved write runs only at the same revision; a patch or a deletion, while it affects the same keys.
+        An approved request runs only at the same revision. Without a preview, the read of its path must stay the same.
 
         Raises:
             RequestError: the request is malformed, so it has no preview.

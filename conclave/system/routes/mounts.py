@@ -57,6 +57,7 @@ from conclave.sdk.fields.marks import (
     ignored_until,
     implied_by,
     keeps_omitted,
+    nested,
     normalized,
     seconds_in,
 )
@@ -101,7 +102,9 @@ class Settings(Struct):
     ] = None
     allowed_response_headers: Annotated[list[str] | None, Meta(description="Headers that the engine can set.")] = None
     user_lockout_config: Annotated[
-        dict[str, Any] | None, Meta(description="Auth methods: when a name that fails to log in is locked.")
+        dict[str, Any] | None,
+        Meta(description="Auth methods: when a name that fails to log in is locked."),
+        nested(LockoutFields),
     ] = None
     trim_request_trailing_slashes: Annotated[
         bool | None, Meta(description="Whether a write to `a/` goes to `a`."), _NEW
@@ -135,7 +138,7 @@ class Enable(Struct):
         str, Meta(description='Which engine: "kv", "kv-v2", "approle" …'), implied_by(_types_meant, only_denies=True)
     ] = ""
     description: Annotated[str, Meta(description="A human-readable description.")] = ""
-    config: Annotated[dict[str, Any], Meta(description="Lifetimes and visibility.")] = {}
+    config: Annotated[dict[str, Any], Meta(description="Lifetimes and visibility."), nested(NewSettings)] = {}
     options: Annotated[dict[str, str] | None, Meta(description=_OPTIONS)] = None
     local: Annotated[bool, ignored("there is no performance replication")] = False
     seal_wrap: Annotated[bool, ignored("everything is encrypted alike")] = False

@@ -101,6 +101,7 @@ def test_a_body_does_not_hide_the_keys_of_a_deletion(team):
     [
         (SECRET, {"options": {"cas": 1, "ttl": 2}}, {"options": {"cas": 1}}, {"options.ttl": 2}),
         (SECRET, {"options": [{"CAS": 1}]}, {"options": {}}, {"options.CAS": 1}),
+        ("sys/mounts/m", {"config": {"TTL": 1}}, {"config": {}}, {"config.TTL": 1}),
     ],
 )
 def test_unknown_entries_of_an_object_are_ignored(team, path, body, used, ignored):

@@ -1,9 +1,12 @@
 """The TLS contexts of clients, from PEM text or files."""
 
+import importlib
 import os
+import re
 import ssl
 import sys
 from contextlib import ExitStack
+from functools import cache
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -74,12 +77,13 @@ def tls_context(tls: Tls) -> ssl.SSLContext:
     Raises:
         TlsError: a certificate or key cannot be used.
     """
-    # Without VERIFY_X509_STRICT: many private authorities lack an extension.
     if tls.server_name is None:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)  # for a subclass, httpx needs a thread to connect
     else:
         context = _Context(ssl.PROTOCOL_TLS_CLIENT)
         context.server_name = tls.server_name
+    if tls.revocation_list is None:  # Checking an intermediate for revocation needs the chain up to its root.
+        verify_like_go(context)
     context.check_hostname = tls.checks_chain and tls.checks_name
     context.minimum_version = tls.version_min or context.minimum_version
     context.maximum_version = tls.version_max or context.maximum_version
@@ -100,13 +104,35 @@ def tls_context(tls: Tls) -> ssl.SSLContext:
 
 
 def https_context(tls: Tls) -> ssl.SSLContext:
-    """Return a `tls_context` that treats SSLKEYLOGFILE and intermediate authorities as Python's HTTPS clients do."""
+    """Return a `tls_context` that treats SSLKEYLOGFILE as Python's HTTPS clients do."""
     context = tls_context(tls)
-    if sys.version_info >= (3, 13):
-        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     if (key_log := os.environ.get("SSLKEYLOGFILE")) and not sys.flags.ignore_environment:
         context.keylog_filename = key_log
     return context
+
+
+def verify_like_go(context: ssl.SSLContext) -> None:
+    """Trust each authority of a context, even an intermediate, or one that lacks an extension as many private ones do."""
+    context.verify_flags = (context.verify_flags | ssl.VERIFY_X509_PARTIAL_CHAIN) & ~ssl.VERIFY_X509_STRICT
+
+
+@cache
+def adapt_urllib3() -> None:
+    """Apply `verify_like_go` to urllib3. Its function is replaced, because the libraries of clouds take no context."""
+    connection: Any = importlib.import_module("urllib3.connection")
+    original = connection.ssl_wrap_socket
+
+    def wrap(*more: Any, **named: Any) -> Any:
+        if isinstance(context := named.get("ssl_context"), ssl.SSLContext):
+            verify_like_go(context)
+        return original(*more, **named)
+
+    connection.ssl_wrap_socket = wrap
+
+
+def cause_of(error: OSError) -> str:
+    """Return the words of a failed handshake, without OpenSSL's code and the place in Python's source."""
+    return re.sub(r"^\[.*?\] | \(_ssl\.c:\d+\)|_ssl\.c:\d+: ", "", str(error))
 
 
 def _file(content: str | Path, stack: ExitStack) -> str | Path:

@@ -1,10 +1,14 @@
 """What the TLS context of a client verifies."""
 
 import ssl
+from datetime import UTC, datetime
 
 import pytest
 
 from conclave.formats.client_tls import Tls, TlsError, https_context, tls_context
+from tests.api.sockets.test_client_certificates import Pair
+from tests.support.certificates import HOUR
+from tests.support.intermediates import ISSUER, ROOT, SIBLING, server_context
 
 
 @pytest.mark.parametrize("build", [tls_context, https_context])
@@ -14,8 +18,22 @@ def test_chain_and_name_are_verified_by_default(build):
     assert (context.verify_mode, context.check_hostname) == (ssl.CERT_REQUIRED, True)
 
 
-def test_https_has_the_rules_of_python_for_chains_but_is_not_strict():
-    assert https_context(Tls()).verify_flags == ssl.create_default_context().verify_flags & ~ssl.VERIFY_X509_STRICT
+@pytest.mark.parametrize("build", [tls_context, https_context])
+def test_an_intermediate_is_trusted_without_its_siblings(build, tmp_path):
+    Pair(server_context(tmp_path), build(Tls(authorities=ISSUER.pem)))
+    with pytest.raises(ssl.SSLCertVerificationError):
+        Pair(server_context(tmp_path), build(Tls(authorities=SIBLING.pem)))
+
+
+def test_a_revocation_list_applies_to_a_trusted_intermediate(tmp_path):
+    file, issued = tmp_path / "lists", datetime.now(UTC) - HOUR / 2
+    tls = Tls(authorities=ROOT.pem + ISSUER.pem, revocation_list=file)
+
+    file.write_bytes(ISSUER.revocation_list(issued=issued) + ROOT.revocation_list(issued=issued))
+    Pair(server_context(tmp_path), tls_context(tls))
+    file.write_bytes(ISSUER.revocation_list(issued=issued) + ROOT.revocation_list(ISSUER, issued=issued))
+    with pytest.raises(ssl.SSLCertVerificationError, match="revoked"):
+        Pair(server_context(tmp_path), tls_context(tls))
 
 
 @pytest.mark.parametrize("tls", [Tls(authorities=""), Tls(checks_chain=False, authorities="x"), Tls(certificate="x")])

@@ -49,7 +49,7 @@ from conclave.sdk.databases import (
 from conclave.sdk.databases.pool import CLOSED
 from conclave.sdk.databases.scram import limit_iterations
 from conclave.sdk.databases.statements import expanded, placeholders_in
-from conclave.sdk.formats import pem
+from conclave.sdk.formats import client_tls, pem
 
 CLOSE_SECONDS_MAX: Final = 0.2
 """The driver would wait for a primary, only to end sessions that expire anyway."""
@@ -287,12 +287,12 @@ class _Client:
         self.errors = (*own, OSError, ValueError, TypeError, LookupError)
         files = {name: self._files.enter_context(pem.as_file(text)) for name, text in self._address.pem_options.items()}
         login = {name: value for name, value in msgspec.structs.asdict(self._login).items() if value is not None}
-        confinement = {"_pool_class": _pool_without_sockets()} if self._is_confined else {}
+        pool = {"_pool_class": _pool_class(is_confined=self._is_confined)}
         try:
             if paths := self._address.certificate_files:  # The driver takes one file with both.
                 text = "\n".join(Path(path).read_text(encoding="utf-8") for path in paths)
                 files["tlscertificatekeyfile"] = self._files.enter_context(pem.as_file(text))
-            return _client_class()(self._address.url, **self._address.options | files | login | confinement)
+            return _client_class()(self._address.url, **self._address.options | files | login | pool)
         except self.errors as error:
             self._files.close()
             raise Rejected(f"the connection cannot be used: {hidden(reason(error), [*login.values()])}") from None
@@ -359,16 +359,18 @@ def _client_class() -> type:
     return type("Client", (client,), {"_resolve_srv": resolve})
 
 
-def _pool_without_sockets() -> type:
-    """Return a pool that opens no Unix socket. Checking the address is not enough: a replica set names its members."""
+def _pool_class(*, is_confined: bool) -> type:
+    """Return a pool that trusts intermediates. If confined, it opens no Unix socket, even if a replica set names one."""
     pool = driver("pymongo.asynchronous.pool", "mongodb").Pool
 
     async def connect(self: Any, *more: Any, **named: Any) -> Any:
-        if self.address[0].endswith(SOCKET_SUFFIX):
+        if is_confined and self.address[0].endswith(SOCKET_SUFFIX):
             raise ConnectionRefusedError("in a namespace, a member cannot be a Unix socket")
+        if context := self.opts._ssl_context:  # noqa: SLF001  # The driver takes no context.
+            client_tls.verify_like_go(context)
         return await pool.connect(self, *more, **named)
 
-    return type("ConfinedPool", (pool,), {"connect": connect})
+    return type("Pool", (pool,), {"connect": connect})
 
 
 def _statement(text: str) -> _Statement:

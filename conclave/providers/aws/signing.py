@@ -7,6 +7,7 @@ import time
 from typing import Any, Final
 
 from conclave.extras import install_advice
+from conclave.formats.client_tls import adapt_urllib3
 from conclave.providers.aws.settings import KEY_TEXT, Endpoint, Key
 from conclave.sdk.connectors.deadlines import seconds_left
 from conclave.sdk.errors import InvalidRequest, Unavailable
@@ -104,6 +105,7 @@ class NodeCredentials:
     def _session(self) -> Any:
         import botocore.session  # noqa: PLC0415  # an optional extra, and slow to import
 
+        adapt_urllib3()
         session = botocore.session.Session()
         if self._region and not session.get_config_variable("region"):
             session.set_config_variable("region", os.environ.get("AWS_REGION") or self._region)

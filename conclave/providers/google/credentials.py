@@ -23,6 +23,7 @@ from conclave.crypto.google_keys import (
     read_key_file,
 )
 from conclave.extras import install_advice
+from conclave.formats.client_tls import adapt_urllib3
 from conclave.sdk.connectors.deadlines import seconds_left
 from conclave.sdk.errors import InvalidRequest, Unavailable
 
@@ -82,4 +83,5 @@ def library(field: str, extra: str) -> Any:
         importlib.import_module("google.auth.transport.requests")
     except ImportError:
         raise InvalidRequest(f"without {field}, the library 'google-auth' is needed; {install_advice(extra)}") from None
+    adapt_urllib3()
     return importlib.import_module("google.auth")

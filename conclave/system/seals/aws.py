@@ -7,6 +7,7 @@ import botocore.config
 import botocore.session
 
 from conclave.config.seals import AwsSeal
+from conclave.formats.client_tls import adapt_urllib3
 from conclave.sdk.seals import NETWORK_SECONDS_MAX, BlockingService, SealFailed, secret_header, silence
 from conclave.storage.barrier.seal import StoredKey
 
@@ -21,6 +22,7 @@ class AwsKms(BlockingService):
         if bool(block.access_key) != bool(block.secret_key):
             raise SealFailed("set both access_key and secret_key, or neither")
         silence("botocore", "urllib3")
+        adapt_urllib3()
         self._block = block
         self._session = botocore.session.Session(profile=block.shared_creds_profile or None)
         if block.shared_creds_filename:

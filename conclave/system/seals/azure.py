@@ -10,6 +10,7 @@ from azure.keyvault.keys import KeyClient
 from azure.keyvault.keys.crypto import KeyWrapAlgorithm
 
 from conclave.config.seals import AzureSeal
+from conclave.formats.client_tls import adapt_urllib3
 from conclave.sdk.seals import NETWORK_SECONDS_MAX, BlockingService, SealFailed, secret_text, silence
 from conclave.storage.barrier.seal import StoredKey
 
@@ -39,6 +40,7 @@ class AzureKeyVault(BlockingService):
         if block.client_secret and not (block.tenant_id and block.client_id):
             raise SealFailed("client_secret needs tenant_id and client_id")
         silence("azure", "msal", "urllib3")
+        adapt_urllib3()
 
     def encrypt_blocking(self, plaintext: bytes) -> tuple[str, bytes]:
         name = self._block.key_name

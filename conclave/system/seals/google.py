@@ -6,6 +6,7 @@ from typing import Any
 from google.cloud import kms_v1
 
 from conclave.config.seals import GoogleSeal
+from conclave.formats.client_tls import adapt_urllib3
 from conclave.formats.text import TextError
 from conclave.sdk.seals import NETWORK_SECONDS_MAX, BlockingService, SealFailed, secret_text, silence
 from conclave.storage.barrier.seal import StoredKey
@@ -21,6 +22,7 @@ class GoogleKms(BlockingService):
         )
         super().__init__(block, self._name)
         silence("google", "urllib3")
+        adapt_urllib3()
 
     def encrypt_blocking(self, plaintext: bytes) -> tuple[str, bytes]:
         with self._client() as client:

@@ -25,6 +25,8 @@ from opentelemetry.sdk.trace.export import BatchSpanProcessor, SpanExporter, Spa
 from opentelemetry.sdk.trace.sampling import Sampler
 from typing_extensions import override
 
+from conclave.formats.client_tls import adapt_urllib3
+
 log = logging.getLogger(__name__)
 
 QUEUED_SPANS_MAX: Final = 8192
@@ -91,6 +93,7 @@ class _Exporter(SpanExporter):
         self._complaints = _Complaints()
         library = logging.getLogger("opentelemetry")
         library.handlers, library.propagate = [self._complaints], False
+        adapt_urllib3()
         session = requests.Session()
         session.hooks["response"].append(self._warn_of_partial_success)
         session.max_redirects = 0  # The headers would go to an address that nobody configured.

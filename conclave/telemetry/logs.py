@@ -20,6 +20,7 @@ import os
 import sys
 import threading
 import time
+from collections import Counter
 from collections.abc import Callable
 from pathlib import Path
 from queue import SimpleQueue
@@ -38,6 +39,8 @@ LINES_MAX: Final = 10_000
 """Lines that may wait for a slow reader: a few MB."""
 FLUSH_SECONDS_MAX: Final = 2.0
 """How long the end of the process waits for the last lines."""
+REPEATS_MAX: Final = 5
+"""Lines of a `ClientWarning` in a minute, for each reason: a balancer's check must not hide another client's failure."""
 ALWAYS: Final = 100
 """Above every level; shown as info."""
 logging.addLevelName(ALWAYS, "INFO")
@@ -272,6 +275,27 @@ def reopen() -> None:
 def say(logger: logging.Logger, message: str, **fields: object) -> None:
     """Log the response to an operator's signal, regardless of the level."""
     logger.handle(logger.makeRecord(logger.name, ALWAYS, "", 0, message, (), None, extra={**fields}))
+
+
+class ClientWarning:
+    """A warning with a rate limit, because any client can cause it. A line counts those that were omitted before it."""
+
+    def __init__(self, logger: logging.Logger, message: str) -> None:
+        self._logger, self._message = logger, message
+        self._counts = Counter[str]()
+        self._reset_seconds = 0.0
+        self._omitted = 0
+
+    def log(self, reason: str, address: str) -> None:
+        """Log a line. The reason must be one of a few fixed texts."""
+        if time.monotonic() >= self._reset_seconds:
+            self._counts, self._reset_seconds = Counter(), time.monotonic() + 60
+        self._counts[reason] += 1
+        if self._counts[reason] > REPEATS_MAX:
+            self._omitted += 1
+            return
+        omitted, self._omitted = {"omitted": self._omitted} if self._omitted else {}, 0
+        self._logger.warning(self._message, extra={"reason": reason, "remote_address": address, **omitted})
 
 
 def _outputs() -> list[Output]:

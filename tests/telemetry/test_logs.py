@@ -195,3 +195,15 @@ def test_a_line_has_no_credential_in_its_message_fields_or_traceback(form: str) 
 def test_the_name_info_keeps_its_level():
     assert logging.getLevelNamesMapping()["INFO"] == logging.INFO
     assert logging.getLevelName(logs.ALWAYS) == "INFO"
+
+
+def test_a_warning_about_clients_has_a_limit_for_each_reason(caplog, monkeypatch):
+    warning = logs.ClientWarning(logging.getLogger("listener"), "failed")
+
+    for reason in ["check"] * 100 + ["expired"]:
+        warning.log(reason, "192.0.2.1")
+    monkeypatch.setattr(warning, "_reset_seconds", 0)
+    warning.log("check", "192.0.2.1")
+
+    assert [each.reason for each in caplog.records] == ["check"] * logs.REPEATS_MAX + ["expired", "check"]
+    assert caplog.records[-2].omitted == 100 - logs.REPEATS_MAX

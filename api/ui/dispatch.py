@@ -12,9 +12,10 @@ from starlette.responses import RedirectResponse, Response
 from conclave.api.listener_context import ListenerContext
 from conclave.api.protocol import envelope, translate
 from conclave.api.ui import assets, csrf, held_requests, pages, routing, session, submission
-from conclave.api.ui.addresses import LOGIN_PATH, ROOT, VAULT_PREFIX, address_of
+from conclave.api.ui.addresses import LOGIN_PATH, ROOT, UNSEAL_PATH, VAULT_PREFIX, address_of
 from conclave.api.ui.context import PageContext
 from conclave.api.ui.failures import NoMount, SignedOut, failure_page
+from conclave.api.ui.pages.setup.progress import INIT_PATH, progress_of
 from conclave.core.request.slow_log import name_job
 from conclave.sdk.errors import (
     InternalError,
@@ -59,6 +60,8 @@ async def respond(listener: ListenerContext, request: HttpRequest) -> Response:
                 await _catch_up(ctx)
             ctx = PageContext(listener, request)
         response = await _page_or_failure(ctx)
+        if path == ROOT and ctx.path and response.status_code in (429, 503):  # see `_first_path`; the page says why
+            response.status_code = 200
         ctx.cookies.add_to(response)
         if ctx.path == LOGIN_PATH or ctx.path.startswith(VAULT_PREFIX):  # applications open these pages as pop-ups
             response.headers["cross-origin-opener-policy"] = "unsafe-none"
@@ -93,6 +96,8 @@ async def _page(ctx: PageContext) -> Response:
     scope = ctx.request.scope
     if raw_path := scope["raw_path"].removeprefix(translate.UI_PREFIX):
         ctx.path = translate.path_of(translate.PREFIX + raw_path, scope["query_string"])
+    elif not (ctx.is_post or "view" in ctx.query or "x-requested-with" in ctx.request.headers):
+        ctx.path = await _first_path(ctx)
     if ctx.is_post and (found := routing.find(routing.WHOLE_PATH, routing.FOREIGN_POST, "", ctx.path)):
         fields = await submission.read_form(ctx.request, submission.ANONYMOUS_FORM_BYTES_MAX, ctx.listener)
         return await found[0].handler(ctx, fields, **found[1])
@@ -118,6 +123,13 @@ async def _page(ctx: PageContext) -> Response:
     route, arguments = found
     name_job(f"web page: {route.handler.__module__.removeprefix(f'{pages.__name__}.')}.{route.handler.__name__}")
     return await route.handler(ctx, **arguments)
+
+
+async def _first_path(ctx: PageContext) -> str:
+    """Return the path of the page that /ui/ shows. It does not redirect there, because load balancers expect 200."""
+    if ctx.is_sealed:
+        return UNSEAL_PATH if (await progress_of(ctx)).seal["initialized"] else INIT_PATH
+    return "" if ctx.session or ctx.cookies.has_unknown_epoch else LOGIN_PATH
 
 
 async def _take_form(ctx: PageContext) -> None:

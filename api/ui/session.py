@@ -13,7 +13,6 @@ from msgspec import Struct, structs
 
 from conclave.api.ui.client import ApiClient, Reply
 from conclave.api.ui.cookies import Cookies
-from conclave.core.state.role import PATH_DISABLED
 from conclave.sdk.errors import InvalidRequest, PermissionDenied, RequestError
 
 COOKIE: Final = "session"
@@ -163,8 +162,8 @@ async def _revoke(session: Session, api: ApiClient) -> None:
     if session.owns_token:
         try:
             await api.using(token=session.token, namespace="").write("auth/token/revoke-self")
-        except (InvalidRequest, PermissionDenied) as error:  # a batch token, or one without the default policy
-            if PATH_DISABLED in error.messages:
+        except PermissionDenied as error:
+            if not is_invalid_token(error):
                 raise
 
 

@@ -76,8 +76,23 @@ def test_signing_out_revokes_only_a_token_that_the_login_created(site, person):
     assert is_valid(site, created)
     for visitor in (first, second):
         visitor.submit("sys/login", "logout")
-        assert visitor.get("").url.path == "/ui/sys/login"
+        assert visitor.get("sys/account").url.path == "/ui/sys/login"
     assert (is_valid(site, created), is_valid(site, pasted)) == (False, True)
+
+
+@pytest.mark.parametrize("user", [{"token_type": "batch"}, {"token_no_default_policy": True}])
+def test_signing_out_warns_of_a_token_that_cannot_revoke_itself(site, person, user):
+    visitor = person()
+    log_in(site, visitor, **user)
+
+    assert "Your token could not be revoked" in text_of(visitor.submit("sys/login", "logout"))
+
+
+def test_signing_out_does_not_warn_of_a_token_that_has_ended(site, person):
+    visitor = person()
+    site.write("auth/token/revoke", token=log_in(site, visitor)[1])
+
+    assert "could not be revoked" not in text_of(visitor.submit("sys/login", "logout"))
 
 
 def test_a_person_signs_out_of_a_locked_namespace(site, person):
@@ -89,7 +104,7 @@ def test_a_person_signs_out_of_a_locked_namespace(site, person):
     response = visitor.submit("sys/login", "logout")
 
     assert "Your token could not be revoked" in text_of(response)
-    assert visitor.get("").url.path == "/ui/sys/login"
+    assert visitor.get("sys/account").url.path == "/ui/sys/login"
 
 
 def test_a_new_login_revokes_the_previous_token_and_a_failed_one_does_not(site, person):

@@ -54,4 +54,4 @@ def test_a_session_outlasts_a_rotation_of_the_keyring_and_of_the_root_key(site, 
     site.write("sys/rotate")
     site.write("sys/rotate/root")
 
-    assert admin.get("").url.path == "/ui/"
+    assert admin.get("sys/account").url.path == "/ui/sys/account"

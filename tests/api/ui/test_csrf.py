@@ -6,7 +6,7 @@ pytestmark = pytest.mark.servers
 
 
 def is_signed_in(visitor):
-    return visitor.get("").url.path == "/ui/"
+    return visitor.get("sys/account").url.path == "/ui/sys/account"
 
 
 @pytest.mark.parametrize(

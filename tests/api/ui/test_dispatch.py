@@ -16,7 +16,29 @@ pytestmark = pytest.mark.servers
 
 @pytest.mark.parametrize("path", ["/", "/ui", "/ui/", "/ui//"])
 def test_the_root_leads_to_the_login(site, person, path):
-    assert person().get(site.address + path).url.path == "/ui/sys/login"
+    assert 'action="/ui/sys/login' in person().get(site.address + path).text
+
+
+@pytest.mark.parametrize("method", ["GET", "HEAD"])
+def test_a_load_balancer_gets_no_redirect(person, method):
+    assert person().request(method, "", follow_redirects=False).status_code == 200
+
+
+@pytest.mark.ui
+def test_a_new_and_a_sealed_node_show_their_first_page_without_a_redirect(tmp_path):
+    cluster = ui_cluster(tmp_path)
+    try:
+        cluster.nodes[0].start()
+        with Person(cluster.nodes[0].address) as visitor:
+            new = visitor.get("", follow_redirects=False)
+            visitor.put(f"{cluster.nodes[0].address}/v1/sys/init", json={"secret_shares": 1, "secret_threshold": 1})
+            sealed = visitor.get("", follow_redirects=False)
+    finally:
+        cluster.stop()
+
+    assert (new.status_code, sealed.status_code) == (200, 200)
+    assert "Set up this node" in text_of(new)
+    assert 'action="/ui/sys/unseal"' in sealed.text
 
 
 def test_a_bookmark_opens_after_the_login(site, person):

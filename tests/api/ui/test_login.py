@@ -195,7 +195,7 @@ def test_each_constraint_needs_a_code_and_a_wrong_one_can_be_retyped(site, perso
 
     missing = send_codes(visitor, methods, key="")
     wrong = send_codes(visitor, methods, key="", tablet="12")
-    before = visitor.get("")
+    before = visitor.get("sys/account")
     right = send_codes(visitor, methods, key="", tablet="")
 
     assert "One code is enough for" in text_of(asked)

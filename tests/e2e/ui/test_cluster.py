@@ -117,7 +117,7 @@ def test_three_nodes_become_a_cluster_through_the_pages(new_cluster, new_page):
         enter_share(colleague, shares[2])
         expect(colleague.get_by_text("1 of 2 entered")).to_be_visible()
         enter_share(colleague, shares[0])
-        colleague.wait_for_url(re.compile("/ui/sys/login"))
+        expect(colleague.get_by_label("Token", exact=True)).to_be_visible()
 
     expect(page.get_by_text("3 of 3 healthy · 1 may fail")).to_be_visible()
     assert new_cluster.voters() == 3

@@ -3,7 +3,8 @@
     accepted ──▶ PROXY header? ──▶ TLS? ──▶ a connection like any other
 
 A client that speaks plain HTTP to a TLS port gets an explanation in plain HTTP. Each step before HTTP has a limit of
-`HANDSHAKE_SECONDS_MAX`. Connections count towards the limit from the start (`load/capacity.py`).
+`HANDSHAKE_SECONDS_MAX`. Connections count towards the limit from the start (`load/capacity.py`). A failed handshake is
+logged, unless the client has sent nothing, like a check of the port.
 
 A new TLS context applies to new connections; open connections keep theirs.
 """
@@ -29,6 +30,7 @@ from conclave.api.protocol.proxy_headers import Networks
 from conclave.api.protocol.proxy_protocol import BadProxyHeader, read_header
 from conclave.api.sockets.tls import ticket_count
 from conclave.api.sockets.tls_transport import TlsTransport
+from conclave.telemetry.logs import ClientWarning
 
 log = logging.getLogger(__name__)
 
@@ -86,6 +88,7 @@ class Acceptor:
         self.tls_context = tls_context
         self.proxy = proxy
         self.arrivals: set[_Arrival] = set()
+        self.warning = ClientWarning(log, "TLS handshake error")
         self._loop = asyncio.get_running_loop()
         self._opening: dict[_Arrival, asyncio.Task[None]] = {}
         self._intakes = [Intake(context.capacity, each, partial(self._accept, each)) for each in sockets]
@@ -180,6 +183,7 @@ class _Arrival(asyncio.Protocol, Occupant):
             return
         if header is not None:
             if header.client is not None and proxy.trusts(self._peer[0]):
+                self._peer = header.client
                 self._connection.set_client(header.client)
             rest, self._received, self._proxy = self._received[header.length :], b"", None
             self._begin(rest)
@@ -194,6 +198,7 @@ class _Arrival(asyncio.Protocol, Occupant):
             self._pass_to(self._connection, data)
         elif data[:1].isalpha():  # Anything that is neither TLS nor HTTP is left for TLS to reject.
             self._is_rejected, self._seconds_left = True, LINGER_SECONDS_MAX
+            self._acceptor.warning.log("the client sent an HTTP request to an HTTPS server", self._peer[0])
             self._transport.write(_PLAIN_HTTP)
             with contextlib.suppress(OSError):  # The client may have reset the connection.
                 self._transport.write_eof()
@@ -224,6 +229,8 @@ class _Arrival(asyncio.Protocol, Occupant):
     def _end(self, failure: str) -> None:
         self._acceptor.arrivals.discard(self)
         if failure:
-            log.debug("a connection failed before HTTP", extra={"reason": failure})
+            log.debug("a connection failed before HTTP", extra={"reason": failure, "remote_address": self._peer[0]})
+            if self._has_begun:
+                self._acceptor.warning.log(failure, self._peer[0])
             self._context.admission.handshakes.cancel(self)
             self._context.capacity.release(self._connection)

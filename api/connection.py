@@ -10,7 +10,7 @@ This module handles the connection itself:
 
 * Bytes after the current request wait for its response; their amount is limited by pausing the reading.
 * `sweep`, called once a second, times out incomplete messages, late responses and idle connections, so requests need no
-  timers. A client must send faster than `BODY_BYTES_PER_SECOND_MIN`.
+  timers. A client must send faster than `BODY_BYTES_PER_SECOND_MIN`, and must not stall.
 * The size of incomplete bodies is limited, for each and for all connections together.
 * A client that has closed its sending half still gets its responses.
 * A response after its time limit, or after the client has disconnected, is dropped.
@@ -50,6 +50,7 @@ from conclave.api.protocol.translate import (
     request_of,
     take_body,
 )
+from conclave.api.sockets.tls_transport import TlsTransport
 from conclave.api.streaming import Streaming
 from conclave.core.request.outcomes import Outcome
 from conclave.core.state.http_settings import InFlight
@@ -64,6 +65,8 @@ log = logging.getLogger(__name__)
 
 BODY_BYTES_PER_SECOND_MIN: Final = 1024
 """The minimum average speed of a body, once the time limit for any message has passed."""
+STALL_SECONDS_MAX: Final = 30
+"""How far a body in memory may fall behind that speed, however fast it was before. This ends silence, and a trickle."""
 LARGE_BODY_BYTES: Final = 1 << 20
 """Each processing step of a larger body takes milliseconds, so other requests run between the steps."""
 PIPELINED_BYTES_MAX: Final = 256 * 1024
@@ -188,9 +191,8 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
 
     @override
     def eof_received(self) -> bool:
-        """Keep the connection open for a pending response, if the transport supports half-closed connections."""
-        is_response_due = self._has_blocked_requests() or (self._state is _RESPONDING and self._body is None)
-        self._is_half_closed = is_response_due and self.transport.get_extra_info("sslcontext") is None
+        """Keep the connection open for a pending response."""
+        self._is_half_closed = self._has_blocked_requests() or (self._state is _RESPONDING and self._body is None)
         return self._is_half_closed
 
     @override
@@ -221,8 +223,17 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
                 self._bridge.shutdown()
         elif self._streaming is not None:
             self._streaming.shutdown()
+        elif self._state is _IDLE and not self._received and isinstance(self.transport, TlsTransport):
+            self.transport.close_without_waiting()  # A connection in a client's pool would not respond.
         else:
             self.transport.close()
+
+    @override
+    def evict(self, reason: str) -> None:
+        self._context.unfinished.warning.log(reason, self._client[0])
+        self._drop_body()
+        if not self.is_closing():
+            self._reject(envelope.rejection(Unavailable(f"{reason}; try again later")))
 
     @override
     def abort(self, reason: str) -> None:
@@ -282,11 +293,17 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
         if not self._is_reading:
             self._seconds -= 1
             return
-        seconds_max = self._context.read_seconds_max
+        context = self._context
+        seconds_max, is_capped = context.read_seconds_max, False
         if not seconds_max or self._bridge is not None:
-            seconds_max = self._context.head_seconds_max + body.taken_bytes // BODY_BYTES_PER_SECOND_MIN
+            seconds_max = context.head_seconds_max + body.taken_bytes // BODY_BYTES_PER_SECOND_MIN
+            forfeited_seconds = seconds_max - max(context.head_seconds_max, STALL_SECONDS_MAX)
+            if is_capped := self._held_bytes > 0 and forfeited_seconds > 0:
+                self._seconds = max(self._seconds, forfeited_seconds + 1)
         if self._seconds > seconds_max:
-            self._fail(408, f"the body arrives too slowly: {body.taken_bytes} bytes in {seconds_max} seconds")
+            context.unfinished.warning.log("the body arrives too slowly", self._client[0])
+            when = "before it stalled" if is_capped else f"in {seconds_max} seconds"
+            self._fail(408, f"the body arrives too slowly: {body.taken_bytes} bytes {when}")
 
     # -- reading --
 
@@ -489,19 +506,16 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
             self._advance()
 
     def _hold(self, length: int) -> bool:
-        """Count the bytes of an unfinished message; if all connections together hold too many, reject it and return False."""
-        unfinished = self._context.unfinished
-        unfinished.bytes += length - self._held_bytes
-        self._held_bytes = length
-        if length and unfinished.bytes > unfinished.bytes_max:
-            self._reject(envelope.rejection(unfinished.rejection()))
-            return False
-        return True
+        """Count the bytes of an unfinished message; return False if it was rejected to make room."""
+        before, self._held_bytes = self._held_bytes, length
+        self._context.unfinished.resize(self, before, length)
+        return self._held_bytes == length
 
     def _drop_body(self) -> None:
         """Drop a body, complete or not."""
         self._hold(0)
         self._body = self._collected = None
+        self._seconds = 0
 
     # -- responses --
 
@@ -616,7 +630,7 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
     def _linger(self) -> None:
         """Discard input until the client closes or falls silent, then close."""
         self._state = _LINGERING
-        self._seconds = self._quiet_seconds = 0
+        self._quiet_seconds = 0
         self._received = b""
         self._drop_body()
         self._drop_request()
@@ -664,7 +678,8 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
             self._is_last = True
             self.read(wants_more=True)
         has_tls = self.transport.get_extra_info("sslcontext") is not None
-        caller = Caller(self._client, self._certificates, head.headers, self._request_headers.rejection, has_tls)
+        rejection = self._request_headers.rejection
+        caller = Caller(self._client, self._certificates, head.headers, rejection, has_tls, self._hold)
         self._bridge = _BRIDGES[_ASGI](context, caller, self._bridge_done)
         self._bridge.begin(head, self, is_last=self._is_last)
         self._feed_bridge(piece, body)

@@ -2,6 +2,7 @@
 
 import asyncio
 import datetime as dt
+import logging
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
@@ -13,13 +14,16 @@ from conclave.api.protocol.custom_headers import headers_by_status
 from conclave.api.protocol.head import Headers
 from conclave.api.protocol.translate import REQUEST_BYTES_MAX
 from conclave.core.state.http_settings import HttpRules, InFlight
-from conclave.sdk.errors import RequestError, Unavailable
+from conclave.sdk.errors import RequestError
 from conclave.sdk.messages import REQUEST_SECONDS_MAX
 from conclave.telemetry import prometheus
+from conclave.telemetry.logs import ClientWarning
 from conclave.telemetry.metrics import Metrics
 
 if TYPE_CHECKING:
     from uvicorn.config import Config
+
+log = logging.getLogger(__name__)
 
 HEAD_SECONDS_MAX: Final = 30
 """Time limit for the request line and headers."""
@@ -41,6 +45,7 @@ class Caller(NamedTuple):
     headers: Headers
     rejection: RequestError | None  # of an invalid header
     has_tls: bool
+    hold: Callable[[int], bool] = lambda _: True  # counts a body in memory; False if that has ended the request
 
 
 class ClientStream(Protocol):
@@ -71,6 +76,9 @@ class OpenConnection(Occupant, Protocol):
     def shutdown(self) -> None:
         """Close at once if idle, else after the pending response."""
 
+    def evict(self, reason: str) -> None:
+        """Reject the unfinished request, and free its memory."""
+
 
 class MetricsPage(Protocol):
     """Renders the metrics of a node."""
@@ -89,17 +97,34 @@ async def render_metrics(metrics: Metrics, *, is_prometheus: bool) -> bytes:
 
 
 class Unfinished:
-    """Counts the bytes of all incomplete bodies of a node."""
+    """Shares the memory for incomplete requests among the connections of a process.
 
-    __slots__ = ("bytes", "bytes_max")
+    At the limit, the request that has stalled longest is rejected. Rejecting the largest would let many small,
+    stalled requests stop a large write. Only growth by 3 % counts, so a trickle protects no request. One with less than
+    a quarter of an equal share, such as a login, is never rejected.
+    """
 
     def __init__(self, bytes_max: int = UNFINISHED_BYTES_MAX) -> None:
         self.bytes = 0
         self.bytes_max = bytes_max
+        self.warning = ClientWarning(log, "rejected an unfinished request")
+        self._sizes: dict[OpenConnection, int] = {}  # at their last growth, and in that order
 
-    def rejection(self) -> Unavailable:
-        """Return the rejection for a client whose bytes exceed the limit."""
-        return Unavailable(f"unfinished requests take more than {self.bytes_max >> 20} MiB together; try again later")
+    def resize(self, holder: OpenConnection, before: int, length: int) -> None:
+        """Count the new length of a request, or 0 at its end. This may evict any request, also this one."""
+        self.bytes += length - before
+        if not length:
+            self._sizes.pop(holder, None)
+            return
+        if length > self._sizes.get(holder, 0) * 1.03:
+            self._sizes.pop(holder, None)
+            self._sizes[holder] = length
+        if self.bytes > self.bytes_max:
+            spared = self.bytes_max // len(self._sizes) // 4
+            candidates = [each for each, size in reversed(self._sizes.items()) if size >= spared]
+            reason = f"unfinished requests take more than {self.bytes_max >> 20} MiB together"
+            while self.bytes > self.bytes_max:
+                candidates.pop().evict(reason)
 
 
 class ListenerContext:

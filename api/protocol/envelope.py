@@ -92,6 +92,8 @@ def respond(request: Request, outcome: Outcome) -> HttpResponse:
     if outcome.wrap_info is not None and request.is_jwt_wrapping_wanted:
         outcome = msgspec.structs.replace(outcome, warnings=[*outcome.warnings, _NO_JWT])
     headers = encoded(outcome.headers) if outcome.headers else ()
+    if outcome.status in BODILESS:
+        return HttpResponse(outcome.status, headers=headers + warning_headers(outcome.warnings))
     if outcome.raw is not None:
         return HttpResponse(outcome.status or 200, outcome.raw, outcome.content_type.encode("latin-1"), headers)
     if outcome.is_bare:
@@ -169,7 +171,7 @@ def head_bytes(response: HttpResponse, connection_headers: bytes, configured: He
 
     `connection_headers` (Date) come first, as lines that end in CRLF. `configured` is as for `headers_of`.
     """
-    if response.content_type is JSON and not response.headers and not configured and response.status != 204:
+    if response.content_type is JSON and not response.headers and not configured and response.status not in BODILESS:
         return b"%b%b%bcontent-length: %d\r\n" % (
             _STATUS_LINES[response.status],
             connection_headers,

@@ -3,11 +3,13 @@
 Python's `ssl` aborts the handshake if it does not trust a client's certificate. A listener cannot know the trusted ones: they
 are in the encrypted storage, and clients with other certificates must still be served. So pyOpenSSL runs these connections,
 behind the part of `ssl`'s interface that event loops use. The handshake always proves that the client has the private key.
-This costs some microseconds for each request, so `ssl` runs the connections while no auth method reads certificates.
+This costs some microseconds for each request, so `ssl` runs the connections while no auth method reads certificates,
+unless the listener has CAs of its own: `ssl` cannot send their names, by which a client chooses its certificate.
 
 Source: RFC 8446, sections 4.4.2 (certificates) and 5.1 (records).
 """
 
+import os
 import ssl
 from collections import OrderedDict
 from collections.abc import Callable
@@ -21,6 +23,9 @@ CHAIN_BYTES_MAX: Final = 32 * 1024
 """A larger chain counts as none. Standbys send the chain to the leader with each request."""
 CHAINS_MAX: Final = 1024
 """Limit of the chains that are kept for resumed sessions."""
+NAMED_AUTHORITIES_MAX: Final = 200
+"""With more CAs, none is named: the names must fit into one message of the handshake."""
+_VERIFY_ERRORS: Final = {code: name for name, code in vars(SSL.X509VerificationCodes).items() if name[:4] == "ERR_"}
 _HEADER_BYTES: Final = 5
 _PLAINTEXT_BYTES_MAX: Final = 16 * 1024
 _OUTPUT_BYTES: Final = 32 * 1024
@@ -61,7 +66,8 @@ class RequestingContext(ssl.SSLContext):
             _request_certificate(context, authorities, is_required=self.verify_mode is ssl.CERT_REQUIRED)
         except SSL.Error as error:
             raise ValueError(f"OpenSSL rejects the TLS settings: {error}") from error
-        self._context, self._chains, self._is_wanted = context, OrderedDict(), is_wanted
+        self._context, self._chains = context, OrderedDict()
+        self._is_wanted = (lambda: True) if authorities else is_wanted
 
     def wrap_bio(self, incoming: ssl.MemoryBIO, outgoing: ssl.MemoryBIO, *more: Any, **named: Any) -> ssl.SSLObject:
         """Return the server's side of a new connection; the event loop calls this."""
@@ -75,10 +81,21 @@ def _request_certificate(context: SSL.Context, authorities: str, *, is_required:
     if authorities:
         with as_file(authorities) as file:
             context.load_verify_locations(file)
+            if authorities.count("-----BEGIN") <= NAMED_AUTHORITIES_MAX:
+                context.load_client_ca(os.fsencode(file))
     elif is_required:
         system = ssl.get_default_verify_paths()  # pyOpenSSL's own build of OpenSSL has other defaults.
         context.load_verify_locations(system.cafile, system.capath or system.openssl_capath)
-    context.set_verify(mode, None if authorities or is_required else lambda *_: True)
+    cast("crypto.X509Store", context.get_cert_store()).set_flags(crypto.X509StoreFlags.PARTIAL_CHAIN)
+    context.set_verify(mode, _note_verdict if authorities or is_required else lambda *_: True)
+
+
+def _note_verdict(connection: SSL.Connection, _certificate: object, code: int, _depth: int, is_valid: int) -> bool:
+    """Keep the reason why OpenSSL rejects a certificate, which its error lacks."""
+    if not is_valid:
+        words = _VERIFY_ERRORS.get(code, f"ERR_{code}").lower().split("_")[1:]
+        connection.set_app_data(" ".join("certificate" if word == "cert" else word for word in words))
+    return bool(is_valid)
 
 
 class Session:
@@ -112,7 +129,7 @@ class Session:
             except SSL.WantReadError:
                 continue
             except SSL.Error as error:
-                raise _failure(error) from None
+                raise _failure(error, self._connection.get_app_data()) from None
             finally:
                 self._give_output()
             self.client_certificates = self._chain()
@@ -204,5 +221,7 @@ class Session:
         return chain
 
 
-def _failure(error: SSL.Error) -> ssl.SSLError:
-    return ssl.SSLError(ssl.SSL_ERROR_SSL, str(error))
+def _failure(error: SSL.Error, verdict: str | None = None) -> ssl.SSLError:
+    stack = error.args[0] if error.args else None  # of library, function and reason
+    reason = stack[-1][-1] if stack and isinstance(stack, list) else repr(error)
+    return ssl.SSLError(ssl.SSL_ERROR_SSL, f"{reason}: {verdict}" if verdict else reason)

@@ -13,6 +13,7 @@ from typing import Final
 
 from msgspec import Struct
 
+from conclave.formats.client_tls import verify_like_go
 from conclave.formats.pem import as_file, certificates, private_key
 from conclave.formats.text import read_file
 
@@ -134,6 +135,7 @@ def _configure(context: ssl.SSLContext, settings: TlsSettings, files: TlsFiles) 
         context.load_verify_locations(cadata=files.client_authorities)
     else:
         context.load_default_certs(ssl.Purpose.CLIENT_AUTH)
+    verify_like_go(context)
     context.verify_mode = ssl.CERT_REQUIRED if settings.require_and_verify_client_cert else ssl.CERT_OPTIONAL
 
 

@@ -4,7 +4,7 @@ The event loop's own TLS has three buffers for each connection, which keep the s
 and returns data in small pieces, so an idle connection takes the same memory whatever it has transferred. Unsent data waits
 in the plain transport, which also controls the flow.
 
-Source: RFC 8446, section 6.1 (closure).
+Source: RFC 8446, sections 6.1 (closure) and 6.2 (alerts).
 """
 
 import asyncio
@@ -17,10 +17,14 @@ from typing import Any, Final, cast
 
 from typing_extensions import override
 
+from conclave.formats.client_tls import cause_of
+
 PIECE_BYTES: Final = 8 * 1024
 """The size that each of a connection's two buffers reaches."""
 CLOSING_SECONDS_MAX: Final = 30.0
 """How long a client has to read more, or to close. Closing first could cause a reset that cuts the last response off."""
+ALERT_SECONDS_MAX: Final = 1.0
+"""The same for an alert. In TLS 1.3, a client sends its request before it learns that its certificate is rejected."""
 _RECORD_BYTES_MAX: Final = 16 * 1024
 
 
@@ -48,7 +52,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         self._schedule = schedule
         self._ended = ended
         self._failure = "the TLS handshake was interrupted"
-        self._is_established = self._has_waiting_step = False
+        self._is_established = self._has_waiting_step = self._is_half_closed = False
         self._closing: asyncio.TimerHandle | None = None
 
     # -- called by the plain transport --
@@ -71,6 +75,8 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
     @override
     def data_received(self, data: bytes) -> None:
         if not self._is_established:
+            if self._closing is not None:
+                return
             self._has_waiting_step = True
             self._schedule(partial(self._continue_handshake, data))
             if self._has_waiting_step:
@@ -89,15 +95,13 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
             self._flush()
         if records and self._closing is None:
             self._protocol.data_received(b"".join(records))
-        if not is_open:
-            self._protocol.eof_received()
-            self.close()
-            self._plain.close()
+        if not is_open and (self._is_half_closed or not self.eof_received()):  # Nothing may follow `close_notify`.
+            self.close_without_waiting()
 
     @override
-    def eof_received(self) -> None:
-        if self._is_established:
-            self._protocol.eof_received()
+    def eof_received(self) -> bool:
+        self._is_half_closed = True
+        return self._is_established and bool(self._protocol.eof_received()) and self._closing is None
 
     @override
     def pause_writing(self) -> None:
@@ -121,8 +125,8 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
             except ssl.SSLWantReadError:
                 continue
             except ssl.SSLError as error:
-                self._failure = str(error)
-                self._plain.close()
+                self._failure = cause_of(error)
+                self._closing = asyncio.get_running_loop().call_later(ALERT_SECONDS_MAX, self.abort)
                 return
             finally:
                 self._flush()
@@ -179,6 +183,13 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         with suppress(ssl.SSLError):  # It reports that the client's `close_notify` is missing.
             self._session.unwrap()
         self._flush()
+        if self._is_half_closed:
+            self._plain.close()
+
+    def close_without_waiting(self) -> None:
+        """Close after the written data, without the client's `close_notify`."""
+        self.close()
+        self._plain.close()
 
     def _abort_if_stalled(self, unsent_before: float) -> None:
         if (unsent := self._plain.get_write_buffer_size()) < unsent_before:

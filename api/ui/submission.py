@@ -5,6 +5,7 @@ from typing import Final
 from urllib.parse import parse_qsl
 
 from starlette.datastructures import ImmutableMultiDict
+from starlette.requests import ClientDisconnect
 from starlette.requests import Request as HttpRequest
 
 from conclave.api.listener_context import ListenerContext
@@ -31,21 +32,20 @@ async def read_form(request: HttpRequest, bytes_max: int, listener: ListenerCont
     too_large = TooLarge(f"this form is larger than its limit of {bytes_max >> 10} KiB")
     if int(request.headers.get("content-length", 0)) > bytes_max:
         raise too_large
-    body, unfinished = bytearray(), listener.unfinished
+    body, hold = bytearray(), request.state.caller.hold
     try:
         async with asyncio.timeout(listener.read_seconds_max or None):
             async for piece in request.stream():
                 body += piece
-                unfinished.bytes += len(piece)
                 if len(body) > bytes_max:
                     raise too_large
-                if unfinished.bytes > unfinished.bytes_max:
-                    raise unfinished.rejection()
+                if not hold(len(body)):
+                    raise ClientDisconnect
         return _parse(body) if len(body) < 16 << 10 else await asyncio.to_thread(_parse, body)
     except TimeoutError:
         raise InvalidRequest(f"the form did not arrive within {listener.read_seconds_max} seconds") from None
     finally:
-        unfinished.bytes -= len(body)
+        hold(0)
 
 
 def _parse(body: bytearray) -> Fields:

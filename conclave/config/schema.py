@@ -356,7 +356,10 @@ class Listener(AnyListener, frozen=True, kw_only=True):
         bool, Meta(description="Choose by the server's order of cipher suites, not by the client's.")
     ] = False
     tls_client_ca_file: Annotated[
-        str, Meta(description="PEM file of CAs; clients with a certificate of another CA are rejected.")
+        str,
+        Meta(
+            description="PEM file of root or intermediate CAs; clients with a certificate of another CA are rejected."
+        ),
     ] = ""
     tls_require_and_verify_client_cert: Annotated[
         bool, Meta(description="Reject clients without a certificate of those CAs, or else of the system's.")

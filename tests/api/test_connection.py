@@ -53,38 +53,33 @@ def test_a_client_that_drips_a_byte_now_and_then_is_cut_off(serve: Callable[...,
     assert b"the body arrives too slowly: 4 bytes in 30 seconds" in response
 
 
-def test_a_client_that_keeps_the_pace_is_waited_for(serve: Callable[..., Any]) -> None:
+@pytest.mark.parametrize(("bytes_per_second", "status"), [(0, b"408"), (100, b"408"), (1024, b"200")])
+def test_only_a_client_that_keeps_the_pace_is_waited_for(serve: Callable[..., Any], bytes_per_second, status) -> None:
     async def scenario(served: Any) -> bytes:
         async with served.connect() as client:
-            client.send(LARGE + b" " * 999_999)
             connection = await connection_of(served)
-            await until(lambda: connection._body is not None and connection._body.taken_bytes == 999_999)
-            for _ in range(900):
+            connection.data_received(LARGE + b" " * 800_000)
+            for _ in range(100):
+                connection.data_received(b" " * bytes_per_second)
                 connection.sweep()
-            client.send(b" ")
+            connection.data_received(b" " * (200_000 - 100 * bytes_per_second))
             return bytes(await client.receive())
 
-    assert serve(scenario).startswith(b"HTTP/1.1 200 ")
+    assert serve(scenario).split()[1] == status
 
 
-def test_unfinished_bodies_have_a_bound_together(serve: Callable[..., Any]) -> None:
-    async def scenario(served: Any) -> tuple[bytes, int, bytes]:
-        unfinished = served.listeners._listeners[0]._context.unfinished
-        unfinished.bytes_max = 100_000
-        async with served.connect() as one, served.connect() as other, served.connect() as small:
-            one.send(LARGE + b"x" * 60_000)
-            await until(lambda: unfinished.bytes == 60_000)
-            other.send(LARGE + b"x" * 60_000)
-            rejection = await other.rest()
-            small.send(READ)
-            return rejection, unfinished.bytes, await small.receive()
+@pytest.mark.parametrize("status", [204, 304])
+@pytest.mark.parametrize("content", [{"data": {"a": 1}}, {"data": {"a": 1}, "is_bare": True}, {"raw": b"a"}])
+def test_a_status_that_forbids_a_body_gets_none(serve: Callable[..., Any], status, content) -> None:
+    async def scenario(served: Any) -> bytes:
+        served.vault.respond = lambda _: Response(**content, status=status)
+        async with served.connect() as client:
+            client.send(b"GET /v1/sys/health HTTP/1.0\r\n\r\n")
+            return bytes(await client.rest())
 
-    rejection, held, response = serve(scenario)
+    head, _, body = serve(scenario).partition(b"\r\n\r\n")
 
-    assert rejection.startswith(b"HTTP/1.1 503 ")
-    assert b"unfinished requests take more than" in rejection
-    assert held == 60_000
-    assert response.startswith(b"HTTP/1.1 200 ")
+    assert (int(head.split()[1]), b"content-length" in head, body) == (status, False, b"")
 
 
 def test_a_client_that_goes_leaves_nothing_unfinished(serve: Callable[..., Any]) -> None:

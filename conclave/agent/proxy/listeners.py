@@ -2,6 +2,7 @@
 
 import http.client
 import logging
+import math
 import selectors
 import socket
 import ssl
@@ -23,6 +24,8 @@ from conclave.api.sockets.listening import BACKLOG, UnixSocket, remove_socket, t
 from conclave.client.connection import COPY_BYTES, Exchange, Reply
 from conclave.client.events import EVENTS_PATH
 from conclave.config.addresses import split
+from conclave.formats.client_tls import cause_of
+from conclave.telemetry.logs import ClientWarning
 
 log = logging.getLogger(__name__)
 
@@ -31,6 +34,8 @@ CONNECTIONS_MAX: Final = 256
 HEAD_BYTES_MAX: Final = 64 << 10
 SILENCE_SECONDS_MAX: Final = 120.0
 """Longer than the 90 s for which Go's clients keep an idle connection."""
+BYTES_PER_SECOND_MIN: Final = 1024
+"""A request may fall behind this speed by `SILENCE_SECONDS_MAX`, so a trickle does not keep a connection."""
 DRAIN_SECONDS_MAX: Final = 5.0
 _NOT_FORWARDED: Final = frozenset(
     {"accept-encoding", "connection", "content-length", "expect", "host", "keep-alive", "proxy-authorization", "te",
@@ -53,6 +58,7 @@ class Listener:
         self._tls: ssl.SSLContext | None = None
         self._slots = threading.Semaphore(CONNECTIONS_MAX)
         self._busy: set[socket.socket] = set()
+        self._warning = ClientWarning(log, "TLS handshake error")
         self.reload()
         try:
             self._sockets = self._bind()
@@ -116,18 +122,21 @@ class Listener:
         while bound.fileno() >= 0:
             self._slots.acquire()
             try:
-                threading.Thread(target=self._serve, args=(bound.accept()[0],), daemon=True).start()
+                threading.Thread(target=self._serve, args=bound.accept(), daemon=True).start()
             except (OSError, RuntimeError):  # closed, or out of descriptors or threads for now
                 self._slots.release()
                 time.sleep(0.1)
 
-    def _serve(self, sock: socket.socket) -> None:
+    def _serve(self, sock: socket.socket, peer: tuple[str, int] | str) -> None:
         try:
             sock.settimeout(SILENCE_SECONDS_MAX)
             if sock.family != socket.AF_UNIX:
                 sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             if self._tls:
-                sock = self._tls.wrap_socket(sock, server_side=True)
+                if not sock.recv(1, socket.MSG_PEEK):  # a check of the port
+                    return
+                sock = self._tls.wrap_socket(sock, server_side=True, do_handshake_on_connect=False)
+                self._handshake(sock, peer[0] if isinstance(peer, tuple) else "")
             self._serve_requests(sock)
         except (OSError, http.client.HTTPException) as error:
             log.debug("connection ended", extra={"reason": type(error).__name__})
@@ -137,6 +146,15 @@ class Listener:
             self._busy.discard(sock)
             sock.close()
             self._slots.release()
+
+    def _handshake(self, sock: ssl.SSLSocket, address: str) -> None:
+        try:
+            sock.do_handshake()
+        except OSError as error:
+            self._warning.log(cause_of(error), address)
+            sock.shutdown(socket.SHUT_WR)
+            _Connection(sock, 0).discard_input()
+            raise
 
     def _serve_requests(self, sock: socket.socket) -> None:
         connection = _Connection(
@@ -167,6 +185,7 @@ class _Connection:
         self._sock = sock
         self._body_bytes_max = body_bytes_max
         self._http = h11.Connection(h11.SERVER, HEAD_BYTES_MAX)
+        self._deadline = math.inf
 
     def receive(self) -> Request | None:
         """Return the next request; None at the end of the connection."""
@@ -174,6 +193,7 @@ class _Connection:
             return None
         if self._http.our_state is h11.DONE:
             self._http.start_next_cycle()
+        self._deadline = math.inf
         head = self._event()
         if not isinstance(head, h11.Request):
             return None
@@ -239,7 +259,11 @@ class _Connection:
 
     def _event(self) -> object:
         while (event := self._http.next_event()) is h11.NEED_DATA:
-            self._http.receive_data(self._sock.recv(16 << 10))
+            data, now = self._sock.recv(16 << 10), time.monotonic()
+            self._deadline = min(self._deadline + len(data) / BYTES_PER_SECOND_MIN, now + SILENCE_SECONDS_MAX)
+            if now > self._deadline:
+                raise TimeoutError
+            self._http.receive_data(data)
         return event
 
     def _put(self, *events: h11.Event) -> None:

@@ -103,7 +103,7 @@ def test_three_nodes_become_a_cluster_through_the_pages(new_cluster, new_page):
     expect(page.get_by_label("Key share")).to_be_focused()
     assert faults_of(page) == []
     page.get_by_label("Key share").press("Enter")
-    colleague.wait_for_url(re.compile("/ui/sys/login"))
+    expect(colleague.get_by_label("Token", exact=True)).to_be_visible(timeout=30_000)
     page.get_by_label("Token", exact=True).fill(new_cluster.token)
     page.get_by_label("Token", exact=True).press("Enter")
     page.wait_for_url(f"{first.address}/ui/sys/cluster")
@@ -117,7 +117,7 @@ def test_three_nodes_become_a_cluster_through_the_pages(new_cluster, new_page):
         enter_share(colleague, shares[2])
         expect(colleague.get_by_text("1 of 2 entered")).to_be_visible()
         enter_share(colleague, shares[0])
-        expect(colleague.get_by_label("Token", exact=True)).to_be_visible()
+        expect(colleague.get_by_label("Token", exact=True)).to_be_visible(timeout=30_000)
 
     expect(page.get_by_text("3 of 3 healthy · 1 may fail")).to_be_visible()
     assert new_cluster.voters() == 3

@@ -179,7 +179,7 @@ FIGURES: dict[str, list[float]] = {
     "body without a token, or of names, lists and settings": [bodies.FIELDS_BYTES_MAX],
     "form": [translate.FORM_BYTES_MAX, translate.FORM_FIELDS_MAX],
     "time for the headers": [Listener().http_read_header_timeout_seconds],
-    "speed of a body": [connection.BODY_BYTES_PER_SECOND_MIN],
+    "speed of a body": [connection.BODY_BYTES_PER_SECOND_MIN, connection.STALL_SECONDS_MAX],
     "duration of a request": [REQUEST_SECONDS_MAX],
     "partly received requests": [listener_context.UNFINISHED_BYTES_MAX],
     "connections": [capacity.CONNECTIONS_MAX],

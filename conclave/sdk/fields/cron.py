@@ -13,6 +13,7 @@ Source: crontab(5), and the documentation of robfig/cron, which Vault uses.
 
 import calendar
 import datetime as dt
+from itertools import pairwise
 from typing import Final
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
@@ -70,6 +71,14 @@ class Schedule(Struct, frozen=True):
                     if found >= start:
                         return found
         raise InvalidRequest("the schedule never matches")
+
+    def longest_gap_seconds(self) -> int:
+        """Return the longest time between two matches. In a zone, a change of the clocks may add an hour."""
+        dates = (dt.date(2000, 1, 1) + dt.timedelta(days=offset) for offset in range(YEARS_MAX * 366))
+        days = max((later - day).days for day, later in pairwise(filter(self.has_day, dates)))
+        times = sorted(hour * 3600 + minute * 60 for hour in self.hours for minute in self.minutes)
+        gap = max(later - time for time, later in pairwise([*times, days * 86_400 + times[0]]))
+        return gap if self.zone is dt.UTC else gap + 3600
 
 
 def parse_schedule(text: str) -> Schedule:
@@ -129,6 +138,7 @@ def _is_any(word: str) -> bool:
 
 def _numbers(word: str, name: str, low: int, high: int, names: dict[str, int]) -> frozenset[int]:
     found: set[int] = set()
+    open_end = _DAYS["SAT"] if names is _DAYS else high  # "1/2" does not reach the second number of Sunday.
     for part in filter(None, word.split(",")):
         span, slash, step_text = part.partition("/")
         first_text, dash, last_text = span.partition("-")
@@ -138,7 +148,9 @@ def _numbers(word: str, name: str, low: int, high: int, names: dict[str, int]) -
                 first, last = low, high
             else:
                 first = int(names.get(first_text.upper(), first_text))
-                last = int(names.get(last_text.upper(), last_text)) if dash else high if slash else first
+                last = (
+                    int(names.get(last_text.upper(), last_text)) if dash else max(first, open_end) if slash else first
+                )
         except ValueError:
             raise InvalidRequest(f"the schedule's {name} {word!r} cannot be read") from None
         if not low <= first <= last <= high or step < 1:

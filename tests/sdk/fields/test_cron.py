@@ -59,3 +59,18 @@ def test_an_unknown_zone_is_rejected(zone: str) -> None:
 def test_a_day_that_never_comes_is_rejected() -> None:
     with pytest.raises(InvalidRequest, match="never matches"):
         next_ns("0 0 31 2 *", 0)
+
+
+@pytest.mark.parametrize(
+    ("word", "days"), [("1/2", {1, 3, 5}), ("FRI/1", {5, 6}), ("1-7/2", {0, 1, 3, 5}), ("7/2", {0})]
+)
+def test_an_open_step_ends_on_saturday(word: str, days: set[int]) -> None:
+    assert parse_schedule(f"0 3 * * {word}").weekdays == days
+
+
+@pytest.mark.parametrize(
+    ("schedule", "hours"),
+    [("0 1,23 * * *", 22), ("0 3 * * 1-5", 72), ("0 0 29 2 *", 1461 * 24), ("TZ=Europe/Berlin 0 3 * * *", 25)],
+)
+def test_the_longest_gap(schedule: str, hours: int) -> None:
+    assert parse_schedule(schedule).longest_gap_seconds() == hours * 3600

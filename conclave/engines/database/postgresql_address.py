@@ -57,6 +57,8 @@ def _address(text: str, settings: Settings, password: str) -> Address:
         written |= {"user": settings.username, "password": password}
     if settings.is_confined:
         _check_confined(written, has_certificate=bool(details.get("tls_certificate")))
+        user = written.get("user") or settings.username  # The driver would use the node's PGUSER and PGDATABASE.
+        written |= {"user": user, "dbname": written.get("dbname") or user}
     given = written if settings.is_confined else libpq.with_defaults(written)
     least_mode = "verify-ca" if details.get("tls_ca") else "require" if details.get("tls_certificate") else "disable"
     address = libpq.address(given, least_mode)

@@ -5,11 +5,12 @@
 
 1. The next password is stored beside the current one, with a task that resumes the rotation, and is archived.
 2. The external system sets it. If that is rejected or not sent, the next password is discarded.
-3. The next password replaces the current one.
+3. The next password logs in, and replaces the current one. Until then both stay, because the change may take effect late.
+   Only the mount's own account must be able to log in from here. For others, it is enough that the current password fails.
 
 If step 2 is unconfirmed, either password may be valid, and reads fail until one of these applies:
 
-* The next password logs in, or setting it again succeeds. A delayed first call then changes nothing.
+* The next password logs in, if need be after it was set again. A delayed first call then changes nothing.
 * It cannot be set, no call can be under way any more, and the current password logs in. The current one stays.
 * It is rejected, as by a password history, and neither password logs in from here. A third one is set.
 """
@@ -26,6 +27,7 @@ from conclave.sdk.connectors.deadlines import clock, seconds_left, within
 from conclave.sdk.connectors.http_client import NotSent
 from conclave.sdk.connectors.locks import latest_time_ns, locked
 from conclave.sdk.connectors.resources import Lasting
+from conclave.sdk.connectors.retries import Backoff
 from conclave.sdk.engine import Context, Later, MountContext, Response
 from conclave.sdk.errors import InternalError, InvalidRequest, RequestError, Unavailable
 from conclave.sdk.formats import NANOSECONDS
@@ -34,11 +36,19 @@ RESUME_SECONDS: Final = 3
 """When the task of an unfinished rotation is due. It waits for the lock if the request is still running."""
 SETTLE_SECONDS: Final = 10
 """How long after its failure an unconfirmed call is expected to take effect, at most."""
+LATE_SECONDS: Final = 3600
+"""How long a change that the system has accepted may take to reach its replicas."""
+PROOF_SECONDS_MAX: Final = 10
+"""How long one attempt tries the next password. Then the task continues."""
 PROBE_PAUSE_SECONDS: Final = 1800
 """The pause after neither password has logged in, because more failed logins could lock the account."""
 READ_SECONDS_MAX: Final = 2.0
 """How long a read waits for a rotation to finish."""
 UNKNOWN: Final = "a change of the password is not confirmed yet, so the valid password is unknown; try again"
+NO_EFFECT: Final = (
+    "the change was accepted, but the new password does not log in; both passwords are kept, and the rotation is "
+    "retried; if this lasts, check that it changes the account that logs in"
+)
 _POLL_SECONDS: Final = 0.02
 CALL_SHARE: Final = 0.75
 """Of the remaining time, so that a call without a response leaves time to find out its effect."""
@@ -117,6 +127,7 @@ class _Unconfirmed(Struct):
     settles_ns: int
     next_probe_ns: int = 0
     is_repeated: bool = False
+    is_late: bool = False  # A change was accepted, and has had no effect yet.
 
 
 class _NoSettings(Struct, frozen=True):
@@ -175,6 +186,10 @@ class PasswordRotation(Rotation, ABC):
             Unavailable: the system is unreachable.
         """
 
+    async def accepts(self, ctx: MountContext, password: str) -> bool:
+        """Tell whether a new login succeeds, even if the system would accept any password."""
+        return await self.logs_in(ctx, password)
+
     async def prepare(self, ctx: MountContext) -> None:
         """Raise if a rotation cannot begin. Connect here, so that reads do not wait for an unreachable system."""
 
@@ -210,7 +225,7 @@ class PasswordRotation(Rotation, ABC):
             except _FAILURES:
                 pass
             else:
-                await self._finish(ctx, password)
+                await self._prove(ctx, password)
                 return
         await self._resolve(ctx)
 
@@ -277,16 +292,18 @@ class PasswordRotation(Rotation, ABC):
         try:
             await self._send(ctx, stored.next)
         except (InvalidRequest, NotSent) as error:  # This says nothing about the earlier call.
-            if is_settled and valid:
+            # A new leader does not know whether that call was accepted, and must not lose the mount's own password.
+            wait_ns = LATE_SECONDS * NANOSECONDS if notes.is_late or self.is_root else 0
+            if valid and notes.settles_ns + wait_ns <= now_ns:
                 await self._replace_next(ctx, stored.next, "")
                 raise
             if isinstance(error, NotSent):
                 raise Unavailable(f"{UNKNOWN}: {error}") from None
-            if not is_settled or self.is_root:
+            if valid or not is_settled or self.is_root:
                 raise _StillUnknown(f"{UNKNOWN}: {error}") from None
             await self._set_another(ctx, stored.next)
         else:
-            await self._finish(ctx, stored.next)
+            await self._prove(ctx, stored.next)
 
     async def _probe(self, ctx: MountContext, stored: Passwords, notes: _Unconfirmed, now_ns: int) -> str | None:
         """Return the password that logs in. The next one is first: Active Directory accepts the previous one, too."""
@@ -306,7 +323,7 @@ class PasswordRotation(Rotation, ABC):
         except (InvalidRequest, NotSent) as error:
             await self._replace_next(ctx, password, unconfirmed)
             raise _StillUnknown(f"{UNKNOWN}: {error}") from None
-        await self._finish(ctx, password)
+        await self._prove(ctx, password)
 
     async def _await_earlier_calls(self, ctx: MountContext) -> None:
         """Wait while a delayed call of the last rotation could overwrite a newer password."""
@@ -341,6 +358,24 @@ class PasswordRotation(Rotation, ABC):
             raise
         if notes is not None:
             all_notes[self.task] = notes
+
+    async def _prove(self, ctx: MountContext, password: str) -> None:
+        """Commit a password that the system has accepted, once it is in effect."""
+        current, notes = self.load(ctx).current, _notes(ctx).get(self.task)
+        is_proven, needs_proof = False, self.is_root or (notes is not None and notes.is_late)
+        with suppress(*_FAILURES), within(min(PROOF_SECONDS_MAX, seconds_left() * CALL_SHARE)):
+            backoff = Backoff()
+            while not (is_proven := await self.accepts(ctx, password)):
+                is_unchanged = bool(current) and await self.accepts(ctx, current)
+                needs_proof = self.is_root or is_unchanged
+                if not (is_unchanged and await backoff.pause()):  # Failed logins in a row could lock the account.
+                    break
+        if not is_proven and self.load(ctx).next == password:
+            if needs_proof:
+                _notes(ctx).setdefault(self.task, _Unconfirmed(await latest_time_ns(ctx))).is_late = True
+                raise _StillUnknown(NO_EFFECT)
+            ctx.warn("the new password is not verified, because the account cannot log in from this server")
+        await self._finish(ctx, password)
 
     async def _finish(self, ctx: MountContext, password: str) -> None:
         def finish(step: MountContext) -> None:

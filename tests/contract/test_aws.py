@@ -1,10 +1,12 @@
 """The aws engine and auth method keep the contract, with moto."""
 
 import pytest
+from msgspec.structs import replace
 
+from conclave.providers.aws.access_keys import create_recorded
 from conclave.sdk.connectors.http_client import Reply
 from conclave.sdk.testing import Action, Contract, check_contract
-from tests.contract.schedules import check_schedule
+from tests.contract.schedules import check_proof, check_schedule
 from tests.engines.aws import conftest
 from tests.engines.aws.world import key_of
 from tests.support.providers.aws_front import error
@@ -106,3 +108,20 @@ def test_the_contract_holds(moto, contract, action):
 def test_a_scheduled_root_rotation_survives_the_first_configuration(moto):
     check_schedule(Users(moto), "aws/config/root")
     check_schedule(Method(moto), "auth/aws/config/client")
+
+
+@pytest.mark.parametrize(("kind", "mount", "name"), [(Users, "aws", "root"), (Method, "auth/aws", "client")])
+def test_a_key_that_does_not_log_in_replaces_nothing(moto, monkeypatch, kind, mount, name):
+    contract = kind(moto)
+
+    async def create_wrong(*arguments):
+        return replace(await create_recorded(*arguments), secret_key="wrong")
+
+    def works(vault):
+        stored = vault.read(f"{mount}/config/{name}").data["access_key"]
+        return stored == contract.aws.config["access_key"] and contract.aws.identity(contract.aws.root)
+
+    def spoil():
+        monkeypatch.setattr("conclave.providers.aws.root_key.create_recorded", create_wrong)
+
+    check_proof(contract, f"{mount}/config/{name}", f"{mount}/config/rotate-root", spoil, works)

@@ -2,8 +2,9 @@
 
 import pytest
 
+from conclave.sdk import InvalidRequest
 from conclave.sdk.testing import Action, Contract, check_contract
-from tests.contract.schedules import check_schedule
+from tests.contract.schedules import check_proof, check_schedule, configured, reported
 from tests.engines.test_azure import EXISTING, ROLE
 from tests.support.outside import outside_server
 from tests.support.providers.azure import (
@@ -15,6 +16,7 @@ from tests.support.providers.azure import (
     READER,
     ROOT_OBJECT,
     SCOPE,
+    SECRET,
     SUBSCRIPTION,
     Azure,
 )
@@ -51,6 +53,7 @@ class Tenant(Contract):
 
     def config(self, vault):
         self.azure.address = f"{vault.relay(self.address)}/azure"
+        self.azure.now = lambda: vault.now_ns / 1e9
         return self.azure.config
 
     def logs_in(self, _path, data):
@@ -118,3 +121,51 @@ def test_a_scheduled_root_rotation_survives_the_first_configuration(contract, pa
     with outside_server(lambda asked: contract.azure.respond(asked)) as server:  # noqa: PLW0108  # each trial has its own
         contract.address = server.address
         check_schedule(contract, path)
+
+
+@pytest.fixture(params=[(Engine, "azure"), (Method, "auth/azure")])
+def mounted(request):
+    kind, mount = request.param
+    contract = kind()
+    with outside_server(lambda asked: contract.azure.respond(asked)) as server:  # noqa: PLW0108  # each trial has its own
+        contract.address = server.address
+        yield contract, f"{mount}/config", f"{mount}/rotate-root"
+
+
+def test_a_password_that_does_not_log_in_replaces_nothing(mounted):
+    contract, path, rotate = mounted
+
+    def spoil():
+        contract.azure.now = lambda: float("inf")
+
+    check_proof(
+        contract, path, rotate, spoil, lambda vault: contract.azure.accepts(CLIENT, SECRET) and vault.write(rotate)
+    )
+
+
+def test_a_schedule_cannot_outlast_its_password(mounted):
+    contract, path, rotate = mounted
+    with configured(contract, path) as (vault, _):
+        vault.write(path, {"rotation_period": "2h", "root_password_ttl": "3h"})
+        for seconds in (7201, 61) * 3:
+            vault.advance(seconds)
+
+        for fields in (
+            {"rotation_period": "3h"},
+            {"root_password_ttl": "2h"},
+            {"rotation_schedule": "0 1-20 * * *"},
+            {"rotation_period": "4h", "root_password_ttl": "5h"},
+        ):
+            with pytest.raises(InvalidRequest, match="before the next rotation"):
+                vault.write(path, fields)
+        assert reported(vault) == reported(vault, "incompatible") == []
+        vault.write(rotate)
+
+
+def test_a_stored_schedule_that_outlasts_its_password_is_reported(mounted, monkeypatch):
+    contract, path, _ = mounted
+    with configured(contract, path) as (vault, _):
+        monkeypatch.setattr("conclave.providers.azure.rotation._RootSecret.fault_of", lambda *_: "")
+        vault.write(path, {"rotation_period": "8760h"})
+
+        assert reported(vault, "incompatible") == [path]

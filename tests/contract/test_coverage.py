@@ -24,11 +24,11 @@ def built_in():
     return {f"{group} {name}": kind for group, registry in registries.items() for name, kind in registry.items()}
 
 
-def covered():
+def covered(check="check_contract"):
     return {
         name
         for path in Path(__file__).parent.glob("test_*.py")
-        if "check_contract(" in (text := path.read_text("utf-8"))
+        if f"{check}(" in (text := path.read_text("utf-8"))
         for node in ast.parse(text).body
         if isinstance(node, ast.Assign) and ast.unparse(node.targets[0]) == "COVERS"
         for name in ast.literal_eval(node.value)
@@ -42,3 +42,13 @@ def test_whatever_calls_an_external_system_has_a_contract_test_or_only_reads():
     calling = {name for name, kind in kinds.items() if name.startswith("database ") or kind.calls_outside}
 
     assert {name for name in calling if kinds[name] not in accounted} == set()
+
+
+def test_whatever_rotates_its_own_credential_is_checked_for_that():
+    kinds = built_in()
+    checked = {kinds[name] for name in covered("check_proof") & covered("check_schedule")}
+
+    # The root of pki is a CA, and no credential.
+    assert {
+        kind for kind in kinds.values() if kind is not kinds["engine pki"] and hasattr(kind, "rotate_root")
+    } <= checked

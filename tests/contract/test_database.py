@@ -4,12 +4,15 @@ import gc
 import re
 from contextlib import ExitStack, closing, nullcontext, suppress
 from functools import cache
+from unittest.mock import AsyncMock
 
 import pymysql
 import pytest
 import redis
 
+from conclave.sdk import InvalidRequest
 from conclave.sdk.testing import Action, Contract, check_contract
+from tests.contract.schedules import check_proof, check_schedule, configured
 from tests.engines.database.world import CERTIFICATE
 from tests.support.database_servers import MariaDbServer, RedisServer, running
 from tests.support.providers.services import MongoDbServer
@@ -195,6 +198,44 @@ def started():
 def test_the_contract(started, kind, action):
     check(started(kind), action)
     gc.collect()
+
+
+@pytest.mark.filterwarnings("ignore:unclosed <socket.socket:ResourceWarning")
+@pytest.mark.parametrize("kind", SERVERS)
+def test_the_own_account(started, kind, monkeypatch):
+    contract, path = started(kind), "database/config/db"
+    contract.static_paths, contract.has_named_roles = (), False
+
+    check_schedule(contract, path)
+    with configured(contract, path) as (vault, first):
+        with pytest.raises(InvalidRequest, match=r"own account.*rotation_period"):
+            vault.write(ROLE, WEB | {"username": "keeper"})
+        vault.write(ROOT.path)
+        url = re.sub(r"/(postgres|admin)?(?=\?|$)", "/shop", first["connection_url"])
+        assert "is kept" in vault.write(path, first | {"connection_url": url}).warnings[0]
+    check_proof(
+        contract,
+        path,
+        ROOT.path,
+        lambda: monkeypatch.setattr("conclave.engines.database.rotation._set_password", AsyncMock()),
+        lambda vault: contract.logs_in(CREDS, vault.read(CREDS).data),
+    )
+    gc.collect()
+
+
+def test_redis_sends_no_stored_password_to_an_address_with_another(started):
+    with configured(started(Redis), "database/config/db") as (vault, _):
+        place = vault.relay(f"127.0.0.1:{started(Redis).server.port}")
+        with pytest.raises(InvalidRequest, match="ignores a password"):
+            vault.write("database/config/db", {"connection_url": f"redis://keeper:other@{place}"})
+
+
+def test_an_account_with_few_connections_rotates():
+    with running(PostgresServer()) as server, configured(PostgreSql(server), "database/config/db") as (vault, _):
+        server.ask("ALTER ROLE keeper CONNECTION LIMIT 2")
+        vault.write("database/config/db", {"max_open_connections": 1})
+
+        assert not vault.write(ROOT.path).warnings
 
 
 def test_it_fails_without_the_lock(started, monkeypatch):

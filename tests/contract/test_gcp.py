@@ -6,7 +6,7 @@ import json
 import pytest
 
 from conclave.sdk.testing import Action, Contract, check_contract
-from tests.contract.schedules import check_schedule
+from tests.contract.schedules import check_proof, check_schedule, reported
 from tests.engines.gcp.world import BACKUP, KEYS, ROLESET, ROOT, SHOP, STATIC, bindings
 from tests.support.providers.google_cloud import google_cloud
 from tests.support.providers.google_fixtures import use_stock_of_keys
@@ -124,3 +124,19 @@ def test_the_method(google, monkeypatch):
 def test_a_scheduled_root_rotation_survives_the_first_configuration(google, monkeypatch):
     check_schedule(Secrets(google, monkeypatch, {}), "gcp/config")
     check_schedule(Logins(google, monkeypatch), "auth/gcp/config")
+
+
+@pytest.mark.parametrize(("kind", "path"), [(Secrets, "gcp/config"), (Logins, "auth/gcp/config")])
+def test_a_key_that_does_not_log_in_replaces_nothing(google, monkeypatch, kind, path):
+    contract = kind(google, monkeypatch)
+
+    def spoil():
+        google.lag_seconds = 86_400
+
+    def works(vault):
+        assert json.loads(contract.credentials)["private_key_id"] in google.accounts[ROOT]["keys"]
+        google.settle()
+        vault.advance(3600)
+        return not reported(vault)
+
+    check_proof(contract, path, f"{path}/rotate-root", spoil, works)

@@ -5,8 +5,11 @@ from unittest.mock import AsyncMock
 import pytest
 from msgspec.structs import replace
 
-from conclave.sdk.connectors.ldap_client import connected
+from conclave.sdk import InvalidRequest
+from conclave.sdk.connectors.ldap_client import EntryChange, connected, password_changes
+from conclave.sdk.root_credentials.credential import DISPLACED
 from conclave.sdk.testing import Action, Contract, check_contract
+from tests.contract.schedules import check_proof, check_schedule, configured
 from tests.engines.ldap.test_slapd import opens
 from tests.engines.ldap.world import CREATE, DELETE
 from tests.support.slapd import BASE, CONFIG, GROUPS, PEOPLE, slapd_server
@@ -168,3 +171,54 @@ def test_the_contract_notices_a_rollback_of_what_existed_before(server, monkeypa
 
     with pytest.raises(AssertionError, match=damage):
         check_contract(DynamicRoles(server), issue_as(name, is_rejected=True), faults=["cut after"])
+
+
+MOUNTS = [
+    (DynamicRoles, "ldap/config", ROTATE_ROOT.path, lambda vault: vault.read(CREDS).data),
+    (
+        Method,
+        "auth/ldap/config",
+        "auth/ldap/config/rotate-root",
+        lambda vault: vault.write(LOGIN.path, LOGIN.fields).auth,
+    ),
+]
+
+
+@pytest.mark.parametrize("mount", MOUNTS)
+def test_the_own_account(server, monkeypatch, mount):
+    kind, path, rotate, works = mount
+    change = "conclave.providers.ldap.rotation.EntryRotation.set_password"
+
+    check_schedule(kind(server), path)
+    check_proof(kind(server), path, rotate, lambda: monkeypatch.setattr(change, AsyncMock()), works)
+
+
+@pytest.mark.parametrize("is_right", [True, False])
+@pytest.mark.parametrize("mount", MOUNTS)
+def test_a_password_can_be_written_while_the_directory_is_down(server, mount, is_right):
+    kind, path, rotate, works = mount
+    with configured(kind(server), path) as (vault, _):
+        vault.write(rotate)
+        vault.run(vault.relays.go_down())
+
+        assert vault.write(path, {"bindpass": "second"}).warnings == [DISPLACED]
+
+        if is_right:
+            with connected(server.settings()) as directory:
+                directory.change(EntryChange("modify", f"cn=keeper,{PEOPLE}", password_changes("openldap", "second")))
+        vault.relays.is_down = False
+        vault.advance(3600)
+        assert works(vault)
+        assert kind(server).accepts("keeper", "second") == is_right
+        vault.write(rotate)
+        assert works(vault)
+
+
+@pytest.mark.parametrize("skips", [True, False])
+@pytest.mark.parametrize("account", [{"username": "KEEPER"}, {"username": "a", "dn": rf"CN = \6beeper, {PEOPLE}"}])
+def test_no_role_or_library_gets_the_own_account(server, account, skips):
+    with configured(DynamicRoles(server), "ldap/config") as (vault, _):
+        with pytest.raises(InvalidRequest, match=r"own account.*rotation_period"):
+            vault.write("ldap/static-role/own", account | {"rotation_period": "1h", "skip_import_rotation": skips})
+        with pytest.raises(InvalidRequest, match="own account"):
+            vault.write(LIBRARY, {"service_account_names": "svc1,Keeper"})

@@ -5,7 +5,15 @@ from contextlib import contextmanager
 import pytest
 
 from conclave.sdk import InvalidRequest, Unavailable
-from conclave.sdk.root_credentials.credential import KEPT, UNPROVEN, UNTRIED, RootCredential
+from conclave.sdk.root_credentials.credential import (
+    DISPLACED,
+    KEPT,
+    MOVED,
+    OWN_ACCOUNT,
+    UNPROVEN,
+    UNTRIED,
+    RootCredential,
+)
 from conclave.sdk.testing import Server
 from tests.engines.ldap.world import CONFIG, KEEPER, memory_directory
 from tests.sdk import test_rotation
@@ -104,6 +112,7 @@ def test_each_replaced_password_keeps_the_working_one(vault, system, is_verified
 
 @pytest.mark.parametrize(("address", "text"), [("db://keeper:%s@host/a", "f%69rst"), ("host=a password=%s", "'first'")])
 def test_a_replaced_password_in_the_address_becomes_the_template(vault, address, text):
+    vault.write(DB, {"connection_url": address % "{{password}}"})
     vault.write(ROOT)
 
     assert vault.write(DB, {"connection_url": address % text}).warnings == [KEPT]
@@ -159,8 +168,7 @@ def test_a_password_of_unknown_origin_stays_even_if_nothing_logs_in(vault, syste
     with pytest.raises(InvalidRequest, match=UNPROVEN):
         vault.write(DB, unverified)
     system.passwords["keeper"] = "lost"
-    with pytest.raises(InvalidRequest, match=UNTRIED):
-        vault.write(DB, unverified)
+    assert vault.write(DB, unverified).warnings == [DISPLACED]
     vault.write(DB, unverified | {"overwrite_rotated": True})
 
     system.denied = 0
@@ -171,11 +179,50 @@ def test_a_password_of_unknown_origin_stays_even_if_nothing_logs_in(vault, syste
 def test_a_rotated_password_stays_while_nothing_logs_in(vault, system):
     second = {"password": "second", "verify_connection": False}
     vault.write(ROOT)
-    system.passwords["keeper"] = "lost"
+    rotated, system.passwords["keeper"] = system.passwords["keeper"], "down"
 
     with pytest.raises(InvalidRequest, match=UNTRIED):
-        vault.write(DB, second)
-    vault.write(DB, second | {"overwrite_rotated": True})
+        vault.write(DB, second | {"host": "other"})
+    assert vault.write(DB, second).warnings == vault.write(DB, {"password": "third"}).warnings == [DISPLACED]
+    with pytest.raises(InvalidRequest, match=MOVED):
+        vault.write(DB, {"password": "third", "host": "other"})
+    system.passwords["keeper"] = rotated
+    vault.advance(600)
+
+    assert system.passwords["keeper"] == rotated
+    vault.write(ROOT)
+    assert system.passwords["keeper"] not in {rotated, "second", "third"}
+
+
+def test_a_displaced_password_is_dropped_once_the_written_one_logs_in(vault, system):
+    vault.write(ROOT)
+    rotated, system.passwords["keeper"] = system.passwords["keeper"], "down"
+    vault.write(DB, {"password": "second", "verify_connection": False})
+
+    system.passwords["keeper"] = "second"
+    vault.advance(600)
+
+    assert system.passwords["keeper"] == "second"
+    system.passwords["keeper"] = rotated
+    with pytest.raises(Unavailable, match="denied"):
+        vault.write(ROOT)
+
+
+@pytest.mark.parametrize("repeat", ["no effect", "reject"])
+def test_a_late_password_is_reported_and_survives_a_failover(vault, system, repeat):
+    system.faults, system.always = ["no effect"], repeat
+    with pytest.raises(Unavailable, match="does not log in"):
+        vault.write(ROOT)
+    vault.fail_over()
+    for _ in range(3):
+        vault.advance(60)
+    assert len(overdue(vault)["findings"]) == 1
+
+    system.passwords["keeper"] = system.sent[-1]
+    vault.advance(600)
+
+    assert overdue(vault)["findings"] == []
+    assert vault.write(DB, LOGIN).warnings == [KEPT]
 
 
 def test_a_login_proves_that_the_account_was_reset(vault, system):
@@ -266,3 +313,46 @@ def test_ldap_keeps_the_rotated_password_until_the_entry_is_reset(monkeypatch, t
         assert vault.write(f"{mount}/config", CONFIG).warnings == [KEPT]
         memory_directory(monkeypatch)
         assert not vault.write(f"{mount}/config", CONFIG).warnings
+
+
+def incompatible(vault):
+    return [each["path"] for each in overdue(vault, kind="incompatible")["findings"]]
+
+
+@pytest.mark.parametrize("path", [DB, f"{DB}2"])
+def test_a_connection_cannot_take_the_account_of_a_static_role(vault, path):
+    login = LOGIN | {"username": "app", "verify_connection": False}
+
+    with pytest.raises(InvalidRequest, match=OWN_ACCOUNT):
+        vault.write(path, login)
+    vault.write(f"{DB}3", login | {"host": "other"})
+
+
+def test_a_stored_role_for_the_own_account_is_reported_and_not_rotated(vault, system, monkeypatch):
+    role = HOURLY | {"db_name": "db", "username": "keeper", "skip_import_rotation": True}
+    with monkeypatch.context() as older:
+        older.setattr("conclave.engines.database.rotation.check_not_own", lambda *_: None)
+        vault.write("database/static-roles/own", role)
+
+    vault.advance(3601)
+
+    assert (system.passwords["keeper"], incompatible(vault)) == ("first", ["database/static-roles/own"])
+
+
+def test_ldap_does_not_rotate_a_role_whose_account_has_become_its_own(monkeypatch):
+    directory = memory_directory(monkeypatch)
+    role = HOURLY | {"username": "keeper", "dn": KEEPER, "skip_import_rotation": True}
+    with Server() as vault:
+        vault.mount("ldap")
+        vault.write("ldap/config", CONFIG | {"binddn": "cn=other"})
+        vault.write("ldap/static-role/own", role)
+        vault.write("ldap/static-role/alias", role | {"username": "alias"})
+
+        with pytest.raises(InvalidRequest, match=OWN_ACCOUNT):
+            vault.write("ldap/config", CONFIG)
+        vault.delete("ldap/static-role/own")
+        vault.write("ldap/config", CONFIG)
+        vault.advance(3601)
+
+        assert directory.opens(KEEPER, "keeper-0")
+        assert incompatible(vault) == ["ldap/static-role/alias"]

@@ -42,6 +42,8 @@ def vault(system):
             system.sent.append(password)
             if fault in ERRORS:
                 raise ERRORS[fault](fault)
+            if fault == "no effect":
+                return
             if password == system.passwords.get(name):
                 raise Rejected("the password is in the history")
             system.passwords[name] = password
@@ -170,3 +172,22 @@ def test_a_password_is_archived_before_it_is_set(vault, system, tmp_path):
     vault.write(ROTATE)
 
     assert unarchived == [0]
+
+
+@pytest.mark.parametrize("repeat", ["no effect", "reject"])
+def test_a_password_is_served_only_once_it_is_in_effect(vault, system, repeat):
+    system.faults, system.always = ["no effect"], repeat
+    leave_unknown(vault)
+    vault.advance(60)
+
+    system.passwords["app"] = system.sent[-1]
+    vault.advance(600)
+
+    assert served(vault) == system.passwords["app"]
+
+
+def test_an_account_without_a_login_from_here_rotates_with_a_warning(vault, system):
+    system.logins = "denied"
+
+    assert "not verified" in vault.write(ROTATE).warnings[0]
+    assert (served(vault), system.denied) == (system.passwords["app"], 2)

@@ -19,7 +19,7 @@ from conclave.providers.azure.account import (
     write_account,
 )
 from conclave.providers.azure.resource_ids import check_guid
-from conclave.providers.azure.rotation import ROOT_SECRET, retried_alone, run_root_task
+from conclave.providers.azure.rotation import CHECKED_SCHEDULE, ROOT_SECRET, retried_alone, run_root_task
 from conclave.providers.azure.session import Session
 from conclave.sdk import (
     Context,
@@ -80,7 +80,7 @@ class Azure(Engine):
     type = "azure"
     recoverable = (Recoverable("roles/{name}", fields=as_written),)
     spellings = (Spelling("creds/{name}", str.lower),)
-    reported = (REPORTED_ROLES,)
+    reported = (REPORTED_ROLES, CHECKED_SCHEDULE)
     importer = "conclave.engines.azure.importing:AzureImporter"
     feature = Feature.PROVIDERS
     calls_outside = True

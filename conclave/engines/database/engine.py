@@ -64,7 +64,7 @@ from conclave.sdk.engine.recoverable import OWNS_ACCOUNT, Recoverable
 from conclave.sdk.engine.reports import roles_in
 from conclave.sdk.engine.restores import Compared, Loss
 from conclave.sdk.fields.cron import is_new_form
-from conclave.sdk.listing import VISITED_AT_ONCE
+from conclave.sdk.listing import VISITED_AT_ONCE, names_in
 from conclave.sdk.root_credentials.schedule import ROOT_SCHEDULES
 
 UNIQUE = "Role and Static Role names must be unique"
@@ -112,6 +112,7 @@ class Database(Engine):
         root = RootPassword(name)
         body = await root.screened(ctx, await root.screened_address(ctx, body))
         connection = changed_connection(before, body)
+        await root.check_unmanaged(ctx, connection)
         if (feature := plugin_class(connection.plugin).feature) is not None:
             ctx.require(feature)
         try:
@@ -141,7 +142,8 @@ class Database(Engine):
             )
 
         def keep(step: MountContext) -> None:
-            step.storage.put(CONNECTIONS.path(name), connection)
+            with root.storing(step, body):
+                step.storage.put(CONNECTIONS.path(name), connection)
             root.save(step, body, is_disabled=connection.is_rotation_disabled)
             step.emit("database/config-write", f"config/{name}", name=name)
 
@@ -314,6 +316,9 @@ class Database(Engine):
                 ctx.require(Feature.VAULT_FIELDS, "this rotation_schedule")
             if body.rotation_statements is not None:
                 await check_statements(await plugin_of(ctx, role.db_name), Purpose.ROTATION, role.rotation_statements)
+            used = CONNECTIONS.get(ctx, role.db_name)
+            async for other in names_in(ctx.storage, "config"):
+                rotation.check_not_own(role, used, CONNECTIONS.get(ctx, other))
             if before is not None and before.rotated_ns:
                 if role.db_name != before.db_name:
                     connection_of(ctx, role.db_name, name)

@@ -132,6 +132,12 @@ class MySql(Plugin):
         return hosts_in(statements)
 
     @override
+    @classmethod
+    def login_of(cls, settings: Settings) -> tuple[str, set[object]]:
+        address = address_of(settings)
+        return address.user.replace("{{username}}", settings.username), {tuple(address.server.values())}
+
+    @override
     async def verify(self) -> str:
         async with self._pool.connection(is_fresh=True):
             return self._password

@@ -218,6 +218,12 @@ class PostgreSql(Plugin):
         )
 
     @override
+    @classmethod
+    def login_of(cls, settings: Settings) -> tuple[str, set[object]]:
+        address = address_of(settings, settings.passwords[0])
+        return address.parameters.get("user", ""), set(address.hosts)
+
+    @override
     async def verify(self) -> str:
         async with self._connection(is_fresh=True) as connection:
             await connection.execute("SELECT 1")

@@ -1,7 +1,7 @@
 """The passwords of static roles and of the engine's own accounts. `sdk/rotation.py` has the order of the steps."""
 
 import re
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from typing import Any, Final
 from urllib.parse import unquote
 
@@ -16,15 +16,15 @@ from conclave.engines.database.fields import (
     is_allowed,
     last_rotation,
 )
-from conclave.engines.database.plugins import load_plugin
+from conclave.engines.database.plugins import load_plugin, plugin_class
 from conclave.engines.database.records import CONNECTIONS, STATIC_ROLES, Connection, StaticRole
 from conclave.engines.database.shown_address import with_passwords
 from conclave.engines.database.unfilled import check_statements, plugin_of
-from conclave.sdk import Context, InternalError, InvalidRequest, MountContext, NotFound, Page, read_page
+from conclave.sdk import Context, InternalError, InvalidRequest, MountContext, NotFound, Page, RequestError, read_page
 from conclave.sdk.databases import NotReached, PartlyApplied, Purpose, Rejected, Settings
 from conclave.sdk.formats import NANOSECONDS
-from conclave.sdk.listing import VISITED_AT_ONCE
-from conclave.sdk.root_credentials.credential import RootPasswordRotation
+from conclave.sdk.listing import VISITED_AT_ONCE, names_in
+from conclave.sdk.root_credentials.credential import OWN_ACCOUNT, RootPasswordRotation
 from conclave.sdk.root_credentials.schedule import ROOT_SCHEDULES
 from conclave.sdk.rotation import PasswordRotation, Passwords
 
@@ -32,8 +32,6 @@ STATIC_TASK: Final = "static/"
 ROOT_TASK: Final = "root/"
 RETRY_SECONDS: Final = 10
 """When a requested rotation is tried again if the database was unreachable."""
-_DATABASE: Final = re.compile(r"(?<![:/])/[^@)]{0,1024}$|\bdbname=\S*")
-"""The part of an address that does not name the server."""
 
 
 class RootPassword(RootPasswordRotation):
@@ -60,7 +58,20 @@ class RootPassword(RootPasswordRotation):
                 screened = await self.without_known_secret(ctx, structs.replace(templated, password=password))
                 if screened.password is None:
                     return templated
+        if written and stored.current not in {"", written} and sent.password is None and self.moves(ctx, sent):
+            fields = plugin_class(sent.plugin_name or stored_connection(ctx, self._name).plugin).connection_fields
+            if fields and "connection_url" not in fields:  # The new address would get the stored password.
+                raise InvalidRequest("this plugin ignores a password in connection_url; write it in the field password")
         return sent
+
+    async def check_unmanaged(self, ctx: Context, connection: Connection) -> None:
+        """Reject a write that gives the connection the account of a static role."""
+        before = CONNECTIONS.get(ctx, self._name)
+        if before is None or _account(before) != _account(connection):
+            async for name in names_in(ctx.storage, "static-role"):
+                if role := STATIC_ROLES.get(ctx, name):
+                    used = connection if role.db_name == self._name else CONNECTIONS.get(ctx, role.db_name)
+                    check_not_own(role, used, connection)
 
     async def warn_if_shared(self, ctx: MountContext) -> None:
         """Warn if a schedule would lock out a connection with the same account. It looks at one page of them."""
@@ -85,6 +96,12 @@ class RootPassword(RootPasswordRotation):
         if sent is not None:
             connection = changed_connection(connection, sent)
         return (connection.username, connection.password) if connection else ("", "")
+
+    @override
+    def moves(self, ctx: Context, sent: WriteConnection) -> bool:
+        before = stored_connection(ctx, self._name)
+        servers = _account(changed_connection(before, sent))[1]
+        return not (servers and servers <= _account(before)[1])
 
     @override
     async def was_reset(self, ctx: MountContext, sent: WriteConnection) -> bool:
@@ -137,6 +154,15 @@ class RootPassword(RootPasswordRotation):
     @override
     async def logs_in(self, ctx: MountContext, password: str) -> bool:
         return await _logs_in(ctx, settings_of(ctx, stored_connection(ctx, self._name)), password)
+
+    @override
+    async def accepts(self, ctx: MountContext, password: str) -> bool:
+        own = settings_of(ctx, stored_connection(ctx, self._name))
+        if await _connects(structs.replace(own, passwords=(password,))):
+            return True
+        with suppress(NotReached):  # The pool may hold all the connections that the account can have.
+            return await call(ctx, self._name, "verify", lambda db: db.verify()) == password
+        return False
 
     def _store(self, step: MountContext, **changes: str) -> None:
         step.storage.put(CONNECTIONS.path(self._name), structs.replace(stored_connection(step, self._name), **changes))
@@ -216,7 +242,9 @@ class StaticPassword(PasswordRotation):
     @override
     async def set_password(self, ctx: MountContext, password: str) -> None:
         role = self._role(ctx)
-        if not is_allowed(stored_connection(ctx, role.db_name), self._name):
+        connection = stored_connection(ctx, role.db_name)
+        check_not_own(role, connection, connection)
+        if not is_allowed(connection, self._name):
             raise InvalidRequest(f'"{self._name}" is not an allowed role')
         await _set_password(ctx, role.db_name, role.username, password, role.rotation_statements)
 
@@ -227,6 +255,15 @@ class StaticPassword(PasswordRotation):
         if await _logs_in(ctx, structs.replace(own, username=role.username, is_static=True), password):
             return True
         await _reach(ctx, role.db_name)  # Plugins have one error for a denied login and an outage.
+        return False
+
+    @override
+    async def accepts(self, ctx: MountContext, password: str) -> bool:
+        role = self._role(ctx)
+        own = settings_of(ctx, stored_connection(ctx, role.db_name))
+        if await _connects(structs.replace(own, username=role.username, passwords=(password,), is_static=True)):
+            return True
+        await _reach(ctx, role.db_name)
         return False
 
     @override
@@ -245,10 +282,25 @@ class StaticPassword(PasswordRotation):
         step.storage.put(STATIC_ROLES.path(self._name), structs.replace(self._role(step), **changes))
 
 
-def _account(connection: Connection) -> tuple[object, ...]:
-    details = connection.details
-    server = _DATABASE.sub("", str(details.get("connection_url") or ""))
-    return connection.username, server, details.get("host"), details.get("port")
+def _account(connection: Connection) -> tuple[str, set[object]]:
+    """Return the user and the servers of a connection; no servers if this node cannot read its address."""
+    settings = Settings(connection.plugin, connection.details, connection.username, ("password",))
+    try:
+        return plugin_class(connection.plugin).login_of(settings)
+    except RequestError:
+        return connection.username, set()
+
+
+def check_not_own(role: StaticRole, used: Connection | None, connection: Connection | None) -> None:
+    """Raise `InvalidRequest` if a role, through the connection `used`, would change the password of `connection`."""
+    if used is None or connection is None:
+        return
+    name, url = role.username.rstrip(), str(connection.details.get("connection_url"))  # MySQL ignores trailing spaces.
+    may_be_named = name == connection.username or name in unquote(url)  # This spares most addresses their parsing.
+    if may_be_named and (connection.password or has_password_in_address(connection)):
+        user, servers = _account(connection)
+        if user == name and servers & _account(used)[1]:
+            raise InvalidRequest(OWN_ACCOUNT)
 
 
 async def _set_password(ctx: MountContext, name: str, username: str, password: str, statements: list[str]) -> None:

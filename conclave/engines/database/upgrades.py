@@ -3,8 +3,9 @@
 from typing import Final
 
 from conclave.engines.database.records import Connection, Role, StaticRole
+from conclave.engines.database.rotation import check_not_own
 from conclave.engines.database.unfilled import check_role
-from conclave.sdk import Feature, InvalidRequest
+from conclave.sdk import Feature, InvalidRequest, Storage
 from conclave.sdk.connectors.usernames import check_template
 from conclave.sdk.engine.reports import Checked, roles_in
 from conclave.sdk.fields.cron import parse_schedule
@@ -26,8 +27,15 @@ def _check_static_role(role: StaticRole) -> None:
         raise InvalidRequest("rotation_schedule is due if either of its day fields matches")
 
 
+def _with_connection(storage: Storage, role: StaticRole) -> tuple[object, ...]:
+    connection = storage.get(f"config/{role.db_name}", Connection)
+    return role, connection, connection
+
+
+_STATIC_ROLES: Final = roles_in("static-role/", area="static-roles/")
 CHECKED: Final = (
     Checked(roles_in("config/"), Connection, _check_connection, until=Feature.VAULT_FIELDS),
     Checked(roles_in("role/", area="roles/"), Role, check_role),
-    Checked(roles_in("static-role/", area="static-roles/"), StaticRole, _check_static_role, until=Feature.VAULT_FIELDS),
+    Checked(_STATIC_ROLES, StaticRole, lambda found: check_not_own(*found), gather=_with_connection),
+    Checked(_STATIC_ROLES, StaticRole, _check_static_role, until=Feature.VAULT_FIELDS),
 )

@@ -11,7 +11,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 from typing_extensions import override
 
-from conclave.engines.ldap.config import configured, engine_session, new_password
+from conclave.engines.ldap.config import Config, configured, engine_session, new_password
 from conclave.providers.ldap.rotation import EntryRotation
 from conclave.providers.ldap.sessions import TARGET, Session
 from conclave.sdk import Context, InvalidRequest, MountContext, Storage
@@ -19,6 +19,7 @@ from conclave.sdk.connectors.ldap_client import DirectorySettings, EntryChange
 from conclave.sdk.connectors.locks import locked
 from conclave.sdk.crypto import hash_text
 from conclave.sdk.formats import NANOSECONDS
+from conclave.sdk.root_credentials.credential import OWN_ACCOUNT
 from conclave.sdk.rotation import Passwords
 
 TASK: Final = "password/"
@@ -126,8 +127,15 @@ def check_free(ctx: Context, username: str, owner: str) -> None:
         raise InvalidRequest(f'"{username}" is already managed by the secrets engine')
 
 
+def check_not_own(config: Config | None, *accounts: Account | None) -> None:
+    """Raise `InvalidRequest` if the engine logs in with one of the accounts."""
+    if config and any(each and config.is_own(each.username, each.dn) for each in accounts):
+        raise InvalidRequest(OWN_ACCOUNT)
+
+
 def adopt(ctx: MountContext, account: Account) -> None:
     """Store a new account. If an earlier request has left its first password unconfirmed, that change continues."""
+    check_not_own(configured(ctx), account)
     found = find(ctx.storage, account.username)
     save(ctx, replace(account, next_password=found.next_password) if found and found.dn == account.dn else account)
 
@@ -144,9 +152,11 @@ def locked_accounts(ctx: MountContext, usernames: Iterable[str]) -> AbstractAsyn
 
 
 async def find_dn(ctx: Context, session: Session, account: Account) -> str:
-    """Return the DN of an account's entry."""
+    """Return the DN of an account's entry, for a change of its password. That of the engine is rejected."""
     config = configured(ctx)
-    return account.dn or await session.read(lambda it: it.find_one(config.userdn, config.userattr, account.username))
+    dn = account.dn or await session.read(lambda it: it.find_one(config.userdn, config.userattr, account.username))
+    check_not_own(config, replace(account, dn=dn))
+    return dn
 
 
 async def run_password_task(ctx: MountContext, task: str) -> None:

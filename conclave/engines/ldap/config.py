@@ -3,6 +3,7 @@
 import re
 from contextlib import AbstractAsyncContextManager
 from typing import Annotated, Any, Final, Literal
+from urllib.parse import unquote
 
 from msgspec import Meta, field
 from msgspec.structs import asdict, replace
@@ -107,6 +108,24 @@ class Config(DirectoryConfig, frozen=True, array_like=True):
         user = f"{self.binddn}@{self.upndomain}" if self.binddn and self.upndomain else self.binddn
         return replace(self.connection(), user=user, passwords=self.bind_passwords(now_ns))
 
+    @property
+    def bind_name(self) -> str:
+        """The user's name in `binddn`: "cn=NAME,…", "NAME@domain", or the part after a domain and a backslash."""
+        if "=" in self.binddn:
+            return _plain(self.binddn).partition(",")[0].partition("=")[2]
+        return _plain(self.binddn.rpartition("\\")[2]).partition("@")[0]
+
+    def is_own(self, username: str, dn: str) -> bool:
+        """Tell whether the engine logs in with this account's password. Without its DN, the name decides."""
+        own, name = _plain(self.binddn), _plain(username)
+        if not (own and self.bindpass):
+            return False
+        if "=" not in own:
+            return name in {own, self.bind_name, _plain(f"{own}@{self.upndomain}")}
+        if dn:
+            return _plain(dn) == own
+        return own.startswith(_plain(f"{self.userattr}={name},")) and own.endswith(_plain(self.userdn))
+
     def password_removal(self, dn: str, unknown: str) -> EntryChange:
         """Return the change that forbids logins as an entry. If it must have a password, it gets one that nobody knows."""
         if self.schema == "openldap":
@@ -185,6 +204,9 @@ class ConfigOperations(Engine):
         """Set how the directory is reached; the connection is not verified."""
         return ROOT_ROTATION.write(ctx, body, self._store_config)
 
+    def check_account(self, ctx: Context, config: Config) -> None:
+        """Reject a new `binddn` that a role or library manages. The engine, which knows those, overrides this."""
+
     def _store_config(self, ctx: MountContext, body: WriteConfig) -> Response:
         if body.ttl or body.max_ttl:
             raise InvalidRequest(
@@ -199,7 +221,9 @@ class ConfigOperations(Engine):
         is_clear = not config.starttls and any(url.lower().startswith("ldap:") for url in check_urls(config.url))
         if is_clear and (config.certificate or config.client_tls_cert):
             ctx.warn("The certificates are not used with an ldap:// address: use ldaps://, or set starttls=true.")
-        ctx.storage.put("config", config)
+        self.check_account(ctx, config)
+        with ROOT_ROTATION.storing(ctx, body):
+            ctx.storage.put("config", config)
         ROOT_ROTATION.save(ctx, body, is_disabled=config.only_shown.get("disable_automated_rotation", False))
         ROOT_ROTATION.schedule(ctx)
         return Response()
@@ -232,6 +256,12 @@ class ConfigOperations(Engine):
     async def rotate_root(self, ctx: MountContext) -> Response:
         """Rotate the password of the engine's own entry; nobody else knows the new one."""
         return await ROOT_ROTATION.rotate_root(ctx)
+
+
+def _plain(name: str) -> str:
+    """Return a name or DN without the escapes, case and spaces that directories ignore."""
+    unescaped = unquote(re.sub(r"\\(?=[0-9A-Fa-f]{2})", "%", name.replace("%", "%25"))).replace("\\", "")
+    return re.sub(r" ?([,=+]) ?", r"\1", " ".join(unescaped.casefold().split()))
 
 
 def changed_config(before: Config, body: WriteConfig) -> Config:

@@ -3,7 +3,7 @@
 import msgspec
 from typing_extensions import override
 
-from conclave.engines.ldap.accounts import Account, run_password_task
+from conclave.engines.ldap.accounts import Account, check_not_own, find, run_password_task
 from conclave.engines.ldap.config import ROOT_ROTATION, Config, ConfigOperations
 from conclave.engines.ldap.dynamic_roles import (
     REPORTED_ROLES,
@@ -32,7 +32,7 @@ class Ldap(ConfigOperations, StaticRoleOperations, DynamicRoleOperations, Librar
         Spelling(f"{folder}/{{name...}}", str.lower)
         for folder in ("library", "library/manage", "role", "creds", "static-role", "static-cred", "rotate-role")
     )
-    reported = (REPORTED_ROLES, REPORTED_STATIC_ROLES, REPORTED_LIBRARIES, CHECKED)
+    reported = (REPORTED_ROLES, REPORTED_STATIC_ROLES, REPORTED_LIBRARIES, *CHECKED)
     importer = "conclave.engines.ldap.importing:LdapImporter"
     calls_outside = True
     compared = (
@@ -54,6 +54,11 @@ class Ldap(ConfigOperations, StaticRoleOperations, DynamicRoleOperations, Librar
         if kind not in {"config", "static-role", "role", "library"} or name.endswith(("/check-out", "/check-in")):
             return None
         return ctx.storage.exists(path.lower())
+
+    @override
+    def check_account(self, ctx: Context, config: Config) -> None:
+        if config.account != ROOT_ROTATION.login(ctx)[0]:
+            check_not_own(config, find(ctx.storage, config.bind_name), find(ctx.storage, config.binddn))
 
     @override
     async def end_lease(self, ctx: MountContext, lease: HeldLease) -> Step | None:

@@ -18,7 +18,7 @@ from conclave.providers.azure.account import (
     node_variable,
     write_account,
 )
-from conclave.providers.azure.rotation import ROOT_SECRET, run_root_task
+from conclave.providers.azure.rotation import CHECKED_SCHEDULE, ROOT_SECRET, run_root_task
 from conclave.providers.azure.session import Retries, Session
 from conclave.sdk import (
     Context,
@@ -98,6 +98,7 @@ class Azure(RoleMethod):
     feature = Feature.PROVIDERS
     calls_outside = True
     compared = (COMPARED_ACCOUNT,)
+    reported = (*RoleMethod.reported, CHECKED_SCHEDULE)
     role_type = Role
     role_fields = staticmethod(described)
 

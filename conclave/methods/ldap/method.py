@@ -121,7 +121,8 @@ class Ldap(MappingOperations, RotationOperations):
         def write(step: MountContext) -> Response:
             if step.storage.get("config", Config) != before:
                 raise Unavailable("another request has just changed the configuration; try again")
-            step.storage.put("config", config)
+            with READER.storing(step, body):
+                step.storage.put("config", config)
             READER.save(step, body, is_disabled=config.disable_automated_rotation)
             health_of(step, self.type).forget(_PROVIDER)
             for text in advice_about(config):

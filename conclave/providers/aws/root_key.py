@@ -94,6 +94,13 @@ class RootKey(RootCredential):
         return super().write(ctx, sent, store)
 
     @override
+    def moves(self, ctx: Context, sent: Any) -> bool:
+        stored = self.load(ctx)
+        known = ("", stored.iam_endpoint, stored.sts_endpoint, *(address for address, _ in stored.sts_fallbacks))
+        given = (sent.iam_endpoint, sent.sts_endpoint, *(getattr(sent, "sts_fallback_endpoints", None) or ()))
+        return not {clean_value(each or "").rstrip("/") for each in given} <= {each.rstrip("/") for each in known}
+
+    @override
     async def would_lock_out(self, ctx: MountContext, sent: Any) -> bool:
         stored = self.load(ctx)
         names = (*self.secret_fields, "region", "iam_endpoint", "sts_endpoint", "sts_region")

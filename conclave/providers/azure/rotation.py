@@ -33,9 +33,14 @@ from conclave.sdk.connectors.http_client import NotSent
 from conclave.sdk.connectors.locks import is_postponed, latest, latest_time_ns
 from conclave.sdk.crypto import new_uuid
 from conclave.sdk.engine import Context, MountContext, Response
+from conclave.sdk.engine.reports import CheckedSchedule
+from conclave.sdk.engine.storage import Storage
+from conclave.sdk.engine.times import Times
 from conclave.sdk.errors import InternalError, InvalidRequest
+from conclave.sdk.fields.cron import parse_schedule
 from conclave.sdk.formats import NANOSECONDS, clean_value
 from conclave.sdk.root_credentials.credential import RootCredential
+from conclave.sdk.root_credentials.schedule import RootSchedule
 from conclave.sdk.rotation import await_backup
 
 log = logging.getLogger(__name__)
@@ -84,6 +89,15 @@ class _RootSecret(RootCredential):
         return clean_value(account.client_id).lower(), clean_value(account.client_secret)
 
     @override
+    def moves(self, ctx: Context, sent: Struct) -> bool:
+        stored = account_of(ctx)
+        return completed(ctx, overwritten(stored, sent)).cloud != stored.cloud
+
+    @override
+    def fault_of(self, ctx: Context, record: RootSchedule) -> str:
+        return _expiry_fault(ctx.storage, record, ctx)
+
+    @override
     async def would_lock_out(self, ctx: MountContext, sent: Struct) -> bool:
         stored = account_of(ctx)
         written = completed(ctx, overwritten(stored, sent))
@@ -121,6 +135,26 @@ class _RootSecret(RootCredential):
         return await ctx.atomically(lambda step: plan_rotation(step, added))
 
 
+def _expiry_fault(storage: Storage, record: RootSchedule, times: Times) -> str:
+    """Return why a password would expire before the schedule has replaced it; empty if none would."""
+    account = storage.get(ACCOUNT_PATH, Account)
+    if account is None or not record.is_active:
+        return ""
+    gap_seconds = record.timing.period_seconds or parse_schedule(record.timing.schedule).longest_gap_seconds()
+    needed_seconds = gap_seconds + 2 * DELAY_NS // NANOSECONDS  # A password and its successor wait for their first use.
+    if (account.root_password_ttl or PASSWORD_SECONDS) <= needed_seconds:
+        return (
+            "a rotated password would expire before the next rotation; set a shorter rotation_period or "
+            f"rotation_schedule, or a root_password_ttl of more than {needed_seconds} seconds"
+        )
+    if 0 < account.expires_ns <= times.to_wall(record.due_ns(times)) + DELAY_NS:
+        return (
+            "the current password expires before the next rotation; first set root_password_ttl, and call rotate-root"
+        )
+    return ""
+
+
+CHECKED_SCHEDULE: Final = CheckedSchedule(_expiry_fault)
 ROOT_SECRET: Final = _RootSecret(ROTATIONS, "azure/root-rotate", "config", subject="the mount's password")
 
 

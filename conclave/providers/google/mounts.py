@@ -161,6 +161,12 @@ class _RootKey(RootCredential):
         return "", _secret_of(access_of(ctx).credentials) if sent is None else sent.credentials
 
     @override
+    def moves(self, ctx: Context, sent: Any) -> bool:
+        stored = access_of(ctx)
+        written = Access(None, _merged(stored, sent.custom_endpoint))
+        return any(written.address(service) != stored.address(service) for service in written.endpoints)
+
+    @override
     async def would_lock_out(self, ctx: MountContext, sent: Any) -> bool:
         stored = access_of(ctx)
         written = Access(json.decode(sent.credentials, type=Credentials), _merged(stored, sent.custom_endpoint))
@@ -248,9 +254,13 @@ async def _remove_unused(ctx: MountContext, task: str) -> Step:
     is_previous = access.previous is not None and access.previous.private_key_id == key.id
     if is_previous and access.credentials:
         await await_backup(ctx)
-        await google.exchange(
-            access.credentials, [CLOUD_SCOPE], is_new=True, is_stored=lambda: access_of(ctx) == access
-        )
+        try:
+            await google.exchange(
+                access.credentials, [CLOUD_SCOPE], is_new=True, is_stored=lambda: access_of(ctx) == access
+            )
+        except RequestError:
+            await ctx.atomically(lambda step: ROOT_KEY.note_failure(step) if access_of(step) == access else None)
+            raise
     await google.token()
     if await ctx.atomically(access_of) != access:  # These calls may have waited for a long time.
         return await _remove_unused(ctx, task)
@@ -260,6 +270,7 @@ async def _remove_unused(ctx: MountContext, task: str) -> Step:
         current = access_of(step)
         if is_previous and current.previous == access.previous:
             step.storage.put(ACCESS, structs.replace(current, previous=None))
+            ROOT_KEY.note_failure(step, has_failed=False)
         return record(step)
 
     return finish

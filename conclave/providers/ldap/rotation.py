@@ -83,6 +83,15 @@ class BindRotation(RootPasswordRotation, EntryRotation):
         return config.account, config.bindpass
 
     @override
+    def moves(self, ctx: Context, sent: Struct) -> bool:
+        return not overwritten(self._stored(ctx), sent).servers <= self._stored(ctx).servers
+
+    @override
+    async def logs_in(self, ctx: MountContext, password: str) -> bool:
+        urls = self._stored(ctx).connection().urls  # The change may have gone to another server.
+        return await _binds(ctx, replace(self.settings(ctx), urls=urls, passwords=(password,)))
+
+    @override
     async def was_reset(self, ctx: MountContext, sent: Struct) -> bool:
         before = self._stored(ctx)
         config = overwritten(before, sent)

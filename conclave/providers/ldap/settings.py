@@ -65,6 +65,11 @@ class DirectoryConfig(Struct, frozen=True, array_like=True):
         """`binddn` without the case and the spaces that directories ignore."""
         return ",".join(part.strip() for part in self.binddn.lower().split(","))
 
+    @property
+    def servers(self) -> set[str]:
+        """The addresses that get `bindpass`."""
+        return set(check_urls(f"{self.url},{getattr(self, 'rotation_url', '')}".lower()))
+
     def connection(self) -> DirectorySettings:
         """Return the settings of connections, without a login."""
         return DirectorySettings(

@@ -27,6 +27,7 @@ MESSAGE_CHARACTERS_MAX: Final = 1_000
 FRAGMENT_CHARACTERS_MIN: Final = 6
 """The shortest part of a new password that is hidden in a message."""
 POOL_FIELDS: Final = ("max_open_connections", "max_idle_connections", "max_connection_lifetime")
+_NOT_SERVER: Final = re.compile(r"(?<![:/])/[\w-]{0,1024}$|\bdbname=[\w-]*")
 _ABOUT_ACCOUNTS: Final = re.compile(r"\b(?:role|user)\b", re.IGNORECASE)
 
 
@@ -136,6 +137,12 @@ class Plugin(ABC):
         """Return the other part of the names of accounts that statements create: hosts in MySQL, a database in MongoDB."""
         del statements
         return []
+
+    @classmethod
+    def login_of(cls, settings: Settings) -> tuple[str, set[object]]:
+        """Return the name by which a static role would mean the engine's account, and the servers that get its password."""
+        url = _NOT_SERVER.sub("", str(settings.details.get("connection_url") or ""))
+        return settings.username, {(url, settings.details.get("host"), settings.details.get("port"))}
 
     @classmethod
     def unfilled(cls, purpose: Purpose, statements: Sequence[str]) -> str:

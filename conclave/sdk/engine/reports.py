@@ -21,7 +21,9 @@ from msgspec import Struct
 
 from conclave.cluster.features import Feature
 from conclave.sdk.engine.storage import Storage
+from conclave.sdk.engine.times import Times
 from conclave.sdk.messages import Operation
+from conclave.sdk.root_credentials.schedule import RootSchedule
 from conclave.sdk.search import Detail, Disclosure
 
 USE_TIMES: Final = "last-used/"
@@ -97,18 +99,26 @@ class Checked(Struct, frozen=True):
     """Records that an earlier release accepted, and that this version may reject or read differently.
 
     Attributes:
-        objects: where they are, and who may see them. An area has at most one check.
+        objects: where they are, and who may see them. Of the checks of one area, the last that applies runs.
         check: gets a record, in a thread, and raises `InvalidRequest` with the reason. It is logged: include no secret.
         until: for records that are still valid. They are checked only until every member has this feature.
+        gather: gets the storage and a record, and returns what `check` gets instead, if that needs other records.
     """
 
     objects: Stored
     record_type: type[Struct]
     check: Callable[[Any], object]
     until: Feature | None = None
+    gather: Callable[[Storage, Any], object] = lambda _, record: record
 
 
-Reported: TypeAlias = Stored | Certificates | Checked
+class CheckedSchedule(Struct, frozen=True):
+    """The stored schedule of a mount's own credential. `fault` returns why a write would reject it; empty if it is valid."""
+
+    fault: Callable[[Storage, RootSchedule, Times], str]
+
+
+Reported: TypeAlias = Stored | Certificates | Checked | CheckedSchedule
 
 
 def roles_in(directory: str, *, area: str = "", is_lower_case: bool = False) -> Stored:

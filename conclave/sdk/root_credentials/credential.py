@@ -4,13 +4,15 @@
 * Tools write the first secret again and again. Such a write keeps the rotated one. To recognize it, the record has bcrypt
   hashes of the secrets that clients wrote and rotations replaced. No client knows a generated secret.
 * An older version or another server has left no hashes. So logins decide whether another secret may replace one that no
-  client has written here. If they prove nothing, the stored one stays: it may be the only copy.
+  client has written here. If they prove nothing, the stored one stays: it may be the only copy. A password then stays
+  *displaced*, in the place of the next one, until the written one logs in. For other secrets, the write is rejected.
+* A write with a secret never makes another secret go to a new address.
 """
 
 import asyncio
 from abc import ABC, abstractmethod
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from typing import Any, ClassVar, Final, TypeVar
 
 from msgspec import Struct
@@ -46,6 +48,15 @@ UNPROVEN: Final = (
     "the credential in this request does not log in, and a rotation may have chosen the stored one; "
     "leave it out to keep the stored one, or write it with overwrite_rotated=true"
 )
+MOVED: Final = (
+    "a rotation has replaced the credential in this request, and the rotated one is not sent to a new address; "
+    "leave the credential out if the server is the same, or discard the rotated one with overwrite_rotated=true"
+)
+OWN_ACCOUNT: Final = (
+    "a static role or library cannot manage the mount's own account, because its rotation would lock the mount out; "
+    "set rotation_period or rotation_schedule in the configuration instead, or use rotate-root"
+)
+DISPLACED: Final = "no login succeeds, so the former password is kept and tried, too, until the new one has logged in"
 
 
 class RootCredential(Rotation, ABC):
@@ -68,6 +79,25 @@ class RootCredential(Rotation, ABC):
     async def replace_secret(self, ctx: MountContext) -> Response:
         """Rotate, while the caller holds the lock. The step that switches must call `emit`."""
 
+    @abstractmethod
+    def moves(self, ctx: Context, sent: Any) -> bool:
+        """Tell whether a write adds an address that would get the secret, or something that is signed with it."""
+
+    def fault_of(self, ctx: Context, record: RootSchedule) -> str:
+        """Return why an active schedule does not fit the stored configuration; empty if it does."""
+        del ctx, record
+        return ""
+
+    def has_second(self, ctx: Context) -> bool:
+        """Tell whether logins try a second secret."""
+        del ctx
+        return False
+
+    def can_keep_both(self, ctx: Context, sent: Any) -> bool:
+        """Tell whether the stored secret can stay beside the sent one."""
+        del ctx, sent
+        return False
+
     async def was_reset(self, ctx: MountContext, sent: Any) -> bool:
         """Tell whether logins prove that the account has the sent secret, and not the stored one."""
         del ctx, sent
@@ -79,7 +109,10 @@ class RootCredential(Rotation, ABC):
 
     def may_be_rotated(self, ctx: Context) -> bool:
         """Tell whether the stored secret may be the only copy."""
-        return bool(self.login(ctx)[1]) and not self._load(ctx).is_written
+        return (bool(self.login(ctx)[1]) and not self._load(ctx).is_written) or self._has_displaced(ctx)
+
+    def _has_displaced(self, ctx: Context) -> bool:
+        return self.has_second(ctx) and self._load(ctx).is_untouched
 
     # -- the configuration --
 
@@ -91,7 +124,8 @@ class RootCredential(Rotation, ABC):
             return await ctx.atomically(lambda step: store(step, fields))
 
         has_history = self._load(ctx).replaced or self.may_be_rotated(ctx)
-        if has_history and self._is_suspect(ctx, sent) and self.login(ctx, sent) != self.login(ctx):
+        is_other = has_history and self._is_suspect(ctx, sent) and self.login(ctx, sent) != self.login(ctx)
+        if is_other or self.has_second(ctx):
             return later()
         return store(ctx, sent)
 
@@ -99,7 +133,7 @@ class RootCredential(Rotation, ABC):
         """Return the fields of a write that may be stored.
 
         Raises:
-            InvalidRequest: a secret that does not log in would replace a rotated one.
+            InvalidRequest: a secret that does not log in would replace a rotated one, or that would go to a new address.
         """
         fields = await self.without_known_secret(ctx, sent)
         if not (self._is_suspect(ctx, fields) and self.may_be_rotated(ctx)):
@@ -108,8 +142,10 @@ class RootCredential(Rotation, ABC):
             with within(PROBE_SECONDS_MAX):
                 async with asyncio.timeout(seconds_left()):
                     if not await self.would_lock_out(ctx, fields):
-                        return fields
+                        return replace(fields, overwrite_rotated=True)
         except (RequestError, OSError) as error:
+            if self.can_keep_both(ctx, fields):
+                return fields
             raise InvalidRequest(f"{UNTRIED} ({str(error) or 'no response in time'})") from None
         raise InvalidRequest(UNPROVEN)
 
@@ -121,11 +157,15 @@ class RootCredential(Rotation, ABC):
         if not equal(digest.encode(), _digest(*self.login(ctx)).encode()):
             if not hashes or not await ctx.in_thread(lambda: any(password_fits(digest, each) for each in hashes)):
                 return sent
+            if self.moves(ctx, sent):
+                raise InvalidRequest(MOVED)
             with suppress(RequestError, OSError), within(PROBE_SECONDS_MAX):
                 async with asyncio.timeout(seconds_left()):
                     if await self.was_reset(ctx, sent):
                         return sent
             ctx.warn(KEPT)
+        elif self.has_second(ctx) and self.moves(ctx, sent):
+            raise InvalidRequest(MOVED)
         return replace(sent, **dict.fromkeys(self.secret_fields))
 
     def save(self, step: MountContext, sent: Struct, *, is_disabled: bool) -> None:
@@ -145,6 +185,10 @@ class RootCredential(Rotation, ABC):
             self.check(step)
             if not before.is_active or timing.schedule not in {"", before.timing.schedule}:
                 record = replace(record, since_ns=step.now_ns, has_failed=False)
+            if fault := self.fault_of(step, record):
+                raise InvalidRequest(fault)
+        elif before.is_active or getattr(sent, self.secret_fields[0], None):
+            record = replace(record, has_failed=False)
         if getattr(sent, self.secret_fields[0], None) is not None:
             record = replace(record, is_generated=False, is_written=True)
         if record != before or record.is_active:  # The write may have corrected the cause of a failure.
@@ -202,7 +246,7 @@ class RootCredential(Rotation, ABC):
                 with within(seconds_left() * CALL_SHARE):  # A request that waits for the lock has time left.
                     await self._attempt(ctx)
             except RequestError as error:
-                await ctx.atomically(self._note_failure)
+                await ctx.atomically(self.note_failure)
                 # `Unavailable` is retried every few seconds, and so many failed logins could lock the account.
                 raise InternalError(*error.messages) from None
 
@@ -216,7 +260,7 @@ class RootCredential(Rotation, ABC):
     def emit(self, step: MountContext, *, has_failed: bool = False) -> None:
         super().emit(step, has_failed=has_failed)
         if has_failed:
-            self._note_failure(step)
+            self.note_failure(step)
             return
         old = self._load(step)
         hashes = tuple(filter(None, (*old.replaced, old.outgoing)))
@@ -250,10 +294,11 @@ class RootCredential(Rotation, ABC):
         step.schedule(self.schedule_task, next_ns, target=self.target)
         return False
 
-    def _note_failure(self, step: MountContext) -> None:
+    def note_failure(self, step: MountContext, *, has_failed: bool = True) -> None:
+        """Have the report list the credential, until a rotation succeeds."""
         record = self._load(step)
-        if record.is_active and not record.has_failed:
-            step.storage.put(self.schedule_task, replace(record, has_failed=True))
+        if record.has_failed != has_failed and step.supports(Feature.ROOT_SCHEDULES) and self.login(step)[1]:
+            step.storage.put(self.schedule_task, replace(record, has_failed=has_failed))
 
     def _load(self, ctx: Context) -> RootSchedule:
         return ctx.storage.get(self.schedule_task, RootSchedule) or RootSchedule()
@@ -277,6 +322,68 @@ class RootPasswordRotation(RootCredential, PasswordRotation):
     async def replace_secret(self, ctx: MountContext) -> Response:
         await self.rotate_locked(ctx)
         return Response()
+
+    @override
+    async def rotate_locked(self, ctx: MountContext) -> None:
+        if self._has_displaced(ctx):  # Only the task gets here. The account may still be given the written password.
+            await self._keep_working(ctx, self.load(ctx).current)
+            return
+        try:
+            await super().rotate_locked(ctx)
+        except RequestError:
+            if self.has_second(ctx):
+                await ctx.atomically(self.note_failure)
+            raise
+
+    @override
+    def has_second(self, ctx: Context) -> bool:
+        return bool(self.load(ctx).next)
+
+    @override
+    def can_keep_both(self, ctx: Context, sent: Any) -> bool:
+        has_room = not self.has_second(ctx) or self._has_displaced(ctx)
+        return has_room and ctx.supports(Feature.ROOT_SCHEDULES) and not self.moves(ctx, sent)
+
+    @contextmanager
+    def storing(self, step: MountContext, sent: Struct) -> Iterator[None]:
+        """Enclose the code that stores the `screened` fields, to keep or drop the second password."""
+        before = self.load(step)
+        is_unproven = self._is_suspect(step, sent) and self.may_be_rotated(step) and self.can_keep_both(step, sent)
+        is_moved = before.next and getattr(sent, self.secret_fields[0]) and self.moves(step, sent)
+        yield
+        if is_moved:
+            self.store_next(step, "")
+        elif is_unproven and self.load(step).current != before.current:
+            self.store_next(step, before.next or before.current)
+            self._store_schedule(step, replace(self._load(step), outgoing=""))
+            self.resume_later(step)
+            step.warn(DISPLACED)
+
+    @override
+    async def _attempt(self, ctx: MountContext) -> Response:
+        if self._has_displaced(ctx):
+            await self._keep_working(ctx, self.load(ctx).current, self.load(ctx).next)
+        return await super()._attempt(ctx)
+
+    async def _keep_working(self, ctx: MountContext, *candidates: str) -> None:
+        """Keep only the first password that logs in, of a written and a displaced one."""
+        stored = self.load(ctx)
+        for password in candidates:
+            if await self.accepts(ctx, password):
+                break
+        else:
+            raise InternalError("the password that was last written to the configuration does not log in")
+
+        def keep(step: MountContext) -> None:
+            if self.load(step) != stored:
+                raise self._replaced()
+            if password == stored.current:
+                self.store_next(step, "")
+            else:
+                self.commit(step)
+                step.storage.put(self.schedule_task, replace(self._load(step), is_written=False))
+
+        await self._change(ctx, stored.next, keep)
 
 
 def _digest(account: str, secret: str) -> str:

@@ -39,6 +39,11 @@ class RootSchedule(Struct, frozen=True, array_like=True):
         """Whether rotations are scheduled."""
         return self.timing != Timing() and not self.is_disabled
 
+    @property
+    def is_untouched(self) -> bool:
+        """Whether a client wrote the current secret, and no rotation has begun since."""
+        return self.is_written and not self.outgoing
+
     def due_ns(self, times: Times) -> int:
         """Return when an active schedule is due, or was."""
         return self.timing.due_ns(times, self.since_ns)

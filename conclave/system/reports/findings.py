@@ -93,11 +93,13 @@ def of_stored(criteria: Criteria, place: Place, facts: Facts, times: UseTimes, *
 
 
 def of_root_schedule(place: Place, record: RootSchedule, times: Times) -> Iterator[Finding]:
-    """Yield the finding about a mount's own credential, if its scheduled rotation has failed or is late."""
+    """Yield the finding about a mount's own credential, if its rotation has failed or is late."""
     if record.is_active and (record.has_failed or record.due_ns(times) + SWITCH_SECONDS * NANOSECONDS <= times.now_ns):
         due = shown(times.to_wall(record.due_ns(times)))
         detail = f"rotation has failed; due at {due}" if record.has_failed else f"rotation was due at {due}"
         yield Finding(Kind.OVERDUE_SECRET, *place, due_time=due, detail=detail)
+    elif record.has_failed:
+        yield Finding(Kind.OVERDUE_SECRET, *place, detail="rotation has failed")
 
 
 def of_certificate(criteria: Criteria, place: Place, certificate: Expiring) -> Finding:

@@ -249,3 +249,22 @@ def test_a_stored_creation_with_a_mistyped_placeholder_creates_nothing(world: Wo
 
     assert "{{.Password}} has no value" in rejection(world.vault.read("database/creds/app"))
     assert set(accounts(world)) <= set(before)
+
+
+def test_a_rotation_of_another_hosts_account_fails_until_its_statement_is_corrected(world: World) -> None:
+    both, vault = "twin@'%', twin@'127.0.0.1'", world.vault
+    world.server.ask(
+        "CREATE USER twin@'%' IDENTIFIED BY 'first', twin@'127.0.0.1' IDENTIFIED BY 'first';"
+        f"GRANT ALL ON *.* TO {both} WITH GRANT OPTION"
+    )
+    assert is_done(vault.write("database/config/db", {"username": "twin", "password": "first"}))
+
+    assert "does not log in" in rejection(vault.write("database/rotate-root/db", {}))
+    assert is_done(vault.write("database/reset/db", {}))
+    assert world.is_served(world.credentials()[0])
+
+    statement = "ALTER USER twin@'127.0.0.1' IDENTIFIED BY '{{password}}'"
+    assert is_done(vault.write("database/config/db", {"root_rotation_statements": statement}))
+    assert is_done(vault.write("database/rotate-root/db", {}))
+    assert not world.is_served(("twin", "first"))
+    assert world.is_served(world.credentials()[0])

@@ -8,7 +8,7 @@ from tests.clients import is_done, rejection
 from tests.engines.database.test_unfilled import URLS, mounted
 from tests.engines.database.world import as_an_earlier_release
 
-STATIC = {"db_name": "db", "username": "u", "rotation_period": 3600, "skip_import_rotation": True}
+STATIC = {"db_name": "db", "username": "app", "rotation_period": 3600, "skip_import_rotation": True}
 
 
 @pytest.fixture

@@ -481,7 +481,7 @@ def test_schedules_and_the_end_of_an_account_follow_the_wall_clock(world: World)
     fake = world.vault.fake
     fake.store.ahead_ns = fake.pipeline.ahead_ns = 7200 * 10**9
     now = fake.store.wall_ns() // 10**9
-    fields = {"db_name": "db", "username": "keeper", "rotation_schedule": "0 3 * * *", "skip_import_rotation": True}
+    fields = {"db_name": "db", "username": "app", "rotation_schedule": "0 3 * * *", "skip_import_rotation": True}
 
     world.vault.write("database/static-roles/k", fields)
     login, _ = world.credentials()

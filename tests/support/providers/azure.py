@@ -87,6 +87,7 @@ class Azure:
         self.definitions = {READER: "Reader", OWNER: "Owner"}
         self.members, self.recycled, self.unreplicated = set(), set(), set()
         self.is_lagging = False
+        self.now = lambda: 0  # The time by which passwords expire; a test sets its server's clock.
         self.machine_token = ""
         self.intercept = lambda _asked, serve: serve()
         self.asked, self.mistakes = [], []
@@ -114,6 +115,7 @@ class Azure:
         return any(
             each["secretText"] == secret and self.applications[each["of"]]["appId"] == client_id
             for each in self._shown(self.passwords).values()
+            if "endDateTime" not in each or self.now() < datetime.fromisoformat(each["endDateTime"]).timestamp()
         )
 
     def add_resource(self, resource_id, location="westeurope", **fields):

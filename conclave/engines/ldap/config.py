@@ -41,6 +41,7 @@ from conclave.sdk.connectors.ldap_client import (
     password_changes,
 )
 from conclave.sdk.crypto import new_base62
+from conclave.sdk.fields.marks import normalized
 from conclave.sdk.fields.root_rotation import ScheduleFields, described_rotation
 from conclave.sdk.formats import Seconds, rfc3339
 
@@ -143,7 +144,9 @@ class Config(DirectoryConfig, frozen=True, array_like=True):
 class WriteConfig(ScheduleFields):
     """The fields of `config`; those that are not sent stay as they are."""
 
-    binddn: Annotated[str | None, Meta(description="The entry that manages the others.")] = None
+    binddn: Annotated[
+        str | None, Meta(description="The entry that manages the others."), normalized(str.lower, only_denies=True)
+    ] = None
     bindpass: shared.BindPassword = None
     url: shared.Urls = None
     userdn: Annotated[str | None, Meta(description="The entry below which users are searched by their names.")] = None

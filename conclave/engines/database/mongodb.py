@@ -125,6 +125,14 @@ class MongoDb(Plugin):
         return next(placeholders_in(sent, None), "")
 
     @override
+    @classmethod
+    def login_of(cls, settings: Settings) -> tuple[str, set[object]]:
+        address = address_of(settings)
+        name = next(iter(address.logins)).username if address.login_database == address.database else None
+        scheme, _, hosts, _ = address.url.split("/", 3)
+        return name or "", {(scheme, host) for host in hosts.split(",")}
+
+    @override
     async def verify(self) -> str:
         """Use new connections, because open ones outlive their password."""
         fresh: dict[Login, _Client] = {}

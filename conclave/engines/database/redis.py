@@ -125,6 +125,13 @@ class Redis(Plugin):
         return next(placeholders_in(statements, None), "") if purpose is Purpose.CREATION else ""
 
     @override
+    @classmethod
+    def login_of(cls, settings: Settings) -> tuple[str, set[object]]:
+        url = clean_value(str(settings.details.get("connection_url") or ""))
+        server = _server_of(url, requires_tls=True) if url else settings.details
+        return settings.username, {(server.get("host"), str(server.get("port")))}
+
+    @override
     async def verify(self) -> str:
         async with self._pool.connection(is_fresh=True):
             return self._password

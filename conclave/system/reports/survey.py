@@ -30,7 +30,7 @@ from conclave.core.threads.pool import Requester
 from conclave.core.tokens.store import listed_accessor
 from conclave.core.uses.times import UseTimes, read_times
 from conclave.sdk.engine import Feature, Operation
-from conclave.sdk.engine.reports import Certificates, Checked, Facts, Stored, roles_in
+from conclave.sdk.engine.reports import Certificates, Checked, CheckedSchedule, Facts, Stored, roles_in
 from conclave.sdk.errors import InvalidRequest, Unavailable
 from conclave.sdk.records import Records
 from conclave.sdk.root_credentials.schedule import ROOT_SCHEDULES, RootSchedule
@@ -139,8 +139,9 @@ class Survey:
         for each in engine.reported:
             if isinstance(each, Checked) and self._wants_check(each.until):
                 walks[each.objects.area] = partial(self._checked, mount, each, each.objects.area in walks)
-        if engine.calls_outside and Kind.OVERDUE_SECRET in kinds and not self._criteria.owner:
-            walks[_CONFIG] = partial(self._root_schedules, mount)
+        checks = [each for each in engine.reported if isinstance(each, CheckedSchedule) and Kind.INCOMPATIBLE in kinds]
+        if engine.calls_outside and (checks or Kind.OVERDUE_SECRET in kinds) and not self._criteria.owner:
+            walks[_CONFIG] = partial(self._root_schedules, mount, checks)
         if mount.path == SYSTEM_PATH and self._wants_check(Feature.STORED_LOCKOUTS):  # of the version that changed them
             walks[_POLICIES] = self._policies
         # A single node has no mixed versions, so a report of only this kind always names these mounts.
@@ -171,7 +172,7 @@ class Survey:
         found = findings.of_stored(criteria, place, facts, times, is_role=stored.is_role)
         return Examined(place.path, [each for each in found if each.kind in criteria.kinds])
 
-    def _root_schedules(self, mount: Mount, start: str, prefix: str) -> Steps:
+    def _root_schedules(self, mount: Mount, checks: list[CheckedSchedule], start: str, prefix: str) -> Steps:
         """Walk the configurations that the token may read. A dash puts their positions before the area "config/"."""
         if start[:1] > "-":
             return
@@ -179,8 +180,11 @@ class Survey:
         for path in paths_from(storage, (ROOT_SCHEDULES,), start[1:], _CONFIG + prefix, lambda _: True):
             record = storage.get(ROOT_SCHEDULES + path, RootSchedule) if path else None
             if path and record and self._may_read(mount.path + path):
-                found = findings.of_root_schedule(Place(mount.path + path, mount.path), record, self._view)
-                yield Examined(f"{mount.path}{_CONFIG}-{path}", list(found))
+                place, kinds = Place(mount.path + path, mount.path), self._criteria.kinds
+                found = [each for each in findings.of_root_schedule(place, record, self._view) if each.kind in kinds]
+                faults = (each.fault(storage, record, self._view) for each in checks)
+                found += [Finding(Kind.INCOMPATIBLE, *place, detail=fault) for fault in faults if fault]
+                yield Examined(f"{mount.path}{_CONFIG}-{path}", found)
             else:
                 yield None
 
@@ -201,7 +205,8 @@ class Survey:
             if record is None or not self._may_read(step.position):
                 yield examined
             else:
-                yield from self._with_fault(examined, Place(step.position, mount.path), partial(checked.check, record))
+                check = partial(checked.check, checked.gather(storage, record))
+                yield from self._with_fault(examined, Place(step.position, mount.path), check)
 
     def _policies(self, start: str, prefix: str) -> Steps:
         storage, base = self._view.area(AREA_POLICIES), SYSTEM_PATH + _POLICIES

@@ -33,7 +33,10 @@ def verify_files(call: Call) -> int:
     """Verify the files of a command line, print the verdict, and return the exit code."""
     flags = call.flags
     scope = Scope(
-        tuple(flags.strings("node")), flags.boolean("allow-missing-start"), flags.boolean("allow-missing-end")
+        tuple(flags.strings("node")),
+        flags.boolean("allow-missing-start"),
+        flags.boolean("allow-missing-end"),
+        flags.boolean("allow-missing-logs"),
     )
     try:
         with doing("Error verifying the audit log"):

@@ -83,6 +83,7 @@ def list_devices(call: Call) -> int:
     "audit verify [options] FILE...",
     FORMAT,
     Flag("allow-missing-end", "Accept that the newest records are missing, as in a copy or an old file.", Kind.BOOLEAN),
+    Flag("allow-missing-logs", "Accept that whole logs are missing, such as those of other devices.", Kind.BOOLEAN),
     Flag("allow-missing-start", "Accept that the oldest records are missing, or have no chain.", Kind.BOOLEAN),
     Flag("node", "Expect only the records of the node with this id; otherwise all. Can be repeated.", Kind.STRINGS),
     arguments=(1, ANY_NUMBER),

@@ -40,6 +40,7 @@ class Scope(Struct, frozen=True):
     nodes: tuple[str, ...] = ()
     may_lack_start: bool = False
     may_lack_end: bool = False
+    may_lack_logs: bool = False
 
 
 class Finding(Struct, frozen=True):
@@ -96,7 +97,7 @@ class _Gap(NamedTuple):
 def judge(
     scans: Sequence[Scan], checkpoints: Sequence[Checkpoint], scope: Scope, ends_ns: Mapping[str, int]
 ) -> Verdict:
-    """Return the verdict on these files. Only the devices whose records they contain are expected.
+    """Return the verdict on these files.
 
     `ends_ns`: see `ReplacedKeys`.
     """
@@ -192,21 +193,24 @@ class _Judge:
 
     def _absent_nodes(self) -> Iterator[Finding]:
         scope, logs = self._scope, {log for log, _ in self._parts}
-        if not all(scan.is_complete for scan in self._scans):
+        if not logs or not all(scan.is_complete for scan in self._scans):
             return
         segments = [part.segment for parts in self._parts.values() for part in parts]
         earliest = min((each.start.time[:_SECOND_CHARACTERS] for each in segments), default="")
         latest = max((each.end.time[:_SECOND_CHARACTERS] for each in segments), default="")
-        absent: dict[tuple[str, str], int] = defaultdict(int)
+        absent: dict[tuple[str, str, str], int] = defaultdict(int)
         for each in self._checkpoints:
-            is_wanted = each.log in logs and (not scope.nodes or each.node_id in scope.nodes)
+            is_wanted = (each.log in logs or not scope.may_lack_logs) and (
+                not scope.nodes or each.node_id in scope.nodes
+            )
             is_earlier = scope.may_lack_start and rfc3339(each.time_ns)[:_SECOND_CHARACTERS] <= earliest
             is_later = scope.may_lack_end and rfc3339(started_ns(each.run))[:_SECOND_CHARACTERS] >= latest
             if is_wanted and not is_earlier and not is_later and (each.log, node_tag(each.node_id)) not in self._parts:
-                absent[each.device, each.node_id] += each.records
-        for (device, node_id), records in sorted(absent.items()):
+                absent[each.device, each.node_id, each.log] += each.records
+        for (device, node_id, log), records in sorted(absent.items()):
             detail = f"all {records} records of node {node_id} on device {device} are missing"
-            yield Finding(Kind.REMOVED, f"{detail}; add its files, or choose nodes with -node")
+            remedy = "choose nodes with -node" if log in logs else "use -allow-missing-logs"
+            yield Finding(Kind.REMOVED, f"{detail}; add its files, or {remedy}")
 
     def _of_lines(self, scan: Scan) -> Iterator[Finding]:
         for cause, line in scan.conversions.items():
@@ -261,7 +265,7 @@ class _Judge:
         yield from self._absent_logs()
 
     def _absent_logs(self) -> Iterator[str]:
-        """These are no findings: each device may be verified alone, and an old log may be deleted on purpose."""
+        """Name them even if the scope allows their absence."""
         logs, nodes = {log for log, _ in self._parts}, self._scope.nodes
         absent: dict[str, list[Checkpoint]] = defaultdict(list)
         for each in self._checkpoints:

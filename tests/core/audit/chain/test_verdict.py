@@ -197,7 +197,7 @@ def test_reading_stops_after_too_many_findings(log):
     assert "not read" in verdict.notes[0]
 
 
-def test_a_log_with_checkpoints_but_without_files_is_named(tmp_path):
+def test_a_log_with_checkpoints_but_without_files_is_a_finding_unless_allowed(tmp_path):
     old, new = tmp_path / "old.log", tmp_path / "new.log"
 
     async def written():
@@ -211,6 +211,9 @@ def test_a_log_with_checkpoints_but_without_files_is_named(tmp_path):
     proof = asyncio.run(written())
     verdict, absent = proof.verify(new.read_bytes()), link_of(old.read_bytes().splitlines()[-1]).log
 
-    assert verdict.valid
+    assert (verdict.valid, "-allow-missing-logs" in verdict.findings[0].detail) == (False, True)
+    assert proof.verify(new.read_bytes(), may_lack_logs=True).valid
+    assert proof.verify(new.read_bytes(), may_lack_start=True).valid
+    assert proof.verify(old.read_bytes(), new.read_bytes()).valid
     assert [note.partition(":")[0] for note in verdict.notes] == [f"log {absent} of device file/ was NOT verified"]
     assert proof.verify(old.read_bytes(), new.read_bytes()).notes == []

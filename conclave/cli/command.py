@@ -162,7 +162,10 @@ class Call:
                 from conclave.client.approvals import wait_for_result
 
                 wait = partial(wait_for_result, self.warn)
-            settings = client_settings(self.flags, self.environment, self.warn, needs_token=self.needs_token)
+            is_script = not self.can_prompt
+            settings = client_settings(
+                self.flags, self.environment, self.warn, needs_token=self.needs_token, is_script=is_script
+            )
             self._client = Client(settings, wait=wait)
             if (field := self.flags.text("field")) and not field.startswith("wrapping_") and not settings.show:
                 self._client = self._client.needing_results()  # The output would lose the token of a held request.

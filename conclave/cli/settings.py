@@ -36,14 +36,19 @@ _DIGITS_MAX: Final = 18
 
 
 def client_settings(
-    flags: Values, environment: Mapping[str, str], warn: Callable[[str], None], *, needs_token: bool = True
+    flags: Values,
+    environment: Mapping[str, str],
+    warn: Callable[[str], None],
+    *,
+    needs_token: bool = True,
+    is_script: bool = False,
 ) -> Settings:
     """Determine the settings for all requests of a command, and warn of variables that have no effect.
 
     Raises:
         CommandError: a variable, header or name is invalid, or the token helper has failed.
     """
-    name = chosen_server(flags, environment, warn)
+    name = chosen_server(flags, environment, warn, is_script=is_script)
     settings = server_settings(flags, environment, name)
     warn_of_conflicts(flags, environment, settings, warn)
     if flags.is_typed("address") and _comparable(clean_value(flags.text("address"))) != _comparable(settings.address):
@@ -66,7 +71,9 @@ def client_settings(
     return settings._replace(token=token)
 
 
-def chosen_server(flags: Values, environment: Mapping[str, str], warn: Callable[[str], None]) -> str:
+def chosen_server(
+    flags: Values, environment: Mapping[str, str], warn: Callable[[str], None], *, is_script: bool = False
+) -> str:
     """Return the name of the command's server; "" if an address chooses it.
 
     Raises:
@@ -83,9 +90,10 @@ def chosen_server(flags: Values, environment: Mapping[str, str], warn: Callable[
         return ""
     named = server_settings(flags, environment, name)
     others = _contradicting(flags, environment, named)
+    address = clean_value(flags.text("agent-address") or flags.text("address"))
     # Variables with the same address and namespace describe the same server, and may have their own login for it.
     is_same = (
-        bool(flags.text("address") or flags.text("agent-address"))
+        bool(address)
         and clean_value(flags.text("namespace")).strip("/ ") == named.namespace.strip("/")
         and all(each.endswith("_TOKEN") for each in others)
     )
@@ -94,6 +102,9 @@ def chosen_server(flags: Values, environment: Mapping[str, str], warn: Callable[
         if has_login and others:
             warn(f'Warning: {others[0]} is used instead of your login at the server "{name}"')
         return name if has_login and not setting(environment, "TOKEN") else ""
+    if others and is_script and address and not variable(environment, SERVER_VARIABLE)[1]:
+        warn(f'Warning: using {Settings(address).shown_address} from the environment, not the default server "{name}"')
+        return ""
     if others:
         raise UsageError(
             f"The chosen server is {named.destination}, but the environment has another address, namespace or token.\n"

@@ -138,6 +138,9 @@ def decode_exactly(content: bytes, source: str) -> str:
     try:
         return content.decode()
     except UnicodeDecodeError as error:
+        start, encoding = encoding_of(content)
+        if start and encoding != "utf-8":
+            raise TextError(source, f"it is {encoding[:6].upper()}; save it as UTF-8") from None
         raise TextError(source, _cause(content, error.start, "utf-8")) from None
 
 

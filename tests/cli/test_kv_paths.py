@@ -124,13 +124,18 @@ def test_a_mistake_is_named_and_changes_nothing(kv, web, line, code, message):
     assert message.replace("F", folder) in run.err
 
 
-@pytest.mark.parametrize("verb", ["destroy", "undelete"])
-def test_a_change_of_versions_that_matches_nothing_fails(kv, web, verb):
+def test_destroying_nothing_only_warns(kv, web):
+    runs = [kv.run("destroy", "-versions=1", web + "s"), kv.run("destroy", "-versions=2", web)]
+
+    assert {(run.code, "Nothing matched" in run.err) for run in runs} == {(0, True)}
+
+
+def test_undeleting_nothing_fails(kv, web):
     assert kv.run("destroy", "-versions=1", web)[::2] == (0, "")
 
     runs = [
-        kv.run(verb, "-versions=1", web + "s"),
-        kv.run(verb, "-versions=2", web),
+        kv.run("undelete", "-versions=1", web + "s"),
+        kv.run("undelete", "-versions=2", web),
         kv.run("undelete", "-versions=1", web, answer=""),
     ]
 

@@ -345,7 +345,7 @@ def test_another_kind_of_proxy_is_ignored_with_a_warning(shell, scheme):
 def test_an_address_that_contradicts_the_default_server_stops_the_command(named, server, other, name, line):
     named.set(**{name: other.address})
 
-    run = named(*line.split())
+    run = named(*line.split(), is_terminal=True)
 
     assert (run.code, run.out, f"unset {name}" in run.err, server.seen, other.seen) == (1, "", True, [], [])
     assert f"unset {name}" in named("servers", "use", "prod").err
@@ -376,3 +376,14 @@ def test_an_overridden_variable_or_address_gets_a_warning(shell, server, other):
 @pytest.mark.parametrize("line", ["servers use prdo", "servers remove prdo", "status -server=prdo"])
 def test_a_misspelt_server_gets_the_nearest_name(named, line):
     assert 'Did you mean "prod"?' in named(*line.split()).err
+
+
+@pytest.mark.parametrize("name", ["VAULT_ADDR", "BAO_AGENT_ADDR"])
+@pytest.mark.parametrize("token", ["hvs.script", ""])
+def test_a_scripts_variables_override_the_default_server_with_a_warning(named, server, other, name, token):
+    named.set(VAULT_TOKEN=token, **{name: other.address})
+
+    run = named("read", "-field=k", "a")
+
+    assert (run.code, run.out.strip(), other.address in run.err) == (0, "v", True)
+    assert (server.seen, sent(other), sent(other, "Namespace")) == ([], [token or None], [None])

@@ -22,7 +22,7 @@ def matching(call: Call, place: KvPath, family: str, numbers: Sequence[str] = ()
 
     Raises:
         UsageError: the argument can only mean a folder.
-        ServerError: nothing is destroyed or undeleted.
+        ServerError: nothing is undeleted.
     """
     problems: list[str] = []
     is_early = may_probe(call, has_unlimited_uses=place.has_unlimited_uses)
@@ -37,7 +37,7 @@ def matching(call: Call, place: KvPath, family: str, numbers: Sequence[str] = ()
             problems = _problems(call, place, family, numbers, is_changed=True)
     if any(problems):
         text = " ".join(["Nothing matched." if all(problems) else "Warning:", *filter(None, problems)])
-        if all(problems) and family in ("destroy", "undelete"):
+        if all(problems) and family == "undelete":
             raise ServerError(text)
         call.warn(text)
 

@@ -5,17 +5,17 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
 from typing import Any, Final
 
+from conclave.cli import reading
 from conclave.cli.command import ANY_NUMBER, OUTPUT_FLAGS, Call, command, doing
 from conclave.cli.flags import Flag, Kind, setting
 from conclave.cli.login.mfa import requirement_of, show_requirement, with_codes
 from conclave.cli.output import auth_rows, field_of, show_field, show_rows, show_secret, show_warnings
-from conclave.cli.reading import line
 from conclave.cli.spelling import did_you_mean
 from conclave.cli.values import parse_data
 from conclave.client.errors import EXIT_OK, EXIT_SERVER, CommandError, ServerError, UsageError
-from conclave.client.responses import Secret
+from conclave.client.responses import Secret, json_object
 from conclave.client.stored_token import TokenStore
-from conclave.formats.text import TextError, clean_value, variable
+from conclave.formats.text import TextError, clean_value, variable, without_last_commas
 
 _STORED: Final = """\
 Success! You are now authenticated. The token information displayed below is
@@ -46,7 +46,8 @@ def login(call: Call) -> int:
     """Get a token, and store it for later commands.
 
     The method "token" (the default) takes an existing token as its argument; "-" reads it from stdin, and without an
-    argument, it is prompted for. Other methods take their credentials as K=V pairs.
+    argument, it is prompted for. With lookup=false, it is not checked. Other methods take their credentials as K=V pairs;
+    "-" reads a JSON object of them, or else the password.
 
         $ conclave login hvs.CAES...
         $ conclave login -method=userpass username=alice
@@ -86,8 +87,6 @@ def login(call: Call) -> int:
 def _authenticate(call: Call) -> Secret:
     method = call.flags.text("method").lower()
     if method == "token":
-        if len(call.arguments) > 1 or (call.arguments and "=" in call.arguments[0]):
-            raise UsageError('the method "token" takes one token and no K=V pairs\nName another with -method.')
         return _look_up(call)
     request = _BODIES.get(method) or _cloud_request(method)
     if request is None and method != "oidc":
@@ -95,8 +94,7 @@ def _authenticate(call: Call) -> Secret:
             f'Unknown auth method: {method}. Use "conclave auth list" to see which are enabled; '
             f"some can only be used with the HTTP API.{did_you_mean(method, [*_BODIES, 'oidc', 'token'])}"
         )
-    from_stdin = "token=-" if method == "github" else "password=-"
-    data = parse_data([from_stdin if word == "-" else word for word in call.arguments], call.stdin, call.warn)
+    data = _fields(call, "token" if method == "github" else "password")
     path = (call.flags.text("path") or data.pop("mount", "") or method).strip("/")
     if request is None:
         from conclave.cli.login.browser import browser_login
@@ -111,6 +109,17 @@ def _authenticate(call: Call) -> Secret:
     return secret or Secret()
 
 
+def _fields(call: Call, credential: str) -> dict[str, Any]:
+    """Parse K=V pairs. "-" reads a JSON object; any other input is the value of `credential`."""
+    data = parse_data([word for word in call.arguments if word != "-"], call.stdin, call.warn)
+    if "-" not in call.arguments:
+        return data
+    text = reading.text("-", call.stdin)
+    piped = json_object(without_last_commas(text).encode())
+    is_credential = not piped or ("username" in data and credential not in piped | data)  # It may look like JSON.
+    return ({credential: text} if is_credential else piped) | data
+
+
 def _while_waiting(call: Call, method: str, path: str, body: dict[str, Any]) -> AbstractContextManager[None]:
     if method != "okta":
         return nullcontext()
@@ -121,9 +130,16 @@ def _while_waiting(call: Call, method: str, path: str, body: dict[str, Any]) -> 
 
 def _look_up(call: Call) -> Secret:
     """A login with a token creates nothing: it looks up the token, and returns the result in the form of a login."""
-    token = call.argument(0)
-    token = line(call.stdin) if token == "-" else clean_value(token)  # noqa: S105 -- "-" means stdin
+    bare = [word for word in call.arguments if "=" not in word]
+    given = parse_data([word for word in call.arguments if "=" in word], call.stdin, call.warn)
+    lookup = str(given.pop("lookup", "true")).lower()
+    tokens = [*bare, *given.values()]
+    if len(tokens) > 1 or given.keys() - {"token"} or lookup not in ("true", "t", "1", "false", "f", "0"):
+        raise UsageError('the method "token" takes one token, and lookup=true or false\nName another with -method.')
+    token = reading.line(call.stdin) if bare == ["-"] else clean_value("".join(map(str, tokens)))
     token = token or call.prompt_hidden("Token (will be hidden): ")
+    if lookup in ("false", "f", "0"):
+        return Secret(auth={"client_token": token})
     client = call.client.replaced(token=token, wrap_ttl="")
     with doing("Error authenticating"), doing("error looking up token"):
         secret = client.read("auth/token/lookup-self")

@@ -95,7 +95,7 @@ def use(call: Call) -> int:
     """Make a named server the default.
 
     It applies in all shells, unless -server, -address or CONCLAVE_SERVER chooses another one. If VAULT_ADDR names another
-    server, commands stop.
+    server, commands stop at a terminal; without one, they use VAULT_ADDR, and warn.
 
         $ conclave servers use staging
     """

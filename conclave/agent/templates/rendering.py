@@ -57,6 +57,7 @@ class Rendering:
 
     def __init__(self, settings: AnyTemplate, text: str, get: Callable[[Query], Document]) -> None:
         self.used: set[Query] = set()
+        self.is_parsed = False
         self._settings = settings
         self._text = text
         self._get = get
@@ -79,6 +80,7 @@ class Rendering:
                 is_strict=settings.error_on_missing_key,
                 budget=AGENT_BUDGET,
             )
+            self.is_parsed = True
             return bytes_of(self._template.render(None))
         except TemplateError as error:
             raise AgentError(_QUOTED_VALUE.sub(r"\1 (value hidden)", str(error))) from None

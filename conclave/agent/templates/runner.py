@@ -70,6 +70,7 @@ class Templates(Worker):
         super().__init__()
         self._jobs = [*map(_Job, config.template), *map(_Job, config.env_template)]
         self._gives_up = config.template_config.exit_on_retry_failure
+        self._runs_once = config.exit_after_auth
         self._auth = auth
         self._sources = sources
         self._commands = commands
@@ -89,9 +90,10 @@ class Templates(Worker):
     def step(self) -> float:
         if not self._auth.token:
             return NEVER
-        changed = self._sources.refresh()
+        changed, scheduled = self._sources.refresh()
         for job in self._jobs:
-            if job.used & changed or job.has_lost_file():
+            # A command may remove its file on purpose, so that must not cause the next rendering.
+            if job.used & changed or (job.used & scheduled and job.has_lost_file()):
                 job.note_change(time.time())
         updated = [job.settings for job in self._jobs if time.time() >= job.due_at and self._render(job)]
         self._commands.add([each for each in updated if isinstance(each, FileTemplate)])
@@ -113,7 +115,7 @@ class Templates(Worker):
         except (Unavailable, CommandError) as error:
             job.used |= rendering.used  # the last good output still needs its leases
             if isinstance(error, CommandError):
-                self._fail(job, error)
+                self._fail(job, error, is_fatal=self._runs_once and not rendering.is_parsed)
             return False
         job.used, job.is_delivered, job.failures = rendering.used, True, 0
         if has_changed:
@@ -139,9 +141,9 @@ class Templates(Worker):
         self._variables[to.name.encode()] = output
         return output != before
 
-    def _fail(self, job: _Job, error: CommandError) -> None:
+    def _fail(self, job: _Job, error: CommandError, *, is_fatal: bool) -> None:
         self._metrics.count("template.failure")
-        if self._gives_up and (isinstance(job.settings, EnvTemplate) or job.settings.error_fatal):
+        if is_fatal or (self._gives_up and (isinstance(job.settings, EnvTemplate) or job.settings.error_fatal)):
             raise AgentError(f"{job.target}: {error}")
         job.failures += 1
         job.due_at = time.time() + backoff_seconds(job.failures)

@@ -93,15 +93,16 @@ class Sources:
             raise Unavailable
         return result.response
 
-    def refresh(self) -> set[Query]:
-        """Renew or fetch the results that are due; return the queries with a new response."""
-        changed = set()
+    def refresh(self) -> tuple[set[Query], set[Query]]:
+        """Renew or fetch the results that are due; return the queries with a new response, and the scheduled secrets."""
+        changed, scheduled = set(), set()
         with self._lock:
             outdated, self._outdated = self._outdated, set()
         for query, entry in self._entries.items():
             if entry.subject in outdated:
                 entry.due_at = min(entry.due_at, entry.fetched_at + BURST_SECONDS)
             old = entry.result
+            was_due = old and time.time() >= old.due_at and query.kind != "file"
             # Leases are revoked with their token. A certificate without a lease outlives it.
             outlives_token = query.kind == "certificate" and old and not old.lease and not entry.failures
             has_old_token = entry.token != self._auth.token and not outlives_token
@@ -109,7 +110,9 @@ class Sources:
                 self._fetch(query, entry)
                 if entry.result and (old is None or entry.result.response != old.response):
                     changed.add(query)
-        return changed
+            if was_due and not entry.failures:
+                scheduled.add(query)
+        return changed, scheduled
 
     def keep_only(self, queries: Collection[Query]) -> None:
         """Forget all other queries; their leases expire. Watch the rest."""

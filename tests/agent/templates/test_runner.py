@@ -33,11 +33,12 @@ class World:
         self._upstream = upstream(stub.address)
         stub.respond = self._respond
 
-    def start(self, *, gives_up: bool = False, **keys: Any) -> None:
+    def start(self, *, gives_up: bool = False, runs_once: bool = False, **keys: Any) -> None:
         keys.setdefault("contents", '{{ (secret "db/creds/a").Data.n }}')
         settings = config.Config(
             template=(config.FileTemplate(destination=str(self.file), **keys),),
             template_config=config.TemplateConfig(exit_on_retry_failure=gives_up),
+            exit_after_auth=runs_once,
         )
         metrics, method = Metrics(""), config.Method("kubernetes", config.Kubernetes("a", str(self.credential)))
         auth = AutoAuth(config.AutoAuth(method), self._upstream, metrics)
@@ -49,7 +50,7 @@ class World:
         while (due_at := min(worker.step() for worker in self._workers)) <= moment:
             self.now = max(due_at, self.now)
         self.now = moment
-        return self.file.read_text()
+        return self.file.read_text() if self.file.exists() else ""
 
     def _respond(self, asked: Asked) -> HttpResponse:
         if self.is_down:
@@ -121,6 +122,28 @@ def test_a_local_file_is_followed(world: World) -> None:
     world.credential.write_text("new")
 
     assert world.text_at(3) == "new"
+
+
+def test_a_command_that_removes_its_file_does_not_loop(world: World, tmp_path: Path) -> None:
+    world.start(command=(f"rm {world.file}; echo ran >> {tmp_path}/runs",))
+
+    assert [world.text_at(moment) for moment in (10, 20, 50)] == ["", "", ""]
+    assert (tmp_path / "runs").read_text() == "ran\n"
+
+
+def test_the_spew_functions_render_and_print_nothing(world: World, capsys: pytest.CaptureFixture[str]) -> None:
+    world.start(contents='{{ spew_dump 1 2 }}{{ spew_printf "%v" 3 }}{{ spew_sdump 4 }}{{ spew_sprintf "%v" 5 }}')
+
+    assert (world.text_at(0), capsys.readouterr().out) == ("4\n5", "")
+
+
+@pytest.mark.parametrize("contents", ["{{ nope }}", "{{ if }}"])
+def test_a_syntax_error_ends_only_an_agent_that_runs_once(world: World, contents: str) -> None:
+    world.start(contents=contents)
+    world.start(runs_once=True, contents='{{ secret "not/yet" }}')
+
+    with pytest.raises(AgentError):
+        world.start(runs_once=True, contents=contents)
 
 
 def test_a_deleted_file_comes_back(world: World) -> None:

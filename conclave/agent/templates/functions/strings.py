@@ -92,6 +92,10 @@ OWN: Final[Table] = {
     "indent": _indent_filled_lines,
     "join": _join,
     "replaceAll": replace,
+    "spew_dump": lambda *_: "",  # Vault's agent prints these two, which puts secrets into its log.
+    "spew_printf": lambda *_: "",
+    "spew_sdump": lambda *values: sprintf("%v\n" * len(values), values),
+    "spew_sprintf": lambda template, *values: sprintf(template, values),
     "split": _split,
     "splitToMap": _split_to_map,
     "toLower": of_text(lambda text: _recased(text, str.lower)),

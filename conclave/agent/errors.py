@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from conclave.client.errors import CommandError, NoResponse, Rejected
+from conclave.client.errors import CommandError, Intercepted, NoResponse, Rejected
 from conclave.formats.redaction import redacted
 
 SEALED: Final = "Vault is sealed"
@@ -21,8 +21,15 @@ def is_final(error: CommandError) -> bool:
     return isinstance(error, Rejected) and error.status < 500 and error.status not in (408, 412, 429)
 
 
+def is_unrouted(error: CommandError) -> bool:
+    """Tell whether a proxy has not passed the request on: it hides this path, or has no route to the server."""
+    return isinstance(error, Intercepted) and 300 <= error.received_status < 500
+
+
 def is_outage(error: CommandError) -> bool:
-    """Tell whether the server is unreachable, sealed or a secondary. The request has had no effect then."""
+    """Tell whether the server is unreachable, sealed or a secondary."""
+    if isinstance(error, Intercepted):
+        return True
     if isinstance(error, Rejected):
         return error.status == 503 and (SEALED in error.cause or SECONDARY in error.cause)
     return isinstance(error, NoResponse) and not error.is_sent

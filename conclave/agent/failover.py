@@ -12,11 +12,11 @@ from typing import Final
 
 from typing_extensions import override
 
-from conclave.agent.errors import SEALED, SECONDARY
+from conclave.agent.errors import SEALED, SECONDARY, is_unrouted
 from conclave.agent.threads import Worker
 from conclave.agent.upstream import Request, TlsContextCache, Upstream
 from conclave.client.connection import Reply
-from conclave.client.errors import CommandError, NoResponse
+from conclave.client.errors import CommandError, Intercepted, NoResponse
 from conclave.formats.backoff import backoff_seconds
 from conclave.formats.redaction import shown_address
 
@@ -64,12 +64,13 @@ class Node(Worker):
         try:
             status = self._upstream.send(Request("GET", "/v1/sys/health", {}), CHECK_TIMEOUT_SECONDS).status
         except CommandError as error:
-            return State.DOWN, str(error)
+            may_be_hidden = isinstance(error, Intercepted) and error.received_status < 500
+            return State.UNKNOWN if may_be_hidden else State.DOWN, str(error)
         if status == 472:
             return State.SECONDARY, "a DR secondary"
         if status >= 500:
             return State.DOWN, _DOWN_REASONS.get(status, f"status {status}")
-        return State.ACTIVE if status == 200 else State.STANDBY, ""  # also behind a proxy that hides this path
+        return State.ACTIVE if status == 200 else State.STANDBY, ""
 
 
 class Nodes:
@@ -152,10 +153,10 @@ class Failover(Upstream):
         for node in others:
             try:
                 reply = self._send_to(node, request, timeout_seconds)
-            except NoResponse as error:
-                if error.is_sent:
-                    raise
-                continue
+            except CommandError as error:
+                if is_unrouted(error) or (isinstance(error, NoResponse) and not error.is_sent):
+                    continue
+                raise
             if not _outage_in(reply):
                 return reply
         return self._send_to(last, request, timeout_seconds)
@@ -164,7 +165,8 @@ class Failover(Upstream):
         try:
             reply = self.upstreams[node.address].send(request, timeout_seconds)
         except CommandError as error:
-            self.nodes.report_failed(node, str(error))
+            if not is_unrouted(error):  # Other paths may work.
+                self.nodes.report_failed(node, str(error))
             raise
         if reason := _outage_in(reply):
             self.nodes.report_failed(node, reason)

@@ -15,8 +15,9 @@ from urllib.parse import quote
 from conclave import __version__
 from conclave.agent.errors import SECONDARY, AgentError
 from conclave.client.connection import HttpRequest, Reply, Transport, base_url
-from conclave.client.errors import NEEDS_APPROVAL, NoResponse, Rejected, ServerError
+from conclave.client.errors import NEEDS_APPROVAL, Missing, NoResponse, Rejected, ServerError
 from conclave.client.events import EVENT_STREAM
+from conclave.client.origin import check_origin, may_be_stream
 from conclave.client.responses import held_request, json_object
 from conclave.client.settings import NO_APPROVAL, Settings
 from conclave.client.tls import tls_context
@@ -136,7 +137,7 @@ class Upstream:
         A secondary's rejection gets the status 503 instead of 400: the request is valid, and will work after a promotion.
 
         Raises:
-            CommandError: there is no response.
+            CommandError: there is no response, or only a proxy's.
         """
         url, headers = base_url(self.settings.address) + request.target, dict(self.settings.headers) | request.headers
         sent = HttpRequest(request.method, url, headers, request.body or None)
@@ -144,7 +145,7 @@ class Upstream:
 
         def is_stream(head: Reply) -> bool:
             has_events = head.header("content-type").startswith(EVENT_STREAM)
-            return head.status == 101 or (head.status == 200 and (is_endless or has_events))
+            return head.status == 101 or ((is_endless or has_events) and may_be_stream(head))
 
         try:
             reply = self._transport.request(
@@ -156,6 +157,7 @@ class Upstream:
             raise
         except ValueError:  # its message quotes the header
             raise AgentError("the token, a header or the path has characters that HTTP does not allow") from None
+        check_origin(sent, reply)
         if reply.stream and is_endless:
             reply.stream.sock.settimeout(None)
         if reply.status == 400 and json_object(reply.body).get("errors") == [SECONDARY]:
@@ -167,4 +169,7 @@ def rejection_of(reply: Reply, method: str, path: str) -> Rejected:
     """Return the error for an unwanted response."""
     errors = json_object(reply.body).get("errors") or ()
     cause = " ".join(("; ".join(map(str, errors)) or http.client.responses.get(reply.status, "")).split())
-    return Rejected(redacted(f"{method} {path}: {reply.status} {cause}"), reply.status, [redacted(cause)])
+    text, messages = redacted(f"{method} {path}: {reply.status} {cause}"), [redacted(cause)]
+    if reply.status == 404:
+        return Missing(text, body=reply.body, messages=messages)
+    return Rejected(text, reply.status, messages)

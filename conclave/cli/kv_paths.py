@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
 
 from conclave.cli.command import Call
 from conclave.cli.flags import Flag
-from conclave.client.errors import NEEDS_APPROVAL, NO_NAMESPACE, Missing, Rejected, ServerError, UsageError
+from conclave.client.errors import NEEDS_APPROVAL, NO_NAMESPACE, Intercepted, Missing, Rejected, ServerError, UsageError
 from conclave.client.responses import json_object, mount_in
 from conclave.formats.text import printable
 
@@ -154,6 +154,10 @@ def _locate(
         if NO_NAMESPACE in error.cause:
             raise ServerError(str(error)) from error
         response = {}  # A server without this endpoint has only unversioned engines.
+    except Intercepted as error:
+        if error.received_status != 404 or not _works_unversioned(client, path):
+            raise
+        response = {}  # A proxy hides this endpoint.
     about = response.get("data") or {}
     reported = mount_in(path, str(about.get("path") or "")).strip("/") or mount or path.partition("/")[0]
     namespace, found, rest = f"/{path}/".partition(f"/{reported}/")
@@ -170,6 +174,15 @@ def _locate(
     if mount and named.startswith(f"{mount}/"):
         warn(f"Warning: this is {place.shown}, because the key repeats the mount. For {named}, leave out -mount.")
     return place
+
+
+def _works_unversioned(client: "Client", path: str) -> bool:
+    """Tell whether the server itself responds at a path, and without the warning of a versioned engine."""
+    try:
+        listed = client.without_approvals().replaced(show="", wrap_ttl="").list_names(path)
+    except Rejected as error:
+        return error.status < 500
+    return not (listed and listed.warnings)
 
 
 def _as_in_policy(literal: KvPath, *, is_tree: bool = False) -> KvPath | None:

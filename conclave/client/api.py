@@ -28,6 +28,7 @@ from conclave.client.errors import (
     Unreachable,
 )
 from conclave.client.http_proxy import proxy_for
+from conclave.client.origin import check_origin, may_be_stream
 from conclave.client.responses import HttpReply, Secret, held_request, json_object, rejection, secret_of
 from conclave.client.settings import APPROVAL_REASON, NO_APPROVAL, Settings
 from conclave.client.tls import tls_context
@@ -143,7 +144,7 @@ class Client:
 
         Raises:
             Missing: status 404.
-            Rejected: any other error status.
+            Rejected: any other error status, or a proxy's response.
             Unreachable: there was no response, or a redirect that is not followed.
             Held: the request needs an approval, and the client does not wait.
             OutputOnly: the request must be shown, not sent.
@@ -196,8 +197,9 @@ class Client:
         self._show(sent, path)
         sent.headers.update([NO_APPROVAL])
         with self._attempting(sent, path):
-            reply = self._transport.request(sent, _REDIRECTS, lambda head: head.status < 300)
+            reply = self._transport.request(sent, _REDIRECTS, may_be_stream)
             if reply.stream is None:
+                check_origin(sent, reply)
                 raise rejection(HttpReply(reply.status, reply.body, "GET", sent.url), self.settings.namespace)
         return reply.stream
 
@@ -266,6 +268,8 @@ class Client:
             raise Unreachable(
                 f"the request was not executed: the server redirects to {target}; try again, or use the active node's address"
             )
+        if reply.status < 500:  # The others are outages anyway, and scripts know Vault's message for them.
+            check_origin(sent, reply)
         warnings = "" if reply.body else reply.header("x-conclave-warnings")
         body = b'{"warnings":%b}' % warnings.encode() if warnings else reply.body
         response = HttpReply(reply.status, body, sent.method, sent.url)

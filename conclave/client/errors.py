@@ -50,11 +50,12 @@ class Rejected(ServerError):
 
     Attributes:
         messages: the server's own error messages; `cause` has them in one line.
+        received_status: differs from `status` only for `Intercepted`.
     """
 
     def __init__(self, text: str, status: int, messages: Sequence[str] = ()) -> None:
         super().__init__(text)
-        self.status = status
+        self.status = self.received_status = status
         self.messages = list(messages)
         self.cause = " ".join("; ".join(messages).split())
 
@@ -65,6 +66,14 @@ class Missing(Rejected):
     def __init__(self, text: str, *, body: bytes, messages: list[str]) -> None:
         super().__init__(text, status=404, messages=messages)
         self.body = body
+
+
+class Intercepted(Rejected):
+    """A proxy has responded in the server's place. That is an outage, so a status below 500 counts as 502."""
+
+    def __init__(self, cause: str, received_status: int) -> None:
+        super().__init__(cause, max(received_status, 502), [cause])
+        self.received_status = received_status
 
 
 class Unreachable(ServerError):

@@ -48,7 +48,9 @@ class HttpReply(NamedTuple):
         try:
             value = parse_json(self.body)
         except ValueError as error:
-            raise ServerError(f"failed to read the response of {self.url}: {error}") from error
+            raise ServerError(
+                f"failed to read the response of {self.url}: it is not JSON; did a proxy send it?"
+            ) from error
         if not isinstance(value, dict):
             raise ServerError(f"failed to read the response of {self.url}: it is not a JSON object")
         return value

@@ -13,7 +13,7 @@ from itertools import count
 from typing import Any, Final, Protocol, TypeVar
 
 from conclave.client.api import Client
-from conclave.client.errors import NEEDS_APPROVAL, Missing, NoResponse, Rejected, ServerError
+from conclave.client.errors import NEEDS_APPROVAL, Intercepted, Missing, NoResponse, Rejected, ServerError
 from conclave.client.responses import HttpReply, json_object
 from conclave.client.settings import NO_APPROVAL, Settings
 from conclave.core.importing.values import without_values
@@ -50,7 +50,7 @@ class Refused(ServerError):
         self.body = error.body if isinstance(error, Missing) else b""
         self.needs_approval = NEEDS_APPROVAL in said
         # The status is also 404 at the wrong path of a kv mount, and in a mount whose plugin does not run.
-        self.is_absent = self.status == HTTPStatus.NOT_FOUND and not warnings and "backend is nil" not in said
+        self.is_absent = isinstance(error, Missing) and not warnings and "backend is nil" not in said
 
     @property
     def is_denied(self) -> bool:
@@ -107,7 +107,7 @@ class Remote:
             if with_deleted and json_object(error.body).get("data"):
                 return _data_of(error.body, as_type, path)
             # With other parameters, a warning may only say that the server ignores them.
-            if error.is_absent or (error.status == HTTPStatus.NOT_FOUND and params not in (None, _LISTING)):
+            if error.is_absent or (error.body and params not in (None, _LISTING)):
                 return None
             raise
         return _data_of(reply.body, as_type, reply.url)
@@ -172,7 +172,7 @@ class Remote:
                 reply = self._sender.request(method, path, params=params, body=body)
                 break
             except (Rejected, NoResponse) as error:
-                self._has_responded |= isinstance(error, Rejected)
+                self._has_responded |= not isinstance(error, NoResponse | Intercepted)
                 pause_seconds = backoff_seconds(attempt + 1, FIRST_PAUSE_SECONDS, PAUSE_SECONDS_MAX)
                 if attempt < self._retries_after(error) and not self._is_stopping.wait(pause_seconds):
                     continue
@@ -183,7 +183,7 @@ class Remote:
         return reply
 
     def _retries_after(self, error: Rejected | NoResponse) -> int:
-        if isinstance(error, NoResponse):
+        if isinstance(error, NoResponse | Intercepted):
             return RETRIES_MAX if self._has_responded else 0  # a wrong address fails at once
         if error.status == HTTPStatus.TOO_MANY_REQUESTS:
             return RATE_LIMIT_RETRIES_MAX

@@ -16,7 +16,7 @@ DISABLED = (400, {"errors": [PATH_DISABLED]})
 
 
 def node(health, response=(200, {"data": {}})):
-    return lambda asked: (health, {}) if asked.path == "/v1/sys/health" else response
+    return lambda asked: (health, {"initialized": True}) if asked.path == "/v1/sys/health" else response
 
 
 def requests(stub):
@@ -151,3 +151,20 @@ def test_an_agent_logs_in_although_its_first_address_is_down(agents, server, stu
     )
 
     assert agents.text("token") == "root"
+
+
+@pytest.mark.parametrize("status", [403, 404])
+def test_a_request_that_a_proxy_does_not_pass_on_goes_to_the_next_node(stubs, failover, status):
+    stubs[1].respond = lambda _: (status, {"message": "no route"})
+
+    failover.call("PUT", "a")
+
+    assert requests(stubs[0]) == ["/v1/a"]
+
+
+def test_a_proxys_success_makes_no_node_active(stubs, failover):
+    stubs[1].respond = lambda _: (200, {"status": "ok"})
+
+    check(failover)
+
+    assert not failover.nodes.has_active

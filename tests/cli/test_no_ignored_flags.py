@@ -48,6 +48,7 @@ WORDS = {
     "write": [["p/x"], ["p/x", "a=b"]],
 }
 """Words behind the flag that let each flag of a command matter; for others, as many arguments as it takes, two at most."""
+ENVELOPE = {"request_id": "", "lease_id": ""}
 NOT_HERE = {
     "agent": "runs until it is stopped: tests/agent/",
     "proxy": "runs until it is stopped: tests/agent/",
@@ -67,7 +68,7 @@ class AnyResponse(dict[str, Any]):
 
     def get(self, key: str, default: Any = None) -> Any:
         del default
-        return [(200, {"data": {"file/": {"type": "file"}}} if key.endswith("sys/audit") else RESPONSE, {})]
+        return [(200, {"data": {"file/": {"type": "file"}}} if key.endswith("sys/audit") else ENVELOPE | RESPONSE, {})]
 
 
 def cases() -> list[Any]:

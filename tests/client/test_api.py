@@ -44,7 +44,7 @@ def test_a_request_carries_what_the_settings_say(server: FakeServer) -> None:
 
 
 def test_a_patch_says_what_kind_of_patch_it_is(server: FakeServer) -> None:
-    server.respond("PATCH /v1/secret/data/a", body={})
+    server.respond("PATCH /v1/secret/data/a", 204)
 
     client(server).patch("secret/data/a", {"data": {}})
 

@@ -12,14 +12,15 @@ from typing import Final, Literal
 from msgspec import Struct, field
 
 from conclave.agent.config import TemplateConfig
-from conclave.agent.errors import AgentError, is_final
+from conclave.agent.errors import AgentError, is_final, is_unrouted
 from conclave.agent.failover import Failover
 from conclave.agent.intervals import current_seconds, varied
 from conclave.agent.leases import Lease, lease_of
 from conclave.agent.mounts import Mount, Subject
 from conclave.agent.templates.certificates import rendered_certificate
 from conclave.agent.upstream import Document, Upstream
-from conclave.client.errors import CommandError, Rejected
+from conclave.client.errors import CommandError, Missing
+from conclave.client.responses import json_object
 from conclave.formats.gotemplate.values import text_of
 from conclave.formats.text import TextError, read_file
 
@@ -65,6 +66,7 @@ class Fetcher:
         self._upstream = upstream
         self._settings = settings
         self._quick_seconds = QUICK_SECONDS_MAX if isinstance(upstream, Failover) else 0
+        self._has_seen_mounts = False
 
     def fetch(
         self, query: Query, token: str, *, is_first: bool, on_subject: Callable[[Subject | None], object]
@@ -109,11 +111,14 @@ class Fetcher:
     def _mount(self, path: str, token: str) -> Mount:
         try:
             target = f"sys/internal/ui/mounts/{path}"
-            return Mount.of(self._upstream.call("GET", target, token, timeout_seconds=self._quick_seconds), path)
+            response = self._upstream.call("GET", target, token, timeout_seconds=self._quick_seconds)
         except CommandError as error:
-            if not is_final(error):
+            is_hidden = is_unrouted(error) and not self._has_seen_mounts
+            if not (is_final(error) or is_hidden):
                 raise
             return Mount()  # the request for the secret reports the cause
+        self._has_seen_mounts = True
+        return Mount.of(response, path)
 
     def _request(self, query: Query, mount: Mount, token: str) -> Document:
         path, mark, parameters = query.path.partition("?")
@@ -127,10 +132,9 @@ class Fetcher:
         )
         try:
             return self._upstream.call("GET", target, token, timeout_seconds=self._quick_seconds if mount.is_kv else 0)
-        except Rejected as error:
-            if error.status != 404:
-                raise
-            if query.kind == "list":
+        except Missing as error:
+            # A versioned mount that was not recognised warns of the wrong path.
+            if query.kind == "list" and (mount.is_kv or not json_object(error.body).get("warnings")):
                 return {}
             raise AgentError(f"no secret exists at {target}") from error
 

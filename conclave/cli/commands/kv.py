@@ -206,7 +206,7 @@ def _merge_there(call: Call, place: KvPath, data: dict[str, Any]) -> Secret | No
             return call.client.patch(place.api_path(), {"data": data, "options": options})
     except Rejected as error:
         # Older servers, and policies without the capability "patch", still allow a read followed by a write.
-        if error.status not in (403, 405) or call.flags.text("method") == "patch":
+        if error.received_status not in (403, 405) or call.flags.text("method") == "patch":
             raise
     return _merge_here(call, place, data)
 

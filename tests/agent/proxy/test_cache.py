@@ -33,7 +33,7 @@ def send(cache: Cache, path: str, sender: str = "parent", body: object = None) -
 @pytest.fixture
 def cache(stub: OutsideServer) -> Cache:
     """Return a cache with a token, its child, and a lease of the child."""
-    stub.respond = lambda asked: (200, RESPONSES.get(asked.path.rpartition("/")[2]))
+    stub.respond = lambda asked: (200 if (body := RESPONSES.get(asked.path.rpartition("/")[2])) else 204, body)
     made = Cache(upstream(stub.address), None, Metrics(""))
     for path, token in (("auth/a/login", ""), ("auth/token/create", "parent"), ("db/creds", "child")):
         send(made, path, token)

@@ -12,6 +12,7 @@ from conclave.agent.options import Options
 from conclave.agent.process import Process, start_logging
 from conclave.agent.proxy.api_proxy import ApiProxy
 from conclave.agent.proxy.cache import Cache, miss
+from conclave.agent.proxy.own_login import guarded
 from conclave.agent.proxy.static_cache import StaticCache
 from conclave.agent.server_settings import Upstreams
 from conclave.agent.subscription import Subscription
@@ -44,6 +45,7 @@ class _Agent:
         self._config = config
         self._metrics = Metrics(f"{config.telemetry.metrics_prefix}.{options.name}")
         self._upstreams = Upstreams(config, options)
+        self._proxying = guarded(config, self._upstreams.proxying, self._upstreams.anonymous)
         self._process = Process(options, config, self._upstreams, lambda: _load(options)[0])
         self._outputs: list[Sink | Templates] = []
 
@@ -70,12 +72,12 @@ class _Agent:
             process.workers += [auth, *self._outputs]
         is_caching = config.cache and not config.cache.disable_caching_dynamic_secrets
         events = self._subscription(upstreams.proxying, auth, "lease*") if is_caching and config.listener else None
-        cache = Cache(upstreams.proxying, auth, self._metrics, events)
+        cache = Cache(self._proxying, auth, self._metrics, events)
         if is_caching:
             process.workers.append(cache)
         leased = cache if is_caching else None
         static = self._static_cache(auth, leased)
-        proxy = ApiProxy(self._name, config, upstreams.proxying, auth, leased, static, self._metrics, process.stop)
+        proxy = ApiProxy(self._name, config, self._proxying, auth, leased, static, self._metrics, process.stop)
         if config.cache and config.cache.persist:
             self._add_persistence(config.cache.persist, auth, sources, cache)
         process.listen(proxy.respond)
@@ -88,7 +90,7 @@ class _Agent:
         return subscription
 
     def _static_cache(self, auth: AutoAuth | None, leased: Cache | None) -> StaticCache | None:
-        settings, upstream = self._config.cache, self._upstreams.proxying
+        settings, upstream = self._config.cache, self._proxying
         if not (settings and settings.cache_static_secrets):
             return None
         events = self._subscription(upstream, auth, "kv*")

@@ -23,6 +23,7 @@ class Upstreams:
 
     Attributes:
         nodes: None if there is one address, and it is not watched.
+        anonymous: like `proxying`, but without a client certificate.
 
     Raises:
         CommandError: an address, the proxy or a TLS file is invalid.
@@ -40,7 +41,12 @@ class Upstreams:
         self.nodes = Nodes(self._each(auth_trust, keeps_alive=True)) if is_watched else None
         unpooled = {*config.disable_idle_connections, *config.disable_keep_alives}
         self.templating = self._upstream(trust, keeps_alive="templating" not in unpooled)
-        self.proxying = self._upstream(trust, keeps_alive=not unpooled & {"caching", "proxying"})
+        is_pooled = not unpooled & {"caching", "proxying"}
+        self.proxying = self._upstream(trust, keeps_alive=is_pooled)
+        self.anonymous = self.proxying
+        if config.listener and settings.client_cert:
+            anonymous = TlsContextCache(settings._replace(client_cert="", client_key=""))
+            self.anonymous = self._upstream(anonymous, keeps_alive=is_pooled)
         # Logins and renewals are rare, and a new connection presents the newest client certificate.
         self.auth = self._upstream(auth_trust, keeps_alive=False)
         self.reload()
@@ -48,7 +54,7 @@ class Upstreams:
     def reload(self) -> None:
         """Read the TLS files for new connections."""
         if any(address.startswith("https://") for address in self._proxies):
-            for trust in {self.auth.trust, self.templating.trust}:
+            for trust in {self.auth.trust, self.templating.trust, self.anonymous.trust}:
                 trust.reload()
 
     def _upstream(self, trust: TlsContextCache, *, keeps_alive: bool) -> Upstream:

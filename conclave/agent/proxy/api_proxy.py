@@ -11,11 +11,10 @@ from conclave.agent.auth.auto_auth import AutoAuth
 from conclave.agent.config import Config, Listener
 from conclave.agent.metrics import Metrics
 from conclave.agent.proxy.cache import Cache
-from conclave.agent.proxy.own_login import OwnLogin
 from conclave.agent.proxy.static_cache import StaticCache
 from conclave.agent.upstream import Request, Upstream
 from conclave.client.connection import Reply
-from conclave.client.errors import CommandError
+from conclave.client.errors import CommandError, Intercepted
 from conclave.client.responses import json_object
 
 log = logging.getLogger(__name__)
@@ -50,7 +49,6 @@ class ApiProxy:
         self._namespace = upstream.settings.namespace if prepends else ""
         self._send = (static_cache or cache or upstream).send
         self._auth = auth
-        self._own_login = OwnLogin(config, upstream.settings.client_cert)
         self._cache = cache
         self._static_cache = static_cache
         self._metrics = metrics
@@ -76,8 +74,6 @@ class ApiProxy:
             return Reply(200)
         if endpoint == "cache-clear":
             return self._clear(request) if request.method in ("PUT", "POST") else rejection(405)
-        if self._own_login.matches(request):
-            return rejection(403, "this login would use the certificate of auto-auth; set use_auto_auth_token instead")
         return self._forward(request)
 
     def _report(self, request: Request, query: str) -> Reply:
@@ -119,7 +115,9 @@ class ApiProxy:
         except CommandError as error:
             self._metrics.count("proxy.error")
             log.warning("cannot forward a request", extra={"reason": str(error)})
-            return rejection(500, f"failed to get the response: {error}")
+            return rejection(
+                error.status if isinstance(error, Intercepted) else 500, f"failed to get the response: {error}"
+            )
         self._metrics.count("proxy.success" if reply.status < 400 else "proxy.client_error")
         if self._auth and token and reply.status == 403:
             self._auth.report_denied(token)

@@ -34,6 +34,8 @@ DROPS_REMEMBERED: Final = 256
 """A response is not cached if more changes have arrived while it was on its way."""
 _READ: Final = re.compile(r"/v1/[^?]*[^?/](\?(version=\d+)?)?")
 _CHANGE_OF_RIGHTS: Final = re.compile(r"/(revoke|identity/(entity|group)|sys/(polic|mounts|auth|remount|namespaces))")
+_CLOSED_NAMESPACE: Final = re.compile(rb"namespace (has been locked|is sealed)")
+"""These denials have the status of an outage."""
 
 _Test: TypeAlias = Callable[[Subject], bool]
 
@@ -104,7 +106,7 @@ class StaticCache:
             if stale := self._during_outage(key):
                 return stale
             raise
-        if reply.status >= 500:
+        if reply.status >= 500 and not _CLOSED_NAMESPACE.search(reply.body):
             return self._during_outage(key) or reply
         with self._lock:
             self._entries.pop(key, None)

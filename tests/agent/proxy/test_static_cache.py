@@ -11,6 +11,8 @@ from conclave.agent.proxy.static_cache import StaticCache
 from conclave.agent.subscription import Subscription
 from conclave.agent.upstream import Request
 from conclave.client.events import Change
+from conclave.core.request.namespace_routing import NAMESPACE_LOCKED
+from conclave.core.state.namespace_view import NAMESPACE_SEALED
 from tests.agent.stand import upstream
 
 PATH = "secret/data/app"
@@ -129,3 +131,11 @@ def test_an_outage_is_bridged_for_a_while(world, behavior, now, verdict):
     world.now, world.status = now, 503
 
     assert world.send() == verdict
+
+
+@pytest.mark.parametrize("message", [NAMESPACE_LOCKED, NAMESPACE_SEALED])
+def test_a_closed_namespace_is_no_outage(world, message):
+    world.send()
+    world.now, world.status, world.content = 11, 503, {"errors": [message]}
+
+    assert world.send() == 503

@@ -1,0 +1,57 @@
+"""Clients of an agent cannot log in with its certificate."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from conclave.agent import config
+from conclave.agent.proxy.own_login import guarded
+from conclave.agent.upstream import Request
+from tests.agent.stand import LISTENER, upstream
+
+
+@pytest.mark.parametrize("own", [{}, {"client_cert": "copy.pem", "client_key": "copy.pem"}])
+@pytest.mark.servers
+def test_a_second_mount_gets_no_certificate_and_other_logins_work(peer, agents, own):
+    issued = peer.write("pki/issue/web", common_name="agent")["data"]
+    for name in ("own.pem", "copy.pem"):
+        (agents.directory / name).write_text(issued["certificate"] + "\n" + issued["private_key"])
+    for mount, kind in (("cert", "cert"), ("second", "cert"), ("people", "userpass")):
+        peer.upstream.call("DELETE", f"sys/auth/{mount}", "root")
+        peer.write(f"sys/auth/{mount}", type=kind)
+    for mount in ("cert", "second"):
+        peer.write(f"auth/{mount}/certs/web", certificate=issued["issuing_ca"])
+    peer.write("auth/people/users/ann", password="b")
+    agents.start(
+        vault=peer.block | {"client_cert": "own.pem", "client_key": "own.pem"},
+        auto_auth={"method": {"type": "cert", "config": own}, "sink": {"file": {"config": {"path": "token"}}}},
+        listener=LISTENER,
+        cache={},
+    )
+    agents.wait_for("log", "authentication successful")
+    listener = upstream(f"http://{agents.place()}")
+
+    assert listener.send(Request("PUT", "/v1/auth/second/login", {}, b"{}")).status == 400
+    assert listener.call("PUT", "auth/people/login/ann", body={"password": "b"})["auth"]["client_token"]
+
+
+@pytest.mark.parametrize(
+    ("line", "has_certificate"),
+    [
+        ("POST /ui/sys/login", False),
+        ("GET /", False),
+        ("POST /v1/%2e%2e/ui/sys/login", False),
+        ("PUT /v1/team/auth/a/b/%6cogin/?c", False),
+        ("PUT /v1/auth/token/renew-self", True),
+        ("PUT /v1/secret/data/auth/login", True),
+        ("GET /v1/secret/data/auth/shop/login", True),
+    ],
+)
+def test_only_pages_and_logins_go_without_the_certificate(line, has_certificate):
+    real = upstream("https://127.0.0.1:1", client_cert="own.pem")
+    certified = SimpleNamespace(settings=real.settings, trust=real.trust, send=lambda *_: True)
+    settings = config.Config(auto_auth=config.AutoAuth(config.Method("cert", config.Cert())))
+
+    chosen = guarded(settings, certified, SimpleNamespace(send=lambda *_: False))
+
+    assert chosen.send(Request(*line.split(), {})) is has_certificate

@@ -157,7 +157,8 @@ class Upstream:
             raise
         except ValueError:  # its message quotes the header
             raise AgentError("the token, a header or the path has characters that HTTP does not allow") from None
-        check_origin(sent, reply)
+        if request.target.startswith("/v1/"):
+            check_origin(sent, reply)
         if reply.stream and is_endless:
             reply.stream.sock.settimeout(None)
         if reply.status == 400 and json_object(reply.body).get("errors") == [SECONDARY]:

@@ -16,7 +16,7 @@ _DOUBTED_STATUSES: Final = frozenset({*range(200, 300), 302, 303, 401, 403, 404,
 """The others, such as 413 and 429, mean the same from any sender."""
 _ENVELOPE_START: Final = re.compile(rb'\{"request_id":"[^"]*","lease_id":')
 _BARE_FIELDS: Final = frozenset(
-    {"initialized", "sealed", "ha_enabled", "keys", "started", "complete", "joined", "openapi", "jwks_uri", "Gauges"}
+    {"initialized", "sealed", "ha_enabled", "root_token", "started", "complete", "joined", "openapi", "Gauges"}
 )
 """The common documents without an envelope, such as that of sys/seal-status, have one of these."""
 _ENVELOPED: Final = re.compile(
@@ -24,13 +24,13 @@ _ENVELOPED: Final = re.compile(
     r"|/sys/(seal$|rotate$|step-down|polic|mounts|auth|audit|leases|internal/ui/mounts|storage/raft/(remove|promote|demote))"
 )
 _RAW: Final = re.compile(r"/(ca|ca_chain|crl|delta|pem|der|raw|public_key|sys/metrics)(\?|$)|/ocsp")
-_OIDC: Final = re.compile(r"/identity/oidc/(provider/[^/]+/|introspect)|/oidc/callback")
+_OIDC: Final = re.compile(r"/identity/oidc/(provider/[^/]+/|introspect|(.+/)?\.well-known/)|/oidc/callback")
 
 
 def check_origin(sent: HttpRequest, reply: Reply) -> None:
     """Raise `Intercepted` for a response that is not the server's. Its body is not shown: it may repeat the request."""
-    _, is_api, target = sent.url.partition("/v1/")
-    if not is_api or reply.stream or reply.status not in _DOUBTED_STATUSES or sent.method in ("HEAD", "OPTIONS"):
+    target = sent.url.partition("/v1/")[2]
+    if reply.stream or reply.status not in _DOUBTED_STATUSES or sent.method in ("HEAD", "OPTIONS"):
         return
     if not (_ENVELOPE_START.match(reply.body) or _is_from_server(f"{sent.method} /{target}", reply)):
         kind = "a web page" if _is_page(reply) else "a response that is not the API's"

@@ -24,7 +24,7 @@ def test_the_date_is_printed(server, shell, words, expiry, text):
 @pytest.mark.parametrize("words", [["rotate"], ["rekey", "-init"]])
 def test_a_server_that_ignores_the_revocation_is_no_success(server, shell, words):
     for route in ("POST /v1/sys/rotate", "GET /v1/sys/key-status", "POST /v1/sys/rekey/init"):
-        server.respond(route, body={"term": 2})
+        server.respond(route, body={"data": {"term": 2}})
 
     run = shell("operator", *words, FLAG)
 

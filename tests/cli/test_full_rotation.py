@@ -39,7 +39,7 @@ def rotate(server, shell, monkeypatch):
     def run(statuses, *flags, start=204, **terminal):
         for each in statuses:
             server.respond(GET, *((each, {"errors": ["no"]}) if isinstance(each, int) else (200, {"data": each})))
-        server.respond(POST, start)
+        server.respond(POST, start, {"errors": []} if start >= 400 else None)
         return shell("operator", "rotate", "-all", *flags, **terminal), sum(it.method == "POST" for it in server.seen)
 
     return run

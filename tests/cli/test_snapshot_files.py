@@ -42,13 +42,13 @@ def test_a_snapshot_is_saved_to_standard_output(piped, server, snapshot):
     assert (run.returncode, run.stdout) == (0, snapshot)
 
 
-@pytest.mark.parametrize("length", [0, 100])
-def test_an_incomplete_snapshot_fails_without_output(piped, server, snapshot, length):
+@pytest.mark.parametrize(("length", "code"), [(0, 2), (100, 1)])
+def test_an_incomplete_snapshot_fails_without_output(piped, server, snapshot, length, code):
     server.respond(f"GET {ROUTE}", body=snapshot[:length])
 
     run = piped(*SNAPSHOT, "save", "-")
 
-    assert (run.returncode, run.stdout) == (1, b"")
+    assert (run.returncode, run.stdout) == (code, b"")
 
 
 @pytest.mark.parametrize("words", [["verify", "-"], ["inspect", "-details", "/dev/stdin"]])

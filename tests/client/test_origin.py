@@ -116,10 +116,10 @@ def test_commands_fail_and_name_the_proxy(behind, gateway, outage):
 
 def test_an_export_fails_if_the_outage_begins_halfway(behind, gateway, monkeypatch):
     monkeypatch.setattr(remote, "RETRIES_MAX", 1)
-    assert behind("kv", "export", "-output=whole", "secret/app").code == 0
+    assert behind("kv", "export", "secret/app", "whole").code == 0
 
     with gateway.failing("v1/secret/data/app/b"):
-        assert behind("kv", "export", "-output=part", "secret/app").code == 2
+        assert behind("kv", "export", "secret/app", "part").code == 2
 
 
 def test_a_proxy_may_hide_the_mount_of_an_unversioned_secret(behind, gateway, agents):

@@ -112,8 +112,8 @@ async def test_a_device_with_another_file_has_another_log(file):
         await fake.vault.audit_chains.flush()
         proof = await proof_of(fake)
 
-        assert proof.first(file.read_bytes()) is None
-        assert proof.first(file.with_name("other.log").read_bytes()) is None
+        assert proof.first(file.read_bytes(), may_lack_logs=True) is None
+        assert proof.first(file.with_name("other.log").read_bytes(), may_lack_logs=True) is None
 
 
 @on_real_loop

@@ -572,7 +572,7 @@ def test_a_deletion_can_be_repeated_when_only_the_folder_is_left(kv, mount, verb
 
     run, with_slash = kv.run(*verb.split(), top), kv.run(*verb.split(), f"{top}/")
 
-    code = 2 if "-versions" in verb else 0  # Only a deletion may match nothing.
+    code = 2 if "undelete" in verb else 0  # Only a deletion may match nothing.
     assert (run.code, "is a folder" in run.err, kv.get(f"{top}/a")) == (code, True, B)
     assert (with_slash.code, "is a folder" in with_slash.err) == (1 if kv.product == "conclave" else code, True)
 

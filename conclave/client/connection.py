@@ -33,6 +33,12 @@ REFUSAL_SECONDS_MAX: Final = 2.0
 IDLE_CONNECTIONS_MAX: Final = 8
 IDLE_SECONDS_MAX: Final = 30.0
 """Older connections are not reused: load balancers drop idle ones without notice."""
+_ALERTS: Final = {
+    "certificate expired": "expired certificate",
+    "protocol version": "protocol version not supported",
+    "unknown ca": "unknown certificate authority",
+}
+"""Go's words, where OpenSSL has others."""
 _NOT_IN_HOST: Final = re.compile(r"[\x00-\x20\x7f]")
 _LABEL_CHARACTERS_MAX: Final = 63
 """Limit for each label of a host name."""
@@ -478,7 +484,9 @@ def _reason(error: OSError | http.client.HTTPException, url: str) -> str:
         return f"tls: failed to verify certificate: {error.verify_message}"
     if isinstance(error, ssl.SSLError):
         is_plain = "WRONG_VERSION_NUMBER" in str(error) or "RECORD_LAYER_FAILURE" in str(error)
-        return "http: server gave HTTP response to HTTPS client" if is_plain else f"remote error: tls: {error.reason}"
+        cause = (error.reason or "EOF").rpartition("_ALERT_")[2].lower().replace("_", " ")
+        remote = f"remote error: tls: {_ALERTS.get(cause, cause)}"
+        return "http: server gave HTTP response to HTTPS client" if is_plain else remote
     if isinstance(error, socket.gaierror):
         return f"dial tcp: lookup {parts.hostname}: no such host"
     if isinstance(error, TimeoutError):

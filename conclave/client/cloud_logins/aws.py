@@ -14,6 +14,7 @@ from typing_extensions import override
 
 from conclave.client.cloud_logins import CloudLogin, NoIdentity, check_keys
 from conclave.client.errors import UsageError
+from conclave.formats.client_tls import adapt_urllib3
 from conclave.formats.redaction import redacted
 from conclave.formats.text import clean_value
 
@@ -113,6 +114,7 @@ class AwsLogin(CloudLogin, frozen=True):
 
         keys = (self.access_key, self.secret_key, self.session_token) if self.access_key else _keys_of(environment)
         region = _variable(environment, "AWS_REGION", "AWS_DEFAULT_REGION") if self.region == "auto" else self.region
+        adapt_urllib3()
         session = Session()
         session.set_default_client_config(
             Config(connect_timeout=CALL_SECONDS_MAX, read_timeout=CALL_SECONDS_MAX, retries={"mode": "standard"})

@@ -21,6 +21,7 @@ from typing_extensions import override
 
 from conclave.client.cloud_logins import CloudLogin, NoIdentity, check_keys
 from conclave.client.errors import UsageError
+from conclave.formats.client_tls import adapt_urllib3
 
 T = TypeVar("T")
 
@@ -171,6 +172,7 @@ def _token_of_chain(scope: str, client_id: str) -> str:
 
     for name in ("azure", "msal"):
         logging.getLogger(name).setLevel(logging.CRITICAL)  # they would print every failed credential
+    adapt_urllib3()
     chosen = {"managed_identity_client_id": client_id} if client_id else {}
     try:
         with DefaultAzureCredential(

@@ -23,6 +23,7 @@ from typing_extensions import override
 from conclave.client.cloud_logins import CloudLogin, NoIdentity, check_keys
 from conclave.client.errors import UsageError
 from conclave.crypto.google_keys import CLOUD_SCOPE, Credentials, NotAKey, read_key_file
+from conclave.formats.client_tls import adapt_urllib3
 from conclave.formats.durations import parse_seconds
 from conclave.formats.text import TextError, clean_value, decode_text, read_file
 
@@ -151,6 +152,7 @@ def _signed_by_google(environment: Mapping[str, str], key: Mapping[str, Any] | N
     import google.auth.transport.requests
     import google.oauth2.service_account
 
+    adapt_urllib3()
     library: Any = google
     send = partial(library.auth.transport.requests.Request(), timeout=TIMEOUT_SECONDS)
     address = (environment.get("CLOUDSDK_API_ENDPOINT_OVERRIDES_IAMCREDENTIALS") or SIGNING_ADDRESS).rstrip("/")

@@ -54,7 +54,7 @@ def test_a_client_that_drips_a_byte_now_and_then_is_cut_off(serve: Callable[...,
 
 
 @pytest.mark.parametrize(("bytes_per_second", "status"), [(0, b"408"), (100, b"408"), (1024, b"200")])
-def test_only_a_client_that_keeps_the_pace_is_waited_for(serve: Callable[..., Any], bytes_per_second, status) -> None:
+def test_only_a_client_that_keeps_the_pace_is_waited_for(serve, bytes_per_second, status):
     async def scenario(served: Any) -> bytes:
         async with served.connect() as client:
             connection = await connection_of(served)
@@ -70,7 +70,7 @@ def test_only_a_client_that_keeps_the_pace_is_waited_for(serve: Callable[..., An
 
 @pytest.mark.parametrize("status", [204, 304])
 @pytest.mark.parametrize("content", [{"data": {"a": 1}}, {"data": {"a": 1}, "is_bare": True}, {"raw": b"a"}])
-def test_a_status_that_forbids_a_body_gets_none(serve: Callable[..., Any], status, content) -> None:
+def test_a_status_that_forbids_a_body_gets_none(serve, status, content):
     async def scenario(served: Any) -> bytes:
         served.vault.respond = lambda _: Response(**content, status=status)
         async with served.connect() as client:

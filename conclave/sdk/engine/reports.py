@@ -23,7 +23,6 @@ from conclave.cluster.features import Feature
 from conclave.sdk.engine.storage import Storage
 from conclave.sdk.engine.times import Times
 from conclave.sdk.messages import Operation
-from conclave.sdk.root_credentials.schedule import RootSchedule
 from conclave.sdk.search import Detail, Disclosure
 
 USE_TIMES: Final = "last-used/"
@@ -113,9 +112,9 @@ class Checked(Struct, frozen=True):
 
 
 class CheckedSchedule(Struct, frozen=True):
-    """The stored schedule of a mount's own credential. `fault` returns why a write would reject it; empty if it is valid."""
+    """The `RootSchedule` of a mount's own credential. `fault` returns why a write would reject it; empty if it is valid."""
 
-    fault: Callable[[Storage, RootSchedule, Times], str]
+    fault: Callable[[Storage, Any, Times], str]
 
 
 Reported: TypeAlias = Stored | Certificates | Checked | CheckedSchedule

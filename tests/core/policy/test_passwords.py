@@ -98,7 +98,7 @@ def test_every_character_is_equally_likely_at_every_place() -> None:
 
 
 @pytest.mark.parametrize("length", [128, 512])
-def test_a_password_can_be_as_long_as_a_key_in_hex(length: int) -> None:
+def test_a_password_can_be_as_long_as_a_key_in_hex(length):
     with client() as vault:
         assert not vault.write("sys/policies/password/pp", {"policy": POLICY.replace("20", str(length))}).warnings
 
@@ -114,7 +114,7 @@ def test_a_password_can_be_as_long_as_a_key_in_hex(length: int) -> None:
         ('{"length": 8, "rule": [{"charset": {"charset": "ab", "minChars": 2}}]}', "minChars"),
     ],
 )
-def test_a_warning_names_an_unknown_key(document: str, key: str) -> None:
+def test_a_warning_names_an_unknown_key(document, key):
     with client() as vault:
         assert f"ignored keys: '{key}';" in vault.write("sys/policies/password/pp", {"policy": document}).warnings[0]
         assert vault.data("sys/policies/password/pp/generate")

@@ -75,8 +75,8 @@ class KeyringOperations:
         rotation.rotate(ctx.view, self.vault.serving_keys(), ends_batch_tokens=body.revoke_batch_tokens)
         return Response()
 
-    @operation("rotate/config", read=True, sudo=True)
-    @operation("rotate/keyring/config", read=True, sudo=True)
+    @operation("rotate/config", read=True)
+    @operation("rotate/keyring/config", read=True)
     @hints(title="Encryption key rotation")
     def read_rotation_config(self, ctx: RequestContext) -> Response:
         """Show the configuration of automatic key rotation."""
@@ -89,8 +89,8 @@ class KeyringOperations:
             }
         )
 
-    @operation("rotate/config", update=Rotation, sudo=True)
-    @operation("rotate/keyring/config", update=Rotation, sudo=True)
+    @operation("rotate/config", update=Rotation)
+    @operation("rotate/keyring/config", update=Rotation)
     def write_rotation_config(self, ctx: RequestContext, body: Rotation) -> Response:
         """Configure the automatic rotation of the encryption key."""
         given = {

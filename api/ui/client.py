@@ -21,6 +21,7 @@ from conclave.sdk.engine import Download, Request, Response
 from conclave.sdk.errors import (
     NEEDS_APPROVAL,
     NEEDS_REASON,
+    OTHER_ROUTE,
     InvalidReference,
     InvalidRequest,
     NotFound,
@@ -57,6 +58,7 @@ def _literal_of(number: Number) -> msgspec.Raw:
 encode_json: Final = msgspec.json.Encoder(enc_hook=_literal_of, decimal_format="number").encode
 decode_json: Final = msgspec.json.Decoder(float_hook=Number).decode
 
+_POLICY_DENIALS: Final = (permission_denied().messages, permission_denied(OTHER_ROUTE).messages)
 _ENVELOPE_FIELDS: Final = ("data", "auth", "wrap_info", "lease_id", "lease_duration", "renewable", "warnings")
 
 
@@ -305,7 +307,7 @@ class ApiClient:
         except TimeoutError:
             raise too_late(self._listener.request_seconds_max) from None
         self._listener.metrics.handle_request.observe((time.perf_counter() - began_seconds) * 1e3)
-        if isinstance(outcome, PermissionDenied) and outcome.messages == permission_denied().messages:
+        if isinstance(outcome, PermissionDenied) and outcome.messages in _POLICY_DENIALS:
             raise Denied(request.operation.value, path, self.namespace)
         if isinstance(outcome, Redirected):  # The session's cookie would not follow.
             leader = outcome.location.partition("/v1/")[0]

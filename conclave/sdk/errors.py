@@ -12,6 +12,7 @@ from conclave.formats.redaction import redacted
 T = TypeVar("T")
 
 NEEDS_REASON: Final = "give a reason with -approval-reason or the header X-Conclave-Approval-Reason"
+OTHER_ROUTE: Final = "a rule for another route to the same object does not permit this request"
 NEEDS_APPROVAL: Final = "this request needs an approval"
 """Clients match these words, in a denial and in the warning of a stored request."""
 
@@ -146,9 +147,9 @@ class InternalError(RequestError):
     """An error with the status 500 in Vault's API (a failed join, an unreachable leader)."""
 
 
-def permission_denied() -> PermissionDenied:
+def permission_denied(cause: str = "") -> PermissionDenied:
     """Return the denial by a policy, in the words that clients match."""
-    return PermissionDenied("1 error occurred:\n\t* permission denied\n\n")
+    return PermissionDenied(f"1 error occurred:\n\t* permission denied{cause and ': '}{cause}\n\n")
 
 
 def invalid_token() -> PermissionDenied:

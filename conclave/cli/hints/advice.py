@@ -103,6 +103,8 @@ def _after_rejection(error: Rejected, attempt: Attempt) -> str:
     settings, cause = attempt.settings, error.cause
     if _PLAIN_DENIAL.search(cause):
         return _after_denial(attempt)
+    if "a rule for another route" in cause:
+        return f"\nA policy grants {attempt.path}, but another rule restricts it. `conclave policy explain` names it."
     if error.status == HTTPStatus.SERVICE_UNAVAILABLE and "Vault is sealed" in cause:
         return f"\n{_command(settings, 'status')} shows whether it waits for `operator init` or `operator unseal`."
     if "HTTP request to an HTTPS server" in str(error):
@@ -180,7 +182,7 @@ def _missing_capability(probe: Probe, attempt: Attempt) -> str:
             if "root" in held:
                 return ""
             if missing := [each for each in needed if each not in held]:
-                return f"\nThe token lacks the capability {_listed(missing)} at {path}. A policy must grant that."
+                return f"\nThe token lacks the capability {_listed(missing)} at {path}. `conclave policy explain` shows why."
             return (
                 f"\nThe token has {_listed(needed)} at {path}, so the request fails on another condition, such as "
                 '"sudo" or a rule about parameters. `conclave policy explain` shows the rule.'

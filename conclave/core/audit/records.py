@@ -14,7 +14,6 @@ from collections.abc import Collection, Mapping
 from datetime import UTC, datetime
 from functools import lru_cache
 from hashlib import sha256
-from itertools import repeat
 from typing import Any, Final, TypeAlias, TypeVar
 
 import msgspec
@@ -22,6 +21,7 @@ from msgspec import Raw, Struct
 
 from conclave.core.audit.hashing import Hashers, hidden
 from conclave.core.audit.jsonx import Converted, as_jsonx
+from conclave.core.policy.permissions import Source, granting
 from conclave.core.routing.mounts import RUNNING_VERSION, Mount
 from conclave.core.routing.namespaces import ROOT_NAMESPACE, Namespace
 from conclave.core.tokens.store import USES_SPENT, TokenRecord
@@ -55,6 +55,7 @@ KEPT_AUTH_BYTES_MAX: Final = 2048
 """Likewise for the part about a token, which grows with the policies of its entity."""
 encode: Final = msgspec.json.Encoder().encode
 _OPERATIONS: Final = {each: (each.value, each.is_listing) for each in Operation}  # The attributes of an enum are slow.
+_WRITES: Final = (Operation.CREATE, Operation.UPDATE, Operation.PATCH)
 _ACCESSOR: Final = re.compile(r"[\w.-]{24,}")
 _ROOT_NAMESPACE: Final = {"id": ROOT_NAME}
 
@@ -86,16 +87,16 @@ class _Policy(Struct, gc=False):
 
 
 class _Auth(Struct, omit_defaults=True, gc=False):
-    """The member `auth`. Here and below, None is omitted."""
+    """The member `auth`, without `policy_results`. Here and below, None is omitted."""
 
     client_token: str
     accessor: str | None = None
     display_name: str | None = None
     policies: Collection[str] | None = None
     token_policies: list[str] | None = None
+    identity_policies: list[str] | None = None
     metadata: dict[str, str] | None = None
     entity_id: str | None = None
-    policy_results: dict[str, Any] | None = None
     remaining_uses: int | None = None
     token_type: str | None = None
     token_ttl: int | None = None
@@ -152,14 +153,15 @@ class _Record(Struct, omit_defaults=True, gc=False):
 
 
 class ShownToken(Struct, frozen=True, gc=False):
-    """The parts about a request's token, for one device. They hold while the first two fields match the `Subject`."""
+    """The parts about a request's token, for one device. They hold while the first three fields match the `Subject`."""
 
     policies: tuple[str, ...]
+    identity_policies: tuple[str, ...]
     ahead_ns: int
     client_id: str | None
     text: str | None
     accessor: str | None
-    auth: Raw
+    auth: bytes  # without its end, which depends on the request: see `_end_of_auth`
 
 
 class Shown(Struct, frozen=True, gc=False):
@@ -185,6 +187,8 @@ class Subject(Struct, frozen=True):
     ahead_ns: int = 0  # the cluster's time minus the wall clock, when the token was created
     works: Works = Works.IN_ROOT  # `Declaration.works`
     session: dict[Style, ShownToken] | None = None  # `Session.shown` of a permitted token
+    identity_policies: tuple[str, ...] = ()
+    sources: frozenset[Source] = frozenset()  # of the rules that permit the request
     shown: dict[tuple[Style, bool], Shown] = {}  # the common parts already computed, by device and by outcome
 
 
@@ -295,14 +299,32 @@ def _legible_error(error: RequestError, style: Style) -> str:
 def _shown(subject: Subject, style: Style, hashed: Hashed | None = None, *, is_allowed: bool = True) -> Shown:
     session = subject.session if is_allowed else None
     token = None if session is None else session.get(style)
-    if token is None or token.policies != subject.policies or token.ahead_ns != subject.ahead_ns:
+    if (
+        token is None
+        or token.policies != subject.policies
+        or token.identity_policies != subject.identity_policies
+        or token.ahead_ns != subject.ahead_ns
+    ):
         token = _token(subject, style, is_allowed=is_allowed)
-        if memoryview(token.auth).nbytes <= KEPT_AUTH_BYTES_MAX:
+        if len(token.auth) <= KEPT_AUTH_BYTES_MAX:
             _keep(session, style, token)
     request = _request(subject, style, token, hashed)
-    shown = Shown(token.auth, request if style.is_jsonx else Raw(encode(request)), request)
+    if is_allowed:
+        end = _end_of_auth(subject.sources, request.operation, subject.token.namespace_id if subject.token else "")
+    else:
+        end = b',"policy_results":{"allowed":false}}' if subject.token else b"}"
+    shown = Shown(Raw(token.auth + end), request if style.is_jsonx else Raw(encode(request)), request)
     subject.shown[style, is_allowed] = shown
     return shown
+
+
+@lru_cache(maxsize=4096)
+def _end_of_auth(sources: frozenset[Source], operation: str, namespace_id: str) -> bytes:
+    """Return the last member of a permitted request's `auth`, and the closing brace."""
+    results: dict[str, Any] = {"allowed": True}
+    if names := sorted(granting(sources, operation)):
+        results["granting_policies"] = [_Policy(name, namespace_id or ROOT_NAME) for name in names]
+    return b',"policy_results":' + encode(results) + b"}"
 
 
 def _keep(parts: dict[Style, T] | None, style: Style, part: T) -> T:
@@ -321,29 +343,24 @@ def _compact(value: Any) -> Raw:
 def _token(subject: Subject, style: Style, *, is_allowed: bool) -> ShownToken:
     token, text = subject.token, style.hide(subject.request.token) if subject.request.token else None
     accessor = style.hide_accessor(token.accessor) if token is not None and token.accessor else None
-    auth = _compact(_auth(subject, text or "", accessor, is_allowed=is_allowed))
-    return ShownToken(
-        subject.policies, subject.ahead_ns, None if token is None else client_id(token), text, accessor, auth
-    )
+    auth = encode(_auth(subject, text or "", accessor, is_allowed=is_allowed)).removesuffix(b"}")
+    client = None if token is None else client_id(token)
+    return ShownToken(subject.policies, subject.identity_policies, subject.ahead_ns, client, text, accessor, auth)
 
 
 def _auth(subject: Subject, text: str, accessor: str | None, *, is_allowed: bool) -> _Auth | dict[str, Any]:
     token = subject.token
     if token is None:
-        return ({"policy_results": {"allowed": True}} if is_allowed else {}) | {"token_type": "default"}
-    policies = subject.policies or token.policies
-    results: dict[str, Any] = {"allowed": is_allowed}
-    if is_allowed:
-        results["granting_policies"] = list(map(_Policy, policies, repeat(token.namespace_id or ROOT_NAME)))
+        return {"token_type": "default"}
     auth = _Auth(
         text,
         accessor,
         token.display_name,
-        policies,
+        subject.policies or token.policies,
         token.policies,
+        sorted(subject.identity_policies) or None,
         token.meta or None,
         token.entity_id or None,
-        results,
     )
     if token.num_uses:  # the current use was already subtracted, and is shown as remaining
         auth.remaining_uses = 1 if token.num_uses == USES_SPENT else token.num_uses + is_allowed
@@ -362,6 +379,8 @@ def _given_auth(auth: Auth, style: Style) -> dict[str, Any]:
         "token_policies": auth.token_policies,
         "token_type": auth.token_type,
     }
+    if auth.identity_policies:
+        given["identity_policies"] = auth.identity_policies
     if auth.metadata:
         given["metadata"] = auth.metadata
     if auth.entity_id:
@@ -412,8 +431,8 @@ def _request(subject: Subject, style: Style, token: ShownToken, hashed: Hashed |
 
 def request_data(request: Request) -> dict[str, Any]:
     """Return the request's fields for the handler; if the body is not an object, only its size."""
-    if not request.body:
-        return dict(request.query)
+    if not request.body:  # A write ignores its query, unless its body is a file.
+        return {} if request.operation in _WRITES and request.upload is None else dict(request.query)
     try:
         decoded = decode_as_sent(request.body)
     except InvalidRequest:

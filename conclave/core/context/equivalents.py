@@ -14,7 +14,7 @@ from conclave.core.policy.acl import Acl
 from conclave.core.policy.permissions import Permissions
 from conclave.core.policy.targets import Target, as_target
 from conclave.sdk.engine import MountContext, Operation, Request
-from conclave.sdk.errors import permission_denied
+from conclave.sdk.errors import OTHER_ROUTE, permission_denied
 from conclave.sdk.fields.decoded import decoded_fields, placeholder_values, with_other_names
 
 
@@ -30,7 +30,7 @@ def permits(ctx: RequestContext, path: str, operation: Operation, fields: Mappin
 def check_guards(ctx: RequestContext, path: str, operation: Operation) -> None:
     """Reject a request that has the effect of another one, among others, if that `is_guarded`."""
     if is_guarded(ctx, path, operation):
-        raise permission_denied()
+        raise permission_denied(OTHER_ROUTE)
 
 
 def is_guarded(ctx: RequestContext, path: str, operation: Operation) -> bool:
@@ -40,7 +40,8 @@ def is_guarded(ctx: RequestContext, path: str, operation: Operation) -> bool:
         return False
     other = as_target(judged(ctx, path, operation, {})[0])
     routes = [other, *(other.others() if other.others else ())]
-    own = structs.replace(ctx.plan.target or Target(ctx.plan.location.path), others=lambda: routes)
+    own = ctx.plan.target or Target(ctx.plan.location.path)
+    own = structs.replace(own, operation=ctx.request.operation, others=lambda: routes)
     guards = acl.guards(own.as_folder() if ctx.request.operation.is_listing else own, operation)
     return any(
         _withholds(each, operation) or (each.control_group is not None and each.control_group.of(operation))
@@ -60,7 +61,7 @@ def capabilities_at(ctx: RequestContext, acl: Acl, path: str, granted: list[str]
 
     def is_withheld(operation: Operation) -> bool:
         guards = acl.guards(judged(ctx, path, operation, {}, lambda: acl)[0], operation)
-        return any(_withholds(guard.permissions, operation) for _, guard in guards)
+        return any(_withholds(guard.permissions, other.operation or operation) for other, guard in guards)
 
     served = {each.operation for each in route[2].declarations_of(route[1].relative_path)}
     served |= {Operation.CREATE} if Operation.UPDATE in served else set()

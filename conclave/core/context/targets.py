@@ -25,6 +25,7 @@ PATH_CHARACTERS_MAX: Final = 80_000
 """Limit of a path in a body, because each segment is normalised. No request line has one as long, and so no lease."""
 PATH_SEGMENTS_MAX: Final = 1024
 """Each is normalised again for each operation and route. No mount and no stored path together have as many."""
+_TWINS: Final = {Operation.READ: Operation.UPDATE, Operation.UPDATE: Operation.READ}
 
 
 class Normal(Struct, frozen=True):
@@ -124,7 +125,8 @@ def with_other_routes(plan: Plan, view: StateView, new_context: Callable[[], Mou
     pattern, values, patterns = found
     others = cache(lambda: list(_others(plan, view, new_context(), values, patterns)))
     names, starts = _names(location, pattern, values), _starts(location, pattern, values)
-    return structs.replace(plan.target or Target(location.path), names=names, starts=starts, others=others)
+    own, needs_sudo = plan.target or Target(location.path), plan.declaration is not None and plan.declaration.sudo
+    return structs.replace(own, names=names, starts=starts, needs_sudo=needs_sudo, others=others)
 
 
 def _others(
@@ -137,6 +139,7 @@ def _others(
     if plan.declaration.fields is not None:
         reject_long(ctx.request.body, plan.declaration.fields)
     operation, seen = ctx.request.operation, {location.relative_path}
+    is_use = patterns in engine.using_routes
     values = {**placeholder_values(ctx.request, plan.declaration), **values}
     for named in (values, *engine.other_names(ctx, location.relative_path, values)):
         for pattern in patterns:
@@ -160,6 +163,8 @@ def _others(
                 starts=_starts(location, pattern, named),
                 needs_sudo=match.declaration.sudo,
                 literals=tuple(declared.keys() - names.keys()),
+                is_use=is_use,
+                twin=_twin(engine, path, operation) if is_use else None,
             )
     if write := engine.included_write(ctx, location.relative_path):
         path, names = _filled(write.pattern, values), _names(location, write.pattern, values)
@@ -167,6 +172,11 @@ def _others(
         yield structs.replace(target, operation=Operation.UPDATE)
         if write.needs_grant and engine.exists(ctx, path) is False:
             yield structs.replace(target, operation=Operation.CREATE)
+
+
+def _twin(engine: Engine, path: str, operation: Operation) -> Operation | None:
+    twin = _TWINS.get(operation)
+    return twin if any(each.operation is twin for each in engine.declarations_of(path)) else None
 
 
 def router_at(view: StateView, path: str) -> Router:

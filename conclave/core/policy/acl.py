@@ -4,10 +4,17 @@ One rule grants a request: the most specific match (`rule_index.py`), merged wit
 (`permissions.py`). Rules that differ only in the spelling of a name are rules for the same path.
 
 A listing has a trailing slash: "secret/metadata/" matches `secret/metadata/*`, also an exact rule without the slash, or if
-there is no other match, a pattern without it.
+there is no other match, a pattern without it. `_with_listing` has the one exception.
 
-A guard holds whatever way a request takes. So a more specific rule for the path with or without a slash can restrict a
-request, and so can a rule for the same request at another route (`Acl.guards`). Neither grants more.
+A guard (a `deny`, an approval or a condition) holds whatever way a request takes. So a more specific rule for the path with
+or without a slash can restrict a request, and so can a rule for the same request at another route (`Acl.guards`).
+
+Otherwise, policies add up (`_adds_up`). A token may do everything on `*`, and writes the group "leads" by its id:
+
+    a further rule                        in the same policy    in another policy
+    deny on identity/group/name/*         denied                denied
+    read on identity/group/name/leads     denied                denied
+    read on identity/group/name/*         denied                permitted
 """
 
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
@@ -16,19 +23,19 @@ from itertools import chain
 from typing import Any, Final
 from weakref import WeakKeyDictionary
 
-from msgspec import Struct
+from msgspec import Struct, structs
 from typing_extensions import override
 
 from conclave.core.policy.control_groups import ControlGroup, combined
 from conclave.core.policy.parameter_rules import parameters_fit
-from conclave.core.policy.permissions import Permissions, common, merged, permissions_of
+from conclave.core.policy.permissions import Permissions, common, granting, merged, only, permissions_of
 from conclave.core.policy.policies import ZERO_TIME_NS, Policy, Rule
 from conclave.core.policy.rule_index import Precedence, RuleIndex, has_segment_wildcard, is_pattern, precedence
 from conclave.core.policy.rule_tree import Branch, descend, rule_tree
 from conclave.core.policy.targets import Fold, Slash, Target, as_target
 from conclave.formats.globs import matches_glob
 from conclave.sdk.engine import Operation
-from conclave.sdk.names import DEFAULT, ROOT
+from conclave.sdk.names import ROOT
 
 SCANNED_MAX: Final = 16
 """So few patterns are first tried in order of precedence, which mostly spares the time and memory of an index."""
@@ -47,6 +54,7 @@ _CAPABILITY: Final = {
 }
 _CONSTRAINED: Final = frozenset({Operation.READ, Operation.CREATE, Operation.UPDATE, Operation.PATCH})
 """Operations whose parameters a rule can restrict; for others, they are ignored, as in Vault."""
+READING: Final = frozenset({Operation.READ, Operation.LIST, Operation.SCAN})
 
 
 class Covering(Struct, frozen=True):
@@ -55,15 +63,18 @@ class Covering(Struct, frozen=True):
     Attributes:
         path: theirs, in its normal spelling.
         written: theirs, as they are written.
+        listed_by: the path of a wider rule, if that grants `list` in their place.
     """
 
     path: str
     written: list[str]
     permissions: Permissions
+    listed_by: str = ""
 
 
 _NO_RULE: Final = Covering("", [], permissions_of(Rule("", frozenset())))
 _OWN_ROUTE: Final = Target("")
+OF_ROOT: Final = permissions_of(Rule("*", frozenset(_CAPABILITY.values())), ROOT)
 
 
 class Acl:
@@ -73,7 +84,6 @@ class Acl:
         "_exact",
         "_first",
         "_full_index",
-        "_incidental",
         "_index",
         "_patterns",
         "_precedence",
@@ -91,7 +101,6 @@ class Acl:
         self._precedence = rules.patterns
         self._patterns = {path: self._exact.pop(path) for path in rules.patterns}
         self._first = sorted(rules.patterns.values(), reverse=True) if len(rules.patterns) <= SCANNED_MAX else ()
-        self._incidental = rules.incidental
         self._index: RuleIndex | None = None  # of the patterns; created on demand, as the next ones
         self._full_index: RuleIndex | None = None
         self._tree: Branch | None = None
@@ -119,7 +128,7 @@ class Acl:
             ahead_ns: `now_ns` minus the wall clock, because the expiry of a rule is a date.
         """
         rules, restrictions, expiries, is_root = _Rules(), _Rules(), set(), False
-        for policy in sorted(policies, key=lambda each: each.name == DEFAULT):
+        for policy in policies:
             is_root |= policy.name == ROOT
             expiries.add(policy.expires_ns)
             if 0 < policy.expires_ns <= now_ns:
@@ -133,7 +142,7 @@ class Acl:
                 path = rule.path if not rule.is_templated else fill(rule.path) if fill is not None else None
                 if path is not None:
                     kept = restrictions if rule.expires_ns == ZERO_TIME_NS else rules
-                    kept.add(path, rule, is_default=policy.name == DEFAULT)
+                    kept.add(path, rule, policy.name)
         acl = _Restricted(rules, restrictions, is_root=is_root) if restrictions.by_path else cls(rules, is_root=is_root)
         if any(expiries):
             acl.ahead_ns = ahead_ns
@@ -145,7 +154,11 @@ class Acl:
         """Tell whether other rules have expired than at `compile`, or the wall clock was set."""
         return 0 < self.expires_ns <= now_ns or now_ns < self._since_ns or self.ahead_ns not in (None, ahead_ns)
 
-    def check(
+    def check(self, path: str | Target, operation: Operation, **request: Any) -> bool:
+        """Whether a request is permitted; the arguments are those of `permitting`."""
+        return self.permitting(path, operation, **request) is not None
+
+    def permitting(
         self,
         path: str | Target,
         operation: Operation,
@@ -156,8 +169,8 @@ class Acl:
         wrap_ttl_seconds: int | None = None,
         is_granted: bool = False,
         is_approved: bool = False,
-    ) -> bool:
-        """Whether a request is permitted.
+    ) -> Permissions | None:
+        """Return the rules that permit a request; None if it is denied.
 
         Args:
             path: without the version prefix; for a listing, with or without a trailing slash.
@@ -174,20 +187,20 @@ class Acl:
             InvalidRequest: the parameters need too many comparisons.
         """
         if self.is_root:
-            return True
+            return OF_ROOT
         if operation is _LIST or operation is _SCAN:
             path = _of_listing(path)
         found = self._find(path)
         if found is None:
-            return is_granted
+            return _NO_RULE.permissions if is_granted else None
         if sudo_needed and "sudo" not in found.capabilities:
-            return False
+            return None
         rules: list[tuple[Permissions, Collection[str], Target]] = [(found, (), _OWN_ROUTE)]
         if not isinstance(path, str) and path.others is not None:
             meant = Operation.CREATE if _creates(operation, exists) else operation
             guards = self.guards(path, meant)
             if sudo_needed and any(at.needs_sudo and "sudo" not in it.permissions.capabilities for at, it in guards):
-                return False
+                return None
             rules = [(found, self._reached(path) if found.denied else (), _OWN_ROUTE)]
             rules += [(guard.permissions, other.reached_by(guard.path), other) for other, guard in guards]
         for each, in_rule, route in rules:
@@ -195,18 +208,18 @@ class Acl:
             if ("create" in granted) != ("update" in granted) or each.control_group is not None:
                 meant = route.operation or (Operation.CREATE if _creates(operation, exists) else operation)
             if "deny" in granted or not (is_granted or _CAPABILITY[meant] in granted):
-                return False
+                return None
             if each.is_plain:
                 continue
             if each.control_group is not None and not is_approved and each.control_group.of(meant):
-                return False
+                return None
             if not each.fits_wrapping(wrap_ttl_seconds):
-                return False
+                return None
             if meant in _CONSTRAINED and not parameters_fit(
                 each.allowed, each.denied, route.fields or parameters(), each.required, in_rule
             ):
-                return False
-        return True
+                return None
+        return found
 
     def control_group(self, path: str | Target, operation: Operation) -> ControlGroup | None:
         """Return the factors that guard an operation, whether or not it is permitted; None if there are none."""
@@ -223,27 +236,23 @@ class Acl:
     def guards(self, target: Target, operation: Operation) -> list[tuple[Target, Covering]]:
         """Return the rules at a request's other routes that must permit it, too; each after that route.
 
-        The deciding rule of another route counts if it is an exception to the request's own rule. It also counts if it
-        names the object more exactly, unless all rules there are only about other operations. For a write that the
-        request includes, it also counts if it denies or grants that write; and always, if the write needs a grant.
+        At each route, the most specific rule decides, apart from those that add up. It counts if it `_is_about` the
+        request. For a write that the request includes, it also counts if it denies or grants that write. If that write
+        needs a grant, it is judged like a request of its own.
         """
         own = self.covering(target) if target.others is not None else []
         if not own or target.others is None:
             return []
-        spelled, needed, found = target.spelled_by(own[0].path), _CAPABILITY[operation], []
+        grantors, found = granting(own[0].permissions.sources, _CAPABILITY[target.operation or operation]), []
         for other in target.others():
             there = self.covering(_of_listing(other) if operation.is_listing else other)
-            there = [each for each in there if not self._incidental.issuperset(each.written)]
-            if other.needs_grant or (there and other.operation and _decides(there[0].permissions, other.operation)):
+            if other.needs_grant:
                 found.append((other, there[0] if there else _NO_RULE))
                 continue
-            if not there or there[0].path == own[0].path or not other.is_meant_by(there[0].path):
-                continue
-            is_exception = any(each.path == own[0].path for each in there)
-            is_narrower = any(count > spelled.get(name, 0) for name, count in other.spelled_by(there[0].path).items())
-            is_relevant = not there[0].permissions.grants or any(needed in it.permissions.capabilities for it in there)
-            if is_exception or (is_narrower and is_relevant):
-                found.append((other, there[0]))
+            while there and _adds_up(there[0], other, operation, grantors, needs_sudo=target.needs_sudo):
+                del there[0]  # It must not hide a wider `deny`.
+            if there and (_decides(there[0], other.operation) or _is_about(there, other, own[0], target, operation)):
+                found.append((_as_granted(other, there[0], operation), there[0]))
         return found
 
     def may_subscribe(self, path: str | Target, event_type: str) -> bool:
@@ -429,7 +438,6 @@ class _Restricted(Acl):
     __slots__ = ("_without",)
 
     def __init__(self, rules: "_Rules", restrictions: "_Rules", *, is_root: bool) -> None:
-        restrictions.incidental = rules.incidental - restrictions.by_path.keys()
         restrictions.extend(rules.settle())
         super().__init__(restrictions, is_root=is_root)
         self._without = Acl(rules, is_root=is_root)
@@ -464,10 +472,6 @@ def _shown(permissions: Permissions) -> list[str]:
     return sorted(permissions.capabilities) if permissions.grants else ["deny"]
 
 
-def _decides(permissions: Permissions, operation: Operation) -> bool:
-    return not permissions.grants or _CAPABILITY[operation] in permissions.capabilities
-
-
 def _creates(operation: Operation, exists: Callable[[], bool | None] | None) -> bool:
     return operation is Operation.UPDATE and exists is not None and exists() is False
 
@@ -487,6 +491,56 @@ def rule_below(rule_path: str, folder: str) -> str | None:
     return rule_path
 
 
+# -- other routes --
+
+
+def _adds_up(rule: Covering, route: Target, operation: Operation, grantors: set[str], *, needs_sudo: bool) -> bool:
+    """Tell whether a rule at another route merely grants something else, and so has no say in a request.
+
+    A rule that only grants keeps its say in two cases. In one of the `grantors`, the policies that grant the request, its
+    author meant an exception. And a rule that names an object protects it from changes. A template is a pattern and names
+    none, so reading one's own entity takes no right away.
+    """
+    permissions = rule.permissions
+    needed = {_CAPABILITY[_as_granted(route, rule, operation).operation or operation]}
+    if needs_sudo and route.needs_sudo:
+        needed.add("sudo")
+    if not permissions.only_grants or needed <= permissions.capabilities:
+        return False
+    is_in_granting_policy = any(each.policy in grantors for each in permissions.sources)
+    names_object = route.is_named_by(rule.path) and not all(each.is_templated for each in permissions.sources)
+    changes_object = operation not in READING and not route.is_use
+    return not (is_in_granting_policy or (names_object and changes_object))
+
+
+def _is_about(there: list[Covering], route: Target, own: Covering, target: Target, operation: Operation) -> bool:
+    """Tell whether the first rule at another route is about a request that the rule `own` grants at `target`.
+
+    It is if it is an exception to `own`. It also is if it names the object more exactly, unless all rules there are only
+    about other operations.
+    """
+    granted_at = own.listed_by if operation is _LIST and own.listed_by else own.path
+    rule, spelled = there[0], target.spelled_by(granted_at)
+    if rule.path == granted_at or not route.is_meant_by(rule.path):
+        return False
+    is_exception = any(each.path == granted_at for each in there)
+    is_narrower = any(count > spelled.get(name, 0) for name, count in route.spelled_by(rule.path).items())
+    has_operation = any(_CAPABILITY[operation] in each.permissions.capabilities for each in there)
+    return is_exception or (is_narrower and (has_operation or not rule.permissions.grants))
+
+
+def _decides(rule: Covering, write: Operation | None) -> bool:
+    return write is not None and (not rule.permissions.grants or _CAPABILITY[write] in rule.permissions.capabilities)
+
+
+def _as_granted(route: Target, rule: Covering, operation: Operation) -> Target:
+    """Let a request count as its twin, with the twin's approvals, if a rule grants only that."""
+    granted = rule.permissions.capabilities
+    if route.twin is not None and _CAPABILITY[route.twin] in granted and _CAPABILITY[operation] not in granted:
+        return structs.replace(route, operation=route.twin)
+    return route
+
+
 # -- trailing slashes --
 
 
@@ -504,7 +558,19 @@ def _for_folder(with_slash: list[Covering], without: list[Covering]) -> list[Cov
     """Rank the rules of a path that ends in a slash. `deny` on `kv/team/+` closes "kv/team/a/", although `kv/*` grants it."""
     rules = {each.path: each for each in (*with_slash, *without)}.values()
     found = sorted(rules, key=lambda each: is_pattern(each.path))
-    return _restricted(found, without[0]) if without else found
+    return _restricted(_with_listing(found, without[0]), without[0]) if without else found
+
+
+def _with_listing(found: list[Covering], named: Covering) -> list[Covering]:
+    """Keep a grant within a folder from hiding its listing, as in Vault: `list` on `pki*`, `update` on `pki/roles/*`."""
+    first = found[0]
+    is_within = is_pattern(first.path) and precedence(first.path) > precedence(named.path)
+    if not is_within or "list" not in named.permissions.capabilities - first.permissions.capabilities:
+        return found
+    if not all(each.permissions.only_grants for each in found[: found.index(named) + 1]):
+        return found
+    permissions = merged(first.permissions, only(named.permissions, "list"))
+    return [Covering(first.path, [*first.written, *named.written], permissions, named.path), *found[1:]]
 
 
 def _for_either(without: list[Covering], with_slash: list[Covering], slash: Slash) -> list[Covering]:
@@ -547,24 +613,20 @@ class _Rules(Struct, gc=False):
 
     Attributes:
         repeated: further rules for a path, until `settle` merges them.
-        incidental: the paths that only the policy `default` has, to let an entity read itself. They guard nothing.
     """
 
     by_path: dict[str, Permissions] = {}
     patterns: dict[str, Precedence] = {}
-    incidental: frozenset[str] = frozenset()
     repeated: dict[str, list[Permissions]] = {}
 
-    def add(self, path: str, rule: Rule, *, is_default: bool = False) -> None:
-        permissions, before = permissions_of(rule), self.by_path.get(path)
+    def add(self, path: str, rule: Rule, policy: str) -> None:
+        permissions, before = permissions_of(rule, policy), self.by_path.get(path)
         self.by_path[path] = permissions
         if before is not None:
             self.repeated.setdefault(path, []).append(before)
             return
         if is_pattern(path):
             self.patterns[path] = precedence(path)
-        if is_default and rule.is_plain and rule.capabilities == {"read"}:
-            self.incidental |= {path}
 
     def extend(self, other: "_Rules") -> None:
         own, more = self.by_path, other.by_path
@@ -596,6 +658,6 @@ def _parts_of(policy: Policy) -> tuple[_Rules, tuple[Rule, ...]]:
             if rule.expires_ns or rule.is_templated:
                 variable.append(rule)
             else:
-                fixed.add(rule.path, rule)
+                fixed.add(rule.path, rule, policy.name)
         parts = _parts[policy] = fixed.settle(), tuple(variable)
     return parts

@@ -90,10 +90,11 @@ def explain(query: Query) -> Explanation:
         reason = _reason(query, path, deciding, is_allowed=is_allowed)
     else:
         other = guard[0]
-        reason = _reason(_at(query, other), other.path if other.operation else path, deciding, is_allowed=False)
-        reason += f", for {'the write that it causes' if other.operation else 'the same request'} at {other.path!r}"
+        reason = _reason(_at(query, other), other.path if other.fields else path, deciding, is_allowed=False)
+        reason += f", for {'the write that it causes' if other.fields else 'the same request'} at {other.path!r}"
     group = acl.control_group(target, query.operation) if is_allowed and not path.startswith(_NEVER_GUARDED) else None
-    losers = [each for rank in ranked[1:] for written in rank.written for each in rules[written]]
+    outranked = {written: None for rank in ranked[1:] for written in rank.written if written not in ranked[0].written}
+    losers = [each for written in outranked for each in rules[written]]
     if group is not None:
         factors = (f"{each.approvals} of {' or '.join(map(repr, each.groups))}" for each in group.factors)
         reason += f", after the approval by {' and '.join(factors)}"
@@ -120,12 +121,13 @@ def _refusing_guard(acl: Acl, query: Query) -> tuple[Target, Covering] | None:
 
 def _at(query: Query, other: Target) -> Query:
     operation, parameters = other.operation or query.operation, dict(other.fields or query.parameters)
-    return msgspec.structs.replace(query, target=other, operation=operation, parameters=parameters, sudo_needed=False)
+    sudo = query.sudo_needed and other.needs_sudo
+    return msgspec.structs.replace(query, target=other, operation=operation, parameters=parameters, sudo_needed=sudo)
 
 
 def narrowed(policy: Policy, query: Query) -> Policy:
     """Return a policy with only the rules that cover a request, or may cover it for some entity. It decides the same."""
-    patterns = [_for_any_entity(rule.path) if rule.is_templated else rule.path for rule in policy.rules]
+    patterns = [for_any_entity(rule.path) if rule.is_templated else rule.path for rule in policy.rules]
     acl = Acl.compile([Policy("", tuple(Rule(pattern, frozenset()) for pattern in patterns))])
     targets = (query.target, *(query.target.others() if query.target.others else ()))
     found = {path for each in targets for rule in acl.covering(_listed(each, query.operation)) for path in rule.written}
@@ -133,7 +135,7 @@ def narrowed(policy: Policy, query: Query) -> Policy:
     return Policy(policy.name, rules, policy.expires_ns)
 
 
-def _for_any_entity(path: str) -> str:
+def for_any_entity(path: str) -> str:
     """Return a pattern that covers a templated path with any values; these never contain a slash."""
     *inner, last = _TEMPLATE.sub("{{", path).split("/")
     last = last if "{{" not in last else "*" if last.endswith("*") else "+"

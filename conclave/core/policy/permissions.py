@@ -12,6 +12,19 @@ from conclave.core.policy.control_groups import ControlGroup, combined
 from conclave.core.policy.policies import Rule, Scalar
 
 
+class Source(Struct, frozen=True, gc=False):
+    """What one policy's rule contributes to the permissions of a path."""
+
+    policy: str
+    capabilities: frozenset[str]
+    is_templated: bool = False
+
+
+def granting(sources: frozenset[Source], capability: str) -> set[str]:
+    """Return the names of the policies that grant a capability."""
+    return {each.policy for each in sources if capability in each.capabilities}
+
+
 class Permissions(Struct, frozen=True):
     """The combined permissions of all rules for one path."""
 
@@ -24,6 +37,7 @@ class Permissions(Struct, frozen=True):
     is_plain: bool  # no conditions besides the capabilities
     event_types: frozenset[str] = frozenset()  # patterns of the events that `subscribe` grants
     control_group: ControlGroup | None = None
+    sources: frozenset[Source] = frozenset()
 
     @property
     def is_denied(self) -> bool:
@@ -39,6 +53,11 @@ class Permissions(Struct, frozen=True):
     def grants(self) -> bool:
         """Whether anything is permitted."""
         return bool(self.capabilities) and not self.is_denied
+
+    @property
+    def only_grants(self) -> bool:
+        """Whether there are capabilities, but no `deny` and no condition."""
+        return self.is_plain and self.grants
 
     def fits_wrapping(self, wrap_ttl_seconds: int | None) -> bool:
         """Whether the requested lifetime of a wrapping token is permitted; None stands for no wrapping."""
@@ -64,10 +83,11 @@ class Permissions(Struct, frozen=True):
         )
 
 
-def permissions_of(rule: Rule) -> Permissions:
-    """Return the permissions of one rule."""
+def permissions_of(rule: Rule, policy: str = "") -> Permissions:
+    """Return the permissions of one rule of a policy."""
+    sources = _sources(policy, rule.capabilities, is_templated=rule.is_templated)
     if rule.is_plain and not rule.event_types:
-        return _plain(rule.capabilities)
+        return _plain(sources)
     return Permissions(
         rule.capabilities,
         rule.allowed_parameters or {},
@@ -78,6 +98,7 @@ def permissions_of(rule: Rule) -> Permissions:
         rule.is_plain,
         rule.event_types,
         rule.control_group,
+        sources,
     )
 
 
@@ -85,7 +106,7 @@ def merged(one: Permissions, other: Permissions) -> Permissions:
     """Return the permissions of two rules for the same path."""
     is_plain = one.is_plain and other.is_plain
     if is_plain and not (one.event_types or other.event_types):
-        return _plain(one.capabilities | other.capabilities)
+        return _plain(one.sources | other.sources)
     return Permissions(
         one.capabilities | other.capabilities,
         _merge_parameters(one.allowed, other.allowed),
@@ -96,11 +117,12 @@ def merged(one: Permissions, other: Permissions) -> Permissions:
         is_plain,
         one.event_types | other.event_types,
         combined(one.control_group, other.control_group),
+        one.sources | other.sources,
     )
 
 
 def common(one: Permissions, other: Permissions | None) -> Permissions:
-    """Return permissions for no request that one of the two forbids; None grants nothing."""
+    """Return permissions for no request that one of the two forbids, with the sources of `other`; None grants nothing."""
     other = other or _plain(frozenset())
     capabilities = one.capabilities & other.capabilities | (one.capabilities | other.capabilities) & {"deny"}
     if one.allowed and other.allowed and one.allowed != other.allowed:  # Their globs cannot be intersected.
@@ -111,13 +133,26 @@ def common(one: Permissions, other: Permissions | None) -> Permissions:
         allowed=one.allowed or other.allowed,
         min_wrapping_ttl_seconds=max(one.min_wrapping_ttl_seconds, other.min_wrapping_ttl_seconds),
         event_types=one.event_types & other.event_types,
+        sources=other.sources,
     )
 
 
+def only(permissions: Permissions, capability: str) -> Permissions:
+    """Return the grant of one capability, without conditions."""
+    kept = frozenset({capability})
+    return _plain(frozenset(Source(policy, kept) for policy in granting(permissions.sources, capability)))
+
+
 @lru_cache(1024)
-def _plain(capabilities: frozenset[str]) -> Permissions:
-    """Return permissions without conditions; the same object for all paths with these capabilities."""
-    return Permissions(capabilities, {}, {}, frozenset(), 0, 0, is_plain=True)
+def _sources(policy: str, capabilities: frozenset[str], *, is_templated: bool) -> frozenset[Source]:
+    return frozenset({Source(policy, capabilities, is_templated)})
+
+
+@lru_cache(1024)
+def _plain(sources: frozenset[Source]) -> Permissions:
+    """Return permissions without conditions; the same object for all paths with these sources."""
+    capabilities = frozenset(capability for each in sources for capability in each.capabilities)
+    return Permissions(capabilities, {}, {}, frozenset(), 0, 0, is_plain=True, sources=sources)
 
 
 def _least(one: int, other: int) -> int:

@@ -38,12 +38,14 @@ class Target(Struct, frozen=True):
         folds: by the index of each segment that has other spellings. A rule may use any of them.
         names: by the index of each segment of a placeholder, the placeholder's whole value.
         starts: the index of the first segment of each placeholder.
-        needs_sudo: whether this route does; set only for the targets of `others`.
+        needs_sudo: whether this route does.
         literals: the indexes of segments that single out this route from a wider one: "auth" in `sys/mounts/auth/NAME`.
         others: returns the targets of the same request at the engine's other routes.
-        operation: of a write that the request includes; like the next two, set only for the targets of `others`.
-        fields: of that write.
+        operation: what the request counts as at this route, if that differs; such as a write that it includes.
+        fields: of that write; like the following, set only for the targets of `others`.
         needs_grant: whether a rule must grant that write.
+        is_use: whether a write here only uses its object, as signing uses a key.
+        twin: another operation that is the same request here: a read and an update can fetch the same credentials.
     """
 
     path: str
@@ -57,6 +59,8 @@ class Target(Struct, frozen=True):
     operation: Operation | None = None
     fields: Mapping[str, Any] | None = None
     needs_grant: bool = False
+    is_use: bool = False
+    twin: Operation | None = None
 
     def below(self, prefix: str) -> "Target":
         """Return the target as seen from a namespace above; `prefix` ("app/") is the path between both."""
@@ -79,6 +83,10 @@ class Target(Struct, frozen=True):
         """Whether a covering rule is about this route, and not about the wider one."""
         segments = rule_path.split("/")
         return all(index < len(segments) and segments[index] not in ("+", "*") for index in self.literals)
+
+    def is_named_by(self, rule_path: str) -> bool:
+        """Whether a covering rule spells out a whole name of the object."""
+        return any(count >= len(name) for name, count in self.spelled_by(rule_path).items())
 
     def reached_by(self, rule_path: str) -> set[str]:
         """Return the placeholders for which a covering rule has a segment, so that it covers no route without them."""

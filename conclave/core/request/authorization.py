@@ -25,7 +25,9 @@ from conclave.core.context.plans import Plan
 from conclave.core.context.request_context import RequestContext, Runtime
 from conclave.core.context.targets import with_other_routes
 from conclave.core.leases.revocation import note_cubbyhole, use_token
+from conclave.core.policy.acl import OF_ROOT
 from conclave.core.policy.control_groups import ControlGroup
+from conclave.core.policy.permissions import Permissions
 from conclave.core.policy.targets import Target
 from conclave.core.request import wrapping
 from conclave.core.request.approvals.holding import use_approval
@@ -42,6 +44,7 @@ from conclave.sdk.engine import Declaration, Operation, Request
 from conclave.sdk.errors import (
     NEEDS_APPROVAL,
     NEEDS_REASON,
+    OTHER_ROUTE,
     InvalidRequest,
     PermissionDenied,
     invalid_token,
@@ -64,9 +67,10 @@ class NeedsLeader(Exception):
 class NeedsApproval(NeedsLeader):
     """A control group guards the request, so the leader stores it instead of running it."""
 
-    def __init__(self, token: TokenRecord, operation: Operation, group: ControlGroup) -> None:
+    def __init__(self, authorized: "Authorized", operation: Operation, group: ControlGroup) -> None:
         super().__init__()
-        self.token = token
+        self.authorized = authorized
+        self.token = authorized.record
         self.operation = operation
         self.group = group
 
@@ -77,6 +81,7 @@ class Authorized(Struct, gc=False):
     record: TokenRecord
     session: Session
     grant: Grant
+    permissions: Permissions  # of the rules that permit the request
 
 
 class Authorizer:
@@ -110,8 +115,10 @@ class Authorizer:
                 raise NeedsLeader
             if self._planner.is_secondary:
                 raise PermissionDenied(USES_NOT_COUNTED)
-        if not self._is_permitted(plan, request, view, record, grant):
-            self._check_guarded(plan, request, view, record, grant)
+        permissions = self._permitting(plan, request, view, record, grant)
+        if permissions is None:
+            permissions = self._require(plan, request, view, record, grant, is_approved=True)
+            self._check_approval(plan, request, view, Authorized(record, session, grant, permissions))
         elif request.approval:  # Its control group was removed meanwhile.
             context = RequestContext(plan, request, view, record, self._runtime)
             use_approval(context, self._operation(plan, request, view, record), None)
@@ -122,7 +129,7 @@ class Authorizer:
             note_cubbyhole(view, record)
         if record.num_uses > 0:
             record = use_token(view, record)
-        return Authorized(record, session, grant)
+        return Authorized(record, session, grant, permissions)
 
     def reauthorize(
         self, plan: Plan, request: Request, view: StateView, authorized: TokenRecord | None
@@ -148,8 +155,7 @@ class Authorizer:
                 raise invalid_token()
         grant = _usable_grant(request, view, record)
         is_approved = bool(request.approval) or request.path.startswith(ROUTES)
-        if not self._is_permitted(plan, request, view, record, grant, is_approved=is_approved):
-            raise permission_denied()
+        self._require(plan, request, view, record, grant, is_approved=is_approved)
         return record
 
     def count_use(self, plan: Plan, request: Request, view: StateView) -> None:
@@ -174,10 +180,21 @@ class Authorizer:
             raise PermissionDenied(wrapping.NOTHING_GIVEN)
         raise rejection_of_unknown(view, request.token)
 
-    def _check_guarded(self, plan: Plan, request: Request, view: StateView, record: TokenRecord, grant: Grant) -> None:
-        """Reject a request that `_is_permitted` has denied, unless it only needs an approval, and has one."""
-        if not self._is_permitted(plan, request, view, record, grant, is_approved=True):
-            raise permission_denied()
+    def _require(
+        self, plan: Plan, request: Request, view: StateView, record: TokenRecord, grant: Grant, *, is_approved: bool
+    ) -> Permissions:
+        """Return the rules that permit a request, or deny it. A denial names no other route: that could reveal a name."""
+        permitting = partial(self._permitting, plan, request, view, record, grant, is_approved=is_approved)
+        if (found := permitting()) is not None:
+            return found
+        target = self._target(plan, request, view, record)
+        if isinstance(target, Target) and target.others and permitting(target=structs.replace(target, others=list)):
+            raise permission_denied(OTHER_ROUTE)
+        raise permission_denied()
+
+    def _check_approval(self, plan: Plan, request: Request, view: StateView, authorized: Authorized) -> None:
+        """Stop a request that needs an approval, unless it has one."""
+        record, grant = authorized.record, authorized.grant
         if request.path.startswith(ROUTES):  # Otherwise, with a guard on `sys/*`, each approval would need another.
             return
         operation, target = self._operation(plan, request, view, record), self._target(plan, request, view, record)
@@ -191,9 +208,9 @@ class Authorizer:
             advice = f"{NEEDS_REASON}, because " if group.requires_reason and not request.approval_reason else ""
             raise PermissionDenied(f"permission denied: {advice}{NEEDS_APPROVAL}")
         else:
-            raise NeedsApproval(record, operation, group)
+            raise NeedsApproval(authorized, operation, group)
 
-    def _is_permitted(
+    def _permitting(
         self,
         plan: Plan,
         request: Request,
@@ -202,13 +219,14 @@ class Authorizer:
         grant: Grant,
         *,
         is_approved: bool = False,
-    ) -> bool:
+        target: Target | None = None,
+    ) -> Permissions | None:
         acl = grant.acl_in(view, record.namespace_id)
         if acl.is_root:
-            return True
+            return OF_ROOT
         declared = plan.declaration
-        return acl.check(
-            self._target(plan, request, view, record),
+        return acl.permitting(
+            target or self._target(plan, request, view, record),
             request.operation,
             parameters=lambda: judged_fields(
                 plan, request, lambda: RequestContext(plan, request, view, record, self._runtime)
@@ -253,16 +271,17 @@ class Authorizer:
         operation, location, declared = request.operation, plan.location, plan.declaration or _NO_ROUTE
         if operation is _UPDATE and token is not None and self._exists(plan, request, view, token) is False:
             operation = Operation.CREATE
-        if authorized is not None and token is authorized.session.record:
-            policies, shown = authorized.grant.policies, authorized.session.shown
+        if authorized is not None:
+            grant: Grant | None = authorized.grant
+            shown = authorized.session.shown if token is authorized.session.record else None
         else:
-            policies, shown = grant_of(view, token).policies if token is not None and token.entity_id else (), None
+            grant, shown = grant_of(view, token) if token is not None and token.entity_id else None, None
         return Subject(
             request,
             operation,
             location.mount,
             token,
-            policies,
+            () if grant is None else grant.policies,
             plan.is_authenticated,
             location.namespace,
             declared.audited_in_clear,
@@ -270,6 +289,8 @@ class Authorizer:
             view.ahead_ns and view.ahead_ns + (missed_ns(view, token.arrived_ns) if token else 0),
             declared.works,
             shown,
+            () if grant is None else grant.rights.policies,
+            frozenset() if authorized is None else authorized.permissions.sources,
         )
 
 

@@ -168,7 +168,7 @@ class Pipeline:
 
     def _hold(self, plan: Plan, request: Request, view: StateView, audit: Audit, need: NeedsApproval) -> Response:
         token = use_token(view, need.token)
-        audit.authorized(partial(self.authorizer.subject, plan, request, view, None), token)
+        audit.authorized(partial(self.authorizer.subject, plan, request, view, need.authorized), token)
         if plan.rejection is not None:
             raise plan.rejection()
         try:

@@ -26,7 +26,7 @@ class Aws(ConfigOperations, RoleOperations, static_roles.StaticRoleOperations):
         Recoverable("roles/{name}", fields=as_written),
         Recoverable("static-roles/{name}", obstacle=OWNS_ACCOUNT),
     )
-    same_routes = (("creds/{name}", "sts/{name}"),)
+    same_routes = using_routes = (("creds/{name}", "sts/{name}"),)
     reported = (REPORTED_ROLES, static_roles.REPORTED_STATIC_ROLES)
     importer = "conclave.engines.aws.importing:AwsImporter"
     feature = Feature.PROVIDERS

@@ -23,8 +23,9 @@ class Gcp(IssuingOperations, ImpersonatedOperations, StaticAccountOperations, Ro
         Recoverable("static-account/{name}", obstacle=OWNS_ACCOUNT),
         Recoverable("impersonated-account/{name}"),
     )
+    using_routes = tuple((f"roleset/{{name}}/{kind}", f"{kind}/{{name}}") for kind in ("token", "key"))
     same_routes = (
-        *((f"roleset/{{name}}/{kind}", f"{kind}/{{name}}") for kind in ("token", "key")),
+        *using_routes,
         *((kind, f"{kind}s") for kind in ("roleset", "static-account", "impersonated-account")),
     )
     compared = (

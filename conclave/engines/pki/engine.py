@@ -56,10 +56,13 @@ class Pki(
 
     type = "pki"
     recoverable = (Recoverable("roles/{name}", fields=as_written),)
-    same_routes = (
+    using_routes = (
         *((f"{verb}/{{role}}", f"issuer/{{issuer_ref}}/{verb}/{{role}}") for verb in ("issue", "sign")),
         tuple(f"{issuer}sign-verbatim{role}" for issuer in ("", "issuer/{issuer_ref}/") for role in ("", "/{role}")),
         *((f"root/sign-{what}", f"issuer/{{issuer_ref}}/sign-{what}") for what in ("intermediate", "self-issued")),
+    )
+    same_routes = (
+        *using_routes,
         ("root/generate/{exported}", "issuers/generate/root/{exported}", "root/rotate/{exported}"),
         ("config/issuers", "root/replace"),
         ("intermediate/generate/{exported}", "issuers/generate/intermediate/{exported}", "intermediate/{verb}"),

@@ -67,9 +67,12 @@ class Transit(
     """Encryption, signatures and hashes with keys that never leave the server."""
 
     type = "transit"
-    same_routes = (
+    using_routes = (
         *((f"{verb}/{{name}}", f"{verb}/{{name}}/{{algorithm}}") for verb in ("sign", "verify", "hmac")),
         ("hash", "hash/{algorithm}"),
+    )
+    same_routes = (
+        *using_routes,
         ("restore", "restore/{name}"),
         ("export/{kind}/{name}", "export/{kind}/{name}/{version}"),  # first, so the next two do not guard an export
         ("backup/{name}", *_EXPORTS),

@@ -94,6 +94,8 @@ class Engine:
     """Groups of patterns that serve the same request, so that a guard on one holds at the others. A placeholder has the same
     name in each; if a pattern lacks it, a field with the mark `in_path` can give it. One that starts with `_` is no name
     of the object. Entries of base classes apply, too."""
+    using_routes: ClassVar[Sequence[tuple[str, ...]]] = ()
+    """The groups of `same_routes` that use their object without changing it. There, a read and an update are one request."""
     same_route_starts: ClassVar[tuple[str, ...]] = ()
     _same_routes: ClassVar[list[tuple[str, str, tuple[str, ...]]]]
     """The literal start of each such pattern, the pattern, and its group."""

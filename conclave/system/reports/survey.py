@@ -21,7 +21,7 @@ from conclave.core.login.issue import UNUSABLE_LIMIT, has_unusable_limit, may_fo
 from conclave.core.node.vault import Vault
 from conclave.core.policy.acl import Acl
 from conclave.core.policy.lint import check_unchanged
-from conclave.core.policy.policies import ROOT_POLICY, StoredPolicy
+from conclave.core.policy.policies import ROOT_POLICY, WARNINGS_MAX, Policy, StoredPolicy
 from conclave.core.request.namespace_routing import open_namespaces
 from conclave.core.routing.mounts import SYSTEM_PATH, TOKEN_PATH, Mount
 from conclave.core.search.visibility import Visibility
@@ -39,6 +39,7 @@ from conclave.system.reports import findings
 from conclave.system.reports.findings import Criteria, Finding, Place
 from conclave.system.reports.settings import Kind
 from conclave.system.reports.walking import paths_from
+from conclave.system.reports.wider_rules import widening
 
 EXAMINED_MAX: Final = 50_000
 """A page ends after this many objects, even without findings: about two seconds on an idle node."""
@@ -142,7 +143,7 @@ class Survey:
         checks = [each for each in engine.reported if isinstance(each, CheckedSchedule) and Kind.INCOMPATIBLE in kinds]
         if engine.calls_outside and (checks or Kind.OVERDUE_SECRET in kinds) and not self._criteria.owner:
             walks[_CONFIG] = partial(self._root_schedules, mount, checks)
-        if mount.path == SYSTEM_PATH and self._wants_check(Feature.STORED_LOCKOUTS):  # of the version that changed them
+        if mount.path == SYSTEM_PATH and (kinds == {Kind.INCOMPATIBLE} or self._wants_check(Feature.STORED_LOCKOUTS)):
             walks[_POLICIES] = self._policies
         # A single node has no mixed versions, so a report of only this kind always names these mounts.
         if mount.is_auth and (kinds == {Kind.INCOMPATIBLE} or self._wants_check(Feature.EXACT_NAMES)):
@@ -215,10 +216,29 @@ class Survey:
         for name in paths_from(storage, ("",), start, "", lambda _: False):  # These names are percent-encoded.
             policy = storage.get(name, StoredPolicy) if name else None
             if name and policy and policy.name.startswith(prefix) and self._may_read(base + policy.name):
-                place = Place(base + policy.name, SYSTEM_PATH)
-                yield from self._with_fault(Examined(base + name, ()), place, partial(check_unchanged, policy))
+                yield from self._policy(base + name, Place(base + policy.name, SYSTEM_PATH), policy)
             else:
                 yield None
+
+    def _policy(self, position: str, place: Place, stored: StoredPolicy) -> Steps:
+        compiled: list[tuple[Policy, Acl]] = []
+        is_older = self._wants_check(Feature.STORED_LOCKOUTS)  # of the version that changed their meaning
+
+        def check() -> None:
+            parsed = stored.parsed
+            compiled.append((parsed, Acl.compile([parsed], str)))
+            if is_older:
+                check_unchanged(stored)
+
+        self._check = check
+        yield None  # `run` executes the check now.
+        faults = [self._fault]
+        for policy, acl in compiled:
+            for rule in policy.rules:
+                faults.append(widening(self._view, policy, acl, rule))
+                yield None
+        detail = "; ".join([each for each in faults if each][:WARNINGS_MAX])
+        yield Examined(position, [Finding(Kind.INCOMPATIBLE, *place, detail=detail)] if detail else [])
 
     def _exact_names(self, mount: Mount, start: str, prefix: str) -> Steps:
         """Name an auth mount that has not chosen how its aliases compare, for a client that may read its settings."""
@@ -371,4 +391,4 @@ class Page:
                     self.next = f"{rank}:{step.position}"
                     return
                 self.findings.append(finding)
-                size_bytes += len(finding.path) + len(finding.name) + len(finding.owner)
+                size_bytes += len(finding.path) + len(finding.name) + len(finding.owner) + len(finding.detail)

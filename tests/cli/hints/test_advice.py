@@ -61,6 +61,17 @@ def test_a_denial_names_its_cause(served, line, advice):
     assert advice in served(*line.split()).err
 
 
+def test_a_denial_from_another_route_is_not_called_a_missing_grant(served):
+    text = 'path "sys/*" { capabilities = ["read"] }\npath "sys/policy/*" { capabilities = ["deny"] }'
+    served("policy", "write", "routes", "-", stdin=text)
+    served.set(BAO_TOKEN=served("token", "create", "-policy=routes", "-field=token").out)
+
+    shown = served("policy", "read", "default").err
+
+    assert "permission denied: a rule for another route" in shown
+    assert ("`conclave policy explain`" in shown, "lacks" in shown) == (True, False)
+
+
 def test_advice_spends_no_use_of_a_token(served):
     limit(served, "-use-limit=2")
 

@@ -1,0 +1,236 @@
+"""A policy that only grants takes no right away at other routes, and a guard in any policy holds at all of them."""
+
+from itertools import count, permutations
+
+import pytest
+
+from conclave.sdk.errors import OTHER_ROUTE, PermissionDenied, permission_denied
+from conclave.sdk.testing import Server
+from tests.core.request.test_spellings import ALL, DENY, READ, approval, outcome, rule
+
+ADMIN, LIST, UPDATE = rule("*"), '["list"]', '["update"]'
+NUMBERS = count()
+
+
+@pytest.fixture(scope="module")
+def vault():
+    with Server() as server:
+        server.enable_auth("userpass")
+        for engine in ("aws", "pki", "transit"):
+            server.mount(engine)
+        server.write("sys/mounts/kv", {"type": "kv", "options": {"version": "2"}})
+        server.write("kv/metadata/team/a", {"custom_metadata": {"owner": "ada"}})
+        server.write("kv/metadata/team/deep/b", {"custom_metadata": {"owner": "ada"}})
+        server.write("pki/root/generate/internal", {"common_name": "ca", "key_type": "ec", "issuer_name": "root"})
+        server.write("identity/group/name/leads")
+        server.write("sys/namespaces/team")
+        yield server
+
+
+def stored(vault, text):
+    name = f"p{next(NUMBERS):04}"
+    vault.write(f"sys/policy/{name}", {"policy": text})
+    return name
+
+
+def holder(vault, *policies):
+    names = [stored(vault, text) for text in policies]
+    return vault.with_token(vault.write("auth/token/create", {"policies": names}).auth.client_token)
+
+
+def by_id(vault):
+    return "identity/group/id/" + vault.read("identity/group/name/leads").data["id"]
+
+
+ELSEWHERE = [
+    ("sys/mounts/auth/*", "write", "sys/auth/new", None),
+    ("sys/mounts/auth/*", "write", "sys/auth/userpass/tune", None),
+    ("sys/mounts/auth/*", "delete", "sys/auth/new", None),
+    ("sys/policy", "list", "sys/policies/acl", None),
+    ("sys/policies/acl/*", "write", "sys/policy/team-a", None),
+    ("sys/policies/acl/team-*", "write", "sys/policy/team-a", None),
+    ("team/sys/policies/acl/*", "write", "team/sys/policy/a", None),
+    ("identity/group/id/*", "write", "identity/group", {"name": "leads"}),
+    ("identity/group/id/*", "write", "identity/group/name/leads", None),
+    ("pki/issuer/*", "write", "pki/root/sign-intermediate", None),
+    ("pki/issuer/root/*", "write", "pki/root/sign-intermediate", None),
+    ("transit/sign/a", "write", "transit/sign/a/sha2-256", None),
+]
+
+
+@pytest.mark.parametrize(("read_only", "method", "path", "fields"), ELSEWHERE)
+def test_a_grant_restricts_another_route_only_from_within_the_granting_policy(vault, read_only, method, path, fields):
+    apart, together = holder(vault, ADMIN, rule(read_only, READ)), holder(vault, ADMIN + rule(read_only, READ))
+    asked = {"path": path, "operation": method.replace("write", "update")}
+
+    assert outcome(together, method, path, fields) == "denied"
+    assert outcome(apart, method, path, fields) == "allowed"
+    assert asked["operation"] in apart.write("sys/capabilities-self", {"path": path}).data["capabilities"]
+    assert apart.write("sys/policies/explain", asked).data["allowed"]
+
+
+def test_a_reader_of_everything_is_not_the_granting_policy_of_a_write(vault):
+    client = holder(vault, ADMIN, rule("*", READ) + rule("sys/policies/acl/*", READ))
+
+    assert outcome(client, "write", "sys/policy/a") == "allowed"
+
+
+def test_a_grant_without_sudo_does_not_take_it_from_another_route(vault):
+    client = holder(vault, ADMIN, rule("sys/leases/revoke-prefix/*", UPDATE))
+
+    assert outcome(client, "write", "sys/revoke-prefix/aws") == "allowed"
+
+
+def test_a_rule_that_names_an_object_protects_it_from_changes_but_not_from_reads(vault):
+    client = holder(vault, rule("identity/*"), rule("identity/group/name/Leads", LIST))
+
+    assert [outcome(client, each, by_id(vault)) for each in ("write", "delete", "read")] == [
+        "denied",
+        "denied",
+        "allowed",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("policies", "expected"),
+    [
+        ((ADMIN, rule("sys/policies/acl/*", DENY)), "denied"),
+        ((ADMIN, approval("sys/policies/acl/*")), "held"),
+        ((ADMIN, rule("sys/policies/acl/*", required_parameters=["cas"])), "denied"),
+        ((ADMIN + rule("sys/policies/acl/*", READ),), "denied"),
+    ],
+    ids=["deny", "approval", "parameters", "exception"],
+)
+def test_a_grant_that_adds_up_hides_no_wider_guard(vault, policies, expected):
+    client = holder(vault, *policies, rule("sys/policies/acl/team-*", READ))
+
+    assert outcome(client, "write", "sys/policy/team-a", {"policy": rule("a")}) == expected
+
+
+@pytest.mark.parametrize(("granted", "method"), [(READ, "write"), (UPDATE, "read")])
+def test_a_read_and_an_update_fetch_the_same_credentials(vault, granted, method):
+    narrow = rule("aws/creds/app", granted)
+
+    for client in (holder(vault, ADMIN, narrow), holder(vault, ADMIN + narrow)):
+        assert outcome(client, method, "aws/sts/app") == "allowed"
+        assert outcome(client, method, "aws/creds/app") == "denied"
+        assert {"read", "update"} <= set(
+            client.write("sys/capabilities-self", {"path": "aws/sts/app"}).data["capabilities"]
+        )
+
+
+def test_the_conditions_of_a_read_hold_for_the_update_that_fetches_the_same(vault):
+    approved = holder(vault, ADMIN, approval("aws/creds/app", "read").replace(ALL, READ))
+    limited = holder(vault, ADMIN, rule("aws/creds/app", READ, denied_parameters={"ttl": []}))
+
+    assert outcome(approved, "write", "aws/sts/app") == "held"
+    assert outcome(limited, "write", "aws/sts/app", {"ttl": "1h"}) == "denied"
+
+
+FAMILIES = [
+    (("sys/policy/a", "sys/policies/acl/a"), {"policy": rule("a")}),
+    (("sys/auth/userpass/tune", "sys/mounts/auth/userpass/tune"), {"description": "a"}),
+    (("sys/leases/revoke", "sys/revoke"), {"lease_id": "aws/creds/a/b"}),
+    (("sys/rotate/config", "sys/rotate/keyring/config"), {"interval": "48h"}),
+    (("identity/group/name/leads", "{by_id}"), {"policies": ["a"]}),
+    (("aws/creds/app", "aws/sts/app"), {"ttl": "1h"}),
+    (("pki/root/sign-intermediate", "pki/issuer/root/sign-intermediate"), {"ttl": "1h"}),
+    (("transit/hmac/a", "transit/hmac/a/sha2-256"), {"input": "YQ==", "algorithm": "sha2-256"}),
+]
+
+
+@pytest.mark.parametrize(("routes", "fields"), FAMILIES, ids=[routes[0] for routes, _ in FAMILIES])
+def test_a_guard_in_another_policy_holds_at_every_route(vault, routes, fields):
+    for guarded, path in permutations(each.format(by_id=by_id(vault)) for each in routes):
+        for ruled in (guarded, guarded[:-1] + "*"):
+            guards = (rule(ruled, DENY), approval(ruled), rule(ruled, denied_parameters={next(iter(fields)): []}))
+
+            found = [outcome(holder(vault, ADMIN, each), "write", path, fields) for each in guards]
+
+            assert found == ["denied", "held", "denied"], (ruled, path)
+
+
+def test_only_a_denial_from_another_route_says_so_and_it_names_nothing(vault):
+    client = holder(vault, ADMIN, rule("identity/group/name/leads", DENY))
+
+    for method, path, fields, cause in [
+        (client.write, by_id(vault), None, OTHER_ROUTE),
+        (client.write, "identity/lookup/group", {"name": "leads"}, OTHER_ROUTE),
+        (client.read, "identity/group/name/leads", None, ""),
+    ]:
+        with pytest.raises(PermissionDenied, match="permission denied") as raised:
+            method(path, fields)
+        assert raised.value.messages == permission_denied(cause).messages
+
+
+@pytest.mark.parametrize(("within", "expected"), [(UPDATE, "allowed"), (DENY, "denied"), ("[]", "denied")])
+def test_a_grant_within_a_folder_does_not_hide_its_listing(vault, within, expected):
+    client = holder(vault, rule("pki*", LIST) + rule("pki/roles/*", within))
+
+    assert outcome(client, "list", "pki/roles") == expected
+
+
+def test_a_grant_within_a_folder_lifts_no_denial_at_another_route(vault):
+    client = holder(vault, ADMIN, rule("sys/policy", DENY), rule("sys/policies/acl/*", READ))
+
+    assert outcome(client, "list", "sys/policies/acl") == "denied"
+
+
+def test_a_grant_within_a_folder_lifts_no_denial_of_its_listing(vault):
+    client = holder(vault, rule("pki*", LIST), rule("pki/+/*", DENY), rule("pki/roles/*", UPDATE))
+
+    assert outcome(client, "list", "pki/roles") == "denied"
+
+
+@pytest.mark.parametrize(
+    ("wide", "area", "deeper"), [("kv/metadata/*", "metadata", "denied"), ("kv/*", "detailed-metadata", "allowed")]
+)
+def test_a_search_finds_what_listings_show(vault, wide, area, deeper):
+    client = holder(vault, rule(wide, LIST), rule("kv/metadata/team/*", UPDATE))
+
+    found = str(client.read("sys/search", {"query": "team"}).data)
+
+    assert [outcome(client, "list", f"kv/{area}/{each}") for each in ("team", "team/deep")] == ["allowed", deeper]
+    assert ("team/a" in found, "team/deep/b" in found) == (True, deeper == "allowed")
+
+
+def test_the_settings_of_key_rotation_need_no_sudo_but_a_rotation_does(vault):
+    client = holder(vault, rule("sys/*", '["read", "update"]'))
+
+    assert [outcome(client, each, "sys/rotate/config") for each in ("read", "write")] == ["allowed"] * 2
+    assert outcome(client, "write", "sys/rotate") == "denied"
+
+
+def reported(vault, name):
+    found = vault.read("sys/reports/findings", {"kind": "incompatible", "path": f"sys/policies/acl/{name}"})
+    return "".join(each["detail"] for each in found.data["findings"])
+
+
+@pytest.mark.parametrize(
+    "path", sorted({*(each[0] for each in ELSEWHERE), "+/sys/policy/*", "identity/entity/id/{{identity.entity.id}}"})
+)
+def test_the_report_names_a_rule_that_no_longer_restricts_other_policies(vault, path):
+    assert f'line 2: "{path}" no longer withholds' in reported(vault, stored(vault, rule("a") + rule(path, READ)))
+
+
+def test_the_report_names_a_rule_that_no_longer_hides_a_listing(vault):
+    name = stored(vault, rule("pki*", LIST) + rule("pki/roles/*", UPDATE))
+
+    assert reported(vault, name) == 'line 2: "pki/roles/*" no longer withholds the listing of its folder'
+
+
+def test_the_report_names_no_ordinary_rule_and_no_guard(vault):
+    read = (
+        "*",
+        "sys/*",
+        "sys/mounts/*",
+        "sys/auth",
+        "kv/data/a/*",
+        "aws/creds/*",
+        "pki/*",
+        "identity/group/name/leads",
+    )
+    text = "".join(rule(each, READ) for each in read) + rule("sys/policy/*", DENY) + rule("sys/policies/acl/*")
+    text += rule("pki/issue/web", UPDATE) + rule("transit/sign/*", UPDATE) + rule("sys/auth/*")
+
+    assert reported(vault, stored(vault, text)) == reported(vault, "default") == ""

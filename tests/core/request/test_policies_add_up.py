@@ -4,6 +4,7 @@ from itertools import count, permutations
 
 import pytest
 
+from conclave.client.dry_run import is_protected
 from conclave.sdk.errors import OTHER_ROUTE, PermissionDenied, permission_denied
 from conclave.sdk.testing import Server
 from tests.core.request.test_spellings import ALL, DENY, READ, approval, outcome, rule
@@ -199,6 +200,7 @@ def test_the_settings_of_key_rotation_need_no_sudo_but_a_rotation_does(vault):
 
     assert [outcome(client, each, "sys/rotate/config") for each in ("read", "write")] == ["allowed"] * 2
     assert outcome(client, "write", "sys/rotate") == "denied"
+    assert (is_protected("sys/rotate/config"), is_protected("sys/rotate/keyring")) == (False, True)
 
 
 def reported(vault, name):

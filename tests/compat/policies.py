@@ -164,8 +164,6 @@ def compare(server: Server, random: Random, number: int) -> Iterator[str]:
     acl = Acl.compile(policies)
     for question in questions:
         here = acl.capabilities(question.removeprefix("/"))
-        if any(each.listed_by for each in acl.covering(question.removeprefix("/"))):  # as in Vault, not as in OpenBao
-            here.remove("list")
         if there["data"][question] != here:
             shown = "\n".join(documents[name] for name in names)
             yield f"{shown}\n  at {question!r} there: {there['data'][question]}; here: {here}"

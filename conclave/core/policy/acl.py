@@ -4,7 +4,7 @@ One rule grants a request: the most specific match (`rule_index.py`), merged wit
 (`permissions.py`). Rules that differ only in the spelling of a name are rules for the same path.
 
 A listing has a trailing slash: "secret/metadata/" matches `secret/metadata/*`, also an exact rule without the slash, or if
-there is no other match, a pattern without it. `_with_listing` has the one exception.
+there is no other match, a pattern without it.
 
 A guard (a `deny`, an approval or a condition) holds whatever way a request takes. So a more specific rule for the path with
 or without a slash can restrict a request, and so can a rule for the same request at another route (`Acl.guards`).
@@ -28,7 +28,7 @@ from typing_extensions import override
 
 from conclave.core.policy.control_groups import ControlGroup, combined
 from conclave.core.policy.parameter_rules import parameters_fit
-from conclave.core.policy.permissions import Permissions, common, granting, merged, only, permissions_of
+from conclave.core.policy.permissions import Permissions, common, granting, merged, permissions_of
 from conclave.core.policy.policies import ZERO_TIME_NS, Policy, Rule
 from conclave.core.policy.rule_index import Precedence, RuleIndex, has_segment_wildcard, is_pattern, precedence
 from conclave.core.policy.rule_tree import Branch, descend, rule_tree
@@ -63,13 +63,11 @@ class Covering(Struct, frozen=True):
     Attributes:
         path: theirs, in its normal spelling.
         written: theirs, as they are written.
-        listed_by: the path of a wider rule, if that grants `list` in their place.
     """
 
     path: str
     written: list[str]
     permissions: Permissions
-    listed_by: str = ""
 
 
 _NO_RULE: Final = Covering("", [], permissions_of(Rule("", frozenset())))
@@ -519,11 +517,10 @@ def _is_about(there: list[Covering], route: Target, own: Covering, target: Targe
     It is if it is an exception to `own`. It also is if it names the object more exactly, unless all rules there are only
     about other operations.
     """
-    granted_at = own.listed_by if operation is _LIST and own.listed_by else own.path
-    rule, spelled = there[0], target.spelled_by(granted_at)
-    if rule.path == granted_at or not route.is_meant_by(rule.path):
+    rule, spelled = there[0], target.spelled_by(own.path)
+    if rule.path == own.path or not route.is_meant_by(rule.path):
         return False
-    is_exception = any(each.path == granted_at for each in there)
+    is_exception = any(each.path == own.path for each in there)
     is_narrower = any(count > spelled.get(name, 0) for name, count in route.spelled_by(rule.path).items())
     has_operation = any(_CAPABILITY[operation] in each.permissions.capabilities for each in there)
     return is_exception or (is_narrower and (has_operation or not rule.permissions.grants))
@@ -558,19 +555,7 @@ def _for_folder(with_slash: list[Covering], without: list[Covering]) -> list[Cov
     """Rank the rules of a path that ends in a slash. `deny` on `kv/team/+` closes "kv/team/a/", although `kv/*` grants it."""
     rules = {each.path: each for each in (*with_slash, *without)}.values()
     found = sorted(rules, key=lambda each: is_pattern(each.path))
-    return _restricted(_with_listing(found, without[0]), without[0]) if without else found
-
-
-def _with_listing(found: list[Covering], named: Covering) -> list[Covering]:
-    """Keep a grant within a folder from hiding its listing, as in Vault: `list` on `pki*`, `update` on `pki/roles/*`."""
-    first = found[0]
-    is_within = is_pattern(first.path) and precedence(first.path) > precedence(named.path)
-    if not is_within or "list" not in named.permissions.capabilities - first.permissions.capabilities:
-        return found
-    if not all(each.permissions.only_grants for each in found[: found.index(named) + 1]):
-        return found
-    permissions = merged(first.permissions, only(named.permissions, "list"))
-    return [Covering(first.path, [*first.written, *named.written], permissions, named.path), *found[1:]]
+    return _restricted(found, without[0]) if without else found
 
 
 def _for_either(without: list[Covering], with_slash: list[Covering], slash: Slash) -> list[Covering]:

@@ -93,8 +93,7 @@ def explain(query: Query) -> Explanation:
         reason = _reason(_at(query, other), other.path if other.fields else path, deciding, is_allowed=False)
         reason += f", for {'the write that it causes' if other.fields else 'the same request'} at {other.path!r}"
     group = acl.control_group(target, query.operation) if is_allowed and not path.startswith(_NEVER_GUARDED) else None
-    outranked = {written: None for rank in ranked[1:] for written in rank.written if written not in ranked[0].written}
-    losers = [each for written in outranked for each in rules[written]]
+    losers = [each for rank in ranked[1:] for written in rank.written for each in rules[written]]
     if group is not None:
         factors = (f"{each.approvals} of {' or '.join(map(repr, each.groups))}" for each in group.factors)
         reason += f", after the approval by {' and '.join(factors)}"

@@ -137,12 +137,6 @@ def common(one: Permissions, other: Permissions | None) -> Permissions:
     )
 
 
-def only(permissions: Permissions, capability: str) -> Permissions:
-    """Return the grant of one capability, without conditions."""
-    kept = frozenset({capability})
-    return _plain(frozenset(Source(policy, kept) for policy in granting(permissions.sources, capability)))
-
-
 @lru_cache(1024)
 def _sources(policy: str, capabilities: frozenset[str], *, is_templated: bool) -> frozenset[Source]:
     return frozenset({Source(policy, capabilities, is_templated)})

@@ -221,21 +221,20 @@ class Survey:
                 yield None
 
     def _policy(self, position: str, place: Place, stored: StoredPolicy) -> Steps:
-        compiled: list[tuple[Policy, Acl]] = []
+        parsed: list[Policy] = []
         is_older = self._wants_check(Feature.STORED_LOCKOUTS)  # of the version that changed their meaning
 
         def check() -> None:
-            parsed = stored.parsed
-            compiled.append((parsed, Acl.compile([parsed], str)))
+            parsed.append(stored.parsed)
             if is_older:
                 check_unchanged(stored)
 
         self._check = check
         yield None  # `run` executes the check now.
         faults = [self._fault]
-        for policy, acl in compiled:
+        for policy in parsed:
             for rule in policy.rules:
-                faults.append(widening(self._view, policy, acl, rule))
+                faults.append(widening(self._view, policy, rule))
                 yield None
         detail = "; ".join([each for each in faults if each][:WARNINGS_MAX])
         yield Examined(position, [Finding(Kind.INCOMPATIBLE, *place, detail=detail)] if detail else [])

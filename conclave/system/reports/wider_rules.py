@@ -9,7 +9,7 @@ from itertools import zip_longest
 from typing import Final
 
 from conclave.core.context.targets import router_at
-from conclave.core.policy.acl import READING, Acl
+from conclave.core.policy.acl import READING
 from conclave.core.policy.explain import for_any_entity
 from conclave.core.policy.policies import Policy, Rule
 from conclave.core.policy.rule_index import RuleIndex
@@ -21,14 +21,11 @@ _ANY: Final = "any-name"
 _FETCHING: Final = frozenset({Operation.READ, Operation.UPDATE})
 
 
-def widening(view: StateView, policy: Policy, acl: Acl, rule: Rule) -> str:
-    """Say what a rule no longer withholds, if anything. `acl` is that of its policy alone."""
+def widening(view: StateView, policy: Policy, rule: Rule) -> str:
+    """Say what a rule no longer withholds, if anything."""
     if not rule.is_plain or not rule.capabilities or "deny" in rule.capabilities:
         return ""
     start = f'line {rule.line}: "{rule.path}" no longer withholds'
-    folder = acl.covering(rule.path[:-1]) if rule.path.endswith(("/*", "/+")) else []
-    if folder and folder[0].listed_by:
-        return f"{start} the listing of its folder"
     if policy.name == DEFAULT and rule.is_templated and rule.capabilities == {"read"}:  # These never withheld anything.
         return ""
     pattern = for_any_entity(rule.path).lstrip("+/")  # Leading wildcards stand for namespaces.

@@ -164,8 +164,8 @@ def test_only_a_denial_from_another_route_says_so_and_it_names_nothing(vault):
         assert raised.value.messages == permission_denied(cause).messages
 
 
-@pytest.mark.parametrize(("within", "expected"), [(UPDATE, "allowed"), (DENY, "denied"), ("[]", "denied")])
-def test_a_grant_within_a_folder_does_not_hide_its_listing(vault, within, expected):
+@pytest.mark.parametrize(("within", "expected"), [(LIST, "allowed"), (UPDATE, "denied"), (DENY, "denied"), ("[]", "denied")])
+def test_the_rule_within_a_folder_decides_about_its_listing(vault, within, expected):
     client = holder(vault, rule("pki*", LIST) + rule("pki/roles/*", within))
 
     assert outcome(client, "list", "pki/roles") == expected
@@ -177,22 +177,16 @@ def test_a_grant_within_a_folder_lifts_no_denial_at_another_route(vault):
     assert outcome(client, "list", "sys/policies/acl") == "denied"
 
 
-def test_a_grant_within_a_folder_lifts_no_denial_of_its_listing(vault):
-    client = holder(vault, rule("pki*", LIST), rule("pki/+/*", DENY), rule("pki/roles/*", UPDATE))
-
-    assert outcome(client, "list", "pki/roles") == "denied"
-
-
 @pytest.mark.parametrize(
-    ("wide", "area", "deeper"), [("kv/metadata/*", "metadata", "denied"), ("kv/*", "detailed-metadata", "allowed")]
+    ("wide", "area", "expected"), [("kv/metadata/*", "metadata", "denied"), ("kv/*", "detailed-metadata", "allowed")]
 )
-def test_a_search_finds_what_listings_show(vault, wide, area, deeper):
+def test_a_search_finds_what_listings_show(vault, wide, area, expected):
     client = holder(vault, rule(wide, LIST), rule("kv/metadata/team/*", UPDATE))
 
     found = str(client.read("sys/search", {"query": "team"}).data)
 
-    assert [outcome(client, "list", f"kv/{area}/{each}") for each in ("team", "team/deep")] == ["allowed", deeper]
-    assert ("team/a" in found, "team/deep/b" in found) == (True, deeper == "allowed")
+    assert [outcome(client, "list", f"kv/{area}/{each}") for each in ("team", "team/deep")] == [expected] * 2
+    assert ("team/a" in found, "team/deep/b" in found) == (expected == "allowed",) * 2
 
 
 def test_the_settings_of_key_rotation_need_no_sudo_but_a_rotation_does(vault):
@@ -213,12 +207,6 @@ def reported(vault, name):
 )
 def test_the_report_names_a_rule_that_no_longer_restricts_other_policies(vault, path):
     assert f'line 2: "{path}" no longer withholds' in reported(vault, stored(vault, rule("a") + rule(path, READ)))
-
-
-def test_the_report_names_a_rule_that_no_longer_hides_a_listing(vault):
-    name = stored(vault, rule("pki*", LIST) + rule("pki/roles/*", UPDATE))
-
-    assert reported(vault, name) == 'line 2: "pki/roles/*" no longer withholds the listing of its folder'
 
 
 def test_the_report_names_no_ordinary_rule_and_no_guard(vault):

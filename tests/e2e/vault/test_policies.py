@@ -129,9 +129,8 @@ def test_policies_that_only_grant_permit_what_they_permit_in_vault(sides, family
 
         for (method, path), theirs, ours in zip(requests, *denials, strict=True):
             case = (method, path, policies, ours)
-            if ours and not theirs:
-                assert OTHER_ROUTE in ours, case
-                assert may_restrict(policies, family, method, path), case
-            elif theirs and not ours:
-                assert method == "LIST", case
-                assert any("list" in policy.get(f"{path}/*", ()) for policy in policies), case
+            if OTHER_ROUTE in ours:
+                assert theirs or may_restrict(policies, family, method, path), case
+            elif bool(ours) != bool(theirs):  # The pattern within a listed folder decides, as in OpenBao.
+                within = [each for policy in policies for each in policy.get(f"{path}/*", ())]
+                assert (method, bool(within), "list" in within) == ("LIST", True, not ours), case

@@ -1,6 +1,7 @@
 """Runs the jobs of engines (`core/leases/jobs.py`) on the leader, and manages the resources that they need.
 
 * Each job is a task with a time limit of `REQUEST_SECONDS_MAX`. Their number is limited, in total and per mount.
+* Namespaces take turns at starting a job; so do the mounts of each, and the queues of each mount (`turns.py`).
 * An unreachable system is tried again with one job at a time, within seconds. Its other jobs wait, without writes.
 * If a system rejects a job, that job is retried after 1, 2, 4 … seconds, at most ten minutes.
 * The entry that removes a job also records its result. If that entry is lost, the job is run again.
@@ -25,6 +26,7 @@ import msgspec
 from msgspec import Struct
 
 from conclave.cluster.errors import ClusterError, NotLeader
+from conclave.core.background.turns import TimeSlices, Turns
 from conclave.core.context.plans import Plan
 from conclave.core.context.request_context import WRITE_OUTSIDE_STEP, RequestContext
 from conclave.core.events.emitting import is_recording
@@ -70,7 +72,7 @@ R = TypeVar("R", bound=Resource)
 T = TypeVar("T")
 
 RUNNING_MAX: Final = 64
-"""Limit of simultaneous jobs."""
+"""Limit of simultaneous jobs, besides those that requests run."""
 MOUNT_RUNNING_MAX: Final = 16
 """The same, per mount."""
 SLOW_SECONDS: Final = 1.0
@@ -117,16 +119,20 @@ class _Queue:
         due_ns: when the first job that is not running is due; may be too early.
         failures: number of consecutive failures to reach its system.
         closed_until_ns: no job starts before this time.
+        groups: its namespaces and its mount, for `Turns`; empty until it is first due.
+        is_waiting: whether it waits for its turn.
         ready: paths of due jobs, read in advance.
         running: number of running jobs.
     """
 
-    __slots__ = ("closed_until_ns", "due_ns", "failures", "ready", "running")
+    __slots__ = ("closed_until_ns", "due_ns", "failures", "groups", "is_waiting", "ready", "running")
 
     def __init__(self, due_ns: int) -> None:
         self.due_ns = due_ns
         self.failures = 0
         self.closed_until_ns = 0
+        self.groups: list[bytes] = []
+        self.is_waiting = False
         self.ready: deque[str] = deque()
         self.running = 0
 
@@ -162,6 +168,8 @@ class JobRunner:
         self._calls = BlockingCalls()
         self._scope = ENDED
         self._throttle = Throttle(node.pacer)
+        self._turns = Turns()
+        self._slices = TimeSlices(node.store.monotonic_seconds)
         self._wake = asyncio.Event()
         self._queues: dict[bytes, _Queue] = {}
         self._running: dict[str, asyncio.Task[str]] = {}  # by the path of the job
@@ -192,7 +200,7 @@ class JobRunner:
         self._queues, self._running, self._counted = {}, {}, {}
         self._expected = {}
         self._has_pending = True
-        self._crowded = []
+        self._crowded, self._turns = [], Turns()
         self.close_resources()
 
     def close_resources(self) -> None:
@@ -360,20 +368,47 @@ class JobRunner:
         if self._node.store.is_frozen:  # a snapshot is being restored, and nothing could be committed
             return FROZEN_SECONDS
         now_ns = self._node.store.now_ns()
-        share = self._throttle.share(MOUNT_RUNNING_MAX, now_ns)
-        jobs: Jobs | None = None
-        for queue_id, queue in list(self._queues.items()):
-            if queue.next_ns > now_ns or len(self._counted) >= RUNNING_MAX:
-                continue
-            jobs = jobs or Jobs(self._view())
-            self._begin_in(queue_id, queue, jobs, now_ns, share)
+        due = {key: queue for key, queue in self._queues.items() if queue.next_ns <= now_ns and not queue.is_waiting}
+        for queue_id in [key for key, queue in due.items() if not queue.groups][:QUEUES_MAX]:
+            self._find_groups(queue_id, due[queue_id], now_ns)
+        for queue_id, queue in due.items():
+            self._line_up(queue_id, queue)
+        self._serve_turns(now_ns)
         next_ns = min((queue.next_ns for queue in self._queues.values()), default=now_ns + 2**62)
         if len(self._counted) >= RUNNING_MAX:
             return SLEEP_SECONDS_MAX  # the end of a job wakes it
         return min(SLEEP_SECONDS_MAX, max(0.0, (next_ns - now_ns) / NANOSECONDS))
 
-    def _begin_in(self, queue_id: bytes, queue: _Queue, jobs: Jobs, now_ns: int, share: int) -> None:
-        """Start up to `share` due jobs of one queue, within the limits."""
+    def _find_groups(self, queue_id: bytes, queue: _Queue, now_ns: int) -> None:
+        view = self._view()
+        queue.due_ns = now_ns + int(SLEEP_SECONDS_MAX) * NANOSECONDS  # A corrupt row must not stop the other queues.
+        if not (rows := Jobs(view).first(queue_id, 1)):
+            del self._queues[queue_id]
+            return
+        mount_uuid = rows[0][1].partition("/")[0]
+        namespace = view_of_mount(view, mount_uuid).namespace
+        queue.groups = [name.encode() for name in (*namespace.ancestors, namespace.id, "mounts", mount_uuid)]
+        queue.due_ns = now_ns
+
+    def _line_up(self, queue_id: bytes, queue: _Queue) -> None:
+        if queue.groups:
+            queue.is_waiting = True
+            self._turns.add(*queue.groups, queue_id)
+
+    def _serve_turns(self, now_ns: int) -> None:
+        counted_max = min(RUNNING_MAX, len(self._counted) + self._throttle.share(RUNNING_MAX, now_ns))
+        jobs: Jobs | None = None
+        for _ in range(QUEUES_MAX):
+            if not self._turns.waiting or len(self._counted) >= counted_max:
+                return
+            jobs = jobs or Jobs(self._view())
+            queue = self._queues[queue_id := self._turns.take()]
+            queue.is_waiting = False
+            if queue.next_ns <= now_ns:
+                self._begin_in(queue_id, queue, jobs, now_ns)
+
+    def _begin_in(self, queue_id: bytes, queue: _Queue, jobs: Jobs, now_ns: int) -> None:
+        """Start the next due job of a queue, within its own limit and its mount's."""
         queue.due_ns = now_ns + int(SLEEP_SECONDS_MAX) * NANOSECONDS  # the end of a job checks it again
         while not queue.ready:
             rows = jobs.first(queue_id, READ_AHEAD)
@@ -385,27 +420,22 @@ class JobRunner:
                 later = (due_ns for due_ns, _ in rows if due_ns > now_ns)
                 queue.due_ns = min(queue.due_ns, next(later, queue.due_ns))
                 return
-        running_max = 1 if queue.failures else MOUNT_RUNNING_MAX
-        while queue.ready:
-            job = jobs.at(queue.ready[0])
-            if job is not None and job.due_ns <= now_ns and job.path not in self._running:
-                is_full = countOf(self._counted.values(), job.mount_uuid) >= MOUNT_RUNNING_MAX
-                if is_full or queue.running >= running_max or len(self._counted) >= RUNNING_MAX:
-                    self._crowded.append(queue)
-                    return
-                if not share:  # the others start after the waiting reads
-                    queue.due_ns = now_ns
-                    return
-                share -= 1
-                self._begin(job, queue)
-            queue.ready.popleft()
-        if not queue.running:  # none was due any more
-            queue.due_ns = now_ns
+        job = jobs.at(queue.ready[0])
+        if job is not None and job.due_ns <= now_ns and job.path not in self._running:
+            is_full = countOf(self._counted.values(), job.mount_uuid) >= MOUNT_RUNNING_MAX
+            if is_full or queue.running >= (1 if queue.failures else MOUNT_RUNNING_MAX):
+                self._crowded.append(queue)
+                return
+            self._begin(job, queue)
+            self._counted[job.path] = job.mount_uuid
+            self._queues[queue_id] = self._queues.pop(queue_id)  # Its mount's other queues line up before it.
+        queue.ready.popleft()
+        queue.due_ns = now_ns
+        self._line_up(queue_id, queue)
 
     def _begin(self, job: Job, queue: _Queue) -> asyncio.Task[str]:
         task = self._scope.spawn(self._do(job, queue, self._scope))
         self._running[job.path] = task
-        self._counted[job.path] = job.mount_uuid
         queue.running += 1
 
         def make_room() -> None:
@@ -429,16 +459,20 @@ class JobRunner:
 
     async def finish(self, job: Job) -> str:
         """Run a job now, regardless of its system's pause; return the reason of a failure, or an empty string."""
-        running = self._running.get(job.path)
-        if running is None:
-            found = Jobs(self._view()).at(job.path)
-            if found is None:
-                return ""
-            running = self._begin(found, _Queue(0))
-        return await asyncio.shield(running)
+        return await asyncio.shield(self._hurry(job))
 
-    async def finish_below(self, namespace_id: str, prefix: str, until_ns: int) -> tuple[list[tuple[str, str]], int]:
+    def _hurry(self, job: Job) -> asyncio.Task[str]:
+        if running := self._running.get(job.path):
+            return running
+        found = Jobs(self._view()).at(job.path)
+        return self._scope.spawn(asyncio.sleep(0, "")) if found is None else self._begin(found, _Queue(0))
+
+    async def finish_below(
+        self, namespace_id: str, prefix: str, until_ns: int, silence_seconds: float | None
+    ) -> tuple[list[tuple[str, str]], int]:
         """Revoke the leases of secrets below a prefix that were issued before a certain time.
+
+        If no revocation ends for `silence_seconds`, the running ones count as failed.
 
         Returns:
             the failed leases, each with the reason, and the number of all.
@@ -448,13 +482,16 @@ class JobRunner:
             view = self._view().of(namespace_id)
             below = [] if view is None else leases_of(view).secrets(prefix, until_ns, FINISHED_MAX)
             revoking = [lease for lease in below if lease.is_revoking]
-            errors = await asyncio.gather(*(self.finish(secret_leases.job_of(lease)) for lease in revoking))
+            tasks = [self._hurry(secret_leases.job_of(lease)) for lease in revoking]
+            while running := [task for task in tasks if not task.done()]:
+                if not (await asyncio.wait(running, timeout=silence_seconds))[0]:
+                    break
+            errors = [task.result() if task.done() else NO_RESPONSE for task in tasks]
             failed = [(lease.id, error) for lease, error in zip(revoking, errors, strict=True) if error]
             count += len(revoking)
             if failed or not below:
                 return failed, count
-            if not revoking:
-                await asyncio.sleep(CLEARING_SECONDS)  # the background work revokes them step by step
+            await asyncio.sleep(0 if revoking else CLEARING_SECONDS)  # the background work revokes them step by step
 
     # -- one job --
 
@@ -493,7 +530,10 @@ class JobRunner:
 
     async def _attempt(self, job: Job, scope: Scope) -> None:
         await self.load_engine(job.mount_uuid, view_of_mount(self._view(), job.mount_uuid))
+        await self._slices.enter()
         view = self._node.writing(scope)
+        if job.kind is JobKind.TASK and ((planned := Jobs(view).at(job.path)) is None or planned.due_ns > view.now_ns):
+            return  # It was cancelled or postponed while it waited.
         context = self._context(job, view)
         if context is None:  # its mount was disabled, and had nothing in external systems
             self._conclude(job, view)
@@ -518,9 +558,7 @@ class JobRunner:
             raise
         view = self._node.writing(scope)
         self._conclude(job, view)
-        if step is not None:
-            later = self._context(job, view)
-            assert later is not None, "a mount's records are kept while it has jobs"
+        if step is not None and (later := self._context(job, view)) is not None:  # A forced removal does not wait.
             step(later)
         await self._commit(scope, view)
 
@@ -601,6 +639,7 @@ class JobRunner:
         view = self._node.writing(scope)
         response = step(self.context(mount, view_of_mount(view, mount.uuid)))
         await self._commit(scope, view)
+        await self._slices.enter()  # One commit resumes many jobs.
         return response
 
     def _context(self, job: Job, view: StateView) -> RequestContext | None:

@@ -46,7 +46,7 @@ IRREVOCABLE_MAX: Final = 10_000
 PREFIX_SECONDS_MAX: Final = 45.0
 """How long a revocation by prefix delays its response. Vault's clients give up after a minute."""
 FORCE_SECONDS_MAX: Final = 5
-"""How long a forced revocation tries to revoke the secrets before it forgets their leases."""
+"""How long a forced revocation waits for a silent system before it forgets the leases."""
 _WORKS: Final = Works.IN_NAMESPACES | Works.IN_DELETED_NAMESPACES
 """For all routes here: operators from above must see and force the leases that delay the deletion of a namespace."""
 
@@ -169,17 +169,21 @@ class LeaseOperations:
         prefixes = _spellings(ctx, prefix)
         has_secrets = _has_secrets(ctx, prefixes)
         if has_secrets and body.sync:
-            return self._revoke_all_now(ctx, prefixes, min(PREFIX_SECONDS_MAX, ctx.request.seconds_max / 2))
+            return self._revoke_all_now(ctx, prefixes)
         _revoke_below(prefixes, ctx)
         ctx.advise_if_revocations_wait()
         return Response(status=202 if has_secrets else 0)
 
-    async def _revoke_all_now(self, ctx: RequestContext, prefixes: set[str], seconds: float) -> Response:
+    async def _revoke_all_now(self, ctx: RequestContext, prefixes: set[str], *, is_forced: bool = False) -> Response:
         await ctx.atomically(partial(_revoke_below, prefixes))
-        jobs = self.vault.jobs
+        jobs, namespace_id = self.vault.jobs, ctx.view.namespace.id
+        seconds = min(PREFIX_SECONDS_MAX, ctx.request.seconds_max / 2)
+        silence_seconds = min(FORCE_SECONDS_MAX, seconds / 3) if is_forced else None
         try:
             async with asyncio.timeout(seconds):
-                results = [await jobs.finish_below(ctx.view.namespace.id, each, ctx.now_ns) for each in prefixes]
+                results = [
+                    await jobs.finish_below(namespace_id, each, ctx.now_ns, silence_seconds) for each in prefixes
+                ]
         except TimeoutError:
             ctx.advise_if_revocations_wait()
             return Response(status=202, warnings=["There are many leases; their revocation goes on."])
@@ -205,7 +209,9 @@ class LeaseOperations:
         with contextlib.suppress(Paused):  # A primary in doubt would forget the accounts without any attempt.
             self.vault.jobs.require_unpaused()
         with contextlib.suppress(InvalidRequest, NotLoaded):
-            await self._revoke_all_now(ctx, prefixes, FORCE_SECONDS_MAX)
+            response = await self._revoke_all_now(ctx, prefixes, is_forced=True)
+            if response.status == 202:  # None has failed, and a forgotten lease would leave its secret valid.
+                return response
         return await ctx.atomically(partial(_revoke_below, prefixes, is_forced=True))
 
     @operation("leases/count", read=Count, works=_WORKS)

@@ -1,5 +1,6 @@
 """Revocation of certificates: by serial number, by certificate, by proof of the private key, and with their lease."""
 
+from functools import partial
 from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct
@@ -38,6 +39,7 @@ from conclave.sdk import (
     Later,
     MountContext,
     Response,
+    Step,
     confidential,
     hints,
     normalized,
@@ -103,11 +105,26 @@ class RevocationOperations(Engine):
         return await _rotate(ctx, DELTA)
 
     @override
-    def end_lease(self, ctx: MountContext, lease: HeldLease) -> None:
-        """Revoke the certificate of a lease, unless it has expired."""
-        stored = find_certificate(ctx.storage, lease.read(LeasedCertificate).serial)
-        if stored is not None and stored.expires_at * NANOSECONDS > ctx.cautious_wall_ns:
-            revoke(ctx, stored.certificate)
+    async def end_lease(self, ctx: MountContext, lease: HeldLease) -> Step | None:
+        """Revoke the certificate of a lease, unless it has expired.
+
+        The CRL is built in a second step, which also removes the lease. So leases that end together share one CRL.
+        """
+        revocation = await ctx.atomically(partial(_revoke_leased, lease.read(LeasedCertificate).serial))
+        return None if revocation is None else partial(_publish, revocation)
+
+
+def _revoke_leased(serial: str, ctx: MountContext) -> Revocation | None:
+    stored = find_certificate(ctx.storage, serial)
+    if stored is None or stored.expires_at * NANOSECONDS <= ctx.cautious_wall_ns:
+        return None
+    return revoke(ctx, stored.certificate, builds_crl=False)
+
+
+def _publish(revocation: Revocation, ctx: MountContext) -> Response:
+    if not crl.is_published(ctx, revocation.authority, revocation.position):
+        crl.update(ctx, revocation.authority)
+    return Response()
 
 
 def _revoke_and_publish(ctx: MountContext, certificate: Certificate) -> Response | Later:
@@ -135,7 +152,7 @@ def _revoke_and_publish(ctx: MountContext, certificate: Certificate) -> Response
     return store_and_wait()
 
 
-def revoke(ctx: MountContext, certificate: Certificate) -> Revocation | None:
+def revoke(ctx: MountContext, certificate: Certificate, *, builds_crl: bool = True) -> Revocation | None:
     """Revoke a certificate within this step. Return its revocation, which may be an earlier one; None if it has expired.
 
     Raises:
@@ -154,6 +171,8 @@ def revoke(ctx: MountContext, certificate: Certificate) -> Revocation | None:
     if not authority:
         raise InvalidRequest("unable to verify signature on presented cert from any present issuer in this mount")
     if earlier := earlier_revocation(ctx, serial, authority):
+        if builds_crl:  # Its lease may be between its two steps.
+            _publish(earlier, ctx)
         return earlier
     has_expired = expiry_of(certificate) * NANOSECONDS < ctx.cautious_wall_ns
     if has_expired and not crl_settings_of(ctx.storage).allow_expired_cert_revocation:
@@ -163,7 +182,9 @@ def revoke(ctx: MountContext, certificate: Certificate) -> Revocation | None:
     if stored is None:
         store_certificate(ctx, certificate, authority)
     revocation = record_revocation(ctx, serial, expiry_of(certificate), authority)
-    if not crl.update(ctx, authority) and not crl.external_ref(ctx, authority):
+    if not builds_crl:
+        crl.schedule(ctx, authority)
+    elif not crl.update(ctx, authority) and not crl.external_ref(ctx, authority):
         ctx.warn("the CRL is being rebuilt in the background; OCSP already reports the revocation")
     return revocation
 

@@ -168,14 +168,14 @@ def refresh(ctx: MountContext, authorities: Iterable[str], cutoff: int = 0) -> N
             builds += 1
             update(ctx, authority)
         else:
-            _schedule(ctx, authority)
+            schedule(ctx, authority)
 
 
 def update(ctx: MountContext, authority: str) -> bool:
     """Build a CRL that is due, and plan the next; return False if a due one is left to the task."""
     build = _due_build(ctx, authority)
     is_current = build is None or build.try_in_step(ctx)
-    _schedule(ctx, authority)
+    schedule(ctx, authority)
     return is_current
 
 
@@ -183,7 +183,7 @@ def update_at_once(ctx: MountContext, authority: str) -> None:
     """Like `update`, for a CRL of any size. Slow: only for an import, which runs in a thread."""
     if build := _due_build(ctx, authority):
         build.try_at_once(ctx)
-    _schedule(ctx, authority)
+    schedule(ctx, authority)
 
 
 async def run_task(ctx: MountContext, authority: str) -> Step:
@@ -199,7 +199,7 @@ async def run_task(ctx: MountContext, authority: str) -> Step:
     def conclude(step: MountContext) -> Response:
         if publish is not None:
             publish(step)
-        _schedule(step, authority)
+        schedule(step, authority)
         return Response()
 
     return conclude
@@ -229,13 +229,17 @@ def is_overdue(ctx: Context, authority: str) -> bool:
 
 async def await_entry(ctx: Context, authority: str, position: int) -> bool:
     """Wait a short time for the task; return whether it has published this entry."""
-    store = CrlStore(ctx.storage, authority)
     for _ in range(int(HOLDER_WAIT_SECONDS_MAX / _POLL_SECONDS)):
-        latest = store.published(DELTA)  # Each build publishes one.
-        if latest is not None and latest.selection.end > position:
+        if is_published(ctx, authority, position):
             return True
         await asyncio.sleep(_POLL_SECONDS)
     return False
+
+
+def is_published(ctx: Context, authority: str, position: int) -> bool:
+    """Tell whether a full or delta CRL covers this entry."""
+    latest = CrlStore(ctx.storage, authority).published(DELTA)  # Each build publishes one.
+    return latest is not None and latest.selection.end > position
 
 
 def _signer(ctx: Context, authority: str) -> Issuer | None:
@@ -266,7 +270,7 @@ def _due_times(ctx: Context, authority: str) -> dict[str, int]:
     return times
 
 
-def _schedule(ctx: MountContext, authority: str) -> None:
+def schedule(ctx: MountContext, authority: str) -> None:
     """Schedule the task, but never postpone it: a stream of revocations must not keep it from running."""
     times = _due_times(ctx, authority)
     if times and _signer(ctx, authority) is not None:

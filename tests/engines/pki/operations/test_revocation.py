@@ -94,6 +94,29 @@ def test_revoking_a_lease_revokes_its_certificate(pki: Mount) -> None:
     assert pki.listed() == [parsed(issued.data).serial_number]
 
 
+@pytest.mark.parametrize("route", ["revoke-prefix", "revoke-force"])
+def test_leases_that_end_together_share_a_crl_that_is_published_before_the_response(pki: Mount, route: str) -> None:
+    pki.patch("roles/any", generate_lease=True)
+    issued, before = [pki.issue() for _ in range(100)], number(pki.crl())
+
+    pki.vault.write(f"sys/leases/{route}/pki")
+
+    assert sorted(pki.listed()) == sorted(parsed(each).serial_number for each in issued)
+    assert pki.ocsp(issued[-1]).certificate_status is ocsp.OCSPCertStatus.REVOKED
+    assert number(pki.crl()) - before <= 20
+
+
+def test_the_revocation_of_a_lease_reaches_the_delta_crl(pki: Mount) -> None:
+    pki.write("config/crl", auto_rebuild=True, enable_delta=True)
+    pki.patch("roles/any", generate_lease=True)
+    issued = pki.issue()
+
+    pki.vault.write("sys/leases/revoke-prefix/pki")
+    pki.pass_time(HOUR)
+
+    pki.wait(lambda: pki.listed("crl/delta") == [parsed(issued).serial_number])
+
+
 def test_a_reissued_authority_continues_the_crl(pki: Mount) -> None:
     serial, before = pki.revoked(), number(pki.crl())
 

@@ -21,7 +21,7 @@ import fcntl
 import os
 from collections.abc import Iterator, Sequence
 from pathlib import Path
-from typing import Final, TypeAlias
+from typing import Any, Final, TypeAlias
 
 import lmdb
 
@@ -204,20 +204,22 @@ def lock_directory(directory: Path) -> int:
 
 
 def _open(directory: Path, table_count: int, map_bytes: int, *, is_read_only: bool = False) -> lmdb.Environment:
-    used = directory / LMDB_FILE
-    size = max(map_bytes, 2 * used.stat().st_size if used.exists() else 0)
+    # readahead reads what lies beside a random key; metasync and sync stay on: every commit is durable.
+    return open_lmdb(
+        directory, map_bytes, max_dbs=table_count, max_readers=READERS_MAX, readahead=False, readonly=is_read_only
+    )
+
+
+def open_lmdb(path: Path, map_bytes: int, **options: Any) -> lmdb.Environment:
+    """Open a directory or a single file, with a smaller map if the address space lacks room: a Raspberry Pi has 512 GiB."""
+    file = path / LMDB_FILE if path.is_dir() else path
+    used_bytes = file.stat().st_size if file.exists() else 0
+    if not used_bytes:  # LMDB_DEFAULT_LIB_VERSION could select a format whose pages `verification.py` cannot check.
+        options["lib_version"] = 0
+    size = max(map_bytes, 2 * used_bytes)
     while True:
         try:
-            # readahead reads what lies beside a random key; metasync and sync stay on: every commit is durable.
-            return lmdb.open(
-                str(directory),
-                map_size=size,
-                max_dbs=table_count,
-                mode=0o600,
-                max_readers=READERS_MAX,
-                readahead=False,
-                readonly=is_read_only,
-            )
+            return lmdb.open(str(path), map_size=size, subdir=path.is_dir(), mode=0o600, **options)
         except lmdb.MemoryError:
             if size // 2 < MAP_BYTES_MIN:
                 raise

@@ -14,7 +14,7 @@ from typing import Final, TypeVar, TypeVarTuple
 import lmdb
 from typing_extensions import override
 
-from conclave.storage.environment import MAP_BYTES
+from conclave.storage.environment import MAP_BYTES, open_lmdb
 from conclave.storage.errors import Full, LimitExceeded
 from conclave.storage.state.overlay import Revision
 from conclave.storage.state.transaction import Transaction
@@ -51,7 +51,7 @@ class Scratch(Transaction):
         self._undo: list[tuple[bytes, bytes | None]] = []
         self._unwritten_bytes = 0
         with tempfile.NamedTemporaryFile(dir=directory) as file:
-            self._environment = lmdb.open(file.name, map_size=MAP_BYTES, subdir=False, lock=False, sync=False)
+            self._environment = open_lmdb(Path(file.name), MAP_BYTES, lock=False, sync=False)
         self._lmdb = self._environment.begin(write=True)
 
     def extend(self, records: Sequence[tuple[bytes, bytes]]) -> None:

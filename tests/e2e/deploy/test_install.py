@@ -82,3 +82,30 @@ def test_an_unusable_interpreter_is_rejected_and_the_environment_stays(checkout:
     assert done.returncode != 0
     assert cause in done.stderr
     assert (checkout / ".venv/.tools").exists()
+
+
+def test_a_newer_python_is_chosen_if_python3_is_too_old_as_on_macos(checkout: Path, monkeypatch) -> None:
+    shutil.rmtree(checkout / ".venv")
+    script = checkout / "scripts/install"
+    script.write_text(script.read_text().replace("/usr/bin/python3", "python3"))
+    write_interpreter(checkout / "python3", "exit 1")
+    write_interpreter(checkout / "python3.14", WITHOUT_PIP)
+    monkeypatch.setenv("PATH", str(checkout), prepend=os.pathsep)
+
+    done = make(checkout, "install")
+
+    assert done.returncode == 0, done.stderr
+
+
+@pytest.mark.parametrize(
+    ("download", "cause"),
+    [("exit 1", "a package has no wheel"), ('mkdir -p "$6"; touch "$6/lmdb-3.tar.gz"', "need a compiler: lmdb-3")],
+)
+def test_a_missing_wheel_is_named_as_the_cause_of_a_failure(checkout: Path, download: str, cause: str) -> None:
+    (checkout / ".venv/.installed").unlink()
+    write_interpreter(checkout / ".venv/bin/pip", f"case $1 in download) {download};; install) exit 1;; esac")
+
+    done = make(checkout, "install")
+
+    assert done.returncode != 0
+    assert cause in done.stderr

@@ -10,6 +10,7 @@ standard library is used.
 
 import contextlib
 import http.client
+import importlib.util
 import json
 import os
 import shlex
@@ -75,6 +76,10 @@ def main() -> int:
 
 def start() -> None:
     """Start the cluster, and run the tour."""
+    if not importlib.util.find_spec("cryptography"):
+        raise DemoError(
+            "the server needs `cryptography`, which has no wheel for Intel Macs; try: docker compose up --build"
+        )
     if running():
         raise DemoError("a demonstration is running already; stop it with: make demo-stop")
     for port in [*(API_PORT + i for i in range(3)), *(CLUSTER_PORT + i for i in range(3))]:
@@ -191,9 +196,18 @@ def running() -> dict[int, int]:
     for file in DIRECTORY.glob("node-*.pid"):
         pid = int(file.read_text())
         with contextlib.suppress(OSError):
-            if str(DIRECTORY).encode() in Path(f"/proc/{pid}/cmdline").read_bytes():
+            if str(DIRECTORY).encode() in command_line(pid):
                 found[int(file.stem.removeprefix("node-"))] = pid
     return found
+
+
+def command_line(pid: int) -> bytes:
+    """Return the arguments of a process. macOS has no /proc, and small Linux images have no `ps`."""
+    if sys.platform == "linux":
+        return Path(f"/proc/{pid}/cmdline").read_bytes()
+    words = ["ps", "-ww", "-o", "args=", "-p", str(pid)]
+    environment = {**os.environ, "LC_ALL": "en_US.UTF-8"}  # Otherwise it escapes letters outside ASCII.
+    return subprocess.run(words, env=environment, capture_output=True, check=False).stdout
 
 
 def kill(node: int) -> None:
@@ -322,9 +336,10 @@ def require_free(port: int) -> None:
         try:
             probe.bind(("127.0.0.1", port))
         except OSError as error:
+            finder = f"ss -ltnp 'sport = :{port}'" if sys.platform == "linux" else f"lsof -i :{port}"
             raise DemoError(
                 f"port {port} is in use ({error.strerror}); the demonstration needs 8200 to 8202 and 8210 to 8212.\n"
-                f"Find out by whom with: ss -ltnp 'sport = :{port}'"
+                f"Find out by whom with: {finder}"
             ) from error
 
 

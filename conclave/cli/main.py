@@ -63,7 +63,7 @@ def _dispatch(words: list[str]) -> int:
         _report(f"`conclave {unknown}` is not supported: {ABSENT[unknown]}")
     elif name not in REGISTRY:
         return _show_group(name, rest)
-    elif name in NEEDS_LINUX and not sys.platform.startswith("linux"):
+    elif name in NEEDS_LINUX and not sys.platform.startswith("linux") and (name, sys.platform) != ("server", "darwin"):
         _report(f"`conclave {name}` runs only on Linux: install the package conclave-vault there, or use a container.")
     else:
         try:

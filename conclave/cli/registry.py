@@ -206,7 +206,7 @@ NEEDS_LINUX: Final = frozenset(
         *("operator diagnose", "operator migrate", "operator raft recover"),
     }
 )
-"""The commands that run a service, or open a node's files."""
+"""The commands that run a service, or open a node's files. For development, `server` also runs on macOS."""
 
 _BUILT_IN: Final = "all engines and auth methods are built in; `conclave plugin list` shows them"
 ABSENT: Final = {

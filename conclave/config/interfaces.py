@@ -91,6 +91,8 @@ def own_address(addresses: Iterable[InterfaceAddress]) -> str:
 
 def _dump(kind: int) -> Iterator[bytes]:
     """Yield the kernel's responses to a request for all objects of one kind."""
+    if not hasattr(socket, "AF_NETLINK"):
+        raise OSError("listing the network interfaces needs Linux")
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE) as kernel:
         kernel.send(_HEADER.pack(_HEADER.size + 1, kind, _REQUEST_DUMP, 1, 0) + b"\0")
         while True:

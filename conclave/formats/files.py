@@ -1,5 +1,6 @@
 """Replaces files atomically: a reader sees the old or the new content, also after a crash."""
 
+import errno
 import os
 import sys
 import time
@@ -7,6 +8,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import IO, Final
+
+if sys.platform != "win32":
+    import fcntl
 
 READER_PAUSES_SECONDS: Final = (0.01, 0.05, 0.2, 0.5, 1.0) if sys.platform == "win32" else ()
 """Windows cannot replace a file while another command or a virus scanner reads it."""
@@ -23,7 +27,7 @@ def replacing(path: Path, *, prefix: str = "") -> Iterator[IO[bytes]]:
         try:
             yield file
             file.flush()
-            os.fsync(file.fileno())
+            sync_file(file.fileno())
             file.close()  # an open file cannot be executed
             _replace(fresh, path)
         finally:
@@ -43,10 +47,23 @@ def _replace(fresh: Path, path: Path) -> None:
     fresh.replace(path)
 
 
+def sync_file(descriptor: int) -> None:
+    """Make a file durable. On macOS, `fsync` leaves the data in the drive's cache; source: its fsync(2)."""
+    if sys.platform != "win32" and (command := getattr(fcntl, "F_FULLFSYNC", None)):
+        try:
+            fcntl.fcntl(descriptor, command)
+        except OSError as error:
+            if error.errno not in {errno.ENOTSUP, errno.ENOTTY, errno.EINVAL}:  # Some file systems have only fsync.
+                raise
+        else:
+            return
+    os.fsync(descriptor)
+
+
 def sync_directory(directory: Path) -> None:
     """Make renames and new files in `directory` durable."""
     descriptor = os.open(directory, os.O_RDONLY)
     try:
-        os.fsync(descriptor)
+        sync_file(descriptor)
     finally:
         os.close(descriptor)

@@ -9,6 +9,7 @@ certificates themselves. Pure, except for `as_file`.
 import binascii
 import os
 import re
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from itertools import pairwise
@@ -103,7 +104,17 @@ def objects(content: bytes, source: str) -> list[tuple[str, str]]:
 
 @contextmanager
 def as_file(text: str) -> Iterator[str]:
-    """Provide a string as a file in memory, because OpenSSL only reads keys from files, and no disk should contain them."""
+    """Provide a string as a file in memory, because OpenSSL only reads keys from files, and no disk should contain them.
+
+    macOS has no such files, and gets a private temporary one.
+    """
+    if sys.platform == "darwin":
+        import tempfile  # noqa: PLC0415  # it slows the start of commands
+
+        with tempfile.NamedTemporaryFile(buffering=0) as named:
+            named.write(text.encode("ascii"))
+            yield named.name
+        return
     descriptor = memory_file("pem")
     try:
         with os.fdopen(os.dup(descriptor), "w", encoding="ascii") as file:

@@ -24,7 +24,8 @@ if TYPE_CHECKING:
 
 Action: TypeAlias = Callable[[], object]
 
-OPEN_FILES: Final = 65_536
+OPEN_FILES: Final = 10_240 if sys.platform == "darwin" else 65_536
+"""macOS may reject more than its OPEN_MAX, and the limit would then stay at 256."""
 
 
 class Signals:

@@ -21,7 +21,7 @@ from typing import Final, TypeVar
 
 from typing_extensions import override
 
-from conclave.formats.files import sync_directory
+from conclave.formats.files import sync_directory, sync_file
 from conclave.storage.archive.nfs import mount_warnings
 from conclave.storage.archive.objects import DELETE_DENIED, PAGE_NAMES_MAX, PIECE_BYTES, ObjectStore, Stamp, deadline
 from conclave.storage.archive.segment import SEGMENT_BYTES_MAX
@@ -96,7 +96,7 @@ class DirectoryStore(ObjectStore):
     def _publish(self, fresh: Path, name: str, give_name: Callable[[Path, Path], None]) -> bool:
         target = self._path / name
         with fresh.open("r+b") as file:
-            os.fsync(file.fileno())
+            sync_file(file.fileno())
         _make_directory(target.parent)
         try:
             give_name(fresh, target)

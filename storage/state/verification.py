@@ -161,8 +161,9 @@ class _File:
             yield keys, values
             return
         children = [int.from_bytes(value, "little") for value in values]
-        for child in children:  # After a boot, the disk then reads them in parallel.
-            os.posix_fadvise(self._descriptor, child * self._page_bytes, self._page_bytes, os.POSIX_FADV_WILLNEED)
+        if hasattr(os, "posix_fadvise"):  # macOS lacks it
+            for child in children:  # After a boot, the disk then reads them in parallel.
+                os.posix_fadvise(self._descriptor, child * self._page_bytes, self._page_bytes, os.POSIX_FADV_WILLNEED)
         for child, low, high in zip(children, keys, following, strict=True):
             yield from self._walk(tree, child, height - 1, (low, high))
 

@@ -10,6 +10,7 @@ from typing import Final, Protocol
 
 from typing_extensions import override
 
+from conclave.formats.files import sync_file
 from conclave.storage.environment import lock_directory, make_private_directory, restrict
 
 _CREATE: Final = os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC
@@ -102,11 +103,11 @@ class SystemFiles(Files):
 
     @override
     def sync(self, file: int) -> None:
-        os.fsync(file)
+        sync_file(file)
 
     @override
     def sync_data(self, file: int) -> None:
-        os.fdatasync(file)
+        getattr(os, "fdatasync", sync_file)(file)  # macOS lacks it
 
     @override
     def rename(self, path: Path, target: Path) -> None:
@@ -118,7 +119,7 @@ class SystemFiles(Files):
 
     @override
     def sync_directory(self, directory: int) -> None:
-        os.fsync(directory)
+        sync_file(directory)
 
     @override
     def close(self, file: int) -> None:

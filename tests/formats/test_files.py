@@ -1,10 +1,12 @@
 """Replacing a file."""
 
+import errno
+import fcntl
 import os
 
 import pytest
 
-from conclave.formats.files import replacing
+from conclave.formats.files import replacing, sync_file
 
 
 @pytest.fixture
@@ -46,3 +48,26 @@ def test_a_full_disk_leaves_only_the_old_file(target):
     os.close(full)
 
     assert [each.read_bytes() for each in target.parent.iterdir()] == [b"old"]
+
+
+@pytest.mark.parametrize(
+    ("code", "expected"), [(0, ["full"]), (errno.ENOTSUP, ["full", "fsync"]), (errno.EIO, ["full", "failed"])]
+)
+def test_macos_flushes_the_drive_unless_the_file_system_cannot(monkeypatch, code, expected):
+    calls = []
+
+    def control(_descriptor, command):
+        calls.append(command)
+        if code:
+            raise OSError(code, os.strerror(code))
+
+    monkeypatch.setattr(fcntl, "F_FULLFSYNC", "full", raising=False)
+    monkeypatch.setattr(fcntl, "fcntl", control)
+    monkeypatch.setattr(os, "fsync", lambda _: calls.append("fsync"))
+
+    try:
+        sync_file(0)
+    except OSError:
+        calls.append("failed")
+
+    assert calls == expected

@@ -68,8 +68,9 @@ class LineStream:
     @property
     def is_broken(self) -> bool:
         """Whether sending has failed, or the reader has closed the connection."""
+        closed = getattr(select, "POLLRDHUP", select.POLLHUP)  # macOS lacks the first
         with self._lock:
-            return self._failure is not None or bool(poll(self._socket.fileno(), select.POLLRDHUP))
+            return self._failure is not None or bool(poll(self._socket.fileno(), closed))
 
     def close(self) -> None:
         """Accept nothing more, and close after the waiting data has been sent."""

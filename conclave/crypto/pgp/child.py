@@ -30,7 +30,8 @@ def main() -> None:
     policy = pysequoia.Policy.from_sequoia_config_file(Path(__file__).with_name("policy.toml"))
     os.environ["RUST_BACKTRACE"] = os.environ["RUST_LIB_BACKTRACE"] = "0"
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
-    resource.setrlimit(resource.RLIMIT_DATA, (MEMORY_BYTES_MAX, MEMORY_BYTES_MAX))
+    if sys.platform == "linux":  # macOS rejects a limit below the mapped size, which is gigabytes.
+        resource.setrlimit(resource.RLIMIT_DATA, (MEMORY_BYTES_MAX, MEMORY_BYTES_MAX))
     sys.stdout.buffer.write(msgspec.msgpack.encode([_result(key, text, policy) for key, text in pairs]))
 
 

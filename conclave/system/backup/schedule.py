@@ -31,7 +31,7 @@ from msgspec import Struct
 from conclave.cluster.errors import ClusterError
 from conclave.cluster.health import Check
 from conclave.core.scope import Scope
-from conclave.formats.files import sync_directory
+from conclave.formats.files import sync_directory, sync_file
 from conclave.sdk.errors import RequestError, Unavailable
 from conclave.storage.errors import Corrupt, StorageError, is_corruption
 from conclave.system.backup.opening import DISK_RESERVE_BYTES
@@ -305,4 +305,4 @@ def _writing(file: IO[bytes], piece: bytes) -> Callable[[], int]:
 
 def _sync(file: IO[bytes]) -> None:
     file.flush()
-    os.fsync(file.fileno())
+    sync_file(file.fileno())

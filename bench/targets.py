@@ -88,6 +88,9 @@ BENCHMARKS: Final = {
         (),
         {"FIGURES": "--figures"},
     ),
+    "revocations": Benchmark(
+        "fails if revoking many leased certificates stalls the node", ["bench.revocations"], (), is_recorded=False
+    ),
     "stress": Benchmark("large data sets; needs 20 minutes and 15 GB of disk", ["bench --stress"]),
     "barrier": Benchmark("the barrier beside bare AES-GCM, and each layer above it", ["bench.barrier"]),
     "namespaces": Benchmark("one namespace beside many", ["bench.namespaces"]),

@@ -7,6 +7,8 @@ from typing import Final
 
 SLICE_SECONDS: Final = 0.01
 """After this time, the remaining jobs wait for the next iteration of the event loop, so that heartbeats stay on time."""
+AWAKE_MAX: Final = 16
+"""Waiting tasks that try again in each iteration; the others sleep, and cost nothing."""
 
 
 class Turns:
@@ -36,17 +38,19 @@ class TimeSlices:
 
     def __init__(self, now_seconds: Callable[[], float]) -> None:
         self._now_seconds = now_seconds
+        self._awake = asyncio.Semaphore(AWAKE_MAX)
         self._waiting: deque[object] = deque()
         self._end_seconds: float | None = None
 
     async def enter(self) -> None:
         """Return in an iteration whose slice has time left."""
-        self._waiting.append(ticket := object())
-        try:
-            while self._waiting[0] is not ticket or not self._has_time():  # noqa: ASYNC110  # it yields to other work
-                await asyncio.sleep(0)
-        finally:
-            self._waiting.remove(ticket)
+        async with self._awake:
+            self._waiting.append(ticket := object())
+            try:
+                while self._waiting[0] is not ticket or not self._has_time():  # noqa: ASYNC110  # it yields to other work
+                    await asyncio.sleep(0)
+            finally:
+                self._waiting.remove(ticket)
 
     def _has_time(self) -> bool:
         now_seconds = self._now_seconds()

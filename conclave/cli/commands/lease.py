@@ -1,14 +1,16 @@
 """Leases: lookup, renew, revoke."""
 
 from functools import partial
-from typing import Any
+from typing import Any, Final
 
 from conclave.cli.command import FORMAT, Call, command, doing
 from conclave.cli.flags import Flag, Kind
 from conclave.cli.hints.absence import missing_lease, missing_leases, noting_absence
-from conclave.cli.output import change, show_written
+from conclave.cli.output import show_warnings, show_written
 from conclave.client.errors import EXIT_OK, UsageError
 from conclave.formats.durations import NANOSECONDS
+
+QUEUED: Final = "All revocation operations queued successfully!"
 
 
 @command("lease lookup [options] LEASE-ID", FORMAT, arguments=(1, 1))
@@ -62,8 +64,9 @@ def revoke(call: Call) -> int:
         doing(f"Error revoking {'leases with prefix' if prefix else 'lease'} {lease_id}"),
         noting_absence(call, partial(missing_leases if prefix else missing_lease, lease_id)),
     ):
-        change(call, "PUT", path, body)
-    call.out(done)
+        response = call.client.request("PUT", path, body=body)
+        show_warnings(call, response.json().get("warnings"))
+    call.out(QUEUED if response.status == 202 else done)  # The server waits only for a limited time.
     return EXIT_OK
 
 
@@ -72,6 +75,5 @@ def revocation(lease_id: str, *, force: bool, prefix: bool, sync: bool) -> tuple
     if force:
         return f"sys/leases/revoke-force/{lease_id}", None, f"Success! Force revoked any leases with prefix: {lease_id}"
     path = f"sys/leases/revoke-prefix/{lease_id}" if prefix else f"sys/leases/revoke/{lease_id}"
-    queued = "All revocation operations queued successfully!"
     finished = f"Success! Revoked {'any leases with prefix' if prefix else 'lease'}: {lease_id}"
-    return path, {"sync": sync}, finished if sync else queued
+    return path, {"sync": sync}, finished if sync else QUEUED

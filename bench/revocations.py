@@ -27,6 +27,8 @@ GROWTH_MAX: Final = 12
 """Of the CPU time, for ten times as many leases."""
 PROBE_PAUSE_SECONDS: Final = 0.005
 """Keeps the cost of the probes small. It counts as part of the next stall."""
+FLUSH_SECONDS: Final = 2
+"""The node flushes its state a second after a write. A round pays for its own flushes, and for no others."""
 WAYS: Final = {
     "prefix": ("sys/leases/revoke-prefix/{mount}", True),
     "background": ("sys/leases/revoke-prefix/{mount}", False),
@@ -76,7 +78,7 @@ async def _round(cluster: Cluster, way: str, count: int) -> Round:
     token = cluster.request("POST", "auth/token/create", {}).json()["auth"]["client_token"]
     headers = f"X-Vault-Token: {token}\r\n"
     serials = await _issue(node.api_port, headers, mount, count)
-    await asyncio.sleep(2)  # The node flushes the certificates.
+    await asyncio.sleep(FLUSH_SECONDS)
     with closing(Client(node.api_port)) as revoker, closing(Client(node.api_port)) as other:
         for client in (revoker, other):  # Handshakes must not count.
             await client.request("GET", "sys/health", "")
@@ -85,10 +87,11 @@ async def _round(cluster: Cluster, way: str, count: int) -> Round:
         revoking = asyncio.create_task(_revoke(revoker, headers, way, mount, serials))
         while not revoking.done():
             await asyncio.sleep(PROBE_PAUSE_SECONDS)
-            await other.request("GET", "sys/health", "")
+            await other.request("GET", "sys/health?standbyok=true", "")
             now = cpu_seconds_of(node)
             longest, before = max(longest, now - before), now
-    measured = Round((before - began) * 1e3, longest * 1e3, await revoking)
+    await asyncio.sleep(FLUSH_SECONDS)
+    measured = Round((cpu_seconds_of(node) - began) * 1e3, longest * 1e3, await revoking)
     say(f"{way}, {count:,} leases: {measured.cpu_ms:,.0f} ms, with a stall of {measured.stall_ms:.0f} ms")
     return measured
 
@@ -112,12 +115,17 @@ async def _issue(port: int, headers: str, mount: str, count: int) -> set[int]:
 async def _revoke(client: Client, headers: str, way: str, mount: str, serials: set[int]) -> int:
     """Return the number of certificates that the CRL lacks: at the response, or after two minutes in the background."""
     path, is_awaited = WAYS[way]
-    await client.post(path.format(mount=mount), headers, {"sync": is_awaited})
+    if await client.post(path.format(mount=mount), headers, {"sync": is_awaited}) and is_awaited:
+        say("the node has stopped waiting, and revokes the rest in the background")  # Only a 202 has a body.
+        is_awaited = False
     for _ in range(1 if is_awaited else 1200):
         crl = x509.load_der_x509_crl(await client.request("GET", f"{mount}/crl", ""))
         if len(crl) >= len(serials):
             break
         await asyncio.sleep(0.1)
+    key: Any = x509.load_der_x509_certificate(await client.request("GET", f"{mount}/ca", "")).public_key()
+    if not crl.is_signature_valid(key):
+        return len(serials)
     return len(serials - {entry.serial_number for entry in crl})
 
 

@@ -9,7 +9,7 @@ capabilities.
 from enum import Enum, unique
 from typing import Final
 
-PROTOCOL: Final = 7
+PROTOCOL: Final = 8
 """This program's protocol version. Raise it with the first new feature after a release.
 
 0   commit 29b59de (0.1.0)
@@ -87,6 +87,9 @@ class Feature(Enum):
     ML_DSA_CERTIFICATES = 7, "ML-DSA in pki"
     ROOT_SCHEDULES = 7, "a schedule for a mount's own credentials"
     GENERATED_VALUES = 7, "generated values in kv"
+
+    DISPLACED_PASSWORDS = 8, "keeping a former password beside a written one"
+    LONG_PASSWORDS = 8, "a password policy of this length"
 
     def __init__(self, version: int, subject: str) -> None:
         assert version <= PROTOCOL, "a feature needs a protocol that exists"

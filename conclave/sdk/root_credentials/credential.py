@@ -342,7 +342,8 @@ class RootPasswordRotation(RootCredential, PasswordRotation):
     @override
     def can_keep_both(self, ctx: Context, sent: Any) -> bool:
         has_room = not self.has_second(ctx) or self._has_displaced(ctx)
-        return has_room and ctx.supports(Feature.ROOT_SCHEDULES) and not self.moves(ctx, sent)
+        # An older leader would take the displaced password for the next one, and give it to the account again.
+        return has_room and ctx.supports(Feature.DISPLACED_PASSWORDS) and not self.moves(ctx, sent)
 
     @contextmanager
     def storing(self, step: MountContext, sent: Struct) -> Iterator[None]:

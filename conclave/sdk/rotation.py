@@ -5,8 +5,8 @@
 
 1. The next password is stored beside the current one, with a task that resumes the rotation, and is archived.
 2. The external system sets it. If that is rejected or not sent, the next password is discarded.
-3. The next password logs in, and replaces the current one. Until then both stay, because the change may take effect late.
-   Only the mount's own account must be able to log in from here. For others, it is enough that the current password fails.
+3. The next password is tried, and replaces the current one. For the mount's own account, both stay until it logs in.
+   The mount can always reset another account, so that password is served even if it does not, with a warning.
 
 If step 2 is unconfirmed, either password may be valid, and reads fail until one of these applies:
 
@@ -16,9 +16,11 @@ If step 2 is unconfirmed, either password may be valid, and reads fail until one
 """
 
 import asyncio
+import logging
 from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager, suppress
+from enum import IntEnum
 from typing import ClassVar, Final
 
 from msgspec import Struct
@@ -31,6 +33,8 @@ from conclave.sdk.connectors.retries import Backoff
 from conclave.sdk.engine import Context, Later, MountContext, Response
 from conclave.sdk.errors import InternalError, InvalidRequest, RequestError, Unavailable
 from conclave.sdk.formats import NANOSECONDS
+
+log = logging.getLogger(__name__)
 
 RESUME_SECONDS: Final = 3
 """When the task of an unfinished rotation is due. It waits for the lock if the request is still running."""
@@ -48,6 +52,10 @@ UNKNOWN: Final = "a change of the password is not confirmed yet, so the valid pa
 NO_EFFECT: Final = (
     "the change was accepted, but the new password does not log in; both passwords are kept, and the rotation is "
     "retried; if this lasts, check that it changes the account that logs in"
+)
+UNVERIFIED: Final = (
+    "the password is not verified: either the account cannot log in from this server, or the rotation did not change "
+    "it, as with wrong rotation_statements; to try again, write the role or library, and rotate the password"
 )
 _POLL_SECONDS: Final = 0.02
 CALL_SHARE: Final = 0.75
@@ -111,11 +119,20 @@ async def await_backup(ctx: MountContext) -> None:
             await ctx.flush_archives()
 
 
+class Doubt(IntEnum):
+    """Whether a password was committed without a login."""
+
+    NONE = 0
+    UNTRIED = 1
+    DENIED = 2  # Rotations try no login, because failed ones could lock an account. A write makes it `UNTRIED`.
+
+
 class Passwords(Struct, frozen=True):
-    """The stored passwords of an account. `current` is empty if it was never known, `next` between rotations."""
+    """The stored passwords of an account. `current` is empty if it must not be tried, `next` between rotations."""
 
     current: str = ""
     next: str = ""
+    doubt: Doubt = Doubt.NONE
 
     def __repr__(self) -> str:
         return "Passwords()"
@@ -127,7 +144,6 @@ class _Unconfirmed(Struct):
     settles_ns: int
     next_probe_ns: int = 0
     is_repeated: bool = False
-    is_late: bool = False  # A change was accepted, and has had no effect yet.
 
 
 class _NoSettings(Struct, frozen=True):
@@ -189,6 +205,9 @@ class PasswordRotation(Rotation, ABC):
     async def accepts(self, ctx: MountContext, password: str) -> bool:
         """Tell whether a new login succeeds, even if the system would accept any password."""
         return await self.logs_in(ctx, password)
+
+    def store_doubt(self, step: MountContext, doubt: Doubt) -> None:
+        """Store the doubt about a committed password, for `load`."""
 
     async def prepare(self, ctx: MountContext) -> None:
         """Raise if a rotation cannot begin. Connect here, so that reads do not wait for an unreachable system."""
@@ -293,7 +312,7 @@ class PasswordRotation(Rotation, ABC):
             await self._send(ctx, stored.next)
         except (InvalidRequest, NotSent) as error:  # This says nothing about the earlier call.
             # A new leader does not know whether that call was accepted, and must not lose the mount's own password.
-            wait_ns = LATE_SECONDS * NANOSECONDS if notes.is_late or self.is_root else 0
+            wait_ns = LATE_SECONDS * NANOSECONDS if self.is_root else 0
             if valid and notes.settles_ns + wait_ns <= now_ns:
                 await self._replace_next(ctx, stored.next, "")
                 raise
@@ -361,25 +380,28 @@ class PasswordRotation(Rotation, ABC):
 
     async def _prove(self, ctx: MountContext, password: str) -> None:
         """Commit a password that the system has accepted, once it is in effect."""
-        current, notes = self.load(ctx).current, _notes(ctx).get(self.task)
-        is_proven, needs_proof = False, self.is_root or (notes is not None and notes.is_late)
+        stored, doubt = self.load(ctx), Doubt.UNTRIED
         with suppress(*_FAILURES), within(min(PROOF_SECONDS_MAX, seconds_left() * CALL_SHARE)):
             backoff = Backoff()
-            while not (is_proven := await self.accepts(ctx, password)):
-                is_unchanged = bool(current) and await self.accepts(ctx, current)
-                needs_proof = self.is_root or is_unchanged
-                if not (is_unchanged and await backoff.pause()):  # Failed logins in a row could lock the account.
+            while stored.doubt is Doubt.DENIED or not await self.accepts(ctx, password):
+                doubt = Doubt.DENIED
+                # A login with the current password resets the count of failures that could lock the account.
+                if not (self.is_root and await self.accepts(ctx, stored.current) and await backoff.pause()):
                     break
-        if not is_proven and self.load(ctx).next == password:
-            if needs_proof:
-                _notes(ctx).setdefault(self.task, _Unconfirmed(await latest_time_ns(ctx))).is_late = True
+            else:
+                doubt = Doubt.NONE
+        if doubt and self.load(ctx).next == password:
+            if self.is_root:
+                _notes(ctx).setdefault(self.task, _Unconfirmed(await latest_time_ns(ctx)))
                 raise _StillUnknown(NO_EFFECT)
-            ctx.warn("the new password is not verified, because the account cannot log in from this server")
-        await self._finish(ctx, password)
+            ctx.warn(UNVERIFIED)
+            log.warning(UNVERIFIED, extra={"mount": ctx.mount.path, "role": self.metadata.get("name", "")})
+        await self._finish(ctx, password, doubt)
 
-    async def _finish(self, ctx: MountContext, password: str) -> None:
+    async def _finish(self, ctx: MountContext, password: str, doubt: Doubt = Doubt.NONE) -> None:
         def finish(step: MountContext) -> None:
             self.commit(step)
+            self.store_doubt(step, doubt)
             self.emit(step)
 
         await self._change(ctx, password, finish)

@@ -162,6 +162,18 @@ def test_a_schedule_cannot_outlast_its_password(mounted):
         vault.write(rotate)
 
 
+def test_a_suspended_schedule_is_reported_once_its_password_expires_some_day(mounted):
+    contract, path, rotate = mounted
+    with configured(contract, path) as (vault, _):
+        vault.write(path, {"rotation_period": "2h", "disable_automated_rotation": True})
+        assert reported(vault, "incompatible") == []
+
+        vault.write(rotate)
+        vault.advance(61)
+
+        assert reported(vault, "incompatible") == [path]
+
+
 def test_a_stored_schedule_that_outlasts_its_password_is_reported(mounted, monkeypatch):
     contract, path, _ = mounted
     with configured(contract, path) as (vault, _):

@@ -1,13 +1,14 @@
 """The ldap engine and auth method keep the contract with the real OpenLDAP, which has a password history."""
 
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from msgspec.structs import replace
 
 from conclave.sdk import InvalidRequest
-from conclave.sdk.connectors.ldap_client import EntryChange, connected, password_changes
+from conclave.sdk.connectors.ldap_client import DirectoryRejection, EntryChange, connected, password_changes
 from conclave.sdk.root_credentials.credential import DISPLACED
+from conclave.sdk.rotation import UNVERIFIED
 from conclave.sdk.testing import Action, Contract, check_contract
 from tests.contract.schedules import check_proof, check_schedule, configured
 from tests.engines.ldap.test_slapd import opens
@@ -212,6 +213,37 @@ def test_a_password_can_be_written_while_the_directory_is_down(server, mount, is
         assert kind(server).accepts("keeper", "second") == is_right
         vault.write(rotate)
         assert works(vault)
+
+
+@pytest.mark.parametrize("mount", MOUNTS)
+def test_a_write_keeps_the_password_of_a_locked_account_and_nothing_binds_later(server, monkeypatch, mount):
+    kind, path, rotate, works = mount
+    bind = Mock(side_effect=DirectoryRejection("locked", 49, is_login=True))
+    with configured(kind(server), path) as (vault, _):
+        vault.write(rotate)
+        with monkeypatch.context() as locked:
+            locked.setattr("conclave.providers.ldap.sessions.connected", bind)
+            assert vault.write(path, {"bindpass": "typo"}).warnings == [DISPLACED]
+            bind.reset_mock()
+            vault.advance(3600)
+
+        assert not bind.called
+        assert works(vault)
+
+
+def test_roles_and_libraries_warn_of_a_password_that_does_not_bind(server, monkeypatch):
+    role = {"username": "svc2", "rotation_period": "1h"}
+    writes = {"ldap/static-role/a": role, LIBRARY: {"service_account_names": "svc1"}}
+    with configured(DynamicRoles(server), "ldap/config") as (vault, _):
+        with monkeypatch.context() as broken:
+            broken.setattr("conclave.providers.ldap.rotation.EntryRotation.set_password", AsyncMock())
+            assert [vault.write(*each).warnings for each in writes.items()] == [[UNVERIFIED]] * 2
+        assert vault.read("ldap/static-cred/a").warnings == vault.write(f"{LIBRARY}/check-out").warnings == [UNVERIFIED]
+
+        for each in writes.items():
+            vault.write(*each)
+        assert not vault.write("ldap/rotate-role/a").warnings
+        assert not vault.write(f"{LIBRARY}/check-in").warnings
 
 
 @pytest.mark.parametrize("skips", [True, False])

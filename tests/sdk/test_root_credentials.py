@@ -1,9 +1,11 @@
 """Schedules and repeated writes of a mount's own credential, mostly with a database in memory."""
 
 from contextlib import contextmanager
+from unittest.mock import AsyncMock
 
 import pytest
 
+from conclave.cluster.features import PROTOCOL, Feature
 from conclave.sdk import InvalidRequest, Unavailable
 from conclave.sdk.root_credentials.credential import (
     DISPLACED,
@@ -200,12 +202,47 @@ def test_a_displaced_password_is_dropped_once_the_written_one_logs_in(vault, sys
     vault.write(DB, {"password": "second", "verify_connection": False})
 
     system.passwords["keeper"] = "second"
-    vault.advance(600)
+    vault.write(DB, {"password": "second"})
 
     assert system.passwords["keeper"] == "second"
     system.passwords["keeper"] = rotated
     with pytest.raises(Unavailable, match="denied"):
         vault.write(ROOT)
+
+
+def test_a_mistyped_password_is_not_tried_in_the_background_and_its_repeat_is_rejected(vault, system):
+    vault.write(ROOT)
+    rotated, system.passwords["keeper"] = system.passwords["keeper"], "down"
+    vault.write(DB, {"password": "typo", "verify_connection": False})
+    system.passwords["keeper"], system.denied = rotated, 0
+
+    vault.advance(3600)
+
+    assert system.denied == 0
+    with pytest.raises(InvalidRequest, match="denied"):
+        vault.write(DB, {"password": "typo", "verify_connection": True})
+    vault.write(ROOT)
+
+
+def test_no_password_is_displaced_until_every_member_supports_that(vault, system, monkeypatch):
+    vault.write(ROOT)
+    system.passwords["keeper"], second = "down", {"password": "second", "verify_connection": False}
+
+    with monkeypatch.context() as mixed:
+        mixed.setattr(Feature.DISPLACED_PASSWORDS, "version", PROTOCOL + 1)
+        with pytest.raises(InvalidRequest, match=UNTRIED):
+            vault.write(DB, second)
+    assert vault.write(DB, second).warnings == [DISPLACED]
+
+
+def test_a_plugin_need_not_tell_whether_its_address_changes():
+    assert RootCredential.__abstractmethods__ == {"login", "check", "replace_secret", "would_lock_out"}
+
+
+def test_a_requested_rotation_warns_of_a_connection_with_the_same_account(vault):
+    vault.write(f"{DB}2", LOGIN)
+
+    assert "another connection" in vault.write(ROOT).warnings[0]
 
 
 @pytest.mark.parametrize("repeat", ["no effect", "reject"])
@@ -319,19 +356,20 @@ def incompatible(vault):
     return [each["path"] for each in overdue(vault, kind="incompatible")["findings"]]
 
 
-@pytest.mark.parametrize("path", [DB, f"{DB}2"])
-def test_a_connection_cannot_take_the_account_of_a_static_role(vault, path):
+def test_a_connection_cannot_take_the_account_of_its_static_role(vault):
     login = LOGIN | {"username": "app", "verify_connection": False}
 
     with pytest.raises(InvalidRequest, match=OWN_ACCOUNT):
-        vault.write(path, login)
+        vault.write(DB, login)
+    assert 'static role "app"' in vault.write(f"{DB}2", login).warnings[0]
+    vault.write("database/static-roles/app", HOURLY)
     vault.write(f"{DB}3", login | {"host": "other"})
 
 
 def test_a_stored_role_for_the_own_account_is_reported_and_not_rotated(vault, system, monkeypatch):
     role = HOURLY | {"db_name": "db", "username": "keeper", "skip_import_rotation": True}
     with monkeypatch.context() as older:
-        older.setattr("conclave.engines.database.rotation.check_not_own", lambda *_: None)
+        older.setattr("conclave.engines.database.rotation.check_not_own", AsyncMock())
         vault.write("database/static-roles/own", role)
 
     vault.advance(3601)

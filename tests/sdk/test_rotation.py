@@ -7,7 +7,7 @@ import pytest
 
 from conclave.sdk import InvalidRequest, Unavailable
 from conclave.sdk.databases import NotReached, Rejected
-from conclave.sdk.rotation import SETTLE_SECONDS
+from conclave.sdk.rotation import SETTLE_SECONDS, UNVERIFIED
 from conclave.testing.contract.server import TrialServer
 from tests.plugins.sample import Folder
 
@@ -18,7 +18,9 @@ ERRORS = {"reject": Rejected, "unsent": NotReached, "cut before": Unavailable}
 @pytest.fixture
 def system():
     """`faults` applies to the next changes, `always` to later ones. `logins` is "checked", "trusted" or "denied"."""
-    return SimpleNamespace(passwords={"keeper": "first"}, faults=[], always="", sent=[], logins="checked", denied=0)
+    return SimpleNamespace(
+        passwords={"keeper": "first"}, faults=[], always="", sent=[], logins="checked", denied=0, tried=[]
+    )
 
 
 @pytest.fixture
@@ -30,6 +32,7 @@ def vault(system):
         async def verify(self):
             logins = system.logins if self.settings.is_static else "checked"
             for password in self.settings.passwords:
+                system.tried.append(password)
                 if logins == "trusted" or (
                     logins == "checked" and password == system.passwords[self.settings.username]
                 ):
@@ -174,20 +177,30 @@ def test_a_password_is_archived_before_it_is_set(vault, system, tmp_path):
     assert unarchived == [0]
 
 
-@pytest.mark.parametrize("repeat", ["no effect", "reject"])
-def test_a_password_is_served_only_once_it_is_in_effect(vault, system, repeat):
-    system.faults, system.always = ["no effect"], repeat
-    leave_unknown(vault)
-    vault.advance(60)
+@pytest.mark.parametrize(("fault", "logins"), [("no effect", "checked"), ("", "denied")])
+def test_a_password_that_does_not_log_in_is_tried_once_and_served_with_a_warning(vault, system, caplog, fault, logins):
+    system.always, system.logins = fault, logins
 
-    system.passwords["app"] = system.sent[-1]
-    vault.advance(600)
+    assert vault.write(ROTATE).warnings == vault.write(ROTATE).warnings == [UNVERIFIED]
+    vault.fail_over()
+    vault.advance(86_401)
+    assert (served(vault), system.denied, caplog.messages.count(UNVERIFIED)) == (system.sent[-1], 1, 3)
 
-    assert served(vault) == system.passwords["app"]
+    system.always, system.logins = "", "checked"
+    vault.write("database/static-roles/app", {"rotation_period": "24h"})
+    assert vault.read(CREDS).warnings == [UNVERIFIED]
+    assert not vault.write(ROTATE).warnings
+    assert not vault.read(CREDS).warnings
 
 
-def test_an_account_without_a_login_from_here_rotates_with_a_warning(vault, system):
-    system.logins = "denied"
+@pytest.mark.parametrize("fault", ["no effect", "cut before"])
+def test_a_new_address_does_not_get_the_current_password(vault, system, fault):
+    before, system.passwords["keeper"] = served(vault), "second"
+    vault.advance(1)
+    vault.write("database/config/db", {"host": "other", "password": "second"})
+    vault.write("database/rotate-root/db")
+    system.faults, system.tried = [fault], []
 
-    assert "not verified" in vault.write(ROTATE).warnings[0]
-    assert (served(vault), system.denied) == (system.passwords["app"], 2)
+    vault.write(ROTATE)
+
+    assert before not in system.tried

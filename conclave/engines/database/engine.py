@@ -66,6 +66,7 @@ from conclave.sdk.engine.restores import Compared, Loss
 from conclave.sdk.fields.cron import is_new_form
 from conclave.sdk.listing import VISITED_AT_ONCE, names_in
 from conclave.sdk.root_credentials.schedule import ROOT_SCHEDULES
+from conclave.sdk.rotation import UNVERIFIED
 
 UNIQUE = "Role and Static Role names must be unique"
 REPORTED_ROLES: Final = roles_in("role/", area="roles/")
@@ -111,7 +112,7 @@ class Database(Engine):
             body.max_open_connections = OPEN_MAX
         root = RootPassword(name)
         body = await root.screened(ctx, await root.screened_address(ctx, body))
-        connection = changed_connection(before, body)
+        connection = changed_connection(CONNECTIONS.get(ctx, name), body)  # Screening may have dropped a password.
         await root.check_unmanaged(ctx, connection)
         if (feature := plugin_class(connection.plugin).feature) is not None:
             ctx.require(feature)
@@ -215,6 +216,7 @@ class Database(Engine):
     async def rotate_root(self, ctx: MountContext, name: str) -> Response:
         """Rotate the password of the engine's own account. Nobody can read the new one."""
         check_path(ctx, CONNECTIONS, name)
+        await RootPassword(name).warn_if_shared(ctx, is_rotating=True)
         return await RootPassword(name).rotate_root(ctx)
 
     # -- dynamic accounts --
@@ -318,7 +320,8 @@ class Database(Engine):
                 await check_statements(await plugin_of(ctx, role.db_name), Purpose.ROTATION, role.rotation_statements)
             used = CONNECTIONS.get(ctx, role.db_name)
             async for other in names_in(ctx.storage, "config"):
-                rotation.check_not_own(role, used, CONNECTIONS.get(ctx, other))
+                if not (before and before.rotated_ns and before.db_name == role.db_name != other):
+                    await rotation.check_not_own(ctx, role, used, CONNECTIONS.get(ctx, other))
             if before is not None and before.rotated_ns:
                 if role.db_name != before.db_name:
                     connection_of(ctx, role.db_name, name)
@@ -362,6 +365,8 @@ class Database(Engine):
             if role is None or not role.rotated_ns:
                 raise InvalidRequest(f"unknown role: {name}")
             ctx.note_use(REPORTED_STATIC_ROLES, name)
+            if role.doubt:
+                ctx.warn(UNVERIFIED)
             return Response(rotation.shown_credentials(ctx, role))
 
         return StaticPassword(name).read(ctx, respond)

@@ -50,6 +50,7 @@ _BROKEN: Final = frozenset({1053, 1927, 2006, 2013, 2055})
 _NOT_READY: Final = _BROKEN | {1040, 1203, 1226}
 """Also the codes of too many connections."""
 _MAY_SET_PASSWORD: Final = re.compile(r"\b(?:identified|password|call|execute)\b", re.IGNORECASE)
+_CHANGED_HOST: Final = re.compile(r"""[\w}'"`]@['"`]?([\w.%:/-]++)['"`]?\s*+(?:identified\b|=)""")
 _CANNOT_USER: Final = 1396
 _NO_GRANT: Final = frozenset({"1141", "1147", "1403"})
 _NO_ACCOUNT: Final = frozenset({"1133", "1269", "1396", "1470"})
@@ -173,6 +174,13 @@ class MySql(Plugin):
         if rejections:
             raise next((each for each in rejections if each.code not in _NO_GRANT), rejections[0])
         return rows
+
+    @override
+    async def changes_namesake(self, statements: Sequence[str]) -> bool:
+        text = (" ".join(expanded(statements)) or ROTATION).lower()
+        hosts, rows = _CHANGED_HOST.findall(text), await self._run(["SELECT CURRENT_USER()"], {})
+        is_each_named = 0 < len(hosts) == len(re.findall(r"password\s*\}\}", text))
+        return is_each_named and rows[0][0].rpartition("@")[2].lower() not in hosts
 
     @override
     async def exists(self, name: str, hosts: Sequence[str]) -> bool | None:

@@ -6,6 +6,7 @@ from msgspec import Struct
 
 from conclave.sdk import Collection
 from conclave.sdk.fields.timing import Timing
+from conclave.sdk.rotation import Doubt
 
 
 class Connection(Struct, frozen=True, array_like=True):
@@ -118,6 +119,7 @@ class StaticRole(Struct, frozen=True, array_like=True):
     attempts: int = 0
     rotated_ns: int = 0
     skips_import_rotation: bool = False
+    doubt: Doubt = Doubt.NONE
 
     def __repr__(self) -> str:
         return f"StaticRole({self.username!r})"

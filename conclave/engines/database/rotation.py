@@ -1,5 +1,6 @@
 """The passwords of static roles and of the engine's own accounts. `sdk/rotation.py` has the order of the steps."""
 
+import asyncio
 import re
 from contextlib import aclosing, suppress
 from typing import Any, Final
@@ -16,17 +17,18 @@ from conclave.engines.database.fields import (
     is_allowed,
     last_rotation,
 )
-from conclave.engines.database.plugins import load_plugin, plugin_class
+from conclave.engines.database.plugins import load_plugin, open_plugin, plugin_class
 from conclave.engines.database.records import CONNECTIONS, STATIC_ROLES, Connection, StaticRole
 from conclave.engines.database.shown_address import with_passwords
 from conclave.engines.database.unfilled import check_statements, plugin_of
 from conclave.sdk import Context, InternalError, InvalidRequest, MountContext, NotFound, Page, RequestError, read_page
+from conclave.sdk.connectors.deadlines import seconds_left
 from conclave.sdk.databases import NotReached, PartlyApplied, Purpose, Rejected, Settings
 from conclave.sdk.formats import NANOSECONDS
 from conclave.sdk.listing import VISITED_AT_ONCE, names_in
 from conclave.sdk.root_credentials.credential import OWN_ACCOUNT, RootPasswordRotation
 from conclave.sdk.root_credentials.schedule import ROOT_SCHEDULES
-from conclave.sdk.rotation import PasswordRotation, Passwords
+from conclave.sdk.rotation import Doubt, PasswordRotation, Passwords
 
 STATIC_TASK: Final = "static/"
 ROOT_TASK: Final = "root/"
@@ -65,21 +67,23 @@ class RootPassword(RootPasswordRotation):
         return sent
 
     async def check_unmanaged(self, ctx: Context, connection: Connection) -> None:
-        """Reject a write that gives the connection the account of a static role."""
+        """Reject a write that gives the connection the account of its static role; warn of another connection's."""
         before = CONNECTIONS.get(ctx, self._name)
         if before is None or _account(before) != _account(connection):
             async for name in names_in(ctx.storage, "static-role"):
-                if role := STATIC_ROLES.get(ctx, name):
-                    used = connection if role.db_name == self._name else CONNECTIONS.get(ctx, role.db_name)
-                    check_not_own(role, used, connection)
+                role = STATIC_ROLES.get(ctx, name)
+                if role and role.db_name == self._name:
+                    await check_not_own(ctx, role, connection, connection)
+                elif role and has_same_user(role, CONNECTIONS.get(ctx, role.db_name), connection):
+                    ctx.warn(f'each rotation of the static role "{name}" locks this connection out until you write it')
 
-    async def warn_if_shared(self, ctx: MountContext) -> None:
-        """Warn if a schedule would lock out a connection with the same account. It looks at one page of them."""
-        own, is_scheduled = _account(stored_connection(ctx, self._name)), self.is_scheduled(ctx)
-        directory = "config" if is_scheduled else f"{ROOT_SCHEDULES}config"
+    async def warn_if_shared(self, ctx: MountContext, *, is_rotating: bool = False) -> None:
+        """Warn if a rotation locks out a connection with the same account. It looks at one page of them."""
+        own, rotates = _account(stored_connection(ctx, self._name)), is_rotating or self.is_scheduled(ctx)
+        directory = "config" if rotates else f"{ROOT_SCHEDULES}config"
         for name in await read_page(ctx.storage, directory, Page(limit=VISITED_AT_ONCE), str):
             other = None if name == self._name else CONNECTIONS.get(ctx, name)
-            if other and _account(other) == own and (is_scheduled or RootPassword(name).is_scheduled(ctx)):
+            if other and _account(other) == own and (rotates or RootPassword(name).is_scheduled(ctx)):
                 ctx.warn(
                     "another connection uses this account, and a rotation locks one of them out; give each its own"
                 )
@@ -99,9 +103,9 @@ class RootPassword(RootPasswordRotation):
 
     @override
     def moves(self, ctx: Context, sent: WriteConnection) -> bool:
-        before = stored_connection(ctx, self._name)
+        before = CONNECTIONS.get(ctx, self._name)
         servers = _account(changed_connection(before, sent))[1]
-        return not (servers and servers <= _account(before)[1])
+        return not (before and servers and servers <= _account(before)[1])
 
     @override
     async def was_reset(self, ctx: MountContext, sent: WriteConnection) -> bool:
@@ -191,7 +195,7 @@ class StaticPassword(PasswordRotation):
 
     def save(self, step: MountContext, role: StaticRole) -> None:
         """Store the role, and schedule its task."""
-        step.storage.put(STATIC_ROLES.path(self._name), role)
+        step.storage.put(STATIC_ROLES.path(self._name), structs.replace(role, doubt=min(role.doubt, Doubt.UNTRIED)))
         self.schedule(step)
 
     def retry_later(self, step: MountContext) -> None:
@@ -205,7 +209,12 @@ class StaticPassword(PasswordRotation):
         if role is None:
             return Passwords()
         self.target = role.db_name  # A write can change it until the lock is held.
-        return Passwords(role.password, role.next_password)
+        has_moved = role.next_password and RootPassword(role.db_name).has_moved(ctx, role.rotated_ns)
+        return Passwords("" if has_moved else role.password, role.next_password, role.doubt)
+
+    @override
+    def store_doubt(self, step: MountContext, doubt: Doubt) -> None:
+        self._store(step, doubt=doubt)
 
     @override
     async def rotate_locked(self, ctx: MountContext) -> None:
@@ -243,7 +252,7 @@ class StaticPassword(PasswordRotation):
     async def set_password(self, ctx: MountContext, password: str) -> None:
         role = self._role(ctx)
         connection = stored_connection(ctx, role.db_name)
-        check_not_own(role, connection, connection)
+        await check_not_own(ctx, role, connection, connection)
         if not is_allowed(connection, self._name):
             raise InvalidRequest(f'"{self._name}" is not an allowed role')
         await _set_password(ctx, role.db_name, role.username, password, role.rotation_statements)
@@ -291,16 +300,24 @@ def _account(connection: Connection) -> tuple[str, set[object]]:
         return connection.username, set()
 
 
-def check_not_own(role: StaticRole, used: Connection | None, connection: Connection | None) -> None:
-    """Raise `InvalidRequest` if a role, through the connection `used`, would change the password of `connection`."""
-    if used is None or connection is None:
-        return
+async def check_not_own(ctx: Context, role: StaticRole, used: Connection | None, connection: Connection | None) -> None:
+    """Raise `InvalidRequest` if a role, through the connection `used`, may change the password of `connection`."""
+    if connection and has_same_user(role, used, connection):
+        with suppress(RequestError, OSError):
+            async with aclosing(open_plugin(settings_of(ctx, connection))) as opened, asyncio.timeout(seconds_left()):
+                if await opened.changes_namesake(role.rotation_statements):
+                    return
+        raise InvalidRequest(OWN_ACCOUNT)
+
+
+def has_same_user(role: StaticRole, used: Connection | None, connection: Connection) -> bool:
+    """Tell whether a role, through the connection `used`, has the user name and a server of `connection`."""
     name, url = role.username.rstrip(), str(connection.details.get("connection_url"))  # MySQL ignores trailing spaces.
     may_be_named = name == connection.username or name in unquote(url)  # This spares most addresses their parsing.
-    if may_be_named and (connection.password or has_password_in_address(connection)):
+    if used and may_be_named and (connection.password or has_password_in_address(connection)):
         user, servers = _account(connection)
-        if user == name and servers & _account(used)[1]:
-            raise InvalidRequest(OWN_ACCOUNT)
+        return user == name and bool(servers & _account(used)[1])
+    return False
 
 
 async def _set_password(ctx: MountContext, name: str, username: str, password: str, statements: list[str]) -> None:

@@ -3,12 +3,13 @@
 from typing import Final
 
 from conclave.engines.database.records import Connection, Role, StaticRole
-from conclave.engines.database.rotation import check_not_own
+from conclave.engines.database.rotation import has_same_user
 from conclave.engines.database.unfilled import check_role
 from conclave.sdk import Feature, InvalidRequest, Storage
 from conclave.sdk.connectors.usernames import check_template
 from conclave.sdk.engine.reports import Checked, roles_in
 from conclave.sdk.fields.cron import parse_schedule
+from conclave.sdk.root_credentials.credential import OWN_ACCOUNT
 
 
 def _check_connection(connection: Connection) -> None:
@@ -28,14 +29,18 @@ def _check_static_role(role: StaticRole) -> None:
 
 
 def _with_connection(storage: Storage, role: StaticRole) -> tuple[object, ...]:
-    connection = storage.get(f"config/{role.db_name}", Connection)
-    return role, connection, connection
+    return role, storage.get(f"config/{role.db_name}", Connection)
+
+
+def _check_user(role: StaticRole, connection: Connection | None) -> None:
+    if connection and has_same_user(role, connection, connection):
+        raise InvalidRequest(f"{OWN_ACCOUNT}; a MySQL role for the same name at another host still rotates")
 
 
 _STATIC_ROLES: Final = roles_in("static-role/", area="static-roles/")
 CHECKED: Final = (
     Checked(roles_in("config/"), Connection, _check_connection, until=Feature.VAULT_FIELDS),
     Checked(roles_in("role/", area="roles/"), Role, check_role),
-    Checked(_STATIC_ROLES, StaticRole, lambda found: check_not_own(*found), gather=_with_connection),
+    Checked(_STATIC_ROLES, StaticRole, lambda found: _check_user(*found), gather=_with_connection),
     Checked(_STATIC_ROLES, StaticRole, _check_static_role, until=Feature.VAULT_FIELDS),
 )

@@ -11,7 +11,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 from typing_extensions import override
 
-from conclave.engines.ldap.config import Config, configured, engine_session, new_password
+from conclave.engines.ldap.config import ROOT_ROTATION, Config, configured, engine_session, new_password
 from conclave.providers.ldap.rotation import EntryRotation
 from conclave.providers.ldap.sessions import TARGET, Session
 from conclave.sdk import Context, InvalidRequest, MountContext, Storage
@@ -20,7 +20,7 @@ from conclave.sdk.connectors.locks import locked
 from conclave.sdk.crypto import hash_text
 from conclave.sdk.formats import NANOSECONDS
 from conclave.sdk.root_credentials.credential import OWN_ACCOUNT
-from conclave.sdk.rotation import Passwords
+from conclave.sdk.rotation import Doubt, Passwords
 
 TASK: Final = "password/"
 
@@ -63,6 +63,7 @@ class Account(Struct, frozen=True, array_like=True):
     counted_ns: int = 0
     rotated_ns: int = 0
     password_policy: str = ""
+    doubt: Doubt = Doubt.NONE
 
     def __repr__(self) -> str:
         return f"Account({self.username!r})"
@@ -176,8 +177,13 @@ class AccountRotation(EntryRotation):
 
     @override
     def load(self, ctx: Context) -> Passwords:
-        account = ctx.storage.get(self._record, Account)
-        return Passwords() if account is None else Passwords(account.password, account.next_password)
+        account = ctx.storage.get(self._record, Account) or Account("", "")
+        has_moved = account.next_password and ROOT_ROTATION.has_moved(ctx, account.counted_ns)
+        return Passwords("" if has_moved else account.password, account.next_password, account.doubt)
+
+    @override
+    def store_doubt(self, step: MountContext, doubt: Doubt) -> None:
+        step.storage.put(self._record, replace(self._stored(step), doubt=doubt))
 
     @override
     def generate(self, step: MountContext) -> str:

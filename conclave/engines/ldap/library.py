@@ -49,6 +49,7 @@ from conclave.sdk.connectors.locks import locked
 from conclave.sdk.crypto import hash_text
 from conclave.sdk.engine.reports import roles_in
 from conclave.sdk.formats import Seconds
+from conclave.sdk.rotation import UNVERIFIED, Doubt
 
 DAY_SECONDS: Final = 86_400
 ACCOUNTS_MAX: Final = 200
@@ -129,6 +130,8 @@ class LibraryOperations(Engine):
             account = find(ctx.storage, username)
             if account is None or not account.is_available:
                 continue
+            if account.doubt:
+                ctx.warn(UNVERIFIED)
             loan = Loan(ctx.random(16).hex(), _borrower(ctx), ctx.token.entity_id)
             save(ctx, replace(account, loan=loan))
             ttl = library.ttl if body.ttl is None else min(filter(None, (body.ttl, library.ttl)), default=0)
@@ -356,6 +359,9 @@ def _write(ctx: MountContext, name: str, body: WriteLibrary, added: Sequence[str
     replaced = _release(ctx, dropped) + [found for each in added if (found := find(ctx.storage, each))]
     for each in added:
         adopt(ctx, Account(each, f"library/{name}", is_requested=True))
+    for each in keeps:
+        if (kept := find(ctx.storage, each)) and kept.doubt:
+            save(ctx, replace(kept, doubt=Doubt.UNTRIED))
     ctx.storage.put(f"library/{name}", library)
     return replaced
 

@@ -46,6 +46,7 @@ from conclave.sdk.connectors.locks import locked
 from conclave.sdk.engine.reports import roles_in
 from conclave.sdk.fields.timing import PERIOD_SECONDS_MIN
 from conclave.sdk.formats import NANOSECONDS, Seconds, rfc3339
+from conclave.sdk.rotation import UNVERIFIED, Doubt
 
 DN_CHARACTERS_MAX: Final = 4_096
 NEVER: Final = "0001-01-01T00:00:00Z"
@@ -180,6 +181,8 @@ async def _take_over(ctx: MountContext, name: str, body: WriteStaticRole) -> Ste
 
 
 def _credentials(ctx: Context, account: Account) -> Response:
+    if account.doubt:
+        ctx.warn(UNVERIFIED)
     return Response(
         {
             "dn": account.dn,
@@ -261,7 +264,7 @@ def _update(ctx: MountContext, name: str, body: WriteStaticRole) -> Response:
         account = replace(account, period_seconds=body.rotation_period)
     if body.password_policy is not None:
         account = replace(account, password_policy=body.password_policy)
-    save(ctx, account if body.dn is None else replace(account, dn=body.dn))
+    save(ctx, replace(account, dn=account.dn if body.dn is None else body.dn, doubt=min(account.doubt, Doubt.UNTRIED)))
     return Response()
 
 

@@ -138,6 +138,8 @@ class _RootSecret(RootCredential):
 def _expiry_fault(storage: Storage, record: RootSchedule, times: Times) -> str:
     """Return why a password would expire before the schedule has replaced it; empty if none would."""
     account = storage.get(ACCOUNT_PATH, Account)
+    if account and account.expires_ns and record.is_disabled:
+        return "the rotated password will expire, and disable_automated_rotation is set; unset it, or rotate in time"
     if account is None or not record.is_active:
         return ""
     gap_seconds = record.timing.period_seconds or parse_schedule(record.timing.schedule).longest_gap_seconds()

@@ -102,7 +102,10 @@ class BindRotation(RootPasswordRotation, EntryRotation):
     async def would_lock_out(self, ctx: MountContext, sent: Struct) -> bool:
         before = self._stored(ctx)
         written = self.settings_of(ctx, overwritten(before, sent).replacing(before))
-        return not await _binds(ctx, written) and await _binds(ctx, self.settings_of(ctx, before))
+        if await _binds(ctx, written):
+            return False
+        async with open_session(ctx, lambda: self.settings_of(ctx, before)):  # It raises: the account may be locked.
+            return bool(before.binddn)
 
     @override
     def schedule(self, step: MountContext) -> None:

@@ -159,6 +159,11 @@ class Plugin(ABC):
     async def verify(self) -> str:
         """Log in, and return the password that is valid."""
 
+    async def changes_namesake(self, statements: Sequence[str]) -> bool:
+        """Tell whether `set_password` for the engine's own user name certainly changes only other accounts."""
+        del statements
+        return False
+
     async def exists(self, name: str, hosts: Sequence[str]) -> bool | None:
         """Tell whether `delete` would find an account; None if that is unknown. Only names that can repeat are checked."""
         del name, hosts

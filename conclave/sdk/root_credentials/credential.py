@@ -5,7 +5,7 @@
   hashes of the secrets that clients wrote and rotations replaced. No client knows a generated secret.
 * An older version or another server has left no hashes. So logins decide whether another secret may replace one that no
   client has written here. If they prove nothing, the stored one stays: it may be the only copy. A password then stays
-  *displaced*, in the place of the next one, until the written one logs in. For other secrets, the write is rejected.
+  *displaced*, in the place of the next one, until a rotation or a repeated write. Other secrets are rejected.
 * A write with a secret never makes another secret go to a new address.
 """
 
@@ -50,13 +50,15 @@ UNPROVEN: Final = (
 )
 MOVED: Final = (
     "a rotation has replaced the credential in this request, and the rotated one is not sent to a new address; "
-    "leave the credential out if the server is the same, or discard the rotated one with overwrite_rotated=true"
+    "to use it there, write the address once without the credential; to lose it for good, add overwrite_rotated=true"
 )
 OWN_ACCOUNT: Final = (
     "a static role or library cannot manage the mount's own account, because its rotation would lock the mount out; "
     "set rotation_period or rotation_schedule in the configuration instead, or use rotate-root"
 )
-DISPLACED: Final = "no login succeeds, so the former password is kept and tried, too, until the new one has logged in"
+DISPLACED: Final = (
+    "no login succeeds, so the former password is kept and tried, too, until you repeat this write or rotate"
+)
 
 
 class RootCredential(Rotation, ABC):
@@ -79,9 +81,10 @@ class RootCredential(Rotation, ABC):
     async def replace_secret(self, ctx: MountContext) -> Response:
         """Rotate, while the caller holds the lock. The step that switches must call `emit`."""
 
-    @abstractmethod
     def moves(self, ctx: Context, sent: Any) -> bool:
         """Tell whether a write adds an address that would get the secret, or something that is signed with it."""
+        del ctx, sent
+        return False
 
     def fault_of(self, ctx: Context, record: RootSchedule) -> str:
         """Return why an active schedule does not fit the stored configuration; empty if it does."""
@@ -266,7 +269,7 @@ class RootCredential(Rotation, ABC):
         hashes = tuple(filter(None, (*old.replaced, old.outgoing)))
         kept = hashes[:1] + hashes[1:][1 - REPLACED_MAX :]
         record = RootSchedule(old.timing, old.is_disabled, step.now_ns, is_generated=True, replaced=kept)
-        self._store_schedule(step, record)
+        self._store_schedule(step, replace(record, moved_ns=old.moved_ns))
 
     async def _attempt(self, ctx: MountContext) -> Response:
         self.check(ctx)
@@ -325,8 +328,7 @@ class RootPasswordRotation(RootCredential, PasswordRotation):
 
     @override
     async def rotate_locked(self, ctx: MountContext) -> None:
-        if self._has_displaced(ctx):  # Only the task gets here. The account may still be given the written password.
-            await self._keep_working(ctx, self.load(ctx).current)
+        if self._has_displaced(ctx):  # Only the task gets here. Its failed logins could lock the account.
             return
         try:
             await super().rotate_locked(ctx)
@@ -345,31 +347,42 @@ class RootPasswordRotation(RootCredential, PasswordRotation):
         # An older leader would take the displaced password for the next one, and give it to the account again.
         return has_room and ctx.supports(Feature.DISPLACED_PASSWORDS) and not self.moves(ctx, sent)
 
+    @override
+    async def screened(self, ctx: MountContext, sent: S) -> S:
+        if self._has_displaced(ctx) and self._is_suspect(ctx, sent) and self.login(ctx, sent) == self.login(ctx):
+            with suppress(RequestError, OSError), within(PROBE_SECONDS_MAX):
+                await self._keep_working(ctx)
+        return await super().screened(ctx, sent)
+
+    def has_moved(self, ctx: Context, since_ns: int) -> bool:
+        """Tell whether a password of that time may be one of another server."""
+        return since_ns < self._load(ctx).moved_ns
+
     @contextmanager
     def storing(self, step: MountContext, sent: Struct) -> Iterator[None]:
         """Enclose the code that stores the `screened` fields, to keep or drop the second password."""
         before = self.load(step)
         is_unproven = self._is_suspect(step, sent) and self.may_be_rotated(step) and self.can_keep_both(step, sent)
-        is_moved = before.next and getattr(sent, self.secret_fields[0]) and self.moves(step, sent)
+        is_moved = getattr(sent, self.secret_fields[0]) is not None and self.moves(step, sent)
         yield
         if is_moved:
             self.store_next(step, "")
+            self._store_schedule(step, replace(self._load(step), moved_ns=step.now_ns))
         elif is_unproven and self.load(step).current != before.current:
             self.store_next(step, before.next or before.current)
             self._store_schedule(step, replace(self._load(step), outgoing=""))
-            self.resume_later(step)
             step.warn(DISPLACED)
 
     @override
     async def _attempt(self, ctx: MountContext) -> Response:
         if self._has_displaced(ctx):
-            await self._keep_working(ctx, self.load(ctx).current, self.load(ctx).next)
+            await self._keep_working(ctx)
         return await super()._attempt(ctx)
 
-    async def _keep_working(self, ctx: MountContext, *candidates: str) -> None:
+    async def _keep_working(self, ctx: MountContext) -> None:
         """Keep only the first password that logs in, of a written and a displaced one."""
         stored = self.load(ctx)
-        for password in candidates:
+        for password in (stored.current, stored.next):
             if await self.accepts(ctx, password):
                 break
         else:

@@ -23,6 +23,7 @@ class RootSchedule(Struct, frozen=True, array_like=True):
         outgoing: the hash of the current secret, if a client wrote it and a rotation has begun.
         replaced: the hashes of earlier ones.
         is_written: whether a client wrote the current secret. After an upgrade or an import, its origin is unknown.
+        moved_ns: when a write last named a new address together with a secret.
     """
 
     timing: Timing = Timing()
@@ -33,6 +34,7 @@ class RootSchedule(Struct, frozen=True, array_like=True):
     outgoing: str = ""
     replaced: tuple[str, ...] = ()
     is_written: bool = False
+    moved_ns: int = 0
 
     @property
     def is_active(self) -> bool:

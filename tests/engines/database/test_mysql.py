@@ -251,6 +251,20 @@ def test_a_stored_creation_with_a_mistyped_placeholder_creates_nothing(world: Wo
     assert set(accounts(world)) <= set(before)
 
 
+def test_a_static_role_may_have_the_own_name_only_at_another_host(world: World) -> None:
+    world.server.ask("CREATE USER same@'%' IDENTIFIED BY 'first', same@'10.%'; GRANT ALL ON *.* TO same@'%'")
+    assert is_done(world.vault.write("database/config/db", {"username": "same", "password": "first"}))
+    path, role = "database/static-roles/same", {"db_name": "db", "username": "same", "rotation_period": "1h"}
+    other = "ALTER USER '{{name}}'@'10.%' IDENTIFIED BY '{{password}}'"
+
+    for own in (other.replace("10.", ""), other + "; SET PASSWORD = PASSWORD('{{password}}')"):
+        assert "own account" in rejection(world.vault.write(path, role | {"rotation_statements": [own]}))
+    world.vault.write(path, role | {"rotation_statements": [other]})
+
+    assert world.vault.read("database/static-creds/same").data["password"]
+    assert world.is_served(("same", "first"))
+
+
 def test_a_rotation_of_another_hosts_account_fails_until_its_statement_is_corrected(world: World) -> None:
     both, vault = "twin@'%', twin@'127.0.0.1'", world.vault
     world.server.ask(

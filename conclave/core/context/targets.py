@@ -164,6 +164,7 @@ def _others(
                 needs_sudo=match.declaration.sudo,
                 literals=tuple(declared.keys() - names.keys()),
                 is_use=is_use,
+                is_singleton=is_singleton(engine, pattern),
                 twin=_twin(engine, path, operation) if is_use else None,
             )
     if write := engine.included_write(ctx, location.relative_path):
@@ -172,6 +173,11 @@ def _others(
         yield structs.replace(target, operation=Operation.UPDATE)
         if write.needs_grant and engine.exists(ctx, path) is False:
             yield structs.replace(target, operation=Operation.CREATE)
+
+
+def is_singleton(engine: Engine, route: str) -> bool:
+    """Tell whether a route stands for one object, unlike `identity/group`, where the body names it."""
+    return "{" not in route and any(each.operation is Operation.READ for each in engine.declarations_of(route))
 
 
 def _twin(engine: Engine, path: str, operation: Operation) -> Operation | None:

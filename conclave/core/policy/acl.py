@@ -20,7 +20,7 @@ Otherwise, policies add up (`_adds_up`). A token may do everything on `*`, and w
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from functools import reduce
 from itertools import chain
-from typing import Any, Final
+from typing import Any, Final, ParamSpec
 from weakref import WeakKeyDictionary
 
 from msgspec import Struct, structs
@@ -63,16 +63,23 @@ class Covering(Struct, frozen=True):
     Attributes:
         path: theirs, in its normal spelling.
         written: theirs, as they are written.
+        restriction: a more specific rule whose conditions are part of the permissions.
     """
 
     path: str
     written: list[str]
     permissions: Permissions
+    restriction: "Covering | None" = None
 
 
 _NO_RULE: Final = Covering("", [], permissions_of(Rule("", frozenset())))
 _OWN_ROUTE: Final = Target("")
 OF_ROOT: Final = permissions_of(Rule("*", frozenset(_CAPABILITY.values())), ROOT)
+P = ParamSpec("P")
+
+
+def _as_predicate(find: Callable[P, Permissions | None]) -> Callable[P, bool]:
+    return lambda *args, **kwargs: find(*args, **kwargs) is not None
 
 
 class Acl:
@@ -152,10 +159,6 @@ class Acl:
         """Tell whether other rules have expired than at `compile`, or the wall clock was set."""
         return 0 < self.expires_ns <= now_ns or now_ns < self._since_ns or self.ahead_ns not in (None, ahead_ns)
 
-    def check(self, path: str | Target, operation: Operation, **request: Any) -> bool:
-        """Whether a request is permitted; the arguments are those of `permitting`."""
-        return self.permitting(path, operation, **request) is not None
-
     def permitting(
         self,
         path: str | Target,
@@ -219,6 +222,8 @@ class Acl:
                 return None
         return found
 
+    check = _as_predicate(permitting)
+
     def control_group(self, path: str | Target, operation: Operation) -> ControlGroup | None:
         """Return the factors that guard an operation, whether or not it is permitted; None if there are none."""
         target = as_target(_of_listing(path) if operation.is_listing else path)
@@ -234,23 +239,18 @@ class Acl:
     def guards(self, target: Target, operation: Operation) -> list[tuple[Target, Covering]]:
         """Return the rules at a request's other routes that must permit it, too; each after that route.
 
-        At each route, the most specific rule decides, apart from those that add up. It counts if it `_is_about` the
-        request. For a write that the request includes, it also counts if it denies or grants that write. If that write
-        needs a grant, it is judged like a request of its own.
+        If a write that the request includes needs a grant, it is judged like a request of its own.
         """
         own = self.covering(target) if target.others is not None else []
         if not own or target.others is None:
             return []
-        grantors, found = granting(own[0].permissions.sources, _CAPABILITY[target.operation or operation]), []
+        found = []
         for other in target.others():
             there = self.covering(_of_listing(other) if operation.is_listing else other)
             if other.needs_grant:
                 found.append((other, there[0] if there else _NO_RULE))
-                continue
-            while there and _adds_up(there[0], other, operation, grantors, needs_sudo=target.needs_sudo):
-                del there[0]  # It must not hide a wider `deny`.
-            if there and (_decides(there[0], other.operation) or _is_about(there, other, own[0], target, operation)):
-                found.append((_as_granted(other, there[0], operation), there[0]))
+            elif guard := _guard_among(there, other, own[0], target, operation):
+                found.append((_as_granted(other, guard, operation), guard))
         return found
 
     def may_subscribe(self, path: str | Target, event_type: str) -> bool:
@@ -492,19 +492,39 @@ def rule_below(rule_path: str, folder: str) -> str | None:
 # -- other routes --
 
 
-def _adds_up(rule: Covering, route: Target, operation: Operation, grantors: set[str], *, needs_sudo: bool) -> bool:
-    """Tell whether a rule at another route merely grants something else, and so has no say in a request.
+def _guard_among(
+    there: list[Covering], route: Target, own: Covering, target: Target, operation: Operation
+) -> Covering | None:
+    """Return the most specific rule at another route if it `_is_about` a request, or `_decides` an included write.
+
+    A rule that merely grants something else is either an exception or passed over, so it never hides a wider guard.
+    """
+    grantors = granting(own.permissions.sources, _CAPABILITY[target.operation or operation])
+    sudo = {"sudo"} if target.needs_sudo and route.needs_sudo else set()
+    passed: set[str] = set()
+    while there:
+        rule, is_about = there[0], _is_about(there, route, own, target, operation)
+        needed = {_CAPABILITY[_as_granted(route, rule, operation).operation or operation], *sudo}
+        if not rule.permissions.only_grants or needed <= rule.permissions.capabilities:
+            denying = granting(rule.permissions.sources, "deny")
+            is_reopened = bool(denying) and denying <= passed  # Its own policy has a narrower grant.
+            if is_about or not is_reopened:
+                return rule if is_about or _decides(rule, route.operation) else None
+        elif is_about and not _adds_up(rule, route, operation, grantors):
+            return rule
+        passed.update(each.policy for each in rule.permissions.sources)
+        there = _ranked(there[1:])
+    return None
+
+
+def _adds_up(rule: Covering, route: Target, operation: Operation, grantors: set[str]) -> bool:
+    """Tell whether a rule that merely grants something else at another route has no say in a request.
 
     A rule that only grants keeps its say in two cases. In one of the `grantors`, the policies that grant the request, its
     author meant an exception. And a rule that names an object protects it from changes. A template is a pattern and names
     none, so reading one's own entity takes no right away.
     """
     permissions = rule.permissions
-    needed = {_CAPABILITY[_as_granted(route, rule, operation).operation or operation]}
-    if needs_sudo and route.needs_sudo:
-        needed.add("sudo")
-    if not permissions.only_grants or needed <= permissions.capabilities:
-        return False
     is_in_granting_policy = any(each.policy in grantors for each in permissions.sources)
     names_object = route.is_named_by(rule.path) and not all(each.is_templated for each in permissions.sources)
     changes_object = operation not in READING and not route.is_use
@@ -517,12 +537,13 @@ def _is_about(there: list[Covering], route: Target, own: Covering, target: Targe
     It is if it is an exception to `own`. It also is if it names the object more exactly, unless all rules there are only
     about other operations.
     """
-    rule, spelled = there[0], target.spelled_by(own.path)
-    if rule.path == own.path or not route.is_meant_by(rule.path):
+    rule, spelled = there[0].restriction or there[0], target.spelled_by(own.path)
+    if rule.path in (own.path, (own.restriction or own).path) or not route.is_meant_by(rule.path):
         return False
     is_exception = any(each.path == own.path for each in there)
     is_narrower = any(count > spelled.get(name, 0) for name, count in route.spelled_by(rule.path).items())
-    has_operation = any(_CAPABILITY[operation] in each.permissions.capabilities for each in there)
+    same = {_CAPABILITY[operation], _CAPABILITY[route.twin or operation]}
+    has_operation = any(same & each.permissions.capabilities for each in (rule, *there))
     return is_exception or (is_narrower and (has_operation or not rule.permissions.grants))
 
 
@@ -586,7 +607,7 @@ def _restricted(found: list[Covering], guard: Covering) -> list[Covering]:
         return found
     if permissions is guard.permissions:
         return [guard, *(each for each in found if each.path != guard.path)]
-    both = Covering(first.path, [*first.written, *guard.written], permissions)
+    both = Covering(first.path, [*first.written, *guard.written], permissions, guard)
     return [both, *(each for each in found[1:] if each.path != guard.path)]
 
 

@@ -45,6 +45,7 @@ class Target(Struct, frozen=True):
         fields: of that write; like the following, set only for the targets of `others`.
         needs_grant: whether a rule must grant that write.
         is_use: whether a write here only uses its object, as signing uses a key.
+        is_singleton: whether the path itself names an object that can be read, such as `ssh/config/ca`.
         twin: another operation that is the same request here: a read and an update can fetch the same credentials.
     """
 
@@ -60,6 +61,7 @@ class Target(Struct, frozen=True):
     fields: Mapping[str, Any] | None = None
     needs_grant: bool = False
     is_use: bool = False
+    is_singleton: bool = False
     twin: Operation | None = None
 
     def below(self, prefix: str) -> "Target":
@@ -86,6 +88,8 @@ class Target(Struct, frozen=True):
 
     def is_named_by(self, rule_path: str) -> bool:
         """Whether a covering rule spells out a whole name of the object."""
+        if self.is_singleton:
+            return not rule_path.endswith(("*", "+"))
         return any(count >= len(name) for name, count in self.spelled_by(rule_path).items())
 
     def reached_by(self, rule_path: str) -> set[str]:

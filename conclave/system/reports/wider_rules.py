@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from itertools import zip_longest
 from typing import Final
 
-from conclave.core.context.targets import router_at
+from conclave.core.context.targets import is_singleton, router_at
 from conclave.core.policy.acl import READING
 from conclave.core.policy.explain import for_any_entity
 from conclave.core.policy.policies import Policy, Rule
@@ -39,22 +39,29 @@ def widening(view: StateView, policy: Policy, rule: Rule) -> str:
     return f"{start} {', '.join(opened)} at other routes that another policy grants" if opened else ""
 
 
-def _opened(engine: Engine, pattern: str, rule: Rule) -> Iterator[Operation]:
-    """Yield the operations that a rule lacks, and that a route outside its pattern serves, too."""
+def _opened(engine: Engine, pattern: str, rule: Rule) -> Iterator[str]:
+    """Yield the capabilities that a rule lacks, and that a route outside its pattern needs, too."""
     index = RuleIndex([pattern])
     for group, route in ((routes, each) for routes in engine.same_routes for each in routes):
         values = _sample(route, pattern)
         path, is_use = _filled(route, values), group in engine.using_routes
         covered = _covered(engine, index, route, path, pattern)
-        lacking = {each for each in covered if each.value not in rule.capabilities}
-        if is_use and covered >= _FETCHING and not lacking >= _FETCHING:
+        if is_use and covered >= _FETCHING and _FETCHING & rule.capabilities:
             continue
         if not is_use and any(_ANY not in name for name in values.values()):
-            lacking &= READING
+            covered &= {Operation.READ}
+        elif path == pattern and is_singleton(engine, route):
+            covered &= READING
+        lacking = _needed(engine, path, covered) - rule.capabilities
         for other in (_filled(each, values) for each in group if lacking and each != route):
             same = engine.same_routes_of(other)
             if same is not None and route in same[2] and not index.matches(other):
-                yield from lacking.intersection(each.operation for each in engine.declarations_of(other))
+                yield from lacking & _needed(engine, other, covered)
+
+
+def _needed(engine: Engine, path: str, operations: set[Operation]) -> set[str]:
+    declared = [each for each in engine.declarations_of(path) if each.operation in operations]
+    return {each.operation.value for each in declared} | {"sudo" for each in declared if each.sudo}
 
 
 def _covered(engine: Engine, index: RuleIndex, route: str, path: str, pattern: str) -> set[Operation]:
@@ -67,7 +74,8 @@ def _covered(engine: Engine, index: RuleIndex, route: str, path: str, pattern: s
 
 def _sample(route: str, pattern: str) -> dict[str, str]:
     """Return values for the placeholders of a route, from the same segments of a rule's pattern."""
-    segments = zip_longest(route.split("/"), pattern.replace("+", _ANY).replace("*", _ANY).split("/"), fillvalue=_ANY)
+    names = pattern.replace("+", _ANY).replace("*", _ANY).split("/", route.count("/") if route.endswith("...}") else -1)
+    segments = zip_longest(route.split("/"), names, fillvalue=_ANY)
     return {found[1]: name for segment, name in segments if (found := PLACEHOLDER.fullmatch(segment))}
 
 

@@ -1,10 +1,12 @@
 """A policy that only grants takes no right away at other routes, and a guard in any policy holds at all of them."""
 
 from itertools import count, permutations
+from random import Random
 
 import pytest
 
 from conclave.client.dry_run import is_protected
+from conclave.core.policy.rule_index import precedence
 from conclave.sdk.errors import OTHER_ROUTE, PermissionDenied, permission_denied
 from conclave.sdk.testing import Server
 from tests.core.request.test_spellings import ALL, DENY, READ, approval, outcome, rule
@@ -17,7 +19,7 @@ NUMBERS = count()
 def vault():
     with Server() as server:
         server.enable_auth("userpass")
-        for engine in ("aws", "pki", "transit"):
+        for engine in ("aws", "pki", "ssh", "transit"):
             server.mount(engine)
         server.write("sys/mounts/kv", {"type": "kv", "options": {"version": "2"}})
         server.write("kv/metadata/team/a", {"custom_metadata": {"owner": "ada"}})
@@ -151,6 +153,93 @@ def test_a_guard_in_another_policy_holds_at_every_route(vault, routes, fields):
             assert found == ["denied", "held", "denied"], (ruled, path)
 
 
+def covering(path):
+    """Return the paths of rules that cover a path, from wide to narrow."""
+    parts = path.split("/")
+    folders = ["/".join(parts[:end]) for end in range(1, len(parts))]
+    return ["*", *(each + "/*" for each in folders), folders[-1] + "/+", path[:-1] + "*", path + "*", path]
+
+
+@pytest.mark.parametrize(
+    ("method", "routes", "fields"),
+    [
+        *(("write", routes, fields) for each, fields in FAMILIES for routes in permutations(each)),
+        ("read", ("aws/creds/app", "aws/sts/app"), {"ttl": "1h"}),
+        ("list", ("sys/policy", "sys/policies/acl"), {}),
+        ("list", ("kv/metadata/team", "kv/detailed-metadata/team"), {}),
+        ("list", ("kv/metadata/team/deep", "kv/detailed-metadata/team/deep"), {}),
+    ],
+)
+def test_a_further_grant_lifts_a_guard_only_if_it_is_more_specific_and_grants_the_request(
+    vault, method, routes, fields
+):
+    random, operation = Random(str(routes)), method.replace("write", "update")
+    guarded, path = (each.format(by_id=by_id(vault)) for each in routes)
+    others = ['["delete"]', '["patch", "sudo"]', *([] if path.startswith("aws/") else [READ])]
+    paths, checked = covering(guarded) + [guarded + "/", guarded + "/*"] * (method == "list"), 0
+    for _ in range(20):
+        ruled = random.choice(covering(guarded)[2:])
+        guards = (rule(ruled, DENY), approval(ruled, operation), rule(ruled, denied_parameters={"*": []}))
+        before = rule(random.choice(covering(path))), random.choice(guards)
+        if outcome(holder(vault, *before), method, path, fields) == "allowed":
+            continue
+        for added in random.sample(paths, 4):
+            is_wider = precedence(added) <= precedence(ruled) and not path.startswith(added.rstrip("*+"))
+            after = *before, rule(added, random.choice([ALL, *others] if is_wider else others))
+            checked += 1
+            assert outcome(holder(vault, *after), method, path, fields) != "allowed", after
+    assert checked
+
+
+@pytest.mark.parametrize("read_only", ["a", "kv/metadata/team", "kv/metadata/team/", "kv/metadata/team/*"])
+def test_the_guard_of_a_folder_holds_for_its_detailed_listing(vault, read_only):
+    for guard, expected in ((rule("kv/metadata/+", DENY), "denied"), (approval("kv/metadata/+", "list"), "held")):
+        client = holder(vault, rule("kv/*"), guard, rule(read_only, READ))
+
+        assert outcome(client, "list", "kv/detailed-metadata/team") == expected
+
+
+@pytest.mark.parametrize(("guarded", "method"), [("read", "write"), ("update", "read")])
+def test_the_conditions_for_credentials_hold_beside_a_grant_of_only_the_other_route(vault, guarded, method):
+    only = f'["{guarded}"]'
+    approved = holder(vault, rule("aws/sts/*"), approval("aws/creds/app", guarded).replace(ALL, only))
+    limited = holder(vault, rule("aws/sts/*"), rule("aws/creds/app", only, denied_parameters={"ttl": []}))
+
+    assert outcome(approved, method, "aws/sts/app") == "held"
+    assert [outcome(limited, method, "aws/sts/app", each) for each in ({"ttl": "1h"}, {})] == ["denied", "allowed"]
+
+
+@pytest.mark.parametrize(
+    ("read_only", "path", "expected"),
+    [
+        ("ssh/config/ca", "ssh/issuers/import", "denied"),
+        ("pki/config/issuers", "pki/root/replace", "denied"),
+        ("sys/rotate/config", "sys/rotate/keyring/config", "denied"),
+        ("pki/config/*", "pki/root/replace", "allowed"),
+        ("identity/group", "identity/group/name/leads", "allowed"),
+    ],
+)
+def test_an_exact_rule_protects_a_singleton_from_changes(vault, read_only, path, expected):
+    text = rule(read_only, READ)
+
+    assert outcome(holder(vault, ADMIN, text), "write", path) == expected
+    assert ("update" in reported(vault, stored(vault, text))) == (expected == "allowed")
+
+
+def test_only_its_own_policy_reopens_a_wide_denial_for_a_rotation(vault):
+    vault.write("kv/metadata/app/a", {"generate": {"key": ""}})
+    rotating, wide, reading = rule("kv/rotate/app/*"), rule("kv/*", DENY), rule("kv/data/app/*", READ)
+
+    for policies, expected in [
+        ((rotating + wide + reading,), "allowed"),
+        ((rotating, wide + reading), "allowed"),
+        ((rotating, wide, reading), "denied"),
+        ((rotating, wide + reading, wide), "denied"),
+        ((ADMIN, rule("kv/data/*", DENY) + reading), "denied"),
+    ]:
+        assert outcome(holder(vault, *policies), "write", "kv/rotate/app/a") == expected, policies
+
+
 def test_only_a_denial_from_another_route_says_so_and_it_names_nothing(vault):
     client = holder(vault, ADMIN, rule("identity/group/name/leads", DENY))
 
@@ -164,7 +253,9 @@ def test_only_a_denial_from_another_route_says_so_and_it_names_nothing(vault):
         assert raised.value.messages == permission_denied(cause).messages
 
 
-@pytest.mark.parametrize(("within", "expected"), [(LIST, "allowed"), (UPDATE, "denied"), (DENY, "denied"), ("[]", "denied")])
+@pytest.mark.parametrize(
+    ("within", "expected"), [(LIST, "allowed"), (UPDATE, "denied"), (DENY, "denied"), ("[]", "denied")]
+)
 def test_the_rule_within_a_folder_decides_about_its_listing(vault, within, expected):
     client = holder(vault, rule("pki*", LIST) + rule("pki/roles/*", within))
 
@@ -209,12 +300,17 @@ def test_the_report_names_a_rule_that_no_longer_restricts_other_policies(vault, 
     assert f'line 2: "{path}" no longer withholds' in reported(vault, stored(vault, rule("a") + rule(path, READ)))
 
 
+def test_the_report_names_a_rule_that_no_longer_withholds_sudo(vault):
+    assert "withholds sudo at" in reported(vault, stored(vault, rule("sys/leases/revoke-prefix/aws/*", UPDATE)))
+
+
 def test_the_report_names_no_ordinary_rule_and_no_guard(vault):
     read = (
         "*",
         "sys/*",
         "sys/mounts/*",
         "sys/auth",
+        "sys/policies/acl/a",
         "kv/data/a/*",
         "aws/creds/*",
         "pki/*",

@@ -73,6 +73,8 @@ def login(call: Call) -> int:
     secret = with_codes(call, secret)
     if requirement_of(secret):
         return show_requirement(call, secret)
+    if call.flags.boolean("token-only") or call.flags.boolean("no-print") or call.flags.text("field"):
+        show_warnings(call, secret.warnings)
     if call.flags.boolean("token-only"):
         holder = secret.auth or {}
         token = holder.get("client_token") or (secret.wrap_info or {}).get("token", "")

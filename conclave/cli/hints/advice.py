@@ -35,6 +35,7 @@ _KV_ROUTES: Final = (
 )
 _LOGIN: Final = re.compile(r"(auth/.+?/)(login|oidc/auth_url)(/.*)?")
 _UNKNOWN_TYPE: Final = re.compile(r"plugin not found in the catalog: (\S+)$")
+_EXPLAIN: Final = "An administrator can find the rule with `conclave policy explain`."
 _PLAIN_DENIAL: Final = re.compile(r"(permission denied|invalid token|missing client token)$|preflight capability")
 
 
@@ -104,7 +105,7 @@ def _after_rejection(error: Rejected, attempt: Attempt) -> str:
     if _PLAIN_DENIAL.search(cause):
         return _after_denial(attempt)
     if "a rule for another route" in cause:
-        return f"\nA policy grants {attempt.path}, but another rule restricts it. `conclave policy explain` names it."
+        return f"\nA policy grants {attempt.path}, but another rule restricts it. {_EXPLAIN}"
     if error.status == HTTPStatus.SERVICE_UNAVAILABLE and "Vault is sealed" in cause:
         return f"\n{_command(settings, 'status')} shows whether it waits for `operator init` or `operator unseal`."
     if "HTTP request to an HTTPS server" in str(error):
@@ -182,10 +183,10 @@ def _missing_capability(probe: Probe, attempt: Attempt) -> str:
             if "root" in held:
                 return ""
             if missing := [each for each in needed if each not in held]:
-                return f"\nThe token lacks the capability {_listed(missing)} at {path}. `conclave policy explain` shows why."
+                return f"\nThe token lacks the capability {_listed(missing)} at {path}. Ask an administrator for it."
             return (
                 f"\nThe token has {_listed(needed)} at {path}, so the request fails on another condition, such as "
-                '"sudo" or a rule about parameters. `conclave policy explain` shows the rule.'
+                f'"sudo" or a rule about parameters. {_EXPLAIN}'
             )
     shown = _command(attempt.settings, "token capabilities", path)
     return f"\nThis needs the capability {_listed(needed)} at {path}. {shown} shows what the token has."

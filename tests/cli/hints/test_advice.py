@@ -47,7 +47,7 @@ def test_a_user_without_a_valid_token_learns_where_to_log_in(served, single, tok
 @pytest.mark.parametrize(
     ("line", "advice"),
     [
-        ("kv scan two", 'lacks the capability "scan" at two/metadata/.'),
+        ("kv scan two", 'lacks the capability "scan" at two/metadata/. Ask an administrator'),
         ("kv put two/web a=1", 'lacks the capability "create" or "update" at two/data/web.'),
         ("recover -snapshot-id=1 two/data/web", 'lacks the capability "recover" at two/data/web.'),
         ("audit list", 'lacks the capability "read" and "sudo" at sys/audit.'),
@@ -69,7 +69,10 @@ def test_a_denial_from_another_route_is_not_called_a_missing_grant(served):
     shown = served("policy", "read", "default").err
 
     assert "permission denied: a rule for another route" in shown
-    assert ("`conclave policy explain`" in shown, "lacks" in shown) == (True, False)
+    assert ("administrator can find the rule with `conclave policy explain`" in shown, "lacks" in shown) == (
+        True,
+        False,
+    )
 
 
 def test_advice_spends_no_use_of_a_token(served):

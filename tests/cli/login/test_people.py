@@ -14,6 +14,15 @@ def test_a_token_of_github_comes_from_an_argument_or_the_environment(shell, serv
     assert server.seen[-1].body == {"token": token}
 
 
+@pytest.mark.parametrize("flag", ["-token-only", "-no-print", "-field=token", "-format=table"])
+def test_a_warning_of_a_login_is_shown_once(shell, server, flag):
+    server.respond("PUT /v1/auth/github/login", body=AUTH | {"warnings": ["mind the case"]})
+
+    run = shell("login", "-method=github", flag, "token=given")
+
+    assert (run.code, run.err.count("mind the case"), "mind" in run.out) == (0, 1, False)
+
+
 def test_each_login_at_okta_has_a_name_and_a_new_nonce(shell, server):
     server.respond("PUT /v1/auth/staff/login/ada", body=AUTH)
     words = ["login", "-method=okta", "-token-only", "mount=staff", "password=a", "totp=012345"]

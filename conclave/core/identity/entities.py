@@ -310,18 +310,27 @@ class Identities:
         own = self.alias_named(mount_accessor, name) if len(found) > 1 else None
         if own is None:
             return name
-        return next((each for each in (own, *found) if not self._is_empty(each.entity_id)), found[0]).name
+        return next((each for each in (own, *found) if not self.is_empty(each)), found[0]).name
 
-    def _is_empty(self, entity_id: str) -> bool:
-        """Whether an entity has only what logins give it: a generated name, one alias, and external groups."""
-        entity = self.entity(entity_id)
+    def merge_spellings(self, mount_accessor: str, name: str) -> None:
+        """Merge the empty entities whose `main_spelling` is this name, so that their tokens follow its blocks and groups."""
+        for alias in self.names.in_any_case(mount_accessor, name):
+            if alias.name != name and self.main_spelling(mount_accessor, alias.name) == name:
+                main = self.alias_named(mount_accessor, name)
+                if main and (source := self.entity(alias.entity_id)) and (target := self.entity(main.entity_id)):
+                    self.merge(source, target, [main.id])
+
+    def is_empty(self, alias: Alias) -> bool:
+        """Whether an alias's entity has only what logins give it: a generated name, a bare alias, and external groups."""
+        entity = self.entity(alias.entity_id)
         return entity is None or (
             entity
             == Entity(entity.id, entity.name, entity.created_ns, entity.updated_ns, alias_ids=entity.alias_ids[:1])
             and GENERATED_NAME.fullmatch(entity.name) is not None
-            and not (self.mfa.authenticators(entity_id) or self.mfa.naming({entity_id}))
+            and not (alias.custom_metadata or alias.external_id)
+            and not (self.mfa.authenticators(entity.id) or self.mfa.naming({entity.id}))
             and all(
-                group.type == EXTERNAL for group in map(self.groups.head, self.direct_group_ids(entity_id)) if group
+                group.type == EXTERNAL for group in map(self.groups.head, self.direct_group_ids(entity.id)) if group
             )
         )
 

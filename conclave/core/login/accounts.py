@@ -56,9 +56,9 @@ def known_spelling(view: StateView, mount_accessor: str, name: str, *, is_id: bo
         return Identities.of(view).main_spelling(mount_accessor, name)
     if is_id or mount is None or not _ADDRESS.fullmatch(name) or not is_undecided(view, mount):
         return name
-    known = [alias.name for alias in Identities.of(view).names.spellings(mount_accessor, name)]
-    equal = (each for each in known if each.encode().lower() == name.encode().lower())  # Bytes fold only ASCII.
-    return name if name in known else next(equal, name)
+    identities, folded = Identities.of(view), name.encode().lower()  # Bytes fold only ASCII.
+    equal = [each for each in identities.names.spellings(mount_accessor, name) if each.name.encode().lower() == folded]
+    return min(equal, key=identities.is_empty).name if equal and all(each.name != name for each in equal) else name
 
 
 def entities_of(view: StateView, mount_accessor: str, login: Login) -> Iterable[str]:

@@ -165,7 +165,7 @@ def entity_of(
         if others:
             own = with_default(login.parameters.policies, no_default=login.parameters.no_default_policy)
             accounts.check_kept(view, others, [*own, *found.entity.rights.policies], message)
-    if found.warnings and warnings is not None and not case_choice(view.router.auth_mounts.get(mount_accessor)):
+    if warnings is not None:
         warnings += found.warnings
     return found.entity
 
@@ -173,16 +173,19 @@ def entity_of(
 def _key_of(view: StateView, mount_accessor: str, login: Login, cluster_version: int) -> bytes:
     told = login.metadata if login.alias_metadata is None else dict(login.alias_metadata)
     custom, is_resumed = login.parameters.alias_metadata, isinstance(login, ResumedLogin)
-    rules = ignores_case(view, mount_accessor), cluster_version  # The cache follows only the identities' records.
+    choice = case_choice(view.router.auth_mounts.get(mount_accessor))  # The cache follows only the identities' records.
+    rules = ignores_case(view, mount_accessor), choice, cluster_version
     others = login.account_names, login.possible_names, login.possible_groups
     return _encode((mount_accessor, login.alias_name, told, custom, login.groups, is_resumed, rules, others))
 
 
 def _resolve_entity(view: StateView, key: bytes) -> _Resolved:
     mount_accessor, name, told, custom, groups, is_resumed, rules, others = msgpack.decode(key)
-    (is_case_ignored, cluster_version), (account_names, possible_names, possible_groups) = rules, others
+    (is_case_ignored, choice, cluster_version), (account_names, possible_names, possible_groups) = rules, others
     name_rules = NameRules(lambda _: is_case_ignored, cluster_version)
     identities = Identities(view.area(AREA_IDENTITY), view.random, view.wall_ns, name_rules)
+    if choice == "true" and not is_resumed:  # A resumed login would keep the merged entities' outdated groups.
+        identities.merge_spellings(mount_accessor, name)
     # An earlier login may have created the name's own alias, so that does not prove it to be another user than these.
     aliases = [identities.alias_named(mount_accessor, each) for each in (*account_names, *possible_names)]
     if identities.alias_named(mount_accessor, name) is None:  # An alias tells one spelling from the others.
@@ -198,9 +201,8 @@ def _resolve_entity(view: StateView, key: bytes) -> _Resolved:
     other_ids = {alias.entity_id for alias in aliases if alias is not None} - {entity.id}
     of_entities = {policy for each in other_ids for policy in identities.rights(each).policies}
     of_groups = {policy for group in missed for policy in group.policies}
-    warnings = (
-        () if is_case_ignored else tuple(_missed_by_case(identities, mount_accessor, name, groups or (), names or ()))
-    )
+    is_decided = is_case_ignored or choice
+    warnings = () if is_decided else tuple(_missed_by_case(identities, mount_accessor, name, groups or (), names or ()))
     count = 1 + sum(map(len, (rights.policies, names or (), of_entities, of_groups, warnings)))
     result = LoginEntity(entity.id, rights, kept_names(names))
     return _Resolved(result, tuple(of_entities), tuple(of_groups), 2 * len(key) + _NAME_BYTES * count, warnings)

@@ -7,6 +7,7 @@ import msgspec
 from msgspec import Meta
 
 from conclave.core.context.request_context import RequestContext
+from conclave.core.identity.alias_names import case_choice
 from conclave.core.identity.attributes import Alias
 from conclave.core.routing.mounts import Mount
 from conclave.core.state.view import AREA_IDENTITY
@@ -125,7 +126,7 @@ def _create_alias(ctx: RequestContext, body: WriteAlias) -> Response:
     created = msgspec.structs.replace(
         created, custom_metadata=body.custom_metadata or {}, external_id=body.external_id, issuer=body.issuer
     )
-    return ids_response(store.save_alias(created))
+    return with_case_warning(ctx, ids_response(store.save_alias(created)), created.mount_accessor, created.name)
 
 
 def _change_alias(ctx: RequestContext, alias_id: str, body: WriteAlias) -> Response:
@@ -150,7 +151,16 @@ def _change_alias(ctx: RequestContext, alias_id: str, body: WriteAlias) -> Respo
         return ids_response(before)
     if after.mount_accessor != before.mount_accessor:
         check_accessor(ctx, after.mount_accessor)
-    return ids_response(store.save_alias(after))
+    return with_case_warning(ctx, ids_response(store.save_alias(after)), after.mount_accessor, after.name)
+
+
+def with_case_warning(ctx: RequestContext, response: Response, accessor: str, name: str) -> Response:
+    """Add a warning if a user may have a second entity, under another spelling."""
+    spellings = identities(ctx).names.in_any_case(accessor, name) if name else []
+    if len(spellings) <= 1 or case_choice(auth_mounts(ctx).get(accessor)) == "false":
+        return response
+    warning = "another entity has an alias that differs only in case; if both are one user, merge the entities"
+    return msgspec.structs.replace(response, warnings=[*response.warnings, warning])
 
 
 def read_response(ctx: RequestContext, alias: Alias) -> Response:

@@ -9,6 +9,7 @@ from conclave.core.context.request_context import RequestContext
 from conclave.core.identity.entities import Entity
 from conclave.core.identity.groups import Group
 from conclave.core.login.accounts import known_spelling
+from conclave.engines.identity.aliases import with_case_warning
 from conclave.engines.identity.entities import Entities
 from conclave.engines.identity.groups import Groups
 from conclave.engines.identity.records import TrimmedIds
@@ -51,7 +52,7 @@ class LookupOperations(Engine):
         if entity is None:
             return Response()
         check_guards(ctx, f"identity/entity/id/{entity.id}", Operation.READ)
-        return entities.described(entity)
+        return with_case_warning(ctx, entities.described(entity), body.alias_mount_accessor, body.alias_name)
 
     @operation("lookup/group", update=Lookup, writes=False)
     @hints(title="Look up a group")
@@ -84,9 +85,8 @@ def _found(entities: Entities, body: Lookup) -> Entity | None:
         return entities.find(body.id)
     if body.name:
         return entities.find_named(body.name)
-    store = entities.store
-    name = known_spelling(
-        entities.ctx.view, body.alias_mount_accessor, body.alias_name, is_id=True
-    )  # It may be a `sub`.
-    alias = store.alias(body.alias_id) if body.alias_id else store.alias_named(body.alias_mount_accessor, name)
+    store, accessor, name = entities.store, body.alias_mount_accessor, body.alias_name
+    if all(each.name != name for each in store.names.spellings(accessor, name)):
+        name = known_spelling(entities.ctx.view, accessor, name, is_id=False)
+    alias = store.alias(body.alias_id) if body.alias_id else store.alias_named(accessor, name)
     return None if alias is None else entities.find(alias.entity_id)

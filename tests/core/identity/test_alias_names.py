@@ -140,6 +140,52 @@ def test_the_option_brings_back_the_entity_that_an_empty_one_hides(sso: Provider
     assert "permission denied" in rejection(sso.login("Kate"))
 
 
+@pytest.mark.parametrize("name", ["kate", "Kate", "KATE"])
+def test_earlier_tokens_of_an_empty_entity_follow_the_groups_and_the_block_of_the_main_one(
+    sso: Provider, name: str
+) -> None:
+    earlier = auth_of(sso.login("Kate", "kube-admins"))
+    sso.login("kate")  # Its result is cached.
+    sso.ignore_case()
+    assert sso.look_up("entity", "Kate") == earlier.entity_id
+
+    assert sso.entity_of(name) == sso.look_up("entity", "Kate") == sso.kate
+
+    assert sso.vault.data("auth/token/lookup-self", token=earlier.client_token)["identity_policies"] == ["admin"]
+    sso.vault.write(f"identity/entity/id/{sso.kate}", {"disabled": True})
+    assert "permission denied" in rejection(sso.vault.read("auth/token/lookup-self", token=earlier.client_token))
+
+
+def test_a_login_does_not_merge_an_alias_with_custom_metadata(sso: Provider) -> None:
+    fields = {"name": "Kate", "mount_accessor": sso.accessor, "custom_metadata": {"a": "b"}}
+    own = data_of(sso.vault.write("identity/entity-alias", fields))["canonical_id"]
+    sso.ignore_case()
+
+    assert (sso.entity_of("kate"), sso.entity_of("Kate")) == (sso.kate, own)
+
+
+def test_a_lookup_finds_an_address_in_each_spelling_that_logs_in(sso: Provider) -> None:
+    assert sso.entity_of("Bob@example.com") == sso.look_up("entity", "bob@example.com")
+
+
+def test_a_new_spelling_of_an_address_does_not_evade_a_block_through_an_empty_entity(sso: Provider) -> None:
+    sso.login("Bob@example.com")
+    blocked = data_of(sso.alias("entity", "bob@example.com"))["canonical_id"]
+    sso.vault.write(f"identity/entity/id/{blocked}", {"disabled": True})
+
+    assert "permission denied" in rejection(sso.login("BOb@example.com"))
+
+
+@pytest.mark.parametrize(("option", "name", "count"), [("", "Kate", 1), ("false", "Kate", 0), ("", "Ann", 0)])
+def test_an_administrator_is_warned_of_a_second_spelling(sso: Provider, option: str, name: str, count: int) -> None:
+    sso.ignore_case(option)
+    lookup = {"alias_name": name, "alias_mount_accessor": sso.accessor}
+
+    for response in (sso.alias("entity", name), sso.vault.write("identity/lookup/entity", lookup)):
+        assert isinstance(response, Response)
+        assert len(response.warnings) == count
+
+
 @pytest.mark.parametrize(
     "fields", [{"policies": "own"}, {"name": "other"}, {"metadata": {"a": "b"}}, {"disabled": True}]
 )
@@ -148,6 +194,8 @@ def test_a_spelling_keeps_an_entity_that_is_not_empty(sso: Provider, fields: dic
     sso.vault.write(f"identity/entity/id/{own}", fields)
 
     sso.ignore_case()
+    sso.login("kate")
+    sso.login("Kate")
 
     assert sso.look_up("entity", "Kate") == own
 

@@ -35,7 +35,8 @@ def test_the_commands_on_the_page_work(tmp_path: Path) -> None:
 
         assert [node.request("GET", "auth/token/lookup-self", None, each)[0] for each in (token, child)] == [403, 403]
         assert node.request(*login)[0] == 403
-        follow("set +e\n" + blocking.replace("dave", "misspelt"), variables, exit_code=2)
+        misspelt = follow(f"(set +e\n{blocking.replace('dave', 'misspelt')}\n)", variables, exit_code=1)
+        assert "no such login" in misspelt.stderr
 
     assert "\nread\n" in done.stdout
     assert re.search(r"^active +true$", done.stdout, re.MULTILINE)

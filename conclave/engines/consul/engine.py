@@ -6,8 +6,9 @@ response was lost. A legacy token has no accessor; its secret is chosen instead.
 Source: Vault's page "Consul secrets engine (API)"; Consul's "ACL Token HTTP API".
 """
 
+from collections.abc import Iterable
 from functools import partial
-from typing import Annotated, Final
+from typing import Annotated, Any, Final
 from urllib.parse import quote, urlencode
 
 from msgspec import Meta, Struct, structs
@@ -35,6 +36,7 @@ from conclave.sdk import (
     operation,
 )
 from conclave.sdk.crypto import new_uuid
+from conclave.sdk.engine import Match
 from conclave.sdk.engine.recoverable import Recoverable
 from conclave.sdk.engine.reports import roles_in
 from conclave.sdk.engine.restores import Compared, Loss
@@ -170,6 +172,10 @@ class Consul(Engine):
         )
         create = _create_legacy if token.is_legacy else _create
         return Response(await create(_client(ctx), role, token.id, description), lease=lease)
+
+    @override
+    def unused_fields(self, ctx: Context, route: Match, body: Any) -> Iterable[str]:
+        return () if getattr(body, "ttl", None) is None else ("lease",)
 
     @override
     async def end_lease(self, ctx: MountContext, lease: HeldLease) -> None:

@@ -1,6 +1,7 @@
 """The identity engine, assembled from its groups of operations."""
 
 from collections.abc import Iterable, Mapping
+from typing import Any
 
 from typing_extensions import override
 
@@ -16,7 +17,9 @@ from conclave.engines.identity.mfa_methods import MfaMethodOperations
 from conclave.engines.identity.oidc import OidcOperations
 from conclave.engines.identity.oidc.records import Key
 from conclave.engines.identity.other_names import SAME_ROUTES, other_names
+from conclave.engines.identity.subjects import SUBJECTS
 from conclave.sdk import Context, Spelling, Storage
+from conclave.sdk.engine import Match
 from conclave.sdk.engine.recoverable import Recoverable
 from conclave.sdk.engine.restores import Compared, Loss
 
@@ -42,6 +45,11 @@ class Identity(
     swept = tickets.DIRECTORY
     spellings = tuple(Spelling(f"{kind}/name/{{name...}}", str.lower, keeps_typed=True) for kind in ("entity", "group"))
     same_routes = SAME_ROUTES
+    subjects = SUBJECTS
+
+    @override
+    def unused_fields(self, ctx: Context, route: Match, body: Any) -> Iterable[str]:
+        return ("id", *route.arguments) if route.arguments else ()  # At a path with an id, `name` renames.
 
     @override
     def other_names(self, ctx: Context, path: str, values: Mapping[str, str]) -> Iterable[Mapping[str, str]]:

@@ -125,7 +125,7 @@ class MfaMethodOperations(Engine):
     @operation("mfa/method/totp", update=WriteTotp)
     def create_method(self, ctx: RequestContext, body: WriteTotp) -> Response:
         """Create a TOTP method, or change the one with this name."""
-        if method := _named(ctx, body.name):
+        if method := method_named(ctx, body.name):
             check_guards(ctx, f"identity/mfa/method/totp/{method.id}", Operation.UPDATE)
         method = method or Method(new_uuid(ctx.random))
         _save(ctx, updated(method, body.settings()))
@@ -165,7 +165,7 @@ class MfaMethodOperations(Engine):
         return Response()
 
 
-def _named(ctx: RequestContext, name: str) -> Method | None:
+def method_named(ctx: RequestContext, name: str) -> Method | None:
     return next((method for method in identities(ctx).mfa.methods().values() if name and method.name == name), None)
 
 
@@ -189,7 +189,7 @@ def _save(ctx: RequestContext, method: Method) -> None:
         raise InvalidRequest(f"qr_size must be between 0 and {QR_PIXELS_MAX}")
     if ":" in method.name or "," in method.name:
         raise InvalidRequest("method_name cannot contain ':' or ',', which are separators in X-Vault-MFA")
-    if (_named(ctx, method.name) or method).id != method.id:
+    if (method_named(ctx, method.name) or method).id != method.id:
         raise InvalidRequest("method_name is already in use")
     identities(ctx).mfa.set_method(method.id, method)
 

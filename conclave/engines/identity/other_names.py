@@ -14,12 +14,12 @@ from conclave.sdk import InvalidRequest, Operation
 from conclave.sdk.fields.bodies import convert_fields
 from conclave.sdk.formats import clean_value
 
-_ALIASES: Final = ("entity-alias", "alias", "persona")
+ALIASES: Final = ("entity-alias", "alias", "persona")
 SAME_ROUTES: Final = (
     *((kind, f"{kind}/id/{{id}}", f"{kind}/name/{{name...}}") for kind in ("entity", "group")),
-    (*_ALIASES, *(f"{kind}/id/{{id}}" for kind in _ALIASES)),
+    (*ALIASES, *(f"{kind}/id/{{id}}" for kind in ALIASES)),
     ("group-alias", "group-alias/id/{id}"),
-    tuple(f"{kind}/id{slash}" for kind in _ALIASES for slash in ("", "/")),
+    tuple(f"{kind}/id{slash}" for kind in ALIASES for slash in ("", "/")),
     ("mfa/method/totp", "mfa/method"),
     ("mfa/method/totp/{id}", "mfa/method/{id}"),
 )
@@ -35,7 +35,7 @@ def other_names(ctx: RequestContext, path: str, values: Mapping[str, str]) -> It
         record = records.find(record_id) if record_id else records.find_named(name) if name else None
         yield from [{"id": record.id, "name": record.name}] if record else []
         yield {"name": name}
-    elif kind in _ALIASES and not record_id and name:
+    elif kind in ALIASES and not record_id and name:
         alias = identities(ctx).alias_named(clean_value(sent.get("mount_accessor", "")), name)
         yield from [{"id": alias.id}] if alias else []
     else:

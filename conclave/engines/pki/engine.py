@@ -1,13 +1,14 @@
 """The pki engine, assembled from its groups of operations."""
 
 from collections.abc import Iterable, Mapping
+from typing import Final
 
 from typing_extensions import override
 
 from conclave.engines.pki import tidy, tidy_runs
 from conclave.engines.pki.acme import routes as acme
 from conclave.engines.pki.encoding.formats import serial_number, serial_text
-from conclave.engines.pki.issuance.roles import REPORTED_ROLES, Role, RoleOperations, as_written
+from conclave.engines.pki.issuance.roles import REPORTED_ROLES, Role, RoleOperations, as_written, role_of
 from conclave.engines.pki.operations import expiring
 from conclave.engines.pki.operations.authorities import AuthorityOperations
 from conclave.engines.pki.operations.config import ConfigOperations
@@ -24,10 +25,13 @@ from conclave.engines.pki.store import crl
 from conclave.engines.pki.store.catalog import DEFAULT, Catalog, catalog_of
 from conclave.engines.pki.store.inventory import Revocation
 from conclave.sdk import Context, Feature, JobResult, MountContext, Spelling, Storage
+from conclave.sdk.engine.previews import Subject
 from conclave.sdk.engine.recoverable import Recoverable
 from conclave.sdk.engine.reports import Checked
 from conclave.sdk.engine.restores import Compared, Loss
 from conclave.sdk.fields.role_templates import check_template_counts
+
+_BY_ROLE: Final = [(f"{verb}/{{role}}", f"issuer/{{issuer_ref}}/{verb}/{{role}}") for verb in ("issue", "sign")]
 
 
 def _serial_in_path(text: str) -> str:
@@ -57,7 +61,7 @@ class Pki(
     type = "pki"
     recoverable = (Recoverable("roles/{name}", fields=as_written),)
     using_routes = (
-        *((f"{verb}/{{role}}", f"issuer/{{issuer_ref}}/{verb}/{{role}}") for verb in ("issue", "sign")),
+        *_BY_ROLE,
         tuple(f"{issuer}sign-verbatim{role}" for issuer in ("", "issuer/{issuer_ref}/") for role in ("", "/{role}")),
         *((f"root/sign-{what}", f"issuer/{{issuer_ref}}/sign-{what}") for what in ("intermediate", "self-issued")),
     )
@@ -71,6 +75,12 @@ class Pki(
         ("issuer/{issuer_ref}/{rest...}",),
         ("key/{key_ref}",),
         ("root", "issuer/{issuer_ref}", "key/{key_ref}"),
+    )
+    subjects = (
+        *map(Subject, ("issuer/{issuer_ref}", "key/{key_ref}", "config/issuers", "config/keys")),
+        Subject("root", lambda ctx: sorted([*catalog_of(ctx.storage).issuers, *catalog_of(ctx.storage).keys])),
+        Subject("root/replace", lambda ctx: catalog_of(ctx.storage).default_issuer),
+        *(Subject(each, lambda ctx, *at: role_of(ctx.storage, at[-1])) for pair in _BY_ROLE for each in pair),
     )
     spellings = (Spelling("cert/{serial}", _serial_in_path, keeps_typed=True),)
     snapshot_reads = ("ca*", "cert*", "config/*", "issuer/{issuer_ref}", "issuers", "key*")

@@ -44,6 +44,7 @@ from conclave.sdk.connectors.locks import locked
 from conclave.sdk.connectors.retries import is_throttled, with_default_retries
 from conclave.sdk.connectors.usernames import account_text
 from conclave.sdk.crypto import hash_text
+from conclave.sdk.engine.previews import Subject
 from conclave.sdk.engine.recoverable import Recoverable
 from conclave.sdk.engine.reports import roles_in
 from conclave.sdk.engine.restores import Compared, Loss
@@ -174,6 +175,7 @@ class RabbitMq(Engine):
     recoverable = (Recoverable("roles/{name}"),)
     reported = (REPORTED_ROLES,)
     compared = (Compared(Loss.ROOT_CREDENTIALS, "config/connection", Connection, lambda config: [config.password]),)
+    subjects = (Subject("config/connection", lambda ctx: ctx.storage.get("config/connection")),)
     importer = "conclave.engines.rabbitmq.importing:RabbitMqImporter"
     calls_outside = True
     swept = "draft/"

@@ -10,6 +10,7 @@ from conclave.engines.ssh.roles import REPORTED_ROLES, RoleOperations
 from conclave.engines.ssh.signing import SigningOperations
 from conclave.engines.ssh.upgrades import CHECKED
 from conclave.sdk import Context, Operation
+from conclave.sdk.engine.previews import Subject
 from conclave.sdk.engine.recoverable import Recoverable
 from conclave.sdk.engine.restores import Compared, Loss
 
@@ -22,6 +23,10 @@ class Ssh(PasswordOperations, RoleOperations, IssuerOperations, SigningOperation
     same_routes = (
         ("issuer/{issuer_ref}", "config/{setting}"),
         ("issuers/import", "issuers/import/{issuer_name}", "config/ca", "config/{setting}"),
+    )
+    subjects = (
+        Subject("issuer/{issuer_ref}"),
+        Subject("issuers/import{name...}", lambda ctx, _: issuers_of(ctx).default_id),
     )
     compared = (
         Compared(Loss.KEY_VERSIONS, ISSUERS_PATH, Issuers, lambda issuers: issuers.by_id),

@@ -2,12 +2,13 @@
 
 import re
 from collections.abc import Iterable, Mapping
-from typing import Final
+from typing import Any, Final
 
+from msgspec import structs
 from typing_extensions import override
 
 from conclave.engines.transit.agreement import AgreementOperations
-from conclave.engines.transit.backups import BackupOperations, name_in_backup
+from conclave.engines.transit.backups import Backup, BackupOperations, name_in_backup
 from conclave.engines.transit.certificates import CertificateOperations
 from conclave.engines.transit.crypt import CryptOperations
 from conclave.engines.transit.exports import ExportOperations
@@ -16,10 +17,13 @@ from conclave.engines.transit.imports import ImportOperations
 from conclave.engines.transit.keys import KeyOperations
 from conclave.engines.transit.keyset import Key, KeyVersion, find
 from conclave.engines.transit.rotation import RotationOperations
-from conclave.engines.transit.sign import SignOperations
-from conclave.sdk import MountContext, Spelling, Storage
+from conclave.engines.transit.sign import Hmac, Sign, SignOperations
+from conclave.sdk import Context, MountContext, Spelling, Storage
+from conclave.sdk.engine import Match
+from conclave.sdk.engine.previews import Subject
 from conclave.sdk.engine.restores import Compared, Loss
 from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.fields.bodies import decode_fields
 
 RULED_VERSIONS_MAX: Final = 200
 """Versions that rules may tell apart in a request for a whole key; each costs a match in the same step."""
@@ -53,6 +57,12 @@ def _judged_versions(ctx: MountContext, key: Key, folder: str) -> list[str]:
     return ["latest", *alike.values()]
 
 
+def _settings_of(ctx: Context, name: str) -> object:
+    """Return a key without what a rotation changes. Its oldest version tells it from another key of that name."""
+    key = find(ctx, name)
+    return key and (structs.replace(key, versions={}, latest_version=0), key.versions[min(key.versions)])
+
+
 class Transit(
     KeyOperations,
     RotationOperations,
@@ -77,6 +87,16 @@ class Transit(
         ("export/{kind}/{name}", "export/{kind}/{name}/{version}"),  # first, so the next two do not guard an export
         ("backup/{name}", *_EXPORTS),
         ("byok-export/{destination}/{source}", "byok-export/{destination}/{source}/{version}", *_EXPORTS),
+    )
+    subjects = (
+        Subject(
+            "restore", lambda ctx: find(ctx, decode_fields(Backup, ctx.request)[0].name or name_in_backup(ctx.request))
+        ),
+        Subject("restore/{name}", find),
+        *(
+            Subject(f"keys/{{name}}/{verb}", _settings_of)
+            for verb in ("config", "rotate", "trim", "soft-delete", "csr")
+        ),
     )
     spellings = tuple(
         Spelling(f"{start}/{{version}}", _version_in_path, keeps_typed=True)
@@ -105,6 +125,12 @@ class Transit(
     snapshot_reads = ("config/*", "keys*")
     unlisted = ("restore/",)
     importer = "conclave.engines.transit.importing:TransitImporter"
+
+    @override
+    def unused_fields(self, ctx: Context, route: Match, body: Any) -> Iterable[str]:
+        if bytes(getattr(body, "batch_input", b"")) not in (b"", b"null"):
+            yield from ("plaintext", "ciphertext", "input", "signature", "hmac", "context", "associated_data")
+            yield from () if isinstance(body, Sign | Hmac) else ("key_version",)
 
     @override
     def external_keys(self, storage: Storage) -> Iterable[str]:

@@ -42,6 +42,7 @@ from conclave.sdk import (
 from conclave.sdk.auth.checks import check_origin
 from conclave.sdk.auth.identity_provider import LOGIN_ENDPOINTS, USERINFO
 from conclave.sdk.auth.named_roles import RoleMethod, role_at_renewal, role_path
+from conclave.sdk.engine.previews import Subject
 from conclave.sdk.fields.bodies import decode_fields
 from conclave.sdk.formats import NANOSECONDS, clean_value
 from conclave.sdk.names import DEFAULT
@@ -90,6 +91,7 @@ class Jwt(RoleMethod):
     calls_outside = True
     swept = "ended/"
     leased = ("ended/",)
+    subjects = (Subject("config", lambda ctx: ctx.storage.get("config")),)
     role_type = Role
     role_fields = staticmethod(described_role)
 

@@ -6,6 +6,7 @@ tokens, and the responses. Source: Vault's API page "Token auth method"; message
 
 import re
 from bisect import insort
+from collections.abc import Iterable
 from functools import partial
 from typing import Annotated, Any, Final
 
@@ -72,6 +73,8 @@ from conclave.sdk import (
     unsupported_path,
 )
 from conclave.sdk.auth.token_fields import POLICIES_MAX
+from conclave.sdk.engine import Match
+from conclave.sdk.engine.previews import Subject
 from conclave.sdk.engine.recoverable import Recoverable
 from conclave.sdk.engine.reports import roles_in
 from conclave.sdk.fields.marks import DURATION_TEXT
@@ -178,8 +181,18 @@ class TokenMethod(Engine):
     recoverable = (Recoverable("roles/{role_name}"),)
     names_ignore_case = True
     reported = (REPORTED_ROLES,)
+    subjects = (Subject("create/{role_name}", ROLES.get),)
     importer = "conclave.methods.tokens.importing:TokenImporter"
     preparable = frozenset({"create", "create_orphan", "create_by_role", "renew", "renew_self", "renew_accessor"})
+
+    @override
+    def unused_fields(self, ctx: Context, route: Match, body: Any) -> Iterable[str]:
+        if isinstance(body, Create):
+            role = ROLES.get(ctx, route.arguments["role_name"]) if route.arguments else None
+            token_type = _check_fields(body, role)
+            yield from ("ttl", "lease") if _requested_lifetime(body, role, token_type, []).period_seconds else ()
+            yield from ("type",) if body.type != token_type else ()
+            yield from ("no_parent",) if route.declaration.pattern != "create" else ()
 
     @operation("create", update=Create, returns_auth="new")
     def create(self, ctx: RequestContext, body: Create) -> renewal.Confirmation:

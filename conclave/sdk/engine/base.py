@@ -20,7 +20,7 @@ from conclave.sdk.engine.declarations import (
     shape_of,
     shapes_of,
 )
-from conclave.sdk.engine.previews import IncludedWrite, Preview
+from conclave.sdk.engine.previews import IncludedWrite, Preview, Subject
 from conclave.sdk.engine.recoverable import Recoverable
 from conclave.sdk.engine.reports import Reported
 from conclave.sdk.engine.responses import IssuedToken, Renewal
@@ -96,6 +96,8 @@ class Engine:
     of the object. Entries of base classes apply, too."""
     using_routes: ClassVar[Sequence[tuple[str, ...]]] = ()
     """The groups of `same_routes` that use their object without changing it. There, a read and an update are one request."""
+    subjects: ClassVar[Sequence[Subject]] = ()
+    """For approvals: the writes whose object is not the records behind the read of their path. The first match applies."""
     same_route_starts: ClassVar[tuple[str, ...]] = ()
     _same_routes: ClassVar[list[tuple[str, str, tuple[str, ...]]]]
     """The literal start of each such pattern, the pattern, and its group."""
@@ -208,13 +210,18 @@ class Engine:
     def preview_change(self, ctx: Context, path: str) -> Preview | None:
         """Tell approvers what `ctx.request` would do to a secret, without doing it; None if it changes none.
 
-        An approved request runs only at the same revision. Without a preview, the read of its path must stay the same.
+        An approved request runs only at the same revision. Without a preview, see `subjects`.
 
         Raises:
             RequestError: the request is malformed, so it has no preview.
         """
         del ctx, path
         return None
+
+    def unused_fields(self, ctx: Context, route: Match, body: Any) -> Iterable[str]:
+        """Tell approvers which declared fields of a write are certain to have no effect. `body` is the handler's."""
+        del ctx, route, body
+        return ()
 
     def renewal(self, ctx: MountContext, token: IssuedToken) -> Renewal:
         """Decide, as an auth method, whether a token may be renewed, and return the role's current settings.

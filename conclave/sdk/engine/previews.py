@@ -1,6 +1,6 @@
 """What a request would do to a secret: for approvers (`Engine.preview_change`), and for policies (`included_write`)."""
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Any
 
 from msgspec import Struct
@@ -26,6 +26,16 @@ class Preview(Struct, frozen=True):
     is_patch: bool = False
     has_keys: bool = True
     updated_ns: int = 0
+
+
+class Subject(Struct, frozen=True):
+    """The state that must stay the same while a write to a pattern waits for its approval.
+
+    `state` gets the context and the placeholders, and returns what JSON can encode. Without it, the read's response counts.
+    """
+
+    pattern: str
+    state: Callable[..., object] | None = None
 
 
 class IncludedWrite(Struct, frozen=True):

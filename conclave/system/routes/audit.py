@@ -204,6 +204,10 @@ def _table(ctx: RequestContext) -> AuditTable:
     return AuditTable(ctx.view.area(AREA_AUDIT))
 
 
+def device_at(ctx: RequestContext, path: str) -> AuditDevice | None:
+    return _table(ctx).at(path.strip("/") + "/")
+
+
 def _describe(device: AuditDevice) -> dict[str, Any]:
     return {
         "description": device.description,

@@ -97,7 +97,7 @@ class ControlGroupOperations:
     def read_held_request(self, ctx: RequestContext, body: WhichRequest) -> Response:
         """Show a request, the keys that it changes, and its approvals."""
         review = Review(ctx, body.accessor)
-        if not (review.is_listed or (review.is_visible and review.has("update", "request"))):
+        if not (review.is_listed or review.has("update", "request")):
             raise permission_denied()
         data = review.summary() | review.content() | review.effect() | {"request_entity": review.entity()}
         return Response(Raw(json_text(data)))  # Numbers keep their digits.

@@ -3,13 +3,14 @@
 from typing import Final
 
 from conclave.core.routing.places import places_of
+from conclave.sdk.engine.previews import Subject
 from conclave.system.events.operations import EventOperations
 from conclave.system.external_keys.operations import ExternalKeyOperations
 from conclave.system.reports.operations import ReportOperations
 from conclave.system.routes.absent import AbsentOperations
 from conclave.system.routes.activity import ActivityOperations
 from conclave.system.routes.archives import ArchiveOperations
-from conclave.system.routes.audit import AuditOperations
+from conclave.system.routes.audit import AuditOperations, device_at
 from conclave.system.routes.billing import BillingOperations
 from conclave.system.routes.ceremonies import CeremonyOperations
 from conclave.system.routes.clock import ClockOperations
@@ -110,6 +111,10 @@ class System(Topics):
     topics = TOPICS
     spellings = SPELLINGS
     same_routes = SAME_ROUTES
+    subjects = (
+        Subject("audit/{path...}", device_at),
+        *map(Subject, ("mounts/{path...}/tune", "auth/{path...}/tune", "config/auditing/request-headers/{header}")),
+    )
 
 
 PLACES: Final = places_of(System)

@@ -1,13 +1,18 @@
 """What runs is what the approver saw, and it never runs over a later change."""
 
 import json
+import socket
 
 import pytest
+from cryptography import x509
+from cryptography.hazmat.primitives.asymmetric import ed25519
+from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from msgspec import structs
 
-from conclave.core.request.approvals import holding
+from conclave.core.request.approvals import holding, records
 from conclave.core.request.approvals.changes import changed_keys, preview_of
 from conclave.crypto.primitives import hash_text
+from conclave.engines.identity import subjects
 from conclave.sdk.engine import Operation
 from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied
 from conclave.testing.server import Server
@@ -58,6 +63,8 @@ def review(team, operation, path, body, query):
         (GROUP, {"policies": "admin"}, {"name": "other", "id": "other"}),
         ("identity/group/id/x", {"name": "renamed"}, {"id": "other"}),
         ("sys/mounts/new", {"type": "kv"}, {"seal_wrap": True}),
+        ("auth/token/create", {"period": "8h", "no_parent": True}, {"ttl": "5m", "lease": "5m"}),
+        ("auth/token/create/r", {"type": "batch"}, {"no_parent": False}),
         ("auth/token/tidy", {}, {"dry_run": True}),
         ("kv/a", {"Any": 1.5, "path": 10**30}, {}),
     ],
@@ -108,6 +115,55 @@ def test_unknown_entries_of_an_object_are_ignored(team, path, body, used, ignore
     shown = review(team, "update", path, body, {})
 
     assert (shown["request_data"], shown["ignored_data"]) == (used, ignored)
+
+
+KEY = ed25519.Ed25519PrivateKey.generate()
+PUBLIC = KEY.public_key().public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo).decode()
+NAME, SANS, BATCH = {"common_name": "test"}, {"alt_names": "test"}, {"batch_input": [{"plaintext": "", "input": ""}]}
+
+
+def csr(subject):
+    request = x509.CertificateSigningRequestBuilder(x509.Name.from_rfc4514_string(subject)).sign(KEY, None)
+    return {"csr": request.public_bytes(Encoding.PEM).decode()}
+
+
+def write(path, **fields):
+    return "write", path, fields
+
+
+def prepare(team, *calls):
+    for kind in ("pki", "ssh", "transit", "rabbitmq", "consul", "ldap"):
+        team.server.mount(kind)
+    for kind in ("oidc", "approle"):
+        team.server.write(f"sys/auth/{kind}", {"type": kind})
+    return [call(team.server, *each) for each in calls]
+
+
+@pytest.mark.parametrize(
+    ("path", "used", "ignored"),
+    [
+        ("auth/token/create/r", {"explicit_max_ttl": "9h"}, {"ttl": "5m"}),
+        ("pki/sign/csr", csr("CN=admin") | {"other_sans": ""}, NAME | SANS),
+        ("pki/issuer/default/sign/csr", csr("O=a") | NAME, SANS),
+        ("pki/sign/fields", csr("CN=admin") | NAME | SANS, {}),
+        ("pki/sign/csr", {"csr": "invalid"} | NAME, {}),
+        ("consul/roles/r", {"ttl": 0}, {"lease": "5m"}),
+        ("pki/issue/csr", NAME | SANS, {}),
+        ("pki/sign-verbatim", csr("CN=admin"), NAME | SANS),
+        ("pki/root/sign-intermediate", csr("CN=admin") | {"use_csr_values": True}, NAME),
+        ("pki/root/sign-intermediate", csr("CN=admin") | NAME, {}),
+        ("transit/encrypt/k", BATCH | {"padding_scheme": "oaep"}, {"plaintext": "", "key_version": 1}),
+        ("transit/encrypt/k", {"batch_input": None, "plaintext": ""}, {}),
+        ("transit/sign/k", BATCH | {"key_version": 1}, {"input": ""}),
+    ],
+)
+def test_fields_that_a_handler_drops_are_ignored(team, path, used, ignored):
+    by_fields = write("pki/roles/fields", use_csr_common_name=False, use_csr_sans=False)
+    prepare(team, write(ROLE, token_period="8h"), write("pki/roles/csr"), by_fields)
+
+    shown = review(team, "update", path, used | ignored, {})
+
+    assert (shown["request_data"], shown.get("ignored_data", {})) == (used, ignored)
 
 
 # -- later changes --
@@ -174,6 +230,122 @@ def test_a_change_that_a_request_does_not_overwrite_does_not_stop_it(team, appro
     team.unwrap(info)
 
 
+def stops(team, approved, *later):
+    """Tell whether later calls outdate a request. If they do not, it must run."""
+    info = team.approved(call(team.carol, *approved))
+    team.server.advance(1)
+    for each in later:
+        call(team.server, *each)
+    if ask(team.bob, "request", info)["is_outdated"]:
+        with pytest.raises(InvalidRequest, match="has changed"):
+            team.unwrap(info)
+        return True
+    team.unwrap(info)
+    return False
+
+
+BROKER = {"connection_uri": "http://127.0.0.1:1", "username": "u", "verify_connection": False}
+CA = write("pki/root/generate/internal", common_name="a", key_type="ec")
+SSH_CA, TRANSIT, OIDC = write("ssh/issuers/import", key_type="ed25519"), "transit/keys/k", "identity/oidc/key/k"
+
+
+@pytest.mark.parametrize(
+    ("path", "first", "change"),
+    [
+        ("identity/group", {"name": "G"}, {"policies": "b"}),
+        ("identity/entity", {"name": "e"}, {"disabled": True}),
+        ("identity/mfa/method/totp", {"method_name": "m", "issuer": "a"}, {"issuer": "b"}),
+        (OIDC, {"algorithm": "ES256"}, {"allowed_client_ids": "a"}),
+        ("auth/oidc/config", {"jwt_validation_pubkeys": [PUBLIC]}, {"bound_issuer": "b"}),
+        ("auth/approle/role/r", {"token_ttl": 5}, {"token_ttl": 6}),
+        ("rabbitmq/config/connection", BROKER | {"password": "a"}, {"password": "b"}),
+        ("pki/roles/r", {"ttl": 5}, {"ttl": 6}),
+        ("sys/auth/approle/tune", {"description": "a"}, {"user_lockout_config": {"lockout_threshold": "3"}}),
+        ("sys/config/auditing/request-headers/x-a", {"hmac": False}, {"hmac": True}),
+    ],
+)
+def test_only_a_rewrite_with_other_values_stops_a_request(team, path, first, change):
+    prepare(team, same := write(path, **first))
+
+    assert not stops(team, same, same)
+    assert stops(team, same, write(path, **first | change))
+
+
+@pytest.mark.parametrize(
+    ("first", "approved", "later", "is_stopped"),
+    [
+        (CA, ("delete", "pki/root"), CA, True),
+        (CA, ("delete", "pki/root"), write("pki/roles/r"), False),
+        (CA, ("delete", "pki/issuer/default"), CA, False),
+        (CA, ("delete", "pki/issuer/default"), write("pki/issuer/default", issuer_name="b"), True),
+        (write("pki/roles/r"), write("pki/issue/r"), write("pki/roles/r", ttl=5), True),
+        (write("ssh/config/ca", key_type="ed25519"), ("delete", "ssh/issuer/default"), SSH_CA, False),
+        (SSH_CA, ("delete", "ssh/config/ca"), SSH_CA, True),
+        (write(ROLE), write("auth/token/create/r"), write(ROLE, allowed_policies="admin"), True),
+        (write(ROLE), write("auth/token/create/r"), write(ROLE), False),
+        (write(TRANSIT), write(f"{TRANSIT}/config", exportable=True), write(f"{TRANSIT}/rotate"), False),
+        (write(TRANSIT), write(f"{TRANSIT}/config"), write(f"{TRANSIT}/config", exportable=True), True),
+        (write(TRANSIT), ("delete", TRANSIT), write(f"{TRANSIT}/rotate"), True),
+        (write(OIDC, algorithm="ES256"), write(OIDC, verification_ttl="48h"), write(f"{OIDC}/rotate"), False),
+    ],
+)
+def test_a_request_is_bound_to_its_own_object(team, first, approved, later, is_stopped):
+    prepare(team, first)
+
+    assert stops(team, approved, later) == is_stopped
+
+
+def test_a_rotating_password_stops_only_a_request_that_sets_it(team):
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        url = f"ldap://127.0.0.1:{closed.getsockname()[1]}"
+        prepare(team, write("ldap/config", url=url, binddn="cn=a", bindpass="a", rotation_period="24h"))
+
+        assert not stops(team, write("ldap/config", rotation_period="48h"), write("ldap/config", bindpass="b"))
+        assert stops(team, write("ldap/config", bindpass="c"), write("ldap/config", bindpass="d"))
+
+
+@pytest.mark.parametrize("path", ["transit/restore", "transit/restore/k"])
+def test_a_restore_drops_no_later_key_version(team, path):
+    _, read = prepare(team, write(TRANSIT, exportable=True, allow_plaintext_backup=True), ("read", "transit/backup/k"))
+    restore = write(path, backup=read.data["backup"], force=True)
+
+    assert not stops(team, restore)
+    assert stops(team, restore, write(f"{TRANSIT}/rotate"))
+
+
+@pytest.mark.parametrize("is_large", [False, True])
+def test_a_later_member_of_a_group_is_not_removed(team, monkeypatch, is_large):
+    if is_large:
+        monkeypatch.setattr(subjects, "few_members", lambda *_: None)
+    emptying = write(GROUP, member_entity_ids=[])
+
+    assert not stops(team, emptying)
+    assert stops(team, emptying, write(GROUP, member_entity_ids=[team.ids["alice"]]))
+
+
+@pytest.mark.parametrize(("kind", "fields"), [("entity", {}), ("group", {"type": "external"})])
+def test_a_later_alias_is_not_deleted_or_replaced(team, kind, fields):
+    owner, mounts = prepare(team, write(f"identity/{kind}/name/o", **fields), ("read", "sys/auth"))
+    place = {"canonical_id": owner.data["id"], "mount_accessor": mounts.data["oidc/"]["accessor"]}
+    alias = f"identity/{kind}-alias"
+    change = {"name": "b"} if kind == "group" else {"name": "a", "custom_metadata": {"a": "b"}}
+
+    assert stops(team, ("delete", f"identity/{kind}/name/o"), write(alias, name="a", **place))
+    assert stops(team, write(alias, name="a", **place), write(alias, **change, **place))
+
+
+def test_a_replaced_audit_device_is_not_disabled(team, tmp_path):
+    first, other = (
+        write(f"sys/audit/{each}", type="file", options={"file_path": str(tmp_path / each)}) for each in "ab"
+    )
+    call(team.server, *first)
+    disable = ("delete", "sys/audit/a")
+
+    assert stops(team, disable, disable, first)
+    assert not stops(team, disable, other)
+
+
 @pytest.mark.parametrize("path", [USER, f"{USER}/password"])
 def test_a_password_that_no_read_shows_is_not_overwritten(team, path):
     team.server.write("sys/auth/userpass", {"type": "userpass"})
@@ -236,5 +408,20 @@ def test_a_child_namespace_does_not_see_the_requests_of_its_parent(team):
     assert root.list(INBOX) == [info.accessor]
     with pytest.raises(NotFound):
         admin.list(INBOX)
-    with pytest.raises(PermissionDenied):
-        ask(admin, "request", info)
+    for route in ("request", "deny", "withdraw"):
+        with pytest.raises(PermissionDenied):
+            ask(admin, route, info)
+    ask(root, "withdraw", info)
+
+
+@pytest.mark.parametrize(("path", "is_named"), [("kv/a", True), ("app/kv/a", False)])
+def test_events_name_people_only_in_their_own_namespace(team, monkeypatch, path, is_named):
+    team.server.write("sys/namespaces/app")
+    team.server.in_namespace("app").mount("kv")
+    events = []
+    monkeypatch.setattr(records, "emit", lambda *_, **metadata: events.append(metadata))
+
+    info = team.approved(team.carol.write(path, {"b": "c"}))
+
+    assert {bool(events[-1][name]) for name in ("requester", "entity_id", "groups", "approver")} == {is_named}
+    assert (events[-1]["accessor"], events[-1]["approved"]) == (info.accessor, "true")

@@ -1,8 +1,8 @@
 """What a held request would overwrite, and the keys of a secret that it adds, changes and removes.
 
 A request never runs over a later change: it is bound to a revision of its object. That comes from `Engine.preview_change`,
-or else from the read of the request's path. The request's values never decide whether it is held or runs: otherwise, a
-requester could test a guess.
+or else is a hash of the object's state. The request's values are never compared with that state: otherwise, a requester
+could test a guess.
 """
 
 from contextlib import suppress
@@ -14,17 +14,18 @@ from msgspec import Raw
 from conclave.core.context.own_reads import OwnRead
 from conclave.core.context.request_context import RequestContext
 from conclave.core.context.targets import router_at
-from conclave.core.identity.groups import EXTERNAL
 from conclave.core.request.approvals.records import HeldRequest
+from conclave.core.routing.mounts import Mount
 from conclave.crypto.primitives import hash_text
-from conclave.sdk.engine import Operation
+from conclave.sdk.engine import Engine, Operation
+from conclave.sdk.engine.declarations import compile_pattern
 from conclave.sdk.engine.previews import Preview
 from conclave.sdk.errors import RequestError
 from conclave.sdk.fields.bodies import canonical_object, merge_patch
+from conclave.sdk.fields.descriptions import fields_of
 
 OUTDATED: Final = "the object or secret has changed since this request was sent; it must be withdrawn and sent again"
-_PARTS: Final = ("config", "password", "policies")
-"""The ends of routes that write a part of the object above them, as `users/NAME/password` does."""
+_SCHEDULE: Final = ("rotation_period", "rotation_schedule", "rotation_window")
 
 
 def preview_of(ctx: RequestContext) -> Preview | None:
@@ -36,27 +37,38 @@ def preview_of(ctx: RequestContext) -> Preview | None:
             if preview := engine.preview_change(ctx.for_mount(mount), location.relative_path):
                 return msgspec.structs.replace(preview, read_path=mount.path + preview.read_path)
         if ctx.request.operation in (Operation.UPDATE, Operation.PATCH, Operation.DELETE):
-            read = OwnRead(view, ctx.runtime, mount, location.relative_path)
-            whole, _, part = location.relative_path.rpartition("/")
-            if part in _PARTS and read.route(Operation.READ) is None:
-                read = OwnRead(view, ctx.runtime, mount, whole)
-            return Preview(path, _revision_by_read(read), None, has_keys=False)
+            state = msgspec.to_builtins(_state_of(ctx, engine, mount, location.relative_path), str_keys=True)
+            text = msgspec.json.encode(state, order="sorted").decode()
+            return Preview(path, hash_text(text, "conclave-held"), None, has_keys=False)
     return None
 
 
-def _revision_by_read(read: OwnRead) -> str:
-    """Return a hash of the mount's records that a read uses; they also have the passwords that it does not show.
+def _state_of(ctx: RequestContext, engine: Engine, mount: Mount, path: str) -> object:
+    """Return the state that the engine declares for a path, or else that behind its read."""
+    read = OwnRead(ctx.view, ctx.runtime, mount, path)
+    for subject in engine.subjects:
+        if fits := compile_pattern(subject.pattern).fullmatch(path):
+            with suppress(RequestError):  # The handler rejects it at the release.
+                return subject.state(ctx.for_mount(mount), *fits.groups()) if subject.state else read.data()
+    route = read.route(ctx.request.operation)
+    if route and route.declaration.pattern.rpartition("/")[0].endswith("}") and read.route(Operation.READ) is None:
+        return _state_of(ctx, engine, mount, path.rpartition("/")[0])  # `users/NAME/password` is a part of the user.
+    return _stored_state(read, ctx)
 
-    Policies, mounts and identities are stored elsewhere. For them, the shown settings count, but no status.
+
+def _stored_state(read: OwnRead, ctx: RequestContext) -> object:
+    """Return the mount's records that a read uses; they also have the passwords that it does not show.
+
+    The shown settings count instead if the object is stored elsewhere, as a policy is, or if a schedule rewrites its
+    records and the request sets no hidden text.
     """
     shown, write = read.data() or {}, read.route(Operation.UPDATE)
-    state = {path: read.records.revision(path) for path in read.records.paths if path and not path.endswith("/")}
-    if not state and write is not None and write.declaration.fields is not None:
-        if shown.get("type") == EXTERNAL:  # Logins change the members of such a group.
-            shown.pop("member_entity_ids", None)
-        names = ("accessor", *write.declaration.fields.__struct_encode_fields__)
-        state = {name: shown[name] for name in names if name in shown}
-    return hash_text(msgspec.json.encode(state, order="sorted").decode(), "conclave-held")
+    fields = fields_of(write.declaration.fields) if write and write.declaration.fields else ()
+    paths = {path for path in read.records.paths if path and not path.endswith("/")}
+    hidden = {field.name for field in fields if field.kind == "string"}.difference(shown, _SCHEDULE)
+    if paths and not (any(map(shown.get, _SCHEDULE)) and hidden.isdisjoint(ctx.request.parameters())):
+        return {path: read.records.get(path) for path in paths}
+    return {name: shown[name] for name in ("accessor", *(field.name for field in fields)) if name in shown}
 
 
 def has_changed(preview: Preview | None, held: HeldRequest) -> bool:

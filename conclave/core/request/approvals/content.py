@@ -1,4 +1,4 @@
-"""Separates the values of a held request that take effect from those that its handler ignores. Pure.
+"""Separates the values of a held request that take effect from those that its handler ignores.
 
 Otherwise, a requester could show `?ttl=5m` or `"TTL": "5m"` to the approver, and get the default of eight hours.
 A value counts as ignored only if that is certain, because hiding one that takes effect would be worse.
@@ -11,9 +11,9 @@ from typing import Any, Final
 from msgspec import Struct
 
 from conclave.formats.text import clean_value
-from conclave.sdk.engine import Engine, Match, Operation, Request
+from conclave.sdk.engine import Context, Engine, Match, Operation
 from conclave.sdk.errors import RequestError
-from conclave.sdk.fields.bodies import converters_of, decode_as_sent
+from conclave.sdk.fields.bodies import converters_of, decode_as_sent, decode_fields
 from conclave.sdk.fields.decoded import decoded_fields
 from conclave.sdk.fields.marks import IGNORED, IN_PATH, NESTED, OLDER_NAME_OF, marked_fields
 
@@ -25,14 +25,15 @@ _SET_IF_EMPTY: Final = ("token_", "secret_id_")
 """The starts of the fields that override their older names even with an empty value."""
 
 
-def content_of(request: Request, engine: Engine, route: Match) -> dict[str, Any]:
+def content_of(ctx: Context, engine: Engine, route: Match) -> dict[str, Any]:
     """Return `request_data`, and those of `request_query`, `ignored_data` and `ignored_query` that are not empty."""
+    request = ctx.request
     body, query, declared = decode_as_sent(request.body) or {}, dict(request.query), route.declaration
     has_body, place = request.operation in (Operation.UPDATE, Operation.PATCH), (engine.type, declared.pattern)
     used_body: dict[str, Any] = {}
     used_query: dict[str, Any] = {}
     if declared.fields is not None and has_body:
-        overridden = {name: body.pop(name) for name in set(_overridden(request, engine, route)) if name in body}
+        overridden = {name: body.pop(name) for name in set(_overridden(ctx, engine, route)) if name in body}
         used_body = _take(body, declared.fields)
         body |= overridden
     elif declared.fields is not None:
@@ -61,15 +62,13 @@ def _take(given: dict[str, Any], fields: type[Struct]) -> dict[str, Any]:
     return used
 
 
-def _overridden(request: Request, engine: Engine, route: Match) -> Iterator[str]:
-    """Yield the fields of a write that yield to its path, or to their current name."""
+def _overridden(ctx: Context, engine: Engine, route: Match) -> Iterator[str]:
+    """Yield the fields of a write that yield to its path or to their current name, or that the engine drops."""
     fields, arguments = route.declaration.fields, route.arguments
     assert fields is not None, "the caller has checked that"
     yield from (field.encode_name for field, name in marked_fields(fields, IN_PATH) if arguments.get(name))
-    if engine.type == "identity" and arguments:  # These have no mark, because `name` renames at a path with an id.
-        yield from ("id", *arguments)
     with suppress(RequestError):  # The handler rejects it, too.
-        decoded = decoded_fields(request, route.declaration, arguments)
+        decoded = decoded_fields(ctx.request, route.declaration, arguments)
         for field, name in marked_fields(fields, OLDER_NAME_OF):
             if (current := decoded.get(name)) is not None and current.sent is not None:
                 values = (
@@ -77,3 +76,4 @@ def _overridden(request: Request, engine: Engine, route: Match) -> Iterator[str]
                 )
                 if name.startswith(_SET_IF_EMPTY) or any(values):
                     yield field.encode_name
+        yield from engine.unused_fields(ctx, route, decode_fields(fields, ctx.request)[0])

@@ -109,21 +109,18 @@ class HeldRequest(Struct, frozen=True):
         self.home.area(AREA_TOKENS).delete(_INDEX + self.token.accessor)
 
     def emit(self, event_type: str, **metadata: str) -> None:
-        """Record an event. It has no part of the body or the query."""
+        """Record an event. It has no part of the body or the query, and names nobody of a parent namespace."""
         approval, path = self.approval, self.token.path
-        emit(
-            self.view,
-            event_type,
-            f"{ROUTES}request/{path}",
-            accessor=self.token.accessor,
-            request_path=path,
-            request_operation=approval.operation,
-            requester=approval.requester.display_name,
-            entity_id=approval.requester.entity_id,
-            groups=",".join(sorted({name for factor in approval.factors for name in factor.groups})),
-            reason=redacted(approval.reason),
-            **metadata,
-        )
+        metadata |= {
+            "requester": approval.requester.display_name,
+            "entity_id": approval.requester.entity_id,
+            "groups": ",".join(sorted({name for factor in approval.factors for name in factor.groups})),
+            "reason": redacted(approval.reason),
+        }
+        if approval.requester.namespace_id != self.view.namespace.id:
+            metadata |= dict.fromkeys(metadata.keys() - {"approved"}, "")
+        metadata |= {"accessor": self.token.accessor, "request_path": path, "request_operation": approval.operation}
+        emit(self.view, event_type, f"{ROUTES}request/{path}", **metadata)
 
 
 def find_request(view: StateView, accessor: str) -> HeldRequest | None:

@@ -53,13 +53,13 @@ class Review:
         is_same_token = token_hash(ctx.request) == held.approval.requester.token_hash
         self.is_own = is_same_token or self.approvers.is_requester(self.token)
         # A token of a child namespace must not learn the people and groups of its parent.
-        self.is_visible = held.home.namespace.is_within(self.token.namespace_id)
+        self._is_visible = held.home.namespace.is_within(self.token.namespace_id)
         self._entity = self.approvers.identities.resolve_entity(held.approval.requester.entity_id)
         self._acl = acl_of(ctx.view, self.token)
 
     def has(self, capability: str, route: str) -> bool:
-        """Tell whether the client has a capability on one of these routes."""
-        return self._acl.is_root or capability in self._acl.capabilities(ROUTES + route)
+        """Tell whether the client has a capability on one of these routes, for this request."""
+        return self._is_visible and (self._acl.is_root or capability in self._acl.capabilities(ROUTES + route))
 
     @cached_property
     def is_approver(self) -> bool:
@@ -78,7 +78,7 @@ class Review:
     def is_listed(self) -> bool:
         """Whether the client's lists have it. The history is only for the requester and the approvers."""
         if self.held.ending is None:
-            return self.is_visible and (self.is_own or self.may_decide)
+            return self.is_own or self.may_decide
         return self.is_own or self.is_approver or self.approvers.has_denied(self.token)
 
     @property
@@ -174,9 +174,9 @@ class Review:
         location = router_at(view, request.path).locate(request.path, view.namespace)
         engine = None if location.mount is None else view.engine_of(location.mount)
         route = None if engine is None else match_of(engine, location.relative_path, request.operation)
-        if engine is None or route is None:
+        if location.mount is None or engine is None or route is None:
             raise InvalidRequest("this node has no handler for the request's path, so it cannot show what would run")
-        return content_of(request, engine, route)
+        return content_of(self._held_context.for_mount(location.mount), engine, route)
 
     @property
     def is_outdated(self) -> bool:

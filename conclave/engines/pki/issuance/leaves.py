@@ -83,6 +83,12 @@ def keep(
     return catalog.chain(issuer)
 
 
+def taken_from_csr(role: Role, csr: SigningRequest) -> list[str]:
+    """Return the fields of a request that a role replaces with the names in the signing request."""
+    has_name = role.use_csr_common_name and attributes_of(csr.subject).get(NameOID.COMMON_NAME, [""])[-1]
+    return (["common_name"] if has_name else []) + (["alt_names", "ip_sans", "uri_sans"] if role.use_csr_sans else [])
+
+
 def _names_with_csr(ctx: Context, role: Role, fields: CertificateFields, csr: SigningRequest) -> Names:
     subject = attributes_of(csr.subject)
     common_name = subject.get(NameOID.COMMON_NAME, [""])[-1] if role.use_csr_common_name else ""

@@ -4,10 +4,11 @@ With P-256 and Ed25519 keys, a request is one atomic step. Larger keys are gener
 Only the leader signs with an external key.
 """
 
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Iterable
 from typing import Annotated, Any, Final, TypeAlias
 
 from msgspec import Meta, Struct, field, structs
+from typing_extensions import override
 
 from conclave.engines.pki.encoding import fields
 from conclave.engines.pki.encoding.algorithms import KEY_TYPES, KeyKind, PublicKey, key_kind
@@ -15,7 +16,7 @@ from conclave.engines.pki.encoding.extensions import LEAF_USAGES, usage_warnings
 from conclave.engines.pki.encoding.formats import SigningRequest, parse_csr
 from conclave.engines.pki.encoding.new_keys import KeySpec, NewKey, new_keys
 from conclave.engines.pki.issuance.drafts import Draft, Issued, add_keystore, add_written_key, certificate_data
-from conclave.engines.pki.issuance.leaves import draft_leaf, draft_verbatim, keep
+from conclave.engines.pki.issuance.leaves import draft_leaf, draft_verbatim, keep, taken_from_csr
 from conclave.engines.pki.issuance.roles import REPORTED_ROLES, Role, role_of
 from conclave.engines.pki.operations.revocation import LeasedCertificate
 from conclave.engines.pki.store.catalog import Catalog, Issuer, catalog_of
@@ -33,6 +34,7 @@ from conclave.sdk import (
     operation,
     refers_to,
 )
+from conclave.sdk.engine import Match
 from conclave.sdk.formats import NANOSECONDS
 
 Result: TypeAlias = Response | Coroutine[Any, Any, Step]
@@ -88,6 +90,13 @@ class IssuingOperations(Engine):
 
     costly = frozenset({"issue", "sign", "sign_verbatim"})
     preparable = costly
+
+    @override
+    def unused_fields(self, ctx: Context, route: Match, body: Any) -> Iterable[str]:
+        if isinstance(body, SignVerbatim) or getattr(body, "use_csr_values", False):
+            yield from _NAME_FIELDS
+        elif isinstance(body, Sign):
+            yield from taken_from_csr(role_of(ctx.storage, route.arguments["role"]), parse_csr(body.csr))
 
     @operation("issuer/{issuer_ref}/issue/{role}", update=Issue)
     @operation("issue/{role}", update=Issue)

@@ -57,6 +57,11 @@ def _judged_versions(ctx: MountContext, key: Key, folder: str) -> list[str]:
     return ["latest", *alike.values()]
 
 
+def _replaced_key(ctx: Context) -> Key | None:
+    name = decode_fields(Backup, ctx.request)[0].name or name_in_backup(ctx.request)
+    return find(ctx, name) if name and "/" not in name else None
+
+
 def _settings_of(ctx: Context, name: str) -> object:
     """Return a key without what a rotation changes. Its oldest version tells it from another key of that name."""
     key = find(ctx, name)
@@ -89,9 +94,7 @@ class Transit(
         ("byok-export/{destination}/{source}", "byok-export/{destination}/{source}/{version}", *_EXPORTS),
     )
     subjects = (
-        Subject(
-            "restore", lambda ctx: find(ctx, decode_fields(Backup, ctx.request)[0].name or name_in_backup(ctx.request))
-        ),
+        Subject("restore", _replaced_key),
         Subject("restore/{name}", find),
         *(
             Subject(f"keys/{{name}}/{verb}", _settings_of)

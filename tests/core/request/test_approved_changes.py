@@ -132,7 +132,7 @@ def write(path, **fields):
 
 
 def prepare(team, *calls):
-    for kind in ("pki", "ssh", "transit", "rabbitmq", "consul", "ldap"):
+    for kind in ("pki", "ssh", "transit", "rabbitmq", "consul", "ldap", "database"):
         team.server.mount(kind)
     for kind in ("oidc", "approle"):
         team.server.write(f"sys/auth/{kind}", {"type": kind})
@@ -148,6 +148,8 @@ def prepare(team, *calls):
         ("pki/sign/fields", csr("CN=admin") | NAME | SANS, {}),
         ("pki/sign/csr", {"csr": "invalid"} | NAME, {}),
         ("consul/roles/r", {"ttl": 0}, {"lease": "5m"}),
+        ("transit/restore", {"name": "a//"}, {}),
+        ("transit/restore", {}, {}),
         ("pki/issue/csr", NAME | SANS, {}),
         ("pki/sign-verbatim", csr("CN=admin"), NAME | SANS),
         ("pki/root/sign-intermediate", csr("CN=admin") | {"use_csr_values": True}, NAME),
@@ -295,14 +297,22 @@ def test_a_request_is_bound_to_its_own_object(team, first, approved, later, is_s
     assert stops(team, approved, later) == is_stopped
 
 
-def test_a_rotating_password_stops_only_a_request_that_sets_it(team):
+@pytest.mark.parametrize("schedule", [{}, {"rotation_period": "24h"}])
+@pytest.mark.parametrize(
+    ("path", "user", "secret"), [("ldap/config", "binddn", "bindpass"), ("database/config/d", "username", "password")]
+)
+def test_a_password_with_a_schedule_stops_only_a_request_that_sets_it(team, path, user, secret, schedule):
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
-        url = f"ldap://127.0.0.1:{closed.getsockname()[1]}"
-        prepare(team, write("ldap/config", url=url, binddn="cn=a", bindpass="a", rotation_period="24h"))
+        host, port = closed.getsockname()
+        redis = {"plugin_name": "redis-database-plugin", "host": host, "port": port, "verify_connection": False}
+        place = {"url": f"ldap://{host}:{port}"} if path == "ldap/config" else redis
+        prepare(team, same := write(path, **place, **schedule, **{user: "cn=a", secret: "a"}))
 
-        assert not stops(team, write("ldap/config", rotation_period="48h"), write("ldap/config", bindpass="b"))
-        assert stops(team, write("ldap/config", bindpass="c"), write("ldap/config", bindpass="d"))
+        assert not stops(team, same, same)
+        assert stops(team, write(path), write(path, **{secret: "b"})) == (not schedule)
+        assert stops(team, same, write(path, **{secret: "c"}))
+        assert stops(team, ("delete", path), write(path, **{user: "cn=b"}))
 
 
 @pytest.mark.parametrize("path", ["transit/restore", "transit/restore/k"])

@@ -68,7 +68,9 @@ def _stored_state(read: OwnRead, ctx: RequestContext) -> object:
     hidden = {field.name for field in fields if field.kind == "string"}.difference(shown, _SCHEDULE)
     if paths and not (any(map(shown.get, _SCHEDULE)) and hidden.isdisjoint(ctx.request.parameters())):
         return {path: read.records.get(path) for path in paths}
-    return {name: shown[name] for name in ("accessor", *(field.name for field in fields)) if name in shown}
+    return {
+        name: shown[name] for name in ("accessor", *(each.read_name or each.name for each in fields)) if name in shown
+    }
 
 
 def has_changed(preview: Preview | None, held: HeldRequest) -> bool:

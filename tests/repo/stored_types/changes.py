@@ -9,6 +9,9 @@ from typing import Final
 from tests.repo.stored_types.rules import Change, Harmless, NotStored
 
 CHANGES: Final[dict[str, Change]] = {
+    "engines.database.records:StaticRole.doubt": Harmless("older members try no login, and give no warning"),
+    "engines.ldap.accounts:Account.doubt": Harmless("older members try no login, and give no warning"),
+    "sdk.root_credentials.schedule:RootSchedule.moved_ns": Harmless("without it, logins are tried as by older members"),
     "system.external_keys.calls:Result": NotStored("it goes only from a node's child process to that node"),
     "system.external_keys.records:Config.is_rejection_certain": Harmless(
         "older members go by is_pin_rejected; without the field, the PIN is tried at most once more"

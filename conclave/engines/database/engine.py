@@ -60,17 +60,27 @@ from conclave.sdk import (
 from conclave.sdk.databases import NotReached, Purpose
 from conclave.sdk.databases.pool import OPEN_MAX
 from conclave.sdk.databases.statements import has_statements
+from conclave.sdk.engine.previews import Subject
 from conclave.sdk.engine.recoverable import OWNS_ACCOUNT, Recoverable
 from conclave.sdk.engine.reports import roles_in
 from conclave.sdk.engine.restores import Compared, Loss
 from conclave.sdk.fields.cron import is_new_form
 from conclave.sdk.listing import VISITED_AT_ONCE, names_in
-from conclave.sdk.root_credentials.schedule import ROOT_SCHEDULES
+from conclave.sdk.root_credentials.schedule import ROOT_SCHEDULES, RootSchedule
 from conclave.sdk.rotation import UNVERIFIED
 
 UNIQUE = "Role and Static Role names must be unique"
 REPORTED_ROLES: Final = roles_in("role/", area="roles/")
 REPORTED_STATIC_ROLES: Final = roles_in("static-role/", area="static-roles/")
+
+
+def _state_of(ctx: Context, name: str) -> object:
+    """Return a connection for an approval. A password that a schedule rotates counts only if the request may replace it."""
+    connection = CONNECTIONS.get(ctx, name)
+    schedule = ctx.storage.get(f"{ROOT_SCHEDULES}config/{name}", RootSchedule) or RootSchedule()
+    if connection and schedule.is_active and {"password", "connection_url"}.isdisjoint(ctx.request.parameters()):
+        connection = structs.replace(connection, password="", next_password="")
+    return connection and (structs.replace(connection, opened=0), schedule.timing)
 
 
 class Database(Engine):
@@ -80,6 +90,7 @@ class Database(Engine):
     recoverable = (Recoverable("roles/{name}"), Recoverable("static-roles/{name}", obstacle=OWNS_ACCOUNT))
     snapshot_reads = ("static-creds/*",)
     reported = (REPORTED_ROLES, REPORTED_STATIC_ROLES, *CHECKED)
+    subjects = (Subject("config/{name}", _state_of),)
     importer = "conclave.engines.database.importing:DatabaseImporter"
     calls_outside = True
     compared = (

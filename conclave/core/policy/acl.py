@@ -576,7 +576,10 @@ def _for_folder(with_slash: list[Covering], without: list[Covering]) -> list[Cov
     """Rank the rules of a path that ends in a slash. `deny` on `kv/team/+` closes "kv/team/a/", although `kv/*` grants it."""
     rules = {each.path: each for each in (*with_slash, *without)}.values()
     found = sorted(rules, key=lambda each: is_pattern(each.path))
-    return _restricted(found, without[0]) if without else found
+    for rule in without:  # One that grants only other things must not hide a wider guard.
+        if not rule.permissions.only_grants or rule.permissions.capabilities & {"list", "scan"}:
+            return _restricted(found, rule)
+    return found
 
 
 def _for_either(without: list[Covering], with_slash: list[Covering], slash: Slash) -> list[Covering]:

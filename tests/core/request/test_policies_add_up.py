@@ -262,6 +262,14 @@ def test_the_rule_within_a_folder_decides_about_its_listing(vault, within, expec
     assert outcome(client, "list", "pki/roles") == expected
 
 
+@pytest.mark.parametrize("area", ["metadata", "detailed-metadata"])
+@pytest.mark.parametrize(("granted", "expected"), [(READ, "denied"), (LIST, "allowed")])
+def test_only_a_grant_of_the_listing_reopens_a_denied_folder(vault, area, granted, expected):
+    client = holder(vault, rule("kv/*", LIST), rule("kv/metadata/+/+", DENY), rule("kv/metadata/team/+", granted))
+
+    assert outcome(client, "list", f"kv/{area}/team/deep") == expected
+
+
 def test_a_grant_within_a_folder_lifts_no_denial_at_another_route(vault):
     client = holder(vault, ADMIN, rule("sys/policy", DENY), rule("sys/policies/acl/*", READ))
 

@@ -21,6 +21,11 @@ def is_final(error: CommandError) -> bool:
     return isinstance(error, Rejected) and error.status < 500 and error.status not in (408, 412, 429)
 
 
+def is_denial(error: CommandError) -> bool:
+    """Tell whether the token may lack a right, or be revoked. A proxy's error page can hide the server's denial."""
+    return isinstance(error, Rejected) and error.received_status in (401, 403)
+
+
 def is_unrouted(error: CommandError) -> bool:
     """Tell whether a proxy has not passed the request on: it hides this path, or has no route to the server."""
     return isinstance(error, Intercepted) and 300 <= error.received_status < 500

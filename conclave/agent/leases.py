@@ -11,7 +11,7 @@ import time
 from dataclasses import dataclass, replace
 from typing import Final
 
-from conclave.agent.errors import is_final, is_outage
+from conclave.agent.errors import is_denial, is_final, is_outage
 from conclave.agent.upstream import Document, Upstream
 from conclave.client.errors import CommandError
 
@@ -79,9 +79,9 @@ def renewed(lease: Lease, upstream: Upstream) -> Lease | None:
     except CommandError as error:
         log.warning("renewal failed", extra={"reason": str(error)})
         retry_at = time.time() + min(lease.seconds / 30, RETRY_SECONDS_MAX)
-        if is_outage(error) and retry_at < lease.ends_at:
+        if is_outage(error) and not is_denial(error) and retry_at < lease.ends_at:
             return replace(lease, due_at=retry_at)
-        return None if is_final(error) else _scheduled(lease, retry_at)
+        return None if is_final(error) or is_denial(error) else _scheduled(lease, retry_at)
     return extended(lease, response, now)
 
 

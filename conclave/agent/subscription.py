@@ -12,7 +12,7 @@ from urllib.parse import quote, urlencode
 from typing_extensions import override
 
 from conclave.agent.auth.auto_auth import AutoAuth
-from conclave.agent.errors import is_final, is_outage
+from conclave.agent.errors import is_denial, is_final, is_outage
 from conclave.agent.failover import Failover
 from conclave.agent.mounts import Subject
 from conclave.agent.threads import NEVER, Worker
@@ -89,7 +89,7 @@ class Subscription(Worker):
         try:
             response = self._upstream.call("PUT", "sys/capabilities-self", self._auth.token, {"paths": list(paths)})
         except CommandError as error:
-            if is_final(error):
+            if is_final(error) or is_denial(error):
                 return None
             raise
         granted = response.get("data") or {}
@@ -177,11 +177,10 @@ class Subscription(Worker):
 
     def _pause_after(self, error: CommandError) -> float:
         self._failures += 1
-        status = error.status if isinstance(error, Rejected) else 0
-        if status == 410:
+        if isinstance(error, Rejected) and error.status == 410:
             self._reader.cursor = ""
             return RECONNECT_SECONDS_MAX / 10
-        if status == 403:
+        if is_denial(error):
             return self._pause_after_denial(error)
         if is_final(error):
             self._notice(f"the server does not offer them ({error})")

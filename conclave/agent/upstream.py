@@ -37,6 +37,7 @@ class Request(NamedTuple):
     target: str
     headers: dict[str, str]
     body: bytes = b""
+    may_be_raw: bool = False  # The response is passed on unread, so it may have a plugin's own format.
 
 
 class TlsContextCache:
@@ -158,7 +159,7 @@ class Upstream:
         except ValueError:  # its message quotes the header
             raise AgentError("the token, a header or the path has characters that HTTP does not allow") from None
         if request.target.startswith("/v1/"):
-            check_origin(sent, reply)
+            check_origin(sent, reply, may_be_raw=request.may_be_raw)
         if reply.stream and is_endless:
             reply.stream.sock.settimeout(None)
         if reply.status == 400 and json_object(reply.body).get("errors") == [SECONDARY]:

@@ -138,9 +138,9 @@ class Client:
     # --- one request ---
 
     def request(
-        self, method: str, path: str, *, params: Mapping[str, Any] | None = None, body: Any = None
+        self, method: str, path: str, *, params: Mapping[str, Any] | None = None, body: Any = None, raw: bool = False
     ) -> HttpReply:
-        """Send one request, with a JSON body or none; bytes are sent as they are.
+        """Send one request, with a JSON body or none; bytes are sent as they are. `raw` accepts a plugin's own format.
 
         Raises:
             Missing: status 404.
@@ -153,7 +153,7 @@ class Client:
         sent = self._build(method, path, params, data)
         self._show(sent, path)
         with self._attempting(sent, path):
-            reply = self._retried(sent)
+            reply = self._retried(sent, raw=raw)
         held = held_request(path, reply.body, wants_wrapping=bool(self.settings.wrap_ttl))
         if held is None:
             return reply
@@ -171,15 +171,15 @@ class Client:
             error.attempt = Attempt(self.settings, sent.method, path.strip("/"), sent.url)
             raise
 
-    def _retried(self, sent: HttpRequest) -> HttpReply:
+    def _retried(self, sent: HttpRequest, *, raw: bool) -> HttpReply:
         for attempt in range(self.settings.retries_max):
             try:
-                return self._checked(sent, self._send(sent))
+                return self._checked(sent, self._send(sent), raw=raw)
             except Rejected as error:
                 if error.status != 412 and (error.status < 500 or error.status == 501):
                     raise
             self._pause(RETRY_WAIT_SECONDS * (1 + attempt / 2))
-        return self._checked(sent, self._send(sent))
+        return self._checked(sent, self._send(sent), raw=raw)
 
     def download(self, path: str, target: IO[bytes], params: Mapping[str, Any] | None = None) -> None:
         """Copy the body of a GET into a file, piece by piece."""
@@ -262,14 +262,14 @@ class Client:
     def _send(self, sent: HttpRequest) -> Reply:
         return self._transport.request(sent, _REDIRECTS, lambda _: False, keeps_alive=self._keeps_alive)
 
-    def _checked(self, sent: HttpRequest, reply: Reply) -> HttpReply:
+    def _checked(self, sent: HttpRequest, reply: Reply, *, raw: bool = False) -> HttpReply:
         if 300 <= reply.status < 400:  # a second one, as during a change of leader, or one that may not be followed
             target = printable(re.split(r"/v1/|\?", reply.header("location"))[0]) or "another path"
             raise Unreachable(
                 f"the request was not executed: the server redirects to {target}; try again, or use the active node's address"
             )
         if reply.status < 500:  # The others are outages anyway, and scripts know Vault's message for them.
-            check_origin(sent, reply)
+            check_origin(sent, reply, may_be_raw=raw)
         warnings = "" if reply.body else reply.header("x-conclave-warnings")
         body = b'{"warnings":%b}' % warnings.encode() if warnings else reply.body
         response = HttpReply(reply.status, body, sent.method, sent.url)

@@ -1,8 +1,8 @@
 """Tells the server's responses from those of a proxy or gateway in front of it. Pure.
 
-A proxy's 404 does not mean that a secret is missing, and its 200 does not mean that a request has run. The body decides
-where it can, because proxies and operators change headers. But plugins may send any body, so at unknown routes the headers
-count that Conclave, Vault and OpenBao put on every response.
+A proxy's 404 does not mean that a secret is missing, and its 200 does not mean that a request has run. The status and
+the body decide, because gateways add and change headers. A plugin may send any body, but only callers that pass it on
+unread accept that.
 """
 
 import re
@@ -16,23 +16,30 @@ _DOUBTED_STATUSES: Final = frozenset({*range(200, 300), 302, 303, 401, 403, 404,
 """The others, such as 413 and 429, mean the same from any sender."""
 _ENVELOPE_START: Final = re.compile(rb'\{"request_id":"[^"]*","lease_id":')
 _BARE_FIELDS: Final = frozenset(
-    {"initialized", "sealed", "ha_enabled", "root_token", "started", "complete", "joined", "openapi", "Gauges"}
-)
-"""The common documents without an envelope, such as that of sys/seal-status, have one of these."""
+    {"initialized", "sealed", "ha_enabled", "root_token", "started", "complete", "joined", "stage", "openapi", "Gauges",
+     "feature_flags", "newNonce"}
+)  # fmt: skip
+"""The documents without an envelope, such as that of sys/seal-status, have one of these."""
 _ENVELOPED: Final = re.compile(
     r"^LIST |[?&]list=true|/(data|metadata|auth/token)/"
-    r"|/sys/(seal$|rotate$|step-down|polic|mounts|auth|audit|leases|internal/ui/mounts|storage/raft/(remove|promote|demote))"
+    r"|/sys/(seal|rotate$|step-down|polic|mounts|auth|audit|leases|internal/ui/mounts|storage/raft/(remove|promote|demote))"
 )
-_RAW: Final = re.compile(r"/(ca|ca_chain|crl|delta|pem|der|raw|public_key|sys/metrics)(\?|$)|/ocsp")
-_OIDC: Final = re.compile(r"/identity/oidc/(provider/[^/]+/|introspect|(.+/)?\.well-known/)|/oidc/callback")
+_PKI_FILE: Final = re.compile(r"/(ca|ca_chain|crl|crl/delta|cert/[^/]+/raw)(/pem|/der)?$")
+_FILE_START: Final = re.compile(rb"\s*-----BEGIN |0[\x03\x81-\x84]|ssh-|ecdsa-|# (HELP|TYPE) ")
+"""PEM, DER, an SSH key, or metrics for Prometheus."""
+_FREE_FORM: Final = re.compile(
+    r"/identity/oidc/(provider/[^/]+/|introspect|(.+/)?\.well-known/)|/auth/.+/oidc/callback"
+    r"|/sys/(pprof|in-flight-req|internal/counters/activity/export)"
+)
+_EMPTY_404: Final = re.compile(r"^PATCH |/acme/(directory|new-\w+)$")
 
 
-def check_origin(sent: HttpRequest, reply: Reply) -> None:
+def check_origin(sent: HttpRequest, reply: Reply, *, may_be_raw: bool = False) -> None:
     """Raise `Intercepted` for a response that is not the server's. Its body is not shown: it may repeat the request."""
-    target = sent.url.partition("/v1/")[2]
+    route = f"{sent.method} /{sent.url.partition('/v1/')[2]}"
     if reply.stream or reply.status not in _DOUBTED_STATUSES or sent.method in ("HEAD", "OPTIONS"):
         return
-    if not (_ENVELOPE_START.match(reply.body) or _is_from_server(f"{sent.method} /{target}", reply)):
+    if not (_is_from_server(route, reply) or (may_be_raw and _may_be_from_plugin(route, sent, reply))):
         kind = "a web page" if _is_page(reply) else "a response that is not the API's"
         raise Intercepted(f"{kind} came back with status {reply.status}, probably from a proxy", reply.status)
 
@@ -45,23 +52,25 @@ def may_be_stream(head: Reply) -> bool:
 
 
 def _is_from_server(route: str, reply: Reply) -> bool:
+    if _ENVELOPE_START.match(reply.body) or _FILE_START.match(reply.body):
+        return True
     content = json_object(reply.body)
     if _is_envelope(content, reply.status) or content.keys() & _BARE_FIELDS:
         return True
     if reply.header("replay-nonce") or str(content.get("type")).startswith("urn:ietf:params:acme:"):
         return True
-    if _OIDC.search(route) and reply.status != 404:  # It has pages, and OAuth's documents and errors.
-        return True
-    has_headers = reply.header("cache-control") == "no-store" and bool(reply.header("strict-transport-security"))
-    may_be_any = has_headers and not _ENVELOPED.search(route)
-    if reply.status >= 400:
-        is_missed_patch = reply.status == 404 and route.startswith("PATCH") and not reply.body
-        return _media_type(reply) == "application/json" and (may_be_any or is_missed_patch)
-    if reply.status == 204:
-        return has_headers or not (route.startswith(("GET", "LIST")) and _ENVELOPED.search(route))
-    if _RAW.search(route) and reply.body and not content:
-        return not _is_page(reply)
-    return may_be_any
+    if reply.status == 404:
+        return not reply.body and _media_type(reply) == "application/json" and bool(_EMPTY_404.search(route))
+    if reply.status in (202, 204) and not reply.body:
+        return not (route.startswith(("GET", "LIST")) and _ENVELOPED.search(route)) or bool(_PKI_FILE.search(route))
+    return bool(_FREE_FORM.search(route))
+
+
+def _may_be_from_plugin(route: str, sent: HttpRequest, reply: Reply) -> bool:
+    if reply.status == 404 or reply.status >= 500 or _ENVELOPED.search(route) or _PKI_FILE.search(route):
+        return False
+    accepted = next((value for name, value in sent.headers.items() if name.lower() == "accept"), "")
+    return bool(re.search(r"text/html|\*/\*", accepted) if _is_page(reply) else reply.body or reply.status != 200)
 
 
 def _is_envelope(content: dict[str, Any], status: int) -> bool:
@@ -75,7 +84,7 @@ def _is_envelope(content: dict[str, Any], status: int) -> bool:
 
 
 def _is_page(reply: Reply) -> bool:
-    return bool(re.match(rb"\s*<", reply.body)) or _media_type(reply) == "text/html"
+    return bool(re.match(rb"(?i)\s*<(!|html|head|body|meta|script)", reply.body)) or _media_type(reply) == "text/html"
 
 
 def _media_type(reply: Reply) -> str:

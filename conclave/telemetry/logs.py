@@ -278,13 +278,13 @@ def say(logger: logging.Logger, message: str, **fields: object) -> None:
 
 
 class ClientWarning:
-    """A warning with a rate limit, because any client can cause it. A line counts those that were omitted before it."""
+    """A warning with a rate limit, because any client can cause it. A line counts the omitted ones of its reason."""
 
     def __init__(self, logger: logging.Logger, message: str) -> None:
         self._logger, self._message = logger, message
         self._counts = Counter[str]()
         self._reset_seconds = 0.0
-        self._omitted = 0
+        self._omitted = Counter[str]()
 
     def log(self, reason: str, address: str) -> None:
         """Log a line. The reason must be one of a few fixed texts."""
@@ -292,9 +292,9 @@ class ClientWarning:
             self._counts, self._reset_seconds = Counter(), time.monotonic() + 60
         self._counts[reason] += 1
         if self._counts[reason] > REPEATS_MAX:
-            self._omitted += 1
+            self._omitted[reason] += 1
             return
-        omitted, self._omitted = {"omitted": self._omitted} if self._omitted else {}, 0
+        omitted = {"omitted": self._omitted.pop(reason)} if reason in self._omitted else {}
         self._logger.warning(self._message, extra={"reason": reason, "remote_address": address, **omitted})
 
 

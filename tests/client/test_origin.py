@@ -4,15 +4,23 @@
 
 import subprocess
 from contextlib import contextmanager
+from functools import cache
 
 import pytest
+from cryptography.hazmat.primitives.asymmetric import rsa
 
 from conclave.agent.upstream import Request
+from conclave.api.protocol.envelope import respond
+from conclave.client.connection import HttpRequest, Reply
 from conclave.client.errors import Intercepted
+from conclave.client.origin import check_origin
 from conclave.migration import remote
 from tests.agent.conftest import agents
 from tests.agent.stand import BAO, LISTENER, dev_server, upstream
 from tests.cli.conftest import server, shell
+from tests.clients import client
+from tests.core.test_all_routes import MOUNTS, NOT_ASKED_OF_ONE_NODE, ask, routes, with_every_mount
+from tests.support.fakes import request_for
 from tests.support.harness import conclave, environment, free_ports, wait_until
 from tests.support.nginx import tls_proxy
 from tests.support.programs import program
@@ -26,7 +34,7 @@ OUTAGES = {
     "404-json": """return 404 '{"message":"no Route matched","request_id":"1"}'""",
     "404-errors": """return 404 '{"errors":[{"code":404}]}'""",
     "200-page": f"return 200 {PAGE}",
-    "200-uncached": f"add_header Cache-Control no-store; return 200 {PAGE}",
+    "200-text": "return 200 OK",
     "200-empty": "return 200",
     "200-json": """return 200 '{"status":"ok","data":null}'""",
     "302": "return 302 /sign-in",
@@ -42,6 +50,7 @@ COMMANDS = [
     "read old/a",
     "read -format=raw pki/ca/pem",
     "write old/a k=lost",
+    "status",
     "delete old/a",
     "policy delete a",
     "operator seal",
@@ -94,6 +103,7 @@ def gateway(backend, tmp_path_factory):
     outages = OUTAGES | {"502": f"proxy_pass http://127.0.0.1:{free_ports(1)[0]}", "$uri": "return 404"}
     rules = "".join(f"if (-f {directory}/{name}) {{ {action}; }}" for name, action in outages.items())
     rules += f"proxy_buffering off; location /sign-in {{ return 200 {PAGE}; }}"
+    rules += "add_header Cache-Control no-store always; add_header Strict-Transport-Security max-age=1 always;"
     with tls_proxy(directory, backend.address, rules) as address:
         yield Gateway(address, directory)
 
@@ -147,7 +157,7 @@ def test_run_starts_no_program_with_a_part_of_its_secrets(gateway, tmp_path):
 
 
 @pytest.mark.parametrize("outage", ["404-text", "200-empty"])
-def test_the_agent_keeps_its_file(gateway, agents, outage):
+def test_the_agent_keeps_its_file_and_recovers(backend, gateway, agents, outage):
     agents.start(
         vault=gateway.block,
         template={"contents": '{{ range secrets "secret/app/" }}{{ . }};{{ end }}', "destination": "out"},
@@ -159,6 +169,10 @@ def test_the_agent_keeps_its_file(gateway, agents, outage):
         agents.wait_for("log", "cannot fetch.*a proxy")
 
         assert agents.text("out") == "a;b;"
+        backend.write("secret/data/app/c", data={"k": "v"})
+
+    agents.wait_for("out", "a;b;c;")
+    backend.upstream.call("DELETE", "secret/metadata/app/c", "root")
 
 
 def test_the_proxy_serves_its_cache_or_reports_an_outage(gateway, agents):
@@ -170,16 +184,78 @@ def test_the_proxy_serves_its_cache_or_reports_an_outage(gateway, agents):
         return listener.send(Request("GET", f"/v1/secret/data/app/{name}", {"x-vault-token": "root"}))
 
     wait_until(lambda: read("a").header("x-cache") == "HIT", "the secret is cached")
-    for outage in [*OUTAGES, "502"]:
+    for outage in sorted({*OUTAGES, "502"} - {"401", "403"}):
         with gateway.failing(outage):
             wait_until(lambda: int(read("a").header("age")) > 1, "its refresh is overdue")
 
             assert (read("a").status, read("b").status) == (200, 502), outage
+    with gateway.failing("403"):  # It may be an error page for the server's denial.
+        assert read("a").status == 403
+    with gateway.failing("502"):
+        assert read("a").status == 502
+
+
+def test_the_agent_logs_in_again_behind_error_pages(backend, agents, tmp_path_factory):
+    backend.write("sys/auth/approle", type="approle")
+    backend.write("sys/policy/old", policy='path "old/*" { capabilities = ["read"] }')
+    backend.write(
+        "auth/approle/role/a", role_id="a", policies="old", bind_secret_id=False, token_bound_cidrs="127.0.0.1/8"
+    )
+    (agents.directory / "id").write_text("a")
+    agents.method = {"type": "approle", "config": {"role_id_file_path": "id"}}
+    rules = f"proxy_intercept_errors on; error_page 403 /sorry; location /sorry {{ return 200 {PAGE}; }}"
+    backend.write("old/changing", k="first")
+    with tls_proxy(tmp_path_factory.mktemp("pages"), backend.address, rules) as address:
+        agents.start(
+            vault={"address": address, "tls_skip_verify": True},
+            template={"contents": '{{ (secret "old/changing").Data.k }}', "destination": "out"},
+            template_config={"static_secret_render_interval": "1s"},
+        )
+        agents.wait_for("out", "first")
+
+        backend.write("sys/leases/revoke-prefix/auth/approle", sync=True)
+        backend.write("old/changing", k="second")
+
+        agents.wait_for("out", "second")
+
+
+def test_a_plugins_own_format_passes_the_proxy_and_a_raw_read(shell, agents):
+    agents.start(program=conclave("proxy"), vault={"address": shell.server.address}, listener=LISTENER)
+    shell.set(BAO_ADDR=f"http://{agents.place()}")
+
+    for body in ("OK", '{"message":"hello"}', "<?xml?><a/>", "<html></html>"):
+        shell.server.respond("GET /v1/plugin/a", 200, body.encode())
+        flags = ["-header=Accept=text/html"] * ("html" in body)
+
+        assert shell("read", "-format=raw", *flags, "plugin/a").out.strip() == body
+    assert "a web page" in shell("read", "-format=raw", "plugin/a").err
+
+
+@pytest.mark.parametrize("mount", MOUNTS)
+def test_the_response_of_every_declared_route_is_the_servers(mount, monkeypatch):
+    monkeypatch.setattr(rsa, "generate_private_key", cache(rsa.generate_private_key))  # A key can take seconds.
+    methods = {"update": "PUT", "patch": "PATCH", "read": "GET", "list": "LIST", "scan": "LIST", "delete": "DELETE"}
+    order = {name: number for number, name in enumerate(methods)}  # Reads find what the writes have created.
+    with client() as vault:
+        with_every_mount(vault)
+        vault.write("pki/root/generate/internal", {"common_name": "root", "key_type": "ec", "issuer_name": "x"})
+        for declared, path in sorted(routes(mount), key=lambda each: order.get(str(each[0].operation), 0)):
+            if path in (*NOT_ASKED_OF_ONE_NODE, "sys/monitor", "sys/events/subscribe/x"):
+                continue
+            outcome = ask(vault, declared, path, vault.new_token(policies=["root"]).client_token)
+            sent = respond(request_for(declared.operation, path), outcome)
+            headers = [
+                (name.decode(), value.decode()) for name, value in (*sent.headers, (b"content-type", sent.content_type))
+            ]
+            request = HttpRequest(methods.get(str(declared.operation), "PUT"), f"/v1/{path}", {}, None)
+
+            check_origin(request, Reply(sent.status, headers, sent.body))
 
 
 @pytest.mark.parametrize("name", ["conclave", "bao", pytest.param("vault", marks=pytest.mark.suite("vault"))])
-def test_responses_without_an_envelope_are_the_servers(name, tmp_path):
+def test_responses_without_an_envelope_are_the_servers(name, tmp_path, shell):
     lines = """
+        GET team/data/pki/ca/pem, GET team/data/pki/crl, GET team/data/pki/acme/directory,
         GET pki/ca, GET pki/ca/pem, GET pki/ca_chain, GET pki/crl, GET pki/crl/delta/pem, GET pki/issuer/default/der,
         GET pki/cert/00/raw, GET pki/ocsp/AAAA, GET pki/acme/directory, GET ssh/public_key, GET sys/metrics,
         GET sys/metrics?format=prometheus, GET sys/health, HEAD sys/health, GET sys/health?activecode=503, GET sys/leader,
@@ -198,6 +274,12 @@ def test_responses_without_an_envelope_are_the_servers(name, tmp_path):
         real.write("pki/root/generate/internal", common_name="root", key_type="ec")
         real.write("ssh/config/ca", key_type="ed25519")
         filled(real)
+        real.write("sys/mounts/team/data/pki", type="pki")
+        real.write("pki/roles/a", allow_any_name=True, key_type="ec", ttl="1h", generate_lease=True)
+        leases = [real.write("pki/issue/a", common_name="a")["lease_id"] for _ in range(2)]
+        shell.set(BAO_ADDR=real.address, BAO_TOKEN="root")
+        for arguments in ([leases[0]], ["-prefix", "pki/"], ["-prefix", "-sync", "pki/"]):
+            assert shell("lease", "revoke", *arguments).code == 0
         headers = {"x-vault-token": "root", "content-type": "application/merge-patch+json"}
         for method, path in map(str.split, lines.split(",")):
             try:

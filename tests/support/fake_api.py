@@ -5,9 +5,6 @@ import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any, NamedTuple
 
-SERVER_HEADERS = {"Cache-Control": "no-store", "Strict-Transport-Security": "max-age=31536000; includeSubDomains"}
-"""Conclave, Vault and OpenBao send these with every response."""
-
 
 class Seen(NamedTuple):
     method: str
@@ -59,7 +56,7 @@ class _Handler(BaseHTTPRequestHandler):
             b"" if response is None else response if isinstance(response, bytes) else json.dumps(response).encode()
         )
         self.send_response(status)
-        for name, value in (SERVER_HEADERS | headers).items():
+        for name, value in headers.items():
             self.send_header(name, value)
         self.send_header("Content-Length", str(len(content)))
         self.end_headers()

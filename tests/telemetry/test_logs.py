@@ -206,4 +206,4 @@ def test_a_warning_about_clients_has_a_limit_for_each_reason(caplog, monkeypatch
     warning.log("check", "192.0.2.1")
 
     assert [each.reason for each in caplog.records] == ["check"] * logs.REPEATS_MAX + ["expired", "check"]
-    assert caplog.records[-2].omitted == 100 - logs.REPEATS_MAX
+    assert [getattr(each, "omitted", 0) for each in caplog.records[-2:]] == [0, 100 - logs.REPEATS_MAX]

@@ -10,12 +10,12 @@ from typing_extensions import override
 
 from conclave.agent import config
 from conclave.agent.auth.logins import Login
-from conclave.agent.errors import AgentError, is_final
+from conclave.agent.errors import AgentError, is_denial, is_final
 from conclave.agent.leases import Lease, lease_of, renewed
 from conclave.agent.metrics import Metrics
 from conclave.agent.threads import NEVER, Worker
 from conclave.agent.upstream import Document, Upstream
-from conclave.client.errors import CommandError, Rejected
+from conclave.client.errors import CommandError
 from conclave.formats.backoff import backoff_seconds
 
 log = logging.getLogger(__name__)
@@ -94,7 +94,7 @@ class AutoAuth(Worker):
             try:
                 self._upstream.call("GET", path, token)
             except CommandError as error:
-                if isinstance(error, Rejected) and error.status == 403:
+                if is_denial(error):
                     if "invalid token" in str(error):
                         break
                     continue

@@ -9,6 +9,7 @@ from urllib.parse import parse_qs
 
 from conclave.agent.auth.auto_auth import AutoAuth
 from conclave.agent.config import Config, Listener
+from conclave.agent.errors import is_denial
 from conclave.agent.metrics import Metrics
 from conclave.agent.proxy.cache import Cache
 from conclave.agent.proxy.static_cache import StaticCache
@@ -111,14 +112,13 @@ class ApiProxy:
         if self._namespace and (inner := headers.get("x-vault-namespace", "").strip("/")) + "/" != self._namespace:
             headers["x-vault-namespace"] = self._namespace + inner
         try:
-            reply = self._send(request._replace(headers=headers))
+            reply = self._send(request._replace(headers=headers, may_be_raw=True))
+            self._metrics.count("proxy.success" if reply.status < 400 else "proxy.client_error")
         except CommandError as error:
             self._metrics.count("proxy.error")
             log.warning("cannot forward a request", extra={"reason": str(error)})
-            return rejection(
-                error.status if isinstance(error, Intercepted) else 500, f"failed to get the response: {error}"
-            )
-        self._metrics.count("proxy.success" if reply.status < 400 else "proxy.client_error")
+            status = error.status if isinstance(error, Intercepted) else 500
+            reply = rejection(403 if is_denial(error) else status, f"failed to get the response: {error}")
         if self._auth and token and reply.status == 403:
             self._auth.report_denied(token)
         return _without_token(reply, token) if uses_own_token and token.encode() in reply.body else reply

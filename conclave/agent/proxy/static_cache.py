@@ -14,6 +14,7 @@ from typing import Final, NamedTuple, TypeAlias
 from urllib.parse import quote, unquote
 
 from conclave.agent import config
+from conclave.agent.errors import is_denial
 from conclave.agent.metrics import Metrics
 from conclave.agent.mounts import EVERYTHING, Mount, Subject
 from conclave.agent.proxy.cache import BYTES_MAX, ENTRIES_MAX, hit, key_of
@@ -101,9 +102,12 @@ class StaticCache:
         if entry and is_live and now < min(entry.stored_at + self._settings.refresh_seconds, entry.expires_at):
             return hit(self._metrics, entry.body, entry.stored_at)
         try:
-            reply = self._forward(request)
-        except CommandError:
-            if stale := self._during_outage(key):
+            reply = self._forward(request._replace(may_be_raw=False) if entry else request)
+        except CommandError as error:
+            if is_denial(error):
+                with self._lock:
+                    self._entries.pop(key, None)
+            elif stale := self._during_outage(key):
                 return stale
             raise
         if reply.status >= 500 and not _CLOSED_NAMESPACE.search(reply.body):

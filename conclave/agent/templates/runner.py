@@ -39,10 +39,11 @@ class _Job:
         self.due_at = 0.0
         self.deadline = NEVER
 
-    def has_lost_file(self) -> bool:
+    def needs_restoring(self, *, may_run_command: bool) -> bool:
         """Tell whether the destination was deleted, and no rendering is scheduled yet."""
-        is_settled = isinstance(self.settings, FileTemplate) and self.is_delivered and self.due_at == NEVER
-        return is_settled and not os.access(self.target, os.F_OK)
+        to = self.settings
+        may_write = isinstance(to, FileTemplate) and (may_run_command or not (to.command or to.exec))
+        return may_write and self.is_delivered and self.due_at == NEVER and not os.access(self.target, os.F_OK)
 
     def note_change(self, now: float) -> None:
         """Schedule a rendering: when the inputs were quiet for `wait.min`, but after `wait.max` at the latest."""
@@ -71,6 +72,8 @@ class Templates(Worker):
         self._jobs = [*map(_Job, config.template), *map(_Job, config.env_template)]
         self._gives_up = config.template_config.exit_on_retry_failure
         self._runs_once = config.exit_after_auth
+        self._restore_seconds = config.template_config.static_seconds
+        self._restore_at = 0.0
         self._auth = auth
         self._sources = sources
         self._commands = commands
@@ -90,10 +93,12 @@ class Templates(Worker):
     def step(self) -> float:
         if not self._auth.token:
             return NEVER
-        changed, scheduled = self._sources.refresh()
+        changed = self._sources.refresh()
+        # A command may remove its file on purpose. Restoring that file at once would cause a loop.
+        if is_due := time.time() >= self._restore_at:
+            self._restore_at = time.time() + self._restore_seconds
         for job in self._jobs:
-            # A command may remove its file on purpose, so that must not cause the next rendering.
-            if job.used & changed or (job.used & scheduled and job.has_lost_file()):
+            if job.used & changed or job.needs_restoring(may_run_command=is_due):
                 job.note_change(time.time())
         updated = [job.settings for job in self._jobs if time.time() >= job.due_at and self._render(job)]
         self._commands.add([each for each in updated if isinstance(each, FileTemplate)])
@@ -103,7 +108,7 @@ class Templates(Worker):
         self._are_delivered = all(job.is_delivered for job in self._jobs)
         if self._child and self._are_delivered and updated:
             self._child.set_variables(dict(self._variables))
-        return min(self._sources.due_at, *(job.due_at for job in self._jobs))
+        return min(self._sources.due_at, self._restore_at, *(job.due_at for job in self._jobs))
 
     def _render(self, job: _Job) -> bool:
         """Render and deliver a template; return whether its output changed."""

@@ -14,6 +14,7 @@ from msgspec import Struct
 
 from conclave.agent.auth.auto_auth import AutoAuth
 from conclave.agent.config import Config
+from conclave.agent.errors import is_denial
 from conclave.agent.leases import renewed
 from conclave.agent.metrics import Metrics
 from conclave.agent.mounts import Subject
@@ -21,7 +22,7 @@ from conclave.agent.subscription import Subscription
 from conclave.agent.templates.queries import Fetcher, Query, Result
 from conclave.agent.threads import NEVER
 from conclave.agent.upstream import Document, Upstream
-from conclave.client.errors import CommandError, Rejected
+from conclave.client.errors import CommandError
 from conclave.formats.backoff import backoff_seconds
 
 log = logging.getLogger(__name__)
@@ -93,16 +94,15 @@ class Sources:
             raise Unavailable
         return result.response
 
-    def refresh(self) -> tuple[set[Query], set[Query]]:
-        """Renew or fetch the results that are due; return the queries with a new response, and the scheduled secrets."""
-        changed, scheduled = set(), set()
+    def refresh(self) -> set[Query]:
+        """Renew or fetch the results that are due; return the queries with a new response."""
+        changed = set()
         with self._lock:
             outdated, self._outdated = self._outdated, set()
         for query, entry in self._entries.items():
             if entry.subject in outdated:
                 entry.due_at = min(entry.due_at, entry.fetched_at + BURST_SECONDS)
             old = entry.result
-            was_due = old and time.time() >= old.due_at and query.kind != "file"
             # Leases are revoked with their token. A certificate without a lease outlives it.
             outlives_token = query.kind == "certificate" and old and not old.lease and not entry.failures
             has_old_token = entry.token != self._auth.token and not outlives_token
@@ -110,9 +110,7 @@ class Sources:
                 self._fetch(query, entry)
                 if entry.result and (old is None or entry.result.response != old.response):
                     changed.add(query)
-            if was_due and not entry.failures:
-                scheduled.add(query)
-        return changed, scheduled
+        return changed
 
     def keep_only(self, queries: Collection[Query]) -> None:
         """Forget all other queries; their leases expire. Watch the rest."""
@@ -167,7 +165,7 @@ class Sources:
             entry.due_at, entry.fault = time.time() + pause, str(error)
             self._metrics.count("template.failure")
             log.warning("cannot fetch", extra={"path": query.path, "reason": entry.fault, "retry_in": f"{pause:.1f}s"})
-            if isinstance(error, Rejected) and error.status == 403:
+            if is_denial(error):
                 self._auth.report_denied(token)
         else:
             entry.due_at, entry.failures = entry.result.due_at, 0

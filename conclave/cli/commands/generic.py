@@ -36,7 +36,7 @@ def read(call: Call) -> int:
     params.update(_snapshot_query(call))
     with doing(f"Error reading {path}"):
         if call.format == "raw":
-            call.out(call.client.request("GET", path, params=params).body.decode(errors="replace"))
+            call.out(call.client.request("GET", path, params=params, raw=True).body.decode(errors="replace"))
             return EXIT_OK
         secret = call.client.read(path, params)
     if secret is None:

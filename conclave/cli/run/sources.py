@@ -7,7 +7,7 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from conclave.agent.errors import is_final
+from conclave.agent.errors import is_denial, is_final
 from conclave.cli.command import doing
 from conclave.cli.kv_paths import KvPath, nothing_at, read_resolved
 from conclave.cli.run.selections import Selection, unknown_option
@@ -156,7 +156,7 @@ class Sources:
         try:
             names = _secrets_in(client, folder)
         except Rejected as error:
-            if _is_denied(error):  # A secret that is named "*" needs no right to list.
+            if is_denial(error):  # A secret that is named "*" needs no right to list.
                 with suppress(Rejected):
                     return _variables(selection, place, self._fetch(client, place), "*")
             raise
@@ -193,9 +193,9 @@ class Sources:
                 time.sleep(RETRY_SECONDS)
             if not error or is_final(error):
                 self.lease_ids.discard(lease_id)
-            if error and not (_is_denied(error) and _shorten(client, lease_id)):
+            if error and not (is_denial(error) and _shorten(client, lease_id)):
                 right = f'the token needs "update" at sys/leases/revoke/{lease_id.rpartition("/")[0]}/*'
-                reason = right if _is_denied(error) else " ".join(str(error).split())
+                reason = right if is_denial(error) else " ".join(str(error).split())
                 self.warn(f"Warning: the lease {lease_id} is not revoked, and lasts until it expires: {reason}")
 
 
@@ -239,7 +239,7 @@ def _revoke(client: Client, lease_id: str) -> CommandError | None:
             client.request("PUT", path, body={"lease_id": lease_id, "sync": True})
         except CommandError as error:
             failure = error
-            if not _is_denied(error):
+            if not is_denial(error):
                 break
         else:
             return None
@@ -253,7 +253,3 @@ def _shorten(client: Client, lease_id: str) -> bool:
     except CommandError:
         return False
     return response.get("lease_duration") in (0, 1)
-
-
-def _is_denied(error: CommandError) -> bool:
-    return isinstance(error, Rejected) and error.status == 403

@@ -146,6 +146,15 @@ def test_a_syntax_error_ends_only_an_agent_that_runs_once(world: World, contents
         world.start(runs_once=True, contents=contents)
 
 
+@pytest.mark.parametrize("command", [(), ("true",)])
+def test_a_deleted_file_comes_back_although_no_read_is_due(world: World, command: tuple[str, ...]) -> None:
+    world.start(contents="fixed", command=command)
+
+    world.file.unlink()
+
+    assert world.text_at(config.STATIC_SECONDS) == "fixed"
+
+
 def test_a_deleted_file_comes_back(world: World) -> None:
     world.start()
 

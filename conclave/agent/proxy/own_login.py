@@ -4,9 +4,9 @@ Forwarded requests present the client certificate of the `vault` block. If auto-
 get a token with the agent's rights, without any credential: at any mount that trusts it, or through the web interface.
 """
 
-import filecmp
 import re
 from contextlib import suppress
+from pathlib import Path
 from urllib.parse import unquote
 
 from typing_extensions import override
@@ -15,6 +15,9 @@ from conclave.agent.config import Cert, Config
 from conclave.agent.proxy.api_proxy import rejection
 from conclave.agent.upstream import Request, Upstream
 from conclave.client.connection import Reply
+from conclave.client.errors import NoResponse
+from conclave.formats.pem import certificates
+from conclave.formats.text import TextError
 
 
 def guarded(config: Config, certified: Upstream, anonymous: Upstream) -> Upstream:
@@ -22,8 +25,9 @@ def guarded(config: Config, certified: Upstream, anonymous: Upstream) -> Upstrea
     file = certified.settings.client_cert
     if not (file and config.auto_auth and isinstance(own := config.auto_auth.method.config, Cert)):
         return certified
-    with suppress(OSError):  # Without TLS, the files need not exist.
-        if not filecmp.cmp(own.client_cert or file, file, shallow=False):
+    with suppress(OSError, TextError):  # Without TLS, the files need not exist.
+        chains = (certificates(Path(each).read_bytes(), each) for each in (own.client_cert or file, file))
+        if len({chain.partition("-----END")[0] for chain in chains}) > 1:
             return certified
     return _Guarded(certified, anonymous, config.auto_auth.method.mount_path.strip("/") or "auth/cert")
 
@@ -45,7 +49,14 @@ class _Guarded(Upstream):
             return rejection(403, "this login would use the certificate of auto-auth; set use_auto_auth_token instead")
         is_api = target.startswith("/v1/") and "/../" not in path  # Redirects and proxies resolve `..`.
         is_login = "/login/" in path.partition("/auth/")[2] and request.method not in ("GET", "LIST")
-        return (self._certified if is_api and not is_login else self._anonymous).send(request, timeout_seconds)
+        has_other_end = re.fullmatch(r"(?ai)[\w/@.-]*/(?!login)\w[\w@.-]*", target)  # as login/NAME of userpass
+        if is_api and (has_other_end or not is_login):
+            return self._certified.send(request, timeout_seconds)
+        try:
+            return self._anonymous.send(request, timeout_seconds)
+        except NoResponse as error:
+            error.args = (f"{error}; if the server requires a client certificate, give auto-auth its own",)
+            raise
 
 
 def _normal(path: str) -> str:

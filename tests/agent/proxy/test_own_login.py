@@ -7,15 +7,17 @@ import pytest
 from conclave.agent import config
 from conclave.agent.proxy.own_login import guarded
 from conclave.agent.upstream import Request
+from conclave.client.errors import NoResponse
 from tests.agent.stand import LISTENER, upstream
+from tests.support.harness import free_ports
 
 
 @pytest.mark.parametrize("own", [{}, {"client_cert": "copy.pem", "client_key": "copy.pem"}])
 @pytest.mark.servers
 def test_a_second_mount_gets_no_certificate_and_other_logins_work(peer, agents, own):
     issued = peer.write("pki/issue/web", common_name="agent")["data"]
-    for name in ("own.pem", "copy.pem"):
-        (agents.directory / name).write_text(issued["certificate"] + "\n" + issued["private_key"])
+    for name, chain in (("own.pem", issued["issuing_ca"]), ("copy.pem", "")):
+        (agents.directory / name).write_text("\n".join([issued["certificate"], chain, issued["private_key"]]))
     for mount, kind in (("cert", "cert"), ("second", "cert"), ("people", "userpass")):
         peer.upstream.call("DELETE", f"sys/auth/{mount}", "root")
         peer.write(f"sys/auth/{mount}", type=kind)
@@ -42,6 +44,11 @@ def test_a_second_mount_gets_no_certificate_and_other_logins_work(peer, agents, 
         ("GET /", False),
         ("POST /v1/%2e%2e/ui/sys/login", False),
         ("PUT /v1/team/auth/a/b/%6cogin/?c", False),
+        ("PUT /v1/auth/a/login/.", False),
+        ("PUT /v1/auth/a/login#/b", False),
+        ("PUT /v1/auth/a/login%3f/b", False),
+        ("PUT /v1/auth/approle/role/login/secret-id", True),
+        ("PUT /v1/auth/ldap/login/ann@example.com", True),
         ("PUT /v1/auth/token/renew-self", True),
         ("PUT /v1/secret/data/auth/login", True),
         ("GET /v1/secret/data/auth/shop/login", True),
@@ -55,3 +62,12 @@ def test_only_pages_and_logins_go_without_the_certificate(line, has_certificate)
     chosen = guarded(settings, certified, SimpleNamespace(send=lambda *_: False))
 
     assert chosen.send(Request(*line.split(), {})) is has_certificate
+
+
+def test_a_login_without_a_response_names_the_remedy():
+    address = f"http://127.0.0.1:{free_ports(1)[0]}"
+    settings = config.Config(auto_auth=config.AutoAuth(config.Method("cert", config.Cert())))
+    chosen = guarded(settings, upstream(address, client_cert="own.pem"), upstream(address))
+
+    with pytest.raises(NoResponse, match="give auto-auth its own"):
+        chosen.send(Request("PUT", "/v1/auth/approle/login", {}))

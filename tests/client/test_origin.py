@@ -220,10 +220,17 @@ def test_the_agent_logs_in_again_behind_error_pages(backend, agents, tmp_path_fa
 
 
 def test_a_plugins_own_format_passes_the_proxy_and_a_raw_read(shell, agents):
-    agents.start(program=conclave("proxy"), vault={"address": shell.server.address}, listener=LISTENER)
+    sink = {"file": {"config": {"path": "token"}}}
+    agents.start(
+        program=conclave("proxy"),
+        vault={"address": shell.server.address},
+        listener=LISTENER,
+        auto_auth={"method": [agents.method], "sink": sink},
+    )
     shell.set(BAO_ADDR=f"http://{agents.place()}")
 
     for body in ("OK", '{"message":"hello"}', "<?xml?><a/>", "<html></html>"):
+        shell.server.responses.clear()
         shell.server.respond("GET /v1/plugin/a", 200, body.encode())
         flags = ["-header=Accept=text/html"] * ("html" in body)
 

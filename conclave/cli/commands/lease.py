@@ -7,7 +7,7 @@ from conclave.cli.command import FORMAT, Call, command, doing
 from conclave.cli.flags import Flag, Kind
 from conclave.cli.hints.absence import missing_lease, missing_leases, noting_absence
 from conclave.cli.output import show_warnings, show_written
-from conclave.client.errors import EXIT_OK, UsageError
+from conclave.client.errors import EXIT_OK, Rejected, UsageError
 from conclave.formats.durations import NANOSECONDS
 
 QUEUED: Final = "All revocation operations queued successfully!"
@@ -64,7 +64,12 @@ def revoke(call: Call) -> int:
         doing(f"Error revoking {'leases with prefix' if prefix else 'lease'} {lease_id}"),
         noting_absence(call, partial(missing_leases if prefix else missing_lease, lease_id)),
     ):
-        response = call.client.request("PUT", path, body=body)
+        try:
+            response = call.client.request("PUT", path, body=body)
+        except Rejected as error:  # Vault rejects a trailing slash, but a rule for `PREFIX/*` needs it at Conclave.
+            if "path ending in '/'" not in error.cause:
+                raise
+            response = call.client.request("PUT", path.rstrip("/"), body=body)
         show_warnings(call, response.json().get("warnings"))
     call.out(QUEUED if response.status == 202 else done)  # The server waits only for a limited time.
     return EXIT_OK

@@ -332,7 +332,12 @@ def test_list_peers_shows_state_and_vote(shell: Shell) -> None:
 @pytest.mark.parametrize(
     ("line", "asked", "response", "document"),
     [
-        ("operator members -format=json", "sys/ha-status", {"nodes": [{"a": "b"}]}, {"Nodes": [{"a": "b"}]}),
+        (
+            "operator members -format=json",
+            "sys/ha-status",
+            envelope(data={"nodes": [{"a": "b"}]}),
+            {"Nodes": [{"a": "b"}]},
+        ),
         ("operator init -format=json -status", "sys/init", {"initialized": True}, {"Initialized": True}),
         ("path-help -format=json kv", "kv?help=1", {"help": "words", "openapi": {"paths": {}}}, {"paths": {}}),
     ],

@@ -111,7 +111,7 @@ def test_some_flags_send_nothing(rotate, server, flag, text):
 
 def test_the_key_status_has_an_age_for_each_key(server, shell):
     times = {"install_times": {"root": None}, "namespace_install_times": {"a_b/": DATE}}
-    server.respond("GET /v1/sys/key-status", body={"term": 3, "oldest_term": 2, **times})
+    server.respond("GET /v1/sys/key-status", body={"data": {"term": 3, "oldest_term": 2, **times}})
 
     shown = shell("operator", "key-status").out
 

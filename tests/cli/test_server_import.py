@@ -128,7 +128,7 @@ def test_a_redirect_does_not_take_the_token_to_the_other_server(shell, server, s
 
 def test_the_same_cluster_gets_no_token_at_all(shell, server, source):
     for each in (source, server):
-        each.respond("GET /v1/sys/seal-status", body={"cluster_id": "one"})
+        each.respond("GET /v1/sys/seal-status", body={"sealed": False, "cluster_id": "one"})
 
     run = shell("operator", "import", f"-from={source.address}")
 

@@ -103,8 +103,8 @@ def test_the_issuer_of_host_keys_is_trusted_for_the_given_names(shell: Shell) ->
         '#!/bin/sh\neval "$4"\nread -r line < "$UserKnownHostsFile"\necho "$2 $line" > ~/called\n'
     )
     shell.server.respond("PUT /v1/ssh/sign/r", body=SIGNED)
-    shell.server.respond("GET /v1/hosts/public_key", body=b"the issuer\n")
+    shell.server.respond("GET /v1/hosts/public_key", body=b"ssh-rsa issuer\n")
 
     shell("ssh", "-mode=ca", "-role=r", "-host-key-mount-point=hosts", "-host-key-hostnames=127.*", "ada@127.0.0.1")
 
-    assert (shell.home / "called").read_text() == "StrictHostKeyChecking=yes @cert-authority 127.* the issuer\n"
+    assert (shell.home / "called").read_text() == "StrictHostKeyChecking=yes @cert-authority 127.* ssh-rsa issuer\n"

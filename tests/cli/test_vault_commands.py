@@ -70,7 +70,7 @@ def test_usage_is_a_table_by_namespace(shell: Shell) -> None:
 
 
 def test_stored_shares_are_taken_with_a_warning(shell: Shell) -> None:
-    shell.server.respond("GET /v1/sys/seal-status", body={})
+    shell.server.respond("GET /v1/sys/seal-status", body={"sealed": True})
     shell.server.respond("PUT /v1/sys/init", body={"keys_base64": ["a"], "root_token": "t"})
 
     run = shell("operator", "init", "-stored-shares=1")

@@ -52,7 +52,7 @@ def test_a_patch_says_what_kind_of_patch_it_is(server: FakeServer) -> None:
 
 
 def test_wrapping_ones_own_data_never_goes_without_a_lifetime(server: FakeServer) -> None:
-    server.respond("PUT /v1/sys/wrapping/wrap", body={})
+    server.respond("PUT /v1/sys/wrapping/wrap", body={"data": None})
 
     client(server).write("sys/wrapping/wrap", {"a": "b"})
 
@@ -141,7 +141,7 @@ def test_an_error_that_is_no_json_is_shown_as_it_is(server: FakeServer) -> None:
 
 
 def test_a_response_that_is_no_json_is_an_error(server: FakeServer) -> None:
-    server.respond("GET /v1/a", body=b"{broken")
+    server.respond("GET /v1/a", body=b'{"request_id":"1","lease_id":broken')
 
     with pytest.raises(ServerError, match="failed to read the response"):
         client(server).read("a")
@@ -277,7 +277,7 @@ def test_a_feed_follows_a_redirect_only_if_allowed(server: FakeServer) -> None:
 
 
 def test_the_body_of_a_redirect_is_not_needed(server: FakeServer) -> None:
-    server.respond("GET /v1/a", body={})
+    server.respond("GET /v1/a", body={"data": None})
 
     with outside_server(lambda _: (307, None, {"Location": f"{server.address}/v1/a", "Content-Length": "9"})) as front:
         assert Client(Settings(front.address)).request("GET", "a").status == 200

@@ -76,7 +76,7 @@ def test_the_program_outlasts_an_outage_or_a_bad_change(runs, status, body):
 def test_an_approved_secret_starts_the_program_and_is_not_polled(runs):
     runs.secret("other")
     runs.set("GET secret/data/app", {"wrap_info": {"token": "t", "accessor": "a", "ttl": 600}})
-    runs.set("PUT sys/wrapping/lookup", {})
+    runs.set("PUT sys/wrapping/lookup", {"data": {}})
     runs.set("PUT sys/wrapping/unwrap", {"data": {"data": {"PASSWORD": "approved"}}})
     runs.start(f"{WATCH} -wait-for-approval -path=secret/app -path=secret/other", APP)
 

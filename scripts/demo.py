@@ -25,6 +25,7 @@ from pathlib import Path
 from typing import Any, Final
 
 ROOT: Final = Path(__file__).resolve().parent.parent
+IS_LINUX: Final = sys.platform == "linux"
 DIRECTORY: Final = ROOT / ".demo"
 CONCLAVE: Final = Path(sys.executable).with_name("conclave")
 NODES: Final = (1, 2, 3)
@@ -203,7 +204,7 @@ def running() -> dict[int, int]:
 
 def command_line(pid: int) -> bytes:
     """Return the arguments of a process. macOS has no /proc, and small Linux images have no `ps`."""
-    if sys.platform == "linux":
+    if IS_LINUX:
         return Path(f"/proc/{pid}/cmdline").read_bytes()
     words = ["ps", "-ww", "-o", "args=", "-p", str(pid)]
     environment = {**os.environ, "LC_ALL": "en_US.UTF-8"}  # Otherwise it escapes letters outside ASCII.
@@ -336,7 +337,7 @@ def require_free(port: int) -> None:
         try:
             probe.bind(("127.0.0.1", port))
         except OSError as error:
-            finder = f"ss -ltnp 'sport = :{port}'" if sys.platform == "linux" else f"lsof -i :{port}"
+            finder = f"ss -ltnp 'sport = :{port}'" if IS_LINUX else f"lsof -i :{port}"
             raise DemoError(
                 f"port {port} is in use ({error.strerror}); the demonstration needs 8200 to 8202 and 8210 to 8212.\n"
                 f"Find out by whom with: {finder}"

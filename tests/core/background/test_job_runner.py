@@ -106,8 +106,8 @@ WAYS = {
 async def test_the_event_loop_does_other_work_between_costly_revocations(way):
     async with timed() as (fake, engine):
         await lease(fake, 40, "m")
-        served: list[None] = []
-        bursts: Counter[int] = Counter()
+        served = []
+        bursts = Counter()
 
         def compute():
             fake.clock.advance(0.02)

@@ -84,7 +84,7 @@ def test_an_unusable_interpreter_is_rejected_and_the_environment_stays(checkout:
     assert (checkout / ".venv/.tools").exists()
 
 
-def test_a_newer_python_is_chosen_if_python3_is_too_old_as_on_macos(checkout: Path, monkeypatch) -> None:
+def test_a_newer_python_is_chosen_if_python3_is_too_old_as_on_macos(checkout, monkeypatch):
     shutil.rmtree(checkout / ".venv")
     script = checkout / "scripts/install"
     script.write_text(script.read_text().replace("/usr/bin/python3", "python3"))

@@ -55,6 +55,8 @@ WARNING_CHARACTERS_MAX: Final = 512
 BODILESS: Final = frozenset({204, 304})
 """Statuses whose responses have no body, and no Content-Length either."""
 
+_OWN_FORMAT: Final = (b"x-conclave-format", b"raw")
+"""Marks an engine's response without the envelope. A plugin may send any body, which a client would take for a proxy's."""
 _WITHOUT_MESSAGE: Final = frozenset(
     {"sys/health", "sys/init", "sys/leader", "sys/seal", "sys/seal-status", "sys/step-down", "sys/unseal"}
 )
@@ -94,13 +96,16 @@ def respond(request: Request, outcome: Outcome) -> HttpResponse:
     headers = encoded(outcome.headers) if outcome.headers else ()
     if outcome.status in BODILESS:
         return HttpResponse(outcome.status, headers=headers + warning_headers(outcome.warnings))
+    is_empty = outcome.data is None and _has_nothing_beside_data(outcome)
+    if outcome.raw is None and not outcome.is_bare and not is_empty:
+        return HttpResponse(outcome.status or 200, _envelope(request, outcome), JSON, headers)
+    if (outcome.status or outcome.is_bare or outcome.raw is not None) and not request.path.startswith("sys/"):
+        headers += (_OWN_FORMAT,)
     if outcome.raw is not None:
         return HttpResponse(outcome.status or 200, outcome.raw, outcome.content_type.encode("latin-1"), headers)
     if outcome.is_bare:
         return HttpResponse(outcome.status or 200, _bare(outcome.data), headers=headers)
-    if outcome.data is None and _has_nothing_beside_data(outcome):
-        return HttpResponse(outcome.status or 204, headers=headers + warning_headers(outcome.warnings))
-    return HttpResponse(outcome.status or 200, _envelope(request, outcome), JSON, headers)
+    return HttpResponse(outcome.status or 204, headers=headers + warning_headers(outcome.warnings))
 
 
 def rejection(error: errors.RequestError) -> HttpResponse:

@@ -1,8 +1,8 @@
 """Tells the server's responses from those of a proxy or gateway in front of it. Pure.
 
 A proxy's 404 does not mean that a secret is missing, and its 200 does not mean that a request has run. The status and
-the body decide, because gateways add and change headers. A plugin may send any body, but only callers that pass it on
-unread accept that.
+the body decide, because gateways add and change headers. A plugin may send any body, which Conclave marks with a header.
+Vault and OpenBao do not, so without the header, only callers that pass a body on unread accept it.
 """
 
 import re
@@ -52,7 +52,7 @@ def may_be_stream(head: Reply) -> bool:
 
 
 def _is_from_server(route: str, reply: Reply) -> bool:
-    if _ENVELOPE_START.match(reply.body) or _FILE_START.match(reply.body):
+    if _ENVELOPE_START.match(reply.body) or _FILE_START.match(reply.body) or reply.header("x-conclave-format"):
         return True
     content = json_object(reply.body)
     if _is_envelope(content, reply.status) or content.keys() & _BARE_FIELDS:
@@ -70,7 +70,7 @@ def _may_be_from_plugin(route: str, sent: HttpRequest, reply: Reply) -> bool:
     if reply.status == 404 or reply.status >= 500 or _ENVELOPED.search(route) or _PKI_FILE.search(route):
         return False
     accepted = next((value for name, value in sent.headers.items() if name.lower() == "accept"), "")
-    return bool(re.search(r"text/html|\*/\*", accepted) if _is_page(reply) else reply.body or reply.status != 200)
+    return "text/html" in accepted if _is_page(reply) else bool(reply.body) or reply.status != 200
 
 
 def _is_envelope(content: dict[str, Any], status: int) -> bool:

@@ -15,6 +15,7 @@ from conclave.client.connection import HttpRequest, Reply
 from conclave.client.errors import Intercepted
 from conclave.client.origin import check_origin
 from conclave.migration import remote
+from conclave.sdk import Operation, Response
 from tests.agent.conftest import agents
 from tests.agent.stand import BAO, LISTENER, dev_server, upstream
 from tests.cli.conftest import server, shell
@@ -236,6 +237,26 @@ def test_a_plugins_own_format_passes_the_proxy_and_a_raw_read(shell, agents):
 
         assert shell("read", "-format=raw", *flags, "plugin/a").out.strip() == body
     assert "a web page" in shell("read", "-format=raw", "plugin/a").err
+
+
+@pytest.mark.parametrize(
+    "response",
+    [
+        Response({"message": "hello"}, is_bare=True),
+        Response(raw=b"<html></html>", content_type="text/html"),
+        Response(raw=b"no such thing", content_type="text/plain", status=404),
+        Response(status=200),
+    ],
+)
+def test_any_response_of_a_plugin_of_conclave_is_the_servers(response):
+    sent = respond(request_for(Operation.READ, "plugin/a"), response)
+    request = HttpRequest("GET", "/v1/plugin/a", {}, None)
+
+    check_origin(
+        request, Reply(sent.status, [(name.decode(), each.decode()) for name, each in sent.headers], sent.body)
+    )
+    with pytest.raises(Intercepted):
+        check_origin(request, Reply(sent.status, [], sent.body))
 
 
 @pytest.mark.parametrize("mount", MOUNTS)

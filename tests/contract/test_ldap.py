@@ -1,10 +1,13 @@
 """The ldap engine and auth method keep the contract with the real OpenLDAP, which has a password history."""
 
+import asyncio
 from unittest.mock import AsyncMock, Mock
 
 import pytest
 from msgspec.structs import replace
 
+from conclave.methods.ldap import accounts
+from conclave.providers.ldap.sessions import Session
 from conclave.sdk import InvalidRequest
 from conclave.sdk.connectors.ldap_client import DirectoryRejection, EntryChange, connected, password_changes
 from conclave.sdk.root_credentials.credential import DISPLACED
@@ -229,6 +232,34 @@ def test_a_write_keeps_the_password_of_a_locked_account_and_nothing_binds_later(
 
         assert not bind.called
         assert works(vault)
+
+
+@pytest.mark.parametrize("mount", MOUNTS)
+def test_a_mistyped_password_is_not_tried_in_parallel(server, monkeypatch, mount):
+    kind, path, rotate, _ = mount
+    owner, name, action = (accounts, "_bind_as_reader", LOGIN) if kind is Method else (Session, "_call", ISSUE)
+    original, steps = getattr(owner, name), []
+
+    async def watched(*arguments):
+        noted = steps if kind is Method or arguments[1].__name__ == "_open" else []
+        noted.append("begin")
+        result = await original(*arguments)
+        noted.append("end")
+        return result
+
+    async def burst():
+        await asyncio.gather(*(vault.outcome(action.method, action.path, action.fields) for _ in range(4)))
+
+    with configured(kind(server), path) as (vault, _):
+        vault.write(rotate)
+        vault.run(vault.relays.go_down())
+        vault.write(path, {"bindpass": "typo"})
+        vault.relays.is_down = False
+        monkeypatch.setattr(owner, name, watched)
+
+        vault.run(burst())
+
+        assert steps == ["begin", "end"] * 4
 
 
 def test_roles_and_libraries_warn_of_a_password_that_does_not_bind(server, monkeypatch):

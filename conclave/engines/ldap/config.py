@@ -107,7 +107,8 @@ class Config(DirectoryConfig, frozen=True, array_like=True):
     def settings(self, now_ns: int) -> DirectorySettings:
         """Return how to connect and log in."""
         user = f"{self.binddn}@{self.upndomain}" if self.binddn and self.upndomain else self.binddn
-        return replace(self.connection(), user=user, passwords=self.bind_passwords(now_ns))
+        passwords = self.bind_passwords(now_ns)
+        return replace(self.connection(), user=user, passwords=passwords, is_unsure=bool(self.next_password))
 
     @property
     def bind_name(self) -> str:

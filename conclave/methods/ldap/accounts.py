@@ -11,6 +11,7 @@ Source: Vault's page "LDAP auth method"; RFC 4513; [MS-ADTS] for `tokenGroups`.
 
 import re
 from collections.abc import Callable
+from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import Final, NamedTuple
 
 from msgspec import structs
@@ -62,6 +63,7 @@ async def log_in(
     now_ns: int,
     *,
     identify: Callable[[list[str]], None],
+    turn: AbstractAsyncContextManager[None],
 ) -> Account | Rejection:
     """Return a user's account if the directory accepts the password. `identify` gets the entry's names, if it has any.
 
@@ -72,7 +74,8 @@ async def log_in(
     secrets = password, *config.bind_passwords(now_ns)
     try:
         if config.has_reader:
-            config = await _bind_as_reader(connection, config, now_ns)
+            async with turn if config.next_password else nullcontext():  # Parallel failures could lock the account.
+                config = await _bind_as_reader(connection, config, now_ns)
         is_searched = config.has_reader or config.discoverdn
         user = await (
             _find_user(connection, config, name)

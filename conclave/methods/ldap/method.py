@@ -30,6 +30,7 @@ from conclave.sdk import (
 from conclave.sdk.auth.checks import check_current, check_origin, check_same_policies, with_policies
 from conclave.sdk.auth.provider_health import health_of
 from conclave.sdk.connectors.ldap_client import has_paths
+from conclave.sdk.connectors.locks import locked
 from conclave.sdk.engine.recoverable import Recoverable
 
 PASSWORD_CHARACTERS_MAX: Final = 1024
@@ -167,7 +168,8 @@ async def _account(ctx: MountContext, config: Config, name: str, password: str) 
         used = config
         while True:
             try:
-                return await log_in(connection, used, name, password, ctx.now_ns, identify=identify)
+                turn = locked(ctx, [f"bind/{connection.url}"])
+                return await log_in(connection, used, name, password, ctx.now_ns, identify=identify, turn=turn)
             except Misconfigured:  # `bindpass` may have been rotated during this login.
                 stored = _configured(ctx)
                 if stored == used or stored.without_passwords() != used.without_passwords():

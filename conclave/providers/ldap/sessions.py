@@ -8,7 +8,7 @@
 import asyncio
 import threading
 from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import ExitStack, asynccontextmanager
+from contextlib import ExitStack, asynccontextmanager, nullcontext
 from typing import Final, TypeVar
 
 from msgspec import Struct
@@ -51,19 +51,28 @@ async def open_session(
         InvalidRequest: the enclosed code has raised `DirectoryRejection`.
         NotSent: the directory is unreachable, or rejects the login.
     """
-    slots, session = ctx.resource("sessions", _Limit(SESSIONS_MAX), _Slots), Session(ctx, settings, secrets)
+    session = Session(ctx, settings, secrets)
+    async with _slot(ctx, "sessions", SESSIONS_MAX):
+        try:
+            await session.connect()
+            yield session
+        except DirectoryRejection as rejection:
+            raise InvalidRequest(hidden(str(rejection), secrets)) from None
+        finally:
+            session.close()
+
+
+@asynccontextmanager
+async def _slot(ctx: MountContext, name: str, count: int) -> AsyncIterator[None]:
+    slots = ctx.resource(name, _Limit(count), _Slots)
     try:
         async with asyncio.timeout(seconds_left()):
             await slots.acquire()
     except TimeoutError:
         raise NotSent("too many requests are waiting for the directory; try again") from None
     try:
-        await session.connect()
-        yield session
-    except DirectoryRejection as rejection:
-        raise InvalidRequest(hidden(str(rejection), secrets)) from None
+        yield
     finally:
-        session.close()
         slots.release()
 
 
@@ -94,7 +103,8 @@ class Session:
         while self._directory is None:
             settings = self._settings()
             try:
-                self._directory = await self._call(self._open, settings)
+                async with _slot(self._ctx, "logins", 1) if settings.is_unsure else nullcontext():
+                    self._directory = await self._call(self._open, settings)
             except DirectoryRejection as rejection:
                 if self._settings() == settings:
                     raise LoginRejected(str(rejection)) from None

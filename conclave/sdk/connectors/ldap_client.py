@@ -89,6 +89,7 @@ class DirectorySettings(Struct, frozen=True):
         tls_max_version: likewise.
         connect_seconds: how long opening one address may take.
         request_seconds: how long the directory may take to respond.
+        is_unsure: whether the first password may be wrong, so that parallel logins could lock the account.
     """
 
     urls: tuple[str, ...]
@@ -102,6 +103,7 @@ class DirectorySettings(Struct, frozen=True):
     tls_max_version: str = "tls13"
     connect_seconds: float = CALL_SECONDS_MAX
     request_seconds: float = math.inf
+    is_unsure: bool = False
 
     def __repr__(self) -> str:
         return f"DirectorySettings({self.urls!r})"

@@ -352,6 +352,19 @@ def test_ldap_keeps_the_rotated_password_until_the_entry_is_reset(monkeypatch, t
         assert not vault.write(f"{mount}/config", CONFIG).warnings
 
 
+def test_the_first_password_under_a_mistyped_name_does_not_discard_the_rotated_one(monkeypatch):
+    memory_directory(monkeypatch)
+    with Server() as vault:
+        vault.mount("ldap")
+        vault.write("ldap/config", CONFIG)
+        vault.write("ldap/rotate-root")
+
+        with pytest.raises(InvalidRequest, match=UNPROVEN):
+            vault.write("ldap/config", CONFIG | {"binddn": "cn=typo"})
+
+        vault.write("ldap/rotate-root")
+
+
 def incompatible(vault):
     return [each["path"] for each in overdue(vault, kind="incompatible")["findings"]]
 

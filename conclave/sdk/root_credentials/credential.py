@@ -128,7 +128,7 @@ class RootCredential(Rotation, ABC):
 
         has_history = self._load(ctx).replaced or self.may_be_rotated(ctx)
         is_other = has_history and self._is_suspect(ctx, sent) and self.login(ctx, sent) != self.login(ctx)
-        if is_other or self.has_second(ctx):
+        if is_other or self.has_second(ctx) or self._renames(ctx, sent):
             return later()
         return store(ctx, sent)
 
@@ -139,7 +139,8 @@ class RootCredential(Rotation, ABC):
             InvalidRequest: a secret that does not log in would replace a rotated one, or that would go to a new address.
         """
         fields = await self.without_known_secret(ctx, sent)
-        if not (self._is_suspect(ctx, fields) and self.may_be_rotated(ctx)):
+        is_stale = self._renames(ctx, fields) and await self._was_replaced(ctx, fields)
+        if not (is_stale or (self._is_suspect(ctx, fields) and self.may_be_rotated(ctx))):
             return fields
         try:
             with within(PROBE_SECONDS_MAX):
@@ -147,7 +148,7 @@ class RootCredential(Rotation, ABC):
                     if not await self.would_lock_out(ctx, fields):
                         return replace(fields, overwrite_rotated=True)
         except (RequestError, OSError) as error:
-            if self.can_keep_both(ctx, fields):
+            if not is_stale and self.can_keep_both(ctx, fields):
                 return fields
             raise InvalidRequest(f"{UNTRIED} ({str(error) or 'no response in time'})") from None
         raise InvalidRequest(UNPROVEN)
@@ -156,9 +157,8 @@ class RootCredential(Rotation, ABC):
         """Return the fields of a write, without a secret that is stored already or that a rotation has replaced."""
         if not self._is_suspect(ctx, sent):
             return sent
-        digest, hashes = _digest(*self.login(ctx, sent)), self._load(ctx).replaced
-        if not equal(digest.encode(), _digest(*self.login(ctx)).encode()):
-            if not hashes or not await ctx.in_thread(lambda: any(password_fits(digest, each) for each in hashes)):
+        if not equal(_digest(*self.login(ctx, sent)).encode(), _digest(*self.login(ctx)).encode()):
+            if not await self._was_replaced(ctx, sent):
                 return sent
             if self.moves(ctx, sent):
                 raise InvalidRequest(MOVED)
@@ -217,6 +217,15 @@ class RootCredential(Rotation, ABC):
         """End the schedule, in the step that deletes the configuration."""
         step.storage.delete(self.schedule_task)
         step.unschedule(self.schedule_task)
+
+    async def _was_replaced(self, ctx: MountContext, sent: Struct) -> bool:
+        digest, hashes = _digest(self.login(ctx)[0], self.login(ctx, sent)[1]), self._load(ctx).replaced
+        return bool(hashes) and await ctx.in_thread(lambda: any(password_fits(digest, each) for each in hashes))
+
+    def _renames(self, ctx: Context, sent: Struct) -> bool:
+        """Tell whether a write replaces a rotated secret under another name, which may be mistyped or the same account."""
+        has_secret = bool(getattr(sent, self.secret_fields[0])) and not schedule_fields(sent).overwrite_rotated
+        return has_secret and self._load(ctx).is_generated and self.login(ctx, sent)[0] != self.login(ctx)[0]
 
     def _is_suspect(self, ctx: Context, sent: Struct) -> bool:
         has_secret = bool(getattr(sent, self.secret_fields[0])) and not schedule_fields(sent).overwrite_rotated

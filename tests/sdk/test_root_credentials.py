@@ -379,6 +379,13 @@ def test_a_connection_cannot_take_the_account_of_its_static_role(vault):
     vault.write(f"{DB}3", login | {"host": "other"})
 
 
+def test_a_role_warns_of_a_connection_with_its_user_at_another_address(vault):
+    vault.write(f"{DB}2", LOGIN | {"username": "twin", "host": "alias", "verify_connection": False})
+    role = HOURLY | {"db_name": "db", "username": "twin", "skip_import_rotation": True}
+
+    assert "another address" in vault.write("database/static-roles/twin", role).warnings[0]
+
+
 def test_a_stored_role_for_the_own_account_is_reported_and_not_rotated(vault, system, monkeypatch):
     role = HOURLY | {"db_name": "db", "username": "keeper", "skip_import_rotation": True}
     with monkeypatch.context() as older:

@@ -308,6 +308,8 @@ async def check_not_own(ctx: Context, role: StaticRole, used: Connection | None,
                 if await opened.changes_namesake(role.rotation_statements):
                     return
         raise InvalidRequest(OWN_ACCOUNT)
+    if used and connection and used.plugin == connection.plugin and has_same_user(role, connection, connection):
+        ctx.warn("a connection has this user at another address; if that is the same server, this role locks it out")
 
 
 def has_same_user(role: StaticRole, used: Connection | None, connection: Connection) -> bool:

@@ -29,7 +29,7 @@ _FILE_START: Final = re.compile(rb"\s*-----BEGIN |0[\x03\x81-\x84]|ssh-|ecdsa-|#
 """PEM, DER, an SSH key, or metrics for Prometheus."""
 _FREE_FORM: Final = re.compile(
     r"/identity/oidc/(provider/[^/]+/|introspect|(.+/)?\.well-known/)|/auth/.+/oidc/callback"
-    r"|/sys/(pprof|in-flight-req|internal/counters/activity/export)"
+    r"|/sys/(pprof|in-flight-req|seal-backend-status|internal/counters/activity/export)"
 )
 _EMPTY_404: Final = re.compile(r"^PATCH |/acme/(directory|new-\w+)$")
 

@@ -9,9 +9,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import IO, Final
 
-if sys.platform != "win32":
-    import fcntl
-
+_F_FULLFSYNC: Final = 51
 READER_PAUSES_SECONDS: Final = (0.01, 0.05, 0.2, 0.5, 1.0) if sys.platform == "win32" else ()
 """Windows cannot replace a file while another command or a virus scanner reads it."""
 
@@ -49,9 +47,11 @@ def _replace(fresh: Path, path: Path) -> None:
 
 def sync_file(descriptor: int) -> None:
     """Make a file durable. On macOS, `fsync` leaves the data in the drive's cache; source: its fsync(2)."""
-    if sys.platform != "win32" and (command := getattr(fcntl, "F_FULLFSYNC", None)):
+    if sys.platform == "darwin":
+        import fcntl  # noqa: PLC0415  # Windows lacks it
+
         try:
-            fcntl.fcntl(descriptor, command)
+            fcntl.fcntl(descriptor, _F_FULLFSYNC)
         except OSError as error:
             if error.errno not in {errno.ENOTSUP, errno.ENOTTY, errno.EINVAL}:  # Some file systems have only fsync.
                 raise

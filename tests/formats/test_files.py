@@ -57,11 +57,11 @@ def test_macos_flushes_the_drive_unless_the_file_system_cannot(monkeypatch, code
     calls = []
 
     def control(_descriptor, command):
-        calls.append(command)
+        calls.append({51: "full"}[command])
         if code:
             raise OSError(code, os.strerror(code))
 
-    monkeypatch.setattr(fcntl, "F_FULLFSYNC", "full", raising=False)
+    monkeypatch.setattr("sys.platform", "darwin")
     monkeypatch.setattr(fcntl, "fcntl", control)
     monkeypatch.setattr(os, "fsync", lambda _: calls.append("fsync"))
 

@@ -214,7 +214,7 @@ def open_lmdb(path: Path, map_bytes: int, **options: Any) -> lmdb.Environment:
     """Open a directory or a single file, with a smaller map if the address space lacks room: a Raspberry Pi has 512 GiB."""
     file = path / LMDB_FILE if path.is_dir() else path
     used_bytes = file.stat().st_size if file.exists() else 0
-    if not used_bytes:  # LMDB_DEFAULT_LIB_VERSION could select a format whose pages `verification.py` cannot check.
+    if not used_bytes:  # LMDB_DEFAULT_LIB_VERSION could select a format that `state/verification.py` cannot check.
         options["lib_version"] = 0
     size = max(map_bytes, 2 * used_bytes)
     while True:

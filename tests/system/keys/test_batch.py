@@ -5,6 +5,7 @@ from datetime import datetime
 
 import pytest
 
+from conclave.cluster.features import Feature
 from conclave.core.seal.batch_keys import BOUNDS, has_all_bounds
 from conclave.core.state.view import AREA_CLUSTER
 from conclave.sdk.errors import PermissionDenied, Unavailable
@@ -226,7 +227,7 @@ async def test_keys_of_an_older_release_get_the_longest_lifetime_once(path, fiel
 async def test_nothing_is_stored_or_ended_while_an_older_member_may_issue_tokens():
     async with started_vault() as fake, started_standby(fake) as standby:
         await as_of_an_older_release(fake)
-        standby.replica.protocol -= 1
+        standby.replica.protocol = Feature.KEY_EPOCHS.version - 1
         fake.restart_work("bounds of batch tokens")
         token = await issued(fake)
 
@@ -261,7 +262,7 @@ async def test_a_failback_keeps_a_revocation_that_the_new_primary_has_missed(tmp
 @on_loop
 async def test_a_revocation_warns_if_an_older_member_prevents_an_epoch(tmp_path, is_mixed):
     async with paired(tmp_path) as (primary, secondary), started_standby(primary.fake) as standby:
-        standby.replica.protocol -= is_mixed
+        standby.replica.protocol = Feature.KEY_EPOCHS.version - is_mixed
 
         response = await primary.fake.write(DR + "primary/revoke-secondary", {"id": secondary.name, **REVOKE})
 

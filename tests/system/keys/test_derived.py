@@ -37,7 +37,7 @@ def keyring_of(fake):
 
 
 def is_signed_in(person):
-    return "sys/login" not in person.get("").url.path
+    return "sys/login" not in person.get("sys/account").url.path
 
 
 def test_without_an_epoch_the_keys_are_those_of_older_releases():

@@ -106,7 +106,8 @@ def test_a_released_session_lasts_until_the_rotation_and_the_audit_log_stays_int
     with Cluster(tmp_path, "n", more_config=config, more_environment=program_of(tmp_path)) as cluster:
         cluster.start()
         with Person(cluster.leader().address) as person:
-            page = person.sign_in(cluster.token).url
+            person.sign_in(cluster.token)
+            page = "sys/account"
             restart(cluster, *cluster.nodes, **UPGRADED)
             new_share(cluster, cluster.leader())
             assert "login" not in person.get(page).url.path

@@ -320,4 +320,4 @@ def test_responses_without_an_envelope_are_the_servers(name, tmp_path, shell):
 
 def test_the_status_of_vaults_seals_is_accepted() -> None:
     sent = HttpRequest("GET", "http://127.0.0.1/v1/sys/seal-backend-status", {}, None)
-    check_origin(sent, Reply(200, [], b'{"healthy":true,"backends":[{"name":"shamir","healthy":true}]}'))
+    check_origin(sent, Reply(200, (), b'{"healthy":true,"backends":[{"name":"shamir","healthy":true}]}'))

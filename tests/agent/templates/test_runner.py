@@ -152,7 +152,7 @@ def test_a_deleted_file_comes_back_although_no_read_is_due(world: World, command
 
     world.file.unlink()
 
-    assert world.text_at(config.STATIC_SECONDS) == "fixed"
+    assert world.text_at(config.TemplateConfig().static_seconds) == "fixed"
 
 
 def test_a_deleted_file_comes_back(world: World) -> None:

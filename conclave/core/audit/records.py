@@ -55,7 +55,7 @@ KEPT_AUTH_BYTES_MAX: Final = 2048
 """Likewise for the part about a token, which grows with the policies of its entity."""
 encode: Final = msgspec.json.Encoder().encode
 _OPERATIONS: Final = {each: (each.value, each.is_listing) for each in Operation}  # The attributes of an enum are slow.
-_WRITES: Final = (Operation.CREATE, Operation.UPDATE, Operation.PATCH)
+_WRITES: Final = frozenset({Operation.CREATE, Operation.UPDATE, Operation.PATCH})
 _ACCESSOR: Final = re.compile(r"[\w.-]{24,}")
 _ROOT_NAMESPACE: Final = {"id": ROOT_NAME}
 
@@ -161,7 +161,10 @@ class ShownToken(Struct, frozen=True, gc=False):
     client_id: str | None
     text: str | None
     accessor: str | None
-    auth: bytes  # without its end, which depends on the request: see `_end_of_auth`
+    auth: Raw
+    fixed_bytes: int  # of `auth`; the rest depends on the next two fields, which are those of the last request
+    sources: frozenset[Source]
+    operation: Operation
 
 
 class Shown(Struct, frozen=True, gc=False):
@@ -306,30 +309,36 @@ def _shown(subject: Subject, style: Style, hashed: Hashed | None = None, *, is_a
         or token.ahead_ns != subject.ahead_ns
     ):
         token = _token(subject, style, is_allowed=is_allowed)
-        if len(token.auth) <= KEPT_AUTH_BYTES_MAX:
+        if token.fixed_bytes <= KEPT_AUTH_BYTES_MAX:
             _keep(session, style, token)
+    elif token.sources is not subject.sources or token.operation is not subject.operation:
+        auth = Raw(bytes(token.auth)[: token.fixed_bytes] + _end_of_auth(subject, is_allowed=True))
+        token = msgspec.structs.replace(token, auth=auth, sources=subject.sources, operation=subject.operation)
+        _keep(session, style, token)
     request = _request(subject, style, token, hashed)
-    if is_allowed:
-        end = _end_of_auth(subject.sources, request.operation, subject.token.namespace_id if subject.token else "")
-    else:
-        end = b',"policy_results":{"allowed":false}}' if subject.token else b"}"
-    shown = Shown(Raw(token.auth + end), request if style.is_jsonx else Raw(encode(request)), request)
+    shown = Shown(token.auth, request if style.is_jsonx else Raw(encode(request)), request)
     subject.shown[style, is_allowed] = shown
     return shown
 
 
+def _end_of_auth(subject: Subject, *, is_allowed: bool) -> bytes:
+    """Return the last member of `auth`, and the closing brace."""
+    if is_allowed:
+        return _granted(subject.sources, subject.operation, subject.token.namespace_id if subject.token else "")
+    return b',"policy_results":{"allowed":false}}' if subject.token else b"}"
+
+
 @lru_cache(maxsize=4096)
-def _end_of_auth(sources: frozenset[Source], operation: str, namespace_id: str) -> bytes:
-    """Return the last member of a permitted request's `auth`, and the closing brace."""
+def _granted(sources: frozenset[Source], operation: Operation, namespace_id: str) -> bytes:
     results: dict[str, Any] = {"allowed": True}
-    if names := sorted(granting(sources, operation)):
+    if names := sorted(granting(sources, operation.value)):
         results["granting_policies"] = [_Policy(name, namespace_id or ROOT_NAME) for name in names]
     return b',"policy_results":' + encode(results) + b"}"
 
 
 def _keep(parts: dict[Style, T] | None, style: Style, part: T) -> T:
     if parts is not None and not style.is_raw:
-        if len(parts) >= KEPT_STYLES_MAX:  # The oldest may belong to a device that is gone.
+        if style not in parts and len(parts) >= KEPT_STYLES_MAX:  # The oldest may belong to a device that is gone.
             del parts[next(iter(parts))]
         parts[style] = part
     return part
@@ -343,9 +352,20 @@ def _compact(value: Any) -> Raw:
 def _token(subject: Subject, style: Style, *, is_allowed: bool) -> ShownToken:
     token, text = subject.token, style.hide(subject.request.token) if subject.request.token else None
     accessor = style.hide_accessor(token.accessor) if token is not None and token.accessor else None
-    auth = encode(_auth(subject, text or "", accessor, is_allowed=is_allowed)).removesuffix(b"}")
+    fixed = encode(_auth(subject, text or "", accessor, is_allowed=is_allowed)).removesuffix(b"}")
     client = None if token is None else client_id(token)
-    return ShownToken(subject.policies, subject.identity_policies, subject.ahead_ns, client, text, accessor, auth)
+    return ShownToken(
+        subject.policies,
+        subject.identity_policies,
+        subject.ahead_ns,
+        client,
+        text,
+        accessor,
+        Raw(fixed + _end_of_auth(subject, is_allowed=is_allowed)),
+        len(fixed),
+        subject.sources,
+        subject.operation,
+    )
 
 
 def _auth(subject: Subject, text: str, accessor: str | None, *, is_allowed: bool) -> _Auth | dict[str, Any]:

@@ -577,8 +577,9 @@ def _for_folder(with_slash: list[Covering], without: list[Covering]) -> list[Cov
     rules = {each.path: each for each in (*with_slash, *without)}.values()
     found = sorted(rules, key=lambda each: is_pattern(each.path))
     for rule in without:  # One that grants only other things must not hide a wider guard.
-        if not rule.permissions.only_grants or rule.permissions.capabilities & {"list", "scan"}:
-            return _restricted(found, rule)
+        found = _restricted(found, rule)
+        if not rule.permissions.grants or rule.permissions.capabilities & {"list", "scan"}:
+            break
     return found
 
 

@@ -263,7 +263,10 @@ def test_the_rule_within_a_folder_decides_about_its_listing(vault, within, expec
 
 
 @pytest.mark.parametrize("area", ["metadata", "detailed-metadata"])
-@pytest.mark.parametrize(("granted", "expected"), [(READ, "denied"), (LIST, "allowed")])
+@pytest.mark.parametrize(
+    ("granted", "expected"),
+    [(READ, "denied"), (READ + '\nallowed_parameters = { "a" = [] }', "denied"), (LIST, "allowed")],
+)
 def test_only_a_grant_of_the_listing_reopens_a_denied_folder(vault, area, granted, expected):
     client = holder(vault, rule("kv/*", LIST), rule("kv/metadata/+/+", DENY), rule("kv/metadata/team/+", granted))
 

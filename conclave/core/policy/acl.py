@@ -190,7 +190,7 @@ class Acl:
         if self.is_root:
             return OF_ROOT
         if operation is _LIST or operation is _SCAN:
-            path = _of_listing(path)
+            path = as_target(path).of(operation)
         found = self._find(path)
         if found is None:
             return _NO_RULE.permissions if is_granted else None
@@ -226,7 +226,7 @@ class Acl:
 
     def control_group(self, path: str | Target, operation: Operation) -> ControlGroup | None:
         """Return the factors that guard an operation, whether or not it is permitted; None if there are none."""
-        target = as_target(_of_listing(path) if operation.is_listing else path)
+        target = as_target(path).of(operation)
         found = None if self.is_root else self._find(target)
         if found is None:
             return None
@@ -246,7 +246,7 @@ class Acl:
             return []
         found = []
         for other in target.others():
-            there = self.covering(_of_listing(other) if operation.is_listing else other)
+            there = self.covering(other.of(operation))
             if other.needs_grant:
                 found.append((other, there[0] if there else _NO_RULE))
             elif guard := _guard_among(there, other, own[0], target, operation):
@@ -298,8 +298,10 @@ class Acl:
         """Return the sorted capabilities at a path; ["deny"] for none, ["root"] for all."""
         if self.is_root:
             return ["root"]
-        found = self._find(path)
-        return ["deny"] if found is None else _shown(found)
+        found, target = _granted(self._find(path)), as_target(path)
+        if target.path.endswith("/"):  # Different rules can decide about the two listings of a folder.
+            found = (found - {"scan"}) | (_granted(self._find(target.of(_SCAN))) & {"scan"})
+        return sorted(found) or ["deny"]
 
     def described(self) -> tuple[dict[str, list[str]], dict[str, list[str]]]:
         """Return the sorted capabilities of exact paths, and of prefixes (without their `*`); rules with `+` are omitted."""
@@ -331,7 +333,8 @@ class Acl:
         """Return the rules that cover a path, the deciding ones first."""
         target = as_target(path)
         if target.path.endswith("/"):
-            return _for_folder(self._matches(target.path, target.folds), self._matches(target.path[:-1], target.folds))
+            without = self._matches(target.path[:-1], target.folds)
+            return _for_folder(self._matches(target.path, target.folds), without, target.listing)
         found = self._matches(target.path, target.folds)
         if target.slash is Slash.MATTERS:
             return found
@@ -467,7 +470,11 @@ class _Restricted(Acl):
 
 
 def _shown(permissions: Permissions) -> list[str]:
-    return sorted(permissions.capabilities) if permissions.grants else ["deny"]
+    return sorted(_granted(permissions)) or ["deny"]
+
+
+def _granted(permissions: Permissions | None) -> frozenset[str]:
+    return frozenset() if permissions is None or permissions.is_denied else permissions.capabilities
 
 
 def _creates(operation: Operation, exists: Callable[[], bool | None] | None) -> bool:
@@ -501,19 +508,17 @@ def _guard_among(
     """
     grantors = granting(own.permissions.sources, _CAPABILITY[target.operation or operation])
     sudo = {"sudo"} if target.needs_sudo and route.needs_sudo else set()
-    passed: set[str] = set()
+    is_first = True
     while there:
         rule, is_about = there[0], _is_about(there, route, own, target, operation)
         needed = {_CAPABILITY[_as_granted(route, rule, operation).operation or operation], *sudo}
         if not rule.permissions.only_grants or needed <= rule.permissions.capabilities:
-            denying = granting(rule.permissions.sources, "deny")
-            is_reopened = bool(denying) and denying <= passed  # Its own policy has a narrower grant.
+            is_reopened = rule.permissions.is_denied and not is_first  # A narrower rule overrides it there, too.
             if is_about or not is_reopened:
                 return rule if is_about or _decides(rule, route.operation) else None
         elif is_about and not _adds_up(rule, route, operation, grantors):
             return rule
-        passed.update(each.policy for each in rule.permissions.sources)
-        there = _ranked(there[1:])
+        there, is_first = _ranked(there[1:]), False
     return None
 
 
@@ -562,23 +567,17 @@ def _as_granted(route: Target, rule: Covering, operation: Operation) -> Target:
 # -- trailing slashes --
 
 
-def _of_listing(path: str | Target) -> str | Target:
-    if isinstance(path, str):
-        return path if path.endswith("/") else path + "/"
-    return path.as_folder()
-
-
 def _ranked(rules: Iterable[Covering]) -> list[Covering]:
     return sorted(rules, key=lambda each: precedence(each.path), reverse=True)
 
 
-def _for_folder(with_slash: list[Covering], without: list[Covering]) -> list[Covering]:
+def _for_folder(with_slash: list[Covering], without: list[Covering], listing: Operation) -> list[Covering]:
     """Rank the rules of a path that ends in a slash. `deny` on `kv/team/+` closes "kv/team/a/", although `kv/*` grants it."""
     rules = {each.path: each for each in (*with_slash, *without)}.values()
     found = sorted(rules, key=lambda each: is_pattern(each.path))
     for rule in without:  # One that grants only other things must not hide a wider guard.
         found = _restricted(found, rule)
-        if not rule.permissions.grants or rule.permissions.capabilities & {"list", "scan"}:
+        if not rule.permissions.grants or _CAPABILITY[listing] in rule.permissions.capabilities:
             break
     return found
 

@@ -76,7 +76,7 @@ class Query(Struct, frozen=True):
 def explain(query: Query) -> Explanation:
     """Explain the decision on a request."""
     acl = _compiled(query, [])
-    target = _listed(query.target, query.operation)
+    target = query.target.of(query.operation)
     path = target.path
     if acl.is_root:
         return Explanation(is_allowed=True, reason=f"the policy {ROOT!r} allows everything", deciding=[], outranked=[])
@@ -129,7 +129,7 @@ def narrowed(policy: Policy, query: Query) -> Policy:
     patterns = [for_any_entity(rule.path) if rule.is_templated else rule.path for rule in policy.rules]
     acl = Acl.compile([Policy("", tuple(Rule(pattern, frozenset()) for pattern in patterns))])
     targets = (query.target, *(query.target.others() if query.target.others else ()))
-    found = {path for each in targets for rule in acl.covering(_listed(each, query.operation)) for path in rule.written}
+    found = {path for each in targets for rule in acl.covering(each.of(query.operation)) for path in rule.written}
     rules = tuple(rule for rule, pattern in zip(policy.rules, patterns, strict=True) if pattern in found)
     return Policy(policy.name, rules, policy.expires_ns)
 
@@ -154,10 +154,6 @@ def _is_allowed(acl: Acl, query: Query, *, is_approved: bool = False) -> bool:
         is_granted=query.is_granted,
         is_approved=is_approved,
     )
-
-
-def _listed(target: Target, operation: Operation) -> Target:
-    return target.as_folder() if operation.is_listing else target
 
 
 def _active_rules(query: Query) -> dict[str, list[tuple[Policy, Rule]]]:

@@ -46,6 +46,7 @@ class Target(Struct, frozen=True):
         needs_grant: whether a rule must grant that write.
         is_use: whether a write here only uses its object, as signing uses a key.
         is_singleton: whether the path itself names an object that can be read, such as `ssh/config/ca`.
+        listing: the operation on a path that ends in a slash.
         twin: another operation that is the same request here: a read and an update can fetch the same credentials.
     """
 
@@ -62,6 +63,7 @@ class Target(Struct, frozen=True):
     needs_grant: bool = False
     is_use: bool = False
     is_singleton: bool = False
+    listing: Operation = Operation.LIST
     twin: Operation | None = None
 
     def below(self, prefix: str) -> "Target":
@@ -77,9 +79,11 @@ class Target(Struct, frozen=True):
             others=None if others is None else lambda: [each.below(prefix) for each in others()],
         )
 
-    def as_folder(self) -> "Target":
-        """Return the target of a listing, which ends in a slash."""
-        return self if self.path.endswith("/") else structs.replace(self, path=self.path + "/")
+    def of(self, operation: Operation) -> "Target":
+        """Return the target of an operation; that of a listing ends in a slash."""
+        if not operation.is_listing:
+            return self
+        return structs.replace(self, path=self.path.removesuffix("/") + "/", listing=operation)
 
     def is_meant_by(self, rule_path: str) -> bool:
         """Whether a covering rule is about this route, and not about the wider one."""

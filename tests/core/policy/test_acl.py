@@ -320,3 +320,12 @@ def test_a_text_of_too_many_policies_is_rejected_before_it_is_split() -> None:
 
     with pytest.raises(InvalidRequest, match="'policies' has more than"):
         restricted.check("a", Operation.UPDATE, parameters=lambda: {"policies": "," * 900_000})
+
+
+@pytest.mark.parametrize(("granted", "other"), [("list", "scan"), ("scan", "list")])
+def test_a_grant_of_one_listing_does_not_reopen_a_folder_for_the_other(granted, other):
+    rules = acl(rule("kv/*", "list", "scan"), rule("kv/+/+", "deny"), rule("kv/team/+", granted))
+
+    assert rules.check("kv/team/a", Operation(granted), parameters=dict)
+    assert not rules.check("kv/team/a", Operation(other), parameters=dict)
+    assert rules.capabilities("kv/team/a/") == [granted]

@@ -226,15 +226,15 @@ def test_an_exact_rule_protects_a_singleton_from_changes(vault, read_only, path,
     assert ("update" in reported(vault, stored(vault, text))) == (expected == "allowed")
 
 
-def test_only_its_own_policy_reopens_a_wide_denial_for_a_rotation(vault):
+def test_a_narrower_read_reopens_a_wide_denial_for_a_rotation(vault):
     vault.write("kv/metadata/app/a", {"generate": {"key": ""}})
     rotating, wide, reading = rule("kv/rotate/app/*"), rule("kv/*", DENY), rule("kv/data/app/*", READ)
 
     for policies, expected in [
         ((rotating + wide + reading,), "allowed"),
         ((rotating, wide + reading), "allowed"),
-        ((rotating, wide, reading), "denied"),
-        ((rotating, wide + reading, wide), "denied"),
+        ((rotating + reading, wide), "allowed"),
+        ((rotating, wide), "denied"),
         ((ADMIN, rule("kv/data/*", DENY) + reading), "denied"),
     ]:
         assert outcome(holder(vault, *policies), "write", "kv/rotate/app/a") == expected, policies

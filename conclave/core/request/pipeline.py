@@ -37,6 +37,7 @@ from conclave.core.login.lockout import Lockouts, is_lockable, is_stored, names_
 from conclave.core.login.mfa import is_enforced
 from conclave.core.quotas.rate_limits import NO_HEADERS, RateLimiter
 from conclave.core.request.approvals.holding import hold
+from conclave.core.request.approvals.watches import note_write
 from conclave.core.request.authorization import Authorizer, NeedsApproval, NeedsLeader
 from conclave.core.request.completion import Completion, has_content, with_mount_type
 from conclave.core.request.observer import Handled, Observer
@@ -208,6 +209,7 @@ class Pipeline:
         try:
             call = call_handler if self.observer is None else self.observer.call_handler
             result = call(plan.engine, plan.declaration, plan.arguments, request, context)
+            note_write(context)
             if not isinstance(result, Response):
                 times = None  # the coroutine measures the time
                 later = self._perform_later(result, context)
@@ -281,6 +283,7 @@ class Pipeline:
         if not isinstance(result, Response):
             result.close()
             raise NeedsLeader
+        note_write(context)
         if (login := result.login) is not None:
             if is_enforced(view) or self._has_uncounted_limit(login, context):
                 raise NeedsLeader
@@ -348,6 +351,7 @@ class Pipeline:
         inner.account_names, inner.check_lockout = context.account_names, context.check_lockout
         try:
             response = step(inner)
+            note_write(inner)
             if is_last:
                 response = self._complete(response, inner, may_lock=self.lockouts.may_lock(inner))
             else:

@@ -11,6 +11,7 @@ from conclave.engines.aws.roles import IAM_USER, ROLES, RoleOperations, as_writt
 from conclave.engines.aws.sessions import Issue, Session, issue_session, warn_of_unused
 from conclave.providers.aws import ROOT_TASK
 from conclave.sdk import Feature, HeldLease, InvalidRequest, Lease, MountContext, Step, exists_in, hints, operation
+from conclave.sdk.engine.previews import Subject
 from conclave.sdk.engine.recoverable import OWNS_ACCOUNT, Recoverable
 from conclave.sdk.engine.reports import roles_in
 from conclave.sdk.engine.restores import Compared, Loss
@@ -22,6 +23,7 @@ class Aws(ConfigOperations, RoleOperations, static_roles.StaticRoleOperations):
     """Credentials for AWS: IAM users, assumed roles, federation and session tokens, and static roles."""
 
     type = "aws"
+    subjects = (Subject("creds/{name}", role="roles/"), Subject("sts/{name}", role="roles/"))
     recoverable = (
         Recoverable("roles/{name}", fields=as_written),
         Recoverable("static-roles/{name}", obstacle=OWNS_ACCOUNT),

@@ -39,6 +39,7 @@ from conclave.sdk import (
 )
 from conclave.sdk.connectors.locks import latest
 from conclave.sdk.crypto import new_uuid
+from conclave.sdk.engine.previews import Subject
 from conclave.sdk.engine.recoverable import Recoverable
 from conclave.sdk.engine.reports import roles_in
 from conclave.sdk.formats import NANOSECONDS
@@ -78,6 +79,7 @@ class Azure(Engine):
     """Service principals of Azure."""
 
     type = "azure"
+    subjects = (Subject("creds/{name}", role="roles/"),)
     recoverable = (Recoverable("roles/{name}", fields=as_written),)
     spellings = (Spelling("creds/{name}", str.lower),)
     reported = (REPORTED_ROLES, CHECKED_SCHEDULE)

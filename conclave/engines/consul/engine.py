@@ -37,6 +37,7 @@ from conclave.sdk import (
 )
 from conclave.sdk.crypto import new_uuid
 from conclave.sdk.engine import Match
+from conclave.sdk.engine.previews import Subject
 from conclave.sdk.engine.recoverable import Recoverable
 from conclave.sdk.engine.reports import roles_in
 from conclave.sdk.engine.restores import Compared, Loss
@@ -116,6 +117,7 @@ class Consul(Engine):
     """ACL tokens of Consul."""
 
     type = "consul"
+    subjects = (Subject("creds/{name}", role="roles/"),)
     recoverable = (Recoverable("roles/{name}"),)
     reported = (REPORTED_ROLES,)
     compared = (Compared(Loss.ROOT_CREDENTIALS, "config/access", Config, lambda config: [config.access.token]),)

@@ -10,6 +10,7 @@ from conclave.engines.gcp.rolesets import RolesetOperations
 from conclave.engines.gcp.settings import ConfigOperations
 from conclave.engines.gcp.static_accounts import StaticAccountOperations
 from conclave.sdk import MountContext, exists_in
+from conclave.sdk.engine.previews import Subject
 from conclave.sdk.engine.recoverable import OWNS_ACCOUNT, Recoverable
 from conclave.sdk.engine.restores import Compared, Loss
 
@@ -24,6 +25,11 @@ class Gcp(IssuingOperations, ImpersonatedOperations, StaticAccountOperations, Ro
         Recoverable("impersonated-account/{name}"),
     )
     using_routes = tuple((f"roleset/{{name}}/{kind}", f"{kind}/{{name}}") for kind in ("token", "key"))
+    subjects = (
+        *(Subject(each, role="roleset/") for pair in using_routes for each in pair),
+        *(Subject(f"static-account/{{name}}/{kind}", role="static-account/") for kind in ("token", "key")),
+        Subject("impersonated-account/{name}/token", role="impersonated-account/"),
+    )
     same_routes = (
         *using_routes,
         *((kind, f"{kind}s") for kind in ("roleset", "static-account", "impersonated-account")),

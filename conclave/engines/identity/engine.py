@@ -37,6 +37,7 @@ class Identity(
     """Entities and groups, the users of the server."""
 
     type = "identity"
+    transient_writes = ("*/authorize",)
     recoverable = (Recoverable("oidc/role/{name}"),)
     compared = (Compared(Loss.KEY_VERSIONS, "oidc/key/", Key, lambda key: [pair.private_der for pair in key.pairs]),)
     importer = "conclave.engines.identity.importing:IdentityImporter"

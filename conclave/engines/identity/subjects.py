@@ -7,8 +7,10 @@ from msgspec import structs
 
 from conclave.core.context.request_context import RequestContext
 from conclave.core.identity.groups import EXTERNAL
+from conclave.core.request.approvals.watches import watch
+from conclave.engines.identity.entities import Ids, Merge
 from conclave.engines.identity.group_aliases import WriteGroupAlias
-from conclave.engines.identity.members import few_members
+from conclave.engines.identity.members import MEMBERS_AT_ONCE, few_members
 from conclave.engines.identity.mfa_methods import WriteTotp, method_named
 from conclave.engines.identity.other_names import ALIASES, other_names
 from conclave.engines.identity.records import group_aliases, identities
@@ -35,7 +37,17 @@ def _state(kind: str, by: str, ctx: RequestContext, value: str = "") -> object:
     return [structs.replace(each, updated_ns=0, metadata=None) for each in aliases if each]
 
 
+def _entities(fields: type[Ids | Merge], ctx: RequestContext) -> object:
+    body = decode_fields(fields, ctx.request)[0]
+    ids = [body.to_entity_id, *body.from_entity_ids] if isinstance(body, Merge) else body.entity_ids
+    if len(ids) > MEMBERS_AT_ONCE:  # One step cannot read them, so each write to `identity/` counts as a change.
+        return watch(ctx, ctx.mount.uuid)
+    return [each and structs.replace(each, updated_ns=0) for each in map(identities(ctx).entity, ids)]
+
+
 SUBJECTS: Final = (
+    Subject("entity/merge", partial(_entities, Merge)),
+    Subject("entity/batch-delete", partial(_entities, Ids)),
     Subject("mfa/method/totp", lambda ctx: method_named(ctx, decode_fields(WriteTotp, ctx.request)[0].name)),
     *(
         Subject(kind + end, partial(_state, kind, by))

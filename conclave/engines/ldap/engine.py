@@ -18,6 +18,7 @@ from conclave.engines.ldap.static_roles import REPORTED_STATIC_ROLES, StaticRole
 from conclave.engines.ldap.upgrades import CHECKED
 from conclave.providers.ldap.rotation import ERASE_TASK
 from conclave.sdk import Context, HeldLease, Lease, MountContext, Spelling, Step, Storage
+from conclave.sdk.engine.previews import Subject
 from conclave.sdk.engine.recoverable import OWNS_ACCOUNT, Recoverable
 from conclave.sdk.engine.restores import Compared, Loss
 from conclave.sdk.formats import NANOSECONDS
@@ -27,6 +28,8 @@ class Ldap(ConfigOperations, StaticRoleOperations, DynamicRoleOperations, Librar
     """Accounts of an LDAP directory: static roles, dynamic roles, and libraries for check-out."""
 
     type = "ldap"
+    transient_writes = ("*/check-in", "*/check-out")
+    subjects = (Subject("creds/{name...}", role="role/"),)
     recoverable = (Recoverable("role/{name...}"), Recoverable("static-role/{name...}", obstacle=OWNS_ACCOUNT))
     spellings = tuple(
         Spelling(f"{folder}/{{name...}}", str.lower)

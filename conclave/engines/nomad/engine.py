@@ -37,6 +37,7 @@ from conclave.sdk import (
     operation,
     or_not_found,
 )
+from conclave.sdk.engine.previews import Subject
 from conclave.sdk.engine.recoverable import Recoverable
 from conclave.sdk.engine.reports import roles_in
 from conclave.sdk.engine.restores import Compared, Loss
@@ -130,6 +131,7 @@ class Nomad(Engine):
     """ACL tokens of Nomad."""
 
     type = "nomad"
+    subjects = (Subject("creds/{name}", role="role/"),)
     recoverable = (Recoverable("role/{name}"),)
     reported = (REPORTED_ROLES,)
     compared = (Compared(Loss.ROOT_CREDENTIALS, "config/access", Config, lambda config: [config.access.token]),)

@@ -40,6 +40,12 @@ def _serial_in_path(text: str) -> str:
     return text if normal == "ca" else normal
 
 
+def _issuer_state(ctx: Context, reference: str) -> object:
+    catalog = catalog_of(ctx.storage)
+    issuer = catalog.issuer(reference)
+    return issuer.id, issuer.key_id, issuer.settings, issuer.revoked_ns, issuer.id == catalog.default_issuer
+
+
 class Pki(
     acme.AcmeOperations,
     tidy.TidyOperations,
@@ -59,6 +65,7 @@ class Pki(
     """A certificate authority for X.509 certificates."""
 
     type = "pki"
+    transient_writes = ("*issue/*", "*sign/*", "*sign-*", "revoke*", "tidy*", "*/new-eab")
     recoverable = (Recoverable("roles/{name}", fields=as_written),)
     using_routes = (
         *_BY_ROLE,
@@ -77,7 +84,8 @@ class Pki(
         ("root", "issuer/{issuer_ref}", "key/{key_ref}"),
     )
     subjects = (
-        *map(Subject, ("issuer/{issuer_ref}", "key/{key_ref}", "config/issuers", "config/keys")),
+        Subject("issuer/{issuer_ref}", _issuer_state),
+        *map(Subject, ("key/{key_ref}", "config/issuers", "config/keys")),
         Subject("root", lambda ctx: sorted([*catalog_of(ctx.storage).issuers, *catalog_of(ctx.storage).keys])),
         Subject("root/replace", lambda ctx: catalog_of(ctx.storage).default_issuer),
         *(Subject(each, lambda ctx, *at: role_of(ctx.storage, at[-1])) for pair in _BY_ROLE for each in pair),

@@ -175,7 +175,10 @@ class RabbitMq(Engine):
     recoverable = (Recoverable("roles/{name}"),)
     reported = (REPORTED_ROLES,)
     compared = (Compared(Loss.ROOT_CREDENTIALS, "config/connection", Connection, lambda config: [config.password]),)
-    subjects = (Subject("config/connection", lambda ctx: ctx.storage.get("config/connection")),)
+    subjects = (
+        Subject("config/connection", lambda ctx: ctx.storage.get("config/connection")),
+        Subject("creds/{name}", role="roles/"),
+    )
     importer = "conclave.engines.rabbitmq.importing:RabbitMqImporter"
     calls_outside = True
     swept = "draft/"

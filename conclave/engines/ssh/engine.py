@@ -15,6 +15,11 @@ from conclave.sdk.engine.recoverable import Recoverable
 from conclave.sdk.engine.restores import Compared, Loss
 
 
+def _issuer_state(ctx: Context, reference: str) -> object:
+    issuers = issuers_of(ctx)
+    return (issuer := issuers.find(reference)) and (issuer, issuer.id == issuers.default_id)
+
+
 class Ssh(PasswordOperations, RoleOperations, IssuerOperations, SigningOperations):
     """Certificates and one-time passwords for SSH."""
 
@@ -25,7 +30,8 @@ class Ssh(PasswordOperations, RoleOperations, IssuerOperations, SigningOperation
         ("issuers/import", "issuers/import/{issuer_name}", "config/ca", "config/{setting}"),
     )
     subjects = (
-        Subject("issuer/{issuer_ref}"),
+        *(Subject(f"{verb}/{{name}}", role="roles/") for verb in ("creds", "sign", "issue")),
+        Subject("issuer/{issuer_ref}", _issuer_state),
         Subject("issuers/import{name...}", lambda ctx, _: issuers_of(ctx).default_id),
     )
     compared = (

@@ -83,6 +83,7 @@ class Totp(Engine):
     """Time-based one-time passwords (RFC 6238)."""
 
     type = "totp"
+    transient_writes = ("code/*",)
     snapshot_reads = ("keys*",)
     importer = "conclave.engines.totp.importing:TotpImporter"
 

@@ -98,6 +98,9 @@ class Engine:
     """The groups of `same_routes` that use their object without changing it. There, a read and an update are one request."""
     subjects: ClassVar[Sequence[Subject]] = ()
     """For approvals: the writes whose object is not the records behind the read of their path. The first match applies."""
+    transient_writes: ClassVar[tuple[str, ...]] = ()
+    """The patterns whose writes only use the mount, and do not stop its approved deletion; `*` stands for any text. Those of
+    `subjects` with a role need no entry."""
     same_route_starts: ClassVar[tuple[str, ...]] = ()
     _same_routes: ClassVar[list[tuple[str, str, tuple[str, ...]]]]
     """The literal start of each such pattern, the pattern, and its group."""

@@ -32,10 +32,12 @@ class Subject(Struct, frozen=True):
     """The state that must stay the same while a write to a pattern waits for its approval.
 
     `state` gets the context and the placeholders, and returns what JSON can encode. Without it, the read's response counts.
+    A pattern that issues credentials, also by a read, has `role` instead: the path before its role's name, such as "roles/".
     """
 
     pattern: str
     state: Callable[..., object] | None = None
+    role: str = ""
 
 
 class IncludedWrite(Struct, frozen=True):

@@ -26,6 +26,7 @@ from conclave.core.login.lockout import LockoutFields, tuned
 from conclave.core.node.vault import Vault
 from conclave.core.quotas.rate_limits import RateLimitTable
 from conclave.core.request import namespace_routing
+from conclave.core.request.approvals.watches import note_arrival
 from conclave.core.routing.engines import Engines
 from conclave.core.routing.mounts import (
     BUILT_IN_TYPES,
@@ -451,6 +452,7 @@ def _move(ctx: RequestContext, source: str, target: str) -> None:
     if new.namespace.id and not old.namespace.id:
         new.engines_of(mount).require(mount.engine_key)  # its declarations go into the index
     revoke_moved(old, mount)
+    note_arrival(new)
     _index_mount(ctx, new, mount)
     if old.namespace.id != new.namespace.id:  # Nobody could see or delete the grants from an earlier time there.
         KeyTable(new).end_grants(mount.uuid)

@@ -3,14 +3,13 @@
 from typing import Final
 
 from conclave.core.routing.places import places_of
-from conclave.sdk.engine.previews import Subject
 from conclave.system.events.operations import EventOperations
 from conclave.system.external_keys.operations import ExternalKeyOperations
 from conclave.system.reports.operations import ReportOperations
 from conclave.system.routes.absent import AbsentOperations
 from conclave.system.routes.activity import ActivityOperations
 from conclave.system.routes.archives import ArchiveOperations
-from conclave.system.routes.audit import AuditOperations, device_at
+from conclave.system.routes.audit import AuditOperations
 from conclave.system.routes.billing import BillingOperations
 from conclave.system.routes.ceremonies import CeremonyOperations
 from conclave.system.routes.clock import ClockOperations
@@ -47,6 +46,7 @@ from conclave.system.routes.secondaries import SecondaryOperations
 from conclave.system.routes.snapshots import SnapshotOperations
 from conclave.system.routes.specs import SpecOperations
 from conclave.system.routes.spellings import SAME_ROUTES, SPELLINGS
+from conclave.system.routes.subjects import SUBJECTS
 from conclave.system.routes.telemetry import TelemetryOperations
 from conclave.system.routes.tools import ToolOperations
 from conclave.system.routes.topics import Topics
@@ -111,10 +111,8 @@ class System(Topics):
     topics = TOPICS
     spellings = SPELLINGS
     same_routes = SAME_ROUTES
-    subjects = (
-        Subject("audit/{path...}", device_at),
-        *map(Subject, ("mounts/{path...}/tune", "auth/{path...}/tune", "config/auditing/request-headers/{header}")),
-    )
+    subjects = SUBJECTS
+    transient_writes = ("control-group/*", "wrapping/*", "leases/*", "renew*", "revoke*", "namespaces/api-lock/*")
 
 
 PLACES: Final = places_of(System)

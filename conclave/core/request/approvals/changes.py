@@ -36,11 +36,19 @@ def preview_of(ctx: RequestContext) -> Preview | None:
         with suppress(RequestError):  # The handler rejects it at the release.
             if preview := engine.preview_change(ctx.for_mount(mount), location.relative_path):
                 return msgspec.structs.replace(preview, read_path=mount.path + preview.read_path)
-        if ctx.request.operation in (Operation.UPDATE, Operation.PATCH, Operation.DELETE):
-            state = msgspec.to_builtins(_state_of(ctx, engine, mount, location.relative_path), str_keys=True)
+        role = _role_behind(engine, location.relative_path)
+        if role or ctx.request.operation in (Operation.UPDATE, Operation.PATCH, Operation.DELETE):
+            state = msgspec.to_builtins(_state_of(ctx, engine, mount, role or location.relative_path), str_keys=True)
             text = msgspec.json.encode(state, order="sorted").decode()
             return Preview(path, hash_text(text, "conclave-held"), None, has_keys=False)
     return None
+
+
+def _role_behind(engine: Engine, path: str) -> str:
+    for subject in engine.subjects:
+        if subject.role and (fits := compile_pattern(subject.pattern).fullmatch(path)):
+            return subject.role + fits[1]
+    return ""
 
 
 def _state_of(ctx: RequestContext, engine: Engine, mount: Mount, path: str) -> object:

@@ -15,7 +15,7 @@ from conclave.agent.config import Cert, Config
 from conclave.agent.proxy.api_proxy import rejection
 from conclave.agent.upstream import Request, Upstream
 from conclave.client.connection import Reply
-from conclave.client.errors import NoResponse
+from conclave.client.errors import NoResponse, Rejected
 from conclave.formats.pem import certificates
 from conclave.formats.text import TextError
 
@@ -45,18 +45,31 @@ class _Guarded(Upstream):
     def send(self, request: Request, timeout_seconds: float = 0) -> Reply:
         target = request.target.partition("?")[0]
         path = _normal(f"{request.headers.get('x-vault-namespace', '')}/{target.removeprefix('/v1/')}")
-        if path.endswith(self._own_login):
-            return rejection(403, "this login would use the certificate of auto-auth; set use_auto_auth_token instead")
         is_api = target.startswith("/v1/") and "/../" not in path  # Redirects and proxies resolve `..`.
         is_login = "/login/" in path.partition("/auth/")[2] and request.method not in ("GET", "LIST")
         has_other_end = re.fullmatch(r"(?ai)[\w/@.-]*/(?!login)\w[\w@.-]*", target)  # as login/NAME of userpass
-        if is_api and (has_other_end or not is_login):
+        is_own = path.endswith(self._own_login)
+        if is_api and (((has_other_end or not is_login) and not is_own) or self._is_secret(target, request.headers)):
             return self._certified.send(request, timeout_seconds)
+        if is_own:
+            return rejection(403, "this login would use the certificate of auto-auth; set use_auto_auth_token instead")
         try:
             return self._anonymous.send(request, timeout_seconds)
         except NoResponse as error:
             error.args = (f"{error}; if the server requires a client certificate, give auto-auth its own",)
             raise
+
+    def _is_secret(self, target: str, headers: dict[str, str]) -> bool:
+        """Ask the server, with the client's token: in `a/auth/b/login`, `a` may be a secrets engine or a namespace."""
+        token, namespace = headers.get("x-vault-token"), headers.get("x-vault-namespace", "")
+        if not (token and re.fullmatch(r"/v1(?!/auth/)(/\.?[\w@-][\w@.:+= -]*)+/?", unquote(target))):
+            return False
+        path = "sys/internal/ui/mounts" + target.removeprefix("/v1")
+        try:
+            mount = self._certified.call("GET", path, token, namespace=namespace).get("data") or {}
+        except Rejected:
+            return False
+        return mount.get("type") not in (None, "cert") and not mount.get("accessor", "").startswith("auth_")
 
 
 def _normal(path: str) -> str:

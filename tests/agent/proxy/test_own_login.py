@@ -8,8 +8,8 @@ from conclave.agent import config
 from conclave.agent.proxy.own_login import guarded
 from conclave.agent.upstream import Request
 from conclave.client.errors import NoResponse
-from tests.agent.stand import LISTENER, upstream
-from tests.support.harness import free_ports
+from tests.agent.stand import BAO, LISTENER, dev_server, upstream
+from tests.support.harness import conclave, free_ports
 
 
 @pytest.mark.parametrize("own", [{}, {"client_cert": "copy.pem", "client_key": "copy.pem"}])
@@ -71,3 +71,29 @@ def test_a_login_without_a_response_names_the_remedy():
 
     with pytest.raises(NoResponse, match="give auto-auth its own"):
         chosen.send(Request("PUT", "/v1/auth/approle/login", {}))
+
+
+@pytest.mark.parametrize("name", ["conclave", "bao"])
+@pytest.mark.servers
+def test_a_secret_that_looks_like_a_login_gets_the_certificate(name, tmp_path):
+    secrets = [":kv/auth/x/login", ":kv/auth/cert/login", ":kv/auth/a%20b/login", ":team/kv/auth/x/login"]
+    secrets += ["team:kv/auth/x/login"]
+    logins = [":auth/x/login", ":team/auth/x/login", "team:auth/x/login", ":team/auth/cert/login", "team/auth:x/login"]
+    logins += [":team/auth/approle/login", ":team%2fauth/x/login", ":kv/../auth/x/login", "team:secret/auth/x/login"]
+    settings = config.Config(auto_auth=config.AutoAuth(config.Method("cert", config.Cert())))
+    with dev_server(conclave() if name == "conclave" else [BAO], tmp_path) as server:
+        server.write("sys/namespaces/team")
+        server.write("team/sys/namespaces/secret")
+        for namespace in ("", "team/", "team/secret/"):
+            for path, kind in (("mounts/kv", "kv"), ("auth/x", "cert"), ("auth/approle", "approle")):
+                server.write(f"{namespace}sys/{path}", type=kind)
+        real = upstream(server.address, client_cert="own.pem")
+        certified = SimpleNamespace(settings=real.settings, trust=real.trust, call=real.call, send=lambda *_: True)
+        chosen = guarded(settings, certified, SimpleNamespace(send=lambda *_: False))
+
+        def is_lent(token, namespace, path):
+            headers = {"x-vault-token": token, "x-vault-namespace": namespace}
+            return chosen.send(Request("PUT", f"/v1/{path}", headers)) is True
+
+        assert [each for each in secrets + logins if is_lent("root", *each.split(":"))] == secrets
+        assert not any(is_lent("wrong", *each.split(":")) for each in secrets + logins)

@@ -71,9 +71,10 @@ class Missing(Rejected):
 class Intercepted(Rejected):
     """A proxy has responded in the server's place. That is an outage, so a status below 500 counts as 502."""
 
-    def __init__(self, cause: str, received_status: int) -> None:
+    def __init__(self, cause: str, received_status: int, document: dict[str, Any] | None = None) -> None:
         super().__init__(cause, max(received_status, 502), [cause])
         self.received_status = received_status
+        self.document = document  # The body, if a plugin of Vault could have sent it.
 
 
 class Unreachable(ServerError):

@@ -2,7 +2,7 @@
 
 A proxy's 404 does not mean that a secret is missing, and its 200 does not mean that a request has run. The status and
 the body decide, because gateways add and change headers. A plugin may send any body, which Conclave marks with a header.
-Vault and OpenBao do not, so without the header, only callers that pass a body on unread accept it.
+Vault and OpenBao do not, so without the header, only callers that pass a body on unread, or check its mount, accept it.
 """
 
 import re
@@ -41,7 +41,8 @@ def check_origin(sent: HttpRequest, reply: Reply, *, may_be_raw: bool = False) -
         return
     if not (_is_from_server(route, reply) or (may_be_raw and _may_be_from_plugin(route, sent, reply))):
         kind = "a web page" if _is_page(reply) else "a response that is not the API's"
-        raise Intercepted(f"{kind} came back with status {reply.status}, probably from a proxy", reply.status)
+        document = json_object(reply.body) if reply.status == 200 and _may_be_from_plugin(route, sent, reply) else None
+        raise Intercepted(f"{kind} came back with status {reply.status}, probably from a proxy", reply.status, document)
 
 
 def may_be_stream(head: Reply) -> bool:

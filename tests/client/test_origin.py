@@ -38,6 +38,7 @@ OUTAGES = {
     "200-text": "return 200 OK",
     "200-empty": "return 200",
     "200-json": """return 200 '{"status":"ok","data":null}'""",
+    "200-message": """return 200 '{"message":"sign in"}'""",
     "302": "return 302 /sign-in",
     "401": "return 401",
     "403": """return 403 '{"message":"Forbidden"}'""",
@@ -321,3 +322,21 @@ def test_responses_without_an_envelope_are_the_servers(name, tmp_path, shell):
 def test_the_status_of_vaults_seals_is_accepted() -> None:
     sent = HttpRequest("GET", "http://127.0.0.1/v1/sys/seal-backend-status", {}, None)
     check_origin(sent, Reply(200, (), b'{"healthy":true,"backends":[{"name":"shamir","healthy":true}]}'))
+
+
+@pytest.mark.parametrize(
+    ("status", "mount", "shown"),
+    [
+        (200, b'{"data":{"type":"greeter"}}', "hello"),
+        (403, b'{"errors":["permission denied"]}', "hello"),
+        (200, b'{"data":{"type":"kv"}}', ""),
+        (200, b'{"message":"hello"}', ""),
+    ],
+)
+def test_a_plain_read_shows_json_without_an_envelope_if_it_can_be_a_plugins(shell, status, mount, shown):
+    shell.server.respond("GET /v1/plugin/a", 200, b'{"message":"hello"}')
+    shell.server.respond("GET /v1/sys/internal/ui/mounts/plugin/a", status, mount)
+
+    run = shell("read", "-field=message", "plugin/a")
+
+    assert (run.out.strip(), "a proxy" in run.err) == (shown, not shown)

@@ -9,7 +9,7 @@ from conclave.cli.hints.absence import missing_entry, noting_absence, probed, un
 from conclave.cli.login.mfa import requirement_of, show_requirement, with_codes
 from conclave.cli.output import show_document, show_names, show_secret, show_written
 from conclave.cli.values import parse_data, parse_params
-from conclave.client.errors import EXIT_OK, CommandError, Rejected, ServerError, UsageError
+from conclave.client.errors import EXIT_OK, CommandError, Intercepted, Rejected, ServerError, UsageError
 from conclave.client.responses import Secret, secret_of
 
 _FORCE: Final = Flag("force", "Write without data.", Kind.BOOLEAN, aliases=("f",))
@@ -38,13 +38,27 @@ def read(call: Call) -> int:
         if call.format == "raw":
             call.out(call.client.request("GET", path, params=params, raw=True).body.decode(errors="replace"))
             return EXIT_OK
-        secret = call.client.read(path, params)
+        try:
+            secret = call.client.read(path, params)
+        except Intercepted as error:
+            if not (error.document and _may_be_plugin(call, path)):
+                raise
+            secret = secret_of(error.document)
     if secret is None:
         from conclave.cli.hints.advice import mount_advice
 
         advice = mount_advice(call.client.settings, path) if call.wants_advice else ""
         raise ServerError(f"No value found at {path}{advice}")
     return show_secret(call, secret)
+
+
+def _may_be_plugin(call: Call, path: str) -> bool:
+    """Ask for the mount of a path. A gateway that responds in the server's place intercepts that request, too."""
+    try:
+        mount = call.client.replaced(wrap_ttl="").fetch("GET", f"sys/internal/ui/mounts/{path}").get("data") or {}
+    except Rejected as error:  # The server denies it without a token, which a plugin's route may not need.
+        return error.status < 500
+    return mount.get("type") not in ("kv", "generic", "cubbyhole", "system", "identity")
 
 
 @command("write [options] PATH [K=V...]", *OUTPUT_FLAGS, _FORCE, arguments=(1, ANY_NUMBER))

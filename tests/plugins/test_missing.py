@@ -7,6 +7,7 @@ import pytest
 from conclave import engines
 from conclave.sdk import Operation
 from tests.clients import auth_of, is_done, rejection
+from tests.support.accounts import forgotten
 from tests.support.fakes import request_for
 
 ABSENCES = pytest.mark.parametrize("absence", [None, "raise ValueError"], ids=["missing", "broken"])
@@ -73,7 +74,7 @@ def test_revocations_and_reloads_are_unavailable_without_the_plugin(site, vault,
         message = rejection(vault.write(path, body))
         assert message.startswith("NotLoaded"), path
         assert f'this node {"cannot load" if absence else "does not have"} the plugin "tickets"' in message
-    assert is_done(vault.write("sys/leases/revoke-force/t"))
+    assert forgotten(vault.write("sys/leases/revoke-force/t")) == 1
 
 
 def test_a_mount_moves_without_its_plugin_but_not_into_a_namespace(site, vault):

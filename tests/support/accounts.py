@@ -1,6 +1,7 @@
 """An engine that manages accounts in an external system, and that system: slow, down, or losing its responses."""
 
 import asyncio
+import re
 from collections.abc import Callable
 
 from msgspec import Struct
@@ -199,3 +200,8 @@ class Accounts(Engine):
             return Response()
 
         return keep
+
+
+def forgotten(response: Response) -> int:
+    """Return how many leases a forced revocation reports as not revoked."""
+    return sum(int(each) for each in re.findall(r"without being revoked: (\d+)", str(response.warnings)))

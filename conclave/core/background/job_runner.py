@@ -112,6 +112,23 @@ class LacksPlugin(str):
     __slots__ = ()
 
 
+class Patience:
+    """Waits for revocations until none has ended for some seconds; a tenth of that for systems that were silent before."""
+
+    def __init__(self, seconds: float) -> None:
+        self._seconds = seconds
+        self._silent: set[tuple[str, str]] = set()
+
+    async def wait(self, batch: Mapping[asyncio.Task[str], LeaseRecord]) -> None:
+        systems = {task: (lease.mount_uuid, lease.target) for task, lease in batch.items()}
+        while running := {task: system for task, system in systems.items() if not task.done()}:
+            seconds = self._seconds / 10 if self._silent.issuperset(running.values()) else self._seconds
+            if not (await asyncio.wait(running, timeout=seconds, return_when=asyncio.FIRST_COMPLETED))[0]:
+                break
+        self._silent.update(running.values())
+        self._silent -= {system for task, system in systems.items() if task.done() and not task.result()}
+
+
 class _Queue:
     """The state of one queue.
 
@@ -468,11 +485,11 @@ class JobRunner:
         return self._scope.spawn(asyncio.sleep(0, "")) if found is None else self._begin(found, _Queue(0))
 
     async def finish_below(
-        self, namespace_id: str, prefix: str, until_ns: int, silence_seconds: float | None
+        self, namespace_id: str, prefix: str, until_ns: int, patience: Patience | None = None
     ) -> tuple[list[tuple[str, str]], int]:
-        """Revoke the leases of secrets below a prefix that were issued before a certain time.
+        """Revoke the leases of secrets below a prefix that were issued before a certain time, until a batch has failures.
 
-        If no revocation ends for `silence_seconds`, the running ones count as failed.
+        Revocations that outlast `patience` go on, but count as failed.
 
         Returns:
             the failed leases, each with the reason, and the number of all.
@@ -482,10 +499,14 @@ class JobRunner:
             view = self._view().of(namespace_id)
             below = [] if view is None else leases_of(view).secrets(prefix, until_ns, FINISHED_MAX)
             revoking = [lease for lease in below if lease.is_revoking]
+            for mount_uuid in {lease.mount_uuid for lease in revoking}:  # An import is not a system's silence.
+                await self.load_engine(mount_uuid, view_of_mount(self._view(), mount_uuid))
             tasks = [self._hurry(secret_leases.job_of(lease)) for lease in revoking]
-            while running := [task for task in tasks if not task.done()]:
-                if not (await asyncio.wait(running, timeout=silence_seconds))[0]:
-                    break
+            if patience:
+                await patience.wait(dict(zip(tasks, revoking, strict=True)))
+            elif tasks:
+                await asyncio.wait(tasks)
+            await self._slices.enter()  # The tasks are ahead in this line, so each has called its engine.
             errors = [task.result() if task.done() else NO_RESPONSE for task in tasks]
             failed = [(lease.id, error) for lease, error in zip(revoking, errors, strict=True) if error]
             count += len(revoking)

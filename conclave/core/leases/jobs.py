@@ -141,17 +141,14 @@ class Jobs:
     def has_any(self, mount_uuid: str) -> bool:
         return self._storage.exists(f"{mount_uuid}/")
 
-    def drop(self, mount_uuid: str, kind: JobKind, prefix: str = "", *, keeps_cleanups: bool = False) -> None:
-        """Drop a mount's jobs of one kind whose names start with a prefix; at most `DROPPED_MAX` at once."""
+    def drop(self, mount_uuid: str, kind: JobKind, prefix: str = "", *, keeps_cleanups: bool = False) -> list[Job]:
+        """Drop and return a mount's jobs of one kind whose names start with a prefix; at most `DROPPED_MAX` at once."""
         names, _ = self._storage.directory.list_piece(mount_uuid, limit=DROPPED_MAX)
-        for job in [self.at(f"{mount_uuid}/{name}") for name in names]:
-            if (
-                job is not None
-                and job.kind is kind
-                and job.name.startswith(prefix)
-                and not (keeps_cleanups and job.is_cleanup)
-            ):
-                self.remove(job)
+        jobs = [job for name in names if (job := self.at(f"{mount_uuid}/{name}")) and job.kind is kind]
+        dropped = [job for job in jobs if job.name.startswith(prefix) and not (keeps_cleanups and job.is_cleanup)]
+        for job in dropped:
+            self.remove(job)
+        return dropped
 
     def count_failing(self, limit: int) -> int:
         """Return the number of repeatedly failing jobs of leases, at most `limit`."""

@@ -181,44 +181,37 @@ def lookup_lease(view: StateView, lease_id: str) -> LeaseRecord | None:
     return None if revoked is not None and revoked.cover(lease.id, lease.issued_ns) else lease
 
 
-def revoke_prefix(view: StateView, prefix: str, *, is_forced: bool = False) -> None:
+def revoke_prefix(view: StateView, prefix: str) -> None:
     """Revoke all leases below a prefix: they become invalid at once; the first few are also deleted.
 
     Args:
         view: in a transaction that writes.
         prefix: with or without a trailing slash; may also be the id of a single lease.
-        is_forced: whether to remove leases of secrets even if the secrets cannot be revoked.
 
     Raises:
         TooManyRequests: too many revoked prefixes wait for deletion.
     """
     lease = leases_of(view).lookup(prefix)
     if lease is not None:
-        _revoke_or_forget(view, lease, is_forced=is_forced)
+        revoke_lease(view, lease)
     prefix = prefix.rstrip("/") + "/"
-    if is_forced:
-        forget_pending(view, prefix)
     if view.area(AREA_LEASES).directory.exists(prefix):
-        _add_revoked_prefix(view, RevokedPrefix(prefix, view.now_ns, [(prefix, b"")], is_forced=is_forced))
+        _add_revoked_prefix(view, RevokedPrefix(prefix, view.now_ns, [(prefix, b"")]))
         _clear_prefix(view, REVOKED_AT_ONCE_MAX)
 
 
-def _revoke_or_forget(view: StateView, lease: LeaseRecord, *, is_forced: bool) -> None:
-    if is_forced and lease.kind is LeaseKind.SECRET:
-        secret_leases.forget(view, lease)
-    else:
-        revoke_lease(view, lease)
+def forget_pending(view: StateView, prefix: str) -> int:
+    """Drop the rollbacks of pending leases below a prefix, and the cleanups of disabled mounts there.
 
-
-def forget_pending(view: StateView, prefix: str) -> None:
-    """Drop the rollbacks of pending leases below a prefix, and the cleanups of disabled mounts there."""
+    Return the number of those rollbacks, except the ones that have succeeded and only wait for their second run.
+    """
     disabled = disabled_mounts(view)
     for mount in disabled:
         if mount.path.startswith(prefix.rstrip("/") + "/"):
             Jobs(view).drop(mount.uuid, JobKind.TASK)
-    for mount in (*view.router.overlapping(prefix), *disabled):
-        if mount.overlaps(prefix):
-            Jobs(view).drop(mount.uuid, JobKind.PENDING, prefix)
+    mounts = [mount for mount in (*view.router.overlapping(prefix), *disabled) if mount.overlaps(prefix)]
+    dropped = [job for mount in mounts for job in Jobs(view).drop(mount.uuid, JobKind.PENDING, prefix)]
+    return sum(job.attempts > 0 or job.due_ns <= view.now_ns for job in dropped)
 
 
 def revoke_moved(view: StateView, mount: Mount) -> None:
@@ -412,7 +405,8 @@ def _clear_prefix(view: StateView, limit: int, skip: int = 0) -> int:
         for name in names:
             lease = None if name.endswith("/") else leases_of(view).lookup(path + name)
             if lease is not None and lease.issued_ns <= first.time_ns:
-                _revoke_or_forget(view, lease, is_forced=first.is_forced)
+                forgets = first.is_forced and lease.kind is LeaseKind.SECRET  # Only earlier releases store that.
+                (secret_leases.forget if forgets else revoke_lease)(view, lease)
     left = [structs.replace(first, walk=walk), *others] if walk else others
     if left:
         storage.put(REVOKED_PREFIXES, RevokedPrefixes(left))

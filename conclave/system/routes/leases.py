@@ -19,12 +19,12 @@ from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct
 
-from conclave.core.background.job_runner import NOT_WRITTEN, LacksPlugin, Paused
+from conclave.core.background.job_runner import NOT_WRITTEN, LacksPlugin, Patience, Paused
 from conclave.core.context.request_context import RequestContext
 from conclave.core.context.targets import target_at
 from conclave.core.leases import secret_leases
 from conclave.core.leases.jobs import Job, Jobs
-from conclave.core.leases.revocation import lookup_lease, revoke_lease, revoke_prefix
+from conclave.core.leases.revocation import forget_pending, lookup_lease, revoke_lease, revoke_prefix
 from conclave.core.leases.store import LeaseKind, LeaseRecord, leases_of
 from conclave.core.node.vault import Vault
 from conclave.core.policy.targets import as_target
@@ -174,16 +174,12 @@ class LeaseOperations:
         ctx.advise_if_revocations_wait()
         return Response(status=202 if has_secrets else 0)
 
-    async def _revoke_all_now(self, ctx: RequestContext, prefixes: set[str], *, is_forced: bool = False) -> Response:
+    async def _revoke_all_now(self, ctx: RequestContext, prefixes: set[str]) -> Response:
         await ctx.atomically(partial(_revoke_below, prefixes))
         jobs, namespace_id = self.vault.jobs, ctx.view.namespace.id
-        seconds = min(PREFIX_SECONDS_MAX, ctx.request.seconds_max / 2)
-        silence_seconds = min(FORCE_SECONDS_MAX, seconds / 3) if is_forced else None
         try:
-            async with asyncio.timeout(seconds):
-                results = [
-                    await jobs.finish_below(namespace_id, each, ctx.now_ns, silence_seconds) for each in prefixes
-                ]
+            async with asyncio.timeout(_prefix_seconds(ctx)):
+                results = [await jobs.finish_below(namespace_id, each, ctx.now_ns) for each in prefixes]
         except TimeoutError:
             ctx.advise_if_revocations_wait()
             return Response(status=202, warnings=["There are many leases; their revocation goes on."])
@@ -203,16 +199,35 @@ class LeaseOperations:
         if _has_secrets(ctx, prefixes):
             return self._try_then_force(ctx, prefixes)
         ctx.advise_if_revocations_wait()  # Tokens can have leases.
-        return _revoke_below(prefixes, ctx, is_forced=True)
+        return _counting(ctx, _force_rest(prefixes, ctx), Response())
 
     async def _try_then_force(self, ctx: RequestContext, prefixes: set[str]) -> Response:
-        with contextlib.suppress(Paused):  # A primary in doubt would forget the accounts without any attempt.
-            self.vault.jobs.require_unpaused()
-        with contextlib.suppress(InvalidRequest, NotLoaded):
-            response = await self._revoke_all_now(ctx, prefixes, is_forced=True)
-            if response.status == 202:  # None has failed, and a forgotten lease would leave its secret valid.
-                return response
-        return await ctx.atomically(partial(_revoke_below, prefixes, is_forced=True))
+        jobs, namespace_id, seconds = self.vault.jobs, ctx.view.namespace.id, _prefix_seconds(ctx)
+        patience = Patience(min(FORCE_SECONDS_MAX, seconds / 3))
+        forgotten: list[str] = []
+
+        def require_no_doubt() -> None:
+            with contextlib.suppress(Paused):  # A primary in doubt would forget the accounts without any attempt.
+                jobs.require_unpaused()
+
+        def forget(failed: list[tuple[str, str]], step: RequestContext) -> None:
+            require_no_doubt()
+            for lease_id, error in failed:
+                if error != NOT_WRITTEN and (lease := leases_of(step.view).lookup(lease_id)):
+                    secret_leases.forget(step.view, lease)
+                    forgotten.append(lease_id)
+
+        require_no_doubt()
+        await ctx.atomically(partial(_revoke_below, prefixes))
+        try:
+            async with asyncio.timeout(seconds):
+                for prefix in prefixes:
+                    while failed := (await jobs.finish_below(namespace_id, prefix, ctx.now_ns, patience))[0]:
+                        await ctx.atomically(partial(forget, failed))
+        except TimeoutError:
+            response = Response(status=202, warnings=["Leases remain; their revocation goes on. Repeat to force it."])
+            return _counting(ctx, len(forgotten), response)
+        return _counting(ctx, len(forgotten) + await ctx.atomically(partial(_force_rest, prefixes)), Response())
 
     @operation("leases/count", read=Count, works=_WORKS)
     def count_leases(self, ctx: RequestContext, body: Count) -> Response:
@@ -250,14 +265,29 @@ def _spellings(ctx: RequestContext, prefix: str) -> set[str]:
     return {prefix, as_target(target_at(ctx.view, prefix)).path}
 
 
+def _prefix_seconds(ctx: RequestContext) -> float:
+    return min(PREFIX_SECONDS_MAX, ctx.request.seconds_max / 2)
+
+
 def _has_secrets(ctx: RequestContext, prefixes: set[str]) -> bool:
     return any(leases_of(ctx.view).secrets(prefix, ctx.now_ns, 1) for prefix in prefixes)
 
 
-def _revoke_below(prefixes: set[str], ctx: RequestContext, *, is_forced: bool = False) -> Response:
+def _revoke_below(prefixes: set[str], ctx: RequestContext) -> None:
     for prefix in prefixes:
-        revoke_prefix(ctx.view, prefix, is_forced=is_forced)
-    return Response()
+        revoke_prefix(ctx.view, prefix)
+
+
+def _force_rest(prefixes: set[str], ctx: RequestContext) -> int:
+    """Revoke the leases that were not tried, without forgetting any. Drop the rollbacks, and return their number."""
+    _revoke_below(prefixes, ctx)
+    return sum(forget_pending(ctx.view, prefix.rstrip("/") + "/") for prefix in prefixes)
+
+
+def _counting(ctx: RequestContext, forgotten: int, response: Response) -> Response:
+    if forgotten:
+        ctx.advise(f"Leases forgotten without being revoked: {forgotten}. Their secrets may still be valid.")
+    return response
 
 
 def _named(in_url: str, body: WhichLease) -> str:

@@ -6,10 +6,12 @@ from contextlib import asynccontextmanager
 
 import pytest
 
+from conclave.api.protocol.envelope import respond
 from conclave.core.background import job_runner
-from conclave.sdk.errors import NotFound
-from tests.support.accounts import Accounts
-from tests.support.fakes import data_of, on_loop, started_vault
+from conclave.sdk import Operation
+from conclave.sdk.errors import InvalidRequest, NotFound, Unavailable
+from tests.support.accounts import Accounts, forgotten
+from tests.support.fakes import data_of, on_loop, request_for, started_vault
 
 
 class Timed(Accounts):
@@ -148,3 +150,64 @@ async def test_a_forced_revocation_forgets_the_leases_of_a_silent_system():
 
         assert len(engine.outside.accounts) == 3
         assert isinstance(await fake.list("sys/leases/lookup/m"), NotFound)
+
+
+def break_system(engine, target, error):
+    """Let the revocations at one system fail, or hang if there is no error."""
+    working = engine.end_lease
+
+    async def end_lease(ctx, held):
+        if held.target != target:
+            return await working(ctx, held)
+        engine.begun.append(held.id)
+        await asyncio.sleep(0 if error else 1000)
+        raise error("broken")
+
+    engine.end_lease = end_lease
+
+
+@pytest.mark.parametrize("error", [InvalidRequest, Unavailable, None])
+@pytest.mark.parametrize("broken", "ab")
+@on_loop
+async def test_a_forced_revocation_tries_each_lease_and_counts_the_forgotten(monkeypatch, broken, error):
+    monkeypatch.setattr(job_runner, "FINISHED_MAX", 3)
+    monkeypatch.setattr(job_runner, "MOUNT_RUNNING_MAX", 1)
+    async with timed() as (fake, engine):
+        for role in "ab":
+            await lease(fake, 40, "m", role=role)
+        engine.seconds = 1
+        break_system(engine, broken, error)
+
+        response = await fake.write("sys/leases/revoke-force/m")
+
+        assert (len(set(engine.begun)), len(engine.outside.accounts), forgotten(response)) == (80, 40, 40)
+        assert respond(request_for(Operation.UPDATE, "sys/leases/revoke-force/m"), response).status == 204
+        assert isinstance(await fake.list("sys/leases/lookup/m"), NotFound)
+
+
+@on_loop
+async def test_a_forced_revocation_that_runs_out_of_time_keeps_the_other_leases(monkeypatch):
+    monkeypatch.setattr(job_runner, "FINISHED_MAX", 1)
+    async with timed() as (fake, engine):
+        await lease(fake, 100, "m")
+        break_system(engine, "app", None)
+
+        first, second = [await fake.write("sys/leases/revoke-force/m") for _ in range(2)]
+
+        assert (first.status, forgotten(first) + forgotten(second), len(set(engine.begun))) == (202, 100, 100)
+
+
+@on_loop
+async def test_a_lease_that_is_issued_during_a_forced_revocation_is_not_forgotten():
+    async with timed() as (fake, engine):
+        await lease(fake, 1, "m")
+        engine.seconds = 3
+        forcing = asyncio.ensure_future(fake.write("sys/leases/revoke-force/m"))
+        await asyncio.sleep(1)
+        fake.clock.advance(1)
+
+        await lease(fake, 1, "m")
+
+        await forcing
+        await asyncio.sleep(10)
+        assert not engine.outside.accounts

@@ -12,7 +12,7 @@ from conclave.core.request.outcomes import Outcome
 from conclave.sdk.engine import MountContext, Response
 from conclave.sdk.errors import Unavailable
 from tests.clients import Client, auth_of, client, is_done, rejection
-from tests.support.accounts import Accounts, Outside
+from tests.support.accounts import Accounts, Outside, forgotten
 from tests.support.fakes import data_of
 
 
@@ -206,7 +206,7 @@ def test_forcing_a_revocation_forgets_the_lease_and_leaves_the_account(world: Wo
     world.outside.is_down = True
     world.vault.write("sys/leases/revoke", {"lease_id": lease_id})
 
-    assert is_done(world.vault.write("sys/leases/revoke-force/outside"))
+    assert forgotten(world.vault.write("sys/leases/revoke-force/outside")) == 1
 
     assert world.leases() == []
     world.outside.is_down = False

@@ -9,7 +9,8 @@ from conclave.core.leases.disabled_mounts import disabled_mounts
 from conclave.core.routing.namespaces import ROOT_NAMESPACE
 from conclave.sdk.engine import Operation, Response
 from conclave.storage.state.writeset import Stage
-from tests.clients import is_done, rejection
+from tests.clients import rejection
+from tests.support.accounts import forgotten
 from tests.support.fakes import data_of, request_for, until
 from tests.support.teams import SEAL
 from tests.system.snapshot_files import lead_again, restore, restoring_held_at, saved
@@ -149,7 +150,7 @@ def test_a_failing_revocation_is_listed_and_can_be_forced(teams):
         retry(teams)
 
     listed = teams.vault.data("sys/leases", query={"type": "irrevocable"})["leases"]
-    assert is_done(teams.vault.write("sys/leases/revoke-force/outside"))
+    assert forgotten(teams.vault.write("sys/leases/revoke-force/outside")) == 1
     teams.vault.catch_up()
 
     assert ([each["lease_id"] for each in listed], copies(teams)) == ([lease], [])

@@ -212,6 +212,9 @@ class PasswordRotation(Rotation, ABC):
     async def prepare(self, ctx: MountContext) -> None:
         """Raise if a rotation cannot begin. Connect here, so that reads do not wait for an unreachable system."""
 
+    async def before_commit(self, ctx: MountContext) -> None:
+        """Update other records of the account while both passwords are stored. It runs again after a crash."""
+
     def due_ns(self, ctx: Context) -> int | None:
         """Return the time of the next regular rotation, if there is one."""
         del ctx
@@ -404,6 +407,7 @@ class PasswordRotation(Rotation, ABC):
             self.store_doubt(step, doubt)
             self.emit(step)
 
+        await self.before_commit(ctx)
         await self._change(ctx, password, finish)
 
     async def _replace_next(self, ctx: MountContext, expected: str, password: str) -> None:

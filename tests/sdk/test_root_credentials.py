@@ -279,12 +279,26 @@ def test_an_operator_can_insist_on_a_replaced_password(vault, system):
     assert system.passwords["keeper"] != "first"
 
 
-def test_connections_with_one_account_get_a_warning(vault):
-    vault.write(DB, HOURLY | {"connection_url": "db://one/a"})
+def test_connections_with_one_account_and_one_schedule_keep_working(vault):
+    for path in (DB, f"{DB}2"):
+        vault.write(path, LOGIN | HOURLY)
 
-    assert not vault.write(f"{DB}2", LOGIN | {"connection_url": "db://two/a"}).warnings
-    assert "another connection" in vault.write(f"{DB}2", {"connection_url": "db://one/b"}).warnings[0]
-    assert "another connection" in vault.write(DB, HOURLY).warnings[0]
+    vault.advance(3601)
+
+    assert [vault.write(path, LOGIN).warnings for path in (DB, f"{DB}2")] == [[KEPT], [KEPT]]
+
+
+def test_a_connection_follows_a_rotation_that_a_new_leader_finishes(vault, system):
+    vault.write(f"{DB}2", LOGIN)
+    system.always = "cut before"
+    with pytest.raises(Unavailable):
+        vault.write(ROOT)
+    system.passwords["keeper"], system.always = system.sent[-1], ""
+
+    vault.fail_over()
+    vault.advance(60)
+
+    assert vault.write(f"{DB}2", LOGIN).warnings == [KEPT]
 
 
 def test_a_failure_is_an_event_and_a_finding_until_a_retry_succeeds(vault, system):

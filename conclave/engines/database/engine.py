@@ -160,7 +160,6 @@ class Database(Engine):
             step.emit("database/config-write", f"config/{name}", name=name)
 
         await ctx.atomically(keep)
-        await root.warn_if_shared(ctx)
         return Response()
 
     @operation("config/{name}", read=True)
@@ -227,7 +226,6 @@ class Database(Engine):
     async def rotate_root(self, ctx: MountContext, name: str) -> Response:
         """Rotate the password of the engine's own account. Nobody can read the new one."""
         check_path(ctx, CONNECTIONS, name)
-        await RootPassword(name).warn_if_shared(ctx, is_rotating=True)
         return await RootPassword(name).rotate_root(ctx)
 
     # -- dynamic accounts --

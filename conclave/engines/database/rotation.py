@@ -2,7 +2,9 @@
 
 import asyncio
 import re
-from contextlib import aclosing, suppress
+from abc import abstractmethod
+from collections.abc import AsyncIterator
+from contextlib import aclosing, asynccontextmanager, suppress
 from typing import Any, Final
 from urllib.parse import unquote
 
@@ -21,22 +23,52 @@ from conclave.engines.database.plugins import load_plugin, open_plugin, plugin_c
 from conclave.engines.database.records import CONNECTIONS, STATIC_ROLES, Connection, StaticRole
 from conclave.engines.database.shown_address import with_passwords
 from conclave.engines.database.unfilled import check_statements, plugin_of
-from conclave.sdk import Context, InternalError, InvalidRequest, MountContext, NotFound, Page, RequestError, read_page
-from conclave.sdk.connectors.deadlines import seconds_left
+from conclave.sdk import Context, InternalError, InvalidRequest, MountContext, NotFound, RequestError
+from conclave.sdk.connectors.deadlines import seconds_left, within
+from conclave.sdk.connectors.locks import locked
 from conclave.sdk.databases import NotReached, PartlyApplied, Purpose, Rejected, Settings
+from conclave.sdk.engine import Feature
 from conclave.sdk.formats import NANOSECONDS
-from conclave.sdk.listing import VISITED_AT_ONCE, names_in
-from conclave.sdk.root_credentials.credential import OWN_ACCOUNT, RootPasswordRotation
-from conclave.sdk.root_credentials.schedule import ROOT_SCHEDULES
+from conclave.sdk.listing import names_in
+from conclave.sdk.root_credentials.credential import OWN_ACCOUNT, PROBE_SECONDS_MAX, RootPasswordRotation
 from conclave.sdk.rotation import Doubt, PasswordRotation, Passwords
 
 STATIC_TASK: Final = "static/"
 ROOT_TASK: Final = "root/"
 RETRY_SECONDS: Final = 10
 """When a requested rotation is tried again if the database was unreachable."""
+FOLLOWS: Final = "another connection uses this account, and now has the new password, too"
+UNREACHED: Final = "another connection had the same user and password, and does not log in; check it"
 
 
-class RootPassword(RootPasswordRotation):
+class _SharedPassword(PasswordRotation):
+    """A password that other connections may hold, too. Only those get the next one: a user name proves nothing."""
+
+    @abstractmethod
+    def username(self, ctx: Context) -> str:
+        """Return the stored user name; empty if the record is gone."""
+
+    @override
+    @asynccontextmanager
+    async def lock(self, ctx: MountContext) -> AsyncIterator[None]:
+        async with super().lock(ctx):
+            while True:  # The holders of one password take turns, and each turn may change that password.
+                login = self.username(ctx), self.load(ctx).current
+                async with locked(ctx, [f"login/{hash(login)}"] if all(login) else []):
+                    if self.load(ctx).current == login[1]:
+                        yield
+                        return
+
+    @override
+    async def before_commit(self, ctx: MountContext) -> None:
+        username, change = self.username(ctx), self.load(ctx)
+        async for name in names_in(ctx.storage, "config"):
+            other = RootPassword(name)
+            if change.current and other.task != self.task and other.username(ctx) == username:
+                await other.follow(ctx, change)
+
+
+class RootPassword(_SharedPassword, RootPasswordRotation):
     """The password of a connection's own account."""
 
     secret_fields = ("password",)
@@ -75,19 +107,38 @@ class RootPassword(RootPasswordRotation):
                 if role and role.db_name == self._name:
                     await check_not_own(ctx, role, connection, connection)
                 elif role and has_same_user(role, CONNECTIONS.get(ctx, role.db_name), connection):
-                    ctx.warn(f'each rotation of the static role "{name}" locks this connection out until you write it')
+                    ctx.warn(f'the static role "{name}" locks this connection out, unless both have the same password')
 
-    async def warn_if_shared(self, ctx: MountContext, *, is_rotating: bool = False) -> None:
-        """Warn if a rotation locks out a connection with the same account. It looks at one page of them."""
-        own, rotates = _account(stored_connection(ctx, self._name)), is_rotating or self.is_scheduled(ctx)
-        directory = "config" if rotates else f"{ROOT_SCHEDULES}config"
-        for name in await read_page(ctx.storage, directory, Page(limit=VISITED_AT_ONCE), str):
-            other = None if name == self._name else CONNECTIONS.get(ctx, name)
-            if other and _account(other) == own and (rotates or RootPassword(name).is_scheduled(ctx)):
-                ctx.warn(
-                    "another connection uses this account, and a rotation locks one of them out; give each its own"
-                )
+    async def follow(self, ctx: MountContext, change: Passwords) -> None:
+        """Take the next password of another record, if this connection holds the current one and that fails here."""
+        held = stored_connection(ctx, self._name)
+        if change.current not in {held.password, held.next_password}:
+            return
+        settings, is_proven = settings_of(ctx, held), False
+        pending = "" if self._has_displaced(ctx) else held.next_password
+        with suppress(RequestError, OSError), within(min(PROBE_SECONDS_MAX, seconds_left() / 4)):
+            if await _connects(settings):  # It is another server, which must not see the next password.
                 return
+            is_proven = await _logs_in(ctx, settings, change.next)
+        if is_proven and pending == held.next_password:  # A hash would make a displaced password a pending one.
+            await self._hash_outgoing(ctx)
+
+        def store(step: MountContext) -> None:
+            found = CONNECTIONS.get(step, self._name)
+            if found is None or structs.replace(found, opened=held.opened) != held:
+                return
+            if is_proven:
+                self._store(step, password=change.next, next_password=pending)
+                self.emit(step)
+            elif held.next_password in {"", change.current} and step.supports(Feature.DISPLACED_PASSWORDS):
+                self._displace(step, change.next)
+            step.warn(FOLLOWS if is_proven else UNREACHED)
+
+        await ctx.atomically(store)
+
+    @override
+    def username(self, ctx: Context) -> str:
+        return self.login(ctx)[0]
 
     @override
     def load(self, ctx: Context) -> Passwords:
@@ -172,7 +223,7 @@ class RootPassword(RootPasswordRotation):
         step.storage.put(CONNECTIONS.path(self._name), structs.replace(stored_connection(step, self._name), **changes))
 
 
-class StaticPassword(PasswordRotation):
+class StaticPassword(_SharedPassword):
     """The password of a static role."""
 
     def __init__(self, name: str) -> None:
@@ -211,6 +262,11 @@ class StaticPassword(PasswordRotation):
         self.target = role.db_name  # A write can change it until the lock is held.
         has_moved = role.next_password and RootPassword(role.db_name).has_moved(ctx, role.rotated_ns)
         return Passwords("" if has_moved else role.password, role.next_password, role.doubt)
+
+    @override
+    def username(self, ctx: Context) -> str:
+        role = STATIC_ROLES.get(ctx, self._name)
+        return role.username if role else ""
 
     @override
     def store_doubt(self, step: MountContext, doubt: Doubt) -> None:
@@ -309,7 +365,7 @@ async def check_not_own(ctx: Context, role: StaticRole, used: Connection | None,
                     return
         raise InvalidRequest(OWN_ACCOUNT)
     if used and connection and used.plugin == connection.plugin and has_same_user(role, connection, connection):
-        ctx.warn("a connection has this user at another address; if that is the same server, this role locks it out")
+        ctx.warn("a connection has this user at another address; if it is the same server, give it the role's password")
 
 
 def has_same_user(role: StaticRole, used: Connection | None, connection: Connection) -> bool:

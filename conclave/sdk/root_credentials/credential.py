@@ -282,6 +282,10 @@ class RootCredential(Rotation, ABC):
 
     async def _attempt(self, ctx: MountContext) -> Response:
         self.check(ctx)
+        await self._hash_outgoing(ctx)
+        return await self.replace_secret(ctx)
+
+    async def _hash_outgoing(self, ctx: MountContext) -> None:
         if ctx.supports(Feature.ROOT_SCHEDULES) and not self._load(ctx).is_generated:
             login = self.login(ctx)
             outgoing = await ctx.in_thread(lambda: hash_password(_digest(*login)))
@@ -292,7 +296,6 @@ class RootCredential(Rotation, ABC):
                 step.storage.put(self.schedule_task, replace(self._load(step), outgoing=outgoing))
 
             await ctx.atomically(remember)
-        return await self.replace_secret(ctx)
 
     def _is_due(self, step: MountContext) -> bool:
         record = self._load(step)
@@ -378,9 +381,12 @@ class RootPasswordRotation(RootCredential, PasswordRotation):
             self.store_next(step, "")
             self._store_schedule(step, replace(self._load(step), moved_ns=step.now_ns))
         elif is_unproven and self.load(step).current != before.current:
-            self.store_next(step, before.next or before.current)
-            self._store_schedule(step, replace(self._load(step), outgoing=""))
+            self._displace(step, before.next or before.current)
             step.warn(DISPLACED)
+
+    def _displace(self, step: MountContext, password: str) -> None:
+        self.store_next(step, password)
+        self._store_schedule(step, replace(self._load(step), is_written=True, outgoing=""))
 
     @override
     async def _attempt(self, ctx: MountContext) -> Response:
@@ -404,6 +410,7 @@ class RootPasswordRotation(RootCredential, PasswordRotation):
                 self.store_next(step, "")
             else:
                 self.commit(step)
+            if password != stored.current or self._load(step).is_generated:
                 step.storage.put(self.schedule_task, replace(self._load(step), is_written=False))
 
         await self._change(ctx, stored.next, keep)

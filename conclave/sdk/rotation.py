@@ -321,7 +321,7 @@ class PasswordRotation(Rotation, ABC):
                 raise
             if isinstance(error, NotSent):
                 raise Unavailable(f"{UNKNOWN}: {error}") from None
-            if valid or not is_settled or self.is_root:
+            if not is_settled or self.is_root:
                 raise _StillUnknown(f"{UNKNOWN}: {error}") from None
             await self._set_another(ctx, stored.next)
         else:

@@ -139,7 +139,7 @@ from conclave.sdk.connectors import http_client, paging
 from conclave.sdk.databases import scram
 from conclave.sdk.fields import bodies, cidrs, metadata, role_templates, yaml_text
 from conclave.sdk.messages import REASON_CHARACTERS_MAX
-from conclave.sdk.root_credentials.credential import REPLACED_MAX
+from conclave.sdk.root_credentials.schedule import REPLACED_MAX
 from conclave.storage.barrier import sorted_names, tree
 from conclave.system import access
 from conclave.system import seals as seal_services

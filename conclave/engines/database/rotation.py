@@ -30,7 +30,7 @@ from conclave.sdk.databases import NotReached, PartlyApplied, Purpose, Rejected,
 from conclave.sdk.engine import Feature
 from conclave.sdk.formats import NANOSECONDS
 from conclave.sdk.listing import names_in
-from conclave.sdk.root_credentials.credential import OWN_ACCOUNT, PROBE_SECONDS_MAX, RootPasswordRotation
+from conclave.sdk.root_credentials.credential import OWN_ACCOUNT, PROBE_SECONDS_MAX, RootPasswordRotation, State
 from conclave.sdk.rotation import Doubt, PasswordRotation, Passwords
 
 STATIC_TASK: Final = "static/"
@@ -115,7 +115,7 @@ class RootPassword(_SharedPassword, RootPasswordRotation):
         if change.current not in {held.password, held.next_password}:
             return
         settings, is_proven = settings_of(ctx, held), False
-        pending = "" if self._has_displaced(ctx) else held.next_password
+        pending = "" if self._state(ctx) is State.DISPLACED else held.next_password
         with suppress(RequestError, OSError), within(min(PROBE_SECONDS_MAX, seconds_left() / 4)):
             if await _connects(settings):  # It is another server, which must not see the next password.
                 return

@@ -1,18 +1,23 @@
 """A mount's own credential: its schedule, and the writes of its configuration after a rotation.
 
-* The schedule is a record beside the configuration, with a task of the same name. The task does what `rotate-root` does.
-* Tools write the first secret again and again. Such a write keeps the rotated one. To recognize it, the record has bcrypt
-  hashes of the secrets that clients wrote and rotations replaced. No client knows a generated secret.
-* An older version or another server has left no hashes. So logins decide whether another secret may replace one that no
-  client has written here. If they prove nothing, the stored one stays: it may be the only copy. A password then stays
-  *displaced*, in the place of the next one, until a rotation or a repeated write. Other secrets are rejected.
+The schedule is a record beside the configuration, with a task of the same name. The task does what `rotate-root` does.
+
+| State     | The stored secret                        | A write of another one           | A rotation                |
+|-----------|------------------------------------------|----------------------------------|---------------------------|
+| WRITTEN   | is empty, or a client knows it           | is stored                        | ends in ONLY_COPY         |
+| ONLY_COPY | comes from a rotation, upgrade or import | must log in, and ends in WRITTEN | stays in ONLY_COPY        |
+| DISPLACED | has a second one, and logins try both    | must log in, and ends in WRITTEN | first keeps the valid one |
+
+* If no login succeeds, a write of a password ends in DISPLACED; its repeat keeps the valid one. Others are rejected.
+* Tools write the first secret again and again. In each state, its bcrypt hash is recognized, and the rotated one stays.
 * A write with a secret never makes another secret go to a new address.
 """
 
 import asyncio
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager, suppress
+from enum import Enum
 from typing import Any, ClassVar, Final, TypeVar
 
 from msgspec import Struct
@@ -24,16 +29,15 @@ from conclave.sdk.crypto import equal, hash_password, hmac_sha256, password_fits
 from conclave.sdk.engine import Context, Feature, Later, MountContext, Response
 from conclave.sdk.errors import InternalError, InvalidRequest, RequestError, Unavailable
 from conclave.sdk.fields.root_rotation import schedule_fields
-from conclave.sdk.formats import NANOSECONDS, rfc3339
+from conclave.sdk.formats import NANOSECONDS
 from conclave.sdk.root_credentials.schedule import ROOT_SCHEDULES, SWITCH_SECONDS, RootSchedule
 from conclave.sdk.rotation import CALL_SHARE, PasswordRotation, Rotation
 
 S = TypeVar("S", bound=Struct)
+State = Enum("State", "WRITTEN ONLY_COPY DISPLACED")
+_Sent = Enum("_Sent", "NOTHING SAME OTHER RENAMED")
+"""The secret of a write: none to screen, the stored one, another, or one that replaces a rotated one under a new name."""
 
-REPLACED_MAX: Final = 16
-"""Written secrets that are recognized: the first, and the latest others. Each costs a write 50 ms in a thread."""
-PERIOD_SECONDS_MAX: Final = 100 * 365 * 86_400
-"""So that the time of the task can be stored."""
 PROBE_SECONDS_MAX: Final = 5
 """How long a write tries to find out which secret logs in."""
 KEPT: Final = (
@@ -110,12 +114,28 @@ class RootCredential(Rotation, ABC):
     async def would_lock_out(self, ctx: MountContext, sent: Any) -> bool:
         """Tell whether the sent secret is refused and the stored one logs in; raise `RequestError` if that is unknown."""
 
-    def may_be_rotated(self, ctx: Context) -> bool:
-        """Tell whether the stored secret may be the only copy."""
-        return (bool(self.login(ctx)[1]) and not self._load(ctx).is_written) or self._has_displaced(ctx)
+    # -- the states --
 
-    def _has_displaced(self, ctx: Context) -> bool:
-        return self.has_second(ctx) and self._load(ctx).is_untouched
+    def _state(self, ctx: Context) -> State:
+        record = self._load(ctx)
+        if record.is_written and not record.outgoing and self.has_second(ctx):  # No rotation has stored the second.
+            return State.DISPLACED
+        return State.WRITTEN if record.is_written or not self.login(ctx)[1] else State.ONLY_COPY
+
+    def may_be_rotated(self, ctx: Context) -> bool:
+        """Tell whether a stored secret may be the only copy."""
+        return self._state(ctx) is not State.WRITTEN
+
+    def _kind(self, ctx: Context, sent: Struct) -> _Sent:
+        account, secret = self.login(ctx)
+        if not (secret and getattr(sent, self.secret_fields[0])) or schedule_fields(sent).overwrite_rotated:
+            return _Sent.NOTHING
+        sent_account, sent_secret = self.login(ctx, sent)
+        if sent_account != account:  # The name may be mistyped, or mean the same account.
+            return _Sent.RENAMED if self._load(ctx).is_generated else _Sent.NOTHING
+        if equal(_digest(account, sent_secret).encode(), _digest(account, secret).encode()):
+            return _Sent.SAME
+        return _Sent.OTHER if sent_secret else _Sent.NOTHING
 
     # -- the configuration --
 
@@ -127,10 +147,8 @@ class RootCredential(Rotation, ABC):
             return await ctx.atomically(lambda step: store(step, fields))
 
         has_history = self._load(ctx).replaced or self.may_be_rotated(ctx)
-        is_other = has_history and self._is_suspect(ctx, sent) and self.login(ctx, sent) != self.login(ctx)
-        if is_other or self.has_second(ctx) or self._renames(ctx, sent):
-            return later()
-        return store(ctx, sent)
+        is_other = has_history and self._kind(ctx, sent) in {_Sent.OTHER, _Sent.RENAMED}
+        return later() if is_other or self.has_second(ctx) else store(ctx, sent)
 
     async def screened(self, ctx: MountContext, sent: S) -> S:
         """Return the fields of a write that may be stored.
@@ -139,14 +157,13 @@ class RootCredential(Rotation, ABC):
             InvalidRequest: a secret that does not log in would replace a rotated one, or that would go to a new address.
         """
         fields = await self.without_known_secret(ctx, sent)
-        is_stale = self._renames(ctx, fields) and await self._was_replaced(ctx, fields)
-        if not (is_stale or (self._is_suspect(ctx, fields) and self.may_be_rotated(ctx))):
+        kind = self._kind(ctx, fields)
+        is_stale = kind is _Sent.RENAMED and await self._was_replaced(ctx, fields)
+        if not (is_stale or (kind is _Sent.OTHER and self.may_be_rotated(ctx))):
             return fields
         try:
-            with within(PROBE_SECONDS_MAX):
-                async with asyncio.timeout(seconds_left()):
-                    if not await self.would_lock_out(ctx, fields):
-                        return replace(fields, overwrite_rotated=True)
+            if not await _briefly(self.would_lock_out(ctx, fields)):
+                return replace(fields, overwrite_rotated=True)
         except (RequestError, OSError) as error:
             if not is_stale and self.can_keep_both(ctx, fields):
                 return fields
@@ -155,20 +172,17 @@ class RootCredential(Rotation, ABC):
 
     async def without_known_secret(self, ctx: MountContext, sent: S) -> S:
         """Return the fields of a write, without a secret that is stored already or that a rotation has replaced."""
-        if not self._is_suspect(ctx, sent):
+        kind = self._kind(ctx, sent)
+        is_stale = kind is _Sent.OTHER and await self._was_replaced(ctx, sent)
+        if not (is_stale or kind is _Sent.SAME):
             return sent
-        if not equal(_digest(*self.login(ctx, sent)).encode(), _digest(*self.login(ctx)).encode()):
-            if not await self._was_replaced(ctx, sent):
-                return sent
-            if self.moves(ctx, sent):
-                raise InvalidRequest(MOVED)
-            with suppress(RequestError, OSError), within(PROBE_SECONDS_MAX):
-                async with asyncio.timeout(seconds_left()):
-                    if await self.was_reset(ctx, sent):
-                        return sent
-            ctx.warn(KEPT)
-        elif self.has_second(ctx) and self.moves(ctx, sent):
+        if (is_stale or self.has_second(ctx)) and self.moves(ctx, sent):
             raise InvalidRequest(MOVED)
+        if is_stale:
+            with suppress(RequestError, OSError):
+                if await _briefly(self.was_reset(ctx, sent)):
+                    return sent
+            ctx.warn(KEPT)
         return replace(sent, **dict.fromkeys(self.secret_fields))
 
     def save(self, step: MountContext, sent: Struct, *, is_disabled: bool) -> None:
@@ -177,16 +191,11 @@ class RootCredential(Rotation, ABC):
         Raises:
             InvalidRequest: the schedule is invalid, or the configuration cannot rotate.
         """
-        fields, before = schedule_fields(sent), self._load(step)
-        if fields.rotation_policy:
-            raise InvalidRequest("rotation_policy is not supported: a failed rotation is retried with growing pauses")
-        timing = before.timing.changed(fields.rotation_period, fields.rotation_schedule, fields.rotation_window)
-        if timing.period_seconds > PERIOD_SECONDS_MAX:
-            raise InvalidRequest("rotation_period must be 100 years or less")
-        record = replace(before, timing=timing, is_disabled=is_disabled)
+        before = self._load(step)
+        record = replace(before, timing=before.timing_after(sent), is_disabled=is_disabled)
         if record.is_active:
             self.check(step)
-            if not before.is_active or timing.schedule not in {"", before.timing.schedule}:
+            if not before.is_active or record.timing.schedule not in {"", before.timing.schedule}:
                 record = replace(record, since_ns=step.now_ns, has_failed=False)
             if fault := self.fault_of(step, record):
                 raise InvalidRequest(fault)
@@ -199,15 +208,7 @@ class RootCredential(Rotation, ABC):
 
     def described(self, ctx: Context) -> dict[str, Any]:
         """Return the schedule, for a read of the configuration."""
-        record = self._load(ctx)
-        shown: dict[str, Any] = {
-            "rotation_period": record.timing.period_seconds,
-            "rotation_schedule": record.timing.schedule,
-            "rotation_window": record.timing.window_seconds,
-        }
-        if record.is_active:
-            shown["next_vault_rotation"] = rfc3339(ctx.to_wall(record.timing.next_ns(ctx, record.since_ns)))
-        return shown
+        return self._load(ctx).described(ctx)
 
     def is_scheduled(self, ctx: Context) -> bool:
         """Tell whether it rotates by itself."""
@@ -221,19 +222,6 @@ class RootCredential(Rotation, ABC):
     async def _was_replaced(self, ctx: MountContext, sent: Struct) -> bool:
         digest, hashes = _digest(self.login(ctx)[0], self.login(ctx, sent)[1]), self._load(ctx).replaced
         return bool(hashes) and await ctx.in_thread(lambda: any(password_fits(digest, each) for each in hashes))
-
-    def _renames(self, ctx: Context, sent: Struct) -> bool:
-        """Tell whether a write replaces a rotated secret under another name, which may be mistyped or the same account."""
-        has_secret = bool(getattr(sent, self.secret_fields[0])) and not schedule_fields(sent).overwrite_rotated
-        return has_secret and self._load(ctx).is_generated and self.login(ctx, sent)[0] != self.login(ctx)[0]
-
-    def _is_suspect(self, ctx: Context, sent: Struct) -> bool:
-        has_secret = bool(getattr(sent, self.secret_fields[0])) and not schedule_fields(sent).overwrite_rotated
-        account, secret = self.login(ctx)
-        if not (has_secret and secret):
-            return False
-        sent_account, sent_secret = self.login(ctx, sent)
-        return sent_account == account and bool(sent_secret)
 
     # -- rotations --
 
@@ -273,12 +261,8 @@ class RootCredential(Rotation, ABC):
         super().emit(step, has_failed=has_failed)
         if has_failed:
             self.note_failure(step)
-            return
-        old = self._load(step)
-        hashes = tuple(filter(None, (*old.replaced, old.outgoing)))
-        kept = hashes[:1] + hashes[1:][1 - REPLACED_MAX :]
-        record = RootSchedule(old.timing, old.is_disabled, step.now_ns, is_generated=True, replaced=kept)
-        self._store_schedule(step, replace(record, moved_ns=old.moved_ns))
+        else:
+            self._store_schedule(step, self._load(step).rotated(step.now_ns))
 
     async def _attempt(self, ctx: MountContext) -> Response:
         self.check(ctx)
@@ -340,7 +324,7 @@ class RootPasswordRotation(RootCredential, PasswordRotation):
 
     @override
     async def rotate_locked(self, ctx: MountContext) -> None:
-        if self._has_displaced(ctx):  # Only the task gets here. Its failed logins could lock the account.
+        if self._state(ctx) is State.DISPLACED:  # Only the task gets here. Its failed logins could lock the account.
             return
         try:
             await super().rotate_locked(ctx)
@@ -355,13 +339,13 @@ class RootPasswordRotation(RootCredential, PasswordRotation):
 
     @override
     def can_keep_both(self, ctx: Context, sent: Any) -> bool:
-        has_room = not self.has_second(ctx) or self._has_displaced(ctx)
+        has_room = not self.has_second(ctx) or self._state(ctx) is State.DISPLACED
         # An older leader would take the displaced password for the next one, and give it to the account again.
         return has_room and ctx.supports(Feature.DISPLACED_PASSWORDS) and not self.moves(ctx, sent)
 
     @override
     async def screened(self, ctx: MountContext, sent: S) -> S:
-        if self._has_displaced(ctx) and self._is_suspect(ctx, sent) and self.login(ctx, sent) == self.login(ctx):
+        if self._state(ctx) is State.DISPLACED and self._kind(ctx, sent) is _Sent.SAME:
             with suppress(RequestError, OSError), within(PROBE_SECONDS_MAX):
                 await self._keep_working(ctx)
         return await super().screened(ctx, sent)
@@ -374,13 +358,14 @@ class RootPasswordRotation(RootCredential, PasswordRotation):
     def storing(self, step: MountContext, sent: Struct) -> Iterator[None]:
         """Enclose the code that stores the `screened` fields, to keep or drop the second password."""
         before = self.load(step)
-        is_unproven = self._is_suspect(step, sent) and self.may_be_rotated(step) and self.can_keep_both(step, sent)
+        is_other = self._kind(step, sent) is _Sent.OTHER
+        is_unproven = is_other and self.may_be_rotated(step) and self.can_keep_both(step, sent)
         is_moved = getattr(sent, self.secret_fields[0]) is not None and self.moves(step, sent)
         yield
         if is_moved:
             self.store_next(step, "")
             self._store_schedule(step, replace(self._load(step), moved_ns=step.now_ns))
-        elif is_unproven and self.load(step).current != before.current:
+        elif is_unproven:
             self._displace(step, before.next or before.current)
             step.warn(DISPLACED)
 
@@ -390,7 +375,7 @@ class RootPasswordRotation(RootCredential, PasswordRotation):
 
     @override
     async def _attempt(self, ctx: MountContext) -> Response:
-        if self._has_displaced(ctx):
+        if self._state(ctx) is State.DISPLACED:
             await self._keep_working(ctx)
         return await super()._attempt(ctx)
 
@@ -414,6 +399,12 @@ class RootPasswordRotation(RootCredential, PasswordRotation):
                 step.storage.put(self.schedule_task, replace(self._load(step), is_written=False))
 
         await self._change(ctx, stored.next, keep)
+
+
+async def _briefly(probe: Awaitable[bool]) -> bool:
+    with within(PROBE_SECONDS_MAX):
+        async with asyncio.timeout(seconds_left()):
+            return await probe
 
 
 def _digest(account: str, secret: str) -> str:

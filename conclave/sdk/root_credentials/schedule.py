@@ -1,14 +1,21 @@
 """The record beside a configuration: when its credential rotates, and where the current one comes from. Pure."""
 
-from typing import Final
+from typing import Any, Final
 
 from msgspec import Struct
 
 from conclave.sdk.engine.times import Times
+from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.fields.root_rotation import schedule_fields
 from conclave.sdk.fields.timing import Timing
+from conclave.sdk.formats import rfc3339
 
 ROOT_SCHEDULES: Final = "root-schedules/"
 """The directory of the records, and the start of their tasks. The API path of the configuration follows."""
+REPLACED_MAX: Final = 16
+"""Written secrets that are recognized: the first, and the latest others. Each costs a write 50 ms in a thread."""
+PERIOD_SECONDS_MAX: Final = 100 * 365 * 86_400
+"""So that the time of the task can be stored."""
 SWITCH_SECONDS: Final = 300
 """The time that a due rotation gets, because clouds accept a new secret late. Then it is overdue, and starts again."""
 
@@ -22,7 +29,7 @@ class RootSchedule(Struct, frozen=True, array_like=True):
         is_generated: whether the current secret comes from a rotation.
         outgoing: the hash of the current secret, if a client wrote it and a rotation has begun.
         replaced: the hashes of earlier ones.
-        is_written: whether a client wrote the current secret. After an upgrade or an import, its origin is unknown.
+        is_written: whether a client wrote the current secret, or a second one is displaced; see `credential.py`.
         moved_ns: when a write last named a new address together with a secret.
     """
 
@@ -41,11 +48,35 @@ class RootSchedule(Struct, frozen=True, array_like=True):
         """Whether rotations are scheduled."""
         return self.timing != Timing() and not self.is_disabled
 
-    @property
-    def is_untouched(self) -> bool:
-        """Whether a client wrote the current secret, and no rotation has begun since."""
-        return self.is_written and not self.outgoing
-
     def due_ns(self, times: Times) -> int:
         """Return when an active schedule is due, or was."""
         return self.timing.due_ns(times, self.since_ns)
+
+    def timing_after(self, sent: Struct) -> Timing:
+        """Return the timing with the fields of a write, or raise `InvalidRequest`."""
+        fields = schedule_fields(sent)
+        if fields.rotation_policy:
+            raise InvalidRequest("rotation_policy is not supported: a failed rotation is retried with growing pauses")
+        timing = self.timing.changed(fields.rotation_period, fields.rotation_schedule, fields.rotation_window)
+        if timing.period_seconds > PERIOD_SECONDS_MAX:
+            raise InvalidRequest("rotation_period must be 100 years or less")
+        return timing
+
+    def rotated(self, now_ns: int) -> "RootSchedule":
+        """Return the record after a rotation."""
+        old = tuple(filter(None, (*self.replaced, self.outgoing)))
+        kept = old[:1] + old[1:][1 - REPLACED_MAX :]
+        return RootSchedule(
+            self.timing, self.is_disabled, now_ns, is_generated=True, replaced=kept, moved_ns=self.moved_ns
+        )
+
+    def described(self, times: Times) -> dict[str, Any]:
+        """Return the fields that a read shows."""
+        shown: dict[str, Any] = {
+            "rotation_period": self.timing.period_seconds,
+            "rotation_schedule": self.timing.schedule,
+            "rotation_window": self.timing.window_seconds,
+        }
+        if self.is_active:
+            shown["next_vault_rotation"] = rfc3339(times.to_wall(self.timing.next_ns(times, self.since_ns)))
+        return shown

@@ -90,7 +90,7 @@ class Database(Engine):
     recoverable = (Recoverable("roles/{name}"), Recoverable("static-roles/{name}", obstacle=OWNS_ACCOUNT))
     snapshot_reads = ("static-creds/*",)
     reported = (REPORTED_ROLES, REPORTED_STATIC_ROLES, *CHECKED)
-    subjects = (Subject("config/{name}", _state_of),)
+    subjects = (Subject("config/{name}", _state_of), Subject("creds/{name}", role="roles/"))
     importer = "conclave.engines.database.importing:DatabaseImporter"
     calls_outside = True
     compared = (

@@ -38,6 +38,9 @@ ROOT_TASK: Final = "root/"
 RETRY_SECONDS: Final = 10
 """When a requested rotation is tried again if the database was unreachable."""
 FOLLOWS: Final = "another connection uses this account, and now has the new password, too"
+ELSEWHERE: Final = (
+    "a connection at another address keeps the old password; if that is the same server, it is locked out"
+)
 UNREACHED: Final = "another connection had the same user and password, and does not log in; check it"
 
 
@@ -65,7 +68,7 @@ class _SharedPassword(PasswordRotation):
         async for name in names_in(ctx.storage, "config"):
             other = RootPassword(name)
             if change.current and other.task != self.task and other.username(ctx) == username:
-                await other.follow(ctx, change)
+                await other.follow(ctx, change, CONNECTIONS.get(ctx, self.target))
 
 
 class RootPassword(_SharedPassword, RootPasswordRotation):
@@ -109,15 +112,18 @@ class RootPassword(_SharedPassword, RootPasswordRotation):
                 elif role and has_same_user(role, CONNECTIONS.get(ctx, role.db_name), connection):
                     ctx.warn(f'the static role "{name}" locks this connection out, unless both have the same password')
 
-    async def follow(self, ctx: MountContext, change: Passwords) -> None:
-        """Take the next password of another record, if this connection holds the current one and that fails here."""
+    async def follow(self, ctx: MountContext, change: Passwords, used: Connection | None) -> None:
+        """Take the next password that was set through `used`, if this connection has its server and the current one."""
         held = stored_connection(ctx, self._name)
         if change.current not in {held.password, held.next_password}:
+            return
+        if not _has_servers_of(used, held):  # Whoever knew the old password could collect the new one there.
+            ctx.warn(ELSEWHERE)
             return
         settings, is_proven = settings_of(ctx, held), False
         pending = "" if self._state(ctx) is State.DISPLACED else held.next_password
         with suppress(RequestError, OSError), within(min(PROBE_SECONDS_MAX, seconds_left() / 4)):
-            if await _connects(settings):  # It is another server, which must not see the next password.
+            if await _connects(settings):  # A pooler can lead to another server.
                 return
             is_proven = await _logs_in(ctx, settings, change.next)
         if is_proven and pending == held.next_password:  # A hash would make a displaced password a pending one.
@@ -155,8 +161,7 @@ class RootPassword(_SharedPassword, RootPasswordRotation):
     @override
     def moves(self, ctx: Context, sent: WriteConnection) -> bool:
         before = CONNECTIONS.get(ctx, self._name)
-        servers = _account(changed_connection(before, sent))[1]
-        return not (before and servers and servers <= _account(before)[1])
+        return not _has_servers_of(before, changed_connection(before, sent))
 
     @override
     async def was_reset(self, ctx: MountContext, sent: WriteConnection) -> bool:
@@ -356,6 +361,11 @@ def _account(connection: Connection) -> tuple[str, set[object]]:
         return connection.username, set()
 
 
+def _has_servers_of(known: Connection | None, connection: Connection) -> bool:
+    servers = _account(connection)[1]
+    return bool(known and servers and servers <= _account(known)[1])
+
+
 async def check_not_own(ctx: Context, role: StaticRole, used: Connection | None, connection: Connection | None) -> None:
     """Raise `InvalidRequest` if a role, through the connection `used`, may change the password of `connection`."""
     if connection and has_same_user(role, used, connection):
@@ -365,7 +375,7 @@ async def check_not_own(ctx: Context, role: StaticRole, used: Connection | None,
                     return
         raise InvalidRequest(OWN_ACCOUNT)
     if used and connection and used.plugin == connection.plugin and has_same_user(role, connection, connection):
-        ctx.warn("a connection has this user at another address; if it is the same server, give it the role's password")
+        ctx.warn("a connection has this user at another address; if that is the same server, this role locks it out")
 
 
 def has_same_user(role: StaticRole, used: Connection | None, connection: Connection) -> bool:

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from conclave.engines.database.records import Connection
-from conclave.engines.database.rotation import FOLLOWS, UNREACHED
+from conclave.engines.database.rotation import ELSEWHERE, FOLLOWS, UNREACHED
 from conclave.sdk.root_credentials.credential import KEPT
 from tests.clients import is_done
 from tests.engines.database import test_postgresql
@@ -33,15 +33,14 @@ def held(world):
     return stored.password, stored.next_password
 
 
-@pytest.mark.parametrize("host", ["127.0.0.1", "localhost"])
-def test_connections_follow_each_others_rotations(world, host):
-    connect(world, host)
+def test_connections_follow_each_others_rotations(world):
+    connect(world)
 
     for name in ("db", "db", "two"):
         assert list(world.vault.write(f"database/rotate-root/{name}").warnings) == [FOLLOWS]
         assert logs_in(world)
         assert logs_in(world, "db")
-    assert KEPT in connect(world, host).warnings
+    assert KEPT in connect(world).warnings
 
 
 def test_both_connections_can_rotate_at_once(world):
@@ -68,9 +67,17 @@ def test_the_same_login_on_another_server_stays(world):
         other.ask("CREATE ROLE keeper LOGIN PASSWORD 'keeper-0'")
         connect(world, connection_url=other.url())
 
-        assert is_done(world.vault.write(ROOT))
+        assert ELSEWHERE in world.vault.write(ROOT).warnings
 
         assert held(world) == ("keeper-0", "")
+
+
+def test_the_new_password_goes_to_no_other_address(world):
+    connect(world, "localhost")
+
+    assert ELSEWHERE in world.vault.write(ROOT).warnings
+
+    assert held(world) == ("keeper-0", "")
 
 
 def test_a_connection_whose_database_is_unavailable_logs_in_afterwards(world):
@@ -89,7 +96,7 @@ def test_a_connection_whose_database_is_unavailable_logs_in_afterwards(world):
 def test_a_connection_with_the_password_of_a_static_role_follows_it(world):
     world.server.ask("CREATE ROLE twin LOGIN")
     world.vault.write("database/static-roles/twin", {"db_name": "db", "username": "twin", "rotation_period": 3600})
-    connect(world, "localhost", username="twin", password=world.vault.data("database/static-creds/twin")["password"])
+    connect(world, username="twin", password=world.vault.data("database/static-creds/twin")["password"])
 
     for _ in range(2):
         assert FOLLOWS in world.vault.write("database/rotate-role/twin").warnings

@@ -202,6 +202,6 @@ class Accounts(Engine):
         return keep
 
 
-def forgotten(response: Response) -> int:
+def forgotten(response):
     """Return how many leases a forced revocation reports as not revoked."""
     return sum(int(each) for each in re.findall(r"without being revoked: (\d+)", str(response.warnings)))

@@ -1,0 +1,50 @@
+"""The core: the files that decide who gets a secret and whether a write is kept. See docs/internals/core.md."""
+
+from dataclasses import dataclass
+from pathlib import Path
+
+ROOT = Path(__file__).parents[2]
+UNMARKED = "not slow and not long and not ui"
+
+
+@dataclass(frozen=True)
+class Part:
+    """Some files of the core, and the tests that guard them. Both are files or directories, separated by spaces."""
+
+    sources: str
+    tests: str
+
+    @property
+    def files(self):
+        paths = [ROOT / each for each in self.sources.split()]
+        found = (file for path in paths for file in (sorted(path.glob("*.py")) if path.is_dir() else [path]))
+        return [file.relative_to(ROOT).as_posix() for file in found]
+
+
+def _in(directory, names):
+    return "".join(f"{directory}/{name}.py " for name in names.split())
+
+
+PARTS = {
+    "raft": Part("cluster/raft", "tests/cluster/raft"),
+    "barrier": Part("storage/barrier", "tests/storage/barrier"),
+    "seal": Part("conclave/core/seal", "tests/core/seal"),
+    "tokens": Part("conclave/core/tokens", "tests/core/tokens"),
+    "policy": Part(
+        _in("conclave/core/policy", "acl compiling control_groups covering language other_routes parameter_rules")
+        + _in("conclave/core/policy", "permissions rule_index rule_tree rules store targets"),
+        "tests/core/policy",
+    ),
+    "authorization": Part(
+        _in("conclave/core/context", "equivalents permissions targets") + _in("conclave/core/request", "authorization"),
+        _in("tests/core/context", "test_cached_tokens test_targets")
+        + _in("tests/core/request", "test_authorization test_entity_rights test_guards test_policies_add_up test_spellings"),
+    ),
+    "pipeline": Part(
+        _in("conclave/core/request", "namespace_routing pipeline reading remembered wrapping")
+        + _in("conclave/core/request/approvals", "approvers holding"),
+        _in("tests/core/request", "test_approvals test_bursts test_pipeline test_reading test_wrapping"),
+    ),
+}
+FILES = [file for part in PARTS.values() for file in part.files]
+TESTS = [path for part in PARTS.values() for path in part.tests.split()]

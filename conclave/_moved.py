@@ -30,7 +30,7 @@ MODULES = {
     "conclave.core.mounts": "conclave.core.routing.mounts",
     "conclave.core.one_time_codes": "conclave.sdk.totp",
     "conclave.core.open_things": "conclave.sdk.connectors.resources",
-    "conclave.core.policies": "conclave.core.policy.policies",
+    "conclave.core.policies": "conclave.core.policy.store",
     "conclave.core.private_keys": "conclave.crypto.private_keys",
     "conclave.core.provider_health": "conclave.sdk.auth.provider_health",
     "conclave.core.records": "conclave.sdk.records",

@@ -3,7 +3,7 @@
 from typing import Final
 
 from conclave.api.ui.context import PageContext
-from conclave.core.policy.acl import rule_below
+from conclave.core.policy.rule_index import rule_below
 
 _TABLES: Final = {"exact_paths": "", "glob_paths": "*", "segment_wildcard_paths": ""}
 """The tables of the resultant ACL, and the ending that each leaves out of its paths."""

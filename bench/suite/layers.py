@@ -23,7 +23,7 @@ from conclave.api.listener_context import ListenerContext
 from conclave.core.context.permissions import session_in
 from conclave.core.leases.revocation import tokens_of
 from conclave.core.policy.acl import Acl
-from conclave.core.policy.policies import parse_policy
+from conclave.core.policy.language import parse_policy
 from conclave.core.request.outcomes import Outcome
 from conclave.core.state.view import AREA_TOKENS
 from conclave.sdk.engine import Operation, Request, Response

@@ -19,7 +19,8 @@ from conclave.core.identity.groups import GroupHead
 from conclave.core.identity.templates import ForbiddenValue, TemplateEntity, fill_all
 from conclave.core.policy.acl import Acl
 from conclave.core.policy.explain import Query, RuleView, explain, narrowed
-from conclave.core.policy.policies import Policy, PolicyStore
+from conclave.core.policy.rules import Policy
+from conclave.core.policy.store import PolicyStore
 from conclave.core.policy.targets import Target
 from conclave.core.routing.mounts import Mount
 from conclave.core.state.view import AREA_IDENTITY, AREA_POLICIES

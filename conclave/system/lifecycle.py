@@ -31,7 +31,7 @@ from conclave.core.context.request_context import RequestContext
 from conclave.core.levels import Level
 from conclave.core.local_node import Event
 from conclave.core.node.vault import REMOVED, Vault
-from conclave.core.policy.policies import PolicyStore
+from conclave.core.policy.store import PolicyStore
 from conclave.core.routing.mounts import MountTable
 from conclave.core.scope import Scope
 from conclave.core.seal import join_proofs

@@ -21,7 +21,7 @@ from typing import Any, Final
 from urllib.parse import urlencode
 
 from conclave.core.policy.acl import Acl
-from conclave.core.policy.policies import parse_policy
+from conclave.core.policy.language import parse_policy
 from conclave.sdk.engine import Operation
 from tests.compat.policies import DIFFERENCES_MAX, Server, started_server
 
@@ -77,7 +77,7 @@ def compare(server: Server, random: Random) -> Iterator[tuple[bool, str]]:
         sent = _SENT if operation is Operation.UPDATE else _QUERIED
         fields = {name: random.choice(sent) for name in random.sample(_FIELDS, random.randint(0, 3))}
         there = is_allowed_there(server, operation, fields, made["auth"]["client_token"])
-        here = acl.check("kv/p", operation, parameters=partial(dict, fields), exists=lambda: True)
+        here = bool(acl.check("kv/p", operation, parameters=partial(dict, fields), exists=lambda: True))
         has_list = any(isinstance(value, list) for value in fields.values())
         if there != here and not (here and has_list):
             side = "here" if here else "there"

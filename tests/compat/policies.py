@@ -23,7 +23,7 @@ from random import Random
 from typing import Any, Final
 
 from conclave.core.policy.acl import Acl
-from conclave.core.policy.policies import parse_policy
+from conclave.core.policy.language import parse_policy
 from conclave.sdk.errors import InvalidRequest
 from tests.support import unit_level
 

@@ -2,7 +2,11 @@
 
 KNOWN = [
     # One share reveals the key in 256 guesses.
-    ("storage/barrier/shamir.py", 'b"".join(random(threshold - 1) for _ in secret)', "random(threshold - 1) * len(secret)"),
+    (
+        "storage/barrier/shamir.py",
+        'b"".join(random(threshold - 1) for _ in secret)',
+        "random(threshold - 1) * len(secret)",
+    ),
     # Anybody can compute the hashes of rows, and confirm guessed names.
     ("storage/barrier/cipher.py", "key=keyring.name_key, person=_PERSON_ROW", "person=_PERSON_ROW"),
     # A batch token works without its namespace's suffix.

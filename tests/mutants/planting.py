@@ -35,7 +35,7 @@ def in_fork(work):
         values, size = [], file.tell()
         file.seek(0)
         while file.tell() < size:
-            values.append(pickle.load(file))  # noqa: S301  # from our own child
+            values.append(pickle.load(file))  # from our own child
         return values
 
 

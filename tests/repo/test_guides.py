@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from conclave.core.policy.policies import CAPABILITIES
+from conclave.core.policy.language import CAPABILITIES
 from conclave.sdk.errors import PermissionDenied
 from tests.clients import client
 from tests.support.fakes import data_of

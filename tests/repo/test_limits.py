@@ -43,7 +43,8 @@ from conclave.core.identity.alias_names import SPELLINGS_MAX
 from conclave.core.identity.groups import GROUPS_ABOVE_MAX
 from conclave.core.login import lockout
 from conclave.core.login.mfa import UNFINISHED_MAX, WATCHED_NAMES_MAX
-from conclave.core.policy import parameter_rules, policies
+from conclave.core.policy import language, parameter_rules
+from conclave.core.policy import store as policy_store
 from conclave.core.policy.control_groups import APPROVALS_MAX
 from conclave.core.quotas.table import UNINDEXED_MAX
 from conclave.core.request.approvals import history
@@ -211,8 +212,8 @@ FIGURES: dict[str, list[float]] = {
     "path of a mount": [mounts.PATH_CHARACTERS_MAX],
     "import of a plugin": [registry.LOAD_SECONDS_MAX, registry.RETRY_SECONDS],
     "seal of a plugin": [seal_services.START_SECONDS_MAX, seals.CALL_SECONDS_MAX, seals.STORED_BYTES_MAX],
-    "policy": [policies.POLICY_BYTES_MAX, policies.RULES_MAX, policies.NAME_CHARACTERS_MAX],
-    "all policies of a token": [policies.TOKEN_RULES_MAX, policies.RULE_CHARACTERS],
+    "policy": [language.POLICY_BYTES_MAX, language.RULES_MAX, policy_store.NAME_CHARACTERS_MAX],
+    "all policies of a token": [policy_store.TOKEN_RULES_MAX, policy_store.RULE_CHARACTERS],
     "`sys/policies/access`": [access.EXAMINED_MAX, access.SHOWN_MAX, access.SHOWN_MAX, SURVEYED_PATH_CHARACTERS_MAX],
     "token, role or user": [token_fields.POLICIES_MAX, cidrs.CIDRS_MAX],
     "metadata of a token": [tokens.NAMES_MAX],

@@ -10,7 +10,7 @@ from conclave.core.identity.groups import Group, GroupHead
 from conclave.core.identity.member_index import _Progress
 from conclave.core.identity.mfa import Authenticator, Enforcement, Method
 from conclave.core.login.tickets import _Ticket
-from conclave.core.policy.policies import StoredPolicy
+from conclave.core.policy.store import StoredPolicy
 from conclave.engines.identity.oidc.oauth import Grant
 from conclave.engines.identity.oidc.records import Assignment, Client, Key, Provider, Role, Scope
 from conclave.sdk.key_pairs import KeyPair, RetiredKey

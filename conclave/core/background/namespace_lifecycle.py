@@ -17,7 +17,7 @@ from conclave.core.events.emitting import emit_namespace
 from conclave.core.leases.disabled_mounts import disabled_mounts, forget_disabled
 from conclave.core.leases.revocation import delete_later, next_clearing_ns, revoke_all, revoke_mount
 from conclave.core.leases.store import leases_of
-from conclave.core.policy.policies import PolicyStore
+from conclave.core.policy.store import PolicyStore
 from conclave.core.quotas.rate_limits import RateLimitTable
 from conclave.core.routing.mounts import FIXED_PATHS, NAMESPACE_TYPE_PREFIX, MountTable, record_name
 from conclave.core.routing.namespaces import DEPTH_MAX, ID_CHARACTERS, Namespace, NamespaceSeal, check_name

@@ -1,6 +1,17 @@
-"""From a location to the target that policies judge: the normal path, and the same request at other routes.
+"""From a request's path to the `Target` that policies judge. Engines declare what this needs.
 
-Engines declare both (`Engine.spellings`, `Engine.same_routes`); `core/policy/targets.py` has the result.
+**Policies see the normal spelling** (`normal_of`). With `Spelling("role/{name}", str.lower)`, a request for `role/Prod` is
+one for `role/prod`. The target also says which segment was folded, so that a rule may use any spelling there.
+
+    policy a: read on auth/approle/*; deny on auth/approle/role/PROD
+    read auth/approle/role/Prod: denied
+
+**Policies see every route of a request** (`with_other_routes`). `Engine.same_routes` has groups such as `group`,
+`group/id/{id}` and `group/name/{name}`. Each pattern is filled in with the values from the request's path and body, and with
+those from `Engine.other_names`, such as the name for an id. `core/policy/other_routes.py` says which rules there count.
+
+    policy a: read on identity/*; deny on identity/group/name/LEADS
+    read identity/group/id/ID: denied
 """
 
 from collections.abc import Callable, Iterator, Mapping
@@ -12,11 +23,11 @@ from msgspec import Struct, structs
 from conclave.core.context.plans import Plan
 from conclave.core.policy.targets import Fold, Slash, Target, as_target
 from conclave.core.routing.locations import Location
-from conclave.core.routing.mounts import is_system_path
+from conclave.core.routing.mounts import Mount, is_system_path
 from conclave.core.routing.router import Router
 from conclave.core.state.router_cache import router_for
 from conclave.core.state.view import StateView
-from conclave.sdk.engine import PLACEHOLDER, Engine, Match, MountContext, Operation, compile_pattern
+from conclave.sdk.engine import PLACEHOLDER, Engine, Match, MountContext, Operation, Spelling, compile_pattern
 from conclave.sdk.errors import InvalidRequest, UnsupportedOperation
 from conclave.sdk.fields.bodies import reject_long
 from conclave.sdk.fields.decoded import placeholder_values
@@ -41,31 +52,34 @@ def normal_of(view: StateView, location: Location, match: Match, typed_path: str
     mount, declared = location.mount, match.declaration
     assert mount is not None, "only mounts have routes"
     values, arguments = dict(match.arguments), dict(match.arguments)
-    normalizers, inner, slash = {}, {}, Slash.MATTERS
+    folds_by_name, slash = {}, Slash.MATTERS
     for name, spelling in declared.spellings:
-        typed = values[name]
-        normalize = spelling.chosen_by(view.mount_storage(mount.uuid)) if spelling.chosen_by else spelling.normalize
-        values[name] = normalize(typed.strip("/") if spelling.trims_slashes else typed) or typed
-        if spelling.path_in and not is_system_path(path := spelling.path_in(values[name])):
-            inner[name] = as_target(target_at(view, path))
-            values[name] = inner[name].path + values[name].removeprefix(path)
-        arguments[name] = typed if spelling.keeps_typed else values[name]
-        if normalize is not str:
-            normalizers[name] = normalize
+        values[name], folds_by_name[name] = _normal_name(view, mount, spelling, values[name])
+        if not spelling.keeps_typed:
+            arguments[name] = values[name]
         if spelling.trims_slashes and declared.pattern.endswith(f"{{{name}...}}"):
             slash = Slash.TRIMMED if (typed_path or location.path).endswith("/") else Slash.OMITTED
-    relative_path = _filled(declared.pattern, values)
-    if declared.operation.is_listing:
-        relative_path = relative_path.rstrip("/") + location.relative_path[len(location.relative_path.rstrip("/")) :]
-    if relative_path != location.relative_path:
-        location = Location(mount.path + relative_path, mount, relative_path, location.namespace)
-    folds: dict[int, Fold] = {}
-    for name, span in _spans(mount.path, declared.pattern, values) if normalizers or inner else ():
-        if name in normalizers:
-            folds |= {index: Fold(normalizers[name], index == span[0], index == span[-1]) for index in span}
-        if name in inner:
-            folds |= {span[0] + index: fold for index, fold in inner[name].folds.items()}
+    path = _filled(declared.pattern, values)
+    if declared.operation.is_listing:  # It keeps the slashes that the client has sent.
+        path = path.rstrip("/") + location.relative_path[len(location.relative_path.rstrip("/")) :]
+    spans = _spans(mount.path, declared.pattern, values) if declared.spellings else {}
+    folds = {span[0] + at: fold for name, span in spans.items() for at, fold in folds_by_name.get(name, {}).items()}
+    if path != location.relative_path:
+        location = Location(mount.path + path, mount, path, location.namespace)
     return Normal(location, arguments, Target(location.path, folds, slash))
+
+
+def _normal_name(view: StateView, mount: Mount, spelling: Spelling, typed: str) -> tuple[str, dict[int, Fold]]:
+    """Return a placeholder's normal value, and the fold of each of its segments."""
+    normalize = spelling.chosen_by(view.mount_storage(mount.uuid)) if spelling.chosen_by else spelling.normalize
+    value = normalize(typed.strip("/") if spelling.trims_slashes else typed) or typed
+    inner: Mapping[int, Fold] = {}
+    if spelling.path_in and not is_system_path(path := spelling.path_in(value)):  # A lease's id starts with a path.
+        target = as_target(target_at(view, path))
+        value, inner = target.path + value.removeprefix(path), target.folds
+    last = value.count("/")
+    folds = {} if normalize is str else {at: Fold(normalize, at == 0, at == last) for at in range(last + 1)}
+    return value, {**folds, **inner}
 
 
 def target_at(view: StateView, path: str, operation: Operation | None = None) -> str | Target:
@@ -116,63 +130,71 @@ def match_of(engine: Engine, relative_path: str, operation: Operation | None) ->
 
 
 def with_other_routes(plan: Plan, view: StateView, new_context: Callable[[], MountContext]) -> str | Target:
-    """Return the target of a request with the routes that serve it, too. They are only worked out if a rule grants it."""
-    location, is_listing = plan.location, plan.declaration is not None and plan.declaration.operation.is_listing
-    path = location.relative_path.rstrip("/") if is_listing else location.relative_path
-    found = None if plan.engine is None else plan.engine.same_routes_of(path)
-    if found is None:
+    """Return the target of a request with its other routes. They are only worked out if a rule covers the request."""
+    engine, declared, location = plan.engine, plan.declaration, plan.location
+    assert engine is not None and declared is not None, "the plan has a route"  # noqa: PT018
+    path = location.relative_path.rstrip("/") if declared.operation.is_listing else location.relative_path
+    if (found := engine.same_routes_of(path)) is None:
         return plan.target or location.path
-    pattern, values, patterns = found
-    others = cache(lambda: list(_others(plan, view, new_context(), values, patterns)))
+    pattern, values, group = found
+
+    @cache
+    def others() -> list[Target]:
+        ctx = new_context()
+        if declared.fields is not None:
+            reject_long(ctx.request.body, declared.fields)
+        routes = _OtherRoutes(view, ctx, engine, location, {**placeholder_values(ctx.request, declared), **values})
+        return [*routes.of_same_request(group), *routes.of_included_write()]
+
     names, starts = _names(location, pattern, values), _starts(location, pattern, values)
-    own, needs_sudo = plan.target or Target(location.path), plan.declaration is not None and plan.declaration.sudo
-    return structs.replace(own, names=names, starts=starts, needs_sudo=needs_sudo, others=others)
+    own = plan.target or Target(location.path)
+    return structs.replace(own, names=names, starts=starts, needs_sudo=declared.sudo, others=others)
 
 
-def _others(
-    plan: Plan, view: StateView, ctx: MountContext, values: Mapping[str, str], patterns: tuple[str, ...]
-) -> Iterator[Target]:
-    engine, location, mount = plan.engine, plan.location, plan.location.mount
-    assert engine is not None, "only engines have routes"
-    assert mount is not None, "as above"
-    assert plan.declaration is not None, "as above"
-    if plan.declaration.fields is not None:
-        reject_long(ctx.request.body, plan.declaration.fields)
-    operation, seen = ctx.request.operation, {location.relative_path}
-    is_use = patterns in engine.using_routes
-    values = {**placeholder_values(ctx.request, plan.declaration), **values}
-    for named in (values, *engine.other_names(ctx, location.relative_path, values)):
-        for pattern in patterns:
-            if not all(named.get(name) for name, _ in PLACEHOLDER.findall(pattern)):
-                continue
-            path = _filled(pattern, named)
-            check_path_length(path)
-            match = match_of(engine, path, operation) if compile_pattern(pattern).fullmatch(path) else None
-            if path in seen or match is None or match.declaration.operation is not operation:
-                continue
-            seen.add(path)
-            normal = normal_of(view, Location(mount.path + path, mount, path, location.namespace), match)
-            spelled = compile_pattern(pattern).fullmatch(normal.location.relative_path)
-            normal_values = spelled.groupdict() if spelled else named
-            names = _names(location, pattern, normal_values)
-            general = [span[0] for name, span in _spans(mount.path, pattern, normal_values) if name.startswith("_")]
-            declared = _names(location, match.declaration.pattern, match.arguments)
-            yield structs.replace(
-                normal.target,
-                names={index: name for index, name in names.items() if index not in general},
-                starts=_starts(location, pattern, named),
-                needs_sudo=match.declaration.sudo,
-                literals=tuple(declared.keys() - names.keys()),
-                is_use=is_use,
-                is_singleton=is_singleton(engine, pattern),
-                twin=_twin(engine, path, operation) if is_use else None,
-            )
-    if write := engine.included_write(ctx, location.relative_path):
-        path, names = _filled(write.pattern, values), _names(location, write.pattern, values)
-        target = Target(mount.path + path, names=names, fields=write.fields, needs_grant=write.needs_grant)
-        yield structs.replace(target, operation=Operation.UPDATE)
-        if write.needs_grant and engine.exists(ctx, path) is False:
-            yield structs.replace(target, operation=Operation.CREATE)
+class _OtherRoutes(Struct):
+    view: StateView
+    ctx: MountContext
+    engine: Engine
+    location: Location
+    values: Mapping[str, str]  # of the placeholders, from the request's path and body
+
+    def of_same_request(self, group: tuple[str, ...]) -> Iterator[Target]:
+        """Yield each other path of the group that has all its values, and serves the request's operation."""
+        engine, operation, seen = self.engine, self.ctx.request.operation, {self.location.relative_path}
+        for values in (self.values, *engine.other_names(self.ctx, self.location.relative_path, self.values)):
+            for pattern in (each for each in group if all(values.get(name) for name, _ in PLACEHOLDER.findall(each))):
+                check_path_length(path := _filled(pattern, values))
+                match = match_of(engine, path, operation) if compile_pattern(pattern).fullmatch(path) else None
+                if path not in seen and match is not None and match.declaration.operation is operation:
+                    seen.add(path)
+                    yield self._target(pattern, values, match, is_use=group in engine.using_routes)
+
+    def _target(self, pattern: str, values: Mapping[str, str], match: Match, *, is_use: bool) -> Target:
+        at, path = self.location, _filled(pattern, values)
+        normal = normal_of(self.view, Location(at.mount_path + path, at.mount, path, at.namespace), match)
+        fits = compile_pattern(pattern).fullmatch(normal.location.relative_path)
+        normal_values = fits.groupdict() if fits else values
+        names = _names(at, pattern, normal_values)
+        unnamed = [index for name, index in _starts(at, pattern, normal_values).items() if name.startswith("_")]
+        return structs.replace(
+            normal.target,
+            names={index: name for index, name in names.items() if index not in unnamed},
+            starts=_starts(at, pattern, values),
+            needs_sudo=match.declaration.sudo,
+            literals=tuple(_names(at, match.declaration.pattern, match.arguments).keys() - names.keys()),
+            is_use=is_use,
+            is_singleton=is_singleton(self.engine, pattern),
+            twin=_twin(self.engine, path, match.declaration.operation) if is_use else None,
+        )
+
+    def of_included_write(self) -> Iterator[Target]:
+        """Yield the write that the request causes: kv's `rotate/a` writes `data/a`. It may have to create that first."""
+        if write := self.engine.included_write(self.ctx, self.location.relative_path):
+            path, names = _filled(write.pattern, self.values), _names(self.location, write.pattern, self.values)
+            target = Target(self.location.mount_path + path, names=names, fields=write.fields)
+            yield structs.replace(target, operation=Operation.UPDATE, needs_grant=write.needs_grant)
+            if write.needs_grant and self.engine.exists(self.ctx, path) is False:
+                yield structs.replace(target, operation=Operation.CREATE, needs_grant=True)
 
 
 def is_singleton(engine: Engine, route: str) -> bool:
@@ -195,20 +217,19 @@ def _filled(pattern: str, values: Mapping[str, str]) -> str:
 
 
 def _names(location: Location, pattern: str, values: Mapping[str, str]) -> dict[int, str]:
-    assert location.mount is not None, "only mounts have routes"
-    return {index: values[name] for name, span in _spans(location.mount.path, pattern, values) for index in span}
+    return {at: values[name] for name, span in _spans(location.mount_path, pattern, values).items() for at in span}
 
 
 def _starts(location: Location, pattern: str, values: Mapping[str, str]) -> dict[str, int]:
-    assert location.mount is not None, "only mounts have routes"
-    return {name: span[0] for name, span in _spans(location.mount.path, pattern, values)}
+    return {name: span[0] for name, span in _spans(location.mount_path, pattern, values).items()}
 
 
-def _spans(mount_path: str, pattern: str, values: Mapping[str, str]) -> Iterator[tuple[str, range]]:
-    """Yield each placeholder that is a whole segment of its pattern, with the indexes of its segments in the path."""
-    index = mount_path.count("/")
+def _spans(mount_path: str, pattern: str, values: Mapping[str, str]) -> dict[str, range]:
+    """Return the indexes of each placeholder's segments: 2 and 3 for "a/b" in "sys/policy/{name...}"."""
+    spans, index = {}, mount_path.count("/")
     for segment in pattern.split("/"):
         count = _filled(segment, values).count("/") + 1
         if found := PLACEHOLDER.fullmatch(segment):
-            yield found[1], range(index, index + count)
+            spans[found[1]] = range(index, index + count)
         index += count
+    return spans

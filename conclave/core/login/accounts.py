@@ -16,7 +16,7 @@ from msgspec import structs
 from conclave.core.identity.alias_names import CASE_ADVICE, case_choice, is_undecided
 from conclave.core.identity.entities import Identities
 from conclave.core.policy.acl import Acl
-from conclave.core.policy.policies import PolicyStore
+from conclave.core.policy.store import PolicyStore
 from conclave.core.state.view import AREA_POLICIES, StateView
 from conclave.sdk.engine import Login
 from conclave.sdk.engine.responses import SubjectLogin

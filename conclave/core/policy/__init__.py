@@ -1,1 +1,1 @@
-"""ACL policies and password policies. Start with `policies.py`; `acl.py` decides on a request."""
+"""ACL policies and password policies. Start with `acl.py`, which decides a request and names the other steps."""

@@ -10,9 +10,11 @@ from typing import Any, Final
 import msgspec
 from msgspec import Struct
 
-from conclave.core.policy.acl import Acl, Covering
-from conclave.core.policy.policies import Policy, Rule, Scalar
+from conclave.core.policy.acl import Acl
+from conclave.core.policy.compiling import current_path
+from conclave.core.policy.covering import Covering
 from conclave.core.policy.rule_index import is_pattern
+from conclave.core.policy.rules import Policy, Rule, Scalar
 from conclave.core.policy.targets import Target
 from conclave.sdk.engine import Operation
 from conclave.sdk.names import ROOT
@@ -146,7 +148,7 @@ def _compiled(query: Query, more: Sequence[Policy]) -> Acl:
 
 
 def _is_allowed(acl: Acl, query: Query, *, is_approved: bool = False) -> bool:
-    return acl.check(
+    found = acl.check(
         query.target,
         query.operation,
         parameters=lambda: query.parameters,
@@ -154,23 +156,17 @@ def _is_allowed(acl: Acl, query: Query, *, is_approved: bool = False) -> bool:
         is_granted=query.is_granted,
         is_approved=is_approved,
     )
+    return found is not None
 
 
 def _active_rules(query: Query) -> dict[str, list[tuple[Policy, Rule]]]:
     """Return the rules that count now, by the path that they mean for this token."""
     rules: dict[str, list[tuple[Policy, Rule]]] = {}
     for policy in query.policies:
-        for rule in policy.rules:
-            if 0 < policy.expires_ns <= query.now_ns or _has_expired(rule, query):
-                continue
-            path = rule.path if not rule.is_templated else query.fill(rule.path) if query.fill else None
-            if path is not None:
+        for rule in () if 0 < policy.expires_ns <= query.now_ns else policy.rules:
+            if (path := current_path(rule, query.fill, query.now_ns - query.ahead_ns)) is not None:
                 rules.setdefault(path, []).append((policy, rule))
     return rules
-
-
-def _has_expired(rule: Rule, query: Query) -> bool:
-    return not rule.has_zero_expiration and 0 < rule.expires_ns <= query.now_ns - query.ahead_ns
 
 
 def _view(policy: Policy, rule: Rule) -> RuleView:

@@ -7,7 +7,8 @@ from collections.abc import Callable, Iterator
 from itertools import islice
 from typing import Final, NamedTuple, Protocol
 
-from conclave.core.policy.policies import WARNINGS_MAX, ZERO_EXPIRATION, Policy, Rule, StoredPolicy
+from conclave.core.policy.rules import WARNINGS_MAX, ZERO_EXPIRATION, Policy, Rule
+from conclave.core.policy.store import StoredPolicy
 from conclave.core.routing.router import Router
 from conclave.sdk.engine import Operation
 from conclave.sdk.errors import InvalidRequest

@@ -11,7 +11,7 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Any, Final, TypeAlias
 
-from conclave.core.policy.policies import Scalar
+from conclave.core.policy.rules import Scalar
 from conclave.formats.text import clean_value
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.bodies import FIELDS_BYTES_MAX

@@ -5,11 +5,12 @@ lists and control groups are merged.
 """
 
 from functools import lru_cache
+from typing import Final
 
 from msgspec import Struct, structs
 
 from conclave.core.policy.control_groups import ControlGroup, combined
-from conclave.core.policy.policies import Rule, Scalar
+from conclave.core.policy.rules import Rule, Scalar
 
 
 class Source(Struct, frozen=True, gc=False):
@@ -83,6 +84,9 @@ class Permissions(Struct, frozen=True):
         )
 
 
+NOTHING: Final = Permissions(frozenset(), {}, {}, frozenset(), 0, 0, is_plain=True)
+
+
 def permissions_of(rule: Rule, policy: str = "") -> Permissions:
     """Return the permissions of one rule of a policy."""
     sources = _sources(policy, rule.capabilities, is_templated=rule.is_templated)
@@ -123,7 +127,7 @@ def merged(one: Permissions, other: Permissions) -> Permissions:
 
 def common(one: Permissions, other: Permissions | None) -> Permissions:
     """Return permissions for no request that one of the two forbids, with the sources of `other`; None grants nothing."""
-    other = other or _plain(frozenset())
+    other = other or NOTHING
     capabilities = one.capabilities & other.capabilities | (one.capabilities | other.capabilities) & {"deny"}
     if one.allowed and other.allowed and one.allowed != other.allowed:  # Their globs cannot be intersected.
         capabilities -= {"create", "read", "update", "patch"}

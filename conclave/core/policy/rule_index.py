@@ -43,6 +43,21 @@ def precedence(path: str) -> Precedence:
     return first, not is_open, -segments, len(path), path
 
 
+def rule_below(rule_path: str, folder: str) -> str | None:
+    """Return the part of a rule's path that applies within a folder; None if the rule covers nothing there.
+
+    >>> rule_below("secret/+/shop/*", "secret/data/"), rule_below("sec*", "secret/data/")
+    ('shop/*', '*')
+    """
+    for segment in folder.split("/")[:-1]:
+        head, slash, rule_path = rule_path.partition("/")
+        if not slash:
+            return "*" if head.endswith("*") and segment.startswith(head[:-1]) else None
+        if head not in ("+", segment):
+            return None
+    return rule_path
+
+
 class Span(Struct, frozen=True, gc=False):
     """The sorted paths from `start` to before `end`, whose first `offset` characters are the same folder."""
 

@@ -68,6 +68,8 @@ class Target(Struct, frozen=True):
 
     def below(self, prefix: str) -> "Target":
         """Return the target as seen from a namespace above; `prefix` ("app/") is the path between both."""
+        if not prefix:
+            return self
         depth, others = prefix.count("/"), self.others
         return structs.replace(
             self,

@@ -225,7 +225,7 @@ class Authorizer:
         if acl.is_root:
             return OF_ROOT
         declared = plan.declaration
-        return acl.permitting(
+        return acl.check(
             target or self._target(plan, request, view, record),
             request.operation,
             parameters=lambda: judged_fields(

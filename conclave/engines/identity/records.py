@@ -16,7 +16,7 @@ from conclave.core.identity.entities import Entity, Identities
 from conclave.core.identity.group_aliases import GroupAliases
 from conclave.core.identity.groups import Group
 from conclave.core.identity.templates import TemplateEntity
-from conclave.core.policy.policies import RESERVED
+from conclave.core.policy.store import RESERVED
 from conclave.core.routing.mounts import Mount
 from conclave.engines.identity.listings import IdPage, Listing, NamePage, Record
 from conclave.sdk import HIDDEN, Feature, InvalidRequest, Later, NotFound, Page, Response, cooperatively, list_keys

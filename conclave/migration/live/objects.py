@@ -13,7 +13,7 @@ from http import HTTPStatus
 from typing import Any, Final, TypeVar
 
 from conclave.core.importing.values import is_empty, is_same, with_new_ids, without_values
-from conclave.core.policy.policies import CEILING_POLICY, DEFAULT_POLICY
+from conclave.core.policy.store import CEILING_POLICY, DEFAULT_POLICY
 from conclave.core.state.cluster_settings import ALWAYS_EXEMPT
 from conclave.migration.kv.model import is_addressable
 from conclave.migration.live.kinds import Fields, Kind

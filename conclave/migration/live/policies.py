@@ -7,7 +7,7 @@ from typing import Final
 from msgspec import structs
 
 from conclave.core.importing.values import ACCESSOR
-from conclave.core.policy.policies import RESERVED
+from conclave.core.policy.store import RESERVED
 from conclave.migration.live.kinds import Fields, declared_kinds
 from conclave.migration.live.objects import Copier
 from conclave.migration.outcome import Outcome

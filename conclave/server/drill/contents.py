@@ -7,7 +7,7 @@ from msgspec import Struct
 
 from conclave.core.audit.broker import AuditTable
 from conclave.core.audit.options import destination
-from conclave.core.policy.policies import PolicyStore
+from conclave.core.policy.store import PolicyStore
 from conclave.core.routing.mounts import FIXED_PATHS, Mount
 from conclave.core.routing.namespaces import ROOT_NAMESPACE
 from conclave.core.state.view import AREA_AUDIT, AREA_POLICIES, StateView

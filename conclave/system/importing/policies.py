@@ -13,20 +13,16 @@ import msgspec
 
 from conclave.core.importing.context import NamespaceImport
 from conclave.core.policy import passwords
-from conclave.core.policy.policies import (
-    CEILING,
-    EXPIRES_NS_MAX,
+from conclave.core.policy.language import (
     PARSED_AT_ONCE_MAX,
-    RESERVED,
     InvalidPolicy,
-    Policy,
-    PolicyStore,
-    StoredPolicy,
     check_size,
     pack_rules,
     parse_policy,
     parse_rule,
 )
+from conclave.core.policy.rules import EXPIRES_NS_MAX, Policy
+from conclave.core.policy.store import CEILING, RESERVED, PolicyStore, StoredPolicy
 from conclave.core.routing.mounts import SYSTEM_PATH, MountTable
 from conclave.core.state.view import AREA_MOUNTS, AREA_POLICIES
 from conclave.formats import hcl

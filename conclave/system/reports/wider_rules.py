@@ -9,10 +9,10 @@ from itertools import zip_longest
 from typing import Final
 
 from conclave.core.context.targets import is_singleton, router_at
-from conclave.core.policy.acl import READING
 from conclave.core.policy.explain import for_any_entity
-from conclave.core.policy.policies import Policy, Rule
+from conclave.core.policy.other_routes import READING
 from conclave.core.policy.rule_index import RuleIndex
+from conclave.core.policy.rules import Policy, Rule
 from conclave.core.state.view import StateView
 from conclave.sdk.engine import PLACEHOLDER, Engine, Operation
 from conclave.sdk.names import DEFAULT

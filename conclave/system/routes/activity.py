@@ -11,7 +11,7 @@ from typing import Annotated, Any, Final, NamedTuple
 from msgspec import Meta, Struct
 
 from conclave.core.context.request_context import RequestContext
-from conclave.core.policy.policies import parse_time_ns
+from conclave.core.policy.language import parse_time_ns
 from conclave.core.request import activity
 from conclave.core.request.activity import AREA_ACTIVITY, MONTHS, Activity, ActivityConfig, month_name, month_of
 from conclave.core.request.namespace_routing import ONLY_IN_ROOT

@@ -21,7 +21,8 @@ from conclave.core.leases.revocation import tokens_of
 from conclave.core.node.vault import Vault
 from conclave.core.policy.acl import Acl
 from conclave.core.policy.explain import Explanation, Query, explain
-from conclave.core.policy.policies import PARSED_AT_ONCE_MAX, Policy, parse_policy, plain_document
+from conclave.core.policy.language import PARSED_AT_ONCE_MAX, parse_policy, plain_document
+from conclave.core.policy.rules import Policy
 from conclave.core.policy.targets import Target
 from conclave.core.routing.namespaces import Namespace
 from conclave.core.state.clock import rules_ahead_ns

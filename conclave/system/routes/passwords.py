@@ -8,6 +8,7 @@ from typing import Annotated, Final
 
 from msgspec import Meta, Struct
 
+from conclave.core.policy.language import PARSED_AT_ONCE_MAX, decode_text
 from conclave.core.policy.passwords import (
     DIRECTORY,
     StoredPasswordPolicy,
@@ -15,7 +16,6 @@ from conclave.core.policy.passwords import (
     parse_password_policy,
     unknown_keys,
 )
-from conclave.core.policy.policies import PARSED_AT_ONCE_MAX, decode_text
 from conclave.sdk.engine import Context, Feature, Later, Response, Step, Works, operation
 from conclave.sdk.engine.recoverable import Recoverable
 from conclave.sdk.errors import InvalidRequest, NotFound

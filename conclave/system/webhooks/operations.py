@@ -14,7 +14,7 @@ from msgspec import Meta, Struct, structs
 from conclave.core.context.request_context import RequestContext, core_context
 from conclave.core.events.demand import want_events
 from conclave.core.events.log import EventLog
-from conclave.core.policy.policies import PolicyStore
+from conclave.core.policy.store import PolicyStore
 from conclave.core.state.view import AREA_POLICIES
 from conclave.formats.duration_fields import Seconds
 from conclave.formats.durations import NANOSECONDS

@@ -7,7 +7,7 @@ import pytest
 from msgspec import structs
 
 from conclave.core.context.permissions import acl_of
-from conclave.core.policy.policies import PolicyStore
+from conclave.core.policy.store import PolicyStore
 from conclave.core.prepared.read_set import ReadSetCheck, WatchedOverlay
 from conclave.core.state.view import AREA_POLICIES, AREA_TOKENS
 from conclave.core.tokens.store import TokenRecord, direct_name_of

@@ -6,7 +6,7 @@ from conclave.core.identity.attributes import Alias
 from conclave.core.identity.entities import Entity
 from conclave.core.identity.groups import Group
 from conclave.core.identity.templates import ForbiddenValue, TemplateEntity, check_template, fill
-from conclave.core.policy.policies import parse_policy
+from conclave.core.policy.language import parse_policy
 from conclave.sdk.errors import InvalidRequest
 from tests.clients import Client, auth_of, client, is_done, rejection
 from tests.support.fakes import data_of

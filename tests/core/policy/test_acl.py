@@ -8,8 +8,9 @@ from hypothesis import given
 from hypothesis.strategies import booleans, composite, lists, sampled_from, tuples
 
 from conclave.core.policy.acl import Acl
-from conclave.core.policy.policies import ROOT_POLICY, parse_policy
+from conclave.core.policy.language import parse_policy
 from conclave.core.policy.rule_index import is_pattern, precedence
+from conclave.core.policy.rules import ROOT_POLICY
 from conclave.sdk.engine import Operation
 from conclave.sdk.errors import InvalidRequest
 
@@ -102,7 +103,7 @@ def test_whether_a_write_creates_is_not_asked_where_no_rule_tells_it_from_an_upd
     def ask() -> bool:
         raise AssertionError("asked")
 
-    decided = acl(rule("a", *capabilities)).check("a", Operation.UPDATE, exists=ask, parameters=dict)
+    decided = bool(acl(rule("a", *capabilities)).check("a", Operation.UPDATE, exists=ask, parameters=dict))
 
     assert decided is ("update" in capabilities)
 
@@ -148,7 +149,7 @@ required_parameters = ["a"]
 def test_parameters_are_held_against_the_rule(fields: dict[str, Any], allowed: bool) -> None:
     restricted = acl(rule("a", "create", "update", more=PARAMETERS))
 
-    assert restricted.check("a", Operation.UPDATE, parameters=lambda: fields) is allowed
+    assert bool(restricted.check("a", Operation.UPDATE, parameters=lambda: fields)) is allowed
 
 
 @pytest.mark.parametrize("value", ["1", 1, ["0", 1], "2x"])
@@ -177,7 +178,7 @@ def test_all_parameters_can_be_denied() -> None:
 def test_parameters_matter_for_a_read_but_not_for_a_listing_or_a_deletion(operation: Operation) -> None:
     restricted = acl(rule("a", "read", "list", "delete", more=PARAMETERS))
 
-    assert restricted.check("a", operation, parameters=dict) is (operation is not Operation.READ)
+    assert bool(restricted.check("a", operation, parameters=dict)) is (operation is not Operation.READ)
     assert restricted.check("a", operation, parameters=lambda: {"a": "1"})
 
 
@@ -195,7 +196,7 @@ def test_a_policy_that_must_not_be_given_cannot_be_spelled_in_another_way(polici
 def test_wrapping_can_be_demanded(ttl: int | None, allowed: bool) -> None:
     wrapped = acl(rule("a", "read", more='min_wrapping_ttl = "30s"\nmax_wrapping_ttl = 60'))
 
-    assert wrapped.check("a", Operation.READ, wrap_ttl_seconds=ttl, parameters=dict) is allowed
+    assert bool(wrapped.check("a", Operation.READ, wrap_ttl_seconds=ttl, parameters=dict)) is allowed
 
 
 @pytest.mark.parametrize(
@@ -308,7 +309,7 @@ def test_any_number_of_values_is_compared_with_plain_ones_but_not_with_globs(kin
     def is_allowed(glob: str) -> bool:
         listed = ",".join(f'"{glob}{number}{glob}"' for number in range(1000))
         restricted = acl(rule("a", "update", more=f'{kind}_parameters = {{ "k" = [{listed}] }}'))
-        return restricted.check("a", Operation.UPDATE, parameters=lambda: {"k": many})
+        return bool(restricted.check("a", Operation.UPDATE, parameters=lambda: {"k": many}))
 
     assert is_allowed("") is (isinstance(many, list) == (kind == "allowed"))
     with pytest.raises(InvalidRequest, match="too many or too long for the globs"):

@@ -5,7 +5,7 @@ from itertools import permutations
 import pytest
 
 from conclave.core.policy.acl import Acl
-from conclave.core.policy.policies import parse_policy
+from conclave.core.policy.language import parse_policy
 from conclave.sdk.engine import Operation
 from conclave.sdk.errors import InvalidRequest
 
@@ -44,4 +44,4 @@ def test_the_values_of_a_parameter_are_united_in_any_order_of_policies(kind, lis
         acl = Acl.compile([policy_with(f'{kind}_parameters = {{ "x" = {values} }}') for values in order])
 
         for value in ("one", "db-admin", "db-admins"):
-            assert acl.check("a", Operation.UPDATE, parameters={"x": value}.copy) is (value in permitted)
+            assert bool(acl.check("a", Operation.UPDATE, parameters={"x": value}.copy)) is (value in permitted)

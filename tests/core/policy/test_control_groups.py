@@ -4,9 +4,10 @@ import json
 
 import pytest
 
-from conclave.core.policy.acl import Acl, AclBelow
+from conclave.core.policy.acl import Acl
 from conclave.core.policy.control_groups import TTL_SECONDS_DEFAULT, ControlGroup, Factor
-from conclave.core.policy.policies import InvalidPolicy, StoredPolicy, parse_policy, read_document
+from conclave.core.policy.language import InvalidPolicy, parse_policy, read_document
+from conclave.core.policy.store import StoredPolicy
 from conclave.sdk.engine import Operation
 from conclave.system.importing.policies import enforceable
 
@@ -108,7 +109,7 @@ def test_the_ordinary_check_denies_only_the_guarded_operations() -> None:
 
     assert not acl.check("a/b", Operation.READ, parameters=dict)
     assert not acl.check("a/b", Operation.READ, is_granted=True, parameters=dict)
-    assert not AclBelow(acl, "a/").check("b", Operation.READ, parameters=dict)
+    assert not acl.below("a/").check("b", Operation.READ, parameters=dict)
     assert acl.check("a/b", Operation.READ, is_approved=True, parameters=dict)
     assert acl.check("a/b", Operation.UPDATE, parameters=dict)
     assert not acl.check("a/b", Operation.DELETE, is_approved=True, parameters=dict)

@@ -7,7 +7,8 @@ from msgspec import structs
 
 from conclave.core.policy.acl import Acl
 from conclave.core.policy.explain import Explanation, Query, explain
-from conclave.core.policy.policies import ROOT_POLICY, Policy, parse_policy
+from conclave.core.policy.language import parse_policy
+from conclave.core.policy.rules import ROOT_POLICY, Policy
 from conclave.core.policy.targets import Target
 from conclave.sdk.engine import Operation
 
@@ -74,7 +75,7 @@ def rights(policies: list[Policy]) -> dict[tuple[str, str], bool]:
     """Return what is allowed at all short paths."""
     acl = Acl.compile(policies)
     paths = [f"{a}{rest}" for a in SEGMENTS for rest in ("", "/a", "/b", "/ab", "/a/b", "/b/a", "/a/ab")]
-    return {(path, each): acl.check(path, each, parameters=dict) for path in paths for each in OPERATIONS}
+    return {(path, each): bool(acl.check(path, each, parameters=dict)) for path in paths for each in OPERATIONS}
 
 
 @pytest.mark.slow
@@ -88,7 +89,7 @@ def test_explanations_agree_with_decisions_and_grants_are_exact(part: int) -> No
         question = Query(policies, Target(path), operation)
         found = explain(question)
 
-        assert found.is_allowed == Acl.compile(policies).check(path, operation, parameters=dict)
+        assert found.is_allowed == bool(Acl.compile(policies).check(path, operation, parameters=dict))
         if found.deciding:
             named = {(rule.policy, rule.line) for rule in found.deciding}
             others = [

@@ -5,13 +5,13 @@ from typing import Any
 import pytest
 
 from conclave.caching import BUDGET
-from conclave.core.policy import acl as acl_module
-from conclave.core.policy import policies
+from conclave.core.policy import compiling
+from conclave.core.policy import store as policy_store
 from conclave.core.policy.acl import Acl
 from conclave.core.policy.permissions import Permissions, merged
-from conclave.core.policy.policies import Policy, Rule
 from conclave.core.policy.rule_index import RuleIndex
 from conclave.core.policy.rule_tree import descend, rule_tree
+from conclave.core.policy.rules import Policy, Rule
 from conclave.sdk.engine import Operation
 from tests.clients import client, rejection
 from tests.support.fakes import on_loop
@@ -55,7 +55,7 @@ def test_rules_for_one_path_do_not_copy_all_earlier_ones(policy_count: int, monk
         copied.append(len(one.allowed) + len(other.allowed))
         return merged(one, other)
 
-    monkeypatch.setattr(acl_module, "merged", counted)
+    monkeypatch.setattr(compiling, "merged", counted)
     rules = [Rule("a", READ, {f"p{number}": []}) for number in range(256)]
 
     acl = Acl.compile([Policy(f"{at}", tuple(rules[at::policy_count])) for at in range(policy_count)])
@@ -82,7 +82,7 @@ def test_rules_too_large_for_the_cache_are_not_compiled_for_each_request(monkeyp
     ids=["rules", "wildcards", "text"],
 )
 def test_a_token_with_too_many_rules_is_denied(more: dict[str, str], monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(policies, "TOKEN_RULES_MAX", 30)
+    monkeypatch.setattr(policy_store, "TOKEN_RULES_MAX", 30)
     with client() as vault:
         vault.write("sys/policies/acl/one", document(["secret/*"]))
         vault.write("sys/policies/acl/more", more)

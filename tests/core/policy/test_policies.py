@@ -1,4 +1,4 @@
-"""conclave/core/policy/policies.py and sys/policies: the language, its rejections, and the store."""
+"""Policies and sys/policies: the language, its rejections, and the store."""
 
 import base64
 import threading
@@ -6,18 +6,11 @@ import threading
 import pytest
 
 from conclave.core.node.execution import Execution
-from conclave.core.policy import policies
+from conclave.core.policy import language
+from conclave.core.policy.language import PARSED_AT_ONCE_MAX, POLICY_BYTES_MAX, RULES_MAX, parse_policy, read_document
 from conclave.core.policy.passwords import parse_password_policy
-from conclave.core.policy.policies import (
-    DEFAULT_POLICY,
-    PARSED_AT_ONCE_MAX,
-    POLICY_BYTES_MAX,
-    RULES_MAX,
-    Policy,
-    StoredPolicy,
-    parse_policy,
-    read_document,
-)
+from conclave.core.policy.rules import Policy
+from conclave.core.policy.store import DEFAULT_POLICY, StoredPolicy
 from conclave.formats import hcl
 from conclave.formats.timestamps import rfc3339
 from conclave.sdk.engine import Response
@@ -475,7 +468,7 @@ def test_a_document_is_parsed_once_when_it_is_written(monkeypatch: pytest.Monkey
         parsed.append(text)
         return parse_policy(name, text, **more)
 
-    monkeypatch.setattr(policies, "parse_policy", parse)
+    monkeypatch.setattr(language, "parse_policy", parse)
     with client() as vault:
         vault.write("sys/policies/acl/p", {"policy": READ_X, "ttl": "1h"})
 

@@ -5,9 +5,11 @@ import random
 import msgspec
 import pytest
 
-from conclave.core.policy.acl import Acl, AclBelow
+from conclave.core.policy.acl import Acl
+from conclave.core.policy.language import pack_rules, parse_policy
 from conclave.core.policy.lint import check_unchanged
-from conclave.core.policy.policies import ZERO_EXPIRATION, PolicyStore, StoredPolicy, pack_rules, parse_policy
+from conclave.core.policy.rules import ZERO_EXPIRATION
+from conclave.core.policy.store import PolicyStore, StoredPolicy
 from conclave.core.state.view import AREA_POLICIES
 from conclave.sdk.engine import Operation
 from conclave.sdk.errors import InvalidRequest
@@ -50,7 +52,7 @@ def test_a_stored_restriction_keeps_shadowing_a_wider_rule(release, end, body):
     acl = Acl.compile([stored.parsed], now_ns=NOW_NS)
 
     assert not acl.check("secret/data/prod", Operation.READ, parameters=dict)
-    assert not AclBelow(acl, "secret/").check("data/prod", Operation.READ, parameters=dict)
+    assert not acl.below("secret/").check("data/prod", Operation.READ, parameters=dict)
     assert acl.check("secret/data/test", Operation.READ, parameters=dict)
     with pytest.raises(InvalidRequest, match="line 2"):
         check_unchanged(stored)
@@ -81,7 +83,7 @@ def test_no_request_is_permitted_that_either_release_denied(seed):
     acls = [Acl.compile([parse_policy("p", text)], now_ns=NOW_NS) for text in texts]
 
     decisions = {
-        tuple(acl.check(path, operation, parameters=fields.copy, wrap_ttl_seconds=ttl) for acl in acls)
+        tuple(bool(acl.check(path, operation, parameters=fields.copy, wrap_ttl_seconds=ttl)) for acl in acls)
         for path in ("a/b", "a/c", "a/b/c", "c/b", "c")
         for operation in (Operation.READ, Operation.UPDATE)
         for fields in ({}, {"x": 1}, {"y": 1})

@@ -3,7 +3,7 @@
 import pytest
 
 from conclave.core.policy.acl import Acl
-from conclave.core.policy.policies import ROOT_POLICY
+from conclave.core.policy.rules import ROOT_POLICY
 from conclave.core.search.slices import Slices
 from conclave.core.search.visibility import FOLDERS_MAX, Visibility
 from conclave.sdk.engine import Operation

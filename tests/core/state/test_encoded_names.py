@@ -4,7 +4,7 @@ from random import Random
 
 import pytest
 
-from conclave.core.policy.policies import PolicyStore, StoredPolicy
+from conclave.core.policy.store import PolicyStore, StoredPolicy
 from conclave.core.state.view import AREA_POLICIES
 from conclave.storage.barrier.sorted_names import LargeListing
 from tests.clients import client

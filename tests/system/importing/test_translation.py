@@ -10,8 +10,8 @@ from contextlib import asynccontextmanager
 import msgspec
 import pytest
 
+from conclave.core.policy.language import parse_policy
 from conclave.core.policy.passwords import parse_password_policy
-from conclave.core.policy.policies import parse_policy
 from conclave.formats import hcl, import_stream
 from conclave.sdk.engine import Operation
 from conclave.sdk.errors import InvalidRequest, NotFound, Unavailable

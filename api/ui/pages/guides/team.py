@@ -15,7 +15,7 @@ from conclave.api.ui.forms import Form
 from conclave.api.ui.mounts import Mount
 from conclave.api.ui.pages.engines.rights import Rights
 from conclave.api.ui.routing import action, page
-from conclave.core.policy.policies import RESERVED
+from conclave.core.policy.store import RESERVED
 from conclave.sdk.errors import InvalidRequest, NotFound
 from conclave.sdk.fields import marks
 from conclave.sdk.fields.descriptions import Field

@@ -6,7 +6,7 @@ from typing import Final
 
 from conclave.api.ui.pages.kv.store import KINDS, Rights, Secret, Store
 from conclave.api.ui.rules import granted_below
-from conclave.core.policy.acl import rule_below
+from conclave.core.policy.rule_index import rule_below
 from conclave.core.routing.mounts import RESERVED_PREFIXES
 from conclave.sdk.cooperative import cooperatively
 

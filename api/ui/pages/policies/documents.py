@@ -8,8 +8,8 @@ from conclave.api.ui.context import PageContext
 from conclave.api.ui.pages.policies.findings import findings_of, lines_of
 from conclave.api.ui.routing import action, page
 from conclave.api.ui.rules import granted_below
-from conclave.core.policy.policies import CEILING
 from conclave.core.policy.rule_index import is_pattern
+from conclave.core.policy.store import CEILING
 from conclave.sdk.errors import NotFound
 from conclave.sdk.names import DEFAULT, ROOT
 

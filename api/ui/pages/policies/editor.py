@@ -12,7 +12,7 @@ from conclave.api.ui.context import PageContext
 from conclave.api.ui.pages.policies.documents import POLICIES, POLICY, read_policy
 from conclave.api.ui.pages.policies.findings import Finding, findings_of, lines_of
 from conclave.api.ui.routing import action, page
-from conclave.core.policy.policies import RESERVED
+from conclave.core.policy.store import RESERVED
 from conclave.formats.text import clean_value, plain_lines, unseen_in
 from conclave.sdk.errors import InvalidRequest
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from conclave.core.policy.policies import PARSED_AT_ONCE_MAX
+from conclave.core.policy.language import PARSED_AT_ONCE_MAX
 from conclave.sdk.errors import NotFound, PermissionDenied
 from tests.clients import auth_of, client, rejection
 from tests.methods.aws.test_logins import IAM, front, iam_has, log_in  # noqa: F401  (a fixture)

@@ -1,4 +1,4 @@
-"""Policies: documents that define which paths a token may use; their language and storage.
+"""The language of policies: from a document to its rules.
 
     path "secret/data/app/*" {
         capabilities = ["read", "update"]
@@ -6,13 +6,11 @@
     }
 
 A document is HCL or JSON, possibly in base64. The parser is pure and strict: unknown keys and capabilities are errors, with
-Vault's messages. `core/policy/acl.py` combines the rules. A document is parsed when it is written, and stored
-with its rules. Each process parses the documents of releases that did not store them.
+Vault's messages.
 
 Vault's words for features that this server lacks are stored if they only grant something, and rejected if they restrict.
 
-`root` has no document and cannot be changed. A new namespace gets `default` and `default-ceiling`, which can be changed, but
-not deleted. Names are lower case. Source: Vault's page "Policies"; features measured on a real server.
+Source: Vault's page "Policies"; features measured on a real server.
 """
 
 import base64
@@ -20,33 +18,23 @@ import binascii
 import json
 import re
 import zlib
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Sequence
 from datetime import datetime
-from functools import cached_property, lru_cache
-from operator import attrgetter
-from typing import Final, NoReturn, TypeAlias
-from urllib.parse import quote, unquote
+from functools import lru_cache
+from typing import Final, NoReturn
 
 import msgspec
 from msgspec import Struct, structs
 
 from conclave.core.identity.templates import check_template
 from conclave.core.policy.control_groups import NO_FACTORS, SUBSCRIBE, ControlGroup, parse_control_group
-from conclave.core.state.namespace_view import namespace_id_of
+from conclave.core.policy.rules import ZERO_DENIAL_NS, ZERO_TIME_NS, Policy, Rule, Scalar
 from conclave.formats import hcl
 from conclave.formats.durations import NANOSECONDS, parse_seconds
 from conclave.formats.text import shortened
-from conclave.sdk.engine import Storage
-from conclave.sdk.errors import InvalidRequest, PermissionDenied
+from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.bodies import VALUE_BYTES_MAX
-from conclave.sdk.listing import all_paths
-from conclave.sdk.names import DEFAULT, ROOT
 
-CEILING: Final = "default-ceiling"
-RESERVED: Final = frozenset({ROOT, "response-wrapping"})
-"""Names of policies without a document, which cannot be written or deleted."""
-NAME_CHARACTERS_MAX: Final = 512
-"""The longest name of a policy."""
 POLICY_BYTES_MAX: Final = VALUE_BYTES_MAX
 """Limit of a document together with its packed rules, which add a tenth to a usual one."""
 POLICY_CHARACTERS_MAX: Final = POLICY_BYTES_MAX
@@ -54,21 +42,8 @@ POLICY_CHARACTERS_MAX: Final = POLICY_BYTES_MAX
 RULES_MAX: Final = 22_000
 """Limit of a document's rules, because each process merges them in one step at their first use. Release 0.3.0 accepted
 almost as many."""
-TOKEN_RULES_MAX: Final = 100_000
-"""Limit of the rules in all policies of a token, for the same reason; `StoredPolicy.weight` counts them."""
-RULE_CHARACTERS: Final = 256
-"""A document counts at least as one rule for each piece of this length."""
 PARSED_AT_ONCE_MAX: Final = 4096
 """The longest document, in characters, that is parsed on the event loop."""
-EXPIRES_NS_MAX: Final = (1 << 64) - 1
-"""The latest expiry that a record can hold, in the year 2554."""
-ZERO_TIME_NS: Final = 1
-"""The expiry of a rule whose `expiration` is 0 or before 1970. Its author may mean "never" or "long ago", and releases have
-read it both ways. So such a rule restricts, but does not grant (`acl.py`)."""
-_NEVER_NS: Final = EXPIRES_NS_MAX
-"""Takes its place in a denial, so that nodes of release 0.3.0 enforce the stored rule, too."""
-ZERO_EXPIRATION: Final = "a rule whose expiration is 0 or before 1970 grants nothing, but keeps restricting"
-WARNINGS_MAX: Final = 20
 _SPLIT: Final = "split it into several policies"
 
 QUOTED_CHARACTERS_MAX: Final = 2000
@@ -76,7 +51,6 @@ QUOTED_CHARACTERS_MAX: Final = 2000
 SECONDS_DIGITS_MAX: Final = 11
 """Limit of digits for a time in seconds: until the year 5138."""
 _STRING: Final = re.compile(r'"[^"\n]*"')
-_UNQUOTED: Final = re.compile(r"[\w.~-]*", re.ASCII)
 _UNUSUAL_SPACE: Final = re.compile(r"\r(?!\n)|[^\S \t\r\n]|[\u200b\ufeff]")
 _JSON_STRING: Final = re.compile(r'"[^"\\]*(?:\\.[^"\\]*)*"', re.DOTALL)
 _NEW_JSON_SPACE: Final = re.compile(r"[\x1c-\x1f\u1680\u2028\u2029\u205f]")
@@ -100,153 +74,7 @@ _LEGACY: Final = {
     "sudo": frozenset({"create", "read", "update", "delete", "list", "sudo"}),
 }
 """The form before capabilities: `policy = "read"`."""
-
-DEFAULT_POLICY: Final = """\
-# A token may look up, renew and revoke itself.
-path "auth/token/lookup-self" { capabilities = ["read"] }
-path "auth/token/renew-self"  { capabilities = ["update"] }
-path "auth/token/revoke-self" { capabilities = ["update"] }
-
-# It may look up its capabilities.
-path "sys/capabilities-self"        { capabilities = ["update"] }
-path "sys/internal/ui/resultant-acl" { capabilities = ["read"] }
-
-# It may look at the entity that it stands for.
-path "identity/entity/id/{{identity.entity.id}}"     { capabilities = ["read"] }
-path "identity/entity/name/{{identity.entity.name}}" { capabilities = ["read"] }
-
-# A lease's id is enough to look at it and to renew it.
-path "sys/leases/renew"  { capabilities = ["update"] }
-path "sys/leases/lookup" { capabilities = ["update"] }
-path "sys/renew"         { capabilities = ["update"] }
-
-# Its own cubbyhole belongs to it.
-path "cubbyhole/*" { capabilities = ["create", "read", "update", "delete", "list"] }
-
-# Response wrapping.
-path "sys/wrapping/wrap"   { capabilities = ["update"] }
-path "sys/wrapping/lookup" { capabilities = ["update"] }
-path "sys/wrapping/unwrap" { capabilities = ["update"] }
-
-# Tools that touch no secret.
-path "sys/tools/hash"   { capabilities = ["update"] }
-path "sys/tools/hash/*" { capabilities = ["update"] }
-
-# Sign-in with this cluster as identity provider.
-path "identity/oidc/provider/+/authorize" { capabilities = ["read", "update"] }
-"""
-CEILING_POLICY: Final = """\
-# Vault limits registered agents with this policy. Here it is an ordinary one, and no token gets it by default.
-path "agent-registry/registration/entity_id/{{identity.entity.id}}" { capabilities = ["read"] }
-path "policy/default"         { capabilities = ["read"] }
-path "policy/default-ceiling" { capabilities = ["read"] }
-"""
-
-
-Scalar: TypeAlias = str | int | float | bool
-"""A value that a rule compares with a parameter."""
-
-
-_ENDS_NS: Final = property(attrgetter("expires_ns"))
-"""The name of that field in release 0.1.1."""
-_NO_EVENTS: Final[frozenset[str]] = frozenset()  # Each empty set takes 216 bytes.
-
-
-class Rule(Struct, frozen=True, omit_defaults=True, gc=False):
-    """The content of one `path` block. It is stored by the names of its fields."""
-
-    path: str  # without a leading slash: "secret/data/+/x*"
-    capabilities: frozenset[str]
-    allowed_parameters: dict[str, list[Scalar]] | None = None  # an empty list allows any value
-    denied_parameters: dict[str, list[Scalar]] | None = None
-    required_parameters: tuple[str, ...] = ()
-    min_wrapping_ttl_seconds: int = 0
-    max_wrapping_ttl_seconds: int = 0
-    expires_ns: int = 0  # its expiry; 0: none
-    line: int = 0  # the first line of its block in the document
-    has_newer_words: bool = False  # which programs before `Feature.VAULT_POLICIES` reject
-    event_types: frozenset[str] = frozenset()  # patterns of the events that `subscribe` grants
-    control_group: ControlGroup | None = None
-    ends_ns = _ENDS_NS
-
-    @property
-    def is_plain(self) -> bool:
-        """Whether it has only capabilities, and no other conditions."""
-        parameters = self.allowed_parameters or self.denied_parameters or self.required_parameters
-        return not (parameters or self.min_wrapping_ttl_seconds or self.max_wrapping_ttl_seconds or self.control_group)
-
-    @property
-    def is_templated(self) -> bool:
-        """Whether the path contains templates, which each token's entity fills in."""
-        return "{{" in self.path
-
-    @property
-    def has_zero_expiration(self) -> bool:
-        """Whether its `expiration` is 0 or before 1970; see `ZERO_TIME_NS`."""
-        return self.expires_ns in (ZERO_TIME_NS, _NEVER_NS)
-
-    def warnings(self) -> Iterator[str]:
-        """Yield the ways in which it may not do what its text says."""
-        if self.has_zero_expiration:
-            yield ZERO_EXPIRATION
-        if self.control_group is not None:
-            yield from self.control_group.warnings()
-
-
-class Policy(Struct, frozen=True, eq=False, dict=True, weakref=True):
-    """A parsed document. No two instances are equal, so `acl.py` finds its merged rules without comparing them."""
-
-    name: str
-    rules: tuple[Rule, ...]
-    expires_ns: int = 0  # its expiry; 0: none
-    ends_ns = _ENDS_NS
-
-    @cached_property
-    def templates(self) -> tuple[str, ...]:
-        """The paths with templates."""
-        return tuple([rule.path for rule in self.rules if rule.is_templated])
-
-    @property
-    def control_groups(self) -> list[ControlGroup]:
-        """Those of its rules."""
-        return [rule.control_group for rule in self.rules if rule.control_group is not None]
-
-    def warnings(self) -> list[str]:
-        """Return the first warnings about its rules, each once."""
-        found = (each for rule in self.rules if rule.expires_ns or rule.control_group for each in rule.warnings())
-        return list(dict.fromkeys(found))[:WARNINGS_MAX]
-
-
-class StoredPolicy(Struct, frozen=True, array_like=True, dict=True):
-    """A stored document. New fields go last, with defaults."""
-
-    name: str
-    text: str
-    version: int
-    modified_ns: int
-    cas_required: bool = False
-    expires_ns: int = 0  # its expiry; 0: none
-    packed_rules: bytes = b""  # see `Document`
-    granted_ns: int = 0  # the cluster's time when its expiry was set
-    ends_ns = _ENDS_NS
-
-    @cached_property
-    def parsed(self) -> Policy:
-        """The parsed document. It was valid when it was written, perhaps by a version with fewer checks."""
-        if self.packed_rules:
-            rules = _decode_rules(zlib.decompress(self.packed_rules))
-            for rule in rules:
-                structs.force_setattr(rule, "capabilities", _one_of_each(rule.capabilities))
-                structs.force_setattr(rule, "event_types", rule.event_types or _NO_EVENTS)
-            return Policy(self.name, rules, self.expires_ns)
-        parsed = parse_policy(self.name, self.text, allows_colons=True)
-        return structs.replace(parsed, expires_ns=self.expires_ns)
-
-    @cached_property
-    def weight(self) -> int:
-        """The work of its first use, in rules. Each `+` and each template counts as one more."""
-        paths = "\n".join([rule.path for rule in self.parsed.rules])
-        return max(len(self.parsed.rules) + paths.count("+") + paths.count("{{"), len(self.text) // RULE_CHARACTERS)
+_decode_rules: Final = msgspec.json.Decoder(tuple[Rule, ...]).decode
 
 
 class Document(Struct, frozen=True):
@@ -255,13 +83,6 @@ class Document(Struct, frozen=True):
     text: str
     rules: tuple[Rule, ...]
     packed_rules: bytes  # as compressed JSON, which is much faster to read than the text
-
-
-ROOT_POLICY: Final = Policy(ROOT, ())
-_decode_rules: Final = msgspec.json.Decoder(tuple[Rule, ...]).decode
-
-
-# -- the language --
 
 
 class InvalidPolicy(InvalidRequest):
@@ -322,6 +143,23 @@ def pack_rules(text: str, rules: tuple[Rule, ...]) -> bytes:
     """Return the rules to store with a text; empty if a record cannot hold both."""
     packed = zlib.compress(msgspec.json.encode(rules))
     return packed if len(text.encode()) + len(packed) <= POLICY_BYTES_MAX else b""
+
+
+def unpack_rules(packed: bytes) -> tuple[Rule, ...]:
+    rules = _decode_rules(zlib.decompress(packed))
+    for rule in rules:
+        structs.force_setattr(rule, "capabilities", _one_of_each(rule.capabilities))
+        structs.force_setattr(rule, "event_types", _one_of_each(rule.event_types))  # Even an empty set takes 216 bytes.
+    return rules
+
+
+def plain_document(text: str) -> str:
+    """Return a document as plain text, after checking that it is short enough to parse."""
+    if len(text) <= POLICY_CHARACTERS_MAX * 3 // 2:  # base64 is a third longer
+        text = decode_text(text)
+    if len(text) > POLICY_CHARACTERS_MAX:
+        raise InvalidRequest(f"a policy has at most {POLICY_BYTES_MAX} bytes; {_SPLIT}")
+    return text
 
 
 def decode_text(text: str) -> str:
@@ -395,7 +233,7 @@ def parse_rule(block: hcl.Item) -> Rule:
     has_newer_words |= not capabilities.isdisjoint(_NEWER_CAPABILITIES)
     if "deny" in capabilities:
         capabilities = frozenset({"deny"})
-        expires_ns = _NEVER_NS if expires_ns == ZERO_TIME_NS else expires_ns
+        expires_ns = ZERO_DENIAL_NS if expires_ns == ZERO_TIME_NS else expires_ns
     control_group = _control_group(path, items, is_denied="deny" in capabilities)
     if control_group is not None and control_group.guards_events:
         capabilities, event_types = capabilities - {SUBSCRIBE}, frozenset()
@@ -565,160 +403,3 @@ def needs_vault_policies(policy: Policy, text: str) -> bool:
     if text.lstrip("\ufeff").lstrip().startswith("{"):
         return bool(_NEW_JSON_SPACE.search(text) and _NEW_JSON_SPACE.search(_JSON_STRING.sub("", text)))
     return bool(_NEW_HEREDOC.search(text) and _NEW_HEREDOC.search(_STRING.sub("", text)))
-
-
-# -- the store --
-
-
-class PolicyStore:
-    """Policies by name, in one directory.
-
-    Args:
-        now_ns: the time; expired policies are ignored. 0 includes them.
-    """
-
-    __slots__ = ("_now_ns", "_storage")
-
-    def __init__(self, storage: Storage, now_ns: int = 0) -> None:
-        self._storage = storage
-        self._now_ns = now_ns
-
-    def create_defaults(self, now_ns: int) -> None:
-        """Write the built-in policies of a new cluster or namespace."""
-        for name, text in ((DEFAULT, DEFAULT_POLICY), (CEILING, CEILING_POLICY)):
-            self.put(StoredPolicy(name, text, 1, now_ns, packed_rules=read_document(text).packed_rules))
-
-    def read(self, name: str) -> StoredPolicy | None:
-        """Return a policy's document; None if it does not exist."""
-        return self._find(_clean(name))
-
-    def _find(self, name: str) -> StoredPolicy | None:
-        if name == ROOT:
-            return None if namespace_id_of(self._storage) else StoredPolicy(ROOT, "", 0, 0)
-        stored = self._storage.recall(_record_name(name), StoredPolicy) if name else None
-        return None if stored is None or 0 < stored.expires_ns <= self._now_ns else stored
-
-    def exists(self, name: str) -> bool:
-        """Whether a policy with this name exists for tokens."""
-        return self._of_token(name) is not None
-
-    def load(self, name: str) -> Policy | None:
-        """Return a token's policy, parsed; None if it does not exist."""
-        stored = self._of_token(name)
-        return None if stored is None else ROOT_POLICY if stored.name == ROOT else stored.parsed
-
-    def _of_token(self, name: str) -> StoredPolicy | None:
-        """Return the policy with exactly this name, because another spelling might bypass a restriction."""
-        return self._find(name) if name == _clean(name) else None
-
-    def load_all(self, names: Iterable[str]) -> list[Policy]:
-        """Return the existing ones of a token's policies, parsed.
-
-        Raises:
-            PermissionDenied: they have too many rules. Omitting some could omit a `deny`.
-        """
-        found, weight = [], 0
-        for stored in filter(None, map(self._of_token, names)):
-            found.append(ROOT_POLICY if stored.name == ROOT else stored.parsed)
-            weight += stored.weight
-            if weight > TOKEN_RULES_MAX:
-                raise PermissionDenied(
-                    f"permission denied: the policies of a token have at most {TOKEN_RULES_MAX} rules together; "
-                    "give it fewer policies, or replace rules by patterns"
-                )
-        return found
-
-    def write(
-        self,
-        name: str,
-        text: str | Document,
-        now_ns: int,
-        *,
-        cas: int | None = None,
-        cas_required: bool | None = None,
-        expires_ns: int = 0,
-        ahead_ns: int = 0,
-    ) -> StoredPolicy:
-        """Create or replace a policy, and return its stored form.
-
-        Args:
-            name: case-insensitive; stored in lower case.
-            text: HCL or JSON, possibly in base64; or the result of `read_document`.
-            cas: the version to replace, negative if there must be none; None to skip this check.
-            cas_required: whether later writes need `cas`; None keeps the current setting.
-            expires_ns: its expiry; 0: none.
-            ahead_ns: `now_ns` minus the wall clock.
-
-        Raises:
-            InvalidRequest: the name or document is invalid, or there is another version.
-        """
-        name = _clean(name)
-        if name in RESERVED:
-            raise InvalidRequest(f'cannot update "{name}" policy')
-        if not text:
-            raise InvalidRequest("'policy' parameter not supplied or empty")
-        if not 0 < len(name) <= NAME_CHARACTERS_MAX:
-            raise InvalidRequest(f"a policy's name has 1 to {NAME_CHARACTERS_MAX} characters")
-        if 0 < expires_ns <= now_ns:
-            raise InvalidRequest("refusing to update policy as expiration time has already elapsed")
-        expires_ns = min(expires_ns, EXPIRES_NS_MAX)
-        document = read_document(text) if isinstance(text, str) else text
-        before = self.read(name) or StoredPolicy(name, "", 0, 0)
-        is_required = before.cas_required if cas_required is None else cas_required
-        if cas is None and is_required:
-            raise InvalidRequest("check-and-set parameter required for this call")
-        if cas is not None and max(cas, 0) != before.version:
-            raise InvalidRequest(f"check-and-set parameter {cas} did not match the current version {before.version}")
-        written = StoredPolicy(
-            name,
-            document.text,
-            before.version + 1,
-            now_ns - ahead_ns,
-            is_required,
-            expires_ns,
-            document.packed_rules,
-            expires_ns and now_ns,
-        )
-        written.__dict__["parsed"] = Policy(name, document.rules, expires_ns)  # the property would parse it again
-        self.put(written)
-        return written
-
-    def put(self, policy: StoredPolicy) -> None:
-        """Store a policy whose document is known to be valid."""
-        self._storage.put(_record_name(policy.name), policy)
-
-    def delete(self, name: str) -> str:
-        """Remove a policy, and return its stored name; empty if it does not exist.
-
-        Raises:
-            InvalidRequest: it cannot be removed.
-        """
-        name = _clean(name)
-        if name in RESERVED:
-            raise InvalidRequest(f'cannot delete "{name}" policy')
-        if name in (DEFAULT, CEILING):
-            raise InvalidRequest(f"cannot delete {name} policy")
-        return name if name and self._storage.delete(_record_name(name)) else ""
-
-    def names(self) -> Iterator[str]:
-        """Yield all names, unordered, and then `root`; includes expired policies. They are read in pieces."""
-        yield from map(unquote, all_paths(self._storage, ""))
-        yield ROOT
-
-
-def plain_document(text: str) -> str:
-    """Return a document as plain text, after checking that it is short enough to parse."""
-    if len(text) <= POLICY_CHARACTERS_MAX * 3 // 2:  # base64 is a third longer
-        text = decode_text(text)
-    if len(text) > POLICY_CHARACTERS_MAX:
-        raise InvalidRequest(f"a policy has at most {POLICY_BYTES_MAX} bytes; {_SPLIT}")
-    return text
-
-
-def _clean(name: str) -> str:
-    return name.lower().strip("/")
-
-
-def _record_name(name: str) -> str:
-    """Return a policy's record name: flat, for any policy name."""
-    return name if _UNQUOTED.fullmatch(name) else quote(name, safe="")

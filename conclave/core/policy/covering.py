@@ -1,0 +1,159 @@
+"""Step 2 of a decision: the rules that cover a path, and the one that decides. Pure.
+
+**The most specific rule decides alone**, even over a wider `deny`. `rule_index.py` has the order.
+
+    policy a: read, delete on kv/*; deny on kv/data/*; read on kv/data/app/*
+    read kv/data/app/x: permitted
+    delete kv/data/app/x: denied
+
+**A rule covers every spelling** of a name that the route normalises. Rules that differ only in that spelling merge.
+
+    policy a: read on sys/policy/*; read on sys/policy/ops; deny on sys/policy/OPS
+    read sys/policy/Ops: denied
+
+`_for_folder` and `_for_optional_slash` have the rules for a slash at the end of a path.
+"""
+
+from collections.abc import Iterable, Mapping
+from functools import cached_property, reduce
+from typing import Final
+
+from msgspec import Struct
+
+from conclave.core.policy.compiling import Merged
+from conclave.core.policy.permissions import Permissions, merged
+from conclave.core.policy.rule_index import RuleIndex, is_pattern, precedence
+from conclave.core.policy.rule_tree import Branch, rule_tree
+from conclave.core.policy.targets import Fold, Slash, Target, as_target
+from conclave.sdk.engine import Operation
+
+SCANNED_MAX: Final = 16
+"""So few patterns are first tried in order of precedence, which mostly spares the time and memory of an index."""
+
+
+class Covering(Struct, frozen=True):
+    """The merged rules for one path that cover a request."""
+
+    path: str  # in its normal spelling
+    written: list[str]  # the paths as the policies have them
+    permissions: Permissions
+    restriction: "Covering | None" = None  # see `_restricted`
+
+
+class RuleSet:
+    """Finds the rules for a path. Its indexes are created at their first use."""
+
+    def __init__(self, rules: Merged) -> None:
+        self.by_path, self.patterns = rules.by_path, rules.patterns
+        self._scanned = sorted(rules.patterns.values(), reverse=True) if len(rules.patterns) <= SCANNED_MAX else ()
+
+    def covering(self, target: Target) -> list[Covering]:
+        """Return the rules that cover a target. The first one decides."""
+        found = self._matches(target.path, target.folds)
+        if target.path.endswith("/"):
+            return _for_folder(found, self._matches(target.path[:-1], target.folds), target.listing)
+        if target.slash is Slash.MATTERS:
+            return found
+        return _for_optional_slash(found, self._matches(target.path + "/", target.folds), target.slash)
+
+    def deciding(self, path: str | Target) -> Permissions | None:
+        """Return the permissions of the first `covering` rule. For a plain path, the rest is only a faster way."""
+        if not isinstance(path, str) or path.endswith("/"):
+            found = self.covering(as_target(path))
+            return found[0].permissions if found else None
+        if path in self.by_path and path not in self.patterns:
+            return self.by_path[path]
+        for length, _, wildcards, _, rule in self._scanned:
+            if path.startswith(rule[:length]):
+                if wildcards:
+                    break
+                return self.by_path[rule]
+        patterns = self._pattern_index.matches(path)
+        return self.by_path[max(patterns, key=self.patterns.__getitem__)] if patterns else None
+
+    def _matches(self, path: str, folds: Mapping[int, Fold]) -> list[Covering]:
+        """Return the rules that match exactly this path, the most specific one first."""
+        if folds:
+            found = self.index.spelled_matches(path, folds)
+        else:
+            found = {each: [each] for each in self._pattern_index.matches(path) + [path] * (path in self.by_path)}
+        return ranked(
+            Covering(normal, written, reduce(merged, map(self.by_path.__getitem__, written)))
+            for normal, written in found.items()
+        )
+
+    @cached_property
+    def _pattern_index(self) -> RuleIndex:
+        return RuleIndex(self.patterns)
+
+    @cached_property
+    def index(self) -> RuleIndex:
+        rules = self.by_path
+        return RuleIndex(rules, lambda path: rules[path].grants)
+
+    @cached_property
+    def tree(self) -> Branch:
+        return rule_tree((path, each.grants) for path, each in self.by_path.items())
+
+    @cached_property
+    def subscribed_paths(self) -> list[str]:
+        return [path for path, each in self.by_path.items() if each.has_events]
+
+
+def ranked(rules: Iterable[Covering]) -> list[Covering]:
+    return sorted(rules, key=lambda each: precedence(each.path), reverse=True)
+
+
+def _for_folder(with_slash: list[Covering], without: list[Covering], listing: Operation) -> list[Covering]:
+    """Order the rules for a folder such as "a/": exact ones for "a/" and for "a", then patterns that match "a/", then "a".
+
+    **A guard on a folder's name restricts its listing.** Only a narrower grant of that listing lifts it.
+
+        policy a: list on kv/*; deny on kv/metadata/+/+; list on kv/metadata/app/+; read on kv/metadata/pay/+
+        list kv/metadata/app/x: permitted
+        list kv/metadata/pay/x: denied
+    """
+    rules = {each.path: each for each in (*with_slash, *without)}.values()
+    found = sorted(rules, key=lambda each: is_pattern(each.path))
+    for rule in without:
+        found = _restricted(found, rule)
+        if not rule.permissions.grants or listing in rule.permissions.capabilities:
+            break
+    return found
+
+
+def _for_optional_slash(without: list[Covering], with_slash: list[Covering], slash: Slash) -> list[Covering]:
+    """Order the rules for a path whose trailing slash means nothing. Those for `a` and for `a/` merge.
+
+    **A rule for the paths below grants only with the slash**, and only if no rule without `*` covers the path itself.
+    Without the slash, it can still restrict.
+
+        policy a: read on sys/mounts/kv/*; read on sys/mounts/p*; deny on sys/mounts/pki/*
+        read sys/mounts/kv/: permitted
+        read sys/mounts/kv: denied
+        read sys/mounts/pki: denied
+    """
+    rules = {each.path: each for each in without}
+    below = [each for each in with_slash if not each.path.endswith("/") and each.path not in rules]
+    for each in (each for each in with_slash if each.path.endswith("/")):
+        same = rules.get(each.path[:-1])
+        permissions = each.permissions if same is None else merged(same.permissions, each.permissions)
+        rules[each.path[:-1]] = Covering(each.path[:-1], [*(same.written if same else ()), *each.written], permissions)
+    found = ranked(rules.values())
+    if slash is Slash.TRIMMED and (not found or found[0].path.endswith("*")):
+        return ranked([*found, *below])
+    return _restricted(found, below[0]) if found and below and below[0].path.endswith("*") else found
+
+
+def _restricted(found: list[Covering], guard: Covering) -> list[Covering]:
+    """Give the first rule the denial, approvals and wrapping of `guard`, if the first is a less specific pattern."""
+    first = found[0]
+    if not is_pattern(first.path) or precedence(guard.path) <= precedence(first.path):
+        return found
+    permissions = first.permissions.restricted_by(guard.permissions)
+    if permissions is first.permissions:
+        return found
+    if permissions is guard.permissions:
+        return [guard, *(each for each in found if each.path != guard.path)]
+    both = Covering(first.path, [*first.written, *guard.written], permissions, guard)
+    return [both, *(each for each in found[1:] if each.path != guard.path)]

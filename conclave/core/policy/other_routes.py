@@ -1,0 +1,138 @@
+"""Step 3 of a decision: the rules at a request's other routes that must permit it, too. Pure.
+
+The group "leads" can be written at `identity/group/name/leads` and at `identity/group/id/ID`. In Vault, a `deny` on one
+leaves the other open. Here, a *guard* holds at both: a `deny`, a rule without capabilities, an approval, or a condition on
+parameters or wrapping. But a rule for another route never grants anything.
+"""
+
+from typing import Final
+
+from msgspec import Struct, structs
+
+from conclave.core.policy.covering import Covering, RuleSet, ranked
+from conclave.core.policy.permissions import NOTHING, granting
+from conclave.core.policy.targets import Target
+from conclave.sdk.engine import Operation
+
+READING: Final = frozenset({Operation.READ, Operation.LIST, Operation.SCAN})
+
+
+def guards_in(rules: RuleSet, target: Target, operation: Operation) -> list[tuple[Target, Covering]]:
+    """Return each other route that has a say in a request, with its rule."""
+    if target.others is None or not (own := rules.covering(target)):
+        return []
+    found = []
+    for route in target.others():
+        there = rules.covering(route.of(operation))
+        if route.needs_grant:  # This included write is judged like a request of its own.
+            found.append((route, there[0] if there else Covering("", [], NOTHING)))
+        elif rule := (pair := _Routes(target, own[0], route, operation)).rule_with_say(there):
+            found.append((pair.judged_by(rule), rule))
+    return found
+
+
+class _Routes(Struct):
+    """A request with the rule that grants it at its own route, and one other route."""
+
+    target: Target
+    own: Covering
+    route: Target
+    operation: Operation
+
+    def rule_with_say(self, there: list[Covering]) -> Covering | None:
+        """Go through the rules at the other route, from the deciding one to the widest.
+
+        **Policies add up.** A rule that merely grants something else is passed over, so it hides no wider guard either.
+
+            policy a: update on identity/*
+            policy b: read on identity/group/name/l*
+            update identity/group/id/ID: permitted
+            policy c: deny on identity/group/name/*
+            update identity/group/id/ID: denied
+        """
+        for passed in range(len(there)):
+            rule, is_about = there[0], self._is_about_request(there)
+            if self._grants_something_else(rule):
+                if is_about and (self._is_in_granting_policy(rule) or self._protects_object(rule)):
+                    return rule
+            elif is_about:
+                return rule
+            elif not (passed and rule.permissions.is_denied):  # A narrower rule overrides a `deny` that is about more.
+                return rule if self._decides_included_write(rule) else None
+            there = ranked(there[1:])
+        return None
+
+    def _is_about_request(self, there: list[Covering]) -> bool:
+        """Tell whether the first rule concerns this request, and not only its own route. It does in two cases.
+
+        **An exception holds at every route**: the granting rule covers the other route too, and is overridden there.
+
+            policy a: read on sys/*; deny on sys/policies/acl/*
+            read sys/policy/ops: denied
+
+        **A more exact name holds at every route**: the rule spells out more of a name than the granting rule does. A rule
+        with capabilities counts only if it, or a wider rule at its route, grants the operation.
+
+            policy a: update on identity/group/id/*; deny on identity/group/name/*
+            update identity/group/id/ID: permitted
+            policy b: deny on identity/group/name/le*
+            update identity/group/id/ID: denied
+        """
+        own, route, rule = self.own, self.route, there[0].restriction or there[0]
+        if rule.path in (own.path, (own.restriction or own).path) or not route.is_meant_by(rule.path):
+            return False
+        is_exception = any(each.path == own.path for each in there)
+        spelled = self.target.spelled_by(own.path)
+        is_more_exact = any(count > spelled.get(name, 0) for name, count in route.spelled_by(rule.path).items())
+        has_operation = any(each.permissions.capabilities & {self.operation, route.twin} for each in (rule, *there))
+        return is_exception or (is_more_exact and (has_operation or not rule.permissions.grants))
+
+    def _grants_something_else(self, rule: Covering) -> bool:
+        """Tell whether a rule is no guard, but lacks a capability that the request needs."""
+        sudo = ["sudo"] if self.target.needs_sudo and self.route.needs_sudo else []
+        needed = {self.judged_by(rule).operation or self.operation, *sudo}
+        return rule.permissions.only_grants and not needed <= rule.permissions.capabilities
+
+    def _is_in_granting_policy(self, rule: Covering) -> bool:
+        """**Within one policy, a narrower grant is a restriction**, because its author has seen both rules.
+
+        Example:
+            policy a: update on identity/*; read on identity/group/name/*
+            update identity/group/id/ID: denied
+        """
+        grantors = granting(self.own.permissions.sources, self.target.operation or self.operation)
+        return any(each.policy in grantors for each in rule.permissions.sources)
+
+    def _protects_object(self, rule: Covering) -> bool:
+        """**A whole name protects its object from changes**, but not from reads or use. A template is no name.
+
+        Example:
+            policy a: update on *
+            policy b: read on identity/group/name/leads; read on transit/sign/app
+            update identity/group/id/ID: denied
+            update transit/sign/app/sha2-256: permitted
+        """
+        is_templated = all(each.is_templated for each in rule.permissions.sources)
+        changes_object = self.operation not in READING and not self.route.is_use
+        return changes_object and not is_templated and self.route.is_named_by(rule.path)
+
+    def _decides_included_write(self, rule: Covering) -> bool:
+        """**A guard on an included write holds**, however wide it is. A rotation writes the secret's data.
+
+        Example:
+            policy a: update on kv/rotate/app/*; deny on kv/*
+            update kv/rotate/app/generated: denied
+        """
+        write = self.route.operation
+        return write is not None and (not rule.permissions.grants or write in rule.permissions.capabilities)
+
+    def judged_by(self, rule: Covering) -> Target:
+        """**A request counts as its twin** if the rule grants only that. A read and an update fetch the same credentials.
+
+        Example:
+            policy a: update on aws/sts/*; read on aws/creds/prod with approval
+            update aws/sts/prod: needs approval
+        """
+        granted = rule.permissions.capabilities
+        is_twin = self.route.twin in granted and self.operation not in granted
+        return structs.replace(self.route, operation=self.route.twin) if is_twin else self.route

@@ -1,0 +1,67 @@
+"""The examples in the source of the ACL are true on a server."""
+
+import re
+from itertools import count
+
+import pytest
+
+from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied
+from conclave.sdk.testing import Server
+from tests.runner.core import FILES, ROOT
+
+APPROVAL = 'control_group = { factor "f" { identity { group_names = ["leads"], approvals = 1 } } }'
+SOURCE = "".join((ROOT / file).read_text("utf-8") for file in FILES if re.search("/policy/|/targets", file))
+EXAMPLES = re.findall(r"\*\*([A-Z][^*]+)\*\*(?s:.*?)^( +policy a: .*\n(?: +\w.*\n)+)", SOURCE, re.MULTILINE)
+NUMBERS = count()
+
+
+@pytest.fixture(scope="module")
+def vault():
+    with Server() as server:
+        server.enable_auth("approle")
+        server.mount("aws")
+        server.mount("transit")
+        server.write("sys/mounts/kv", {"type": "kv", "options": {"version": "2"}})
+        server.write("kv/metadata/app/generated", {"generate": {"key": ""}})
+        server.write("identity/group/name/leads")
+        server.write("sys/namespaces/team")
+        yield server
+
+
+def stored(vault, rules):
+    name, text = f"p{next(NUMBERS)}", ""
+    for rule in rules.split("; "):
+        granted, path, approval = re.fullmatch(r"(.+) on (\S+)( with approval)?", rule).groups()
+        capabilities = granted.replace(", ", '", "')
+        text += f'path "{path}" {{ capabilities = ["{capabilities}"]\n{APPROVAL if approval else ""} }}\n'
+    vault.write(f"sys/policy/{name}", {"policy": text})
+    return name
+
+
+def outcome(vault, policies, operation, path):
+    client = vault.with_token(vault.write("auth/token/create", {"policies": policies}).auth.client_token)
+    send = {"read": client.read, "list": client.read, "update": client.write, "delete": client.delete}[operation]
+    path = path.replace("ID", vault.read("identity/group/name/leads").data["id"])
+    try:
+        return (
+            "needs approval" if send(path, {"list": True} if operation == "list" else None).wrap_info else "permitted"
+        )
+    except PermissionDenied:
+        return "denied"
+    except (NotFound, InvalidRequest):
+        return "permitted"
+
+
+def test_each_principle_has_an_example():
+    assert len(EXAMPLES) == len(re.findall(r"\*\*[A-Z][^*]+\*\*", SOURCE)) > 0
+
+
+@pytest.mark.parametrize("example", [text for _, text in EXAMPLES], ids=[name for name, _ in EXAMPLES])
+def test_the_example_is_true(vault, example):
+    policies = []
+    for line in example.splitlines():
+        first, second, rest = re.fullmatch(r" +(\w+) (\S+): (.+)", line).groups()
+        if first == "policy":
+            policies.append(stored(vault, rest))
+        else:
+            assert outcome(vault, policies, first, second) == rest, line

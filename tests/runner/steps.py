@@ -3,6 +3,8 @@
 import os
 from dataclasses import dataclass
 
+from tests.runner.core import TESTS, UNMARKED
+
 CORES = len(os.sched_getaffinity(0))
 
 
@@ -42,6 +44,8 @@ _RESTORES = "pytest -qs --timeout=600 --suite=restores tests/e2e/backup/test_cha
 SUITES = {
     "checks": Step("format, lint, types, imports and the manual", "scripts/check --manual"),
     "unit": Step("the unit tests", _pytest(f"{QUICK} and not servers and not integration", "--ignore tests/e2e")),
+    "core": Step("the core alone", _pytest(UNMARKED, " ".join(TESTS), 0)),
+    "core-branches": Step("each branch of the core is covered or excused", "python -m tests.runner.core_branches"),
     "quick": Step("the quick tests, also with servers", _pytest(QUICK), "default"),
     "slow": Step("the tests that take several seconds", _pytest("slow and not long and not ui"), "default"),
     "long": Step("the tests that take half a minute or more", _pytest("long", processes=CORES), "default"),
@@ -141,6 +145,10 @@ SUITES = {
 }
 
 FAULTS = {
+    "mutants": Step(
+        "the core's tests notice generated faults (SEED, COUNT)",
+        "python -m tests.mutants --count ${COUNT:-200} ${SEED:+--seed $SEED}",
+    ),
     "simulate": Step("more seeds of each simulator (SEEDS or HOURS)", "tests/simulator/run", short="SEEDS=100"),
     "disasters": Step(
         "simulated bad days of clusters and their bucket (SEEDS)",

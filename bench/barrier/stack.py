@@ -20,9 +20,8 @@ from bench.observing.rounds import Side, sample
 from bench.suite.layers import CLIENTS, ROOT, connections, exchange, request_bytes
 from conclave.api.connection import Connection
 from conclave.core.context.request_context import RequestContext
-from conclave.core.leases.revocation import tokens_of
 from conclave.core.state.state_machine import result_of
-from conclave.core.state.view import AREA_TOKENS
+from conclave.core.tokens.store import Tokens
 from conclave.sdk.engine import Operation, Request, Response
 from conclave.storage.barrier.tree import Directory
 from conclave.storage.state.transaction import Transaction
@@ -60,7 +59,7 @@ class _Stack:
         self._fake, self._clients, self._token = fake, clients, token
         self._keys = fake.vault.serving_keys()
         view = fake.view()
-        self._token_record = tokens_of(view).lookup(view.area(AREA_TOKENS), token, view.now_ns)
+        self._token_record = Tokens(view).lookup(token)
 
     def layers(self) -> dict[str, tuple[_Batch, _Batch]]:
         """Return the read and the write of each layer."""

@@ -21,11 +21,10 @@ from conclave.api.connection import Connection
 from conclave.api.handler import Handler
 from conclave.api.listener_context import ListenerContext
 from conclave.core.context.permissions import session_in
-from conclave.core.leases.revocation import tokens_of
 from conclave.core.policy.acl import Acl
 from conclave.core.policy.language import parse_policy
 from conclave.core.request.outcomes import Outcome
-from conclave.core.state.view import AREA_TOKENS
+from conclave.core.tokens.store import Tokens
 from conclave.sdk.engine import Operation, Request, Response
 from conclave.storage.barrier.cipher import Barrier
 from conclave.storage.barrier.derived_keys import cookie_keys
@@ -181,8 +180,8 @@ def token() -> Iterator[Figure]:
     fake = loop.run_until_complete(serving.__aenter__())
     text = auth_of(loop.run_until_complete(fake.write("auth/token/create", {"policies": ["default"]}))).client_token
     view = fake.vault.view(fake.vault.serving_keys(), fake.store.reading())
-    tokens = tokens_of(view)
-    yield _measure("token", "lookup, uncached", lambda: tokens.lookup(view.area(AREA_TOKENS), text, view.now_ns))
+    tokens = Tokens(view)
+    yield _measure("token", "lookup, uncached", lambda: tokens.lookup(text))
     yield _measure("token", "lookup, cached", lambda: session_in(view, text))
     loop.run_until_complete(serving.__aexit__(None, None, None))
     loop.close()

@@ -23,7 +23,7 @@ from conclave.core.policy.rules import Policy
 from conclave.core.policy.store import PolicyStore
 from conclave.core.policy.targets import Target
 from conclave.core.routing.mounts import Mount
-from conclave.core.state.view import AREA_IDENTITY, AREA_POLICIES
+from conclave.core.state.view import AREA_IDENTITY
 from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine import Operation, Response
 from conclave.sdk.errors import NotFound, UnsupportedOperation
@@ -125,7 +125,7 @@ class Survey:
     # -- policies --
 
     async def _find_policies(self) -> None:
-        store = PolicyStore(self._ctx.view.area(AREA_POLICIES), self._ctx.now_ns)
+        store = PolicyStore.of(self._ctx.view)
         async for name in self._readable("policies", "sys/policies/acl/", store.names):
             whole = None if name == ROOT else store.load(name)
             policy = whole and narrowed(whole, self._query_for([whole]))

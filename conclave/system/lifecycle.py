@@ -45,7 +45,7 @@ from conclave.core.state.autopilot_rules import read_rules
 from conclave.core.state.clock import note_restore
 from conclave.core.state.local_records import AUTHORITY_KEY, CLUSTER_INFO, JOIN_KEY
 from conclave.core.state.state_machine import RESTORING, ProposalResult, result_of
-from conclave.core.state.view import AREA_CLUSTER, AREA_MOUNTS, AREA_POLICIES, StateView, area_id
+from conclave.core.state.view import AREA_CLUSTER, AREA_MOUNTS, StateView, area_id
 from conclave.sdk.engine import Response, Works
 from conclave.sdk.errors import InternalError, InvalidRequest, RequestError, Unavailable
 from conclave.storage.barrier.cipher import Barrier
@@ -431,7 +431,7 @@ class Lifecycle:
         store_secret(view, Keys(root_key, view.barrier), AUTHORITY_KEY, secrets["authority_key"])
         put_seal(view, config, unseal_key, root_key)
         MountTable(view.area(AREA_MOUNTS)).create_defaults(view.random, view.now_ns)
-        PolicyStore(view.area(AREA_POLICIES)).create_defaults(view.now_ns)
+        PolicyStore.of(view).create_defaults(view.now_ns)
         create_root_token(view, root_token)
         start_bounds(view)
         if await result_of(lambda done: store.commit(transaction, done)) is not ProposalResult.COMMITTED:

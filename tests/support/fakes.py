@@ -13,7 +13,7 @@ from conclave.cluster.features import PROTOCOL
 from conclave.cluster.replica import NodeState
 from conclave.core.policy.acl import Acl
 from conclave.core.tokens.store import TokenRecord
-from conclave.sdk.engine import Engine, MountInfo, Operation, Request, TokenView
+from conclave.sdk.engine import Context, Engine, MountInfo, Operation, Request, TokenView
 from conclave.sdk.engine.feature_gates import FeatureGates
 from conclave.sdk.engine.times import Times
 from conclave.sdk.records import Records
@@ -114,9 +114,7 @@ class FakeContext(FeatureGates, Times):
     def cluster_version(self) -> int:
         return self.protocol
 
-    def missed_ns(self, since_ns: int) -> int:
-        del since_ns
-        return 0
+    missed_ns, has_ended, date_of = Context.missed_ns, Context.has_ended, Context.date_of
 
     def random(self, length: int) -> bytes:
         """Return bytes that differ from call to call and are the same in every run."""

@@ -4,8 +4,6 @@ import asyncio
 import base64
 import datetime as dt
 import json
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 from unittest import mock
@@ -19,77 +17,21 @@ from cryptography.hazmat.primitives.twofactor.totp import TOTP
 from cryptography.x509 import ocsp
 
 from conclave.core.leases.jobs import JobKind, Jobs
-from conclave.core.levels import Level
-from conclave.core.local_node import Event
 from conclave.core.policy.acl import Acl
-from conclave.core.state.clock import ClusterClock
 from conclave.core.state.state_machine import result_of
 from conclave.engines.pki.tidy import AUTOMATIC_TASK
 from conclave.sdk.engine import Response
 from conclave.sdk.errors import InvalidRequest
 from conclave.storage.state.writeset import Stage
 from conclave.system.time_file import NAME, TimeFile
-from conclave.system.timekeeper import Timekeeper, mark_last_time
+from conclave.system.timekeeper import mark_last_time
 from tests.engines.identity.company import code_at, request_id
 from tests.support import certificates
-from tests.support.clocks import DECADE, HOUR, Machine, World, exchange
-from tests.support.fakes import FakeVault, data_of, on_loop, on_real_loop, started_standby, started_vault, until
+from tests.support.clocks import DECADE, HOUR, Machine, Node, World, exchange, single
+from tests.support.fakes import data_of, on_loop, on_real_loop, started_standby, started_vault, until
 from tests.system.snapshot_files import FORCE, restore, restoring_held_at, saved
 
 WRONG = pytest.mark.parametrize("wrong", [2 * HOUR, DECADE, -2 * HOUR, -DECADE])
-
-
-class Node(Machine):
-    """A vault whose process has just started on a machine, and has heard some peers."""
-
-    def __init__(
-        self, world: World, fake: FakeVault, wrong: float = 0, *peers: Machine, directory: Path | None = None
-    ) -> None:
-        super().__init__(world, fake.replica.node_id, wrong)
-        self.world, self.fake = world, fake
-        exchange(self, *peers)
-        clock = ClusterClock(self.clocks.steady_ns, lambda: fake.overlay.now_ns, lambda: fake.overlay.applied_index)
-        fake.replica.clocks, fake.store._wall_clock_ns = self.clocks, clock.now_ns
-        self.timekeeper = fake.node.timekeeper = Timekeeper(fake.vault, clock, directory)
-        fake.vault.subscribe(fake.vault.scope(Level.CREATED), Event.STATE_REPLACED, self.timekeeper.steer)
-        for name in ("time of an unsealed node", "time of a leader", "gap in time"):
-            fake.restart_work(name)
-
-    async def wait(self, seconds: float, *peers: Machine) -> None:
-        for _ in range(4):
-            self.world.seconds += seconds / 4
-            exchange(self, *peers)
-            self.timekeeper.check()
-            await result_of(self.fake.store.settled)
-
-    @property
-    def conditions(self) -> list[str]:
-        return [each.name for each in self.fake.vault.health.conditions]
-
-    async def token(self, ttl: int = HOUR, kind: str = "service") -> str:
-        made: Any = await self.fake.write("auth/token/create", {"ttl": ttl, "type": kind, "policies": ["default"]})
-        return str(made.auth.client_token)
-
-    async def ttl(self, token: str) -> int | None:
-        found = await self.fake.read("auth/token/lookup-self", token=token)
-        return data_of(found)["ttl"] if isinstance(found, Response) else None
-
-    def ahead_seconds(self, date: str | dt.datetime) -> int:
-        moment = dt.datetime.fromisoformat(date) if isinstance(date, str) else date
-        return round(moment.timestamp() - self.world.now_ns / 1e9)
-
-
-@asynccontextmanager
-async def single(wrong: float = 0) -> AsyncIterator[Node]:
-    """Yield a node that has led with this clock from its initialisation on."""
-    fake = FakeVault()
-    node = Node(World(), fake, wrong)
-    await fake.initialize()
-    await fake.unseal()
-    try:
-        yield node
-    finally:
-        await fake.stop()
 
 
 async def move(source: Node, target: Node) -> None:

@@ -26,7 +26,6 @@ from conclave.core.state.view import (
     AREA_BUSY,
     AREA_LEASES,
     AREA_MOUNTS,
-    AREA_POLICIES,
     AREA_QUOTAS,
     AREA_UNSEALED,
     NAMESPACE_AREAS,
@@ -78,7 +77,7 @@ def create(
     mounts = MountTable(view.area(AREA_MOUNTS))
     for mount in mounts.create_defaults(view.random, view.now_ns, NAMESPACE_TYPE_PREFIX):
         index_mount(view, mount)
-    PolicyStore(view.area(AREA_POLICIES)).create_defaults(view.now_ns)
+    PolicyStore.of(view).create_defaults(view.now_ns)
     emit_namespace(parent, "namespace/create", namespace)
     return namespace
 

@@ -31,7 +31,6 @@ from conclave.core.scope import Scope
 from conclave.core.state.clock import cautious_wall_ns, last_restore, missed_ns
 from conclave.core.state.view import AREA_MOUNTS, StateView
 from conclave.core.threads.pool import NODE, Requester
-from conclave.core.tokens.ends import by_wall_clock
 from conclave.core.tokens.store import TokenRecord
 from conclave.core.uses.notes import Notes
 from conclave.core.uses.times import NotingRecords, ReportedRecords, read_times
@@ -446,7 +445,7 @@ class RequestContext(FeatureGates, MountContext):
         return secret_leases.as_returned(record, record.issued_ns)
 
     def _new_lease(self, data: Struct, options: LeaseOptions) -> LeaseRecord:
-        token = self.token_record and by_wall_clock(self.view, self.token_record)
+        token = self.token_record and self.token_record.by_wall_clock(self.view)
         record, ttl = secret_leases.new_lease(self.view, self.mount, token, self.location, data, options)
         self.warnings.extend(ttl.warnings)
         return record

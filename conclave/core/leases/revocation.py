@@ -9,7 +9,6 @@ from typing import Final
 
 from msgspec import Struct, structs
 
-from conclave.cluster.clock_steps import renewal_times
 from conclave.core.identity.entities import Identities
 from conclave.core.identity.member_index import MemberIndex
 from conclave.core.leases import secret_leases
@@ -29,7 +28,7 @@ from conclave.core.state.view import (
     StateView,
 )
 from conclave.core.tokens.cubbyholes import cubbyhole_of
-from conclave.core.tokens.store import REVOKED_PREFIXES, RevokedPrefix, RevokedPrefixes, TokenRecord, Tokens, is_valid
+from conclave.core.tokens.store import REVOKED_PREFIXES, RevokedPrefix, RevokedPrefixes, TokenRecord, Tokens
 from conclave.sdk.errors import TooManyRequests
 
 EXPIRED_MAX: Final = 16
@@ -72,11 +71,6 @@ class _Origins(Struct, array_like=True, frozen=True):
     places: list[tuple[str, str]] = []
 
 
-def tokens_of(view: StateView) -> Tokens:
-    """Return the token store, within this transaction."""
-    return Tokens(view)
-
-
 # -- tokens and leases --
 
 
@@ -114,26 +108,26 @@ def lease_of_token(record: TokenRecord, role: str) -> LeaseRecord:
     )
 
 
-def renew_token(view: StateView, record: TokenRecord, expires_ns: int, steps_ns: int) -> TokenRecord:
-    """Change the expiry of a token and its lease; `steps_ns` is as for `renewal_times`."""
-    leases, times = leases_of(view), renewal_times(record.arrived_ns, view.now_ns, expires_ns, steps_ns)
+def renew_token(view: StateView, record: TokenRecord, expires_ns: int, *, is_at_maximum: bool) -> TokenRecord:
+    """Change the expiry of a token and its lease."""
+    leases, renewed = leases_of(view), Tokens(view).renew(record, expires_ns, is_at_maximum=is_at_maximum)
     lease = leases.lookup(record.lease_id)
     if lease is not None:
-        leases.renew(lease, *times)
-    return tokens_of(view).renew(view.area(AREA_TOKENS), record, *times)
+        leases.renew(lease, renewed.expires_ns, renewed.renewed_ns)
+    return renewed
 
 
 def revoke_token(view: StateView, record: TokenRecord) -> None:
     """Revoke a token and its children."""
     _forget(view, record)
-    tokens_of(view).remove(view.area(AREA_TOKENS), record)
+    Tokens(view).remove(record)
     _note_held(view, record)
 
 
 def release_token(view: StateView, record: TokenRecord) -> None:
     """Revoke a token; its children become orphans."""
     _forget(view, record)
-    tokens_of(view).release(view.area(AREA_TOKENS), record)
+    Tokens(view).release(record)
     _note_held(view, record)
 
 
@@ -150,7 +144,7 @@ def use_token(view: StateView, record: TokenRecord) -> TokenRecord:
     owner = view.above(record.namespace_id)
     if record.num_uses == 1:
         owner.note_cleanup()
-    return tokens_of(owner).use(owner.area(AREA_TOKENS), record)
+    return Tokens(owner).use(record)
 
 
 def note_cubbyhole(view: StateView, record: TokenRecord) -> None:
@@ -171,14 +165,12 @@ def revoke_lease(view: StateView, lease: LeaseRecord) -> None:
 
 
 def lookup_lease(view: StateView, lease_id: str) -> LeaseRecord | None:
-    """Return a lease that has not expired; None if there is none."""
+    """Return the lease of a secret or of a valid token; None if there is none."""
     lease = leases_of(view).lookup(lease_id)
     if lease is None or lease.kind is LeaseKind.SECRET:  # these exist until the secret is revoked
         return lease
-    revoked = view.area(AREA_TOKENS).get(REVOKED_PREFIXES, RevokedPrefixes)
-    if 0 < lease.expires_ns <= view.now_ns:
-        return None
-    return None if revoked is not None and revoked.cover(lease.id, lease.issued_ns) else lease
+    token = view.area(AREA_TOKENS).get(lease.token, TokenRecord)
+    return lease if token is not None and Tokens(view).is_valid(token) else None
 
 
 def revoke_prefix(view: StateView, prefix: str) -> None:
@@ -306,7 +298,7 @@ def is_clearing_token(view: StateView, name: str) -> bool:
     record = storage.get(name, TokenRecord)
     if record is None:
         return storage.get(f"ending/{name}") is not None
-    return not is_valid(storage, record, view.now_ns)
+    return Tokens(view).is_beyond_revival(record)
 
 
 # -- background steps; each returns the amount of work done, 0 if there is none --
@@ -343,7 +335,7 @@ def overdue_step(view: StateView, limit: int) -> int:
 
 def clear_step(view: StateView, limit: int = CLEARED_MAX, skip: int = 0) -> int:
     """Delete the remaining data of a revoked token, or else leases below a revoked prefix."""
-    names = tokens_of(view).uncleared(view.area(AREA_TOKENS), skip + 1)
+    names = Tokens(view).uncleared(skip + 1)
     if len(names) > skip:
         return clear_token(view, names[skip], limit)
     return _clear_prefix(view, limit, skip - len(names))
@@ -354,18 +346,18 @@ def clear_token(view: StateView, name: str, limit: int = CLEARED_MAX) -> int:
     held = secret_leases.revoke_held(view, name, limit)
     if held == limit:
         return held
-    tokens = tokens_of(view)
+    tokens = Tokens(view)
     storage = view.area(AREA_TOKENS)
     record = storage.get(name, TokenRecord)
     if record is not None and not record.is_released:  # used up or expired
         revoke_token(view, record)
-    children = tokens.children(storage, name, limit)
-    for child in children.names:
+    children, has_more = tokens.children(name, limit)
+    for child in children:
         _revoke_child(view, child, name, is_spared=record is not None and record.is_released)
-    if not children.has_more:
+    if not has_more:
         storage.delete(name)
-        tokens.mark_cleared(storage, name)
-    return len(children.names) + 1
+        tokens.mark_cleared(name)
+    return len(children) + 1
 
 
 def _revoke_child(view: StateView, name: str, parent: str, *, is_spared: bool) -> None:
@@ -378,7 +370,7 @@ def _revoke_child(view: StateView, name: str, parent: str, *, is_spared: bool) -
     elif owner.is_sealed:  # its record cannot be changed, so it cannot become an orphan
         postpone(owner, name)
     elif is_spared:
-        tokens_of(owner).make_orphan(owner.area(AREA_TOKENS), name, parent)
+        Tokens(owner).make_orphan(name, parent)
     elif (child := owner.area(AREA_TOKENS).get(name, TokenRecord)) is not None:
         revoke_token(owner, child)
 

@@ -26,7 +26,6 @@ from conclave.core.leases.jobs import Job, JobKind, Jobs
 from conclave.core.leases.store import ID_CHARACTERS, LeaseKind, LeaseRecord, leases_of, postpone
 from conclave.core.routing.locations import Location
 from conclave.core.routing.namespaces import namespace_id_in, qualified
-from conclave.core.state.clock import missed_ns
 from conclave.core.state.view import AREA_HELD, StateView
 from conclave.core.tokens.store import USES_SPENT, TokenRecord
 from conclave.core.tokens.ttl import Lifetime, lifetime
@@ -177,8 +176,7 @@ def _emit(view: StateView, event_type: str, record: LeaseRecord) -> None:
         names = {"lease_id_sha256": sha256(record.id.encode()).hexdigest()}
         if event_type in ("lease/revoked", "lease/expired"):
             names["lease_id"] = record.id
-        ends_ns = view.to_wall(record.expires_ns - missed_ns(view, record.granted_ns))
-        emit(view, event_type, record.path, **names, expire_time=rfc3339(ends_ns))
+        emit(view, event_type, record.path, **names, expire_time=rfc3339(view.to_wall(record.end_ns(view))))
 
 
 def add_imported(view: StateView, record: LeaseRecord) -> None:

@@ -16,7 +16,7 @@ from conclave.core.leases.secret_leases import holds_leases, last_part
 from conclave.core.leases.store import LeaseKind, LeaseRecord, leases_of, postpone
 from conclave.core.routing.namespaces import namespace_id_in, qualified
 from conclave.core.state.view import AREA_HELD, AREA_TOKENS, StateView
-from conclave.core.tokens.store import TokenRecord, is_valid
+from conclave.core.tokens.store import TokenRecord, Tokens
 
 AREA_SPARED: Final = "spared-leases"
 AREA_WALK: Final = "spared-walk"
@@ -112,7 +112,7 @@ def _visit(view: StateView, name: str, data: bytes, limit: int) -> None:
 def _visit_token(view: StateView, visit: _Visit, token: str, cursor: bytes, limit: int) -> None:
     tokens, held = view.area(AREA_TOKENS), view.area(AREA_HELD)
     record = tokens.get(token, TokenRecord)
-    if record is None or is_valid(tokens, record, view.now_ns):
+    if record is None or not Tokens(view).is_beyond_revival(record):
         return
     if visit is _Visit.HELD:
         names, cursor = held.directory.list_piece(token, cursor, limit=limit)

@@ -21,9 +21,9 @@ from msgspec import Struct
 
 from conclave.core.quotas.lease_counts import LeaseQuota, LeaseQuotas
 from conclave.core.routing.namespaces import namespace_id_in
+from conclave.core.state.clock import after_steps
 from conclave.core.state.token_buckets import BUCKETED_LEASE
 from conclave.core.state.view import AREA_LEASE_QUOTAS, AREA_LEASES, AREA_OVERDUE, StateView
-from conclave.formats.durations import NANOSECONDS
 from conclave.sdk.records import Records
 from conclave.storage.barrier.tables import OrderedTable
 
@@ -79,9 +79,9 @@ class LeaseRecord(Struct, array_like=True, frozen=True):
         """The path of the request that created it."""
         return self.id.rpartition("/")[0]
 
-    def ttl_left_seconds(self, now_ns: int) -> int:
-        """Return the remaining lifetime, rounded down."""
-        return max(0, (self.expires_ns - now_ns) // NANOSECONDS)
+    def end_ns(self, view: StateView) -> int:
+        """Return when it ends, which steps of the clock make earlier than its revocation; 0: never."""
+        return after_steps(view, self.expires_ns, self.granted_ns)
 
     def is_secret(self, until_ns: int) -> bool:
         """Whether it belongs to a secret and was issued before this time."""

@@ -17,7 +17,7 @@ from conclave.core.identity.alias_names import CASE_ADVICE, case_choice, is_unde
 from conclave.core.identity.entities import Identities
 from conclave.core.policy.acl import Acl
 from conclave.core.policy.store import PolicyStore
-from conclave.core.state.view import AREA_POLICIES, StateView
+from conclave.core.state.view import StateView
 from conclave.sdk.engine import Login
 from conclave.sdk.engine.responses import SubjectLogin
 from conclave.sdk.errors import PermissionDenied
@@ -87,7 +87,7 @@ def check_kept(view: StateView, others: Collection[str], kept: Collection[str], 
     Raises:
         PermissionDenied: with this message.
     """
-    store = PolicyStore(view.area(AREA_POLICIES))
+    store = PolicyStore.of(view, with_expired=True)
     lost = store.load_all(sorted(set(others).difference(kept)))
     if not lost:
         return

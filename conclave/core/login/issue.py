@@ -14,12 +14,12 @@ from msgspec import UNSET, msgpack
 from conclave.core.context.permissions import RESPONSE_WRAPPING, policies_of
 from conclave.core.identity.alias_names import CASE_ADVICE, NameRules, case_choice, ignores_case
 from conclave.core.identity.entities import NOBODY, EntityRights, Identities
-from conclave.core.leases.revocation import register_token, tokens_of
+from conclave.core.leases.revocation import register_token
 from conclave.core.login import accounts
 from conclave.core.routing.mounts import TOKEN_PATH, Mount
 from conclave.core.state.derived import Derived
-from conclave.core.state.view import AREA_IDENTITY, AREA_TOKENS, StateView
-from conclave.core.tokens.store import BATCH, SERVICE, TokenRecord, with_default
+from conclave.core.state.view import AREA_IDENTITY, StateView
+from conclave.core.tokens.store import BATCH, SERVICE, TokenRecord, Tokens, with_default
 from conclave.core.tokens.ttl import least, lifetime
 from conclave.sdk.engine import Auth, Login, MountInfo, TokenParameters
 from conclave.sdk.errors import InvalidRequest, PermissionDenied
@@ -100,9 +100,7 @@ def complete_login(
     lived = lifetime(parameters, mount, created_ns=view.now_ns, now_ns=view.now_ns)
     warnings = list(lived.warnings)
     entity_id, rights, groups = entity_of(view, mount.accessor, login, cluster_version, warnings)
-    text, record = tokens_of(view).create(
-        view.area(AREA_TOKENS),
-        now_ns=view.now_ns,
+    text, record = Tokens(view).create(
         policies=policies,
         path=path,
         ttl_seconds=lived.ttl_seconds,

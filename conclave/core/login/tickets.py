@@ -10,7 +10,7 @@ import msgspec
 from msgspec import Struct
 
 from conclave.core.routing.mounts import IDENTITY_PATH
-from conclave.core.state.clock import missed_ns
+from conclave.core.state.clock import has_ended
 from conclave.core.state.view import StateView
 from conclave.crypto.primitives import hash_text
 from conclave.formats.durations import NANOSECONDS
@@ -42,7 +42,7 @@ def redeem(view: StateView, kind: str, text: str, as_type: type[S]) -> S | None:
     """Remove a ticket and return its record; None if it is unknown, used or expired."""
     storage, path = _storage(view), DIRECTORY + hash_text(text, kind)
     ticket = storage.get(path, _Ticket)
-    if ticket is None or ticket.expires_ns <= view.now_ns + missed_ns(view, ticket.issued_ns):
+    if ticket is None or has_ended(view, ticket.expires_ns, ticket.issued_ns):
         return None
     storage.delete(path)
     return msgspec.msgpack.decode(ticket.content, type=as_type)

@@ -15,7 +15,9 @@ from msgspec import Struct, structs
 
 from conclave.core.policy.language import Document, parse_policy, read_document, unpack_rules
 from conclave.core.policy.rules import EXPIRES_NS_MAX, OLD_EXPIRY, ROOT_POLICY, Policy
+from conclave.core.state.clock import after_steps
 from conclave.core.state.namespace_view import namespace_id_of
+from conclave.core.state.view import AREA_POLICIES, StateView
 from conclave.sdk.engine import Storage
 from conclave.sdk.errors import InvalidRequest, PermissionDenied
 from conclave.sdk.listing import all_paths
@@ -103,17 +105,19 @@ class StoredPolicy(Struct, frozen=True, array_like=True, dict=True):
 
 
 class PolicyStore:
-    """Policies by name, in one directory.
+    """Policies by name, in one directory. The server uses `of`; the constructor is as earlier releases documented it."""
 
-    Args:
-        now_ns: the time; expired policies are ignored. 0 includes them.
-    """
+    __slots__ = ("_now_ns", "_storage", "_view")
 
-    __slots__ = ("_now_ns", "_storage")
-
-    def __init__(self, storage: Storage, now_ns: int = 0) -> None:
+    def __init__(self, storage: Storage, now_ns: int = 0, view: StateView | None = None) -> None:
         self._storage = storage
         self._now_ns = now_ns
+        self._view = view
+
+    @classmethod
+    def of(cls, view: StateView, *, with_expired: bool = False) -> "PolicyStore":
+        """Return the valid policies of a view's namespace. Their expiries include the steps of the clock."""
+        return cls(view.area(AREA_POLICIES), 0 if with_expired else view.now_ns, view)
 
     def create_defaults(self, now_ns: int) -> None:
         """Write the built-in policies of a new cluster or namespace."""
@@ -128,7 +132,11 @@ class PolicyStore:
         if name == ROOT:
             return None if namespace_id_of(self._storage) else StoredPolicy(ROOT, "", 0, 0)
         stored = self._storage.recall(_record_name(name), StoredPolicy) if name else None
-        return None if stored is None or 0 < stored.expires_ns <= self._now_ns else stored
+        if stored is None or not stored.expires_ns:
+            return stored
+        if self._view and (end_ns := after_steps(self._view, stored.expires_ns, stored.granted_ns)) < stored.expires_ns:
+            stored = structs.replace(stored, expires_ns=end_ns)
+        return stored if self._now_ns < stored.expires_ns else None
 
     def exists(self, name: str) -> bool:
         """Whether a policy with this name exists for tokens."""

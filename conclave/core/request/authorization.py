@@ -36,10 +36,10 @@ from conclave.core.request.namespace_routing import UNWRAPPING_PATHS
 from conclave.core.request.planning import Planner
 from conclave.core.routing.mounts import CUBBYHOLE_PATH
 from conclave.core.routing.namespaces import namespace_id_in
-from conclave.core.state.clock import missed_ns
-from conclave.core.state.view import AREA_TOKENS, StateView
+from conclave.core.state.clock import ahead_then_ns
+from conclave.core.state.view import StateView
 from conclave.core.tokens.operation_tokens import OPERATION_TOKEN, is_operation_token
-from conclave.core.tokens.store import TokenRecord, is_valid
+from conclave.core.tokens.store import TokenRecord, Tokens
 from conclave.sdk.engine import Declaration, Operation, Request
 from conclave.sdk.errors import (
     NEEDS_APPROVAL,
@@ -150,8 +150,7 @@ class Authorizer:
         else:
             # This is its last use. Its record may already be deleted, but its parents must still be valid.
             record = authorized
-            unspent = structs.replace(authorized, num_uses=0)
-            if not is_valid(view.above(record.namespace_id).area(AREA_TOKENS), unspent, view.now_ns):
+            if not Tokens(view.above(record.namespace_id)).is_valid(structs.replace(record, num_uses=0)):
                 raise invalid_token()
         grant = _usable_grant(request, view, record)
         is_approved = bool(request.approval) or request.path.startswith(ROUTES)
@@ -286,7 +285,7 @@ class Authorizer:
             location.namespace,
             declared.audited_in_clear,
             plan.version or ("" if location.mount is None else view.version_of(location.mount)),
-            view.ahead_ns and view.ahead_ns + (missed_ns(view, token.arrived_ns) if token else 0),
+            ahead_then_ns(view, token.arrived_ns) if view.ahead_ns and token else 0,
             declared.works,
             shown,
             () if grant is None else grant.rights.policies,

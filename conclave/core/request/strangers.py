@@ -13,11 +13,12 @@ from msgspec import Struct, structs
 from conclave.core.context.caller import usable_token
 from conclave.core.context.permissions import find_token, is_wrapping_token
 from conclave.core.context.plans import Plan
-from conclave.core.leases.revocation import revoke_token, tokens_of, use_token
+from conclave.core.leases.revocation import revoke_token, use_token
 from conclave.core.login import tickets
 from conclave.core.request import wrapping
 from conclave.core.routing.mounts import Mount
-from conclave.core.state.view import AREA_TOKENS, StateView
+from conclave.core.state.view import StateView
+from conclave.core.tokens.store import Tokens
 from conclave.sdk.engine import Login, Request, Response
 from conclave.sdk.errors import InvalidRequest, PermissionDenied
 
@@ -63,7 +64,7 @@ def wrap_unfinished_login(
     """Wrap the demand for a second factor, and revoke the wrapping token of the user's previous one."""
     user = f"{mount.accessor}/{login.alias_name.lower()}"
     before = tickets.redeem(view, _TICKET, user, _Wrapping)
-    if before and (record := tokens_of(view).lookup_accessor(view.area(AREA_TOKENS), before.accessor, view.now_ns)):
+    if before and (record := Tokens(view).find_to_revoke(before.accessor)):
         revoke_token(view, record)
     ttl_seconds = min(request.wrap_ttl_seconds, tickets.LIFETIME_SECONDS)
     info = wrapping.wrap(view, response, structs.replace(request, wrap_ttl_seconds=ttl_seconds))

@@ -19,13 +19,13 @@ from msgspec import UNSET, Raw, Struct, UnsetType, structs
 
 from conclave.core.context.permissions import RESPONSE_WRAPPING, find_token, is_wrapping_token
 from conclave.core.context.request_context import RequestContext
-from conclave.core.leases.revocation import register_token, revoke_token, tokens_of
+from conclave.core.leases.revocation import register_token, revoke_token
 from conclave.core.request.namespace_routing import UNWRAPPING_PATHS, check_open
 from conclave.core.request.outcomes import json_text
 from conclave.core.routing.mounts import CUBBYHOLE_PATH, MountTable
-from conclave.core.state.view import AREA_MOUNTS, AREA_TOKENS, StateView
+from conclave.core.state.view import AREA_MOUNTS, StateView
 from conclave.core.tokens.cubbyholes import cubbyhole_of
-from conclave.core.tokens.store import TokenRecord
+from conclave.core.tokens.store import TokenRecord, Tokens
 from conclave.formats.timestamps import rfc3339
 from conclave.sdk.engine import Auth, Lease, Request, Response, WrapInfo
 from conclave.sdk.errors import InvalidRequest, PermissionDenied
@@ -148,9 +148,7 @@ def _put_away(
 ) -> tuple[WrapInfo, TokenRecord]:
     if view.namespace.is_deleting:  # the deletion would wait for the new token
         raise InvalidRequest("a namespace that is being deleted cannot wrap responses")
-    token, record = tokens_of(view).create(
-        view.area(AREA_TOKENS),
-        now_ns=view.now_ns,
+    token, record = Tokens(view).create(
         policies=[RESPONSE_WRAPPING],
         path=creation_path,
         ttl_seconds=ttl_seconds,

@@ -181,6 +181,21 @@ def missed_ns(view: StateView, since_ns: int) -> int:
     return view.ahead_ns and length_since_ns(stored_steps(view), since_ns)
 
 
+def after_steps(view: StateView, time_ns: int, set_ns: int) -> int:
+    """Return a time that was set at `set_ns` as if the cluster's time had missed nothing since. 0 stays 0."""
+    return time_ns and max(1, time_ns - missed_ns(view, set_ns))
+
+
+def has_ended(view: StateView, expires_ns: int, granted_ns: int) -> bool:
+    """Tell whether a lifetime is over, pauses included."""
+    return expires_ns <= view.now_ns + missed_ns(view, granted_ns)
+
+
+def ahead_then_ns(view: StateView, time_ns: int) -> int:
+    """Return the cluster's time minus the wall clock at an earlier cluster's time."""
+    return view.ahead_ns + missed_ns(view, time_ns)
+
+
 def unconfirmed_ns(view: StateView) -> int:
     """Return the length of the recorded steps since the last reset."""
     return _accepted(view).unconfirmed_ns

@@ -204,7 +204,7 @@ class Azure(Engine):
             raise InvalidRequest(f"role '{held.role}' does not exist during renewal")
         max_ttl = role.lease_max_ttl or ctx.mount.max_lease_ttl_seconds
         if held.expires_ns:
-            issued_ns = ctx.to_wall(lease.issued_ns - ctx.missed_ns(lease.arrived_ns))
+            issued_ns = ctx.date_of(lease.issued_ns, lease.arrived_ns)
             max_ttl = min(max_ttl, max(1, (held.expires_ns - issued_ns) // NANOSECONDS))
         return ctx.renewed(lease, ttl_seconds=role.ttl, max_ttl_seconds=max_ttl)
 

@@ -14,12 +14,11 @@ from typing_extensions import override
 from conclave.core.context.permissions import RESPONSE_WRAPPING
 from conclave.core.importing.context import MountImport, NamespaceImport, core_import
 from conclave.core.importing.tokens import TOKENS, StoredToken, decode_token
-from conclave.core.leases.revocation import note_cubbyhole, tokens_of
+from conclave.core.leases.revocation import note_cubbyhole
 from conclave.core.request import wrapping
 from conclave.core.routing.mounts import CUBBYHOLE_PATH
-from conclave.core.state.view import AREA_TOKENS
 from conclave.core.tokens.cubbyholes import cubbyhole_of
-from conclave.core.tokens.store import TokenRecord
+from conclave.core.tokens.store import TokenRecord, Tokens
 from conclave.sdk.importing import ImportContext, Importer, Record
 
 DELETED_MAX: Final = 1024
@@ -47,7 +46,7 @@ class CubbyholeImporter(Importer):
         for namespace in root.run.namespaces.values():
             for name, token in _tokens(namespace):
                 for mount, directory in _directories(root, filled, name, token):
-                    record = tokens_of(namespace.view).find(namespace.view.area(AREA_TOKENS), token.id)
+                    record = Tokens(namespace.view).find_unchecked(token.id)
                     if record is not None and record.accessor == token.accessor:
                         _import_cubbyhole(mount, directory, record)
         while not root.view.mount_storage(root.record.uuid).directory.walk_delete(f"{_INDEX}/", limit=DELETED_MAX):

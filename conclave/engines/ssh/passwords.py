@@ -107,7 +107,7 @@ class PasswordOperations(Engine):
             return Response({"message": "verify-echo-response"})
         path = password_path(clean_value(body.otp))
         password = ctx.storage.get(path, Password)
-        if password is None or password.expires_ns <= ctx.now_ns + ctx.missed_ns(password.issued_ns):
+        if password is None or ctx.has_ended(password.expires_ns, password.issued_ns):
             raise InvalidRequest("OTP not found")
         ctx.storage.delete(path)
         return Response({"ip": password.ip, "role_name": password.role_name, "username": password.username})

@@ -106,12 +106,9 @@ class SecretId(Struct, array_like=True, frozen=True):
     def is_expired(self, now_ns: int) -> bool:
         return 0 < self.expires_ns <= now_ns
 
-    def end_ns(self, ctx: Context) -> int:
-        """Return when it is no longer accepted, which a step of the wall clock makes earlier than its deletion."""
-        return self.expires_ns and max(1, self.expires_ns - ctx.missed_ns(self.granted_ns))
-
     def has_ended(self, ctx: Context) -> bool:
-        return 0 < self.end_ns(ctx) <= ctx.now_ns
+        """Whether it is no longer accepted, which a step of the wall clock makes earlier than its deletion."""
+        return self.expires_ns > 0 and ctx.has_ended(self.expires_ns, self.granted_ns)
 
 
 def _role_keys(storage: Storage) -> Iterator[tuple[str, str]]:
@@ -679,10 +676,11 @@ def _remove(storage: Storage, role_key: str, hashed: str) -> None:
 
 
 def _describe_secret(ctx: Context, secret: SecretId) -> dict[str, Any]:
+    expires_ns = ctx.date_of(secret.expires_ns, secret.granted_ns)
     return {
         "cidr_list": secret.bound_cidrs,
         "creation_time": rfc3339(secret.created_ns),
-        "expiration_time": rfc3339(ctx.to_wall(secret.end_ns(ctx))) if secret.expires_ns else "0001-01-01T00:00:00Z",
+        "expiration_time": rfc3339(expires_ns) if expires_ns else "0001-01-01T00:00:00Z",
         "last_updated_time": rfc3339(secret.updated_ns),
         "metadata": secret.metadata,
         "secret_id_accessor": secret.accessor,

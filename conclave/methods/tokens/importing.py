@@ -16,7 +16,7 @@ from typing_extensions import override
 from conclave.core.context.permissions import RESPONSE_WRAPPING
 from conclave.core.importing.context import Import, MountImport, core_import
 from conclave.core.importing.tokens import TOKENS, StoredLease, StoredToken, Terms, decode_token, lease_of, stored_name
-from conclave.core.leases.revocation import lease_of_token, tokens_of
+from conclave.core.leases.revocation import lease_of_token
 from conclave.core.leases.store import leases_of
 from conclave.core.login.issue import kept_names
 from conclave.core.routing.mounts import IDENTITY_PATH, TOKEN_PATH
@@ -24,7 +24,7 @@ from conclave.core.routing.namespaces import namespace_id_in, qualified
 from conclave.core.state.view import AREA_TOKENS
 from conclave.core.tokens.imported import BATCH_KEYS, BatchKeys, token_id_in
 from conclave.core.tokens.roles import RoleFields, TokenRole, merged
-from conclave.core.tokens.store import ANCESTORS_MAX, TEXT_CHARACTERS, TokenRecord, name_of
+from conclave.core.tokens.store import ANCESTORS_MAX, TEXT_CHARACTERS, TokenRecord, Tokens, name_of
 from conclave.methods.tokens.method import DROP_KEYS_TASK, ROLES
 from conclave.sdk.crypto import new_base62
 from conclave.sdk.errors import RequestError
@@ -99,7 +99,7 @@ class _ServiceTokens:
         self._namespace = ctx.namespace
         self._namespace_id = ctx.view.namespace.id
         self._storage = ctx.view.area(AREA_TOKENS)
-        self._tokens = tokens_of(ctx.view)
+        self._tokens = Tokens(ctx.view)
         self._leases = leases_of(ctx.view)
         self._parent = lru_cache(PARENTS_CACHED_MAX)(partial(_read_parent, ctx.run))
         skipped = ctx.namespace.skipped_mounts
@@ -131,7 +131,7 @@ class _ServiceTokens:
         record = self._record(token, lease)
         if self._storage.exists(record.name):
             raise Unsupported("this cluster already has a token with the same text", "replace it and its child tokens")
-        self._tokens.add(self._storage, record)
+        self._tokens.add(record)
         if record.lease_id:
             self._leases.add_imported(lease_of_token(record, lease.login_role if lease else ""))
         if not record.is_root and record.policies != [RESPONSE_WRAPPING]:  # the maximum does not limit these

@@ -103,6 +103,14 @@ class Context(Times, Protocol):
         del since_ns
         return 0
 
+    def has_ended(self, expires_ns: int, granted_ns: int) -> bool:
+        """Tell whether a lifetime is over, pauses included. Reject the credential then, but do not delete it."""
+        return expires_ns <= self.now_ns + self.missed_ns(granted_ns)
+
+    def date_of(self, time_ns: int, set_ns: int) -> int:
+        """Return the date that a cluster's time meant when it was set, whatever pauses followed. 0 stays 0."""
+        return time_ns and self.to_wall(time_ns - self.missed_ns(set_ns))
+
     def supports(self, feature: Feature) -> bool:
         """Tell whether every member of the cluster has a feature."""
 

@@ -10,7 +10,7 @@ from conclave.core.audit.options import destination
 from conclave.core.policy.store import PolicyStore
 from conclave.core.routing.mounts import FIXED_PATHS, Mount
 from conclave.core.routing.namespaces import ROOT_NAMESPACE
-from conclave.core.state.view import AREA_AUDIT, AREA_POLICIES, StateView
+from conclave.core.state.view import AREA_AUDIT, StateView
 from conclave.sdk.cooperative import cooperatively
 from conclave.system.backup.dropped_leases import paths_below
 from conclave.system.lifecycle import cluster_info_of
@@ -61,7 +61,7 @@ async def contents_of(root: StateView, record_count: int) -> Contents:
         if view.is_sealed:
             found.sealed_namespaces.append(namespace.path)
             continue
-        found.policies += await _count(PolicyStore(view.area(AREA_POLICIES)).names())
+        found.policies += await _count(PolicyStore.of(view).names())
         found.mounts += [await _mount(view, each) for each in view.router.mounts if each.path not in FIXED_PATHS]
     found.mounts.sort(key=lambda mount: mount.path)
     return found

@@ -5,11 +5,10 @@ import msgspec
 from conclave.core.importing.context import Import, NamespaceImport
 from conclave.core.importing.tokens import LEASES, StoredLease, Terms, decode_lease
 from conclave.core.leases import secret_leases
-from conclave.core.leases.revocation import tokens_of
 from conclave.core.leases.store import LeaseKind, LeaseRecord
 from conclave.core.routing.namespaces import namespace_id_in
 from conclave.core.state.view import AREA_TOKENS
-from conclave.core.tokens.store import TokenRecord
+from conclave.core.tokens.store import TokenRecord, Tokens
 from conclave.sdk.importing import SourceLease, Unsupported, seconds_of, time_ns_of
 
 
@@ -57,7 +56,7 @@ def _record(namespace: NamespaceImport, lease: StoredLease, terms: Terms) -> Lea
 
 def _token(run: Import, text: str) -> TokenRecord | None:
     owner = run.namespaces.get(namespace_id_in(text))
-    return None if owner is None else tokens_of(owner.view).find(owner.view.area(AREA_TOKENS), text)
+    return None if owner is None else Tokens(owner.view).find_unchecked(text)
 
 
 def _holder(run: Import, record: TokenRecord | None) -> str:

@@ -24,7 +24,7 @@ from conclave.core.policy.language import (
 from conclave.core.policy.rules import EXPIRES_NS_MAX, Policy
 from conclave.core.policy.store import CEILING, RESERVED, PolicyStore, StoredPolicy
 from conclave.core.routing.mounts import SYSTEM_PATH, MountTable
-from conclave.core.state.view import AREA_MOUNTS, AREA_POLICIES
+from conclave.core.state.view import AREA_MOUNTS
 from conclave.formats import hcl
 from conclave.sdk.errors import InvalidRequest, Unavailable
 from conclave.sdk.fields.bodies import VALUE_BYTES_MAX
@@ -45,7 +45,7 @@ _WILDCARD: Final = re.compile(r"\+|\{\{|\}\}")
 
 def import_policies(namespace: NamespaceImport, obstacles: Obstacles) -> None:
     """Import the policies, and report those that only the cluster has."""
-    store, report = PolicyStore(namespace.view.area(AREA_POLICIES)), namespace.run.report
+    store, report = PolicyStore.of(namespace.view, with_expired=True), namespace.run.report
     built_in = RESERVED if namespace.run.header.product == "openbao" else _VAULTS_OWN
     for name in sorted(store.names()):
         if name not in (ROOT, DEFAULT, CEILING) and namespace.source.get(POLICIES + name) is None:

@@ -15,9 +15,8 @@ from conclave.core.routing.mounts import IDENTITY_PATH
 from conclave.core.routing.namespaces import ROOT_NAMESPACE
 from conclave.core.scope import Scope
 from conclave.core.seal.batch_keys import UNBOUNDED_NS, assume_issued, earlier_until_ns, has_all_bounds
-from conclave.core.state.clock import missed_ns
 from conclave.core.state.view import StateView
-from conclave.core.tokens.store import imported_batch_keys
+from conclave.core.tokens.store import imported_keys_until_ns
 from conclave.formats.durations import NANOSECONDS
 from conclave.formats.timestamps import rfc3339
 
@@ -30,10 +29,8 @@ RETRY_SECONDS: Final = 1.0
 
 def old_keys_expiry(vault: Vault, view: StateView) -> str | None:
     """Return when earlier and imported keys stop validating batch tokens; None if they have, `UNKNOWN` in an upgrade."""
-    imported = imported_batch_keys(view)
-    imports_ns = imported.expires_ns - missed_ns(view, imported.imported_ns) if imported else 0
     _, keyring = vault.serving_keys().stored_in(view.transaction)
-    until_ns = max(earlier_until_ns(view, keyring.active), imports_ns)
+    until_ns = max(earlier_until_ns(view, keyring.active), imported_keys_until_ns(view))
     if until_ns == UNBOUNDED_NS:
         return UNKNOWN
     return rfc3339(-(-view.to_wall(until_ns) // NANOSECONDS) * NANOSECONDS) if until_ns > view.now_ns else None

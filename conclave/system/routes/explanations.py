@@ -17,7 +17,6 @@ from conclave.core.context.equivalents import judged
 from conclave.core.context.permissions import AclInputs, acl_inputs_of, find_token, policies_of, rights_of
 from conclave.core.context.request_context import RequestContext
 from conclave.core.context.targets import check_path_length
-from conclave.core.leases.revocation import tokens_of
 from conclave.core.node.vault import Vault
 from conclave.core.policy.acl import Acl
 from conclave.core.policy.explain import Explanation, Query, explain
@@ -26,8 +25,7 @@ from conclave.core.policy.rules import Policy
 from conclave.core.policy.targets import Target
 from conclave.core.routing.namespaces import Namespace
 from conclave.core.state.clock import rules_ahead_ns
-from conclave.core.state.view import AREA_TOKENS
-from conclave.core.tokens.store import TokenRecord
+from conclave.core.tokens.store import TokenRecord, Tokens
 from conclave.sdk.auth.token_fields import POLICIES_MAX
 from conclave.sdk.engine import Declaration, Later, Operation, Request, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest, RequestError
@@ -232,9 +230,8 @@ def _with_document(acl_inputs: AclInputs, parsed: Policy) -> AclInputs:
 
 
 def _token(ctx: RequestContext, body: Explain) -> TokenRecord:
-    tokens, storage = tokens_of(ctx.view), ctx.view.area(AREA_TOKENS)
     if body.accessor:
-        record = tokens.lookup_accessor(storage, body.accessor, ctx.now_ns)
+        record = Tokens(ctx.view).lookup_accessor(body.accessor)
     else:
         record = find_token(ctx.view, body.token or ctx.request.token)
     if record is None or not is_known_to_caller(ctx, record):

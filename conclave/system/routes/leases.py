@@ -31,6 +31,7 @@ from conclave.core.policy.targets import as_target
 from conclave.core.request.pipeline import NO_RESPONSE
 from conclave.core.state.view import AREA_LEASES
 from conclave.formats.duration_fields import Seconds
+from conclave.formats.durations import NANOSECONDS
 from conclave.formats.redaction import redacted
 from conclave.formats.text import clean_value
 from conclave.formats.timestamps import rfc3339
@@ -312,15 +313,15 @@ def _irrevocable(ctx: RequestContext, body: Count) -> list[Job]:
 
 
 def _describe(ctx: RequestContext, lease: LeaseRecord) -> dict[str, Any]:
-    missed_ns = ctx.missed_ns(lease.granted_ns)
+    end_ns = lease.end_ns(ctx.view)
     described = {
-        "expire_time": rfc3339(ctx.to_wall(lease.expires_ns - missed_ns)) if lease.expires_ns else None,
+        "expire_time": rfc3339(ctx.to_wall(end_ns)) if end_ns else None,
         "id": lease.id,
-        "issue_time": rfc3339(ctx.to_wall(lease.issued_ns - ctx.missed_ns(lease.arrived_ns))),
-        "last_renewal": rfc3339(ctx.to_wall(lease.renewed_ns - missed_ns)) if lease.renewed_ns else None,
+        "issue_time": rfc3339(ctx.date_of(lease.issued_ns, lease.arrived_ns)),
+        "last_renewal": rfc3339(ctx.date_of(lease.renewed_ns, lease.granted_ns)) if lease.renewed_ns else None,
         "path": lease.path,
         "renewable": lease.is_renewable and not lease.is_revoking,
-        "ttl": lease.ttl_left_seconds(ctx.now_ns + missed_ns),
+        "ttl": max(0, end_ns - ctx.now_ns) // NANOSECONDS,
     }
     if ctx.view.namespace.id:
         described["namespace_path"] = ctx.view.namespace.path
@@ -341,7 +342,7 @@ def _renewable(ctx: RequestContext, lease_id: str) -> LeaseRecord:
         raise InvalidRequest("lease not found")
     if lease.kind is LeaseKind.TOKEN:
         raise InvalidRequest("tokens cannot be renewed through this endpoint")
-    if lease.is_revoking or lease.expires_ns <= ctx.now_ns + ctx.missed_ns(lease.granted_ns):
+    if lease.is_revoking or lease.end_ns(ctx.view) <= ctx.now_ns:
         raise InvalidRequest("lease expired")
     if not lease.is_renewable:
         raise InvalidRequest("lease is not renewable")

@@ -18,10 +18,9 @@ from typing import Final
 
 from msgspec import Struct
 
-from conclave.core.leases.revocation import tokens_of
 from conclave.core.seal.shares import Progress, parse_share
-from conclave.core.state.view import AREA_TOKENS, StateView
-from conclave.core.tokens.store import SERVICE_PREFIX, TEXT_CHARACTERS
+from conclave.core.state.view import StateView
+from conclave.core.tokens.store import SERVICE_PREFIX, TEXT_CHARACTERS, Tokens
 from conclave.crypto.pgp.encryption import Encrypted
 from conclave.crypto.primitives import Random, new_base62, new_uuid
 from conclave.sdk.errors import InvalidRequest
@@ -315,14 +314,7 @@ def new_token_text(random: Random) -> str:
 
 def create_root_token(view: StateView, text: str) -> None:
     """Store a root token with this text."""
-    tokens_of(view).create(
-        view.area(AREA_TOKENS),
-        now_ns=view.now_ns,
-        policies=[ROOT],
-        path="auth/token/root",
-        display_name="root",
-        text=text,
-    )
+    Tokens(view).create(policies=[ROOT], path="auth/token/root", display_name="root", text=text)
 
 
 def encode_token(token: str, otp: str) -> str:

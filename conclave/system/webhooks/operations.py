@@ -15,7 +15,6 @@ from conclave.core.context.request_context import RequestContext, core_context
 from conclave.core.events.demand import want_events
 from conclave.core.events.log import EventLog
 from conclave.core.policy.store import PolicyStore
-from conclave.core.state.view import AREA_POLICIES
 from conclave.formats.duration_fields import Seconds
 from conclave.formats.durations import NANOSECONDS
 from conclave.formats.redaction import HIDDEN
@@ -156,7 +155,7 @@ class WebhookOperations:
         return Response({"secret": _shown(webhook.secrets[0])})
 
     def _warn_of_permissions(self, ctx: RequestContext, webhook: Webhook) -> None:
-        policies = PolicyStore(ctx.view.area(AREA_POLICIES), ctx.now_ns)
+        policies = PolicyStore.of(ctx.view)
         for missing in (policy for policy in webhook.policies if not policies.exists(policy)):
             ctx.warn(f"the policy {missing!r} does not exist, and allows no events")
         if ctx.token_record and may_see_nothing(ctx.view, ctx.token_record):

@@ -6,8 +6,8 @@ from typing import Annotated
 import pytest
 from msgspec import Meta, Struct, structs
 
-from conclave.core.leases.revocation import tokens_of
 from conclave.core.state.view import AREA_TOKENS
+from conclave.core.tokens.store import Tokens
 from conclave.sdk.engine import Auth, Context, Engine, IssuedToken, Login, Response, TokenParameters, operation
 from tests.clients import Client, auth_of, client, is_done
 from tests.engines.identity.company import code_at, request_id
@@ -78,7 +78,7 @@ class Company:
         """Let a token's record look like that of an older program."""
         view = self.vault.fake.view()
         storage = view.area(AREA_TOKENS)
-        record = tokens_of(view).find(storage, auth.client_token)
+        record = Tokens(view).find_unchecked(auth.client_token)
         assert record is not None
         storage.put(record.name, structs.replace(record, groups=None))
         self.vault.commit(view)

@@ -22,7 +22,6 @@ from conclave.core.leases.revocation import (
     release_token,
     revoke_prefix,
     revoke_token,
-    tokens_of,
 )
 from conclave.core.leases.store import leases_of
 from conclave.core.routing.mounts import CUBBYHOLE_PATH, MountTable
@@ -35,7 +34,7 @@ from conclave.core.state.view import (
     StateView,
 )
 from conclave.core.tokens.cubbyholes import cubbyhole_of
-from conclave.core.tokens.store import REVOKED_PREFIXES, RevokedPrefix, RevokedPrefixes, TokenRecord
+from conclave.core.tokens.store import REVOKED_PREFIXES, RevokedPrefix, RevokedPrefixes, TokenRecord, Tokens
 from conclave.sdk.errors import TooManyRequests
 from conclave.sdk.records import Records
 from tests.clients import client
@@ -48,9 +47,7 @@ def view() -> Iterator[StateView]:
 
 
 def token(view: StateView, *, path: str = "auth/up/login/bob", parent: str = "", ttl_seconds: int = 60) -> TokenRecord:
-    _, record = tokens_of(view).create(
-        view.area(AREA_TOKENS),
-        now_ns=view.now_ns,
+    _, record = Tokens(view).create(
         policies=["default"],
         path=path,
         ttl_seconds=ttl_seconds,
@@ -61,8 +58,8 @@ def token(view: StateView, *, path: str = "auth/up/login/bob", parent: str = "",
 
 
 def is_alive(view: StateView, record: TokenRecord) -> bool:
-    tokens = tokens_of(view)
-    return tokens.lookup_accessor(view.area(AREA_TOKENS), record.accessor, view.now_ns) is not None
+    tokens = Tokens(view)
+    return tokens.lookup_accessor(record.accessor) is not None
 
 
 def finish(view: StateView, step: Callable[[StateView], int]) -> int:
@@ -88,6 +85,7 @@ def test_a_revoked_token_is_gone_with_its_lease_and_cubbyhole(view: StateView) -
 
     assert not is_alive(view, record)
     assert lookup_lease(view, record.lease_id) is None
+    assert leases_of(view).lookup(record.lease_id) is None
     assert finish(view, empty_step)
     assert cubbyholes(view).get(place) is None
 

@@ -54,7 +54,7 @@ def test_a_renewed_lease_ends_later(leases: Leases) -> None:
 
     assert leases.due(START_NS + 50 * SECOND, limit=10) == ([], 0)
     assert leases.lookup("a/1") == renewed
-    assert renewed.ttl_left_seconds(START_NS) == 99
+    assert (renewed.expires_ns - START_NS) // 10**9 == 99
 
 
 def test_a_removed_lease_is_not_due(leases: Leases) -> None:

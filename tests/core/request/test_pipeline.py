@@ -4,11 +4,10 @@ from typing import Any
 
 import pytest
 
-from conclave.core.leases.revocation import tokens_of
 from conclave.core.login.lockout import Lockouts
 from conclave.core.request.outcomes import Outcome
 from conclave.core.routing.mounts import LockoutSettings
-from conclave.core.state.view import AREA_TOKENS
+from conclave.core.tokens.store import Tokens
 from conclave.sdk.engine import Context, Engine, Login, Operation, Response, TokenParameters, operation
 from conclave.sdk.errors import (
     InvalidCredentials,
@@ -164,9 +163,7 @@ async def test_a_token_bound_to_addresses_is_good_from_there_alone() -> None:
     async with started_vault() as fake:
         token = await token_with(fake, 'path "secret/*" { capabilities = ["list"] }')
         view = fake.view()
-        text, _ = tokens_of(view).create(
-            view.area(AREA_TOKENS), now_ns=view.now_ns, policies=["root"], path="x", bound_cidrs=["10.0.0.0/8"]
-        )
+        text, _ = Tokens(view).create(policies=["root"], path="x", bound_cidrs=["10.0.0.0/8"])
         await fake.commit(view)
         assert token
 

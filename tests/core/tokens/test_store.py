@@ -1,11 +1,11 @@
 """Making, finding and judging tokens, over a directory in memory."""
 
 import re
-from collections.abc import Iterator
 
 import pytest
 from msgspec import msgpack
 
+from conclave.core.state.view import AREA_TOKENS, StateView
 from conclave.core.tokens.store import (
     ANCESTORS_MAX,
     BATCH,
@@ -16,145 +16,147 @@ from conclave.core.tokens.store import (
     TokenRecord,
     Tokens,
     direct_name_of,
-    is_valid,
     listed_accessor,
     name_of,
     with_default,
 )
+from conclave.sdk.engine import Feature
 from conclave.sdk.errors import InvalidRequest
 from tests.clients import client
-from tests.support.fakes import START_NS, FakeContext
+from tests.support.fakes import START_NS
 
 SECOND = 10**9
-FORMS = INDEXED, DIRECT, BUCKETED = 0, 3, 4
+FORMS = INDEXED, DIRECT, BUCKETED = 0, Feature.DIRECT_TOKENS.version, Feature.BUCKETED_TOKENS.version
 """The first cluster version with each form of token."""
 
 
 @pytest.fixture
-def context() -> FakeContext:
-    return FakeContext()
+def view():
+    """A view without any token."""
+    with client() as vault:
+        view = vault.fake.view()
+        Tokens(view).remove(Tokens(view).lookup(vault.fake.root))
+        view.now_ns = START_NS
+        yield view
 
 
 @pytest.fixture
-def tokens() -> Iterator[Tokens]:
-    with client() as vault:
-        yield Tokens(vault.fake.view())
+def tokens(view):
+    return Tokens(view)
 
 
-def make(tokens: Tokens, context: FakeContext, **more: object) -> tuple[str, TokenRecord]:
-    wanted = {"now_ns": START_NS, "policies": ["default"], "path": "auth/token/create"} | more
-    return tokens.create(context.storage, **wanted)  # type: ignore[arg-type]  # each test says what it needs
+def make(tokens, **more):
+    return tokens.create(**{"policies": ["default"], "path": "auth/token/create"} | more)
 
 
 @pytest.mark.parametrize("cluster_version", FORMS)
-def test_a_token_is_found_by_its_text_and_by_its_accessor(
-    tokens: Tokens, context: FakeContext, cluster_version: int
-) -> None:
-    text, record = make(tokens, context, cluster_version=cluster_version)
+def test_a_token_is_found_by_its_text_and_by_its_accessor(tokens: Tokens, cluster_version: int) -> None:
+    text, record = make(tokens, cluster_version=cluster_version)
 
     assert text.startswith(SERVICE_PREFIX)
-    assert tokens.lookup(context.storage, text, START_NS) == record
-    assert tokens.lookup_accessor(context.storage, record.accessor, START_NS) == record
+    assert tokens.lookup(text) == record
+    assert tokens.lookup_accessor(record.accessor) == record
 
 
 @pytest.mark.parametrize("text", ["", "hvs.", "none", "hvb.", "hvb.AAAA", "hvb.!!", "x" * (TEXT_CHARACTERS_MAX + 1)])
-def test_any_other_text_is_no_token(tokens: Tokens, context: FakeContext, text: str) -> None:
-    make(tokens, context)
+def test_any_other_text_is_no_token(tokens: Tokens, text: str) -> None:
+    make(tokens)
 
-    assert tokens.lookup(context.storage, text, START_NS) is None
+    assert tokens.lookup(text) is None
 
 
 @pytest.mark.parametrize("accessor", ["", "none", "a/b", "ending/x"])
-def test_any_other_accessor_finds_nothing(tokens: Tokens, context: FakeContext, accessor: str) -> None:
-    assert tokens.lookup_accessor(context.storage, accessor, START_NS) is None
+def test_any_other_accessor_finds_nothing(tokens: Tokens, accessor: str) -> None:
+    assert tokens.lookup_accessor(accessor) is None
 
 
-def test_the_text_of_a_token_is_not_stored(tokens: Tokens, context: FakeContext) -> None:
-    text, record = make(tokens, context)
+def test_the_text_of_a_token_is_not_stored(tokens: Tokens) -> None:
+    text, record = make(tokens)
 
     assert record.name == name_of(text)
     assert text not in record.name
     assert text.encode() not in msgpack.encode(record)
 
 
-def test_a_token_is_good_until_it_ends(tokens: Tokens, context: FakeContext) -> None:
-    text, _ = make(tokens, context, ttl_seconds=60)
+def test_a_token_is_good_until_it_ends(tokens: Tokens, view: StateView) -> None:
+    text, _ = make(tokens, ttl_seconds=60)
 
-    assert tokens.lookup(context.storage, text, START_NS + 60 * SECOND - 1) is not None
-    assert tokens.lookup(context.storage, text, START_NS + 60 * SECOND) is None
+    view.now_ns = START_NS + 60 * SECOND - 1
+    assert tokens.lookup(text) is not None
+    view.now_ns = START_NS + 60 * SECOND
+    assert tokens.lookup(text) is None
 
 
-def test_uses_are_counted_to_the_last(tokens: Tokens, context: FakeContext) -> None:
-    text, record = make(tokens, context, num_uses=2)
+def test_uses_are_counted_to_the_last(tokens: Tokens) -> None:
+    text, record = make(tokens, num_uses=2)
 
-    once = tokens.use(context.storage, record)
-    twice = tokens.use(context.storage, once)
+    once = tokens.use(record)
+    twice = tokens.use(once)
 
     assert (once.num_uses, twice.num_uses) == (1, USES_SPENT)
-    assert tokens.lookup(context.storage, text, START_NS) is None
+    assert tokens.lookup(text) is None
 
 
-def test_a_token_dies_with_any_of_its_ancestors(tokens: Tokens, context: FakeContext) -> None:
-    _, grandparent = make(tokens, context)
-    _, parent = make(tokens, context, parent=grandparent.name)
-    text, _ = make(tokens, context, parent=parent.name)
+def test_a_token_dies_with_any_of_its_ancestors(tokens: Tokens) -> None:
+    _, grandparent = make(tokens)
+    _, parent = make(tokens, parent=grandparent.name)
+    text, _ = make(tokens, parent=parent.name)
 
-    tokens.remove(context.storage, grandparent)
+    tokens.remove(grandparent)
 
-    assert tokens.lookup(context.storage, text, START_NS) is None
+    assert tokens.lookup(text) is None
 
 
-def test_a_chain_of_parents_is_bounded(tokens: Tokens, context: FakeContext) -> None:
-    _, record = make(tokens, context)
+def test_a_chain_of_parents_is_bounded(tokens: Tokens) -> None:
+    _, record = make(tokens)
     for _ in range(ANCESTORS_MAX - 2):
-        _, record = make(tokens, context, parent=record.name)
-    assert is_valid(context.storage, record, START_NS)
+        _, record = make(tokens, parent=record.name)
+    assert tokens.is_valid(record)
 
     with pytest.raises(InvalidRequest, match="ancestors"):
-        make(tokens, context, parent=record.name)
+        make(tokens, parent=record.name)
 
 
-def test_a_chosen_text_can_be_had_once(tokens: Tokens, context: FakeContext) -> None:
-    assert make(tokens, context, text="mine")[0] == "mine"
+def test_a_chosen_text_can_be_had_once(tokens: Tokens) -> None:
+    assert make(tokens, text="mine")[0] == "mine"
 
     with pytest.raises(InvalidRequest, match="cannot create a token with a duplicate ID"):
-        make(tokens, context, text="mine")
+        make(tokens, text="mine")
 
 
-def test_a_batch_token_is_its_own_record(tokens: Tokens, context: FakeContext) -> None:
-    text, record = make(tokens, context, token_type=BATCH, ttl_seconds=60)
+def test_a_batch_token_is_its_own_record(tokens: Tokens, view: StateView) -> None:
+    text, record = make(tokens, token_type=BATCH, ttl_seconds=60)
 
     assert text.startswith(BATCH_PREFIX)
-    assert context.storage.list() == []
-    assert tokens.lookup(context.storage, text, START_NS) == record
-    assert tokens.lookup(context.storage, text, START_NS + 60 * SECOND) is None
+    assert view.area(AREA_TOKENS).list() == []
+    assert tokens.lookup(text) == record
+    view.now_ns = START_NS + 60 * SECOND
+    assert tokens.lookup(text) is None
 
 
-def test_uses_of_a_batch_token_that_an_earlier_version_made_are_not_counted(
-    tokens: Tokens, context: FakeContext
-) -> None:
-    text, _ = make(tokens, context, token_type=BATCH, ttl_seconds=60, num_uses=2)
+def test_uses_of_a_batch_token_that_an_earlier_version_made_are_not_counted(tokens: Tokens) -> None:
+    text, _ = make(tokens, token_type=BATCH, ttl_seconds=60, num_uses=2)
 
-    found = tokens.lookup(context.storage, text, START_NS)
+    found = tokens.lookup(text)
 
     assert found is not None
     assert found.num_uses == 0
 
 
-def test_a_changed_batch_token_does_not_open(tokens: Tokens, context: FakeContext) -> None:
-    text, _ = make(tokens, context, token_type=BATCH, ttl_seconds=60)
+def test_a_changed_batch_token_does_not_open(tokens: Tokens) -> None:
+    text, _ = make(tokens, token_type=BATCH, ttl_seconds=60)
     changed = text[:-5] + ("A" if text[-5] != "A" else "B") + text[-4:]
 
-    assert tokens.lookup(context.storage, changed, START_NS) is None
+    assert tokens.lookup(changed) is None
 
 
-def test_a_batch_token_dies_with_its_parent(tokens: Tokens, context: FakeContext) -> None:
-    _, parent = make(tokens, context)
-    text, _ = make(tokens, context, token_type=BATCH, ttl_seconds=60, parent=parent.name)
+def test_a_batch_token_dies_with_its_parent(tokens: Tokens) -> None:
+    _, parent = make(tokens)
+    text, _ = make(tokens, token_type=BATCH, ttl_seconds=60, parent=parent.name)
 
-    tokens.remove(context.storage, parent)
+    tokens.remove(parent)
 
-    assert tokens.lookup(context.storage, text, START_NS) is None
+    assert tokens.lookup(text) is None
 
 
 @pytest.mark.parametrize(
@@ -194,45 +196,44 @@ def test_the_names_of_all_kinds_of_tokens_never_change() -> None:
 
 
 @pytest.mark.parametrize("letter", ["A", "B"])
-def test_an_indexed_token_that_starts_like_a_direct_one_is_found(
-    tokens: Tokens, context: FakeContext, letter: str
-) -> None:
-    text, record = tokens.create(context.storage, now_ns=0, policies=[], path="a", text="hvs." + letter * 24)
+def test_an_indexed_token_that_starts_like_a_direct_one_is_found(tokens: Tokens, letter: str) -> None:
+    text, record = tokens.create(policies=[], path="a", text="hvs." + letter * 24)
 
-    assert tokens.find(context.storage, text) == record
+    assert tokens.find_unchecked(text) == record
 
 
 @pytest.mark.parametrize(("cluster_version", "indexes"), [(INDEXED, {"accessor/"}), (DIRECT, set()), (BUCKETED, set())])
 def test_only_an_upgraded_cluster_needs_no_index_of_accessors(
-    tokens: Tokens, context: FakeContext, cluster_version: int, indexes: set[str]
+    tokens: Tokens, view: StateView, cluster_version: int, indexes: set[str]
 ) -> None:
-    _, record = make(tokens, context, cluster_version=cluster_version)
+    _, record = make(tokens, cluster_version=cluster_version)
 
-    assert set(context.storage.list()) == {record.name, *indexes}
+    assert set(view.area(AREA_TOKENS).list()) == {record.name, *indexes}
 
 
 @pytest.mark.parametrize("cluster_version", FORMS)
-def test_token_accessor_and_lease_id_do_not_replace_each_other(
-    tokens: Tokens, context: FakeContext, cluster_version: int
-) -> None:
-    text, record = make(tokens, context, ttl_seconds=60, cluster_version=cluster_version)
+def test_token_accessor_and_lease_id_do_not_replace_each_other(tokens: Tokens, cluster_version: int) -> None:
+    text, record = make(tokens, ttl_seconds=60, cluster_version=cluster_version)
 
     assert re.fullmatch("[0-9A-Za-z]{24}", record.accessor)
     assert re.fullmatch("auth/token/create/h[0-9a-f]{64}", record.lease_id)
-    assert tokens.find(context.storage, record.accessor) is None
-    assert tokens.find(context.storage, SERVICE_PREFIX + record.accessor) is None
-    assert tokens.lookup_accessor(context.storage, text, START_NS) is None
-    assert tokens.lookup_accessor(context.storage, record.lease_id[-64:], START_NS) is None
+    assert tokens.find_unchecked(record.accessor) is None
+    assert tokens.find_unchecked(SERVICE_PREFIX + record.accessor) is None
+    assert tokens.lookup_accessor(text) is None
+    assert tokens.lookup_accessor(record.lease_id[-64:]) is None
 
 
 @pytest.mark.parametrize("cluster_version", [DIRECT, BUCKETED])
 def test_the_accessor_of_a_released_direct_token_is_gone_at_once(
-    tokens: Tokens, context: FakeContext, cluster_version: int
+    tokens: Tokens, view: StateView, cluster_version: int
 ) -> None:
-    _, parent = make(tokens, context, cluster_version=cluster_version)
-    _, child = make(tokens, context, parent=parent.name, cluster_version=cluster_version)
+    _, parent = make(tokens, cluster_version=cluster_version)
+    _, child = make(tokens, parent=parent.name, cluster_version=cluster_version)
 
-    tokens.release(context.storage, parent)
+    tokens.release(parent)
 
-    assert {listed_accessor(context.storage, name) for name in context.storage.list()} == {"", child.accessor}
-    assert tokens.lookup_accessor(context.storage, parent.accessor, START_NS) is None
+    assert {listed_accessor(view.area(AREA_TOKENS), name) for name in view.area(AREA_TOKENS).list()} == {
+        "",
+        child.accessor,
+    }
+    assert tokens.lookup_accessor(parent.accessor) is None

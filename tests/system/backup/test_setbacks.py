@@ -6,9 +6,10 @@ import io
 import pytest
 from cryptography import x509
 
-from conclave.core.leases.revocation import revoke_token, tokens_of
+from conclave.core.leases.revocation import revoke_token
 from conclave.core.state.view import AREA_TOKENS
 from conclave.core.tokens.imported import BATCH_KEYS, BatchKeys
+from conclave.core.tokens.store import Tokens
 from conclave.engines.aws import config as aws
 from conclave.engines.aws import static_roles
 from conclave.engines.consul import engine as consul
@@ -383,7 +384,7 @@ def test_the_children_of_a_token_count_before_their_records_are_deleted(vault):
     child = auth_of(vault.write("auth/token/create", token=parent.client_token))
     content, view = save(vault), vault.fake.view()
     vault.fake.end_work("cleanup")
-    revoke_token(view, tokens_of(view).find(view.area(AREA_TOKENS), parent.client_token))
+    revoke_token(view, Tokens(view).find_unchecked(parent.client_token))
     vault.commit(view)
 
     assert names_in(dry_run(vault, content)) == {"revoked_tokens": sorted([parent.accessor, child.accessor])}

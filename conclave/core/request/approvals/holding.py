@@ -62,7 +62,7 @@ def hold(ctx: RequestContext, operation: Operation, group: ControlGroup) -> Resp
         ttl_seconds, Settings(view.root.area(AREA_SETTINGS)).control_groups.max_ttl_seconds or ttl_seconds
     )
     if token.is_batch:  # It can be neither renewed nor a parent.
-        ttl_seconds = min(ttl_seconds, token.ttl_left_seconds(view.now_ns) or 1)
+        ttl_seconds = min(ttl_seconds, token.by_wall_clock(view).ttl_left_seconds(view.now_ns) or 1)
     info, record = wrapping.wrap_request(view, request, _HELD, ttl_seconds, token.name or token.parent)
     requester = Requester(
         token.namespace_id, token_hash(request), token.display_name, token.entity_id, token.creator_ids

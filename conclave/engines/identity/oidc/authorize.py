@@ -102,7 +102,7 @@ def _grant(ctx: RequestContext, provider: Provider, body: Authorize) -> Grant:
     _check_parameters(client, body)
     scopes = oauth.granted_scopes(ctx, provider, body.scope)
     entity = oauth.assigned_entity(ctx, client, token.entity_id, "access_denied")
-    logged_in_ns = token.created_ns - ctx.missed_ns(token.arrived_ns)
+    logged_in_ns = token.by_wall_clock(ctx.view).created_ns
     if body.max_age is not None and ctx.now_ns - logged_in_ns > body.max_age * NANOSECONDS:
         raise OAuthError("max_age_violation", "active re-authentication is required by max_age")
     return Grant(

@@ -16,7 +16,6 @@ from msgspec import structs
 
 from conclave.core.leases.disabled_mounts import mount_of
 from conclave.core.leases.jobs import AREA_JOBS, FAILING, JobKind, Jobs
-from conclave.core.leases.revocation import tokens_of
 from conclave.core.leases.secret_leases import AREA_PENDING_LEASES, opened, pending_in
 from conclave.core.leases.store import LeaseKind, LeaseRecord, leases_of
 from conclave.core.node.vault import Vault
@@ -30,7 +29,7 @@ from conclave.core.state.mount_index import view_of_mount
 from conclave.core.state.role import ROLE_KEY
 from conclave.core.state.view import AREA_CLUSTER, AREA_LEASES, AREA_TOKENS, StateView
 from conclave.core.tokens.imported import BATCH_KEYS, BatchKeys
-from conclave.core.tokens.store import REVOKED_PREFIXES, TokenRecord, is_valid
+from conclave.core.tokens.store import REVOKED_PREFIXES, TokenRecord, Tokens
 from conclave.storage.errors import Corrupt, StorageError
 from conclave.storage.state.event_rows import EVENT_TABLE
 from conclave.storage.state.scratch import no_space
@@ -93,8 +92,8 @@ def _fully_rotated_ns(view: StateView) -> int:
 
 
 def _own_token(live: StateView, restored: StateView, token: str, setbacks: Setbacks) -> Steps:
-    now, then = (tokens_of(each).lookup(each.area(AREA_TOKENS), token, live.now_ns) for each in (live, restored))
-    if now and not then:
+    now, then = Tokens(live).lookup(token), Tokens(restored).find_unchecked(token)
+    if now and not (then and live.now_ns < Tokens(restored).valid_until_ns(then, ignores_steps=True)):
         setbacks.add(Kind.OWN_TOKEN, now.display_name)
     yield None
 
@@ -169,7 +168,8 @@ class _Survey:
                 if name is None or name.endswith("/") or name in (REVOKED_PREFIXES, BATCH_KEYS, BATCH_TERM_MIN):
                     continue
                 old, new = then.get(name, TokenRecord), now.get(name, TokenRecord)
-                if old and is_valid(then, old, restored.now_ns) and not (new and is_valid(now, new, restored.now_ns)):
+                is_kept = new and restored.now_ns < Tokens(live).valid_until_ns(new, ignores_steps=True)
+                if old and not is_kept and not Tokens(restored).is_beyond_revival(old):
                     self._setbacks.add(Kind.REVOKED_TOKENS, old.accessor)
             yield None
 

@@ -62,6 +62,8 @@ MODULES = {
     "conclave.x509_repair": "conclave.formats.x509.repair",
 }
 """The current module for each documented one."""
+_POLICY_CONSTANTS = ("CAPABILITIES", "POLICY_CHARACTERS_MAX", "QUOTED_CHARACTERS_MAX", "SECONDS_DIGITS_MAX")
+_POLICY_FUNCTIONS = ("decode_text", "is_read_by_earlier_versions", "parse_time_ns")
 NAMES: dict[str, dict[str, object]] = {
     "conclave.core.base64_text": {name: f"conclave.sdk.formats:{name}" for name in ("DATA_KIND", "Data")},
     "conclave.core.bodies": {"decode_object": "conclave.sdk.body_check:decode_object", "refuse_long": "reject_long"},
@@ -86,6 +88,8 @@ NAMES: dict[str, dict[str, object]] = {
     },
     "conclave.core.managed_keys": {"refuse_managed_key": "reject_managed_key"},
     "conclave.core.open_things": {"OpenThings": "ResourcePool"},
+    "conclave.core.policies": {name: f"conclave.core.policy.rules:{name}" for name in ("Rule", "Scalar")}
+    | {name: f"conclave.core.policy.language:{name}" for name in (*_POLICY_CONSTANTS, *_POLICY_FUNCTIONS)},
     "conclave.core.root_rotation": {"refuse_schedule": "reject_schedule"},
     "conclave.core.turns": {"in_turns": "cooperatively"},
     "conclave.methods.patterns": {"any_in_turns": "any_cooperatively", "TURN_SECONDS": "STEP_SECONDS"},

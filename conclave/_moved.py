@@ -96,6 +96,9 @@ NAMES: dict[str, dict[str, object]] = {
     "conclave.sdk.connectors.locks": {"LOCK_SECONDS_MAX": 1.5},
     "conclave.sdk.connectors.retries": {"RETRY_SECONDS_MAX": 5.0},
     "conclave.sdk.fields.yaml_text": {"YAML_VALUES_MAX": 65_536},
+    "conclave.sdk.root_credentials.credential": {
+        name: f"conclave.sdk.root_credentials.schedule:{name}" for name in ("PERIOD_SECONDS_MAX", "REPLACED_MAX")
+    },
 }
 """The current name of each renamed member, with its module if that is another one; or an obsolete constant's value."""
 

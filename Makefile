@@ -48,8 +48,8 @@ check: tools ## check format, lint, types and imports
 test-unit: tools ## run the unit tests, which need no servers
 	$(RUN) suite unit
 
-test: tools ## run the checks and the quick tests, also with servers
-	$(RUN) suite checks quick
+test: tools ## run the linters and the quick tests, sampling costly ones
+	$(RUN) suite lint sample
 
 test-all: tools ## run every suite, and each fault run briefly
 	$(RUN) all

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.runner import __main__ as runner
-from tests.runner.steps import FAULTS, SUITES, Step
+from tests.runner.steps import FAULTS, INCLUDED, SUITES, Step
 
 ROOT = Path(__file__).parents[2]
 RELEASED = """
@@ -60,7 +60,7 @@ def test_all_runs_each_step_once_and_shows_a_failure_in_the_background(monkeypat
     result = runner.main("all")
 
     output, _, summary = capsys.readouterr().out.partition("summary\n")
-    assert sorted(line.split()[1] for line in summary.splitlines()) == sorted({*SUITES, *FAULTS} - {"unit"})
+    assert sorted(line.split()[1] for line in summary.splitlines()) == sorted({*SUITES, *FAULTS} - {*INCLUDED})
     assert (result, "the cause" in output) == (1, True)
     assert output.index("=== steady: passed") < output.index("=== failover")
     assert output.index("=== package: passed") < output.index("=== ui")

@@ -9,7 +9,7 @@ from contextlib import suppress
 from pathlib import Path
 from xml.etree import ElementTree as ET
 
-from tests.runner.steps import FAULTS, LAST, SUITES, TIMED, WAITING
+from tests.runner.steps import FAULTS, INCLUDED, LAST, SUITES, TIMED, WAITING
 from tests.support.programs import FOR_MAKE_TEST, Missing, path_with, program
 
 REPORTS = Path("build/reports")
@@ -24,7 +24,7 @@ def main(kind="suite", *names):
     table = FAULTS if kind == "fault" else SUITES
     if not names or not table.keys() >= set(names):
         _say(
-            f"make {kind} NAME=..., with one of these:", *(f"  {name:13}{step.summary}" for name, step in table.items())
+            f"make {kind} NAME=..., with one of these:", *(f"  {name:14}{step.summary}" for name, step in table.items())
         )
         return 2 if names else 0
     return summarize([run_step(name) for name in names])
@@ -36,7 +36,7 @@ def run_everything():
     background = ThreadPoolExecutor(1)
     try:
         later = background.map(_run_logged, WAITING)
-        others = [name for name in SUITES | FAULTS if name not in ("unit", *TIMED, *WAITING, *LAST)]
+        others = [name for name in SUITES | FAULTS if name not in (*INCLUDED, *TIMED, *WAITING, *LAST)]
         lines += [run_step(name, is_short=True) for name in others]
         lines += later  # Waits for the background.
     finally:
@@ -57,7 +57,7 @@ def run_step(name, output=None, *, is_short=False):
     verdict = "skipped" if is_skipped else "FAILED" if code else "passed"
     _say(f"=== {name}: {verdict}")  # The summary can be more than an hour away.
     minutes, seconds = divmod(round(time.monotonic() - began), 60)
-    return f"{verdict:9}{name:13}{minutes:3}:{seconds:02}  {_details(report)}".rstrip()
+    return f"{verdict:9}{name:14}{minutes:3}:{seconds:02}  {_details(report)}".rstrip()
 
 
 def summarize(lines):
@@ -92,8 +92,8 @@ def _run(step, variables, output):
 
 def _prepare(names):
     """Get the programs before any test's time runs, and return a PATH. A missing default one skips only its tests."""
-    found = [name for name in names if name != "default"]
-    for name in FOR_MAKE_TEST if "default" in names else ():
+    found = [name for name in names if name != "default" and not name.startswith("-")]
+    for name in (each for each in FOR_MAKE_TEST if "default" in names and f"-{each}" not in names):
         with suppress(Missing):
             program(name)
             found.append(name)

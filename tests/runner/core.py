@@ -4,7 +4,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
-UNMARKED = "not slow and not long and not ui"
+QUICK = "not slow and not long and not ui"
 
 
 @dataclass(frozen=True)

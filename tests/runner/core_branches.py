@@ -6,7 +6,7 @@ A line that no test can reach says why, after `# pragma: no cover` or `# pragma:
 import subprocess
 import sys
 
-from tests.runner.core import PARTS, ROOT, UNMARKED
+from tests.runner.core import PARTS, QUICK, ROOT
 
 
 def main(*names):
@@ -19,7 +19,7 @@ def main(*names):
         options = ["--rcfile=/dev/null", "--data-file=build/core-coverage", f"--include={files}"]
         return subprocess.call([sys.executable, "-m", "coverage", command, *options, *arguments])
 
-    failed = coverage("run", "--branch", "-m", "pytest", "-q", "-m", UNMARKED, *tests)
+    failed = coverage("run", "--branch", "-m", "pytest", "-q", "-m", QUICK, *tests)
     return coverage("report", "--show-missing", "--skip-covered", "--fail-under=100") or failed
 
 

@@ -10,7 +10,7 @@ import sys
 from collections import Counter, defaultdict
 from pathlib import Path
 
-from tests.runner.steps import QUICK
+from tests.runner.core import QUICK
 
 DIRECTORY = Path("build/coverage")
 DETAILED = ("cluster/", "core/", "storage/", "system/")  # Each of their subpackages has a row.

@@ -3,7 +3,7 @@
 import os
 from dataclasses import dataclass
 
-from tests.runner.core import TESTS, UNMARKED
+from tests.runner.core import QUICK, TESTS
 
 CORES = len(os.sched_getaffinity(0))
 
@@ -13,7 +13,8 @@ class Step:
     """A shell command. It gets the variables of `make` in its environment, and exits with 77 if it cannot run here.
 
     Attributes:
-        programs: those of tests/support/programs that it needs; "default" stands for those of `make test`.
+        programs: those of tests/support/programs that it needs; "default" stands for those of the quick tests,
+            and "-NAME" omits one of them.
         is_isolated: whether it runs in a network namespace that has only loopback.
         short: variables for its run in `make test-all`.
     """
@@ -36,18 +37,25 @@ def _suite(name, more="", processes=CORES, seconds_max=300):
     )
 
 
-QUICK = "not slow and not long and not ui"
 _NODES = "python -m tests.e2e.processes ${SEED:+--seed $SEED}"
 _PROVIDERS = "vault consul nomad mongod"
 _RESTORES = "pytest -qs --timeout=600 --suite=restores tests/e2e/backup/test_chaos.py"
 
 SUITES = {
+    "lint": Step("format, lint and imports", "scripts/check --no-types"),
     "checks": Step("format, lint, types, imports and the manual", "scripts/check --manual"),
-    "unit": Step("the unit tests", _pytest(f"{QUICK} and not servers and not integration", "--ignore tests/e2e")),
-    "core": Step("the core alone", _pytest(UNMARKED, " ".join(TESTS), 0)),
+    "unit": Step(
+        "the unit tests", _pytest(f"{QUICK} and not servers and not integration", "--ignore tests/e2e --sample")
+    ),
+    "core": Step("the core alone", _pytest(QUICK, " ".join(TESTS), 0)),
     "core-branches": Step("each branch of the core is covered or excused", "python -m tests.runner.core_branches"),
     "quick": Step("the quick tests, also with servers", _pytest(QUICK), "default"),
-    "slow": Step("the tests that take several seconds", _pytest("slow and not long and not ui"), "default"),
+    "sample": Step("those, but only a sample of the costly ones", _pytest(QUICK, "--sample"), "default -chromium"),
+    "slow": Step(
+        "the tests that take several seconds, and all sampled ones",
+        _pytest("(slow or sampled) and not long and not ui"),
+        "default",
+    ),
     "long": Step("the tests that take half a minute or more", _pytest("long", processes=CORES), "default"),
     "workers": Step(
         "the tests of real nodes, with the default number of workers",
@@ -214,6 +222,8 @@ FAULTS = {
     ),
 }
 
+INCLUDED = ("lint", "unit", "core", "quick")
+"""Other suites have all tests of these, so `make test-all` leaves them out."""
 TIMED = ("steady", "failover")
 """These judge times, so `make test-all` runs nothing beside them. The tighter bounds come last, on a quiet disk."""
 WAITING = ("soak", "chart", "kubernetes", "compose", "systemd", "setup", "package", "acme")

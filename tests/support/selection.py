@@ -1,10 +1,12 @@
 """A plugin of pytest that selects tests by their markers, and reports those that cannot run."""
 
 import os
-from collections import Counter
+from collections import Counter, defaultdict
+from itertools import count
 
 import pytest
 
+from tests.runner.sample import step_in
 from tests.support import unit_level
 from tests.support.programs import path_with
 
@@ -33,21 +35,41 @@ INTEGRATION = (
 
 def pytest_addoption(parser):
     parser.addoption("--suite", action="append", default=[], help="also run the tests of this suite")
+    parser.addoption("--sample", action="store_true", help="run only the sample of tests/runner/sample.py")
 
 
-@pytest.hookimpl(tryfirst=True)  # before `-m` reads the markers
+def pytest_ignore_collect(collection_path, config):
+    if config.option.sample and collection_path.suffix == ".py":
+        return step_in(collection_path.relative_to(config.rootpath).as_posix()) == 0 or None
+    return None
+
+
+@pytest.hookimpl(wrapper=True)  # around `-m`, which reads the markers
 def pytest_collection_modifyitems(config, items):
-    """Leave out the suites that were not named: some must run in a network namespace."""
-    selected, others = [], []
+    """Leave out the suites that were not named, since some must run in a network namespace. Then take the sample."""
+    steps, numbers = {}, defaultdict(count)
+
+    def keep(is_kept):
+        kept, others = [], []
+        for item in items:
+            (kept if is_kept(item) else others).append(item)
+        config.hook.pytest_deselected(items=others)
+        items[:] = kept
+
     for item in items:
         if item.nodeid.startswith("tests/e2e/") or item.get_closest_marker("programs"):
             item.add_marker("servers")
         if item.nodeid.startswith(INTEGRATION):
             item.add_marker("integration")
-        suite = item.get_closest_marker("suite")
-        (selected if suite is None or suite.args[0] in config.option.suite else others).append(item)
-    config.hook.pytest_deselected(items=others)
-    items[:] = selected
+        if item.path not in steps:
+            steps[item.path] = step_in(item.nodeid)
+        if steps[item.path] != 1:
+            item.add_marker("sampled")
+    keep(lambda item: (suite := item.get_closest_marker("suite")) is None or suite.args[0] in config.option.suite)
+    result = yield
+    if config.option.sample:
+        keep(lambda item: steps[item.path] and next(numbers[item.path]) % steps[item.path] == 0)
+    return result
 
 
 def pytest_runtest_setup(item):
@@ -76,8 +98,8 @@ def pytest_terminal_summary(terminalreporter):
     reasons = Counter(map(_reason, terminalreporter.stats.get("skipped", ())))
     if reasons:
         terminalreporter.section("tests that cannot run here")
-    for reason, count in reasons.most_common():
-        terminalreporter.line(f"{count:5}  {reason}")
+    for reason, number in reasons.most_common():
+        terminalreporter.line(f"{number:5}  {reason}")
 
 
 def _reason(report):

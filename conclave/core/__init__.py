@@ -9,7 +9,7 @@ Each package imports only those below it:
 * `login`, `context`: from a login to a token; the `ctx` of handlers
 * `leases`, `audit`, `tokens`, `policy`, `identity`, `quotas`, `seal`: the records of these topics, and their rules
 * `levels`, `scope`: what a node may do now; the owners of its tasks
-* `state`, `routing`, `threads`: the replicated state; mounts and namespaces; threads for computations
+* `state`, `routing`, `threads`, `slices`: the replicated state; mounts and namespaces; two ways to run long computations
 
 Start with `node/dispatch.py`, then `request/pipeline.py`.
 """

@@ -1,4 +1,4 @@
-"""What the parts of a node's core share. They depend on this interface; `node/vault.py` implements it and owns them."""
+"""What routes, jobs and most parts of the core see of their node: no `Keys`. `node/vault.py` implements it."""
 
 import asyncio
 from collections.abc import Callable, Coroutine
@@ -10,9 +10,8 @@ from conclave.cluster.replica import Membership, Peers, Replica
 from conclave.core.levels import Level
 from conclave.core.request.pacing import Pacer
 from conclave.core.request.pipeline import Pipeline
-from conclave.core.request.slow_log import SlowLog
 from conclave.core.scope import Scope
-from conclave.core.seal.keys import Keys
+from conclave.core.slices import Slices
 from conclave.core.state.role import Role
 from conclave.core.state.state_machine import ProposalResult, ReplicatedState
 from conclave.core.state.view import StateView
@@ -36,7 +35,6 @@ class LocalNode(Protocol):
     """This node. Every method runs on the event loop.
 
     Attributes:
-        keys: None while it is sealed.
         role: the cluster's committed role in replication; disabled while this node is sealed.
         is_stopping: whether it rejects new requests, because it is about to cancel the running ones.
     """
@@ -49,8 +47,7 @@ class LocalNode(Protocol):
     membership: Membership
     pipeline: Pipeline
     pacer: Pacer
-    slow_log: SlowLog
-    keys: Keys | None
+    slices: Slices
     role: Role
     is_stopping: bool
 
@@ -62,22 +59,26 @@ class LocalNode(Protocol):
     def leads(self) -> bool:
         """Whether it executes writes instead of forwarding them: its level is at least `LEADING`."""
 
+    @property
+    def is_sealed(self) -> bool:
+        """Whether it has no keys."""
+
     def scope(self, level: Level) -> Scope:
         """Return the scope of a level; an ended one if this node is below it."""
 
     def spawn(self, work: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
         """Run a task that outlasts every change of the level, such as a request. It is cancelled when the node stops."""
 
-    def serving_keys(self) -> Keys:
-        """Return the keys, if this node can serve.
+    def reading(self, transaction: Transaction | None = None) -> StateView:
+        """Return the committed state, or that within a transaction, at the current time.
 
         Raises:
-            Sealed: it has none.
+            Sealed: this node is sealed.
             Unavailable: it is no longer a member.
         """
 
-    def view(self, keys: Keys, transaction: Transaction) -> StateView:
-        """Return the state within a transaction, at the current time."""
+    def reading_if_unsealed(self) -> StateView | None:
+        """Return the committed state, or None. It never raises, so it suits callbacks during a seal or a removal."""
 
     def writing(self, scope: Scope) -> StateView:
         """Return the state after all proposed entries, for `propose`.
@@ -94,9 +95,6 @@ class LocalNode(Protocol):
 
     async def confirm(self, scope: Scope) -> None:
         """Raise `Unavailable` unless work of this scope may call an external system: no other node can have taken over."""
-
-    def notice_stall(self) -> None:
-        """Hold the writes of a primary whose process was paused (`node/role_gate.py`); each write calls this first."""
 
     def unavailable(self, reason: str) -> Unavailable:
         """Return the error for a request that the cluster could not serve; it names the fault of an external store."""

@@ -7,10 +7,10 @@ import asyncio
 import time
 from typing import Final
 
-from conclave.core.node.vault import Vault
+from conclave.core.local_node import LocalNode
 from conclave.core.routing.mounts import MountTable
 from conclave.core.routing.namespaces import ROOT_NAMESPACE, Namespace
-from conclave.core.state.view import AREA_MOUNTS, StateView
+from conclave.core.state.view import AREA_MOUNTS
 from conclave.sdk.errors import RequestError
 from conclave.sdk.names import ROOT_NAME
 from conclave.storage.errors import StorageError
@@ -25,15 +25,15 @@ PAUSE_FACTOR: Final = 100
 class SeriesPruner:
     """The hook `Routes.prune` of one node."""
 
-    def __init__(self, vault: Vault) -> None:
-        self._vault = vault
-        self._metrics = vault.pipeline.metrics
+    def __init__(self, node: LocalNode) -> None:
+        self._node = node
+        self._metrics = node.pipeline.metrics
         self._next_seconds = 0.0
 
     async def __call__(self) -> None:
         if time.monotonic() >= self._next_seconds:
             self._next_seconds = float("inf")
-            await asyncio.wait([self._vault.spawn(self._prune())], timeout=WAIT_SECONDS_MAX)
+            await asyncio.wait([self._node.spawn(self._prune())], timeout=WAIT_SECONDS_MAX)
 
     async def _prune(self) -> None:
         began = time.monotonic()
@@ -43,12 +43,12 @@ class SeriesPruner:
         except RequestError:  # The node does not serve its state now.
             return
         except StorageError as error:
-            self._vault.failure(error)
+            self._node.failure(error)
         finally:
             self._next_seconds = began + PAUSE_FACTOR * (time.monotonic() - began - WAIT_SECONDS_MAX)
 
     def _prune_tokens(self) -> None:
-        root, series = self._view(), self._metrics.token_creation.values
+        root, series = self._node.reading(), self._metrics.token_creation.values
         for labels in list(series):
             _, _, mount_path, name, _ = labels
             namespace, rest = root.namespaces.descend(ROOT_NAMESPACE, "" if name == ROOT_NAME else f"{name}/")
@@ -63,15 +63,12 @@ class SeriesPruner:
             namespace = namespaces.pop()
             missing -= self._mount_labels(namespace)
             if missing:
-                namespaces += self._view().namespaces.children(namespace)
+                namespaces += self._node.reading().namespaces.children(namespace)
                 await asyncio.sleep(0)
         if missing:
             self._metrics.routes.drop(missing)
-            self._vault.pipeline.caches.plans.clear()  # They refer to the summaries.
+            self._node.pipeline.caches.plans.clear()  # They refer to the summaries.
 
     def _mount_labels(self, namespace: Namespace) -> set[str]:
-        view = self._view().within(namespace)
+        view = self._node.reading().within(namespace)
         return set() if view.is_sealed else {mount_label(mount.path) for mount in view.router.mounts}
-
-    def _view(self) -> StateView:
-        return self._vault.view(self._vault.serving_keys(), self._vault.store.reading())

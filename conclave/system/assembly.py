@@ -159,22 +159,24 @@ class VaultNode(Services):
             None if fakes.time_ns else Timekeeper(vault, clock, options.time_directory, has_real_clocks=runtime is REAL)
         )
         self.lifecycle = Lifecycle(vault, options.info, options.unsafe_options, options.seals)
-        self.declared_audit = DeclaredAudit(vault, options.audit_devices, runtime.random_bytes)
-        self.gauges = Gauges(vault, has_votes=options.info.takes_joins)
+        self.declared_audit = DeclaredAudit(vault, vault.audit_broker, options.audit_devices, runtime.random_bytes)
+        self.gauges = Gauges(vault, vault.jobs, vault.scrubber, vault.comparison, has_votes=options.info.takes_joins)
         self.snapshots = Snapshots(vault, options.directory, options.seals)
         schedule = options.snapshot_schedule
         self.schedule = ScheduledSnapshots(vault, self.snapshots, schedule) if schedule else None
         self.archives = Archives(vault, self.snapshots, options.archive_paths)
         self.replication = Replication(vault, self.snapshots, self.archives)
         self.recovery = Recovery(vault)
-        self.webhooks = Webhooks(vault, options.webhook_rules)
+        self.webhooks = Webhooks(vault, vault.jobs, vault.role_gate, options.webhook_rules)
         self.external_keys = ExternalKeys(vault, options.pkcs11_libraries or Libraries({}), options.non_seal_keys)
-        self.reporting = Reporting(vault)
+        self.reporting = Reporting(vault, vault.forwarder, vault.http_rules)
         self.namespace_rotation = NamespaceRotation(vault, self.archives)
         self.namespace_shares = NamespaceShares(vault, self.namespace_rotation)
         self.provided = Provided(options.sanitized_config, options.diagnostics)
         services = self.snapshots, self.archives, self.replication, self.recovery, self.webhooks, self.reporting
-        self.system = System(vault, self.lifecycle, self.provided, self.namespace_shares, self.external_keys, *services)
+        key_services = self.lifecycle, self.namespace_shares, self.external_keys, vault.namespace_keys
+        core = vault.pipeline, vault.jobs, vault.audit_broker, vault.http_rules, vault.event_demand
+        self.system = System(vault, self.provided, vault.search_indexes, *services, *key_services, *core)
         vault.pipeline.install_system(self.system)
         self.replica.serve_members(self._serve_member)
         self.replica.set_authority_key(self.lifecycle.authority_key)
@@ -187,7 +189,7 @@ class VaultNode(Services):
         steer = self.timekeeper.follow_level if self.timekeeper else _nothing
         save_snapshots = self.schedule.start if self.schedule else _nothing
         rotation, seals = lifecycle.root_key_rotation, lifecycle.seal_manager
-        has_votes = lifecycle.node.takes_joins
+        has_votes, wake = lifecycle.node.takes_joins, vault.background.wake
         return [
             Work(Level.CREATED, "seal records", lifecycle.follow_seal_records, survives_restore=True),
             Work(Level.CREATED, "archive settings", self.archives.follow_settings),
@@ -215,7 +217,7 @@ class VaultNode(Services):
             Work(Level.ACTIVE, "active time", vault.note_activity, survives_restore=True),
             Work(Level.ACTIVE, "ceremonies", lifecycle.hold_ceremonies),
             Work(Level.ACTIVE, "ceremonies of namespaces", self.namespace_shares.hold_ceremonies),
-            Work(Level.ACTIVE, "lost writes", lambda scope: notice_lost_writes(vault, scope), survives_restore=True),
+            Work(Level.ACTIVE, "lost writes", lambda it: notice_lost_writes(vault, it, wake), survives_restore=True),
             Work(Level.ACTIVE, "claims", vault.role_gate.watch_claims, survives_restore=True),
             Work(Level.ACTIVE, "gap in time", steer, survives_restore=True),
             Work(Level.ACTIVE, "missing namespace keys", lambda _: vault.namespace_keys.fetch()),

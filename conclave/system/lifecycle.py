@@ -285,7 +285,7 @@ class Lifecycle:
 
     def cluster_info(self) -> ClusterInfo | None:
         """Return the cluster's name and id; None while this node is sealed."""
-        view = self._reading()
+        view = self.vault.reading_if_unsealed()
         return None if view is None else cluster_info_of(view)
 
     def _is_own_cluster(self, cluster_id: str) -> bool:
@@ -334,13 +334,6 @@ class Lifecycle:
             version=self.node.version,
             hostname=self.node.hostname,
         )
-
-    def _reading(self) -> StateView | None:
-        keys = self.vault.keys
-        if keys is None:
-            return None
-        store = self.vault.store
-        return self.vault.pipeline.view(store.reading(), keys.barrier, store.now_ns())
 
     # -- founding --
 
@@ -490,7 +483,7 @@ class Lifecycle:
     # -- data of the unsealed state for this node's part in the cluster --
 
     def _use_rules(self) -> None:
-        view = self._reading()
+        view = self.vault.reading_if_unsealed()
         if view is None:
             return
         try:
@@ -504,7 +497,7 @@ class Lifecycle:
 
     def authority_key(self) -> bytes | None:
         """Return the key of the cluster's authority; None while this node is sealed."""
-        view, keys = self._reading(), self.vault.keys
+        view, keys = self.vault.reading_if_unsealed(), self.vault.keys
         return None if view is None or keys is None else read_secret(view, keys, AUTHORITY_KEY)
 
     async def _keep_authority(self, scope: Scope) -> None:
@@ -671,7 +664,7 @@ class Lifecycle:
         return join_proofs.JoinKeys(self._secret(JOIN_KEY), keys.stored_in(view.transaction)[0], public_key)
 
     def _unsealed(self) -> tuple[StateView, Keys]:
-        view, keys = self._reading(), self.vault.keys
+        view, keys = self.vault.reading_if_unsealed(), self.vault.keys
         if view is None or keys is None:
             raise NotLeader
         return view, keys

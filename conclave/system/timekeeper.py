@@ -125,10 +125,9 @@ class Timekeeper:
     def steer(self) -> None:
         """Adjust both times."""
         node, clocks = self._node, self._clocks
-        if node.keys is not None:
+        if view := node.reading_if_unsealed():
             self._clock.expects_guide = node.membership.cluster_version() >= Feature.TIME_RESET.version
             with contextlib.suppress(StorageError):  # The scrubber reports it; the last value stays.
-                view = node.view(node.keys, node.store.reading())
                 self._accept(stored_offset_ns(view, ACCEPTED))
                 self._steps, self._unconfirmed_ns = stored_steps(view), unconfirmed_ns(view)
                 self._undecided_ns = undecided_ns(view)
@@ -154,7 +153,7 @@ class Timekeeper:
     def _follow_step(self, found: Comparison, *, is_agreed: bool, was_set: bool) -> None:
         """Record a step of the majority's wall clock, and hold requests until the state agrees with that clock."""
         node = self._node
-        if node.keys is None or not self._clock.expects_guide:
+        if node.is_sealed or not self._clock.expects_guide:
             self._is_in_doubt = False
             return
         change_ns = unrecorded_ns(node.store.ahead_ns, self._accepted_ns, self._unconfirmed_ns) if is_agreed else 0
@@ -212,7 +211,7 @@ class Timekeeper:
     def _time_fault(self, found: Comparison) -> str:
         if not found.has_majority:
             return DISPUTED
-        if self._node.keys is None:
+        if self._node.is_sealed:
             return ""
         shift_ns = self._node.store.ahead_ns - self._accepted_ns
         if shift_ns > SLEWED_NS_MAX:

@@ -5,7 +5,7 @@ from typing import Final, NamedTuple
 from conclave.core.events.demand import want_events
 from conclave.core.events.emitting import opened
 from conclave.core.events.log import EventLog
-from conclave.core.node.vault import Vault
+from conclave.core.local_node import LocalNode
 from conclave.core.state.state_machine import result_of
 from conclave.storage.state.event_rows import EVENT_TABLE
 
@@ -30,16 +30,16 @@ class Event(NamedTuple):
 class Recorder:
     """The events of one unsealed node."""
 
-    def __init__(self, vault: Vault) -> None:
-        self._vault = vault
+    def __init__(self, node: LocalNode) -> None:
+        self._node = node
         self._events: list[Event] = []
 
     async def start(self) -> None:
         """Start the recording; the node must lead."""
-        vault, transaction = self._vault, self._vault.store.writing()
-        vault.store.overlay.subscribe(EVENT_TABLE, self._row_changed)
-        want_events(vault.view(vault.serving_keys(), transaction), _FOREVER_NS)
-        await result_of(lambda done: vault.store.commit(transaction, done))
+        node, transaction = self._node, self._node.store.writing()
+        node.store.overlay.subscribe(EVENT_TABLE, self._row_changed)
+        want_events(node.reading(transaction), _FOREVER_NS)
+        await result_of(lambda done: node.store.commit(transaction, done))
 
     def take(self) -> list[Event]:
         """Return the events since the last call."""
@@ -47,7 +47,6 @@ class Recorder:
         return events
 
     def _row_changed(self, _index: int, key: bytes) -> None:
-        vault = self._vault
-        root = vault.view(vault.serving_keys(), vault.store.reading())
+        root = self._node.reading()
         for view, event in filter(None, (opened(root, stored) for _, stored in EventLog(root).at(key))):
             self._events.append(Event(event.type, event.path, dict(event.metadata), view.namespace.path))

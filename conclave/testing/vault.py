@@ -110,8 +110,7 @@ class FakeVault:
 
     def view(self) -> StateView:
         """Return the records in a transaction that sees everything and may write; see `commit`."""
-        assert self.vault.keys is not None
-        return self.pipeline.view(self.store.writing(), self.vault.keys.barrier, self.store.now_ns())
+        return self.vault.reading(self.store.writing())
 
     async def commit(self, view: StateView) -> None:
         settled: asyncio.Future[ProposalResult] = asyncio.get_running_loop().create_future()

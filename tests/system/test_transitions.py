@@ -368,7 +368,7 @@ def test_each_transition_meets_the_work_of_all_features(run_seed):
 
 
 def spawn_on_the_node(patch):
-    patch.setattr(Gauges, "start", lambda self, _scope: self._vault.spawn(self._run()) and None)
+    patch.setattr(Gauges, "start", lambda self, _scope: self._node.spawn(self._run()) and None)
 
 
 def keep_a_subscription(patch):

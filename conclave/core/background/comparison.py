@@ -351,7 +351,7 @@ class Comparison:
             return msgpack.encode(Reply(query.keys))
         if not (await self._has_applied(query.index) and self._is_comparable):
             raise NotLeader("this node's state is not up to date")
-        index, decrypts = self._node.store.overlay.applied_index, query.is_suspect and self._node.keys is not None
+        index, decrypts = self._node.store.overlay.applied_index, query.is_suspect and not self._node.is_sealed
         try:
             own = self._digest(query.keys, scale=2, decrypts=decrypts)
         except StorageError as error:

@@ -203,7 +203,7 @@ class JobRunner:
         self._reset()
         self._scope = scope
         scope.defer(self._reset)
-        subscribe, barrier = self._node.store.overlay.subscribe, self._node.serving_keys().barrier
+        subscribe, barrier = self._node.store.overlay.subscribe, self._node.reading().barrier
         scope.defer(subscribe(area_id(barrier, TABLE_JOBS), self._job_changed))
         for area in (AREA_MOUNTS, AREA_DISABLED_MOUNTS, AREA_MOUNT_INDEX, AREA_UNSEALED):
             scope.defer(subscribe(area_id(barrier, area), self._mounts_changed))
@@ -646,7 +646,7 @@ class JobRunner:
 
     def _view(self) -> StateView:
         self._scope.require_open()
-        return self._node.view(self._node.serving_keys(), self._node.store.reading())
+        return self._node.reading()
 
     async def _commit(self, scope: Scope, view: StateView) -> None:
         view.transaction.close()

@@ -30,6 +30,7 @@ from conclave.core.background.clock_tasks import CHANGE_NS_MIN, NOTIFIED_MAX, Cl
 from conclave.core.background.member_indexing import INDEXED_MAX, MemberIndexing
 from conclave.core.background.namespace_cleanup import NamespaceCleanup
 from conclave.core.background.sweeper import SWEPT_MAX, Sweeper
+from conclave.core.core_node import CoreNode
 from conclave.core.events.trimming import TRIMMED_MAX, Trimming
 from conclave.core.leases.jobs import AREA_JOBS
 from conclave.core.leases.revocation import (
@@ -46,7 +47,6 @@ from conclave.core.leases.revocation import (
 from conclave.core.leases.spared import expire_or_spare, expire_spared, walk_step
 from conclave.core.leases.stepped import SteppedExpiry
 from conclave.core.leases.store import COUNTED_MAX, leases_of
-from conclave.core.local_node import LocalNode
 from conclave.core.quotas.lease_counts import RULES
 from conclave.core.request.pacing import Throttle
 from conclave.core.scope import Scope
@@ -125,7 +125,7 @@ class _CleanupStep:
 class Background:
     """The background work of one node. For `may_have_successor`, see `core/node/role_gate.py`."""
 
-    def __init__(self, node: LocalNode, may_have_successor: Callable[[], bool]) -> None:
+    def __init__(self, node: CoreNode, may_have_successor: Callable[[], bool]) -> None:
         self._node = node
         self._may_have_successor = may_have_successor
         self._wake = asyncio.Event()

@@ -16,7 +16,7 @@ from collections.abc import Generator, Iterable, Iterator
 from itertools import islice
 from typing import Final
 
-from conclave.core.local_node import LocalNode
+from conclave.core.core_node import CoreNode
 from conclave.core.scope import Scope
 from conclave.storage.barrier.seal import CLEAR_KEYS, KEYRING_KEY, authenticate_earlier, check_clear_records
 from conclave.storage.errors import Corrupt, WrongKey
@@ -49,7 +49,7 @@ class Scrubber:
         completed_seconds: the end of the last one, by the wall clock; 0 before the first.
     """
 
-    def __init__(self, node: LocalNode) -> None:
+    def __init__(self, node: CoreNode) -> None:
         self.rounds = 0
         self.completed_seconds = 0.0
         self._node = node

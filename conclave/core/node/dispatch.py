@@ -15,7 +15,8 @@ from functools import partial
 from msgspec import structs
 
 from conclave.core.context.plans import Plan
-from conclave.core.local_node import VAULT_IS_SEALED, LocalNode
+from conclave.core.core_node import CoreNode
+from conclave.core.local_node import VAULT_IS_SEALED
 from conclave.core.node.local import LocalOperations
 from conclave.core.node.reads import Reads
 from conclave.core.node.runner import STOPPING, Runner
@@ -34,7 +35,7 @@ from conclave.storage.barrier.seal import KEYRING_KEY
 class Dispatcher:
     """Dispatches the requests of one node's clients."""
 
-    def __init__(self, node: LocalNode, runner: Runner, rate_limiter: RateLimiter, writes: Writes) -> None:
+    def __init__(self, node: CoreNode, runner: Runner, rate_limiter: RateLimiter, writes: Writes) -> None:
         self._node = node
         self._runner = runner
         self._rate_limiter = node.pipeline.rate_limiter = rate_limiter
@@ -90,9 +91,7 @@ class Dispatcher:
 
     def count(self, request: Request) -> Mapping[str, str]:
         """Count a request that a worker serves; see `_within_limits`."""
-        node = self._node
-        view = node.view(node.serving_keys(), node.store.reading())
-        return self._within_limits(*node.pipeline.planner.route(request, view))
+        return self._within_limits(*self._node.pipeline.planner.route(request, self._node.reading()))
 
     def _within_limits(self, plan: Plan, request: Request, view: StateView) -> Mapping[str, str]:
         """Count a request, and return headers with the client's remaining rate.

@@ -31,7 +31,7 @@ class EventDemand:
 
     def is_due(self) -> bool:
         """Whether a node with subscribers should call `renew`."""
-        view = self._node.view(self._node.serving_keys(), self._node.store.reading())
+        view = self._node.reading()
         return wanted_until_ns(view) < view.now_ns + _ahead_ns(view) // 2
 
     async def renew(self) -> None:
@@ -53,7 +53,7 @@ class EventDemand:
     async def _try_for_a_while(self) -> bool:
         node = self._node
         deadline = node.store.monotonic_seconds() + HOLD_SECONDS_MAX
-        while node.keys is not None and node.store.monotonic_seconds() < deadline:
+        while not node.is_sealed and node.store.monotonic_seconds() < deadline:
             with suppress(ClusterError):
                 if await (
                     self.record() if node.leads else self._forwarder.submit(RpcKind.DEMAND, b"", CALL_SECONDS_MAX)

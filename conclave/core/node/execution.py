@@ -26,9 +26,9 @@ from conclave.core.audit.broker import NotRecordedYet
 from conclave.core.background.job_runner import JobRunner
 from conclave.core.context.attempts import Attempt
 from conclave.core.context.request_context import LeaderServices, RequestContext, Runtime, core_context
+from conclave.core.core_node import CoreNode
 from conclave.core.leases.secret_leases import activate_lease
 from conclave.core.levels import Level
-from conclave.core.local_node import LocalNode
 from conclave.core.node.forwarding import UNKNOWN_OUTCOME, Executor, Reply
 from conclave.core.node.response_cache import ResponseCache
 from conclave.core.node.runner import Runner
@@ -72,7 +72,7 @@ class KeyHolders(Protocol):
 class Execution(Executor, Runtime):
     """Executes requests on the leader, and the steps of their coroutines."""
 
-    def __init__(self, node: LocalNode, runner: Runner, jobs: JobRunner, threads: Threads, holders: KeyHolders) -> None:
+    def __init__(self, node: CoreNode, runner: Runner, jobs: JobRunner, threads: Threads, holders: KeyHolders) -> None:
         self._holders = holders
         self._node = node
         self._runner = runner

@@ -84,5 +84,4 @@ class LocalOperations:
         return self._node.pipeline.perform(*self._route(request), None)
 
     def _route(self, request: Request) -> tuple[Plan, Request, StateView]:
-        node = self._node
-        return node.pipeline.planner.route(request, node.view(node.serving_keys(), node.store.reading()))
+        return self._node.pipeline.planner.route(request, self._node.reading())

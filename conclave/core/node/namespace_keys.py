@@ -20,7 +20,8 @@ from typing import Final
 import msgspec
 
 from conclave.cluster.errors import ClusterError, NotLeader
-from conclave.core.local_node import Event, LocalNode
+from conclave.core.core_node import CoreNode
+from conclave.core.local_node import Event
 from conclave.core.scope import ENDED, Scope
 from conclave.core.seal.keys import Keys
 from conclave.core.seal.shares import Progress
@@ -48,7 +49,7 @@ class NamespaceKeys:
         progress: the shares that this node has received as the leader, by namespace id.
     """
 
-    def __init__(self, node: LocalNode, on_adopted: Callable[[], None]) -> None:
+    def __init__(self, node: CoreNode, on_adopted: Callable[[], None]) -> None:
         self.progress: dict[str, Progress] = {}
         self._node = node
         self._on_adopted = on_adopted

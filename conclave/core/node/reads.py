@@ -13,7 +13,7 @@ from typing import TypeAlias
 from typing_extensions import override
 
 from conclave.cluster.errors import NoQuorum, NotLeader
-from conclave.core.local_node import LocalNode
+from conclave.core.core_node import CoreNode
 from conclave.core.node.forwarding import NO_LEADER
 from conclave.core.node.runner import STOPPING, Runner
 from conclave.core.node.writes import Writes
@@ -35,7 +35,7 @@ class Reads(Reader):
     has_all_routes = True
 
     def __init__(
-        self, node: LocalNode, runner: Runner, writes: Writes, dispatch: Callable[[Request, Done], None]
+        self, node: CoreNode, runner: Runner, writes: Writes, dispatch: Callable[[Request, Done], None]
     ) -> None:
         super().__init__(node.pipeline, node.pacer, runner.slow_log, dispatch)
         self._node = node

@@ -127,7 +127,7 @@ class RoleGate:
     def _read_role(self) -> None:
         node = self._node
         try:
-            self._use(Role() if node.keys is None else read_role(node.view(node.keys, node.store.reading())))
+            self._use(read_role(view) if (view := node.reading_if_unsealed()) else Role())
         except StorageError as error:  # called by the feed, which must not be blocked; a corrupt state is not served
             node.failure(error)
 
@@ -340,7 +340,7 @@ class RoleGate:
         node = self._node
         if ROLE_KEY not in node.store.overlay.proposed_keys(REPLICATION_DIRECTORY):
             return node.role.is_secondary
-        return read_role(node.view(node.serving_keys(), node.store.writing(may_share=True))).is_secondary
+        return read_role(node.reading(node.store.writing(may_share=True))).is_secondary
 
     def check_write(self, transaction: Transaction, write_set: WriteSet) -> None:
         """Reject a change of replicated records, unless it is part of a promotion."""
@@ -348,10 +348,10 @@ class RoleGate:
         node, is_demoted = self._node, self._is_demoted()
         if not (is_demoted or self._holds_jobs):
             return
-        keys = node.serving_keys()
-        if is_demoted and not read_role(node.view(keys, transaction)).is_secondary:
+        view = node.reading(transaction)
+        if is_demoted and not read_role(view).is_secondary:
             return
-        local, changed = LocalKeys(keys.barrier), [*write_set.deletes, *(key for key, _ in write_set.puts)]
+        local, changed = LocalKeys(view.barrier), [*write_set.deletes, *(key for key, _ in write_set.puts)]
         if not (changed and all(key in local for key in changed)):
             raise Unavailable(DEMOTED if is_demoted else LOOKING_FOR_CLAIM)
         transaction.events.clear()  # The event log is replicated.

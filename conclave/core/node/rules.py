@@ -6,7 +6,8 @@ from collections.abc import Callable, Sequence
 from functools import partial
 
 from conclave.core.audit.broker import AuditBroker, AuditTable
-from conclave.core.local_node import Event, LocalNode
+from conclave.core.core_node import CoreNode
+from conclave.core.local_node import Event
 from conclave.core.quotas.rate_limits import RateLimiter, RateLimitTable
 from conclave.core.routing.mounts import Mount
 from conclave.core.scope import ENDED, Scope
@@ -35,7 +36,7 @@ class Rules:
         own_headers: the request headers that the core reads.
     """
 
-    def __init__(self, node: LocalNode, broker: AuditBroker, rate_limiter: RateLimiter, http_rules: HttpRules) -> None:
+    def __init__(self, node: CoreNode, broker: AuditBroker, rate_limiter: RateLimiter, http_rules: HttpRules) -> None:
         self.own_headers = OWN_HEADERS
         self._node = node
         self._broker = broker
@@ -111,11 +112,10 @@ class Rules:
                 if str(error) not in self._logged_faults:
                     self._logged_faults.add(str(error))
                     log.warning("cannot serve a mount", extra={"mount": mount.path, "reason": str(error)})
-        node = self._node
-        if node.keys is not None:
+        if latest := self._node.reading_if_unsealed():
             with contextlib.suppress(StorageError):  # `_follow` has reported it
-                self._http_rules.wants_certificates = _wants_certificates(node.view(node.keys, node.store.reading()))
-            node.publish(Event.RULES_CHANGED)
+                self._http_rules.wants_certificates = _wants_certificates(latest)
+            self._node.publish(Event.RULES_CHANGED)
 
 
 def _wants_certificates(view: StateView) -> bool:

@@ -113,9 +113,7 @@ class Runner:
 
     def place_of(self, request: Request) -> Place:
         """Describe a request for the slow log."""
-        node = self._node
-        view = None if node.keys is None else node.view(node.keys, node.store.reading())
-        return node.pipeline.planner.place_of(request, view)
+        return self._node.pipeline.planner.place_of(request, self._node.reading_if_unsealed())
 
     def _count_stall(self, *labels: str) -> None:
         self._node.pipeline.metrics.slow_steps.add(*labels)

@@ -13,7 +13,7 @@ import msgspec
 from conclave.cluster.errors import ClusterError
 from conclave.cluster.features import PROTOCOL
 from conclave.core.audit.broker import NOT_RECORDED
-from conclave.core.local_node import LocalNode
+from conclave.core.core_node import CoreNode
 from conclave.core.node.forwarding import UNKNOWN_OUTCOME, Forwarder, Reply, RpcKind
 from conclave.core.node.runner import STOPPING
 from conclave.core.node.validation import Validation
@@ -50,7 +50,7 @@ class _Batch:
 class Submissions:
     """The prepared writes of one node."""
 
-    def __init__(self, node: LocalNode, validation: Validation, forwarder: Forwarder) -> None:
+    def __init__(self, node: CoreNode, validation: Validation, forwarder: Forwarder) -> None:
         self._node = node
         self._validation = validation
         self._forwarder = forwarder

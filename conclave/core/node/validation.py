@@ -15,8 +15,8 @@ from conclave.cluster.features import PROTOCOL
 from conclave.core.audit.broker import AuditBroker
 from conclave.core.background.job_runner import JobRunner
 from conclave.core.context.attempts import Attempt
+from conclave.core.core_node import CoreNode
 from conclave.core.levels import Level
-from conclave.core.local_node import LocalNode
 from conclave.core.node.execution import Execution, Settled
 from conclave.core.node.forwarding import Reply, Validator
 from conclave.core.prepared.messages import PreparedWrite, Verdict, Verdicts, encode_copy, rules_id
@@ -39,7 +39,7 @@ _decode_name = msgspec.msgpack.Decoder(tuple[str, str]).decode
 class Validation(Validator):
     """The leader's side of prepared writes."""
 
-    def __init__(self, node: LocalNode, execution: Execution, jobs: JobRunner, broker: AuditBroker) -> None:
+    def __init__(self, node: CoreNode, execution: Execution, jobs: JobRunner, broker: AuditBroker) -> None:
         self.read_sets = ReadSetCheck(node.store.overlay)
         self._node = node
         self._execution = execution

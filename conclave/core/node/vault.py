@@ -24,8 +24,9 @@ from conclave.core.background.scrubber import Scrubber
 from conclave.core.background.staged_records import StagedRecords
 from conclave.core.context.plans import Plan
 from conclave.core.context.request_context import WRITE_IN_READ, WRITE_OUTSIDE_STEP
+from conclave.core.core_node import CoreNode
 from conclave.core.levels import Level, Levels, Work, level_of
-from conclave.core.local_node import VAULT_IS_SEALED, Event, LocalNode
+from conclave.core.local_node import VAULT_IS_SEALED, Event
 from conclave.core.node.dispatch import Dispatcher
 from conclave.core.node.event_demand import EventDemand
 from conclave.core.node.execution import Execution, KeyHolders
@@ -45,6 +46,7 @@ from conclave.core.request.pipeline import Pipeline
 from conclave.core.scope import Scope
 from conclave.core.seal.keys import Keys
 from conclave.core.search.indexes import Indexes
+from conclave.core.slices import Slices
 from conclave.core.state.gate import CORRUPT
 from conclave.core.state.http_settings import TRACE_HEADER, HttpRules
 from conclave.core.state.role import Role
@@ -64,7 +66,7 @@ from conclave.storage.state.transaction import Transaction
 from conclave.storage.state.writeset import WriteSet
 
 if TYPE_CHECKING:
-    from conclave.core.audit.chain.checkpointer import Checkpointer
+    from conclave.core.background.checkpointer import Checkpointer
 
 log = logging.getLogger(__name__)
 
@@ -97,7 +99,7 @@ class Services(KeyHolders, Protocol):
         """Serve `RpcKind.USES`."""
 
 
-class Vault(LocalNode, Owner):
+class Vault(CoreNode, Owner):
     """The core of one node. Only `system/assembly.py` creates one.
 
     Args:
@@ -153,6 +155,7 @@ class Vault(LocalNode, Owner):
         self.threads = threads
         self.http_rules = HttpRules()
         self.pacer = Pacer(self.store.monotonic_seconds)
+        self.slices = Slices()
         self.audit_broker = AuditBroker(forbidden_directories, store.wall_ns, self.health)
         self.audit_broker.new_chain = lambda device: self.audit_chains.writer(device)  # noqa: PLW0108  (imports late)
         self.rate_limiter = RateLimiter()
@@ -192,9 +195,10 @@ class Vault(LocalNode, Owner):
     def audit_chains(self) -> "Checkpointer":
         """The chains of audit devices; imported at their first use."""
         if self._audit_chains is None:
-            from conclave.core.audit.chain.checkpointer import Checkpointer  # noqa: PLC0415  (an idle node lacks it)
+            from conclave.core.background.checkpointer import Checkpointer  # noqa: PLC0415  (an idle node lacks it)
 
-            self._audit_chains = Checkpointer(self, partial(self.forwarder.submit, RpcKind.AUDIT_CHECKPOINTS))
+            send = partial(self.forwarder.submit, RpcKind.AUDIT_CHECKPOINTS)
+            self._audit_chains = Checkpointer(self, self.audit_broker, send)
         return self._audit_chains
 
     def propose_audit_checkpoints(self) -> None:
@@ -221,8 +225,8 @@ class Vault(LocalNode, Owner):
         return self.levels.current >= _LEADING
 
     @property
+    @override
     def is_sealed(self) -> bool:
-        """Whether this node has no keys."""
         return self.keys is None
 
     @override
@@ -427,7 +431,7 @@ class Vault(LocalNode, Owner):
     async def confirm_state(self, receiver: int | None, fallback: StateCheck | None) -> bool:
         return await self.comparison.confirm(receiver, fallback)
 
-    # -- for the parts (LocalNode) --
+    # -- for the parts (CoreNode) --
 
     @override
     def spawn(self, work: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
@@ -444,6 +448,14 @@ class Vault(LocalNode, Owner):
     @override
     def view(self, keys: Keys, transaction: Transaction) -> StateView:
         return self.pipeline.view(transaction, keys.barrier, self.store.now_ns())
+
+    @override
+    def reading(self, transaction: Transaction | None = None) -> StateView:
+        return self.view(self.serving_keys(), self.store.reading() if transaction is None else transaction)
+
+    @override
+    def reading_if_unsealed(self) -> StateView | None:
+        return None if self.keys is None else self.view(self.keys, self.store.reading())
 
     @override
     def writing(self, scope: Scope) -> StateView:

@@ -12,7 +12,8 @@ from urllib.parse import quote, urlencode
 
 from conclave.cluster.errors import NoQuorum, NotLeader
 from conclave.core.context.plans import Plan
-from conclave.core.local_node import VAULT_IS_SEALED, LocalNode
+from conclave.core.core_node import CoreNode
+from conclave.core.local_node import VAULT_IS_SEALED
 from conclave.core.node.execution import Execution
 from conclave.core.node.forwarding import NO_LEADER, UNKNOWN_OUTCOME, Forwarder, Reply
 from conclave.core.node.runner import STOPPING, Runner
@@ -36,7 +37,7 @@ class Writes:
     """Starts the writes of one node's clients."""
 
     def __init__(
-        self, node: LocalNode, runner: Runner, execution: Execution, forwarder: Forwarder, validation: Validation
+        self, node: CoreNode, runner: Runner, execution: Execution, forwarder: Forwarder, validation: Validation
     ) -> None:
         self._node = node
         self._runner = runner
@@ -144,7 +145,7 @@ class Writes:
             if request.snapshot and node.membership.cluster_version() < Feature.LOADED_SNAPSHOTS.version:
                 raise Unavailable(OLDER_MEMBER)  # noqa: TRY301  # If it leads, it serves the live record instead.
             if len(request.body) > FIELDS_BYTES_MAX and node.store.gate.is_open:
-                node.pipeline.reject_long(request, node.view(node.serving_keys(), node.store.reading()))
+                node.pipeline.reject_long(request, node.reading())
             seconds = plan.outside_seconds(request)
             outcome = await self._forwarder.forward(request, retry_here=lambda: node.leads, extra_seconds=seconds)
             if plan.declaration is not None and plan.declaration.applies_locally and isinstance(outcome, Response):

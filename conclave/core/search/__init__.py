@@ -4,7 +4,6 @@
 * `visibility.py`: how much of each secret a token may see
 * `indexes.py`, `index.py`: a node's indexes in memory; the index of one mount, and how it follows the feed
 * `entries.py`: what an index holds, and how words match it
-* `slices.py`: the share of the event loop that all this gets
 
 Start with `searching.py`. The reasons are in docs/internals/adr/0024-search.md.
 """

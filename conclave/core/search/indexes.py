@@ -14,7 +14,6 @@ from conclave.core.local_node import LocalNode
 from conclave.core.routing.mounts import Mount, MountTable, record_name
 from conclave.core.routing.namespaces import Namespace
 from conclave.core.search.index import MountIndex
-from conclave.core.search.slices import Slices
 from conclave.core.state.namespace_view import NAMESPACE_SEALED
 from conclave.core.state.view import AREA_MOUNTS, AREA_UNSEALED, StateView
 from conclave.formats.durations import NANOSECONDS
@@ -38,13 +37,11 @@ class Indexes:
     """The indexes of one node.
 
     Attributes:
-        slices: runs the work of searches and indexes.
         epoch: changes when all indexes are dropped.
         size_bytes: the approximate memory use.
     """
 
     def __init__(self, node: LocalNode) -> None:
-        self.slices = Slices()
         self.epoch = 0
         self.size_bytes = 0
         self._node = node
@@ -74,7 +71,7 @@ class Indexes:
         Raises:
             Sealed: the node or the namespace is sealed.
         """
-        view = self._committed(namespace)
+        view = self._node.reading().within(namespace)
         if view.is_sealed:
             raise Sealed(NAMESPACE_SEALED)
         if not _is_mounted(view, mount):
@@ -104,10 +101,6 @@ class Indexes:
             self._drop(index)
             raise
 
-    def _committed(self, namespace: Namespace) -> StateView:
-        node = self._node
-        return node.view(node.serving_keys(), node.store.reading()).within(namespace)
-
     # -- the feed --
 
     def _guard(self, index: MountIndex, view: StateView) -> None:
@@ -136,7 +129,7 @@ class Indexes:
 
     async def _update(self, index: MountIndex) -> None:
         try:
-            await self.slices.run(self.catch_up(index))
+            await self._node.slices.run(self.catch_up(index))
         except Sealed:  # This node lacks the new key of a namespace. The index is dropped.
             pass
         except StorageError as error:

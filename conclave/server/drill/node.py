@@ -124,7 +124,7 @@ async def _examine(node: VaultNode, source: IO[bytes], unseal_key: bytes) -> Con
     record_count = await node.snapshots.check(source)
     while vault.scrubber.step():  # noqa: ASYNC110  (it only lets Ctrl-C in)
         await asyncio.sleep(0)
-    return await contents_of(vault.view(vault.serving_keys(), vault.store.reading()), record_count)
+    return await contents_of(vault.reading(), record_count)
 
 
 @contextlib.contextmanager

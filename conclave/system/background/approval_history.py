@@ -10,7 +10,6 @@ from conclave.cluster.errors import ClusterError
 from conclave.core.local_node import LocalNode
 from conclave.core.request.approvals import history
 from conclave.core.scope import Scope
-from conclave.core.state.view import StateView
 from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.errors import RequestError
 
@@ -28,13 +27,9 @@ async def trim_approval_history(node: LocalNode, scope: Scope) -> None:
 
 async def trim(node: LocalNode, scope: Scope) -> None:
     """Visit each namespace once."""
-    root = _committed(node)
+    root = node.reading()
     namespaces = chain([root.namespace], root.namespaces.descendants(root.namespace))
     async for namespace in cooperatively(namespaces, NAMESPACES_AT_ONCE):
-        while (home := _committed(node).of(namespace.id)) is not None and history.overdue(home):
+        while (home := node.reading().of(namespace.id)) is not None and history.overdue(home):
             if not await node.commit(scope, partial(history.drop_overdue, namespace.id)):
                 return
-
-
-def _committed(node: LocalNode) -> StateView:
-    return node.view(node.serving_keys(), node.store.reading())

@@ -10,23 +10,20 @@ Every node should have the same blocks, because each new leader applies its own.
 import asyncio
 import logging
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from msgspec import Struct, structs
 
 from conclave.cluster.errors import ClusterError
-from conclave.core.audit.broker import DEVICES_MAX, KEY_BYTES, AuditDevice, AuditTable
+from conclave.core.audit.broker import DEVICES_MAX, KEY_BYTES, AuditBroker, AuditDevice, AuditTable
 from conclave.core.audit.options import check_options
 from conclave.core.audit.trial import devices_after, why_all_fail
-from conclave.core.local_node import Event
+from conclave.core.local_node import Event, LocalNode
 from conclave.core.scope import ENDED, Scope
 from conclave.core.state.state_machine import ProposalResult
 from conclave.core.state.view import AREA_AUDIT
 from conclave.sdk.errors import InvalidRequest, RequestError
 from conclave.storage.errors import StorageError
-
-if TYPE_CHECKING:
-    from conclave.core.node.vault import Vault
 
 log = logging.getLogger(__name__)
 
@@ -93,13 +90,16 @@ class DeclaredAudit:
     """Manages the declared devices of one node.
 
     Args:
-        vault: the core with the table of devices.
+        node: the core with the table of devices.
         declared: without keys.
         random: returns this many random bytes.
     """
 
-    def __init__(self, vault: "Vault", declared: Sequence[AuditDevice], random: Callable[[int], bytes]) -> None:
-        self._vault = vault
+    def __init__(
+        self, node: LocalNode, broker: AuditBroker, declared: Sequence[AuditDevice], random: Callable[[int], bytes]
+    ) -> None:
+        self._node = node
+        self._broker = broker
         self._declared = declared
         self._random = random
         self._scope = ENDED
@@ -111,12 +111,12 @@ class DeclaredAudit:
 
     def compare_restored(self, scope: Scope) -> None:
         """On a standby, compare the configuration with each new state."""
-        self._vault.subscribe(scope, Event.STATE_REPLACED, lambda: None if self._vault.leads else self.reconcile())
+        self._node.subscribe(scope, Event.STATE_REPLACED, lambda: None if self._node.leads else self.reconcile())
 
     async def reload(self, declared: Sequence[AuditDevice]) -> None:
         """Like `declare`; also raise `ValueError` if changed blocks would leave a serving node only failing devices."""
-        vault, broker = self._vault, self._vault.audit_broker
-        needs_trial = list(declared) != list(self._declared) and not (vault.is_sealed or vault.role.is_secondary)
+        node, broker = self._node, self._broker
+        needs_trial = list(declared) != list(self._declared) and not (node.is_sealed or node.role.is_secondary)
         if needs_trial and (causes := await why_all_fail(broker, devices_after(declared, broker.devices or []))):
             for path in changes(broker.devices or [], declared).rejected:
                 causes += (
@@ -137,10 +137,10 @@ class DeclaredAudit:
 
     def reconcile(self) -> None:
         """Apply the configuration, if this node runs jobs. A standby only warns of differences."""
-        vault = self._vault
-        if vault.keys is None or vault.role.is_secondary:
+        node = self._node
+        if node.is_sealed or node.role.is_secondary:
             return
-        if not vault.leads:
+        if not node.leads:
             self._compare()
         if not self._scope.is_open:
             return
@@ -154,8 +154,8 @@ class DeclaredAudit:
 
     def _propose(self) -> bool:
         """Propose the changes, and use the new devices at once; return whether that succeeded."""
-        vault = self._vault
-        view = vault.writing(self._scope)
+        node = self._node
+        view = node.writing(self._scope)
         table = AuditTable(view.area(AREA_AUDIT))
         wanted = changes(table.all(), self._declared)
         for path in wanted.rejected:
@@ -176,9 +176,9 @@ class DeclaredAudit:
             else:
                 log.info("applied a declared audit device", extra={"device": device.path})
         devices = table.all()
-        vault.propose(self._scope, view, self._on_result)
-        vault.audit_broker.use(devices)
-        vault.publish(Event.RULES_CHANGED)
+        node.propose(self._scope, view, self._on_result)
+        self._broker.use(devices)
+        node.publish(Event.RULES_CHANGED)
         return True
 
     def _on_result(self, result: ProposalResult) -> None:
@@ -194,8 +194,7 @@ class DeclaredAudit:
 
     def _compare(self) -> None:
         """Warn if this node would change the devices as the leader."""
-        vault = self._vault
-        table = AuditTable(vault.view(vault.serving_keys(), vault.store.reading()).area(AREA_AUDIT))
+        table = AuditTable(self._node.reading().area(AREA_AUDIT))
         wanted = changes(table.all(), self._declared)
         paths = [*wanted.removed, *(device.path for device in wanted.put), *wanted.rejected]
         if paths:

@@ -7,19 +7,20 @@ pause after it, so counting uses only a small part of one core. Without a commit
 
 import asyncio
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from conclave.cluster.health import Check
 from conclave.cluster.replica import Peer, SnapshotStatus, failure_tolerance
+from conclave.core.background.comparison import Comparison
+from conclave.core.background.job_runner import JobRunner
+from conclave.core.background.scrubber import Scrubber
 from conclave.core.leases.jobs import Jobs
+from conclave.core.local_node import LocalNode
 from conclave.core.scope import Scope
 from conclave.core.state.view import TABLE_EXPIRY, area_id
 from conclave.sdk.auth.provider_health import ProviderHealth
 from conclave.storage.errors import StorageError
 from conclave.storage.timings import Timings
-
-if TYPE_CHECKING:
-    from conclave.core.node.vault import Vault
 
 POLL_SECONDS: Final = 1.0
 BATCH_LEASES: Final = 500
@@ -34,67 +35,66 @@ class Gauges:
     """Updates the metrics of one node.
 
     Args:
-        vault: of the node.
         has_votes: its cluster needs a quorum.
     """
 
-    def __init__(self, vault: "Vault", *, has_votes: bool = True) -> None:
-        self._vault = vault
+    def __init__(
+        self, node: LocalNode, jobs: JobRunner, scrubber: Scrubber, comparison: Comparison, *, has_votes: bool = True
+    ) -> None:
+        self._node = node
         self._has_votes = has_votes
-        self._metrics = vault.pipeline.metrics
-        self._follow_consensus()
+        self._metrics = node.pipeline.metrics
+        self._follow_consensus(scrubber, comparison)
         self._follow_health()
         self._follow_records()
-        self._follow_providers()
+        self._follow_providers(jobs)
 
-    def _follow_consensus(self) -> None:
-        metrics, vault = self._metrics, self._vault
-        peers = vault.membership.peers
-        metrics.active.follow(lambda: vault.leads)
-        metrics.unsealed.follow(lambda: not vault.is_sealed)
-        metrics.last_scrub.follow(lambda: int(vault.scrubber.completed_seconds))
-        metrics.last_comparison.follow(lambda: int(vault.comparison.completed_seconds))
+    def _follow_consensus(self, scrubber: Scrubber, comparison: Comparison) -> None:
+        metrics, node = self._metrics, self._node
+        peers = node.membership.peers
+        metrics.active.follow(lambda: node.leads)
+        metrics.unsealed.follow(lambda: not node.is_sealed)
+        metrics.last_scrub.follow(lambda: int(scrubber.completed_seconds))
+        metrics.last_comparison.follow(lambda: int(comparison.completed_seconds))
         metrics.raft_peers.follow(lambda: len(peers()))
-        metrics.raft_applied_index.follow(lambda: vault.store.applied[0])
-        metrics.raft_commit_index.follow(lambda: vault.membership.committed_index)
-        metrics.raft_term.follow(lambda: vault.replica.term)
+        metrics.raft_applied_index.follow(lambda: node.store.applied[0])
+        metrics.raft_commit_index.follow(lambda: node.membership.committed_index)
+        metrics.raft_term.follow(lambda: node.replica.term)
         metrics.autopilot_healthy.follow(lambda: all(peer.is_healthy for peer in peers()))
         metrics.node_healthy.follow(lambda: {peer.node_id: peer.is_healthy for peer in peers()})
         metrics.failure_tolerance.follow(lambda: failure_tolerance(peers(), has_votes=self._has_votes))
-        metrics.store_available.follow(lambda: not vault.membership.store_fault)
+        metrics.store_available.follow(lambda: not node.membership.store_fault)
         metrics.follower_silence.follow(
             lambda: {
                 peer.node_id: peer.last_contact_seconds * 1e3 for peer in self._others() if peer.last_contact_seconds
             }
         )
         metrics.follower_delta.follow(
-            lambda: {
-                peer.node_id: max(0, vault.membership.committed_index - peer.last_index) for peer in self._others()
-            }
+            lambda: {peer.node_id: max(0, node.membership.committed_index - peer.last_index) for peer in self._others()}
         )
 
     def _follow_health(self) -> None:
-        metrics, health, peers = self._metrics, self._vault.health, self._vault.membership.peers
+        metrics, health, peers = self._metrics, self._node.health, self._node.membership.peers
         metrics.healthy.follow(lambda: not health.fault)
         metrics.conditions.follow(lambda: {check.label: bool(health.message(check)) for check in Check})
-        metrics.clock_offset.follow(lambda: self._vault.replica.clocks.compare().offset_ns / 1e9)
+        metrics.clock_offset.follow(lambda: self._node.replica.clocks.compare().offset_ns / 1e9)
         metrics.sealed_members.follow(lambda: sum(peer.keeps_up and peer.is_sealed is True for peer in peers()))
         metrics.snapshot_interval.follow(lambda: self._snapshots().interval_seconds)
         metrics.snapshot_age.follow(self._snapshot_age_seconds)
 
     def _snapshots(self) -> SnapshotStatus:
-        own = (peer.snapshots for peer in self._vault.membership.peers() if peer.node_id == self._vault.node_id)
+        own = (peer.snapshots for peer in self._node.membership.peers() if peer.node_id == self._node.node_id)
         return next(own, SnapshotStatus())
 
     def _snapshot_age_seconds(self) -> float:
         saved_seconds = self._snapshots().scheduled_seconds
-        return max(0.0, self._vault.store.wall_ns() / 1e9 - saved_seconds) if saved_seconds else 0.0
+        return max(0.0, self._node.store.wall_ns() / 1e9 - saved_seconds) if saved_seconds else 0.0
 
     def _others(self) -> list[Peer]:
         """Return the other members. Empty unless this node leads, because only the leader hears from all."""
-        if not self._vault.leads:
+        if not self._node.leads:
             return []
-        return [peer for peer in self._vault.membership.peers() if not peer.is_leader]
+        return [peer for peer in self._node.membership.peers() if not peer.is_leader]
 
     def _follow_records(self) -> None:
         metrics = self._metrics
@@ -103,17 +103,17 @@ class Gauges:
         metrics.barrier_delete.follow(lambda: self._timings().delete)
         metrics.barrier_list.follow(lambda: self._timings().list)
 
-    def _follow_providers(self) -> None:
+    def _follow_providers(self, jobs: JobRunner) -> None:
         def by_mount(read: Callable[[ProviderHealth], float]) -> Callable[[], dict[str, float]]:
-            return lambda: {each.mount_path: read(each) for each in self._vault.jobs.resources(ProviderHealth)}
+            return lambda: {each.mount_path: read(each) for each in jobs.resources(ProviderHealth)}
 
         self._metrics.provider_healthy.follow(by_mount(lambda health: health.is_healthy))
         self._metrics.provider_failures.follow(by_mount(lambda health: health.failures))
         self._metrics.provider_last_call.follow(by_mount(lambda health: health.last_call_seconds * 1e3))
 
     def _timings(self) -> Timings:
-        keys = self._vault.keys
-        return keys.barrier.timings if keys is not None else Timings()
+        view = self._node.reading_if_unsealed()
+        return view.barrier.timings if view else Timings()
 
     def start(self, scope: Scope) -> None:
         """Update the metrics of the active node."""
@@ -127,7 +127,7 @@ class Gauges:
             for peer in self._others():
                 if peer.last_contact_seconds:
                     self._metrics.raft_last_contact.observe(peer.last_contact_seconds * 1e3)
-            began_seconds, index = self._vault.store.monotonic_seconds(), self._vault.store.overlay.applied_index
+            began_seconds, index = self._node.store.monotonic_seconds(), self._node.store.overlay.applied_index
             if index != counted_index:
                 self._count_irrevocable()
             if index != counted_index and began_seconds >= count_again_seconds:
@@ -135,27 +135,23 @@ class Gauges:
                 try:
                     self._metrics.num_leases.set(await self.count_leases())
                 except StorageError as error:
-                    self._vault.failure(error)
-                took_seconds = self._vault.store.monotonic_seconds() - began_seconds
+                    self._node.failure(error)
+                took_seconds = self._node.store.monotonic_seconds() - began_seconds
                 count_again_seconds = began_seconds + PAUSE_FACTOR * took_seconds
             await asyncio.sleep(POLL_SECONDS)
 
     def _count_irrevocable(self) -> None:
-        keys = self._vault.keys
-        if keys is None:
-            return
         try:
-            jobs = Jobs(self._vault.view(keys, self._vault.store.reading()))
-            self._metrics.num_irrevocable_leases.set(jobs.count_failing(IRREVOCABLE_MAX))
+            if view := self._node.reading_if_unsealed():
+                self._metrics.num_irrevocable_leases.set(Jobs(view).count_failing(IRREVOCABLE_MAX))
         except StorageError as error:
-            self._vault.failure(error)
+            self._node.failure(error)
 
     async def count_leases(self) -> int:
         """Return the number of leases; changes during the count may be missed."""
         count, cursor = 0, b""
-        while self._vault.keys is not None:
-            table_id = area_id(self._vault.keys.barrier, TABLE_EXPIRY)
-            keys = self._vault.store.reading().keys(table_id, cursor, BATCH_LEASES)
+        while view := self._node.reading_if_unsealed():
+            keys = view.transaction.keys(area_id(view.barrier, TABLE_EXPIRY), cursor, BATCH_LEASES)
             count += len(keys)
             if len(keys) < BATCH_LEASES:
                 break

@@ -7,14 +7,14 @@ could add up to that step.
 
 import asyncio
 import contextlib
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
 from typing import Any, Final
 
 from msgspec import Struct
 
 from conclave.cluster.errors import ClusterError
 from conclave.cluster.membership.recovery import TERM_STEP
-from conclave.core.node.vault import Vault
+from conclave.core.local_node import LocalNode
 from conclave.core.scope import Scope
 from conclave.core.state.clock import note_restore
 from conclave.core.state.local_records import CONSENSUS_KEY, read_fixed, store_fixed
@@ -34,13 +34,13 @@ class Consensus(Struct, array_like=True, frozen=True):
     term: int = 0
 
 
-def notice_lost_writes(vault: Vault, scope: Scope) -> Coroutine[Any, Any, None] | None:
+def notice_lost_writes(node: LocalNode, scope: Scope, done: Callable[[], None]) -> Coroutine[Any, Any, None] | None:
     """Propose the records at once, so that they precede every request. The next leader repeats a lost proposal."""
 
     def attempt() -> bool:
         with contextlib.suppress(ClusterError, Unavailable):
-            if _note(view := vault.writing(scope), Consensus(vault.membership.cluster_id, vault.replica.term)):
-                vault.propose(scope, view, lambda _: vault.background.wake())
+            if _note(view := node.writing(scope), Consensus(node.membership.cluster_id, node.replica.term)):
+                node.propose(scope, view, lambda _: done())
             return True
         return False
 

@@ -8,7 +8,7 @@ from collections.abc import Generator
 
 from msgspec import structs
 
-from conclave.core.node.vault import Vault
+from conclave.core.local_node import LocalNode
 from conclave.core.routing.namespaces import REKEY_RESULTS, SHARE_BACKUPS, Namespace, NamespaceSeal
 from conclave.core.seal.namespace_seals import succeeds
 from conclave.core.state.view import AREA_NAMESPACES, AREA_UNSEALED, StateView
@@ -17,10 +17,10 @@ from conclave.storage.state.scratch import no_space
 from conclave.system.backup.setbacks.walks import all_namespaces, walk
 
 
-async def keep_seals(vault: Vault, restored: StateView) -> None:
+async def keep_seals(node: LocalNode, restored: StateView) -> None:
     """Write the live seals into the copy of a snapshot."""
     with no_space():
-        await walk(vault, _steps(vault.view(vault.serving_keys(), vault.store.reading()), restored))
+        await walk(node, _steps(node.reading(), restored))
 
 
 def _steps(live: StateView, restored: StateView) -> Generator[None, None, None]:

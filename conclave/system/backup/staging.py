@@ -67,7 +67,7 @@ def replacing_state(
         Unavailable: another restore or import is in progress, leadership was lost, or the cluster was demoted.
     """
     with contextlib.suppress(Corrupt):  # A restore is the way out of a damaged state.
-        if not is_reload and read_role(vault.view(vault.serving_keys(), vault.store.writing())).is_secondary:
+        if not is_reload and read_role(vault.reading(vault.store.writing())).is_secondary:
             raise Unavailable(DEMOTED)
     freeze = vault.store.freeze(changes_keys=changes_keys, reason=reason)
     try:

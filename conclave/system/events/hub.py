@@ -23,10 +23,10 @@ from conclave.cluster.errors import ClusterError
 from conclave.core.events.emitting import namespace_of, opened
 from conclave.core.events.log import Cursor, CursorExpired, EventLog
 from conclave.core.levels import Level
-from conclave.core.local_node import VAULT_IS_SEALED, Event
+from conclave.core.local_node import VAULT_IS_SEALED, Event, LocalNode
+from conclave.core.node.event_demand import EventDemand
 from conclave.core.node.forwarding import NO_LEADER
 from conclave.core.node.runner import STOPPING
-from conclave.core.node.vault import Vault
 from conclave.core.scope import ENDED
 from conclave.core.state.gate import CORRUPT
 from conclave.core.state.role import DEMOTED
@@ -68,8 +68,9 @@ _BEFORE_ALL: Final = Cursor(0, 0)
 class Hub(Owner):
     """The subscriptions of one node."""
 
-    def __init__(self, node: Vault) -> None:
+    def __init__(self, node: LocalNode, event_demand: EventDemand) -> None:
         self._node = node
+        self._event_demand = event_demand
         self._metrics = node.pipeline.metrics
         self._checker = Checker(node)
         self._subscribers: dict[Subscriber, int] = {}  # with the tick of their heartbeats
@@ -100,8 +101,8 @@ class Hub(Owner):
         Raises:
             RequestError: the cursor is too old, there are too many subscribers, or the recording cannot be started.
         """
-        if self._node.event_demand.is_due() or self._head() is None:
-            await self._node.event_demand.renew()
+        if self._event_demand.is_due() or self._head() is None:
+            await self._event_demand.renew()
         if self._node.role.is_secondary:
             raise Unavailable(DEMOTED)
         if wish.cursor is not None:
@@ -226,8 +227,8 @@ class Hub(Owner):
     async def _watch(self) -> None:
         node = self._node
         while True:
-            if node.event_demand.is_due():
-                await node.event_demand.renew()
+            if self._event_demand.is_due():
+                await self._event_demand.renew()
             await asyncio.sleep(TICK_SECONDS)
             if not node.replica.has_read_lease():
                 await node.replica.read_barrier()
@@ -401,9 +402,8 @@ class Hub(Owner):
 
     def _view(self) -> StateView:
         """Return the committed state. Readers need no current time, so one view serves for all events."""
-        keys = self._node.serving_keys()
-        if self._kept_view is None or self._kept_view.barrier is not keys.barrier:
-            view = self._node.view(keys, self._node.store.reading())
+        if self._kept_view is None or self._kept_view.barrier is not self._node.store.barrier:
+            view = self._node.reading()
             self._kept_view = view if self._subscribers else None
             return view
         return self._kept_view

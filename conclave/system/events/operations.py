@@ -14,7 +14,9 @@ from conclave.core.context.request_context import RequestContext
 from conclave.core.events.demand import LogSettings, configure_log, log_settings
 from conclave.core.events.emitting import is_recording
 from conclave.core.events.log import Cursor
-from conclave.core.node.vault import Vault
+from conclave.core.local_node import LocalNode
+from conclave.core.node.event_demand import EventDemand
+from conclave.core.state.http_settings import HttpRules
 from conclave.formats.duration_fields import Seconds
 from conclave.sdk.engine import Feature, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest, PermissionDenied
@@ -59,7 +61,9 @@ class ConfigFields(Struct):
 class EventOperations:
     """The part of `sys/` for events."""
 
-    vault: Vault
+    node: LocalNode
+    event_demand: EventDemand
+    http_rules: HttpRules
     _event_hub: "Hub | None" = None
     unlisted = ("events/subscribe",)
 
@@ -85,7 +89,7 @@ class EventOperations:
         from conclave.system.events.hub import Hub  # noqa: PLC0415  (imported in a thread before)
 
         has_plugins = bool(ctx.view.engines.plugins or ctx.view.methods.plugins)
-        self._event_hub = self._event_hub or Hub(self.vault)
+        self._event_hub = self._event_hub or Hub(self.node, self.event_demand)
         subscriber = await self._event_hub.subscribe(wish)
         headers = {CURSOR_HEADER: str(subscriber.start)}
         namespace = ctx.plan.location.namespace.path
@@ -100,7 +104,7 @@ class EventOperations:
             raise InvalidRequest(f'unknown parameter "{name}"; use "{_MISSPELLED[name]}"')
         if ctx.request.wrap_ttl_seconds:
             raise InvalidRequest("a subscription cannot be wrapped")
-        if stream.is_cross_origin and self.vault.http_rules.cors is None:  # otherwise, the listener has checked
+        if stream.is_cross_origin and self.http_rules.cors is None:  # otherwise, the listener has checked
             raise PermissionDenied("origin not allowed")
         if ctx.token_record is not None and ctx.token_record.num_uses < 0:
             raise PermissionDenied(LAST_USE)

@@ -162,7 +162,7 @@ class ImportJob:
         header = import_stream.decode_header(frame)
         if header.product not in {"vault", "openbao"} or len(header.cluster_id) > CLUSTER_ID_CHARACTERS_MAX:
             raise InvalidRequest(MALFORMED)
-        view = self._vault.view(self._vault.serving_keys(), self._vault.store.reading())
+        view = self._vault.reading()
         require_first_import(view)
         if abs(shift_ns(view)) > SLEWED_NS_MAX:
             raise InvalidRequest(SHIFTED)
@@ -180,7 +180,7 @@ class ImportJob:
         vault, pipeline = self._vault, self._vault.pipeline
         scratch = await self._copy_state(spool.size_bytes)
         self._require_active()
-        barrier = vault.serving_keys().barrier
+        barrier = vault.reading().barrier
         view = StateView(
             scratch,
             Barrier(barrier.keyring),  # with caches of its own, for the thread

@@ -69,7 +69,7 @@ class AuthorityStatus(Struct, frozen=True):
 
 def authority_status(vault: Vault) -> AuthorityStatus:
     """Return what is left of the replacement; on any unsealed node."""
-    last, authority = read_replacement(_committed(vault)), _authority(vault, _committed(vault))
+    last, authority = read_replacement(vault.reading()), _authority(vault, vault.reading())
     behind = [peer for peer in vault.membership.peers() if peer.authority_serial != authority.serial]
     is_running = last.is_running or bool(authority.replaced)
     return AuthorityStatus(
@@ -87,7 +87,7 @@ async def follow_authority(vault: Vault, scope: Scope) -> None:
     while True:
         changed.clear()
         with contextlib.suppress(StorageError, RequestError):  # `health` reports it, or the state is being replaced.
-            if _authority(vault, _committed(vault)).serial:
+            if _authority(vault, vault.reading()).serial:
                 # After a crash, the state must have the key that can renew the stored certificate.
                 await vault.store.flush_up_to(vault.store.overlay.applied_index)
         vault.membership.authority_changed()
@@ -124,7 +124,7 @@ class _Steps:
     async def take_next(self) -> None:
         """Commit the next step, if the members are ready for it."""
         vault = self._vault
-        last, authority = read_replacement(_committed(vault)), _authority(vault, _committed(vault))
+        last, authority = read_replacement(vault.reading()), _authority(vault, vault.reading())
         if _is_due(vault, last) and authority.is_replaceable:
             if vault.membership.cluster_version() >= Feature.KEY_EPOCHS.version:
                 new = vault.membership.next_authority(authority.encode())
@@ -192,10 +192,6 @@ def _is_due(vault: Vault, last: Replacement) -> bool:
 def _full_epoch(vault: Vault) -> tuple[int, int] | None:
     _, keyring = vault.serving_keys().stored_in(vault.store.reading())
     return max(((each.term, each.install_time_ns) for each in keyring.epochs if each.is_full), default=None)
-
-
-def _committed(vault: Vault) -> StateView:
-    return vault.view(vault.serving_keys(), vault.store.reading())
 
 
 def _authority(vault: Vault, view: StateView) -> Authority:

@@ -10,7 +10,7 @@ from itertools import chain
 from typing import Final
 
 from conclave.cluster.features import Feature
-from conclave.core.node.vault import Vault
+from conclave.core.core_node import CoreNode
 from conclave.core.routing.mounts import IDENTITY_PATH
 from conclave.core.routing.namespaces import ROOT_NAMESPACE
 from conclave.core.scope import Scope
@@ -27,35 +27,35 @@ ASSUMED_SECONDS_MIN: Final = 32 * 86_400
 RETRY_SECONDS: Final = 1.0
 
 
-def old_keys_expiry(vault: Vault, view: StateView) -> str | None:
+def old_keys_expiry(node: CoreNode, view: StateView) -> str | None:
     """Return when earlier and imported keys stop validating batch tokens; None if they have, `UNKNOWN` in an upgrade."""
-    _, keyring = vault.serving_keys().stored_in(view.transaction)
+    _, keyring = node.serving_keys().stored_in(view.transaction)
     until_ns = max(earlier_until_ns(view, keyring.active), imported_keys_until_ns(view))
     if until_ns == UNBOUNDED_NS:
         return UNKNOWN
     return rfc3339(-(-view.to_wall(until_ns) // NANOSECONDS) * NANOSECONDS) if until_ns > view.now_ns else None
 
 
-async def bound_unknown_terms(vault: Vault, scope: Scope) -> None:
+async def bound_unknown_terms(node: CoreNode, scope: Scope) -> None:
     """Run until all key terms have their bounds."""
-    while not has_all_bounds(vault.view(vault.serving_keys(), vault.store.reading())):
-        is_upgraded = vault.membership.cluster_version() >= Feature.KEY_EPOCHS.version
-        if not (is_upgraded and await _estimate(vault, scope)):
+    while not has_all_bounds(node.reading()):
+        is_upgraded = node.membership.cluster_version() >= Feature.KEY_EPOCHS.version
+        if not (is_upgraded and await _estimate(node, scope)):
             await asyncio.sleep(RETRY_SECONDS)
 
 
-async def _estimate(vault: Vault, scope: Scope) -> bool:
-    root, seconds = vault.view(vault.serving_keys(), vault.store.reading()), ASSUMED_SECONDS_MIN
+async def _estimate(node: CoreNode, scope: Scope) -> bool:
+    root, seconds = node.reading(), ASSUMED_SECONDS_MIN
     for namespace in chain([ROOT_NAMESPACE], root.namespaces.descendants(ROOT_NAMESPACE)):
         seconds = max(seconds, *_ttls_seconds(root.within(namespace)))
         await asyncio.sleep(0)
 
     def store(view: StateView) -> None:
         if not has_all_bounds(view):
-            _, keyring = vault.serving_keys().stored_in(view.transaction)
+            _, keyring = node.serving_keys().stored_in(view.transaction)
             assume_issued(view, keyring, view.now_ns + seconds * NANOSECONDS)
 
-    return await vault.commit(scope, store)
+    return await node.commit(scope, store)
 
 
 def _ttls_seconds(view: StateView) -> Iterator[int]:

@@ -6,7 +6,7 @@ from typing import Final
 
 from conclave.cluster.errors import ClusterError
 from conclave.cluster.features import Feature
-from conclave.core.local_node import LocalNode
+from conclave.core.core_node import CoreNode
 from conclave.core.scope import Scope
 from conclave.core.seal.member_secrets import wrap_secrets
 from conclave.core.seal.unseal_public_key import store_public_key
@@ -19,7 +19,7 @@ RETRY_SECONDS: Final = 1.0
 """Pause while a member is not upgraded, or writes are held. No event tells of a new cluster version."""
 
 
-async def wrap_member_secrets(node: LocalNode, scope: Scope) -> None:
+async def wrap_member_secrets(node: CoreNode, scope: Scope) -> None:
     """Run until they are wrapped; on the active node, also of a secondary."""
 
     def step(view: StateView) -> None:

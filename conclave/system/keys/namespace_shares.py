@@ -16,8 +16,7 @@ from msgspec import structs
 
 from conclave.cluster.errors import ClusterError
 from conclave.core.context.request_context import RequestContext, core_context
-from conclave.core.local_node import Event
-from conclave.core.node.vault import Vault
+from conclave.core.local_node import Event, LocalNode
 from conclave.core.routing.namespaces import REKEY_RESULTS, NamespaceSeal
 from conclave.core.scope import Scope
 from conclave.core.seal.namespace_seals import SHARES_MAX, unwrapped_key, with_public_key
@@ -40,21 +39,21 @@ _PURPOSE: Final = b"conclave namespace rekey result v1"
 class NamespaceShares:
     """The ceremonies of namespaces, in the memory of the leader."""
 
-    def __init__(self, vault: Vault, rotation: NamespaceRotation) -> None:
-        self._vault = vault
+    def __init__(self, node: LocalNode, rotation: NamespaceRotation) -> None:
+        self._node = node
         self._rotation = rotation
         self._ceremonies: dict[bytes, Rekey] = {}  # by the storage keys in `AREA_UNSEALED`
 
     def hold_ceremonies(self, scope: Scope) -> None:
         """Discard a ceremony with the scope, at a change of the role, and when its namespace is sealed."""
-        vault = self._vault
+        node = self._node
         scope.defer(self._ceremonies.clear)
-        vault.subscribe(scope, Event.ROLE_CHANGED, self._ceremonies.clear)
-        unsealed = vault.serving_keys().barrier.area_ids[AREA_UNSEALED]
-        scope.defer(vault.store.overlay.subscribe(unsealed, self._record_changed))
+        node.subscribe(scope, Event.ROLE_CHANGED, self._ceremonies.clear)
+        unsealed = node.reading().barrier.area_ids[AREA_UNSEALED]
+        scope.defer(node.store.overlay.subscribe(unsealed, self._record_changed))
 
     def _record_changed(self, _index: int, storage_key: bytes) -> None:
-        if self._vault.store.reading().get(storage_key) is None:
+        if self._node.store.reading().get(storage_key) is None:
             self._ceremonies.pop(storage_key, None)
 
     def ceremony(self, view: StateView) -> Rekey:
@@ -130,9 +129,9 @@ def _key(nonce: str, share: bytes) -> bytes:
     return hmac.digest(share, _PURPOSE + nonce.encode(), "sha256")
 
 
-def expire_results(vault: Vault, scope: Scope) -> None:
+def expire_results(node: LocalNode, scope: Scope) -> None:
     """Delete each response some time after this node has first seen it."""
-    committed = vault.view(vault.serving_keys(), vault.store.reading())
+    committed = node.reading()
     results = committed.area(AREA_NAMESPACES).directory.directory(REKEY_RESULTS)
 
     async def expire(storage_key: bytes) -> None:
@@ -140,12 +139,12 @@ def expire_results(vault: Vault, scope: Scope) -> None:
         while seen is not None and results.record_under(storage_key) == seen:
             await asyncio.sleep(RESULT_SECONDS)
             with contextlib.suppress(RequestError, ClusterError):  # during a restore, or under overload
-                await vault.commit(scope, partial(_delete_result, *seen))
+                await node.commit(scope, partial(_delete_result, *seen))
 
     def changed(_index: int, storage_key: bytes) -> None:
         scope.spawn(expire(storage_key))
 
-    scope.defer(vault.store.overlay.subscribe(results.id, changed))
+    scope.defer(node.store.overlay.subscribe(results.id, changed))
     for storage_key in committed.transaction.keys(results.id):
         changed(0, storage_key)
 

@@ -94,7 +94,7 @@ class NamespaceRotation:
         """Send a new key to the members and workers, for a block that commits it."""
         vault = self._vault
         async with self._offering:
-            term = vault.serving_keys().barrier.keyring.active
+            term = vault.reading().barrier.keyring.active
             await self._commit(scope, lambda _: None)  # That key term may only have been proposed.
             view = _unsealed(vault.writing(scope), namespace_id)
             new_key = NewKey(_cipher_of(view).require_key(), view.random(KEY_BYTES), term)
@@ -119,7 +119,7 @@ class NamespaceRotation:
         watching = scope.child()  # After a failure, the job starts again in the same scope.
         try:
             vault.subscribe(watching, Event.RULES_CHANGED, changed.set)  # another keyring, or the keys of a namespace
-            unsealed = vault.serving_keys().barrier.area_ids[AREA_UNSEALED]
+            unsealed = vault.reading().barrier.area_ids[AREA_UNSEALED]
             watching.defer(vault.store.overlay.subscribe(unsealed, lambda *_: changed.set()))
             while True:
                 changed.clear()
@@ -132,7 +132,7 @@ class NamespaceRotation:
             watching.end()
 
     def _is_due(self, seal: NamespaceSeal) -> bool:
-        return bool(seal.public_key) and seal.term < self._vault.serving_keys().barrier.keyring.full_term
+        return bool(seal.public_key) and seal.term < self._vault.reading().barrier.keyring.full_term
 
     async def _replace_key(self, scope: Scope, owner: StateView) -> None:
         while self._vault.membership.cluster_version() < Feature.KEY_EPOCHS.version:  # noqa: ASYNC110  (it has no event)
@@ -165,7 +165,7 @@ class NamespaceRotation:
         log.info("replaced the key of a namespace", extra={"namespace": owner.namespace.path})
 
     def _committed(self, namespace_id: str) -> StateView:
-        return _unsealed(self._vault.view(self._vault.serving_keys(), self._vault.store.reading()), namespace_id)
+        return _unsealed(self._vault.reading(), namespace_id)
 
     async def _commit(self, scope: Scope, step: Callable[[StateView], None]) -> None:
         if not await self._vault.commit(scope, step):

@@ -12,7 +12,6 @@ from msgspec import Struct
 from conclave.cluster.membership.roster import ANNOUNCED_SECONDS_MAX
 from conclave.core.node.vault import Vault
 from conclave.core.seal.reencryption import percent_reencrypted
-from conclave.core.state.view import StateView
 from conclave.formats.timestamps import rfc3339
 from conclave.system.backup.archive_settings import read_pairings
 from conclave.system.backup.archiving.service import Archives
@@ -73,9 +72,9 @@ class Progress(Struct, frozen=True):
 
 async def read_progress(vault: Vault, archives: Archives, *, has_votes: bool) -> Progress:
     """Return what is left in the committed state."""
-    pending = [each async for each in key_statuses(_committed(vault)) if each.is_pending]
+    pending = [each async for each in key_statuses(vault.reading()) if each.is_pending]
     sealed = sorted(each.path for each in pending if each.needs_unsealing)
-    view, keyring = _committed(vault), vault.committed_keyring
+    view, keyring = vault.reading(), vault.committed_keyring
     assert keyring is not None, "a sealed node has no view"
     last = next((each for each in reversed(keyring.epochs) if each.is_full), None)
     percent, authority = percent_reencrypted(view), authority_status(vault)
@@ -112,7 +111,7 @@ def effects(vault: Vault, *, has_votes: bool, has_batch_token: bool) -> Iterator
     for name, is_reachable in _absent_members(vault, has_votes=has_votes):
         yield (SEALED_MEMBER if is_reachable else unreachable).format(name=name)
     yield FIRST
-    if pairings := read_pairings(_committed(vault)):
+    if pairings := read_pairings(vault.reading()):
         yield PAIRED.format(names=", ".join(sorted(pairings)))
 
 
@@ -140,7 +139,3 @@ def _absent_members(vault: Vault, *, has_votes: bool) -> Iterator[tuple[str, boo
 def _some(names: Sequence[str]) -> str:
     more = f" and {len(names) - NAMES_MAX} more" if len(names) > NAMES_MAX else ""
     return ", ".join(names[:NAMES_MAX]) + more
-
-
-def _committed(vault: Vault) -> StateView:
-    return vault.view(vault.serving_keys(), vault.store.reading())

@@ -17,7 +17,7 @@ from typing import Final
 
 from msgspec import structs
 
-from conclave.core.local_node import LocalNode
+from conclave.core.core_node import CoreNode
 from conclave.core.scope import Scope
 from conclave.core.seal.reencryption import REENCRYPTION_KEY, Reencryption, is_before, read_reencryption, reencrypted
 from conclave.core.state.local_records import store_fixed
@@ -40,7 +40,7 @@ STEP_BYTES: Final = 256 << 10
 UNCONFIRMED: Final = "the other members do not confirm this node's state"
 
 
-async def reencrypt_records(node: LocalNode, archives: Archives, scope: Scope) -> None:
+async def reencrypt_records(node: CoreNode, archives: Archives, scope: Scope) -> None:
     """Do all steps after each full epoch; not on a secondary."""
 
     async def work() -> None:
@@ -54,18 +54,18 @@ async def reencrypt_records(node: LocalNode, archives: Archives, scope: Scope) -
     await _repeat(node, KEYRING_KEY, work)
 
 
-async def follow_ended_terms(node: LocalNode, archives: Archives, scope: Scope) -> None:
+async def follow_ended_terms(node: CoreNode, archives: Archives, scope: Scope) -> None:
     """End the key terms that this cluster's primary has ended."""
 
     async def work() -> None:
-        view = node.view(node.serving_keys(), node.store.reading())
+        view = node.reading()
         if view.barrier.keyring.oldest_term < (term := read_reencryption(view).oldest_term):
             await _Rewriter(node, Pace(node, scope, archives), term).finish()
 
     await _repeat(node, REENCRYPTION_KEY, work)
 
 
-async def _repeat(node: LocalNode, key: bytes, work: Callable[[], Awaitable[None]]) -> None:
+async def _repeat(node: CoreNode, key: bytes, work: Callable[[], Awaitable[None]]) -> None:
     """Work now and after each change of a record, if there are key terms to end."""
     has_changed = asyncio.Event()
     unsubscribe = node.store.overlay.subscribe(key[:PREFIX_BYTES], lambda *_: has_changed.set())
@@ -82,7 +82,7 @@ async def _repeat(node: LocalNode, key: bytes, work: Callable[[], Awaitable[None
 class _Rewriter:
     """Makes a committed key term the oldest. No later write has an earlier one, so a flushed state has all such records."""
 
-    def __init__(self, node: LocalNode, pace: Pace, term: int) -> None:
+    def __init__(self, node: CoreNode, pace: Pace, term: int) -> None:
         self._node, self._store, self._pace, self._term = node, node.store, pace, term
 
     async def walk(self) -> None:

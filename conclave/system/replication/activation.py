@@ -97,7 +97,7 @@ async def activate(replication: Replication, text: str, mode: Mode) -> Discarded
         head, keyring = await _find_end(archive, token, private_key)
         if not is_authentic_since(head, keyring, epoch_of(token.keyring)):
             raise Corrupt(f"segment {head.header.number} has a wrong tag: it was changed, or written with other keys")
-        _require_mode(view := vault.view(vault.serving_keys(), vault.store.reading()), mode)
+        _require_mode(view := vault.reading(), mode)
         own = read_archives(view).get(vault.role.archive, token.settings)
         if mode is Mode.SECONDARY:
             followed = own.owner

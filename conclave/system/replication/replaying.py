@@ -6,7 +6,7 @@ from typing import Final
 
 from msgspec import structs
 
-from conclave.core.node.vault import Vault
+from conclave.core.core_node import CoreNode
 from conclave.core.scope import Scope
 from conclave.core.seal.keys import Keys
 from conclave.core.state.local_records import LocalKeys, store_fixed
@@ -29,14 +29,14 @@ INTERRUPTED: Final = "the active node has changed, or cannot commit; read sys/re
 class Replayer:
     """Proposes within one scope. After its end, and if an entry is not committed, methods raise `Unavailable`."""
 
-    def __init__(self, vault: Vault, scope: Scope) -> None:
-        self._vault, self._store, self._scope = vault, vault.store, scope
+    def __init__(self, node: CoreNode, scope: Scope) -> None:
+        self._node, self._store, self._scope = node, node.store, scope
 
     def view(self) -> StateView:
         """Return the state after all proposed entries."""
         if not self._scope.is_open:
-            raise self._vault.unavailable(INTERRUPTED)
-        return self._vault.writing(self._scope)
+            raise self._node.unavailable(INTERRUPTED)
+        return self._node.writing(self._scope)
 
     @property
     def progress(self) -> Progress:
@@ -44,15 +44,15 @@ class Replayer:
 
     async def commit(self, change: Callable[[StateView], object] = lambda _: None) -> None:
         """Wait for all proposed entries, and for one more change."""
-        if not (self._scope.is_open and await self._vault.commit(self._scope, change)):
-            raise self._vault.unavailable(INTERRUPTED)
+        if not (self._scope.is_open and await self._node.commit(self._scope, change)):
+            raise self._node.unavailable(INTERRUPTED)
 
     async def store(self, progress: Progress) -> None:
         await self.commit(lambda view: store_fixed(view, PROGRESS_KEY, progress))
 
     async def replay(self, segment: Segment, keyring: Keyring) -> bool:
         """Propose the rest of the next segment, and return whether that has records. A newer keyring is committed first."""
-        keys, overlay, before = self._vault.serving_keys(), self._store.overlay, self.progress
+        keys, overlay, before = self._node.serving_keys(), self._store.overlay, self.progress
         if keyring.active > keys.barrier.keyring.active:
             await self.commit(partial(_store_keyring, keys, keyring))
         local = LocalKeys(keys.barrier)

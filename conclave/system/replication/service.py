@@ -113,11 +113,8 @@ class Replication:
         common = {"mode": role.mode.value, "cluster_id": role.cluster_id, "archive": role.archive}
         return common | (self._primary_status(written) if role.is_primary else self._secondary_status())
 
-    def _view(self) -> StateView:
-        return self.vault.view(self.vault.serving_keys(), self.vault.store.reading())
-
     def _primary_status(self, status: "Status | None") -> dict[str, Any]:
-        view = self._view()
+        view = self.vault.reading()
         head = status.head if status else None
         fault = self.vault.health.message(Check.ARCHIVE) if status and status.state != "running" else ""
         return {
@@ -131,7 +128,7 @@ class Replication:
         }
 
     def _secondary_status(self) -> dict[str, Any]:
-        view = self._view()
+        view = self.vault.reading()
         progress, upstream, idle = read_progress(view), read_upstream(view), idle_reason(view)
         fault = self._follower.fault if self._follower else ""
         return position_of(progress) | {

@@ -5,7 +5,7 @@ The lack of one is a warning, not a finding, because programs count the findings
 
 from typing import Final
 
-from conclave.core.node.vault import Vault
+from conclave.core.local_node import LocalNode
 from conclave.core.state.view import StateView
 from conclave.formats.durations import NANOSECONDS
 from conclave.system.backup.archiving.service import summaries
@@ -14,12 +14,12 @@ AGE_HOURS_MAX: Final = 25
 """A daily backup may be an hour late."""
 
 
-def backup_warning(vault: Vault, view: StateView) -> str:
+def backup_warning(node: LocalNode, view: StateView) -> str:
     """Return why there is no recent backup; empty if there is one."""
     since_seconds = view.wall_ns / NANOSECONDS - AGE_HOURS_MAX * 3600
-    archives = summaries(vault, view)
+    archives = summaries(node, view)
     times = [each.newest_seconds for each in archives if each.state == "running"]
-    times += [peer.snapshots.downloaded_seconds for peer in vault.membership.peers()]
+    times += [peer.snapshots.downloaded_seconds for peer in node.membership.peers()]
     if any(seconds and seconds >= since_seconds for seconds in times):
         return ""
     stale = f"has nothing from the last {AGE_HOURS_MAX} hours"

@@ -5,7 +5,7 @@ import logging
 from collections import Counter
 from typing import Final
 
-from conclave.core.node.vault import Vault
+from conclave.core.local_node import LocalNode
 from conclave.sdk.errors import RequestError
 from conclave.system.reports.findings import Criteria
 from conclave.system.reports.settings import Kind, ReportSettings
@@ -17,28 +17,28 @@ PAUSE_FACTOR: Final = 20
 """The shortest pause, as a multiple of the time that the count took."""
 
 
-async def keep_counting(vault: Vault, settings: ReportSettings) -> None:
+async def keep_counting(node: LocalNode, settings: ReportSettings) -> None:
     """Update the metrics until cancelled."""
     while True:
-        began_seconds = vault.store.monotonic_seconds()
+        began_seconds = node.store.monotonic_seconds()
         try:
-            vault.pipeline.metrics.findings.follow((await count(vault, settings)).copy)
+            node.pipeline.metrics.findings.follow((await count(node, settings)).copy)
         except RequestError as error:
             log.warning("cannot count the findings of reports", extra={"reason": str(error)})
         except Exception as error:  # noqa: BLE001  # the edge of the loop: a plugin or a record may be at fault
-            vault.failure(error)
+            node.failure(error)
         await asyncio.sleep(
-            max(settings.metrics_interval_seconds, PAUSE_FACTOR * (vault.store.monotonic_seconds() - began_seconds))
+            max(settings.metrics_interval_seconds, PAUSE_FACTOR * (node.store.monotonic_seconds() - began_seconds))
         )
 
 
-async def count(vault: Vault, settings: ReportSettings) -> dict[str, int]:
+async def count(node: LocalNode, settings: ReportSettings) -> dict[str, int]:
     """Return the number of findings of each kind that can be known."""
-    root = vault.view(vault.serving_keys(), vault.store.reading())
+    root = node.reading()
     kinds = settings.knowable(frozenset(Kind))
     criteria = Criteria(
         kinds, root.wall_ns, settings.recording_since_ns, settings.unused_for_seconds, settings.expires_within_seconds
     )
     counts: Counter[Kind] = Counter()
-    await survey_all(vault, criteria, lambda _, finding: counts.update([finding.kind]))
+    await survey_all(node, criteria, lambda _, finding: counts.update([finding.kind]))
     return {kind.value: counts[kind] for kind in Kind if kind in kinds}

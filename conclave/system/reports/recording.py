@@ -14,8 +14,8 @@ import msgspec
 
 from conclave.cluster.errors import ClusterError
 from conclave.core.levels import Level
-from conclave.core.node.forwarding import RpcKind
-from conclave.core.node.vault import Vault
+from conclave.core.local_node import LocalNode
+from conclave.core.node.forwarding import Forwarder, RpcKind
 from conclave.core.state.view import StateView
 from conclave.core.uses.notes import Note, Notes, Subject
 from conclave.core.uses.times import changed_times, store_note
@@ -40,14 +40,15 @@ class Recorder:
         notes: those since the last flush.
     """
 
-    def __init__(self, vault: Vault, settings: ReportSettings) -> None:
-        self._vault = vault
+    def __init__(self, node: LocalNode, forwarder: Forwarder, settings: ReportSettings) -> None:
+        self._node = node
+        self._forwarder = forwarder
         self._settings = settings
         self._wake = asyncio.Event()
         self._flushing = asyncio.Lock()
         self._taken: dict[Subject, int] = {}
         self._batch: list[Note] = []
-        self.notes = Notes(self._wake.set, vault.pipeline.metrics.dropped_reads.add)
+        self.notes = Notes(self._wake.set, node.pipeline.metrics.dropped_reads.add)
 
     def configure(self, settings: ReportSettings) -> None:
         """Adopt new settings, and start a new interval."""
@@ -64,7 +65,7 @@ class Recorder:
             try:
                 await self.flush()
             except Exception as error:  # noqa: BLE001  # the edge of the loop: the next notes may be stored
-                self._vault.failure(error)
+                self._node.failure(error)
 
     async def flush(self) -> None:
         """Store all notes. If no leader takes them, the rest stays for the next call."""
@@ -74,16 +75,15 @@ class Recorder:
                 await self._send_taken()
 
     async def _send_taken(self) -> bool:
-        while (self._taken or self._batch) and self._vault.keys is not None:
-            await self._vault.search_indexes.slices.run(self._fill_batch())
+        while (self._taken or self._batch) and not self._node.is_sealed:
+            await self._node.slices.run(self._fill_batch())
             if self._batch and not await self._send_batch():
                 return False
             self._batch = []
         return True
 
     def _fill_batch(self) -> Iterator[None]:
-        vault, resolution_ns = self._vault, self._settings.resolution_seconds * NANOSECONDS
-        view = vault.view(vault.serving_keys(), vault.store.reading())
+        view, resolution_ns = self._node.reading(), self._settings.resolution_seconds * NANOSECONDS
         while self._taken and len(self._batch) < BATCH_NOTES_MAX:
             note = self._taken.popitem()
             if changed_times(view, note, resolution_ns) is not None:
@@ -91,16 +91,16 @@ class Recorder:
             yield
 
     async def _send_batch(self) -> bool:
-        vault, encoded = self._vault, msgspec.msgpack.encode(self._batch)
+        node, encoded = self._node, msgspec.msgpack.encode(self._batch)
         for _ in range(ATTEMPTS_MAX):
             with contextlib.suppress(ClusterError):
-                if await (store(vault, encoded) if vault.leads else vault.forwarder.submit(RpcKind.USES, encoded)):
+                if await (store(node, encoded) if node.leads else self._forwarder.submit(RpcKind.USES, encoded)):
                     return True
             await asyncio.sleep(RETRY_SECONDS)
         return False
 
 
-async def store(vault: Vault, encoded: bytes) -> bool:
+async def store(node: LocalNode, encoded: bytes) -> bool:
     """Store a batch of notes as the leader; return False if it should be sent again."""
 
     def step(view: StateView) -> None:
@@ -109,9 +109,9 @@ async def store(vault: Vault, encoded: bytes) -> bool:
             store_note(view, note, settings.resolution_seconds * NANOSECONDS)
 
     try:
-        return await vault.commit(vault.scope(Level.LEADING), step)
+        return await node.commit(node.scope(Level.LEADING), step)
     except Corrupt as error:
-        vault.failure(error)
+        node.failure(error)
         return False
     except (ClusterError, StorageError, RequestError):  # no longer the leader, overloaded, or restoring a snapshot
         return False

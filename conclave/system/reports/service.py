@@ -3,9 +3,10 @@
 from typing import TYPE_CHECKING
 
 from conclave.cluster.features import PROTOCOL
-from conclave.core.local_node import Event
-from conclave.core.node.vault import Vault
+from conclave.core.local_node import Event, LocalNode
+from conclave.core.node.forwarding import Forwarder
 from conclave.core.scope import ENDED, Scope
+from conclave.core.state.http_settings import HttpRules
 from conclave.core.state.view import AREA_SETTINGS, area_id
 from conclave.storage.errors import StorageError
 from conclave.system.reports.settings import ReportSettings, read_settings
@@ -17,20 +18,22 @@ if TYPE_CHECKING:
 class Reporting:
     """The background work of one node."""
 
-    def __init__(self, vault: Vault) -> None:
-        self._vault = vault
+    def __init__(self, node: LocalNode, forwarder: Forwarder, http_rules: HttpRules) -> None:
+        self._node = node
+        self._forwarder = forwarder
+        self._http_rules = http_rules
         self._settings = ReportSettings()
         self._recorder: Recorder | None = None
         self._unsealed = self._active = self._recording = self._counting = ENDED
 
     def record_reads(self, scope: Scope) -> None:
         """Follow the settings, and record reads while they say so."""
-        vault, self._unsealed = self._vault, scope
-        area = area_id(vault.serving_keys().barrier, AREA_SETTINGS)
+        node, self._unsealed = self._node, scope
+        area = area_id(node.reading().barrier, AREA_SETTINGS)
         scope.defer(self._follow_settings)
-        scope.defer(vault.store.overlay.subscribe(area, lambda _index, _key: self._follow_settings()))
-        vault.subscribe(scope, Event.STATE_REPLACED, self._follow_settings)
-        vault.subscribe(scope, Event.ROLE_CHANGED, self._follow_settings)
+        scope.defer(node.store.overlay.subscribe(area, lambda _index, _key: self._follow_settings()))
+        node.subscribe(scope, Event.STATE_REPLACED, self._follow_settings)
+        node.subscribe(scope, Event.ROLE_CHANGED, self._follow_settings)
         self._follow_settings()
 
     def count_findings(self, scope: Scope) -> None:
@@ -40,14 +43,14 @@ class Reporting:
 
     def check_upgrade(self, scope: Scope) -> None:
         """Log the objects that this version would read differently, while older members remain."""
-        if self._vault.membership.cluster_version() < PROTOCOL:
+        if self._node.membership.cluster_version() < PROTOCOL:
             from conclave.system.reports.upgrades import keep_checking  # noqa: PLC0415  (only during an upgrade)
 
-            scope.spawn(keep_checking(self._vault))
+            scope.spawn(keep_checking(self._node))
 
     async def flush(self) -> None:
         """Store the notes of this node and its workers now, if a leader takes them."""
-        poll_workers = self._vault.http_rules.poll_workers
+        poll_workers = self._http_rules.poll_workers
         if self._recorder is not None and poll_workers is not None:
             await poll_workers()
         if self._recorder is not None:
@@ -57,24 +60,24 @@ class Reporting:
         """Store the notes of another node, on the leader; return False if they should be sent again."""
         from conclave.system.reports.recording import store  # noqa: PLC0415  (only when it is turned on)
 
-        return await store(self._vault, notes)
+        return await store(self._node, notes)
 
     def _follow_settings(self) -> None:
-        vault = self._vault
-        keys = None if vault.role.is_secondary else vault.keys
+        node = self._node
+        view = None if node.role.is_secondary else node.reading_if_unsealed()
         try:
-            settings = read_settings(vault.view(keys, vault.store.reading())) if keys else ReportSettings()
+            settings = read_settings(view) if view else ReportSettings()
         except StorageError as error:  # called by the feed, which must not be blocked; the old ones remain
-            vault.failure(error)
+            node.failure(error)
             return
         if settings != self._settings:
             self._settings = settings
             self._adjust_recording()
             self._restart_counting()
-            vault.publish(Event.RULES_CHANGED)  # Workers record reads, too.
+            node.publish(Event.RULES_CHANGED)  # Workers record reads, too.
 
     def _adjust_recording(self) -> None:
-        runtime = self._vault.pipeline.runtime
+        runtime = self._node.pipeline.runtime
         if not self._settings.recording_since_ns:
             self._recording.end()
             self._recorder = runtime.uses = None
@@ -83,7 +86,8 @@ class Reporting:
         else:
             from conclave.system.reports.recording import Recorder  # noqa: PLC0415  (as above)
 
-            self._recorder, self._recording = Recorder(self._vault, self._settings), self._unsealed.child()
+            self._recorder = Recorder(self._node, self._forwarder, self._settings)
+            self._recording = self._unsealed.child()
             self._recording.spawn(self._recorder.run())
             runtime.uses = self._recorder.notes
 
@@ -93,5 +97,5 @@ class Reporting:
             from conclave.system.reports.counting import keep_counting  # noqa: PLC0415  (as above)
 
             self._counting = self._active.child()
-            self._counting.defer(lambda: self._vault.pipeline.metrics.findings.follow(dict))
-            self._counting.spawn(keep_counting(self._vault, self._settings))
+            self._counting.defer(lambda: self._node.pipeline.metrics.findings.follow(dict))
+            self._counting.spawn(keep_counting(self._node, self._settings))

@@ -5,7 +5,7 @@ import logging
 from typing import Final
 
 from conclave.cluster.features import PROTOCOL
-from conclave.core.node.vault import Vault
+from conclave.core.local_node import LocalNode
 from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.errors import RequestError
 from conclave.system.reports.counting import PAUSE_FACTOR
@@ -22,26 +22,26 @@ LOGGED_MAX: Final = 1000
 _CRITERIA: Final = Criteria(frozenset({Kind.INCOMPATIBLE}), 0, 0, 0, 0)
 
 
-async def keep_checking(vault: Vault) -> None:
+async def keep_checking(node: LocalNode) -> None:
     """Log each incompatible object once, and their number when it changes, until every member is upgraded."""
     logged: set[tuple[str, Finding]] = set()
     last_count = None
-    while vault.membership.cluster_version() < PROTOCOL:
-        began_seconds = vault.store.monotonic_seconds()
+    while node.membership.cluster_version() < PROTOCOL:
+        began_seconds = node.store.monotonic_seconds()
         try:
-            if (count := await _check(vault, logged)) != last_count:
+            if (count := await _check(node, logged)) != last_count:
                 log.info("checked the stored objects for this version", extra={"incompatible": count})
                 last_count = count
         except RequestError as error:
             log.warning("cannot check the stored objects", extra={"reason": str(error)})
         except Exception as error:  # noqa: BLE001  # the edge of the loop: a plugin or a record may be at fault
-            vault.failure(error)
-        await asyncio.sleep(max(PAUSE_SECONDS_MIN, PAUSE_FACTOR * (vault.store.monotonic_seconds() - began_seconds)))
+            node.failure(error)
+        await asyncio.sleep(max(PAUSE_SECONDS_MIN, PAUSE_FACTOR * (node.store.monotonic_seconds() - began_seconds)))
 
 
-async def _check(vault: Vault, logged: set[tuple[str, Finding]]) -> int:
+async def _check(node: LocalNode, logged: set[tuple[str, Finding]]) -> int:
     found: list[tuple[str, Finding]] = []
-    await survey_all(vault, _CRITERIA, lambda namespace, finding: found.append((namespace, finding)))
+    await survey_all(node, _CRITERIA, lambda namespace, finding: found.append((namespace, finding)))
     async for namespace, finding in cooperatively(found, LOGGED_MAX):
         if (namespace, finding) not in logged and len(logged) < LOGGED_MAX:
             logged.add((namespace, finding))

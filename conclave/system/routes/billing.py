@@ -12,8 +12,8 @@ from typing import Annotated, Any, Final, NamedTuple
 
 from msgspec import Meta, Struct
 
+from conclave.core.background.job_runner import JobRunner
 from conclave.core.context.request_context import RequestContext
-from conclave.core.node.vault import Vault
 from conclave.core.request.activity import month_name, month_of
 from conclave.core.request.namespace_routing import open_namespaces
 from conclave.formats.timestamps import rfc3339
@@ -72,7 +72,7 @@ class Months(Struct):
 class BillingOperations:
     """The billing part of `sys/`."""
 
-    vault: Vault
+    jobs: JobRunner
     unlisted = ("billing/",)
 
     @operation("billing/overview", read=Months, writes=True)
@@ -90,7 +90,7 @@ class BillingOperations:
             async for mount in cooperatively(view.router.mounts, AT_ONCE):
                 for listing in () if mount.is_auth else _LISTINGS.get(mount.engine_key, ()):
                     await view.load_engines([mount])
-                    context = self.vault.jobs.context(mount, view)
+                    context = self.jobs.context(mount, view)
                     counts[listing.metric][listing.type] += await _count(context, listing, listing.path)
         metrics = [_describe(name, by_type) for name, by_type in counts.items()]
         return Response({"months": [{"month": month, "updated_at": rfc3339(ctx.wall_ns), "usage_metrics": metrics}]})

@@ -6,7 +6,7 @@ from typing import Annotated
 from msgspec import Meta, Struct
 
 from conclave.core.context.request_context import RequestContext
-from conclave.core.node.vault import Vault
+from conclave.core.local_node import LocalNode
 from conclave.core.state.clock import accept_clocks, decide_pause, shift_ns, undecided_ns
 from conclave.formats.durations import NANOSECONDS
 from conclave.formats.timestamps import rfc3339
@@ -35,13 +35,13 @@ class ResetClock(Struct, frozen=True):
 class ClockOperations:
     """The clocks' part of `sys/`."""
 
-    vault: Vault
+    node: LocalNode
 
     @operation("clock", read=True, works=Works.ON_SECONDARY)
     @hints(title="Clocks", is_viewable=True)
     def read_clock(self, ctx: RequestContext) -> Response:
         """Show the time, and how far the cluster's time and each member's clock are ahead on this node."""
-        peers = self.vault.membership.peers()
+        peers = self.node.membership.peers()
         return Response(
             {
                 "cluster_offset_seconds": round(shift_ns(ctx.view) / NANOSECONDS),
@@ -55,7 +55,7 @@ class ClockOperations:
     def reset_clock(self, ctx: RequestContext, body: ResetClock) -> Response:
         """Declare the members' clocks right, so that the cluster's time follows them again."""
         ctx.require(Feature.TIME_RESET)
-        if not self.vault.replica.clocks.compare().has_majority:
+        if not self.node.replica.clocks.compare().has_majority:
             raise InvalidRequest("the members' clocks differ; correct them first")
         if body.primary_paused is not None:
             self._decide(ctx, has_paused=body.primary_paused)
@@ -65,7 +65,7 @@ class ClockOperations:
         return Response()
 
     def _decide(self, ctx: RequestContext, *, has_paused: bool) -> None:
-        if self.vault.role.is_secondary:
+        if self.node.role.is_secondary:
             raise InvalidRequest("primary_paused needs a promotion first; until then, reset the primary's clock")
         if undecided_ns(ctx.view):
             decide_pause(ctx.view, has_paused=has_paused)

@@ -17,12 +17,12 @@ from conclave.core.context.equivalents import judged
 from conclave.core.context.permissions import AclInputs, acl_inputs_of, find_token, policies_of, rights_of
 from conclave.core.context.request_context import RequestContext
 from conclave.core.context.targets import check_path_length
-from conclave.core.node.vault import Vault
 from conclave.core.policy.acl import Acl
 from conclave.core.policy.explain import Explanation, Query, explain
 from conclave.core.policy.language import PARSED_AT_ONCE_MAX, parse_policy, plain_document
 from conclave.core.policy.rules import Policy
 from conclave.core.policy.targets import Target
+from conclave.core.request.pipeline import Pipeline
 from conclave.core.routing.namespaces import Namespace
 from conclave.core.state.clock import rules_ahead_ns
 from conclave.core.tokens.store import TokenRecord, Tokens
@@ -63,7 +63,7 @@ class Explain(Access):
 class ExplainOperations:
     """The explanations' part of `sys/`."""
 
-    vault: Vault
+    pipeline: Pipeline
     unlisted = ("policies/explain",)
 
     @operation("policies/explain", update=Explain, writes=False, works=Works.IN_NAMESPACES)
@@ -135,7 +135,7 @@ class ExplainOperations:
         """Return the operation that policies judge, and its declaration."""
         usual = Operation.UPDATE if requested is Operation.CREATE else requested
         request = Request("", usual, path, namespace=ctx.view.namespace.path)
-        plan, request, view = self.vault.pipeline.planner.route(request, ctx.view.root)
+        plan, request, view = self.pipeline.planner.route(request, ctx.view.root)
         if requested is Operation.CREATE and plan.engine is not None and plan.declaration is not None:
             there = RequestContext(plan, request, view, ctx.token_record, ctx.runtime)
             with suppress(RequestError):  # Only a route that looks for the record can reject its name.

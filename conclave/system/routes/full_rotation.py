@@ -28,7 +28,7 @@ class FullRotationOperations:
         """Show what is left of the last rotation of all keys, and the effects of a new one."""
         vault, has_votes = self.lifecycle.vault, self.lifecycle.node.takes_joins
         data = to_builtins(await read_progress(vault, self.archives, has_votes=has_votes))
-        data[EXPIRY_FIELD] = old_keys_expiry(vault, vault.view(vault.serving_keys(), vault.store.reading()))
+        data[EXPIRY_FIELD] = old_keys_expiry(vault, vault.reading())
         has_batch_token = ctx.token_record is not None and ctx.token_record.is_batch
         data["effects"] = list(effects(vault, has_votes=has_votes, has_batch_token=has_batch_token))
         return Response(data)

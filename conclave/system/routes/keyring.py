@@ -11,7 +11,7 @@ import msgspec
 from msgspec import Meta, Struct
 
 from conclave.core.context.request_context import RequestContext
-from conclave.core.node.vault import Vault
+from conclave.core.core_node import CoreNode
 from conclave.core.seal import rotation
 from conclave.formats.duration_fields import Seconds
 from conclave.formats.timestamps import rfc3339
@@ -46,21 +46,21 @@ class Rotation(Struct):
 class KeyringOperations:
     """The keyring's part of `sys/`."""
 
-    vault: Vault
+    node: CoreNode
 
     @operation("key-status", read=True, writes=True, works=Works.ON_SECONDARY)
     @hints(title="Encryption key status", is_viewable=True)
     async def key_status(self, ctx: RequestContext) -> Response:
         """Show the newest and the oldest key term, the number of encryptions, and when each key was installed."""
-        keys = self.vault.serving_keys()
-        barrier, view = keys.barrier, self.vault.view(keys, self.vault.store.reading())
+        keys = self.node.serving_keys()
+        barrier, view = keys.barrier, self.node.reading()
         active = barrier.keyring.active
         data: dict[str, Any] = {
             "term": active,
             "oldest_term": barrier.keyring.oldest_term,
             "install_time": rfc3339(ctx.to_wall(barrier.keyring.terms[active].install_time_ns)),
             "encryptions": barrier.encryption_count,
-            EXPIRY_FIELD: old_keys_expiry(self.vault, view),
+            EXPIRY_FIELD: old_keys_expiry(self.node, view),
             "install_times": install_times(view, keys),
         }
         data["namespace_install_times"], has_all = await namespace_install_times(view)
@@ -72,7 +72,7 @@ class KeyringOperations:
     @hints(title="Rotate the encryption key", destroys="")
     def rotate(self, ctx: RequestContext, body: NewKey) -> Response:
         """Rotate the encryption key; existing data keeps its old key."""
-        rotation.rotate(ctx.view, self.vault.serving_keys(), ends_batch_tokens=body.revoke_batch_tokens)
+        rotation.rotate(ctx.view, self.node.serving_keys(), ends_batch_tokens=body.revoke_batch_tokens)
         return Response()
 
     @operation("rotate/config", read=True)

@@ -19,14 +19,13 @@ from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct
 
-from conclave.core.background.job_runner import NOT_WRITTEN, LacksPlugin, Patience, Paused
+from conclave.core.background.job_runner import NOT_WRITTEN, JobRunner, LacksPlugin, Patience, Paused
 from conclave.core.context.request_context import RequestContext
 from conclave.core.context.targets import target_at
 from conclave.core.leases import secret_leases
 from conclave.core.leases.jobs import Job, Jobs
 from conclave.core.leases.revocation import forget_pending, lookup_lease, revoke_lease, revoke_prefix
 from conclave.core.leases.store import LeaseKind, LeaseRecord, leases_of
-from conclave.core.node.vault import Vault
 from conclave.core.policy.targets import as_target
 from conclave.core.request.pipeline import NO_RESPONSE
 from conclave.core.state.view import AREA_LEASES
@@ -82,7 +81,7 @@ class Count(Struct):
 class LeaseOperations:
     """The leases' part of `sys/`."""
 
-    vault: Vault
+    jobs: JobRunner
     unlisted = ("leases", "renew", "revoke")
 
     @operation("leases/lookup", update=WhichLease, writes=False, works=_WORKS)
@@ -113,8 +112,8 @@ class LeaseOperations:
 
     async def _renew(self, ctx: RequestContext, lease_id: str, increment_seconds: int) -> Step:
         lease = _renewable(ctx, lease_id)
-        await self.vault.jobs.load_engine(lease.mount_uuid, ctx.view)
-        context = self.vault.jobs.context_of(lease.mount_uuid, ctx.view)
+        await self.jobs.load_engine(lease.mount_uuid, ctx.view)
+        context = self.jobs.context_of(lease.mount_uuid, ctx.view)
         held = secret_leases.as_held(lease, increment_seconds)
         try:
             renewed = await context.engine.extend_lease(context, held)
@@ -155,7 +154,7 @@ class LeaseOperations:
             return Response()
 
         await ctx.atomically(revoke)  # type: ignore[arg-type]  # as above
-        error = await self.vault.jobs.finish(secret_leases.job_of(lease))
+        error = await self.jobs.finish(secret_leases.job_of(lease))
         if error == NOT_WRITTEN:
             raise Unavailable(error)
         if error:
@@ -177,7 +176,7 @@ class LeaseOperations:
 
     async def _revoke_all_now(self, ctx: RequestContext, prefixes: set[str]) -> Response:
         await ctx.atomically(partial(_revoke_below, prefixes))
-        jobs, namespace_id = self.vault.jobs, ctx.view.namespace.id
+        jobs, namespace_id = self.jobs, ctx.view.namespace.id
         try:
             async with asyncio.timeout(_prefix_seconds(ctx)):
                 results = [await jobs.finish_below(namespace_id, each, ctx.now_ns) for each in prefixes]
@@ -203,7 +202,7 @@ class LeaseOperations:
         return _counting(ctx, _force_rest(prefixes, ctx), Response())
 
     async def _try_then_force(self, ctx: RequestContext, prefixes: set[str]) -> Response:
-        jobs, namespace_id, seconds = self.vault.jobs, ctx.view.namespace.id, _prefix_seconds(ctx)
+        jobs, namespace_id, seconds = self.jobs, ctx.view.namespace.id, _prefix_seconds(ctx)
         patience = Patience(min(FORCE_SECONDS_MAX, seconds / 3))
         forgotten: list[str] = []
 
@@ -234,7 +233,7 @@ class LeaseOperations:
     def count_leases(self, ctx: RequestContext, body: Count) -> Response:
         """Count the irrevocable leases, by mount."""
         failing = _irrevocable(ctx, body)
-        mounts = self.vault.jobs.mounts(ctx.view)
+        mounts = self.jobs.mounts(ctx.view)
         accessors = [mounts[job.mount_uuid].accessor for job in failing if job.mount_uuid in mounts]
         return Response({"counts": dict(Counter(accessors)), "lease_count": len(failing)})
 

@@ -7,7 +7,7 @@ from msgspec import Meta, Struct
 
 from conclave.core.context.request_context import RequestContext
 from conclave.core.login.mfa import Codes, parse_codes
-from conclave.core.node.vault import Vault
+from conclave.core.request.pipeline import Pipeline
 from conclave.formats.text import clean_value
 from conclave.sdk.engine import Response, Works, operation
 from conclave.sdk.errors import InvalidRequest
@@ -26,7 +26,7 @@ class Validate(Struct):
 class MfaOperations:
     """The operation that finishes a login."""
 
-    vault: Vault
+    pipeline: Pipeline
 
     @operation("mfa/validate", update=Validate, authenticated=False, works=Works.IN_NAMESPACES)
     def validate_login(self, ctx: RequestContext, body: Validate) -> Response:
@@ -35,7 +35,7 @@ class MfaOperations:
             raise InvalidRequest("missing request ID")
         if not body.mfa_payload:
             raise InvalidRequest("missing mfa payload")
-        pipeline, codes = self.vault.pipeline, _codes(body.mfa_payload)
+        pipeline, codes = self.pipeline, _codes(body.mfa_payload)
         mount, begun = pipeline.completion.second_factors.finish(ctx.view, clean_value(body.mfa_request_id), codes)
         pipeline.lockouts.check_unfinished(ctx.view, mount, begun.login.lockout_names)
         info = mount.info(pipeline.limits.default_lease_ttl_seconds, pipeline.limits.max_lease_ttl_seconds)

@@ -18,7 +18,8 @@ from msgspec import Meta, Struct
 
 from conclave.core.context.plans import Plan
 from conclave.core.context.request_context import RequestContext
-from conclave.core.node.vault import Vault
+from conclave.core.local_node import LocalNode
+from conclave.core.state.http_settings import HttpRules
 from conclave.formats.durations import NANOSECONDS
 from conclave.formats.timestamps import rfc3339
 from conclave.sdk.engine import Request, Response, Works, operation
@@ -119,7 +120,8 @@ def _address(request: Request) -> str:
 class MonitorOperations:
     """The part of `sys/` that shows the log."""
 
-    vault: Vault
+    node: LocalNode
+    http_rules: HttpRules
     provided: Provided
     watchers: int = 0
     unlisted = ("monitor",)
@@ -128,7 +130,7 @@ class MonitorOperations:
     @hints(title="Requests in progress", is_viewable=True)
     async def in_flight_requests(self, ctx: RequestContext) -> Response:
         """List this node's requests in progress; clients are identified by a hash."""
-        rules = self.vault.http_rules
+        rules = self.http_rules
         if rules.poll_workers is not None:
             await rules.poll_workers()
         shown = {
@@ -159,8 +161,8 @@ class MonitorOperations:
         return Response(download=stream, content_type="text/plain; charset=utf-8")
 
     def _authorize(self, plan: Plan, request: Request) -> None:
-        view = self.vault.view(self.vault.serving_keys(), self.vault.store.reading())
-        self.vault.pipeline.authorizer.reauthorize(plan, request, view, None)
+        view = self.node.reading()
+        self.node.pipeline.authorizer.reauthorize(plan, request, view, None)
 
     def _left(self) -> None:
         self.watchers -= 1

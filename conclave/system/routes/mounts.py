@@ -23,7 +23,6 @@ from conclave.core.identity.entities import Identities
 from conclave.core.leases.revocation import delete_aliases_later, is_clearing, revoke_mount, revoke_moved
 from conclave.core.leases.store import leases_of
 from conclave.core.login.lockout import LockoutFields, tuned
-from conclave.core.node.vault import Vault
 from conclave.core.quotas.rate_limits import RateLimitTable
 from conclave.core.request import namespace_routing
 from conclave.core.request.approvals.watches import note_arrival
@@ -189,7 +188,7 @@ class MountOperations:
     """The mount tables' part of `sys/`."""
 
     snapshot_reads = ("auth", "auth/*", "mounts*", "internal/ui/mounts")
-    vault: Vault
+    jobs: JobRunner
     unlisted = ("auth", "mounts", "remount/")
 
     @operation("mounts/{path...}/tune", read=True, works=Works.IN_NAMESPACES)
@@ -200,7 +199,7 @@ class MountOperations:
     @operation("mounts/{path...}/tune", update=Tune, works=Works.IN_NAMESPACES)
     def tune_mount(self, ctx: RequestContext, path: str, body: Tune) -> Response | Later:
         """Change settings of a secrets engine."""
-        return _tune_when_loaded(ctx, self.vault.jobs, normalize(path, is_auth=False), body)
+        return _tune_when_loaded(ctx, self.jobs, normalize(path, is_auth=False), body)
 
     @operation("mounts/{path...}", read=True, works=Works.IN_NAMESPACES)
     def read_mount(self, ctx: RequestContext, path: str) -> Response:
@@ -231,7 +230,7 @@ class MountOperations:
     @operation("auth/{path...}/tune", update=Tune, sudo=True, works=Works.IN_NAMESPACES)
     def tune_method(self, ctx: RequestContext, path: str, body: Tune) -> Response | Later:
         """Change settings of an auth method."""
-        return _tune_when_loaded(ctx, self.vault.jobs, normalize(path, is_auth=True), body)
+        return _tune_when_loaded(ctx, self.jobs, normalize(path, is_auth=True), body)
 
     @operation("auth/{path...}", read=True, sudo=True, works=Works.IN_NAMESPACES)
     def read_method(self, ctx: RequestContext, path: str) -> Response:

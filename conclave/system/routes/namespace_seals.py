@@ -12,7 +12,7 @@ from msgspec import Meta, Struct, structs
 from conclave.core.background import namespace_lifecycle
 from conclave.core.context.request_context import RequestContext, core_context
 from conclave.core.events.emitting import emit_namespace
-from conclave.core.node.vault import Vault
+from conclave.core.node.namespace_keys import NamespaceKeys
 from conclave.core.routing.namespaces import Namespace, NamespaceSeal
 from conclave.core.seal.namespace_seals import SHARES_MAX, with_public_key, wrapped_seal
 from conclave.core.seal.shares import Progress, parse_share
@@ -53,14 +53,14 @@ class DeleteSealed(Struct):
 class NamespaceSealOperations:
     """The seals of namespaces."""
 
-    vault: Vault
+    namespace_keys: NamespaceKeys
     unlisted = ("namespaces",)
 
     @operation("namespaces/{name}/seal-status", read=True, writes=True, works=Works.IN_NAMESPACES)
     def namespace_seal_status(self, ctx: RequestContext, name: str) -> Response:
         """Show whether a child namespace is sealed, and the progress of its unsealing."""
         namespace, seal = _sealable(ctx, name)
-        progress = self.vault.namespace_keys.progress.get(namespace.id) or Progress()
+        progress = self.namespace_keys.progress.get(namespace.id) or Progress()
         return _status(seal, progress, is_sealed=ctx.view.within(namespace).is_sealed)
 
     @operation("namespaces/{name}/seal", update=True, works=Works.IN_NAMESPACES)
@@ -75,7 +75,7 @@ class NamespaceSealOperations:
     def unseal_namespace(self, ctx: RequestContext, name: str, body: NamespaceShare) -> Response | Later:
         """Enter one share of a child namespace's unseal key; the last one unseals it on all nodes."""
         namespace, seal = _sealable(ctx, name)
-        entered = self.vault.namespace_keys.progress
+        entered = self.namespace_keys.progress
         # If an older release has unsealed it, its new key waits for the shares.
         is_awaited = not seal.public_key and seal.term < ctx.view.barrier.keyring.full_term
         if body.reset:
@@ -106,7 +106,7 @@ class NamespaceSealOperations:
             return Response()
 
         await ctx.atomically(mark)
-        await self.vault.namespace_keys.share(namespace.id, key)
+        await self.namespace_keys.share(namespace.id, key)
         return _status(seal, Progress(), is_sealed=False)
 
     @operation("namespaces/{name}/delete-sealed", delete=DeleteSealed, sudo=True, works=Works.IN_NAMESPACES)
@@ -121,7 +121,7 @@ class NamespaceSealOperations:
         if view.namespaces.has_children(namespace) and not (body.force or namespace.is_abandoned):
             raise InvalidRequest("unable to delete namespace containing child namespaces without force")
         namespace_lifecycle.abandon(view)
-        self.vault.namespace_keys.progress.pop(namespace.id, None)
+        self.namespace_keys.progress.pop(namespace.id, None)
         return Response({"status": IN_PROGRESS})
 
 

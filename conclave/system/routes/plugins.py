@@ -16,8 +16,8 @@ from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct
 
+from conclave.core.background.job_runner import JobRunner
 from conclave.core.context.request_context import RequestContext, core_context
-from conclave.core.node.vault import Vault
 from conclave.core.request.namespace_routing import open_namespaces
 from conclave.core.routing.mounts import BUILT_IN_TYPES, GENERIC, OLDER_TYPES, RUNNING_VERSION, Mount, mount_path_in
 from conclave.core.state.view import StateView
@@ -64,7 +64,7 @@ class Reload(Scope):
 class PluginOperations:
     """The plugins' part of `sys/`."""
 
-    vault: Vault
+    jobs: JobRunner
     unlisted = ("plugins/",)
 
     # the catalog
@@ -196,19 +196,18 @@ class PluginOperations:
             view.engines_of(mount).require(mount.engine_key)
         except NotLoaded as error:
             raise error.for_client(is_forwarded=bool(ctx.request.forwarded_by)) from None
-        self.vault.jobs.reopen(mount.uuid)
+        self.jobs.reopen(mount.uuid)
 
     async def _reconnect(self, ctx: RequestContext, view: StateView, mount: Mount, plugin: str) -> int:
         """Reload a plugin in one mount, in steps of this request."""
-        jobs = self.vault.jobs
 
         def in_mount(step: Step, outer: MountContext) -> Response:
             latest = core_context(outer).view.of(view.namespace.id)
             if latest is None or mount.uuid not in latest.router.by_uuid:
                 raise NotFound
-            return step(jobs.context(mount, latest))
+            return step(self.jobs.context(mount, latest))
 
-        context = jobs.context(mount, view)
+        context = self.jobs.context(mount, view)
         context.run_step = lambda step: ctx.atomically(partial(in_mount, step))
         try:
             if iscoroutinefunction(context.engine.reload_plugin):

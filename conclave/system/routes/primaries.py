@@ -149,7 +149,7 @@ class PrimaryOperations:
         head = await writer.reach_present(ARCHIVE_SECONDS_MAX)
         if head is None:
             raise _delayed("the pairing is not archived yet; repeat the request", writer)
-        if read_pairings(vault.view(vault.serving_keys(), vault.store.reading())).get(body.id) != pairing:
+        if read_pairings(vault.reading()).get(body.id) != pairing:
             raise InvalidRequest("another request has just revoked this secondary")
         if before and before != pairing:
             ctx.warn(f"the earlier pairing with the id {body.id!r} is revoked")

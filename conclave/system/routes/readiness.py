@@ -15,12 +15,13 @@ from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct, structs
 
-from conclave.core.audit.broker import DEVICES_MAX, PROBE_SECONDS_MAX, AuditTable, open_device
+from conclave.core.audit.broker import DEVICES_MAX, PROBE_SECONDS_MAX, AuditBroker, AuditTable, open_device
 from conclave.core.audit.devices import DeviceBusy, DeviceFailed
 from conclave.core.audit.file_device import DISCARD, STANDARD_STREAMS, check_file
 from conclave.core.audit.options import destination
+from conclave.core.background.job_runner import JobRunner
 from conclave.core.context.request_context import RequestContext
-from conclave.core.node.vault import Vault
+from conclave.core.local_node import LocalNode
 from conclave.core.request.namespace_routing import open_namespaces
 from conclave.core.routing.mounts import BUILT_IN_TYPES
 from conclave.core.state.view import AREA_AUDIT, StateView
@@ -54,24 +55,26 @@ class ReadinessQuery(Struct):
 class ReadinessOperations:
     """The part of `sys/` that checks a cluster before it changes its role."""
 
-    vault: Vault
+    node: LocalNode
+    jobs: JobRunner
+    audit_broker: AuditBroker
     provided: Provided
     archives: Archives
 
     @operation("replication/dr/readiness", read=ReadinessQuery, writes=True, sudo=True, works=Works.ON_SECONDARY)
     async def read_readiness(self, ctx: RequestContext, body: ReadinessQuery) -> Response:
         """Show the `requirements` of this cluster's data, and the `problems` that it would have as the primary."""
-        settings = read_archives(ctx.view).get(self.vault.role.archive)
+        settings = read_archives(ctx.view).get(self.node.role.archive)
         devices = AuditTable(ctx.view.area(AREA_AUDIT)).all()
         from_api = [device for device in devices if not device.is_declared]
         own = Requirements(
-            cluster_version=self.vault.membership.cluster_version(),
+            cluster_version=self.node.membership.cluster_version(),
             plugins=await _plugins_in_use(ctx.view),
             audit_files=[destination("file", device.options) for device in from_api if device.type == "file"],
             audit_blocks=[device.path for device in devices if device.is_declared],
         )
         found = await self._readiness(ctx.view, own)
-        if body.try_archive and settings and not self.vault.jobs.is_paused:  # A copy leaves the archive alone.
+        if body.try_archive and settings and not self.jobs.is_paused:  # A copy leaves the archive alone.
             found["problems"] += await self._archive_problems(settings)
         return Response(found | {"requirements": structs.asdict(own)})
 
@@ -88,7 +91,7 @@ class ReadinessOperations:
         from conclave.system.backup.setbacks.report import Kind  # noqa: PLC0415  (on demand)
         from conclave.system.backup.setbacks.risks import find_risks  # noqa: PLC0415
 
-        membership = self.vault.membership
+        membership = self.node.membership
         problems = list(self._node_problems(needed))
         problems += [problem for plugin in needed.plugins if (problem := await _plugin_problem(view, plugin))]
         problems += await self._audit_problems(view, needed)
@@ -99,14 +102,13 @@ class ReadinessOperations:
             or any(view.namespaces.descendants(view.namespace)),
             "nodes": {peer.node_id: {"healthy": peer.is_healthy} for peer in membership.peers()},
             "problems": problems,
-            "sealed_namespaces": (await find_risks(self.vault, is_lossless=True)).names(Kind.SEALED_NAMESPACES),
+            "sealed_namespaces": (await find_risks(self.node, is_lossless=True)).names(Kind.SEALED_NAMESPACES),
         }
 
     def _node_problems(self, needed: Requirements) -> Iterator[str]:
-        vault = self.vault
-        if (version := vault.membership.cluster_version()) < needed.cluster_version:
+        if (version := self.node.membership.cluster_version()) < needed.cluster_version:
             yield f"the cluster version is {version}, but the data needs {needed.cluster_version}; upgrade all nodes"
-        if vault.jobs.is_paused:
+        if self.jobs.is_paused:
             yield "the active node has pause_jobs, so it would neither revoke leases nor write the archive"
 
     async def _archive_problems(self, settings: ArchiveSettings) -> list[str]:
@@ -129,7 +131,7 @@ class ReadinessOperations:
         }
         stored = AuditTable(view.area(AREA_AUDIT)).all()
         devices = blocks | {each.path: (each.type, each.options) for each in stored if not each.is_declared}
-        forbidden = self.vault.audit_broker.forbidden
+        forbidden = self.audit_broker.forbidden
         problems = [
             f"the active node has no audit block for {path!r}, so a promotion would remove that device"
             for path in needed.audit_blocks

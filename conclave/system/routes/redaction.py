@@ -6,7 +6,7 @@ Source: Vault's page "TCP listener"; responses measured on a real server.
 from typing import Any, Final
 
 from conclave.core.context.permissions import find_token
-from conclave.core.node.vault import Vault
+from conclave.core.local_node import LocalNode
 from conclave.sdk.engine import Request
 from conclave.storage.errors import StorageError
 
@@ -15,10 +15,10 @@ CLUSTER_NAME: Final = ("cluster_name",)
 VERSION: Final = ("version", "build_date", "commit_date")
 
 
-def redacted(data: dict[str, Any], request: Request, vault: Vault) -> dict[str, Any]:
+def redacted(data: dict[str, Any], request: Request, node: LocalNode) -> dict[str, Any]:
     """Return a response for the request's client: hidden fields are empty, and the cluster's name is left out."""
     hidden = request.redacted
-    if not hidden or _has_valid_token(request, vault):
+    if not hidden or _has_valid_token(request, node):
         return data
     return {
         name: "" if name in hidden else value
@@ -27,10 +27,10 @@ def redacted(data: dict[str, Any], request: Request, vault: Vault) -> dict[str, 
     }
 
 
-def _has_valid_token(request: Request, vault: Vault) -> bool:
-    if vault.keys is None or not request.token:
+def _has_valid_token(request: Request, node: LocalNode) -> bool:
+    if not request.token or (view := node.reading_if_unsealed()) is None:
         return False
     try:
-        return find_token(vault.view(vault.keys, vault.store.reading()), request.token) is not None
+        return find_token(view, request.token) is not None
     except StorageError:  # these paths must respond on a corrupt node, too
         return False

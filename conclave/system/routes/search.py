@@ -9,7 +9,8 @@ from typing import Annotated, Final
 from msgspec import Meta, Struct, to_builtins
 
 from conclave.core.context.request_context import RequestContext
-from conclave.core.node.vault import Vault
+from conclave.core.local_node import LocalNode
+from conclave.core.search.indexes import Indexes
 from conclave.core.search.searching import Query, Search
 from conclave.formats.text import clean_value
 from conclave.sdk.engine import Later, Response, Works, operation
@@ -36,7 +37,8 @@ class SearchFields(Struct):
 class SearchOperations:
     """The search's part of `sys/`."""
 
-    vault: Vault
+    node: LocalNode
+    indexes: Indexes
     unlisted = ("search",)
 
     @operation("search", read=SearchFields, is_granted=True, works=Works.IN_NAMESPACES)
@@ -46,12 +48,11 @@ class SearchOperations:
             raise InvalidRequest(f"limit must be between 1 and {RESULTS_MAX}")
         query = Query(body.query, clean_value(body.path).lstrip("/"), body.after, body.limit or RESULTS_DEFAULT)
         _check_words(query)
-        indexes = self.vault.search_indexes
-        search = Search(indexes, ctx, query)
+        search = Search(self.indexes, ctx, query)
 
         async def respond() -> Response:
             await ctx.view.load_engines(mount for mount in ctx.view.router.one_of_each_engine() if not mount.is_auth)
-            await indexes.slices.run(search.steps())
+            await self.node.slices.run(search.steps())
             unknown = {"unknown_folders": search.unknown_folders} if search.unknown_folders else {}
             return Response({"next": search.next, "results": to_builtins(search.results), **unknown})
 

@@ -13,7 +13,7 @@ from typing import Annotated, Any, Final
 from msgspec import Meta, Struct
 
 from conclave.core.context.request_context import RequestContext
-from conclave.core.node.vault import Vault
+from conclave.core.request.pipeline import Pipeline
 from conclave.core.state import versions
 from conclave.core.state.view import AREA_IDENTITY, AREA_TOKENS
 from conclave.core.tokens.store import ACCESSOR_DIRECTORIES, listed_accessor
@@ -37,7 +37,7 @@ class WhichLocked(Struct):
 class UsageOperations:
     """The usage part of `sys/`."""
 
-    vault: Vault
+    pipeline: Pipeline
     unlisted = ("internal/",)
 
     @operation("version-history", list=Page, works=Works.IN_NAMESPACES)
@@ -59,7 +59,7 @@ class UsageOperations:
     @hints(is_viewable=True)
     async def locked_users(self, ctx: RequestContext, body: WhichLocked) -> Response:
         """List the locked users."""
-        locked = await self.vault.pipeline.lockouts.locked_names(ctx.view, body.mount_accessor)
+        locked = await self.pipeline.lockouts.locked_names(ctx.view, body.mount_accessor)
         accessors: list[dict[str, Any]] = [
             {"mount_accessor": accessor, "counts": len(names), "alias_identifiers": names}
             for accessor, names in locked.items()
@@ -78,7 +78,7 @@ class UsageOperations:
     @hints(title="Unlock a user")
     def unlock(self, ctx: RequestContext, mount_accessor: str, alias_identifier: str) -> Response:
         """Unlock a user."""
-        self.vault.pipeline.lockouts.unlock(ctx.view, mount_accessor, alias_identifier)
+        self.pipeline.lockouts.unlock(ctx.view, mount_accessor, alias_identifier)
         return Response()
 
     @operation("internal/counters/tokens", read=True, writes=True, works=Works.IN_NAMESPACES)

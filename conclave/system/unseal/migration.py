@@ -20,7 +20,7 @@ from typing import Final
 
 from msgspec import structs
 
-from conclave.core.node.vault import Vault
+from conclave.core.core_node import CoreNode
 from conclave.core.scope import ENDED, Scope
 from conclave.core.seal.keys import Keys
 from conclave.core.seal.member_secrets import read_secret
@@ -92,7 +92,7 @@ class SealManager:
     """Changes the seal while this node is active.
 
     Args:
-        vault: the core, with the state.
+        node: the core, with the state.
         seals: of this node's configuration.
         root_key_rotation: commits the changes.
         on_migrated: called when the entry of a migration is built.
@@ -105,7 +105,7 @@ class SealManager:
 
     def __init__(
         self,
-        vault: Vault,
+        node: CoreNode,
         seals: Seals,
         root_key_rotation: RootKeyRotation,
         on_migrated: Callable[[], None],
@@ -114,7 +114,7 @@ class SealManager:
         self.migration_key: bytes | None = None
         self.housekeeping = Retrying(self._keep_up, "cannot check or change the seal; will retry", CHECK_SECONDS)
         self._scope = ENDED
-        self._vault = vault
+        self._node = node
         self._seals = seals
         self._root_key_rotation = root_key_rotation
         self._on_migrated = on_migrated
@@ -160,7 +160,7 @@ class SealManager:
         return partial(self._replace, before, *await _renewed_seal(before, service, recovery))
 
     async def _keep_up(self) -> None:
-        if self._vault.store.gate.holds_writes:
+        if self._node.store.gate.holds_writes:
             return
         before = self._newest()
         if self._seals.is_migration(before):
@@ -170,7 +170,7 @@ class SealManager:
             await self._follow_rotation(before)
 
     async def _migrate(self, before: SealConfig, key: bytes) -> None:
-        if self._vault.role.is_secondary:
+        if self._node.role.is_secondary:
             raise InvalidRequest(ON_SECONDARY)
         try:
             self.verify(key)
@@ -178,7 +178,7 @@ class SealManager:
             self.migration_key = None
             log.warning("the shares were replaced during the seal migration; restart this node and enter the new ones")
             return
-        if not before.is_automatic and self._vault.membership.cluster_version() < Feature.SEAL_MIGRATION.version:
+        if not before.is_automatic and self._node.membership.cluster_version() < Feature.SEAL_MIGRATION.version:
             raise Unavailable(NOT_UPGRADED)
         if self._seals.current is None:
             config, unseal_key = SealConfig(before.secret_shares, before.secret_threshold), key
@@ -198,7 +198,7 @@ class SealManager:
         """Check that the service still opens the state, and move to the newest version of its key."""
         recovery = self._recovery()
         await self._seals.unseal_key(before)
-        if self._vault.role.is_secondary:  # Only the primary adds key terms.
+        if self._node.role.is_secondary:  # Only the primary adds key terms.
             return
         config, unseal_key = await _renewed_seal(before, self._seals.service_for(before), recovery)
         if config.key_id != before.key_id:
@@ -212,12 +212,12 @@ class SealManager:
         if self._newest() != before:
             raise Unavailable(CHANGING)
         if before.is_automatic and config.is_automatic:
-            carry_result(view, self._vault.serving_keys())
+            carry_result(view, self._node.serving_keys())
         put_seal(view, _with_retired_key(before, config), unseal_key, root_key)
 
     def _recovery(self) -> Recovery:
-        vault, keys = self._vault, self._vault.serving_keys()
-        join_key = read_secret(vault.view(keys, vault.store.writing()), keys, JOIN_KEY)
+        node, keys = self._node, self._node.serving_keys()
+        join_key = read_secret(node.view(keys, node.store.writing()), keys, JOIN_KEY)
         assert join_key is not None, "written with each unseal key"
         return Recovery.read(self._newest(), join_key)
 
@@ -225,6 +225,6 @@ class SealManager:
         return SealConfig.decode(self._record(SEAL_CONFIG_KEY))
 
     def _record(self, key: bytes) -> bytes:
-        value = self._vault.store.overlay.get(key, uncommitted=True)
+        value = self._node.store.overlay.get(key, uncommitted=True)
         assert value is not None, "an unsealed node has all records of its seal"
         return value

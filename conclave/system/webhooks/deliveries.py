@@ -71,16 +71,13 @@ class Deliveries:
                 await asyncio.sleep(RETRY_SECONDS)
                 is_due.set()
 
-    def _reading(self) -> StateView:
-        return self._node.view(self._node.serving_keys(), self._node.store.reading())
-
     async def _follow_registrations(self) -> None:
-        ids = self._senders.keys() | self._reading().area(AREA_REGISTRATIONS).list()
+        ids = self._senders.keys() | self._node.reading().area(AREA_REGISTRATIONS).list()
         async for webhook_id in cooperatively(ids, SENDERS_AT_ONCE):
             self._follow_registration(webhook_id)
 
     def _follow_registration(self, webhook_id: str) -> None:
-        root = self._reading()
+        root = self._node.reading()
         registration, running = registration_of(root, webhook_id), self._senders.get(webhook_id)
         if registration is None:
             if running is not None:
@@ -96,7 +93,7 @@ class Deliveries:
     async def _follow_log(self) -> None:
         while idle := [sender for sender, _ in self._senders.values() if sender.is_idle]:
             try:
-                batch = read_batch(self._reading(), min(sender.progress.cursor for sender in idle))
+                batch = read_batch(self._node.reading(), min(sender.progress.cursor for sender in idle))
             except CursorExpired:
                 for sender in idle:
                     sender.wake()

@@ -199,8 +199,7 @@ class Sender:
 
     async def _step(self) -> float:
         """Make one attempt, or read on; return the seconds to wait."""
-        node = self._node
-        view = node.view(node.serving_keys(), node.store.reading()).of(self.registration.namespace_id)
+        view = self._node.reading().of(self.registration.namespace_id)
         if view is None:
             self._save_soon()  # which removes the registration
             return SLEEP_SECONDS_MAX

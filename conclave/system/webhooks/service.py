@@ -2,7 +2,9 @@
 
 from typing import TYPE_CHECKING
 
-from conclave.core.node.vault import Vault
+from conclave.core.background.job_runner import JobRunner
+from conclave.core.local_node import LocalNode
+from conclave.core.node.role_gate import RoleGate
 from conclave.core.scope import Scope
 from conclave.core.state.view import area_id
 from conclave.formats.network.address_rules import AddressRules
@@ -20,29 +22,31 @@ class Webhooks:
         tested: the ids of the webhooks with a test delivery in progress.
     """
 
-    def __init__(self, vault: Vault, rules: AddressRules) -> None:
+    def __init__(self, node: LocalNode, jobs: JobRunner, role_gate: RoleGate, rules: AddressRules) -> None:
         self.rules = rules
         self.tested: set[str] = set()
-        self._vault = vault
+        self._node = node
+        self._jobs = jobs
+        self._role_gate = role_gate
         self._deliveries: Deliveries | None = None
 
     def start(self, scope: Scope) -> None:
         """Deliver events whenever a webhook exists."""
-        if not (self._vault.jobs.is_paused or self._vault.role_gate.doubt):
-            area = area_id(self._vault.serving_keys().barrier, AREA_REGISTRATIONS)
+        if not (self._jobs.is_paused or self._role_gate.doubt):
+            area = area_id(self._node.reading().barrier, AREA_REGISTRATIONS)
             scope.defer(self._stop_deliveries)
-            scope.defer(self._vault.store.overlay.subscribe(area, lambda _index, _key: self._follow(scope, area)))
+            scope.defer(self._node.store.overlay.subscribe(area, lambda _index, _key: self._follow(scope, area)))
             self._follow(scope, area)
 
     def _follow(self, scope: Scope, area: bytes) -> None:
         """Start or stop the deliveries. The feed calls this, so it decrypts nothing, which could fail."""
-        if not self._vault.store.reading().keys(area, limit=1):
+        if not self._node.store.reading().keys(area, limit=1):
             self._stop_deliveries()
             return
         if self._deliveries is None:
             from conclave.system.webhooks.deliveries import Deliveries  # noqa: PLC0415
 
-            self._deliveries = Deliveries(self._vault, scope.child(), lambda: self.rules)
+            self._deliveries = Deliveries(self._node, scope.child(), lambda: self.rules)
         self._deliveries.registrations_changed()
 
     def _stop_deliveries(self) -> None:

@@ -221,8 +221,8 @@ class Pool:
         def replied(reply: Reply) -> None:
             reported.set()
             if reply.verdict is Verdict.DONE:
-                report, keys = msgspec.msgpack.decode(reply.data, type=Report), self._vault.keys
-                add_report(report, self._vault.pipeline.metrics, Timings() if keys is None else keys.barrier.timings)
+                report, view = msgspec.msgpack.decode(reply.data, type=Report), self._vault.reading_if_unsealed()
+                add_report(report, self._vault.pipeline.metrics, Timings() if view is None else view.barrier.timings)
                 child.in_flight, child.shortage = report.in_flight, report.shortage
                 child.cache_bytes = report.cache_bytes
 

@@ -17,7 +17,7 @@ def _steps_by_count(monkeypatch):
     """End steps after a number of items, however fast the machine is."""
     ticks = iter(range(1 << 60))
     monkeypatch.setattr("conclave.sdk.cooperative.perf_counter", lambda: 0.0)
-    monkeypatch.setattr("conclave.core.search.slices.perf_counter", lambda: next(ticks) * 1e-5)
+    monkeypatch.setattr("conclave.core.slices.perf_counter", lambda: next(ticks) * 1e-5)
 
 
 async def changes(fake, name):

@@ -7,8 +7,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis.strategies import randoms
 
+from conclave.core import slices
 from conclave.core.routing.namespaces import ROOT_NAMESPACE
-from conclave.core.search import indexes, slices
+from conclave.core.search import indexes
 from conclave.core.search.searching import INTERRUPTED
 from conclave.sdk.engine import Operation, Response
 from tests.clients import client, rejection

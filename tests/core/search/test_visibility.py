@@ -4,8 +4,8 @@ import pytest
 
 from conclave.core.policy.acl import Acl
 from conclave.core.policy.rules import ROOT_POLICY
-from conclave.core.search.slices import Slices
 from conclave.core.search.visibility import FOLDERS_MAX, Visibility
+from conclave.core.slices import Slices
 from conclave.sdk.engine import Operation
 from conclave.sdk.search import Detail, Disclosure
 from conclave.storage.barrier.tree import DEPTH_MAX

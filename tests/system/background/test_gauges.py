@@ -53,7 +53,7 @@ async def test_a_sealed_standby_is_unhealthy_and_adds_no_failure_tolerance(monke
     peers = [Peer(name, 1, "", "", is_voter=True, is_sealed=name in sealed, keeps_up=True) for name in "abc"]
     async with started_vault() as fake:
         monkeypatch.setattr(fake.vault.membership, "peers", lambda: peers)
-        Gauges(fake.vault)
+        Gauges(fake.vault, fake.vault.jobs, fake.vault.scrubber, fake.vault.comparison)
         metrics = fake.pipeline.metrics
 
         state = data_of(await fake.read("sys/storage/raft/autopilot/state"))

@@ -169,7 +169,7 @@ class Bases:
             with replaying(self._vault, file, directory) as replay:
                 async for encoded in paced(store, _encoded_records(replay)):
                     digest.update(encoded)
-                replay.authenticate(self._vault.serving_keys().barrier.keyring)
+                replay.authenticate(self._vault.reading().barrier.keyring)
         finally:
             store.in_thread_later(file.close)
         return digest.digest()

@@ -9,7 +9,7 @@ from typing import Final
 
 from msgspec import structs
 
-from conclave.core.node.vault import Vault
+from conclave.core.local_node import LocalNode
 from conclave.core.state.local_records import read_fixed, replication_key, store_fixed
 from conclave.core.state.view import StateView
 from conclave.storage.archive.segment import Header
@@ -21,14 +21,14 @@ _EVERYTHING_NS: Final = 2**63 - 1
 """The archiver lowers it as soon as an archive continues the log."""
 
 
-def is_ahead(vault: Vault, buffer: Buffer, settings: ArchiveSettings, header: Header) -> bool:
+def is_ahead(node: LocalNode, buffer: Buffer, settings: ArchiveSettings, header: Header) -> bool:
     """Tell whether a segment of this cluster ends with an entry that is not in this node's log."""
     time_ns = header.last.time_ns
-    if header.owner != vault.membership.cluster_id or time_ns <= settings.abandoned_ns or buffer.continues(header.last):
+    if header.owner != node.membership.cluster_id or time_ns <= settings.abandoned_ns or buffer.continues(header.last):
         return False
     if header.last.index >= buffer.first_index or time_ns > buffer.first_time_ns:
         return True
-    return is_in_break(time_ns, stored_breaks(vault) | buffer.breaks)
+    return is_in_break(time_ns, stored_breaks(node) | buffer.breaks)
 
 
 def lacks(header: Header, time_ns: int) -> bool:
@@ -36,8 +36,8 @@ def lacks(header: Header, time_ns: int) -> bool:
     return time_ns > header.last.time_ns or is_in_break(time_ns, header.breaks or {})
 
 
-def stored_breaks(vault: Vault) -> dict[int, int]:
-    return _stored(vault.view(vault.serving_keys(), vault.store.reading()))
+def stored_breaks(node: LocalNode) -> dict[int, int]:
+    return _stored(node.reading())
 
 
 def is_in_break(time_ns: int, breaks: dict[int, int]) -> bool:

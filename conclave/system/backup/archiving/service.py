@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from conclave.cluster.replica import ArchiveStatus
+from conclave.core.local_node import LocalNode
 from conclave.core.node.vault import Vault
 from conclave.core.scope import Scope
 from conclave.core.state.local_records import ARCHIVES_KEY
@@ -109,8 +110,8 @@ class Archives:
             readers.remove(name)
 
 
-def summaries(vault: Vault, view: StateView) -> list[ArchiveStatus]:
+def summaries(node: LocalNode, view: StateView) -> list[ArchiveStatus]:
     """Describe the archives as the leader has announced them."""
-    leaders = (peer for peer in vault.membership.peers() if peer.is_leader)
+    leaders = (peer for peer in node.membership.peers() if peer.is_leader)
     announced = {each.name: each for peer in leaders for each in peer.snapshots.archives}
     return [announced.get(name, ArchiveStatus(name)) for name in sorted(read_archives(view))]

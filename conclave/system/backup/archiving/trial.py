@@ -17,7 +17,7 @@ from msgspec import MsgspecError, Struct, convert, msgpack, structs
 from conclave.cluster.errors import ClusterError, NotLeader
 from conclave.cluster.features import Feature
 from conclave.cluster.replica import Peer
-from conclave.core.node.vault import Vault
+from conclave.core.local_node import LocalNode
 from conclave.providers.aws.s3.settings import S3Settings, is_google
 from conclave.sdk.errors import InvalidRequest, RequestError
 from conclave.storage.archive.catalog import Archive
@@ -55,9 +55,9 @@ class TrialResponse(Struct, frozen=True, array_like=True):
 class Trial:
     """The leader's part, for one request."""
 
-    def __init__(self, vault: Vault, require: Callable[[Feature], None]) -> None:
+    def __init__(self, node: LocalNode, require: Callable[[Feature], None]) -> None:
         self.warnings: list[str] = []
-        self._vault = vault
+        self._node = node
         self._require = require
 
     async def run(self, archive: Archive, settings: ArchiveSettings) -> bool:
@@ -72,8 +72,8 @@ class Trial:
             self.warnings += found.warnings
             tried = structs.replace(settings, local_max_space=0, is_conditional=found.is_conditional)
             request = msgpack.encode(TrialRequest(tried, found.sample))
-            message = TRIAL_PREFIX + self._vault.serving_keys().barrier.encrypt_record(_LOCATION, request)
-            members = [peer for peer in self._vault.membership.peers() if not peer.is_leader]
+            message = TRIAL_PREFIX + self._node.reading().barrier.encrypt_record(_LOCATION, request)
+            members = [peer for peer in self._node.membership.peers() if not peer.is_leader]
             faults = await asyncio.gather(*(self._ask(member, message) for member in members))
         advice = f"; {SHARE_DIRECTORY}" if settings.storage_type == "local" else ""
         errors: list[str] = []
@@ -89,7 +89,7 @@ class Trial:
         """Return a member's fault. One that cannot be asked gets a warning instead."""
         if not (obstacle := _obstacle(member)):
             try:
-                call = self._vault.peers.call_member(member.node_id, message, timeout_seconds=RESPONSE_SECONDS_MAX)
+                call = self._node.peers.call_member(member.node_id, message, timeout_seconds=RESPONSE_SECONDS_MAX)
                 response = msgpack.decode(await call, type=TrialResponse)
             except (ClusterError, MsgspecError):
                 obstacle = _UNREACHABLE
@@ -111,10 +111,10 @@ def _obstacle(member: Peer) -> str:
     return "is sealed" if member.is_sealed else ""
 
 
-async def serve_trial(vault: Vault, allowed_paths: Sequence[Path], message: bytes) -> bytes:
+async def serve_trial(node: LocalNode, allowed_paths: Sequence[Path], message: bytes) -> bytes:
     """Handle the leader's message; raises `NotLeader` if this member cannot read it."""
     try:
-        plain = vault.serving_keys().barrier.decrypt_record(_LOCATION, message.removeprefix(TRIAL_PREFIX))
+        plain = node.reading().barrier.decrypt_record(_LOCATION, message.removeprefix(TRIAL_PREFIX))
         request = msgpack.decode(plain, type=TrialRequest)
     except (RequestError, StorageError, MsgspecError) as error:
         raise NotLeader("this node is sealed, or not up to date") from error

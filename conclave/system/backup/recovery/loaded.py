@@ -123,7 +123,7 @@ class LoadedSnapshots:
         snapshot.resources.callback(records.close)
         view.transaction, view.now_ns = records, copy.time_ns
         # No plaintext of a namespace may outlast its seal.
-        unsealed = area_id(self._vault.serving_keys().barrier, AREA_UNSEALED)
+        unsealed = area_id(self._vault.reading().barrier, AREA_UNSEALED)
         unsubscribe = self._vault.store.overlay.subscribe(unsealed, lambda *_: view.barrier.forget_plaintext())
         snapshot.resources.callback(unsubscribe)
         snapshot.view = view

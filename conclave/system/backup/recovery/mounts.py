@@ -24,7 +24,7 @@ from conclave.core.identity.disabled_methods import NO_ALIASES, checksum_with
 from conclave.core.identity.entities import Identities
 from conclave.core.leases.jobs import AREA_JOBS, Job, JobKind, Jobs
 from conclave.core.leases.revocation import delete_aliases_later, delete_later
-from conclave.core.node.vault import Vault
+from conclave.core.local_node import LocalNode
 from conclave.core.routing.mounts import (
     FIXED_PATHS,
     IDENTITY_PATH,
@@ -103,8 +103,8 @@ class _Copy(Struct):
 class MountRecovery:
     """Recovers the mounts of one node, one request at a time."""
 
-    def __init__(self, vault: Vault) -> None:
-        self._vault = vault
+    def __init__(self, node: LocalNode) -> None:
+        self._node = node
         self._copies: dict[_Key, _Copy] = {}
         self._lock = asyncio.Lock()
         self._scope = ENDED
@@ -171,7 +171,7 @@ class MountRecovery:
     async def _clean_up(self, scope: Scope) -> None:
         while scope.is_open:
             try:
-                if await self._vault.commit(scope, self._delete_abandoned):
+                if await self._node.commit(scope, self._delete_abandoned):
                     return
             except (ClusterError, RequestError, StorageError) as error:
                 log.info("cannot delete unfinished mounts yet", extra={"reason": str(error)})

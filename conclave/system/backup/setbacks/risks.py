@@ -3,7 +3,7 @@
 import asyncio
 from typing import Final
 
-from conclave.core.node.vault import Vault
+from conclave.core.local_node import LocalNode
 from conclave.core.request.namespace_routing import open_namespaces
 from conclave.core.routing.mounts import Mount
 from conclave.core.state.view import StateView
@@ -17,12 +17,12 @@ SECONDS_MAX: Final = 5.0
 """The cluster is the primary already, and its operator waits for the response to send clients there."""
 
 
-async def find_risks(vault: Vault, *, is_lossless: bool) -> Setbacks:
+async def find_risks(node: LocalNode, *, is_lossless: bool) -> Setbacks:
     """Name the sealed namespaces, and the credentials and keys unless no write was lost. It never fails."""
     risks = Setbacks(POSSIBLE)
 
     def everything() -> Steps:
-        root = vault.view(vault.serving_keys(), vault.store.reading())
+        root = node.reading()
         for view in map(root.within, all_namespaces(root)):
             if view.is_sealed and view.namespace.seal and not view.namespace.is_deleting:
                 risks.add(Kind.SEALED_NAMESPACES, view.namespace.path)
@@ -33,7 +33,7 @@ async def find_risks(vault: Vault, *, is_lossless: bool) -> Setbacks:
 
     try:
         async with asyncio.timeout(SECONDS_MAX):
-            await walk(vault, tolerating(risks, "the list of namespaces", everything()))
+            await walk(node, tolerating(risks, "the list of namespaces", everything()))
     except (TimeoutError, RequestError, StorageError):
         risks.add(Kind.NOT_COMPARED, "the remaining mounts and namespaces")
     return risks

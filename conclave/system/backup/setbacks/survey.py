@@ -18,7 +18,7 @@ from conclave.core.leases.disabled_mounts import mount_of
 from conclave.core.leases.jobs import AREA_JOBS, FAILING, JobKind, Jobs
 from conclave.core.leases.secret_leases import AREA_PENDING_LEASES, opened, pending_in
 from conclave.core.leases.store import LeaseKind, LeaseRecord, leases_of
-from conclave.core.node.vault import Vault
+from conclave.core.local_node import LocalNode
 from conclave.core.seal.batch_keys import BATCH_TERM_MIN, BOUNDS, keep_in_restore, term_min
 from conclave.core.seal.namespace_seals import succeeds
 from conclave.core.seal.reencryption import REENCRYPTION_KEY
@@ -47,7 +47,7 @@ ADVICE: Final = "To get back a secret or a mount without setting back anything e
 
 
 async def find_setbacks(
-    vault: Vault, copy: StateCopy | None, *, is_failback: bool = False, token: str = ""
+    node: LocalNode, copy: StateCopy | None, *, is_failback: bool = False, token: str = ""
 ) -> Setbacks:
     """Compare the committed state with a snapshot, and revoke dropped leases and ended batch tokens in the copy.
 
@@ -61,7 +61,7 @@ async def find_setbacks(
         Full: the copy cannot be written.
     """
     setbacks = Setbacks(CERTAIN, [] if copy is None else [ADVICE])
-    live, restored = vault.view(vault.serving_keys(), vault.store.reading()), copy.view() if copy else None
+    live, restored = node.reading(), copy.view() if copy else None
     try:
         for name in read_archives(live):
             if copy is None:
@@ -75,15 +75,15 @@ async def find_setbacks(
             setbacks.add(Kind.BATCH_TOKENS, "operator rotate -revoke-batch-tokens")
     if _fully_rotated_ns(live) > (_fully_rotated_ns(restored) if restored else 0) and (is_failback or not restored):
         setbacks.add(Kind.KEYS, "operator rotate -all")
-    if vault.store.gate.fault:
+    if node.store.gate.fault:
         setbacks.add(Kind.NOT_COMPARED, "the whole state (corrupt)")
         return setbacks
     if token and restored is not None:
-        await walk(vault, tolerating(setbacks, "your token", _own_token(live, restored, token, setbacks)))
-    await _compare_records(vault, live, copy, setbacks)  # first, because revocations change the copy
+        await walk(node, tolerating(setbacks, "your token", _own_token(live, restored, token, setbacks)))
+    await _compare_records(node, live, copy, setbacks)  # first, because revocations change the copy
     steps = _Survey(live, restored, setbacks, is_failback=is_failback).steps()
     with no_space():
-        await walk(vault, tolerating(setbacks, "the list of namespaces", steps), copy.scratch.settle if copy else None)
+        await walk(node, tolerating(setbacks, "the list of namespaces", steps), copy.scratch.settle if copy else None)
     return setbacks
 
 
@@ -98,8 +98,8 @@ def _own_token(live: StateView, restored: StateView, token: str, setbacks: Setba
     yield None
 
 
-async def _compare_records(vault: Vault, live: StateView, copy: StateCopy | None, setbacks: Setbacks) -> None:
-    store, part = vault.store, "the records"
+async def _compare_records(node: LocalNode, live: StateView, copy: StateCopy | None, setbacks: Setbacks) -> None:
+    store, part = node.store, "the records"
     try:
         await store.flush_up_to(store.overlay.applied_index)
         is_ignored, reader = _ignored(live), store.overlay.open_reader()
@@ -109,7 +109,7 @@ async def _compare_records(vault: Vault, live: StateView, copy: StateCopy | None
     with contextlib.closing(reader):
         differences = Differences(reader, live.barrier, copy, is_ignored)
         survey = RecordSurvey(live, copy.view() if copy else None, differences, setbacks)
-        await walk(vault, tolerating(setbacks, part, survey.steps()))
+        await walk(node, tolerating(setbacks, part, survey.steps()))
 
 
 def _ignored(live: StateView) -> Callable[[bytes], bool]:

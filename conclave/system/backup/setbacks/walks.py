@@ -7,7 +7,7 @@ from collections.abc import Callable, Generator, Iterator
 from itertools import chain
 from typing import Final, TypeAlias
 
-from conclave.core.node.vault import Vault
+from conclave.core.local_node import LocalNode
 from conclave.core.routing.mounts import Mount
 from conclave.core.routing.namespaces import ROOT_NAMESPACE, Namespace
 from conclave.core.state.view import StateView
@@ -25,14 +25,14 @@ Steps: TypeAlias = Iterator[Mount | None]
 
 
 async def walk(
-    vault: Vault, steps: Generator[Mount | None, None, None], on_pause: Callable[[], None] | None = None
+    node: LocalNode, steps: Generator[Mount | None, None, None], on_pause: Callable[[], None] | None = None
 ) -> None:
     """Run a walk to its end. It uses at most half of one core, unless writers wait for it.
 
     Raises:
         Sealed: this node was sealed meanwhile.
     """
-    loop, live = asyncio.get_running_loop(), vault.view(vault.serving_keys(), vault.store.reading())
+    loop, live = asyncio.get_running_loop(), node.reading()
     began = loop.time()
     with contextlib.closing(steps):
         for count, mount in enumerate(steps, 1):
@@ -41,10 +41,10 @@ async def walk(
             elif (seconds := loop.time() - began) > SECONDS_AT_ONCE or not count % STEPS_AT_ONCE:
                 if on_pause is not None:
                     on_pause()
-                await asyncio.sleep(0 if vault.store.is_frozen else seconds)
+                await asyncio.sleep(0 if node.store.is_frozen else seconds)
             else:
                 continue
-            vault.serving_keys()
+            node.reading()  # raises after a seal
             began = loop.time()
 
 

@@ -8,12 +8,13 @@ import threading
 
 import pytest
 
-from conclave.core.audit.chain import checkpointer, table
+from conclave.core.audit.chain import table
 from conclave.core.audit.chain.links import CLAIMS_MAX, Checkpoint, link_of
 from conclave.core.audit.chain.table import CheckpointTable
 from conclave.core.audit.chain.writer import Run
 from conclave.core.audit.file_device import FileDevice
 from conclave.core.audit.syslog_device import SyslogDevice
+from conclave.core.background import checkpointer
 from conclave.sdk.errors import InternalError, InvalidRequest
 from tests.core.audit.chain.logs import Proof, enable, invalid, proof_of, restart, work
 from tests.support.fakes import data_of, on_loop, on_real_loop, started_standby, started_vault, until

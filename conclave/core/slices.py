@@ -1,4 +1,4 @@
-"""Runs searches and index updates in slices, so that other requests hardly wait for them.
+"""Runs searches, reports and index updates in slices, so that other requests hardly wait for them.
 
 On an idle node, a slice is about as long as a read. On a busy one, a turn of the event loop takes longer, and slices grow
 with it; otherwise a search would take seconds there. Concurrent searches share the time.

@@ -1,4 +1,4 @@
-"""Starts the runs of one node, and commits their checkpoints: the leader itself, and a standby through the leader.
+"""Starts the runs of audit chains, and commits their checkpoints: the leader itself, and a standby through the leader.
 
 A checkpoint is not a request, so it causes no audit record and no event. Without new records, there is no task.
 """
@@ -7,33 +7,27 @@ import asyncio
 import contextlib
 import logging
 import os
-from collections.abc import Awaitable, Callable, Coroutine, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from hashlib import sha256
-from typing import Any, Final, Protocol
+from typing import Final
 
 import msgspec
 from typing_extensions import override
 
 from conclave.cluster.errors import ClusterError
 from conclave.cluster.features import Feature
-from conclave.cluster.replica import Replica
 from conclave.core.audit.broker import AuditBroker, AuditDevice
 from conclave.core.audit.chain.links import Checkpoint, log_id, run_id
 from conclave.core.audit.chain.table import CheckpointTable
 from conclave.core.audit.chain.writer import Keeper, Run, Writer
 from conclave.core.audit.options import destination
+from conclave.core.core_node import CoreNode
 from conclave.core.levels import Level
-from conclave.core.scope import Scope
-from conclave.core.seal.keys import Keys
-from conclave.core.state.role import Role
-from conclave.core.state.state_machine import ProposalResult, ReplicatedState, result_of
-from conclave.core.state.view import StateView
+from conclave.core.state.state_machine import ProposalResult, result_of
 from conclave.sdk.errors import RequestError
 from conclave.storage.barrier.derived_keys import NO_EPOCH, chain_keys, newest_chain_key
-from conclave.storage.barrier.keyring import Keyring
 from conclave.storage.errors import StorageError
-from conclave.storage.state.transaction import Transaction
 
 log = logging.getLogger(__name__)
 
@@ -48,38 +42,6 @@ _STORED: Final = (ProposalResult.COMMITTED, ProposalResult.NOTHING)
 _FAILURES: Final = (ClusterError, RequestError, StorageError)
 
 
-class Node(Protocol):
-    """What this module needs of `node/vault.py`; see `LocalNode`."""
-
-    node_id: str
-    store: ReplicatedState
-    replica: Replica
-    audit_broker: AuditBroker
-    keys: Keys | None
-    committed_keyring: Keyring | None
-    is_stopping: bool
-    role: Role
-
-    @property
-    def leads(self) -> bool:
-        """Whether it leads and is unsealed."""
-
-    def scope(self, level: Level) -> Scope:
-        """Return the scope of a level."""
-
-    def writing(self, scope: Scope) -> StateView:
-        """Return the state for a write."""
-
-    def propose(self, scope: Scope, view: StateView, done: Callable[[ProposalResult], None]) -> None:
-        """Propose that write."""
-
-    def view(self, keys: Keys, transaction: Transaction) -> StateView:
-        """Return the state within a transaction."""
-
-    def spawn(self, work: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
-        """Run a task until the node stops."""
-
-
 class Checkpointer(Keeper):
     """The chains of one node.
 
@@ -87,10 +49,10 @@ class Checkpointer(Keeper):
         send: passes a message to `serve` of the leader, and returns its result.
     """
 
-    def __init__(self, node: Node, send: Callable[[bytes], Awaitable[bool]]) -> None:
+    def __init__(self, node: CoreNode, broker: AuditBroker, send: Callable[[bytes], Awaitable[bool]]) -> None:
         self.is_awake = False
         self._node = node
-        self._node_id = node.node_id
+        self._broker = broker
         self._send = send
         self._running: dict[Run, AuditDevice] = {}
         self._ended: list[Checkpoint] = []  # oldest first
@@ -112,8 +74,8 @@ class Checkpointer(Keeper):
 
     def new_run(self, device: AuditDevice) -> Run:
         """Return a run that follows this node's last one; the caller commits its checkpoints."""
-        node, keys, keyring = self._node, self._node.keys, self._node.committed_keyring
-        assert keys is not None, "only an unsealed node has devices"
+        node, view, keyring = self._node, self._node.reading_if_unsealed(), self._node.committed_keyring
+        assert view is not None, "only an unsealed node has devices"
         assert keyring is not None, "it comes with the keys"
         epoch, key = newest_chain_key(keyring)
         first_key, now_ns = chain_keys(keyring)[NO_EPOCH], node.store.wall_ns()
@@ -121,13 +83,13 @@ class Checkpointer(Keeper):
         name = log_id(first_key, device.path, device.type, destination(device.type, device.options))
         known = [each for each in self._ended if each.log == name]
         with contextlib.suppress(StorageError):  # A corrupt checkpoint must not stop the audit log.
-            stored = CheckpointTable(node.view(keys, node.store.reading())).latest(name, self._node_id)
+            stored = CheckpointTable(view).latest(name, node.node_id)
             known += [stored] if stored else []
         previous = max(known, key=lambda each: (each.run, each.records), default=None)
         # A run whose first record has timed out has no checkpoint, but may be in the log.
         after = max(filter(None, (previous, self._last_start)), key=lambda each: each.run, default=None)
         start = self._last_start = Checkpoint(
-            name, device.path, self._node_id, run_id(now_ns, os.urandom(4), after), 0, "", now_ns, epoch
+            name, device.path, node.node_id, run_id(now_ns, os.urandom(4), after), 0, "", now_ns, epoch
         )
         return Run(key, start, previous, device.options.get("prefix", "").encode())
 
@@ -143,8 +105,8 @@ class Checkpointer(Keeper):
 
     def forget_foreign_runs(self) -> None:
         """Drop the ended runs if the state has another cluster's keys, which could never verify them."""
-        keys = self._node.keys
-        if keys is not None and sha256(chain_keys(keys.barrier.keyring)[NO_EPOCH]).digest() != self._key_hash:
+        view = self._node.reading_if_unsealed()
+        if view is not None and sha256(chain_keys(view.barrier.keyring)[NO_EPOCH]).digest() != self._key_hash:
             self._ended = []
 
     def of_files(self) -> list[Checkpoint]:
@@ -178,12 +140,12 @@ class Checkpointer(Keeper):
 
     async def finish(self) -> None:
         """End the runs, and flush."""
-        self._node.audit_broker.end_runs()
+        self._broker.end_runs()
         await self.flush()
 
     def propose_now(self) -> None:
         """End the runs, and propose the due checkpoints if this node leads: it is about to stop writing."""
-        self._node.audit_broker.end_runs()
+        self._broker.end_runs()
         due = self._due()
 
         def settled(result: ProposalResult) -> None:
@@ -195,12 +157,12 @@ class Checkpointer(Keeper):
 
     def _note_committed(self, due: Sequence[Checkpoint]) -> None:
         self._committed |= {each.run: each.progress for each in due}
-        self._node.audit_broker.metrics.audit_checkpoint.add()
+        self._broker.metrics.audit_checkpoint.add()
 
     def _due(self) -> list[Checkpoint]:
         if self._node.role.is_secondary:  # The last ones of a demoted primary wait for its next promotion.
             return []
-        self._node.audit_broker.follow_workers()
+        self._broker.follow_workers()
         now_ns = self._node.store.wall_ns()
         known = [*self._ended, *filter(None, (run.checkpoint(now_ns) for run in self._running))]
         self._committed = {each.run: self._committed.get(each.run, (0, False)) for each in known}
@@ -213,8 +175,8 @@ class Checkpointer(Keeper):
             is_committed = False
         if is_committed:
             self._note_committed(due)
-        elif self._node.keys is not None and not self._node.role.is_secondary:
-            self._node.audit_broker.metrics.audit_checkpoint_failure.add()
+        elif not self._node.is_sealed and not self._node.role.is_secondary:
+            self._broker.metrics.audit_checkpoint_failure.add()
             if not self._is_failing:
                 log.warning("cannot commit a checkpoint of the audit log yet")
         self._is_failing = not is_committed

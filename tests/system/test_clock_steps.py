@@ -20,13 +20,13 @@ from conclave.system.backup.archive_settings import read_archives
 from conclave.system.keys.batch import EXPIRY_FIELD
 from conclave.system.replication import follower
 from tests.support.accounts import Accounts
-from tests.support.clocks import DECADE, HOUR, Machine, World, exchange
+from tests.support.clocks import DECADE, HOUR, Machine, Node, World, exchange, single
 from tests.support.fakes import FakeVault, data_of, on_loop, started_standby, started_vault
 from tests.support.forgeries.batch import accepts, forge_batch_token
 from tests.support.replication import paired, switch_over
 from tests.support.subscriptions import subscribe
 from tests.system.snapshot_files import pieces_of, restore, saved
-from tests.system.test_timekeeper import Node, move, restart, single
+from tests.system.test_timekeeper import move, restart
 
 DAY = 24 * HOUR
 RESET = "sys/clock/reset"

@@ -13,12 +13,12 @@ from conclave.storage.barrier.derived_keys import chain_keys, cookie_keys
 from conclave.storage.barrier.keyring import Keyring
 from tests.clients import client
 from tests.core.audit.chain.logs import enable, invalid, proof_of, restart, work
+from tests.support.clocks import single
 from tests.support.fakes import data_of, on_loop, on_real_loop, started_standby, started_vault, until
 from tests.support.forgeries import derived as forge
 from tests.support.pages import Inputs, signed_in
 from tests.system.snapshot_files import restore, saved
 from tests.system.test_clock_steps import step
-from tests.system.test_timekeeper import single
 
 
 @pytest.fixture

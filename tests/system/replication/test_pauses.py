@@ -12,11 +12,10 @@ from conclave.core.state.clock import ACCEPTED, UNDECIDED, _Offset, accepted_ste
 from conclave.core.state.view import AREA_CLUSTER
 from conclave.storage.errors import ObjectStoreError
 from conclave.system.replication.follower import Follower
-from tests.support.clocks import HOUR, World
+from tests.support.clocks import HOUR, Node, World
 from tests.support.fakes import on_loop, started_vault
 from tests.support.replication import paired
 from tests.system.test_clock_steps import DAY, PROMOTE, RESET, step
-from tests.system.test_timekeeper import Node
 
 LATER = 2**62
 

@@ -15,11 +15,10 @@ from conclave.system.backup.archive_settings import read_archives
 from conclave.system.backup.archiving.locations import open_archive
 from conclave.system.replication import follower
 from conclave.system.replication.records import PROGRESS_KEY, read_progress
-from tests.support.clocks import HOUR, World
+from tests.support.clocks import HOUR, Node, World
 from tests.support.fakes import data_of, on_loop, started_standby
 from tests.support.replication import paired
 from tests.system.test_clock_steps import DAY, PROMOTE, RESET, step
-from tests.system.test_timekeeper import Node
 
 OWN_ARCHIVE = "sys/storage/raft/snapshot-auto/{}/own"
 

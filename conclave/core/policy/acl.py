@@ -8,7 +8,7 @@ A request arrives as a `Target`: its path in the normal spelling, and the other 
 4. Each of these rules must permit the request: see `_Request`.
 
 The names of the principles are in bold. In their examples, one token has all policies that are named so far, and
-`tests/core/policy/test_examples.py` sends its requests.
+`tests/core/policy/test_examples.py` sends its requests. "With approval" is a control group for all operations.
 """
 
 from collections.abc import Callable, Collection, Mapping, Sequence
@@ -83,7 +83,7 @@ class Acl(Struct, frozen=True, eq=False, weakref=True):
         **Rules are relative to the token's namespace.** All principles apply to the whole path.
 
             policy a: read on team/sys/*; deny on +/sys/policies/acl/ops; deny on team/sys/policies/acl/pay
-            read team/sys/policy/ops: permitted
+            read team/sys/policy/ops: permitted  (`+/…` matches, but is less specific than `team/…`)
             read team/sys/policy/pay: denied
         """
         return structs.replace(self, prefix=self.prefix + prefix)
@@ -102,7 +102,7 @@ class Acl(Struct, frozen=True, eq=False, weakref=True):
         is_granted: bool = False,
         is_approved: bool = False,
     ) -> Permissions | None:
-        """Return the deciding rule if the request is permitted; otherwise None.
+        """Return the deciding rule if the request is permitted; None if it is denied, or lacks an approval.
 
         Args:
             path: without the version prefix; for a listing, with or without a trailing slash.
@@ -246,7 +246,7 @@ class _Request(Struct, gc=False):
 
         Example:
             policy a: update on kv/data/app/*; read on kv/data/pay/* with approval
-            update kv/data/app/missing: denied
+            update kv/data/app/missing: denied  (a new secret needs `create`)
             read kv/data/pay/x: needs approval
         """
         granted, operation = rule.capabilities, route.operation or self.operation

@@ -1,6 +1,7 @@
 """Step 2 of a decision: the rules that cover a path, and the one that decides. Pure.
 
-**The most specific rule decides alone**, even over a wider `deny`. `rule_index.py` has the order.
+**The most specific rule decides alone**, even over a wider `deny`. The order is Vault's (`rule_index.py`): the first wildcard
+counts most, so `kv/d*` is more specific than `kv/+/app/x`.
 
     policy a: read, delete on kv/*; deny on kv/data/*; read on kv/data/app/*
     read kv/data/app/x: permitted
@@ -107,7 +108,8 @@ def ranked(rules: Iterable[Covering]) -> list[Covering]:
 def _for_folder(with_slash: list[Covering], without: list[Covering], listing: Operation) -> list[Covering]:
     """Order the rules for a folder such as "a/": exact ones for "a/" and for "a", then patterns that match "a/", then "a".
 
-    **A guard on a folder's name restricts its listing.** Only a narrower grant of that listing lifts it.
+    **A rule for a folder's name restricts its listing.** An exact one decides alone, even if it lacks `list`. A pattern
+    adds its denial, approvals and wrapping to a less specific one, unless a narrower pattern grants that listing.
 
         policy a: list on kv/*; deny on kv/metadata/+/+; list on kv/metadata/app/+; read on kv/metadata/pay/+
         list kv/metadata/app/x: permitted

@@ -1,8 +1,8 @@
 """Step 3 of a decision: the rules at a request's other routes that must permit it, too. Pure.
 
 The group "leads" can be written at `identity/group/name/leads` and at `identity/group/id/ID`. In Vault, a `deny` on one
-leaves the other open. Here, a *guard* holds at both: a `deny`, a rule without capabilities, an approval, or a condition on
-parameters or wrapping. But a rule for another route never grants anything.
+leaves the other open. Here, a *guard* holds at both if it `_is_about_request`. A guard is a `deny`, a rule without
+capabilities, an approval, or a condition on parameters or wrapping. A rule for another route never grants anything.
 """
 
 from typing import Final
@@ -42,7 +42,8 @@ class _Routes(Struct):
     def rule_with_say(self, there: list[Covering]) -> Covering | None:
         """Go through the rules at the other route, from the deciding one to the widest.
 
-        **Policies add up.** A rule that merely grants something else is passed over, so it hides no wider guard either.
+        **Policies add up.** A rule that merely grants something else is skipped, and the next wider one is asked.
+        The two exceptions, `_is_in_granting_policy` and `_protects_object`, need a rule that `_is_about_request`.
 
             policy a: update on identity/*
             policy b: read on identity/group/name/l*
@@ -57,7 +58,7 @@ class _Routes(Struct):
                     return rule
             elif is_about:
                 return rule
-            elif not (passed and rule.permissions.is_denied):  # A narrower rule overrides a `deny` that is about more.
+            elif not (passed and rule.permissions.is_denied):  # see `_decides_included_write`
                 return rule if self._decides_included_write(rule) else None
             there = ranked(there[1:])
         return None
@@ -66,12 +67,14 @@ class _Routes(Struct):
         """Tell whether the first rule concerns this request, and not only its own route. It does in two cases.
 
         **An exception holds at every route**: the granting rule covers the other route too, and is overridden there.
+        But `sys/mounts/*` is about secrets engines, and only a rule that spells out `sys/mounts/auth/` means an auth method.
 
-            policy a: read on sys/*; deny on sys/policies/acl/*
+            policy a: read, sudo on sys/*; deny on sys/policies/acl/*; deny on sys/mounts/*
             read sys/policy/ops: denied
+            read sys/auth/approle/tune: permitted
 
-        **A more exact name holds at every route**: the rule spells out more of a name than the granting rule does. A rule
-        with capabilities counts only if it, or a wider rule at its route, grants the operation.
+        **A more exact name holds at every route**: the rule spells out more of a name than the granting rule does; an id
+        is another name. A rule with capabilities counts only if it, or a wider rule at its route, grants the operation.
 
             policy a: update on identity/group/id/*; deny on identity/group/name/*
             update identity/group/id/ID: permitted
@@ -94,7 +97,7 @@ class _Routes(Struct):
         return rule.permissions.only_grants and not needed <= rule.permissions.capabilities
 
     def _is_in_granting_policy(self, rule: Covering) -> bool:
-        """**Within one policy, a narrower grant is a restriction**, because its author has seen both rules.
+        """**Within one policy, a narrower grant is a restriction**, even if another policy has the granting rule, too.
 
         Example:
             policy a: update on identity/*; read on identity/group/name/*
@@ -107,21 +110,26 @@ class _Routes(Struct):
         """**A whole name protects its object from changes**, but not from reads or use. A template is no name.
 
         Example:
-            policy a: update on *
+            policy a: update on identity/group/id/*; update on transit/*
             policy b: read on identity/group/name/leads; read on transit/sign/app
-            update identity/group/id/ID: denied
             update transit/sign/app/sha2-256: permitted
+            update identity/group/id/ID: permitted  (b withholds nothing, since no rule grants updates by name)
+            policy c: update on identity/group/name/*
+            update identity/group/id/ID: denied
         """
         is_templated = all(each.is_templated for each in rule.permissions.sources)
         changes_object = self.operation not in READING and not self.route.is_use
         return changes_object and not is_templated and self.route.is_named_by(rule.path)
 
     def _decides_included_write(self, rule: Covering) -> bool:
-        """**A guard on an included write holds**, however wide it is. A rotation writes the secret's data.
+        """**A guard on an included write holds**, even if it is not about the request. A rotation writes the secret's data.
 
-        Example:
+        Such a wide `deny` ends where it also ends for `data/` itself: at any narrower rule.
+
             policy a: update on kv/rotate/app/*; deny on kv/*
             update kv/rotate/app/generated: denied
+            policy b: read on kv/data/app/*
+            update kv/rotate/app/generated: permitted
         """
         write = self.route.operation
         return write is not None and (not rule.permissions.grants or write in rule.permissions.capabilities)

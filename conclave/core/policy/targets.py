@@ -93,7 +93,7 @@ class Target(Struct, frozen=True):
         return all(index < len(segments) and segments[index] not in ("+", "*") for index in self.literals)
 
     def is_named_by(self, rule_path: str) -> bool:
-        """Whether a covering rule spells out a whole name of the object."""
+        """Whether a covering rule spells out a whole name of the object, even if `*` follows."""
         if self.is_singleton:
             return not rule_path.endswith(("*", "+"))
         return any(count >= len(name) for name, count in self.spelled_by(rule_path).items())
@@ -103,7 +103,7 @@ class Target(Struct, frozen=True):
         return {name for name, index in self.starts.items() if index <= rule_path.count("/")}
 
     def spelled_by(self, rule_path: str) -> dict[str, int]:
-        """Return how many characters of each placeholder's value a covering rule spells out, plus one for each segment."""
+        """Return how many characters of each name a covering rule spells out, plus one for each complete segment."""
         segments, counts = rule_path.split("/"), dict.fromkeys(self.names.values(), 0)
         for index, name in self.names.items():
             if index == len(segments) - 1 and rule_path.endswith("*"):

@@ -60,7 +60,7 @@ def test_each_principle_has_an_example():
 def test_the_example_is_true(vault, example):
     policies = []
     for line in example.splitlines():
-        first, second, rest = re.fullmatch(r" +(\w+) (\S+): (.+)", line).groups()
+        first, second, rest = re.fullmatch(r" +(\w+) (\S+): (.+?)(?:  \(.*)?", line).groups()
         if first == "policy":
             policies.append(stored(vault, rest))
         else:

@@ -234,8 +234,7 @@ class Directory:
                 else:
                     self._view.delete(key)
                     left -= 1
-        if path:
-            self._unmark_empty(path)
+        self._unmark_empty(path)
         return True
 
     def list_piece(self, path: str = "", cursor: bytes = b"", *, limit: int) -> tuple[_Names, bytes]:

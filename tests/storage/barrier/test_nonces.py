@@ -11,6 +11,7 @@ import pytest
 from conclave.storage.barrier import nonces
 from conclave.storage.barrier.keyring import NONCE_BYTES
 from conclave.storage.barrier.nonces import BLOCK_NONCES, BLOCK_SECONDS, next_nonce
+from tests.support.keyrings import drawn_from_os
 
 
 @pytest.fixture
@@ -59,3 +60,19 @@ def test_a_forked_process_has_other_nonces_than_its_parent():
     drawn = subprocess.check_output([sys.executable, "-c", dedent(program)], timeout=60).split()
 
     assert len(set(drawn)) == 2 * BLOCK_NONCES
+
+
+@pytest.mark.usefixtures("clock")
+def test_each_random_byte_of_the_os_goes_into_exactly_one_nonce():
+    with drawn_from_os() as blocks:
+        used = [next_nonce() for _ in range(2 * BLOCK_NONCES)]
+
+    assert sorted(used) == sorted(block[at : at + 12] for block in blocks for at in range(0, len(block), 12))
+
+
+def test_a_block_expires_after_a_millisecond_even_if_it_is_in_use(clock):
+    with drawn_from_os() as blocks:
+        for clock.seconds in (1.0, 1.0006, 1.0011):
+            last = next_nonce()
+
+    assert [last in block for block in blocks] == [False, True]

@@ -7,6 +7,7 @@ from conclave.storage.barrier.keyring import Keyring
 from conclave.storage.barrier.queues import Queues, queue_of, time_of
 from conclave.storage.errors import Corrupt
 from tests.storage.barrier.test_tree import DictView
+from tests.support.keyrings import keyring_of
 
 TABLE = b"t" * 16
 
@@ -70,3 +71,27 @@ def test_a_corrupt_row_is_noticed() -> None:
 
     with pytest.raises(Corrupt):
         table.first(queue, 1)
+
+
+def test_a_row_is_encrypted_at_its_golden_storage_key():
+    view, barrier = DictView(), Barrier(keyring_of(1))
+    table = Queues(view, barrier, TABLE)
+
+    table.put(table.queue_id("One"), 258, b"ident", b"value")
+
+    ((key, record),) = view.records.items()
+    assert (
+        key.removeprefix(TABLE).hex()
+        == "9a98853b5e9a0a753250f8698f6e7dea0000000000000102d31a43a8b1d0c07e07612fb1f5778a7f"
+    )
+    assert barrier.decrypt_record(key, record) == b"value"
+
+
+def test_adjacent_queues_stay_apart_from_the_first_time_to_the_last():
+    table, firsts = queues(), [(bytes(16), 2**64 - 1), (bytes(15) + b"\1", 0), (b"\xff" * 16, 5)]
+    for queue, time_ns in firsts:
+        table.put(queue, time_ns, b"x", queue)
+
+    assert table.next_times(limit=9) == firsts
+    assert table.next_times(bytes(16), limit=9) == firsts[1:]
+    assert [table.first(queue, 9) for queue, _ in firsts] == [[(time_ns, queue)] for queue, time_ns in firsts]

@@ -12,6 +12,7 @@ from conclave.caching import Budget
 from conclave.core.prepared.read_set import WatchedOverlay
 from conclave.storage.barrier import sorted_names, tree
 from conclave.storage.barrier.cipher import Barrier
+from conclave.storage.barrier.sorted_names import SortedNames
 from conclave.storage.barrier.tree import Directory
 from conclave.storage.errors import Corrupt
 from conclave.storage.state.memory import MemoryState
@@ -20,7 +21,7 @@ from conclave.storage.state.scratch import Scratch
 from conclave.storage.state.transaction import Transaction
 from conclave.storage.state.writeset import Stage, WriteSet
 from tests.storage.barrier.test_tree import BARRIER, ROOT, names
-from tests.support.fakes import on_loop, until
+from tests.support.loops import on_loop, until
 
 FOLDERS = ["a/", "b/", "a/x/"]
 
@@ -116,7 +117,7 @@ def decrypted(monkeypatch):
     return keys
 
 
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", [*range(8), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(8, 20))])
 def test_every_page_is_that_of_a_sorted_list(seed):
     chance, node, running = random.Random(seed), Node(), []
 
@@ -279,3 +280,135 @@ def test_the_copy_of_an_import_lists_without_a_cache(tmp_path):
             root.put(name, b"")
 
             assert root.list() == list("abcdef"[:count])
+
+
+@pytest.mark.parametrize(("count", "cached"), [(2, 0), (3, 3)])
+def test_only_large_directories_are_cached(count, cached):
+    node = filled(count)
+
+    assert node.root().list("a/") == names(node.committed, "a/")
+    assert node.barrier.sorted_names.name_count == cached
+
+
+def test_the_names_are_forgotten_with_all_other_plaintext():
+    node = filled(5)
+    node.root().list("a/")
+
+    node.barrier.forget_plaintext()
+
+    assert (node.barrier.sorted_names.name_count, len(node.overlay.followers)) == (0, 0)
+
+
+def test_a_page_is_quick_if_it_is_short_and_at_most_one_step_is_left():
+    node = filled(5)
+    listing = node.root().listing("a/")
+    assert not listing.is_quick(1, 9)
+    listing.page("", None)
+
+    node.write(["a/x", "a/y"])
+
+    assert len(listing) == 5
+    assert [listing.is_quick(limit, 4) for limit in (None, 5, 4)] == [False, False, True]
+    assert [listing.is_quick(limit, 5) for limit in (None, 9)] == [True, True]
+    node.write(["a/z"])
+    assert not listing.is_quick(1, 9)
+
+
+def test_each_step_reads_the_same_number_of_records(decrypted):
+    listing = filled(10).root().listing("a/")
+
+    assert [len(decrypted) for _ in listing.steps()] == [0, 2, 4, 6, 8]
+
+
+def test_a_page_shows_the_changes_of_its_own_transaction_to_nobody_else():
+    node = filled(6)
+    transaction, _ = node.change(["a/000", "a/003", "a/new"], ["a/001", "a/002"])
+
+    assert node.root(transaction).list("a/", "000", 3) == ["003", "004", "005"]
+    assert node.root().list("a/", "000", 3) == ["001", "002", "003"]
+
+
+def test_the_size_follows_the_names_and_is_larger_beyond_ascii():
+    node = Node()
+    node.write(["a/one", "a/two", "a/字字", "a/deleted"])
+    node.root().list("a/")
+
+    node.write(deletes=["a/deleted"])
+
+    (follower,) = node.overlay.followers.values()
+    assert follower.size_bytes == 3 * 200 + 3 + 3 + 2 * 8
+
+
+def test_a_directory_that_just_fits_is_kept(monkeypatch):
+    monkeypatch.setattr(sorted_names, "CACHED_BYTES_MAX", 3 * 203)
+    node = filled(3)
+
+    node.root().list("a/")
+
+    assert node.barrier.sorted_names.name_count == 3
+
+
+def test_a_directory_starts_again_only_beyond_its_spare_of_unread_records():
+    follower, counts = SortedNames(ROOT), []
+
+    for number in range(5):
+        follower.note_put(bytes([number]))
+        counts.append(follower.unread_count)
+
+    assert counts == [1, 2, 3, 4, 0]
+
+
+def test_a_key_whose_record_has_vanished_gets_no_name():
+    follower = SortedNames(ROOT)
+    follower.note_put(bytes(32))
+
+    follower.read(Node().root(), 5)
+
+    assert (follower.is_read, follower.page("", 5)) == (True, [])
+
+
+def test_a_deleted_record_need_not_be_read():
+    follower = SortedNames(ROOT)
+    follower.note_put(b"key")
+
+    follower.note_delete(b"key")
+
+    assert follower.unread_count == 0
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_the_chunks_stay_sorted_small_and_few(seed):
+    chance, chunked, model = random.Random(seed), sorted_names._SortedList(), set()
+
+    for name in [name for _ in range(4) for name in chance.sample("abcdefghijklmn", 14)]:
+        (chunked.remove if name in model else chunked.add)(name)
+        model ^= {name}
+
+        for after in " cgk":
+            assert chunked.page(after, 5) == sorted(each for each in model if each > after)[:5]
+        assert all(bool(model) <= len(chunk) <= sorted_names.CHUNK_NAMES_MAX for chunk in chunked._chunks)
+
+
+@pytest.mark.parametrize(("count", "is_copied"), [(5, False), (6, True)])
+@on_loop
+async def test_only_a_long_page_is_copied(monkeypatch, count, is_copied):
+    monkeypatch.setattr(sorted_names, "SCATTERED_NAMES_MAX", 5)
+    monkeypatch.setattr(sorted_names, "COPIED_AT_ONCE", 4)
+    listing = filled(count).root().listing("a/")
+
+    page = await listing.page_in_steps("", None)
+
+    assert {name is not cached for name, cached in zip(page, listing.page("", None), strict=True)} == {is_copied}
+
+
+@on_loop
+async def test_cached_pages_are_returned_one_in_each_iteration_of_the_loop():
+    listing, counts = filled(5).root().listing("a/"), set()
+    listing.page("", None)
+
+    tasks = [asyncio.create_task(listing.page_in_steps("", None)) for _ in range(3)]
+    for _ in range(10):
+        await asyncio.sleep(0)
+        counts.add(sum(task.done() for task in tasks))
+
+    assert counts == {0, 1, 2, 3}

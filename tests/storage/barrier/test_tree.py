@@ -1,5 +1,7 @@
 """The encrypted tree against a dictionary, and what it must not show."""
 
+import hashlib
+import itertools
 import re
 from collections.abc import Iterable
 from unittest.mock import Mock
@@ -8,15 +10,15 @@ import pytest
 from hypothesis import given
 from hypothesis.strategies import lists, sampled_from, tuples
 
-from conclave.caching import BUDGET
-from conclave.storage.barrier import cipher
+from conclave.caching import Budget, Cache
+from conclave.storage.barrier import cipher, tree
 from conclave.storage.barrier.cipher import Barrier
-from conclave.storage.barrier.keyring import Keyring
-from conclave.storage.barrier.tree import DEPTH_MAX, NAME_BYTES_MAX, Directory
+from conclave.storage.barrier.tree import DEPTH_MAX, NAME_BYTES_MAX, Directory, name_in, record_at, value_in
 from conclave.storage.errors import Corrupt, LimitExceeded
+from tests.support.keyrings import keyring_of
 
 ROOT = bytes(16)
-BARRIER = Barrier(Keyring.generate(0))
+BARRIER = Barrier(keyring_of(1))
 PATHS = ["a", "a/b", "a/c", "a/b/c", "b", "b/x/y/z", "ä/ö"]
 
 
@@ -123,12 +125,13 @@ def test_the_same_record_is_opened_once_and_each_view_sees_its_own() -> None:
 
 
 def test_what_is_remembered_of_large_records_is_bounded_by_their_size() -> None:
-    barrier = Barrier(BARRIER.keyring)
+    barrier, budget = Barrier(BARRIER.keyring), Budget(1 << 20)
+    barrier.caches[len] = Cache(budget)
     root = Directory(DictView(), barrier, ROOT)
-    count = BUDGET.limit_bytes // 500_000 + 2
+    count = budget.limit_bytes // 20_000 + 2
 
     for number in range(count):
-        root.put(str(number), bytes(500_000))
+        root.put(str(number), bytes(20_000))
         root.derived(str(number), len)
 
     assert 0 < len(barrier.caches[len]) < count / 2
@@ -209,11 +212,11 @@ def test_a_path_over_its_bound_is_rejected() -> None:
 
 
 def test_a_read_of_a_very_deep_path_does_not_hash_each_directory(monkeypatch: pytest.MonkeyPatch) -> None:
-    hashed = Mock(return_value=bytes(16))
-    monkeypatch.setattr(cipher, "_hash", hashed)
+    calls = itertools.count()
+    monkeypatch.setattr(cipher, "_hash", lambda *_: next(calls).to_bytes(16))
 
     assert Directory(DictView(), BARRIER, ROOT).get("d/" * 100_000 + "x") is None
-    assert hashed.call_count == cipher.DESCENT_MAX + 1
+    assert next(calls) == cipher.DESCENT_MAX + 1
 
 
 def test_storage_keys_are_short_however_long_names_are() -> None:
@@ -253,3 +256,222 @@ def test_the_records_of_a_bucket_are_adjacent_and_others_stay_where_they_were():
     assert bucketed.derived("a/7-x", bytes) == bucketed.directory("a").get("7-x") == b"7-x"
     assert all(bucketed.delete(f"a/{name}") for name in names)
     assert bucketed.list() == ["old"]
+
+
+@pytest.fixture
+def view():
+    return DictView()
+
+
+@pytest.fixture
+def barrier():
+    return Barrier(keyring_of(1))
+
+
+@pytest.fixture
+def root(view, barrier):
+    return Directory(view, barrier, ROOT)
+
+
+def fill(directory, paths):
+    for path in paths:
+        directory.put(path, path.encode())
+
+
+def test_a_record_and_its_markers_have_this_layout(root, view, barrier):
+    root.put("a/B/é", b"value")
+
+    assert {key: barrier.decrypt_record(key, record) for key, record in view.records.items()} == {
+        barrier.child_key(ROOT, b"a/"): b"\0\2a/",
+        barrier.child_key(barrier.descend(ROOT, "a/"), b"B/"): b"\0\2B/",
+        barrier.child_key(barrier.descend(ROOT, "a/B/"), b"\xc3\xa9"): b"\0\2\xc3\xa9value",
+    }
+    assert (name_in(b"\0\2\xc3\xa9value"), value_in(b"\0\2\xc3\xa9value")) == ("é", b"value")
+
+
+def test_a_record_in_a_bucket_has_its_golden_storage_key(view, barrier):
+    bucketed = Directory(view, barrier, ROOT, re.compile(r"\d+-(.)"))
+
+    assert bucketed.key_of("a/7-x").hex() == "a407fd58b03f108cd72eff5d776be5261088c50ade15bb1ffd82680aa7a3bc6a"
+    assert bucketed.key_of("a7-x") == barrier.child_key(ROOT, b"a7-x")
+
+
+@pytest.mark.parametrize("plaintext", [b"\0\1bvalue", b"\0\2abvalue", b"\0\0avalue", b""])
+def test_a_record_with_another_name_inside_is_corrupt(root, view, barrier, plaintext):
+    view.put(root.key_of("a"), barrier.encrypt_record(root.key_of("a"), plaintext))
+
+    for read in (root.get, lambda path: root.derived(path, bytes)):
+        with pytest.raises(Corrupt, match="does not match"):
+            read("a")
+
+
+def test_similar_paths_are_different_records(root):
+    paths = ["a", "A", "a ", "/a", "//a", "a/a", "A/a", "a//a", "./a", "a/../a", "\xe9", "e\u0301"]
+
+    fill(root, paths)
+
+    assert [root.get(path).decode() for path in paths] == [root.derived(path, bytes.decode) for path in paths] == paths
+    assert [root.list(each) for each in ("", "/", "a/")] == [names(paths, each) for each in ("", "/", "a/")]
+
+
+@pytest.mark.parametrize("path", ["a/b/c", "/a/b", "a//b"])
+def test_directories_exist_as_long_as_they_have_a_record(root, view, path):
+    starts = [path[:end] for end in range(1, len(path) + 1)]
+
+    root.put(path, b"")
+
+    assert [root.exists(each) for each in starts] == [each.endswith("/") or each == path for each in starts]
+    assert root.list() == names([path])
+    assert [root.delete(path), root.delete(path)] == [True, False]
+    assert not view.records
+
+
+def test_a_marker_is_written_once_and_outlasts_all_but_the_last_child(root, view):
+    root.put("a/b/c", b"")
+    before = dict(view.records)
+
+    root.put("a/d/e", b"")
+    root.delete("a/d/e")
+
+    assert view.records == before
+
+
+def test_deleting_a_missing_record_writes_nothing(root, view):
+    view.delete = Mock()
+
+    root.delete("a/b")
+
+    view.delete.assert_not_called()
+
+
+def test_a_directory_in_another_view_leaves_the_first_alone(root):
+    other = root.in_view(DictView())
+
+    other.put("a", b"1")
+
+    assert (root.get("a"), other.get("a")) == (None, b"1")
+
+
+def test_derived_values_are_kept_apart_by_directory_and_by_function(root):
+    fill(root, ["a/x", "b/x"])
+
+    found = [root.directory(name).derived("x", derive) for name in "cab" for derive in (bytes, len)]
+
+    assert found == [None, None, b"a/x", 3, b"b/x", 3]
+
+
+def test_the_derived_value_of_a_deleted_record_leaves_the_memory(root, barrier):
+    root.put("a", b"secret")
+    root.derived("a", bytes)
+
+    root.delete("a")
+
+    assert (root.derived("a", bytes), barrier.caches[bytes]) == (None, {})
+
+
+@pytest.mark.parametrize(("length", "hashes"), [(256, 1), (257, 2)])
+def test_a_missing_record_is_located_once_unless_its_path_is_long(view, barrier, length, hashes):
+    barrier.child_key = Mock(wraps=barrier.child_key)
+
+    for _ in range(2):
+        Directory(view, barrier, ROOT).derived("x" * length, bytes)
+
+    assert barrier.child_key.call_count == hashes
+
+
+@pytest.mark.parametrize("exists", [False, True])
+def test_a_cached_path_costs_the_budget_its_length(view, exists):
+    def cost(path):
+        barrier = Barrier(keyring_of(1))
+        root = Directory(view, barrier, ROOT)
+        if exists:
+            root.put(path, b"")
+        root.derived(path, len)
+        return sum(cache.size_bytes for cache in barrier.caches.values())
+
+    assert cost("d" * 101 + "/x") - cost("d/x") == 100
+
+
+def test_a_write_after_a_read_hashes_no_name_again(root, barrier):
+    fill(root, ["a/b", "a/c"])
+    barrier.child_key = Mock(wraps=barrier.child_key)
+
+    root.put("a/b", root.get("a/b"))
+
+    assert barrier.child_key.call_count == 1
+
+
+def test_a_revision_is_a_hash_of_the_ciphertext_and_so_confirms_no_guess(root, view):
+    root.put("a", b"value")
+
+    assert root.revision("a") == hashlib.sha256(view.get(root.key_of("a"))).hexdigest()[:32]
+    assert root.revision("b") == ""
+
+
+def test_a_record_is_found_by_its_storage_key(root):
+    root.put("a/é", b"value")
+    there, missing = root.key_of("a/é"), root.key_of("a/b")
+
+    assert (root.name_under(there), root.record_under(there)) == ("é", ("é", b"value"))
+    assert (root.name_under(missing), root.record_under(missing)) == (None, None)
+
+
+def test_a_listed_key_without_a_record_is_corrupt(view):
+    with pytest.raises(Corrupt):
+        record_at(view, bytes(32))
+
+
+def test_a_page_begins_after_a_name(root):
+    fill(root, "dcba")
+
+    assert root.list("", "a", 2) == ["b", "c"]
+
+
+def test_listings_decrypt_each_record_once(root, barrier):
+    fill(root, "abc")
+    barrier.decrypt_record = Mock(wraps=barrier.decrypt_record)
+
+    assert root.list() == root.list()
+    assert barrier.decrypt_record.call_count == 3
+
+
+def test_pieces_have_each_name_once(root):
+    fill(root.directory("d"), "abc")
+
+    first, cursor = root.list_piece("d", limit=2)
+    rest, end = root.list_piece("d", cursor, limit=2)
+
+    assert (sorted(first + rest), end) == (["a", "b", "c"], b"")
+
+
+@pytest.mark.parametrize(("limit", "left"), [(0, 3), (1, 2), (2, 1), (3, 0), (4, 0)])
+def test_a_step_deletes_as_many_records_as_its_limit(root, view, limit, left):
+    fill(root, "abc")
+
+    assert (root.walk_delete(limit=limit), len(view.records)) == (left == 0, left)
+
+
+def test_markers_count_among_the_deleted_records(root, view, monkeypatch):
+    monkeypatch.setattr(tree, "PIECE_RECORDS", 1)
+    fill(root, [f"{name}/x" for name in "abcde"])
+
+    assert (root.walk_delete(limit=6), len(view.records)) == (False, 4)
+
+
+@pytest.mark.parametrize("operation", ["get", "put", "delete", "list"])
+def test_each_operation_is_counted_and_the_first_of_64_is_timed(root, barrier, monkeypatch, operation):
+    monkeypatch.setattr(tree, "perf_counter", itertools.count(10, 2).__next__)
+    arguments, timing = ("a", b"") if operation == "put" else ("a",), getattr(barrier.timings, operation)
+
+    for _ in range(65):
+        getattr(root, operation)(*arguments)
+
+    assert (timing.count, list(timing.latest_seconds)) == (65, [2, 2])
+
+
+@pytest.mark.parametrize(
+    "path", ["é" * 2048 + "x", "x" * 4096 + "/a", "d/" * 129 + "a"], ids=["name", "marker", "depth"]
+)
+def test_the_limits_are_4096_bytes_and_128_directories(root, path):
+    with pytest.raises(LimitExceeded):
+        root.put(path, b"")

@@ -2,6 +2,7 @@
 
 import base64
 import random
+import uuid
 
 import pytest
 from hypothesis import given
@@ -80,3 +81,57 @@ def test_a_nonce_names_one_attempt() -> None:
     progress.add(b"a" * 33, threshold=3)
 
     assert progress.nonce not in ("", first)
+
+
+@pytest.mark.parametrize(
+    ("text", "message"),
+    [
+        ("ab" * 15, "invalid key: key is shorter than minimum 16 bytes"),
+        ("z" * 20, "invalid key: key is shorter than minimum 16 bytes"),
+        ("z" * 19, "'key' must be a valid hex or base64 string"),
+        ("z" * 20 + "!!!!" + "z" * 24, "'key' must be a valid hex or base64 string"),
+    ],
+)
+def test_the_error_says_what_is_wrong_without_showing_the_share(text, message):
+    with pytest.raises(InvalidRequest, match=f"^{message}$"):
+        parse_share(text)
+
+
+@pytest.mark.parametrize("label", ["Recovery Key 255: ", "Key share: ", '"key": '])
+def test_the_labels_of_other_outputs_are_skipped(label):
+    assert parse_share(label + "ab" * 16) == b"\xab" * 16
+
+
+def test_a_share_is_written_in_standard_base64():
+    assert encode_share(b"\xfb\xff") == "+/8="
+
+
+def test_an_attempt_gets_a_random_nonce_with_its_first_share():
+    progress = Progress()
+    assert progress.nonce == ""
+
+    progress.add(b"a" * 33, threshold=3)
+
+    assert uuid.UUID(progress.nonce).version == 4
+
+
+def test_a_share_counts_once_whenever_it_is_repeated():
+    progress, first, second = Progress(), b"a" * 33, b"b" * 33
+
+    assert [progress.add(share, threshold=3) for share in (first, second, first, second)] == [None] * 4
+    assert (progress.count, progress.shares) == (2, (first, second))
+
+
+def test_a_single_share_is_the_key_and_is_not_kept():
+    progress = Progress()
+
+    assert (progress.add(b"key", threshold=1), progress.shares) == (b"key", ())
+
+
+def test_shares_that_do_not_belong_together_are_all_discarded():
+    progress = Progress()
+    progress.add(b"a" * 33, threshold=2)
+
+    with pytest.raises(InvalidRequest, match="same length"):
+        progress.add(b"b" * 34, threshold=2)
+    assert (progress.shares, progress.nonce) == ((), "")

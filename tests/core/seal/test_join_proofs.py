@@ -99,13 +99,13 @@ def test_the_keys_the_response_and_the_proof_have_their_golden_bytes():
 def test_a_challenge_is_a_hash_by_the_root_key_that_is_encrypted_twice():
     purpose, nonce = b"conclave join challenge v2", random.Random(0).randbytes(12)
 
-    challenge = challenge_of(KEY, 600)
+    challenge = challenge_of(join_proofs.JoinKeys(KEY.join_key, ROOT_KEY, KEY.public_key), 600)
 
     inner = AESGCM(hkdf(UNSEAL_KEY, b"conclave join challenge v1")).decrypt(
         nonce, challenge.removeprefix(nonce), b"Node"
     )
     assert unwrapped_with(hkdf(UNSEAL_KEY, b"conclave unseal lock v1"), purpose, inner) == hmac.digest(
-        hmac.digest(b"r" * 32, purpose, "sha256"), b"conclave join answer v1\0" + (2).to_bytes(8) + b"Node", "sha256"
+        hmac.digest(ROOT_KEY, purpose, "sha256"), b"conclave join answer v1\0" + (2).to_bytes(8) + b"Node", "sha256"
     )
 
 

@@ -181,3 +181,7 @@ def test_an_outcome_opens_for_five_minutes_after_the_full_epoch_that_ended_its_k
     keys.use(ROOT_KEY, keyring_of(2, 3, 4, 5, epochs=epochs, oldest_term=5))
 
     assert [keys.decrypt_outcome(b"id", recorded, now_ns) for now_ns in (end_ns - 1, end_ns)] == [b"token", None]
+
+
+def test_a_node_knows_no_public_key_unless_it_was_given_one(keys):
+    assert keys.public_key is None

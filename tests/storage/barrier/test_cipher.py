@@ -339,3 +339,13 @@ def test_no_key_gets_more_random_nonces_than_nist_allows(count):
     for rejected in (barrier.reserve_encryption, lambda: barrier.encrypt_record(LOCATION, b"")):
         with pytest.raises(KeyExhausted):
             rejected()
+
+
+def test_barriers_share_no_names_values_or_timings(barrier):
+    barrier.note_name(LOCATION, "a")
+    barrier.caches[len].put("a", "value", 1)
+    barrier.timings.get.count += 1
+
+    other = Barrier(barrier.keyring)
+
+    assert (other.name_at(LOCATION), other.caches, other.timings.get.count) == (None, {}, 0)

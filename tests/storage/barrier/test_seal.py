@@ -1,5 +1,7 @@
 """The seal's configuration: what it accepts, and its layout."""
 
+from unittest.mock import Mock
+
 import pytest
 from msgspec import msgpack
 
@@ -199,7 +201,10 @@ def barrier():
 
 
 def test_a_state_is_authentic_if_all_but_its_clear_records_decrypt(barrier):
-    authenticate(barrier, [*CLEAR_RECORDS.items(), record_of(2, b"a")])
+    records = [*CLEAR_RECORDS.items(), record_of(2, b"a")]
+
+    authenticate(barrier, records)
+    authenticate_earlier(barrier, records, dict(records).get)
 
 
 def test_an_earlier_state_may_have_ended_key_terms_in_records_that_were_replaced_or_deleted(barrier):
@@ -226,3 +231,12 @@ def test_a_moved_record_is_authentic_in_no_state(barrier, term, place):
         authenticate(barrier, records)
     with pytest.raises(Corrupt):
         authenticate_earlier(barrier, [record_of(1, b"first"), *records, record_of(1, b"last")], {}.get)
+
+
+def test_a_damaged_record_of_a_valid_key_term_fails_without_a_look_at_the_current_state(barrier):
+    get_current = Mock()
+
+    with pytest.raises(Corrupt):
+        authenticate_earlier(barrier, [(b"elsewhere", record_of(2, b"a")[1])], get_current)
+
+    get_current.assert_not_called()

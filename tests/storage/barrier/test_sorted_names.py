@@ -5,6 +5,7 @@ import contextlib
 import gc
 import random
 import weakref
+from unittest.mock import Mock
 
 import pytest
 
@@ -412,3 +413,25 @@ async def test_cached_pages_are_returned_one_in_each_iteration_of_the_loop():
         counts.add(sum(task.done() for task in tasks))
 
     assert counts == {0, 1, 2, 3}
+
+
+def test_keys_are_scanned_once_and_only_when_a_step_lacks_some():
+    directory = filled(8).root().directory("a/")
+    follower, committed, scans = SortedNames(directory.id), Mock(wraps=directory), []
+
+    while not follower.is_read:
+        follower.read(committed, 1)
+        scans.append(committed.keys_in.call_count)
+
+    assert scans == [1, 1, 1, 2, 2, 2, 3, 3]
+
+
+@on_loop
+async def test_the_steps_of_a_long_page_wait_for_no_timer(monkeypatch):
+    monkeypatch.setattr(sorted_names, "SCATTERED_NAMES_MAX", 5)
+    loop = asyncio.get_running_loop()
+    began = loop.time()
+
+    await filled(6).root().listing("a/").page_in_steps("", None)
+
+    assert loop.time() - began < 0.1

@@ -475,3 +475,44 @@ def test_each_operation_is_counted_and_the_first_of_64_is_timed(root, barrier, m
 def test_the_limits_are_4096_bytes_and_128_directories(root, path):
     with pytest.raises(LimitExceeded):
         root.put(path, b"")
+
+
+def test_a_record_in_a_bucket_exists(view, barrier):
+    bucketed = Directory(view, barrier, ROOT, re.compile(r"\d+-(.)"))
+
+    bucketed.put("7-x", b"")
+
+    assert bucketed.exists("7-x")
+
+
+def test_a_record_at_the_top_asks_for_no_marker(root, view):
+    view.has_marker = Mock()  # After a False, a view counts on the marker being put.
+
+    root.put("a", b"")
+
+    view.has_marker.assert_not_called()
+
+
+def test_emptying_a_directory_deletes_each_record_once_and_scans_only_that_directory(root, view):
+    fill(root, "abc")
+    view.delete, view.keys = Mock(wraps=view.delete), Mock(wraps=view.keys)
+
+    root.walk_delete(limit=9)
+
+    assert (view.delete.call_count, {call.args[0] for call in view.keys.call_args_list}) == (3, {ROOT})
+
+
+def test_the_deepest_path_is_accepted(root, monkeypatch):
+    monkeypatch.setattr(tree, "DEPTH_MAX", 2)
+
+    root.put("a/b/c", b"value")
+
+    assert root.get("a/b/c") == b"value"
+
+
+def test_a_view_with_a_feed_lists_a_large_directory_from_its_sorted_names(root, view, barrier, monkeypatch):
+    monkeypatch.setattr(tree, "LARGE_NAMES", 3)
+    view.followers = dict
+    fill(root, "cab")
+
+    assert (root.list("", "a", 1), barrier.sorted_names.name_count) == (["b"], 3)

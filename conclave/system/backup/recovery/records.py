@@ -94,11 +94,8 @@ class _Write(Struct, frozen=True):
         """Return the context of the write, if the client may send it."""
         target = live_target(ctx)
         target.request = structs.replace(ctx.request, operation=Operation.UPDATE, body=json.encode(self.fields))
-        exists = target.engine.exists(target, target.location.relative_path)
         # An id leads to an entity and its policies, which a new role would not get.
-        check_write(
-            ctx, ctx.request.typed_path or ctx.request.path, self.fields, exists=exists, sudo=bool(self.role_id)
-        )
+        check_write(ctx, ctx.request.typed_path or ctx.request.path, self.fields, sudo=bool(self.role_id))
         return target
 
     def run(self, step: Step, ctx: MountContext) -> Response:

@@ -72,7 +72,8 @@ async def find_source(ctx: RequestContext, past: StateView) -> Source:
     assert ctx.token_record is not None, "snapshots need a token"
     home, whole = ctx.view.above(ctx.token_record.namespace_id), source_path_of(ctx)
     acl, path = acl_of(home, ctx.token_record), whole.removeprefix(home.namespace.path)
-    at_home = RequestContext(ctx.plan, ctx.request, home, ctx.token_record, ctx.runtime)
+    plain = structs.replace(ctx.request, wrap_ttl_seconds=0)  # A copy is not wrapped, even if the response is.
+    at_home = RequestContext(ctx.plan, plain, home, ctx.token_record, ctx.runtime)
     if not whole.startswith(home.namespace.path) or (is_copy(ctx) and not permits(at_home, path, Operation.READ)):
         raise permission_denied()
     today, _ = namespace_routing.descend(home, path)

@@ -6,7 +6,7 @@ from typing import Any, Final, TypeAlias
 
 from msgspec import structs
 
-from conclave.core.context.equivalents import permits
+from conclave.core.context.equivalents import capabilities_at, permits
 from conclave.core.context.permissions import acl_of
 from conclave.core.context.request_context import RequestContext
 from conclave.core.context.targets import match_of, router_at, target_at
@@ -162,9 +162,11 @@ class Review:
     @cached_property
     def _sees_values(self) -> bool:
         """True for approvers, root, and those of the requester's tokens that could send the request."""
-        held = self.held
-        granted = acl_of(held.view, self.token).capabilities(target_at(held.view, held.token.path))
-        return self._acl.is_root or (held.approval.operation in granted if self.is_own else self.is_approver)
+        if self._acl.is_root or not self.is_own:
+            return self._acl.is_root or self.is_approver
+        acl, path = acl_of(self.held.view, self.token), self.held.token.path
+        granted = acl.capabilities(target_at(self.held.view, path))
+        return self.held.approval.operation in capabilities_at(self._held_context, acl, path, granted)
 
     def content(self) -> dict[str, Any]:
         """Return the request's values, if the client may see them."""

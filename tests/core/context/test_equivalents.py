@@ -150,6 +150,10 @@ def test_a_guard_holds_for_an_effect_that_has_only_one_route(vault):
     assert is_guarded(asking(vault, ALL + rule("shop/data/b", "deny")), "shop/data/b", READ)
 
 
+def test_a_deny_guards_an_effect_even_if_another_rule_for_its_path_grants_it(vault):
+    assert is_guarded(asking(vault, NO_HAT + rule(BY_NAME)), BY_ID, READ)
+
+
 def test_an_effect_needs_no_grant_of_its_own(vault):
     for token in (vault.fake.root, "", token_with(vault, rule("shop/data/a"))):
         check_guards(context(vault, token), BY_ID, READ)
@@ -196,3 +200,11 @@ def test_capabilities_wait_for_no_import(vault, monkeypatch):
     monkeypatch.setattr(Engines, "is_loading", lambda *_: True)
 
     assert capabilities_at(ctx, ctx.acl, "slow/a", ["read"]) == ["read"]
+
+
+def test_the_permissions_of_root_do_not_depend_on_a_plugin_that_is_loading(vault, monkeypatch):
+    vault.run(vault.fake.mount("slower/", "unknown"))
+    ctx = context(vault, vault.fake.root)
+    monkeypatch.setattr(Engines, "is_loading", lambda *_: True)
+
+    assert permits(ctx, "slower/a", READ)

@@ -240,8 +240,10 @@ def test_permissions_are_cached_until_a_policy_expires(vault):
 def after_pause(vault, seconds):
     """Return a view in which the wall clock has just stepped forward. Only the step differs between such views."""
     view = vault.fake.view()
+    view.area(AREA_CLUSTER).put(ACCEPTED, _Offset(-1, ((view.now_ns + 1, seconds * 10**9),) if seconds else ()))
+    vault.commit(view)
+    view = vault.fake.view()
     view.now_ns, view.ahead_ns = view.now_ns + 2, -1
-    view.area(AREA_CLUSTER).put(ACCEPTED, _Offset(-1, ((view.now_ns - 1, seconds * 10**9),) if seconds else ()))
     return view
 
 
@@ -258,10 +260,22 @@ def test_a_cached_token_ends_earlier_by_the_length_of_a_pause(vault):
 
 
 def test_a_token_that_was_first_seen_after_a_wrong_step_works_after_its_correction(vault):
-    token = token_with(vault, ALL, ttl=60)
+    token, view = token_with(vault, ALL, ttl=60), after_pause(vault, 100)
+    assert find_token(view, token) is None
 
-    assert find_token(after_pause(vault, 100), token) is None
-    assert find_token(reading(vault), token)
+    view.ahead_ns = 0
+
+    assert find_token(view, token)
+
+
+def test_a_policy_that_was_first_seen_after_a_wrong_step_works_after_its_correction(vault):
+    record = structs.replace(RECORD, policies=[policy_with(vault, rule("a", "read"), ttl=60)])
+    view = after_pause(vault, 100)
+    assert acl_of(view, record).capabilities("a") == ["deny"]
+
+    view.ahead_ns = 0
+
+    assert acl_of(view, record).capabilities("a") == ["read"]
 
 
 def test_a_cached_policy_ends_earlier_by_the_length_of_a_pause(vault):

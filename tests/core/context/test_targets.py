@@ -135,6 +135,12 @@ def test_a_path_without_a_route_or_a_spelling_stays_plain(vault, path):
     assert target_at(reading(vault), path, READ) == path
 
 
+def test_a_route_keeps_the_given_view_because_that_of_a_snapshot_has_its_own_key(vault):
+    team = route_at(reading(vault), "team/shop/ca", READ)[0]
+
+    assert route_at(team, "shop/ca", READ)[0] is team
+
+
 def test_a_sealed_namespace_has_no_routes(vault):
     data_of(vault.write("sys/namespaces/safe", {"seal": 'seal "shamir" { shares = 1 threshold = 1 }'}))
 
@@ -277,3 +283,7 @@ def test_a_long_field_is_rejected_when_the_other_routes_are_needed(vault, field,
 
     with pytest.raises(error):
         target.others()
+
+
+def test_a_route_without_fields_has_other_routes_whatever_its_body_is(vault):
+    assert target_of(vault, "ca", UPDATE, {"a": "a" * FIELDS_BYTES_MAX}).others()

@@ -8,6 +8,7 @@ from conclave.core.request.authorization import USES_NOT_COUNTED, NeedsApproval,
 from conclave.core.request.wrapping import NOT_VALID, NOTHING_GIVEN
 from conclave.core.state.view import AREA_TOKENS
 from conclave.core.tokens.operation_tokens import OPERATION_TOKEN, add_operation_token
+from conclave.core.tokens.store import name_of
 from conclave.sdk.engine import Operation, Response
 from conclave.sdk.errors import NEEDS_APPROVAL, NEEDS_REASON, OTHER_ROUTE, PermissionDenied
 from tests.clients import DEAD_TOKEN, auth_of, client, rejection
@@ -122,6 +123,23 @@ def test_policies_judge_what_the_route_declares_and_the_client_asks(vault, names
     outcome = vault.read(path, token=token_with(vault, policy, namespace), wrap_ttl_seconds=wrapping)
 
     assert isinstance(outcome, Response if expected else PermissionDenied)
+
+
+def test_a_token_that_may_only_create_a_secret_cannot_replace_it():
+    with client() as vault:
+        token = token_with(vault, rule("secret/*", "create"))
+
+        data_of(vault.write("secret/data/a", {"data": {}}, token=token))
+
+        assert isinstance(vault.write("secret/data/a", {"data": {}}, token=token), PermissionDenied)
+
+
+def test_a_token_of_the_root_namespace_works_there_even_if_it_seems_to_have_a_suffix(vault, authorizer):
+    text, view = "chosen." + token_with(vault, ALL, "team/").rpartition(".")[2], vault.fake.view()
+    record = structs.replace(find_token(view, vault.fake.root), name=name_of(text))
+    view.area(AREA_TOKENS).put(record.name, record)
+
+    assert authorizer.known_token(*planned(vault, text, view=view)) == record
 
 
 def test_an_open_route_ignores_the_token(vault, authorizer):
@@ -402,7 +420,9 @@ def test_the_audit_log_names_a_token_that_has_left_its_namespace(vault, authoriz
     assert (subject.token, subject.policies) == (find_token(reading(vault), token), ())
 
 
-@pytest.mark.parametrize(("path", "has_version"), [("secret/data/a", True), ("secret/a", True), ("nowhere/a", False)])
+@pytest.mark.parametrize(
+    ("path", "has_version"), [("secret/data/a", True), ("sys/unknown", True), ("nowhere/a", False)]
+)
 def test_the_audit_log_gets_the_version_of_the_engine(vault, authorizer, path, has_version):
     assert bool(authorizer.rejected_subject(*planned(vault, "", path)).version) is has_version
 

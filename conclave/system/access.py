@@ -22,7 +22,7 @@ from conclave.core.policy.explain import Query, RuleView, explain, narrowed
 from conclave.core.policy.rules import Policy
 from conclave.core.policy.store import PolicyStore
 from conclave.core.policy.targets import Target
-from conclave.core.routing.mounts import Mount
+from conclave.core.routing.mounts import IDENTITY_PATH, Mount
 from conclave.core.state.view import AREA_IDENTITY
 from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine import Operation, Response
@@ -86,8 +86,10 @@ class Survey:
         """Run the survey."""
         await self._find_policies()
         if self._effects:
+            view = self._ctx.view
+            mounts = sorted(view.router.auth_mounts.values(), key=lambda each: each.path)
+            await view.load_engines(filter(None, [view.router.locate(IDENTITY_PATH).mount, *mounts]))  # for `permits`
             await self._find_groups()
-            mounts = sorted(self._ctx.view.router.auth_mounts.values(), key=lambda each: each.path)
             async for mount in cooperatively(mounts, 1):
                 await self._find_logins(mount)
             await self._find_entities()  # last, because a large group can fill the response
@@ -228,7 +230,6 @@ class Survey:
 
     async def _call(self, mount: Mount, path: str, requested: Operation) -> dict[str, Any]:
         """Return the data of a read or a listing of an auth method; empty if it has no such path or record."""
-        await self._ctx.view.load_engines([mount])
         engine = self._ctx.view.engine_of(mount)
         self._is_truncated |= engine is None  # its roles may hold the policies, too
         try:

@@ -37,11 +37,8 @@ PARTS = {
     ),
     "authorization": Part(
         _in("conclave/core/context", "equivalents permissions targets") + _in("conclave/core/request", "authorization"),
-        _in("tests/core/context", "test_cached_tokens test_targets")
-        + _in(
-            "tests/core/request",
-            "test_authorization test_entity_rights test_guards test_policies_add_up test_spellings",
-        ),
+        _in("tests/core/context", "test_cached_tokens test_equivalents test_permissions test_targets")
+        + _in("tests/core/request", "test_authorization test_guards test_spellings"),
     ),
     "pipeline": Part(
         _in("conclave/core/request", "namespace_routing pipeline reading remembered wrapping")

@@ -5,10 +5,12 @@ import os
 import pickle
 import resource
 import signal
+import sys
 import tempfile
 import time
 from collections import defaultdict
 from functools import cache, lru_cache
+from importlib import import_module
 from itertools import pairwise
 from pathlib import Path
 from types import CodeType, FunctionType
@@ -49,10 +51,12 @@ class Tests:
 
     def __init__(self, items, files):
         self.items = items
-        found = in_fork(lambda report: report(self._measure(files, report)))
+        found = in_fork(lambda report: report((*self._measure(files, report), list(sys.modules))))
         if isinstance(found[-1], int):
             pytest.exit(f"{items[found[-1]].nodeid} fails without a mutant", 1)
-        self.seconds, self.by_line = found[-1]
+        self.seconds, self.by_line, modules = found[-1]
+        for name in (each for each in modules if each.startswith("conclave.")):  # Each fork would import them again.
+            import_module(name)
         self._functions = _live_functions()
 
     def can_plant(self, mutant):

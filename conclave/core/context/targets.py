@@ -84,7 +84,7 @@ def _normal_name(view: StateView, mount: Mount, spelling: Spelling, typed: str) 
 
 def target_at(view: StateView, path: str, operation: Operation | None = None) -> str | Target:
     """Return the target of a path in a namespace or below it, without other routes."""
-    route = route_at(view, path, operation, if_loaded=True)
+    route = route_at(view, path, operation, is_lenient=True)
     if route is None or not route[3].declaration.spellings:
         return path
     below, location, _, match = route
@@ -98,20 +98,21 @@ def normal_scope(view: StateView, path: str) -> str:
 
 
 def route_at(
-    view: StateView, path: str, operation: Operation | None, *, if_loaded: bool = False
+    view: StateView, path: str, operation: Operation | None, *, is_lenient: bool = False
 ) -> tuple[StateView, Location, Engine, Match] | None:
     """Return the route of a path in a namespace or below it; None also if it is sealed, or this node lacks its engine.
 
     Only the engine knows which rules apply. So a built-in one is imported now, and a plugin that is still loading raises
-    `NotLoaded`. With `if_loaded`, both give None instead.
+    `NotLoaded`. With `is_lenient`, that plugin gives None instead.
     """
     check_path_length(path)
     namespace, within = view.namespaces.descend(view.namespace, path)
     below = view if namespace.id == view.namespace.id else view.within(namespace)
     location = Location(within) if below.is_sealed else router_at(below, within).locate(within, namespace)
-    if (mount := location.mount) is None or ((is_loading := below.is_loading(mount)) and if_loaded):
+    if (mount := location.mount) is None:
         return None
-    engine = below.engines_of(mount).require(mount.engine_key) if is_loading else below.engine_of(mount)
+    is_required = not is_lenient and below.is_loading(mount)
+    engine = below.engines_of(mount).require(mount.engine_key) if is_required else below.engine_of(mount)
     if engine is None or (match := match_of(engine, location.relative_path, operation)) is None:
         return None
     return below, location, engine, match

@@ -161,10 +161,11 @@ def test_a_plugin_that_is_still_loading_does_not_count_as_one_without_routes(vau
         route_at(reading(vault), "slow/a", READ)
 
 
-def test_a_spelling_alone_waits_for_no_import(vault, monkeypatch):
+def test_a_spelling_alone_waits_for_no_plugin(vault, monkeypatch):
+    vault.run(vault.fake.mount("slower/", "unknown"))
     monkeypatch.setattr(Engines, "is_loading", lambda *_: True)
 
-    assert target_at(reading(vault), "shop/label/A") == "shop/label/A"
+    assert target_at(reading(vault), "slower/label/A") == "slower/label/A"
 
 
 @pytest.mark.parametrize(("asked", "found"), [(UPDATE, UPDATE), (None, READ), (Operation.DELETE, READ)])

@@ -177,3 +177,41 @@ def test_a_simple_change_alters_one_voter_at_most() -> None:
 
     with pytest.raises(ConfChangeError, match="more than one voter"):
         changer(members).simple([ConfChange(ConfChangeKind.ADD_VOTER, 2), ConfChange(ConfChangeKind.ADD_VOTER, 3)])
+
+
+def test_a_configuration_without_voters_cannot_become_joint():
+    with pytest.raises(ConfChangeError, match="zero-voter"):
+        changer(nobody()).enter_joint([FIRST], auto_leave=False)
+
+
+def test_node_zero_is_never_added():
+    assert simply(nobody(), [FIRST, ConfChange(ConfChangeKind.ADD_VOTER, 0)])[0].conf_state() == ConfState((1,))
+
+
+@pytest.mark.parametrize(
+    ("transition", "auto_leave"), [(ConfChangeTransition.IMPLICIT, True), (ConfChangeTransition.EXPLICIT, False)]
+)
+def test_an_empty_change_with_a_transition_enters_a_joint_configuration(transition, auto_leave):
+    after, _ = changer(simply(nobody(), [FIRST])).apply(ConfChangeV2((), transition))
+
+    assert after.conf_state() == ConfState((1,), (1,), auto_leave=auto_leave)
+
+
+@pytest.mark.parametrize(("kind", "voters"), [(ConfChangeKind.ADD_VOTER, (1, 2, 3)), (ConfChangeKind.REMOVE, (1,))])
+def test_the_last_change_of_a_member_wins(kind, voters):
+    steps = [ConfChange(each, node) for each in (ConfChangeKind.ADD_LEARNER, kind) for node in (2, 3)]
+
+    after, _ = changer(restore(ConfState((1, 2)), new_progress)).enter_joint(steps, auto_leave=False)
+
+    assert after.conf_state() == ConfState(voters, (1, 2))
+
+
+def test_a_joint_configuration_is_restored_with_both_kinds_of_learners():
+    state = ConfState((1, 4), (1, 2, 3), (5,), (2,), auto_leave=True)
+
+    assert restore(state, new_progress)[0].conf_state() == state
+
+
+def test_a_change_that_leaves_a_member_without_progress_is_our_own_bug():
+    with pytest.raises(AssertionError, match="without progress"):
+        changer((Configuration(frozenset({2})), {})).simple([FIRST])

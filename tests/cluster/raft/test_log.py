@@ -309,3 +309,118 @@ def test_a_log_with_a_lazy_storage_is_the_same_as_a_list(writes: list[tuple[int,
 
         assert terms_of(log) == model
         assert [e.term for e in log.entries(1, NO_LIMIT)] == model
+
+
+# -- edges --
+
+
+def test_entries_that_were_not_handed_out_stay_pending_when_later_ones_are_replaced():
+    tail = Unstable(5)
+    tail.truncate_and_append(entries(5, 1, 1))
+
+    tail.truncate_and_append(entries(6, 2))
+
+    assert tail.next_entries() == entries(5, 1, 2)
+
+
+def test_entries_after_the_stored_one_stay_pending():
+    tail = Unstable(5)
+    tail.truncate_and_append(entries(5, 1, 1, 1))
+
+    tail.stable_to(5, 1)
+
+    assert tail.next_entries() == entries(6, 1, 1)
+
+
+def test_a_second_snapshot_and_its_entries_are_handed_out_while_the_first_is_written():
+    tail, second = Unstable(5), Snapshot(SnapshotMeta(7, 3))
+    tail.restore(Snapshot(SnapshotMeta(6, 2)))
+    tail.accept_in_progress()
+
+    tail.restore(second)
+    tail.truncate_and_append(entries(8, 3, 3))
+
+    assert (tail.next_snapshot(), tail.next_entries()) == (second, entries(8, 3, 3))
+
+
+def test_an_unstable_snapshot_hides_the_whole_stored_log():
+    log, snapshot = log_of(1, 1, 1, 1, 1), Snapshot(SnapshotMeta(3, 2))
+
+    log.restore(snapshot)
+
+    assert (log.first_index(), log.last_index(), log.snapshot()) == (4, 3, snapshot)
+    with pytest.raises(Compacted):
+        log.term(2)
+    with pytest.raises(Compacted):
+        log.entries(3, NO_LIMIT)
+    with pytest.raises(NotInLog):
+        log.term(4)
+
+
+@pytest.mark.parametrize("stored", range(6))
+def test_every_slice_of_the_log_is_that_of_a_list(stored):
+    log, model = log_of(1, 1, 2, 3, 3, stored=stored), entries(1, 1, 1, 2, 3, 3)
+    ranges = [(lo, hi) for hi in range(7) for lo in range(1, hi)]
+
+    assert [log.slice(lo, hi, NO_LIMIT) for lo, hi in ranges] == [model[lo - 1 : hi - 1] for lo, hi in ranges]
+
+
+def test_a_slice_does_not_skip_a_stored_entry_that_is_too_large():
+    storage = MemoryStorage()
+    storage.append([Entry(1, 1), Entry(1, 2, data=bytes(100))])
+    log = RaftLog(storage, NO_LIMIT, apply_unstable=False)
+    log.append(entries(3, 1))
+
+    assert log.entries(1, 50) == entries(1, 1)
+
+
+def test_a_held_log_hands_out_no_entries():
+    log = log_of(1, 1)
+    log.commit_to(2)
+
+    log.is_held = True
+
+    assert (log.has_next_committed_entries(), log.next_committed_entries()) == (False, ())
+
+
+@pytest.mark.parametrize(
+    ("budget", "first_commit", "count"), [(16, 1, 0), (17, 1, 1), (17, 2, 0), (47, 1, 1), (48, 1, 2)]
+)
+def test_the_next_batch_gets_the_rest_of_the_budget_unless_the_last_was_cut(budget, first_commit, count):
+    log = log_of(1, 1, 1, 1, budget=budget)
+    log.commit_to(first_commit)
+    log.accept_applying(log.next_committed_entries())
+
+    log.commit_to(4)
+
+    assert (len(log.next_committed_entries()), log.has_next_committed_entries()) == (count, count > 0)
+
+
+@pytest.mark.parametrize(("applied", "indexes"), [(1, [3]), (2, [3, 4])])
+def test_applied_entries_return_their_share_of_the_budget(applied, indexes):
+    log = log_of(1, 1, 1, 1, 1, budget=32)
+    log.commit_to(5)
+    log.accept_applying(log.next_committed_entries())
+
+    log.applied_to(applied, 16 * applied)
+
+    assert [entry.index for entry in log.next_committed_entries()] == indexes
+
+
+def test_a_budget_of_zero_still_applies_one_entry_at_a_time():
+    log = log_of(1, 1, 1, budget=0)
+    log.commit_to(3)
+
+    log.applied_to(1, 16)
+
+    assert log.next_committed_entries() == entries(2, 1)
+
+
+@pytest.mark.parametrize(("applied", "commit", "is_found"), [(0, 1, False), (0, 2, True), (1, 2, True), (0, 3, True)])
+def test_a_change_among_normal_entries_is_found_once_it_is_committed(applied, commit, is_found):
+    log = log_of(1)
+    log.append([Entry(1, 2, EntryKind.CONF_CHANGE), Entry(1, 3)])
+    log.commit_to(commit)
+    log.applied_to(applied, 0)
+
+    assert log.has_unapplied_conf_change() is is_found

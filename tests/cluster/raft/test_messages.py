@@ -87,3 +87,32 @@ def test_nonsense_is_no_change() -> None:
 
 def test_an_entry_without_data_has_a_size() -> None:
     assert entry_size(Entry(1, 1)) >= 1
+
+
+def test_each_field_of_a_message_keeps_its_position():
+    message = Message(
+        MessageKind.VOTE,
+        to=1,
+        source=2,
+        term=3,
+        log_term=4,
+        index=6,
+        commit=7,
+        reject=True,
+        reject_hint=8,
+        sequence=9,
+        commit_term=10,
+    )
+
+    assert msgspec.json.encode(message) == b"[5,1,2,3,4,6,7,[],true,8,9,false,null,10]"
+
+
+def test_no_kind_of_message_or_transition_skips_or_shares_a_number():
+    assert list(MessageKind) == list(range(1, 18))
+    assert list(ConfChangeTransition) == [0, 1, 2]
+
+
+def test_a_membership_change_keeps_its_bytes():
+    change = ConfChangeV2((ConfChange(ConfChangeKind.ADD_LEARNER, 7),), ConfChangeTransition.EXPLICIT, b"c")
+
+    assert encode_conf_change(change) == (2, bytes.fromhex("939192030702c40163"))

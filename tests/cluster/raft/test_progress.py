@@ -211,3 +211,58 @@ def test_the_commit_index_is_sent_again_only_if_it_may_be_news() -> None:
     assert peer.may_lack_commit(7)
     peer.sent_commit = 8
     assert not peer.may_lack_commit(9)
+
+
+@pytest.mark.parametrize("earlier", [0, 1])
+def test_a_new_or_emptied_window_is_full_exactly_at_its_bytes(earlier):
+    window = Inflights(100, 10)
+    for _ in range(earlier):
+        window.add(1, 5)
+        window.reset()
+
+    window.add(2, 9)
+    assert not window.is_full
+    window.add(3, 1)
+    assert window.is_full
+
+
+def test_a_new_peer_has_no_snapshot_and_knows_no_commit():
+    peer = progress()
+
+    assert (peer.pending_snapshot, peer.may_lack_commit(1), peer.recently_active) == (0, True, False)
+
+
+def test_a_change_of_state_empties_the_window():
+    peer = progress(messages=1)
+    peer.become_replicate()
+    peer.sent_entries(1, 1)
+
+    peer.become_probe()
+
+    assert (len(peer.inflights), peer.is_paused, peer.next) == (0, False, 6)
+
+
+@pytest.mark.parametrize("go_back", [Progress.become_probe, lambda peer: peer.maybe_decrease(8, 5)])
+@pytest.mark.parametrize(("sent", "known"), [(8, 5), (3, 3)])
+def test_a_commit_index_that_went_with_lost_entries_no_longer_counts_as_sent(go_back, sent, known):
+    peer = progress(5, 9)
+    peer.sent_commit = sent
+
+    go_back(peer)
+
+    assert peer.sent_commit == known
+
+
+def test_a_snapshot_tells_the_peer_that_its_index_is_committed():
+    peer = progress()
+
+    peer.become_snapshot(20)
+
+    assert not peer.may_lack_commit(20)
+
+
+def test_a_peer_may_lack_the_commit_of_only_its_last_entry():
+    peer = progress(5, 9)
+    peer.sent_commit = 7
+
+    assert peer.may_lack_commit(8)

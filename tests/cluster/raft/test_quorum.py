@@ -1,5 +1,7 @@
 """Majorities and joint majorities: known cases, and agreement with a second way of counting."""
 
+from itertools import product
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -87,3 +89,22 @@ def test_an_election_is_lost_when_the_missing_votes_could_not_win_it(
 )
 def test_a_joint_election_needs_both_halves(votes: dict[int, bool], expected: VoteResult) -> None:
     assert quorum.joint_vote_result((1, 2, 3), (4, 5, 6), votes) is expected
+
+
+@pytest.mark.parametrize("size", range(6))
+def test_every_election_among_few_voters_is_decided_by_more_than_half(size):
+    for responses in product([True, False, None], repeat=size):
+        result = quorum.vote_result(
+            range(size), {voter: each for voter, each in enumerate(responses) if each is not None}
+        )
+
+        assert (result is VoteResult.WON) is (size == 0 or 2 * responses.count(True) > size)
+        assert (result is VoteResult.LOST) is (2 * responses.count(False) >= size > 0)
+
+
+@pytest.mark.parametrize("size", range(6))
+def test_every_commit_among_few_voters_is_decided_by_more_than_half(size):
+    for copies in product(range(3), repeat=size):
+        voters, indexes = frozenset(range(size)), {voter: each for voter, each in enumerate(copies) if each}
+
+        assert quorum.committed_index(voters, indexes) == committed_by_trying(voters, indexes)

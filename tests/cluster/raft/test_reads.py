@@ -262,3 +262,40 @@ def test_a_response_cannot_confirm_more_than_was_sent(trio: Cluster) -> None:
     trio.deliver(Message(MessageKind.HEARTBEAT_RESPONSE, 1, 2, trio[1].term, sequence=99))
 
     assert trio[1].confirmed_sequence <= trio[1].heartbeat_sequence
+
+
+# -- the queue of reads --
+
+REQUEST = Message(MessageKind.READ_INDEX, 1, 1)
+
+
+def test_only_the_first_read_of_a_round_starts_it():
+    reads = Reads()
+
+    assert [reads.add(REQUEST, 9, sequence) for sequence in (1, 1, 2, 2)] == [True, False, True, False]
+
+
+def test_a_reset_drops_waiting_and_postponed_reads():
+    reads = Reads()
+    reads.add(REQUEST, 9, 1)
+    reads.postpone(REQUEST)
+
+    reads.reset()
+
+    assert (reads.release(1), reads.take_postponed()) == ([], [])
+
+
+def test_a_postponed_read_is_taken_once():
+    reads = Reads()
+    reads.postpone(REQUEST)
+
+    assert (reads.take_postponed(), reads.take_postponed()) == ([REQUEST], [])
+
+
+def test_a_late_response_does_not_take_a_confirmation_back(trio):
+    reads = Reads()
+
+    reads.acknowledge(2, 3)
+    reads.acknowledge(2, 1)
+
+    assert reads.confirmed(trio[1].tracker, 1, 5) == 3

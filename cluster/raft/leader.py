@@ -331,12 +331,12 @@ def read_index(raft: Raft, request: Message) -> None:
         raft.reads.postpone(request)
     elif raft.config.read_only is ReadOnly.LEASE:
         raft.respond_to_read(request, raft.log.committed)
-    elif raft.reads.add(request, raft.log.committed, raft.heartbeat_sequence + 1):
+    elif raft.reads.add(request, raft.log.committed, raft.heartbeat_sequence + 1):  # pragma: no branch  (a new round)
         broadcast_heartbeat(raft)
 
 
 def _release_postponed(raft: Raft) -> None:
-    if raft.has_committed_own_term():
+    if raft.has_committed_own_term():  # pragma: no branch  (it is called after a commit, which is of this term)
         for request in raft.reads.take_postponed():
             read_index(raft, request)
 
@@ -377,7 +377,7 @@ def configuration_switched(raft: Raft) -> None:
         if raft.config.step_down_on_removal:
             raft.become_follower(raft.term, NO_NODE)
         return
-    if not raft.tracker.voters:
+    if not raft.tracker.voters:  # pragma: no cover  (this node is a voter)
         return
     if maybe_commit(raft):
         _release_postponed(raft)

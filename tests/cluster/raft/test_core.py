@@ -303,3 +303,12 @@ def test_a_node_that_stalled_waits_longer_before_it_blames_the_leader(trio: Clus
 
     trio.tick(1, 1)
     assert trio.take(MessageKind.PRE_VOTE) != []
+
+
+def test_replication_to_a_member_of_an_empty_log_starts_at_the_first_entry():
+    storage = MemoryStorage(Snapshot(SnapshotMeta(0, 0, ConfState((1,)))))
+    raft = Raft(RaftConfig(id=1, election_ticks=10, heartbeat_ticks=1), storage, FirstChoice())
+
+    raft.restore_configuration(ConfState((1, 2)))
+
+    assert raft.tracker.progress[2].next == 1

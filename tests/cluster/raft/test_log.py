@@ -424,3 +424,48 @@ def test_a_change_among_normal_entries_is_found_once_it_is_committed(applied, co
     log.applied_to(applied, 0)
 
     assert log.has_unapplied_conf_change() is is_found
+
+
+def test_a_repeated_append_writes_nothing():
+    log = log_of(1, 2)
+
+    assert log.maybe_append(1, 1, entries(2, 2), 0) == 2
+    assert not log.unstable.next_entries()
+
+
+def test_entries_after_an_unstable_snapshot_are_read_without_the_storage():
+    log = log_of(1)
+    log.restore(Snapshot(SnapshotMeta(9, 2)))
+
+    log.append(entries(10, 2))
+
+    assert log.entries(10, NO_LIMIT) == entries(10, 2)
+
+
+def test_a_late_response_about_the_index_of_the_snapshot_drops_no_entries():
+    tail = Unstable(5)
+    tail.restore(Snapshot(SnapshotMeta(6, 2)))
+    tail.truncate_and_append(entries(7, 2, 2, 2))
+    tail.stable_to(7, 2)
+
+    tail.stable_to(6, 2)
+
+    assert tail.entries == entries(8, 2, 2)
+
+
+def test_an_empty_tail_begins_after_the_stored_log_or_the_snapshot():
+    tail = log_of(1, 1).unstable
+    assert (tail.offset, tail.last_index()) == (3, None)
+
+    tail.restore(Snapshot(SnapshotMeta(9, 2)))
+
+    assert (tail.offset, tail.last_index()) == (10, 9)
+
+
+@pytest.mark.parametrize("first", range(1, 7))
+def test_an_append_at_any_index_replaces_the_rest_of_the_log(first):
+    log = log_of(1, 1, 1, 1, 1, stored=3)
+
+    log.append(entries(first, 2))
+
+    assert terms_of(log) == [1] * (first - 1) + [2]

@@ -150,3 +150,25 @@ def test_the_vote_of_a_peer_does_not_restart_the_timer():
     node.receive(Kind.VOTE_RESPONSE, 2)
 
     assert node.ticks_until_due == SLOW_TICKS - 5
+
+
+def test_a_late_winner_has_a_whole_election_timeout_to_hear_from_a_quorum():
+    node = candidate()
+    node.wait(5)
+    node.receive(Kind.VOTE_RESPONSE, 2)
+
+    node.wait(node.config.election_ticks - 1)
+
+    assert node.role is Role.LEADER
+
+
+def test_a_transfer_of_an_earlier_term_does_not_block_the_read_lease():
+    node = leader()
+    node.transfer_leader(2)
+    node.resign()
+    node.wait(SLOW_TICKS)
+
+    node.receive(Kind.VOTE_RESPONSE, 2, 6)
+    node.receive(Kind.APPEND_RESPONSE, 2, 6, index=15)
+
+    assert node.is_read_lease_usable

@@ -123,3 +123,10 @@ def test_a_follower_forwards_a_transfer_with_its_target():
 )
 def test_a_follower_ignores_other_messages(start, kind, source):
     assert start().receive(kind, source) == [MessageIgnored(kind, source, "not for a follower")]
+
+
+@pytest.mark.parametrize("forced", [False, True])
+def test_a_sticky_node_grants_only_a_forced_vote_in_its_own_term(forced):
+    node = Node(startup_sticky_ticks=5)
+
+    assert node.receive(Kind.VOTE, 2, index=13, log_term=4, forced=forced) == vote(2, is_granted=forced)

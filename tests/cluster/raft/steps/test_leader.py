@@ -496,3 +496,23 @@ def test_an_event_says_why_a_joint_configuration_is_not_left_yet():
         MessageIgnored(Kind.PROPOSE, 1, DropReason.TRANSFERRING.value),
         append(2, 14),
     ]
+
+
+def test_a_leader_that_steps_down_no_longer_waits_for_its_change():
+    node = leader()
+    node.propose_conf_change(ADD_LEARNER)
+
+    node.resign()
+
+    assert node.pending_conf_index == 0
+
+
+def test_a_joint_configuration_is_left_as_soon_as_its_own_entry_is_applied():
+    node, change = leader(), ConfChangeV2((ADD_LEARNER,), ConfChangeTransition.IMPLICIT)
+    node.propose_conf_change(change)
+    node.output()
+    node.step(Message(Kind.APPEND_RESPONSE, 1, 2, 5, index=15))
+
+    node.apply_conf_change(change)
+
+    assert append(2, 15, Entry(5, 16, EntryKind.CONF_CHANGE_V2), commit=15) in node.output()

@@ -134,9 +134,11 @@ class PolicyStore:
         stored = self._storage.recall(_record_name(name), StoredPolicy) if name else None
         if stored is None or not stored.expires_ns:
             return stored
-        if self._view and (end_ns := after_steps(self._view, stored.expires_ns, stored.granted_ns)) < stored.expires_ns:
-            stored = structs.replace(stored, expires_ns=end_ns)
-        return stored if self._now_ns < stored.expires_ns else None
+        end_ns = after_steps(self._view, stored.expires_ns, stored.granted_ns) if self._view else stored.expires_ns
+        current: StoredPolicy = stored.__dict__.get("current", stored)  # Each new copy would be parsed again.
+        if current.expires_ns != end_ns:
+            current = stored.__dict__["current"] = structs.replace(stored, expires_ns=end_ns)
+        return current if self._now_ns < end_ns else None
 
     def exists(self, name: str) -> bool:
         """Whether a policy with this name exists for tokens."""

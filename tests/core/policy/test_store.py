@@ -65,6 +65,12 @@ def test_a_token_gets_a_policy_only_by_its_exact_name(store, name):
     assert store.load_all([name, "p"]) == [store.load("p")]
 
 
+def test_a_record_under_another_spelling_grants_nothing(store):
+    store.put(StoredPolicy("P", TEXT, 1, NOW))  # No route could show or delete it.
+
+    assert store.load("P") is None
+
+
 def test_a_name_that_resembles_root_is_an_ordinary_one(store):
     store.write("rooted", DOCUMENT, NOW)
 

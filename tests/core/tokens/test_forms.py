@@ -185,7 +185,7 @@ def test_the_cost_of_a_child_token(vault):
 
     puts, read_count = puts_of(vault, lambda: as_token(vault, parent, "create", {"policies": ["parent"], "ttl": "1h"}))
 
-    assert (len(puts), read_count) == (4, 8)  # One read looks for revoked prefixes.
+    assert (len(puts), read_count) == (4, 9)  # One read looks for revoked prefixes, and one for a watch.
     assert sum(len(key + value) for key, value in puts) < 750
 
 

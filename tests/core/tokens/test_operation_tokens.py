@@ -1,13 +1,26 @@
 """DR operation tokens, and the field `dr_operation_token`."""
 
+from hashlib import sha256
+
 import pytest
 
 from conclave.cli.commands.generate_root import decode_token
-from conclave.core.state.role import PATH_DISABLED
-from conclave.core.tokens.operation_tokens import OPERATION_TOKENS_MAX
-from conclave.sdk.engine import Response
+from conclave.core.routing.places import places_of
+from conclave.core.state.local_records import read_fixed
+from conclave.core.state.role import OPERATION_TOKENS_KEY, PATH_DISABLED
+from conclave.core.tokens.operation_tokens import (
+    OPERATION_TOKENS_MAX,
+    add_operation_token,
+    delete_operation_token,
+    is_operation_token,
+    take_token_field,
+)
+from conclave.sdk.engine import Operation, Response
 from conclave.sdk.errors import InvalidRequest, PermissionDenied
-from tests.support.fakes import data_of, on_loop, started_standby, started_vault
+from conclave.sdk.fields.bodies import FIELDS_BYTES_MAX
+from conclave.system.routes.whole import System
+from tests.support.bare_views import bare_view
+from tests.support.fakes import data_of, on_loop, request_for, started_standby, started_vault
 from tests.support.roles import demote, promote, started_secondary
 
 ATTEMPT, UPDATE = (f"sys/replication/dr/secondary/generate-operation-token/{step}" for step in ("attempt", "update"))
@@ -107,3 +120,51 @@ async def test_the_field_takes_any_pasted_token_through_a_standby():
 async def test_only_an_empty_field_leaves_the_token_of_the_header(value, kind):
     async with started_secondary() as fake:
         assert isinstance(await fake.write(PEERS, {"dr_operation_token": value}), kind)
+
+
+def opens(view, token, path=DELETE):
+    return is_operation_token(view, request_for(Operation.UPDATE, path, token=token), places_of(System))
+
+
+def test_it_counts_only_with_its_whole_text_and_on_the_routes_of_a_secondary():
+    view = bare_view()
+    add_operation_token(view, "token")
+
+    assert opens(view, " token\n")
+    assert not any(opens(view, each) for each in ("", "toke", "tokens", "Token", "token\ud800"))
+    assert not any(opens(view, "token", path) for path in ("secret/a", "sys/policies/acl/a"))
+
+
+def test_only_the_hashes_of_the_last_sixteen_are_stored():
+    view = bare_view()
+    for number in range(17):
+        add_operation_token(view, str(number))
+
+    delete_operation_token(view, "16")
+
+    assert read_fixed(view, OPERATION_TOKENS_KEY, list[bytes]) == [
+        sha256(b"%d" % each).digest() for each in range(1, 16)
+    ]
+
+
+BODY = b'{"dr_operation_token": "field", "a": 1}'
+
+
+def taken(path, body):
+    request = request_for(Operation.UPDATE, path, token="header")
+    request.body = body
+    take_token_field(request, places_of(System))
+    return request.token, request.body, request.operation
+
+
+@pytest.mark.parametrize(("path", "operation"), [(DELETE, Operation.UPDATE), (PEERS, Operation.READ)])
+def test_the_field_leaves_the_body(path, operation):
+    assert taken(path, BODY.ljust(FIELDS_BYTES_MAX)) == ("field", b'{"a":1}', operation)
+
+
+@pytest.mark.parametrize(
+    ("path", "body", "length"),
+    [("secret/a", BODY, 0), ("sys/wrapping/wrap", BODY, 0), (PEERS, b"{ }", 0), (PEERS, BODY, FIELDS_BYTES_MAX + 1)],
+)
+def test_other_requests_stay_as_they_are(path, body, length):
+    assert taken(path, body.ljust(length)) == ("header", body.ljust(length), Operation.UPDATE)

@@ -85,3 +85,39 @@ def test_only_a_root_token_without_an_end_makes_another_without_one() -> None:
     with pytest.raises(InvalidRequest, match="expiring root tokens cannot create non-expiring root tokens"):
         root_lifetime(TokenParameters(), mount(), now_ns=0, has_expiring_parent=True)
     assert root_lifetime(TokenParameters(ttl_seconds=5), mount(), now_ns=0, has_expiring_parent=True).ttl_seconds == 5
+
+
+@pytest.mark.parametrize(("increment", "ttl", "is_cut"), [(0, 5, False), (30, 30, False), (31, 30, True)])
+def test_only_a_renewal_beyond_the_maximum_age_is_cut(increment, ttl, is_cut):
+    said = TokenParameters(ttl_seconds=5, max_ttl_seconds=40, explicit_max_ttl_seconds=50)
+
+    found = lifetime(said, mount(), created_ns=100 * SECOND_NS, now_ns=110 * SECOND_NS, increment_seconds=increment)
+
+    assert (found.ttl_seconds, found.expires_ns) == (ttl, (110 + ttl) * SECOND_NS)
+    assert (found.is_at_maximum, bool(found.warnings)) == (is_cut, is_cut)
+
+
+def test_a_token_can_be_renewed_in_its_last_second():
+    assert renewed(HOUR - 1, max_ttl_seconds=HOUR).ttl_seconds == 1
+
+
+def test_an_increment_does_not_extend_a_period():
+    assert renewed(10, increment=HOUR, period_seconds=60) == Lifetime(60, 70 * SECOND_NS, (), is_at_maximum=False)
+
+
+@pytest.mark.parametrize("field", ["max_ttl_seconds", "explicit_max_ttl_seconds"])
+def test_no_other_maximum_raises_that_of_the_mount(field):
+    assert new(mount(longest=HOUR), **{field: DAY}).ttl_seconds == HOUR
+
+
+@pytest.mark.parametrize(
+    ("field", "ttl"), [("ttl_seconds", HOUR), ("period_seconds", HOUR), ("explicit_max_ttl_seconds", DAY)]
+)
+def test_a_root_token_expires_by_any_of_its_settings(field, ttl):
+    found = root_lifetime(TokenParameters(**{field: DAY}), mount(longest=HOUR), now_ns=7, has_expiring_parent=True)
+
+    assert (found.ttl_seconds, found.expires_ns) == (ttl, 7 + ttl * SECOND_NS)
+
+
+def test_a_root_token_without_settings_never_expires():
+    assert root_lifetime(TokenParameters(), mount(), now_ns=7, has_expiring_parent=False).expires_ns == 0

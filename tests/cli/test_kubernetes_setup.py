@@ -124,14 +124,17 @@ def test_each_plugin_may_do_only_its_own_job(operator):
     assert operator.send("PUT", "auth/token/renew-self", kms)[0] == 200
     denied = [
         (signer, f"{operator.signer}/rules/default"),
+        (signer, f"{operator.signer}/config"),
+        (signer, f"{operator.signer}/external-keys/own"),
         (signer, f"{operator.signer}/rotate"),
         (signer, f"transit/decrypt/{key}"),
         (kms, f"{operator.signer}/sign"),
+        (kms, f"transit/keys/{key}/config"),
         (kms, f"transit/keys/{key}/rotate"),
         (kms, "transit/encrypt/other"),
     ]
     assert [operator.send("PUT", path, token)[0] for token, path in denied] == [403] * len(denied)
-    for path in (f"transit/export/encryption-key/{key}", f"transit/backup/{key}"):
+    for path in (f"transit/export/encryption-key/{key}", f"transit/byok-export/other/{key}", f"transit/backup/{key}"):
         assert operator.send("GET", path, kms)[0] == 403
 
 

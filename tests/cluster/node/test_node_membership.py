@@ -11,8 +11,9 @@ from conclave.cluster.errors import JoinRejected, NotLeader, RemovalRejected
 from conclave.cluster.membership.records import decode_identity
 from conclave.cluster.node.dispatch import OLDER_COPY_TEXT
 from conclave.cluster.replica import AutopilotRules, NodeState, Peer
+from conclave.cluster.replication.driver import Driver
 from conclave.cluster.transport.certificates import new_authority
-from conclave.cluster.transport.frames import Rejection
+from conclave.cluster.transport.frames import Channel, Rejection
 from tests.cluster.cluster_of_nodes import Cluster, Member, admit, commit, commit_somewhere, is_settled, join
 from tests.support.fakes import on_loop, until
 
@@ -169,6 +170,25 @@ async def test_a_removed_node_learns_that_it_is_one() -> None:
     assert decode_identity(gone.log.get_identity()).is_removed
     assert not await cluster.leader.node.remove(gone.name)
     await commit(cluster.leader, b"after")
+    await cluster.stop()
+
+
+@on_loop
+async def test_a_node_that_ignores_its_removal_gets_no_connection_no_entry_and_no_vote(monkeypatch):
+    monkeypatch.setattr(Driver, "become_removed", lambda _: None)
+    cluster = await Cluster().found("a", "b", "c")
+    leader, (gone, other) = cluster.leader, cluster.followers
+    await gone.node.stop(hand_over=False)
+    assert await leader.node.remove(gone.name)
+    await commit(leader, b"after")
+
+    await gone.restart()
+    await other.node.stop(hand_over=False)
+    await asyncio.sleep(30)
+
+    assert not cluster.network.nodes[gone.raft_id].is_connected(leader.raft_id, Channel.CONTROL)
+    assert b"after" not in gone.machine.datas
+    assert cluster.leaders() == []
     await cluster.stop()
 
 

@@ -5,13 +5,16 @@ from collections.abc import Iterator
 import pytest
 
 from conclave.sdk.errors import InvalidRequest, NotFound, Sealed
+from conclave.storage.barrier import shamir
 from conclave.storage.barrier.seal import CLEAR_KEYS
 from conclave.storage.state.writeset import WriteSet
 from tests.clients import rejection
 from tests.core.leases.test_secret_leases_failover import nodes
 from tests.core.node.test_three_vaults import trio
-from tests.support.fakes import data_of, on_loop, until
+from tests.support.fakes import data_of, on_loop, started_vault, until
+from tests.support.forgeries.spaces import opened_values
 from tests.support.teams import SEAL, Teams, started_teams, token_for
+from tests.system.ceremony import state_of
 from tests.system.snapshot_files import restore, saved
 
 
@@ -47,7 +50,22 @@ async def test_the_clusters_keys_open_no_value_share_or_key_in_the_log() -> None
     )
     assert b"visible value" in opened
     assert key not in opened
+    assert shamir.combine([bytes.fromhex(share) for share in shares]) not in opened
     assert [text for text in ("hidden value", *shares, *account.values()) if text.encode() in opened] == []
+
+
+@on_loop
+async def test_the_values_of_a_namespace_open_only_with_its_own_key():
+    async with started_vault() as fake:
+        for name in ("first", "second"):
+            for share in data_of(await fake.write(f"sys/namespaces/{name}", {"seal": SEAL}))["key_shares"]:
+                await fake.write(f"sys/namespaces/{name}/unseal", {"key": share})
+            data_of(await fake.write(f"{name}/cubbyhole/a", {"k": f"{name} value"}))
+        barrier, state = fake.vault.keys.barrier, await state_of(fake)
+
+        opened = [b"".join(opened_values(key, barrier, state)) for key in fake.pipeline.namespace_keys.values()]
+
+    assert {(b"first value" in each, b"second value" in each) for each in opened} == {(True, False), (False, True)}
 
 
 def test_a_seal_closes_the_namespaces_below_and_drops_key_and_connections(teams: Teams) -> None:

@@ -17,6 +17,7 @@ from conclave.sdk import seals as service_module
 from conclave.sdk.engine import Operation
 from conclave.sdk.seals import SealFailed
 from conclave.storage.barrier.seal import SEAL_CONFIG_KEY, SealConfig, StoredKey
+from conclave.storage.errors import WrongKey
 from conclave.system.lifecycle import UnsafeOptions
 from conclave.system.seals.choice import Seals
 from conclave.system.seals.static import StaticKey
@@ -149,6 +150,18 @@ async def test_a_failed_initialisation_changes_nothing(
     async with node(Key("a")) as fake:
         assert message in rejection(await fake.write("sys/init", fields))
         assert not fake.lifecycle.is_initialized
+
+
+@on_real_loop
+async def test_recovery_keys_open_no_copy_of_the_state():
+    key = Key("a")
+    async with founded(key) as fake:
+        state, unseal_key = await state_of(fake), await key.decrypt(config_of(fake).stored_key)
+
+        assert thief([unseal_key.hex()], state)
+        assert unseal_key not in b"".join(state.values())
+        with pytest.raises(WrongKey):
+            thief(shares_of(fake), state)
 
 
 @on_real_loop

@@ -9,7 +9,7 @@ from conclave.engines.kubernetes_signer.keyring import KEYRING, RETIRED_MAX
 from conclave.formats import pem
 from conclave.sdk.key_pairs import url_base64
 from tests.clients import client, rejection
-from tests.engines.kubernetes_signer.signer import ISSUER, MOUNT, Signer, key_id_of
+from tests.engines.kubernetes_signer.signer import ISSUER, MOUNT, Signer, encoded, key_id_of
 
 DAY = 86_400
 
@@ -116,6 +116,20 @@ def test_a_repeated_rotation_keeps_the_pending_key(signer):
 
     assert first.data == second.data
     assert "already published" in second.warnings[0]
+
+
+def test_the_plugins_responses_have_only_public_fields(signer):
+    signer.write("rotate")
+    public = {"key_id", "algorithm", "public_key", "state", "exclude_from_oidc_discovery"}
+    times = {"creation_time", "activation_time", "expiration_time"}
+    claimed = {"subject", "audiences", "ttl", "expiration_time", "pod", "node", "secret", "token_id"}
+
+    listed, signed = signer.read("keys"), signer.write("sign", claims=encoded(signer.claims())).data
+
+    assert set(listed) == {"keys", "max_token_ttl", "refresh_hint"}
+    assert [set(key) for key in listed["keys"]] == [public | times] * 2
+    assert set(signed) - claimed == {"header", "signature", "key_id"}
+    assert "PRIVATE" not in repr((listed, signed))
 
 
 def test_the_private_part_of_a_retired_key_is_erased(signer):

@@ -3,7 +3,9 @@
 import asyncio
 
 import pytest
+from msgspec import structs
 
+from conclave.storage.barrier.keyring import KEY_BYTES, DataKey
 from conclave.storage.errors import Corrupt
 from tests.support.fakes import on_loop, until
 from tests.support.forgeries.segments import (
@@ -39,6 +41,24 @@ async def test_a_secondary_takes_no_forgery(tmp_path, forge, remedy):
             status = await secondary.status(lambda it: has_forgery(secondary.fake) or "keys" in it["reason"])
 
             assert has_forgery(secondary.fake) == (remedy is NOTHING), status
+
+
+@pytest.mark.parametrize("forge", [forge_write, forge_keyring])
+@on_loop
+async def test_a_secondary_takes_nothing_from_a_writer_without_keys(tmp_path, forge):
+    async with paired(tmp_path) as (primary, secondary):
+        leak = await leak_of(primary)
+        guess = bytes(KEY_BYTES)
+        keyring = structs.replace(leak.keyring, terms=dict.fromkeys(leak.keyring.terms, DataKey(guess, 0)))
+        await secondary.catch_up(primary)
+
+        with primary.down():
+            await asyncio.sleep(1)
+            await forge(leak._replace(keyring=keyring, pairings=[(public, guess) for public, _ in leak.pairings]))
+            status = await secondary.status(lambda it: has_forgery(secondary.fake) or "keys" in it["reason"])
+
+            assert not has_forgery(secondary.fake), status
+            assert secondary.fake.vault.keys.barrier.keyring.terms == leak.keyring.terms
 
 
 @on_loop

@@ -57,9 +57,11 @@ async def test_the_log_shows_neither_a_forwarded_request_nor_its_response():
         leader.overlay.subscribe(None, lambda _, entry: entries.append(entry))
 
         hidden = await write_canaries(standby)
+        data_of(await standby.write("sys/namespaces/canary-namespace"))  # A standby cannot prepare this write.
+        responses = [leader.vault.keys.decrypt_outcome(it.request_id, it.response, 0) for it in entries if it.response]
 
-    assert any(entry.response for entry in entries)
     assert [each for each in hidden for entry in entries if each in entry.encode()] == []
+    assert b"canary-namespace" in b"".join(filter(None, responses))
 
 
 @on_loop

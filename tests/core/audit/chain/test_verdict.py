@@ -10,8 +10,10 @@ import pytest
 
 from conclave.core.audit.chain.links import link_of
 from conclave.formats.text import TextError
+from conclave.storage.barrier.keyring import Keyring
 from tests.core.audit.chain.logs import enable, proof_of, restart, work
 from tests.support.fakes import started_vault
+from tests.support.forgeries import derived
 
 EDITS = 60
 
@@ -91,6 +93,16 @@ def test_a_random_edit_is_found_at_its_line(log, edit):
         found = proof.first(b"".join(lines))
 
         assert found in {(kind, "0", at + 1) for kind in kinds}, f"seed {seed}"
+
+
+@pytest.mark.parametrize("forge", [derived.with_changed_record, derived.with_invented_run, derived.with_invented_node])
+def test_a_record_that_is_linked_with_another_key_is_found(log, forge):
+    written, proof = log
+
+    forged = forge(Keyring.generate(0), b"".join(written), max(each.time_ns for each in proof.checkpoints))
+
+    assert proof.verify(b"".join(written)).valid
+    assert not proof.verify(forged).valid
 
 
 def test_rotated_files_are_accepted_in_any_order_and_a_missing_one_is_found(log):

@@ -330,6 +330,7 @@ def test_the_status_of_vaults_seals_is_accepted() -> None:
         (200, b'{"data":{"type":"greeter"}}', "hello"),
         (403, b'{"errors":["permission denied"]}', "hello"),
         (200, b'{"data":{"type":"kv"}}', ""),
+        (200, b'{"data":{"type":"database","running_plugin_version":"v1.20.0+builtin.vault"}}', ""),
         (200, b'{"message":"hello"}', ""),
     ],
 )

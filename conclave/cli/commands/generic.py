@@ -58,7 +58,8 @@ def _may_be_plugin(call: Call, path: str) -> bool:
         mount = call.client.replaced(wrap_ttl="").fetch("GET", f"sys/internal/ui/mounts/{path}").get("data") or {}
     except Rejected as error:  # The server denies it without a token, which a plugin's route may not need.
         return error.status < 500
-    return mount.get("type") not in ("kv", "generic", "cubbyhole", "system", "identity")
+    is_built_in = "+builtin" in mount.get("running_plugin_version", "")
+    return not is_built_in and mount.get("type") not in ("kv", "generic", "cubbyhole", "system", "identity")
 
 
 @command("write [options] PATH [K=V...]", *OUTPUT_FLAGS, _FORCE, arguments=(1, ANY_NUMBER))

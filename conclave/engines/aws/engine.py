@@ -23,7 +23,11 @@ class Aws(ConfigOperations, RoleOperations, static_roles.StaticRoleOperations):
     """Credentials for AWS: IAM users, assumed roles, federation and session tokens, and static roles."""
 
     type = "aws"
-    subjects = (Subject("creds/{name}", role="roles/"), Subject("sts/{name}", role="roles/"))
+    subjects = (
+        Subject("creds/{name}", role="roles/"),
+        Subject("sts/{name}", role="roles/"),
+        Subject("static-creds/{name}", role="static-roles/"),
+    )
     recoverable = (
         Recoverable("roles/{name}", fields=as_written),
         Recoverable("static-roles/{name}", obstacle=OWNS_ACCOUNT),

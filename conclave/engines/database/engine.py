@@ -90,7 +90,11 @@ class Database(Engine):
     recoverable = (Recoverable("roles/{name}"), Recoverable("static-roles/{name}", obstacle=OWNS_ACCOUNT))
     snapshot_reads = ("static-creds/*",)
     reported = (REPORTED_ROLES, REPORTED_STATIC_ROLES, *CHECKED)
-    subjects = (Subject("config/{name}", _state_of), Subject("creds/{name}", role="roles/"))
+    subjects = (
+        Subject("config/{name}", _state_of),
+        Subject("creds/{name}", role="roles/"),
+        Subject("static-creds/{name}", role="static-roles/"),
+    )
     importer = "conclave.engines.database.importing:DatabaseImporter"
     calls_outside = True
     compared = (

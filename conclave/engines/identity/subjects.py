@@ -46,6 +46,7 @@ def _entities(fields: type[Ids | Merge], ctx: RequestContext) -> object:
 
 
 SUBJECTS: Final = (
+    Subject("oidc/token/{name}", role="oidc/role/"),
     Subject("entity/merge", partial(_entities, Merge)),
     Subject("entity/batch-delete", partial(_entities, Ids)),
     Subject("mfa/method/totp", lambda ctx: method_named(ctx, decode_fields(WriteTotp, ctx.request)[0].name)),

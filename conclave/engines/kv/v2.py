@@ -143,6 +143,7 @@ class Kv(SecretStore):
         *(("detailed-metadata/{path...}", "metadata/{path...}"), ("detailed-metadata", "metadata")),
     )
     preparable = frozenset({"write", "patch"})
+    transient_writes = ("delete/*", "destroy/*")
     secrets_area = "data/"
     searchable = search.VERSIONED
     reported = (reports.VERSIONED,)

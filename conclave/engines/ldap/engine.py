@@ -28,8 +28,12 @@ class Ldap(ConfigOperations, StaticRoleOperations, DynamicRoleOperations, Librar
     """Accounts of an LDAP directory: static roles, dynamic roles, and libraries for check-out."""
 
     type = "ldap"
-    transient_writes = ("*/check-in", "*/check-out")
-    subjects = (Subject("creds/{name...}", role="role/"),)
+    transient_writes = ("*/check-in",)
+    subjects = (
+        Subject("creds/{name...}", role="role/"),
+        Subject("static-cred/{name...}", role="static-role/"),
+        Subject("library/{name...}/check-out", role="library/"),
+    )
     recoverable = (Recoverable("role/{name...}"), Recoverable("static-role/{name...}", obstacle=OWNS_ACCOUNT))
     spellings = tuple(
         Spelling(f"{folder}/{{name...}}", str.lower)

@@ -7,7 +7,10 @@ from conclave.sdk.errors import InvalidRequest
 from tests.core.prepared.test_standbys import PREPARED, REDONE, pair
 from tests.core.request.test_approvals import SECRET, ask
 from tests.core.request.test_approved_changes import CA, PATCH, TRANSIT, USER, WRITE, call, prepare, stops, team, write
+from tests.support.database_servers import running
 from tests.support.fakes import data_of, on_loop
+from tests.support.servers import PostgresServer
+from tests.support.slapd import slapd_server
 
 __all__ = ["team"]
 
@@ -25,6 +28,8 @@ UNMOUNT = ("delete", "sys/mounts/kv")
         ("mounts/kv", [], ("delete", "kv/a"), KV),
         ("mounts/kv/", [], WRITE, write("kv/a", a="2")),
         ("mounts/secret", [], ("read", SECRET), PATCH),
+        ("mounts/secret", [], write("secret/delete/a", versions=[1]), WRITE),
+        ("mounts/secret", [], write("secret/destroy/a", versions=[1]), WRITE),
         ("mounts/transit", [ENCRYPT], ENCRYPT, write(f"{TRANSIT}/rotate")),
         ("mounts/transit", [], write("transit/random"), ENCRYPT),
         ("mounts/pki", [CA, PKI_ROLE], write("pki/issue/r", common_name="a"), CA),
@@ -121,6 +126,56 @@ def test_credentials_are_bound_to_their_role(team, role, issuing, change):
 
     assert not ask(team.bob, "request", info)["is_outdated"]
     assert stops(team, issuing, write(role[1], **role[2] | change))
+
+
+def test_an_identity_token_is_bound_to_its_role(team):
+    key, role, token = "identity/oidc/key/k", "identity/oidc/role/r", ("read", "identity/oidc/token/r")
+    prepare(team, write(key, allowed_client_ids="*", algorithm="ES256"), write(role, key="k"))
+
+    assert not stops(team, token, write(role, key="k"), write(f"{key}/rotate"))
+    assert stops(team, token, write(role, client_id="production"))
+
+
+@pytest.fixture
+def directory(team):
+    with slapd_server() as server:
+        for name in "abc":
+            server.add_person(name)
+        prepare(team, write("ldap/config", **server.login_config))
+        yield
+
+
+@pytest.mark.servers
+@pytest.mark.usefixtures("directory")
+def test_a_check_out_is_bound_to_its_library(team):
+    check_out = write("ldap/library/l/check-out")
+    team.server.write("ldap/library/l", {"service_account_names": "a,b"})
+
+    assert not stops(team, check_out, check_out)
+    assert stops(team, check_out, write("ldap/library/l", service_account_names="c,a,b"))
+
+
+@pytest.mark.servers
+@pytest.mark.usefixtures("directory")
+def test_a_static_ldap_password_is_bound_to_its_account(team):
+    role, read = "ldap/static-role/r", ("read", "ldap/static-cred/r")
+    team.server.write(role, {"username": "a", "rotation_period": 3600})
+
+    assert not stops(team, read, write("ldap/rotate-role/r"))
+    assert stops(team, read, ("delete", role), write(role, username="b", rotation_period=3600))
+
+
+@pytest.mark.servers
+def test_a_static_database_password_is_bound_to_its_account(team):
+    role, read = "database/static-roles/r", ("read", "database/static-creds/r")
+    a, b = (write(role, db_name="db", username=name, rotation_period=3600) for name in "ab")
+    with running(PostgresServer()) as server:
+        server.ask("CREATE ROLE a LOGIN; CREATE ROLE b LOGIN")
+        config = {"plugin_name": "postgresql-database-plugin", "connection_url": server.url(*server.ADMIN)}
+        prepare(team, write("database/config/db", allowed_roles="*", **config), a)
+
+        assert not stops(team, read, write("database/rotate-role/r"))
+        assert stops(team, read, ("delete", role), b)
 
 
 def test_a_large_batch_of_entities_is_bound_to_all_identities(team):

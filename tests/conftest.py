@@ -16,7 +16,7 @@ from hypothesis import settings
 from conclave.crypto import primitives
 from conclave.sdk.connectors import deadlines
 
-pytest_plugins = ["tests.support.selection", "tests.support.own_process"]
+pytest_plugins = ["tests.support.selection", "tests.support.own_process", "tests.support.shortcuts"]
 
 # The same examples in every run, however busy the machine is, and no files left behind.
 settings.register_profile("conclave", deadline=None, derandomize=True, database=None)

@@ -35,7 +35,7 @@ THREAD_SECONDS_MAX = 30
 AWAITED_THREADS = frozenset({"seal", "import", "webhook-lookup"})
 """Like those of a pool, they only do work that a task awaits."""
 ARCHIVE_THREAD = "archive"
-"""Does one call to a directory, and ends. Nobody awaits the one that cleans up after a cancelled upload."""
+"""Does one call to a directory, and ends. The loop does that call itself, because a test may poll thousands of times."""
 WAIT_SECONDS_MAX = 60
 QUICK_SECONDS = 0.02
 """At first `until` checks after each iteration of the loop, and so sees a state that lasts for only one."""
@@ -156,12 +156,12 @@ class _TestLoop(VirtualLoop):
 
         def started(thread: threading.Thread) -> None:
             is_in_pool = getattr(getattr(thread, "_target", None), "__module__", "") == "concurrent.futures.thread"
-            start(thread)
-            if threading.get_ident() != self._owner or is_in_pool or thread.name in AWAITED_THREADS:
+            is_from_loop = threading.get_ident() == self._owner
+            if is_from_loop and thread.name == ARCHIVE_THREAD:
+                thread.run()
                 return
-            if thread.name == ARCHIVE_THREAD:
-                thread.join(THREAD_SECONDS_MAX)
-            if thread.name != ARCHIVE_THREAD or thread.is_alive():
+            start(thread)
+            if is_from_loop and not is_in_pool and thread.name not in AWAITED_THREADS:
                 self.misuse = self.misuse or f"runs the thread {thread.name!r} beside the loop"
 
         with (

@@ -18,6 +18,7 @@ from tests.support.replication import paired
 from tests.system.test_clock_steps import DAY, PROMOTE, RESET, step
 
 LATER = 2**62
+SYNC_INTERVAL = "100ms"  # These tests wait for seconds, and both clusters poll the archive meanwhile.
 
 
 def without_archive():
@@ -30,7 +31,7 @@ def without_archive():
 async def test_an_unconfirmed_step_rejects_tokens_and_revokes_none_until_the_decision(
     tmp_path, stepped, waited, has_paused
 ):
-    async with paired(tmp_path) as (first, second):
+    async with paired(tmp_path, sync_interval=SYNC_INTERVAL) as (first, second):
         old, new = (Node(World(), each.fake) for each in (first, second))
         step(new, stepped)
         await new.wait(waited)
@@ -64,7 +65,7 @@ async def test_an_unconfirmed_step_rejects_tokens_and_revokes_none_until_the_dec
 @on_loop
 async def test_no_pause_delay_or_wrong_clock_of_the_primary_lengthens_a_lifetime(tmp_path, seed):
     rng, ends, true_seconds, wrong_seconds = random.Random(seed), {}, 0, 0
-    async with paired(tmp_path) as (first, second):
+    async with paired(tmp_path, sync_interval=SYNC_INTERVAL) as (first, second):
         nodes = old, new = [Node(World(), each.fake) for each in (first, second)]
         for _ in range(6):
             seconds, event = rng.choice([1, 2, 3]) * HOUR, rng.randrange(6)

@@ -1,10 +1,11 @@
 """The docs say what the code does: reference pages are made from it, and what the prose names exists."""
 
-import ast
 import re
 import subprocess
 import sys
+from importlib.machinery import SourceFileLoader
 from pathlib import Path
+from types import CodeType
 
 import pytest
 import yaml
@@ -139,12 +140,20 @@ def test_every_page_is_linked_from_an_index() -> None:
 
 @pytest.fixture(scope="module")
 def our_texts() -> str:
-    return ALERTS.read_text("utf-8") + "\0".join(
-        node.value.decode("latin-1") if isinstance(node.value, bytes) else node.value
-        for file in source_files()
-        for node in ast.walk(ast.parse(file.read_text(encoding="utf-8")))
-        if isinstance(node, ast.Constant) and isinstance(node.value, str | bytes)
-    )
+    """The alerts, and all strings of the source. They come from its bytecode, because parsing takes seconds."""
+    texts = [ALERTS.read_text("utf-8")]
+    waiting: list[object] = [SourceFileLoader(file.stem, str(file)).get_code(file.stem) for file in source_files()]
+    while waiting:
+        match constant := waiting.pop():
+            case CodeType():
+                waiting += constant.co_consts
+            case tuple() | frozenset():
+                waiting += constant
+            case bytes():
+                texts.append(constant.decode("latin-1"))
+            case str():
+                texts.append(constant)
+    return "\0".join(texts)
 
 
 def quoted_messages(page: Path) -> list[str]:

@@ -173,7 +173,7 @@ class Acl(Struct, frozen=True, eq=False, weakref=True):
         return [each for rules in sets for each in guards_in(rules, self._whole(target), operation)]
 
     def _deciding(self, path: str | Target) -> Permissions | None:
-        whole = self.prefix + path if isinstance(path, str) else self._whole(path)
+        whole = path if not self.prefix else self.prefix + path if isinstance(path, str) else self._whole(path)
         found = self.rules.deciding(whole)
         if found is None or self.ordinary_rules is None:
             return found

@@ -10,9 +10,12 @@ from hypothesis.strategies import booleans, composite, lists, sampled_from, tupl
 from conclave.core.policy.acl import Acl
 from conclave.core.policy.language import parse_policy
 from conclave.core.policy.rule_index import is_pattern, precedence
-from conclave.core.policy.rules import ROOT_POLICY
+from conclave.core.policy.rules import ROOT_POLICY, Policy
+from conclave.core.policy.targets import Fold, Target
 from conclave.sdk.engine import Operation
 from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.fields.decoded import Decoded
+from tests.core.policy.notation import compiled, outcome, policy_of, route
 
 
 def acl(*documents: str) -> Acl:
@@ -230,6 +233,7 @@ def _overlaps(rule_path: str, prefix: str) -> bool:
 _SEGMENT = sampled_from(["a", "b", "ab", "a-b", "a!", "", "+"])
 
 
+@pytest.mark.slow
 @given(
     rules=lists(tuples(lists(_SEGMENT, min_size=1, max_size=3).map("/".join), booleans()), max_size=6),
     mount=lists(_SEGMENT.filter(bool), min_size=1, max_size=2).map("/".join),
@@ -259,6 +263,7 @@ def rule_paths(draw: Any) -> str:
     return "/".join(segments) + ending
 
 
+@pytest.mark.slow
 @given(
     lists(rule_paths(), min_size=1, max_size=4),
     lists(sampled_from(["a", "b", "c"]), min_size=1, max_size=4).map("/".join),
@@ -275,6 +280,7 @@ def expression(path: str) -> str:
     return "/".join("[^/]*" if each == "+" else re.escape(each) for each in segments) + ".*" * path.endswith("*")
 
 
+@pytest.mark.slow
 @given(
     lists(rule_paths(), min_size=1, max_size=6, unique=True),
     lists(sampled_from(["a", "b", "ab", "aab"]), min_size=1, max_size=6).map("/".join),
@@ -330,3 +336,132 @@ def test_a_grant_of_one_listing_does_not_reopen_a_folder_for_the_other(granted, 
     assert rules.check("kv/team/a", Operation(granted), parameters=dict)
     assert not rules.check("kv/team/a", Operation(other), parameters=dict)
     assert rules.capabilities("kv/team/a/") == [granted]
+
+
+@pytest.mark.parametrize("granted", Operation)
+def test_a_capability_grants_only_its_own_operation(granted):
+    rules = compiled(f"{granted}, sudo on a")
+
+    assert [each for each in Operation if rules.check("a", each, parameters=dict)] == [granted]
+
+
+def test_only_an_update_can_be_a_creation():
+    assert outcome(compiled("create on a"), "patch", "a", exists=lambda: False) == "denied"
+
+
+@pytest.mark.parametrize("name", ["Root", "root2", "roo", "team/root", ""])
+def test_no_similar_name_is_root(name):
+    assert outcome(Acl.compile([Policy(name, ())]), "read", "a") == "denied"
+
+
+def test_no_rule_restricts_root():
+    root = Acl.compile([policy_of("deny on t/a/b with approval"), ROOT_POLICY]).below("t/")
+
+    assert outcome(root, "read", "a/b") == "permitted"
+    assert root.may_subscribe("a/b", "kv")
+    assert root.reaches("a/")
+    assert (root.control_group("a/b", Operation.READ), root.branches("a/"), root.subscribed_paths) == (None, (), ["*"])
+
+
+@pytest.mark.parametrize(
+    ("rules", "expected"),
+    [
+        ("deny on b", "permitted"),
+        ("list on a", "permitted"),
+        ("deny on a", "denied"),
+        ("list on a with min_wrapping_ttl = 1", "denied"),
+    ],
+)
+def test_an_operation_that_needs_no_capability_still_obeys_guards(rules, expected):
+    assert outcome(compiled(rules), "read", "a", is_granted=True) == expected
+
+
+def test_a_rule_without_conditions_does_not_read_the_parameters():
+    assert compiled("read on a").check("a", Operation.READ, parameters=pytest.fail)
+
+
+def test_a_target_without_other_routes_needs_no_lookup():
+    assert outcome(compiled("create, update on a"), "update", Target("a"), exists=pytest.fail) == "permitted"
+
+
+@pytest.mark.parametrize(("exists", "expected"), [(False, "needs approval"), (True, "permitted")])
+def test_a_creation_is_one_at_other_routes_too(exists, expected):
+    rules = compiled("create, update on a/* | create on b/x with approval of create")
+
+    assert outcome(rules, "update", route("a/x", route("b/x")), exists=lambda: exists) == expected
+
+
+def test_a_request_needs_the_factors_of_all_its_routes():
+    rules = compiled("read on * with approval; read on b/* with approval of read; read on c/* with approval of list")
+
+    group = rules.control_group(route("a/x", route("b/x"), route("c/x")), Operation.READ)
+
+    assert [each.capabilities for each in group.factors] == [(), ("read",)]
+
+
+@pytest.mark.parametrize("prefix", ["", "team/"])
+@pytest.mark.parametrize(
+    ("path", "expected"), [("a/*", "permitted"), ("a*", "denied"), ("b/*", "permitted"), ("b*", "denied")]
+)
+def test_a_denied_field_may_be_in_the_path_only_if_the_rule_has_its_segment(prefix, path, expected):
+    rules = compiled(f"read on *; read on {prefix}{path} with denied_parameters = {{ name = [] }}").below(prefix)
+    fields = {"name": Decoded("x", list, is_in_path=True, placeholder="name")}
+
+    assert outcome(rules, "read", route("a/x", route("b/x")), fields) == expected
+
+
+@pytest.mark.parametrize(("now_ns", "valid"), [(0, [0]), (3, [3, 4]), (4, [3, 4]), (7, [7, 8])])
+def test_an_acl_is_valid_between_two_expiries_and_until_the_clock_is_set(now_ns, valid):
+    rules = Acl.compile([Policy("p", (), each) for each in (1, 3, 5, 7)], now_ns=now_ns, ahead_ns=9)
+
+    assert [each for each in range(9) if not rules.is_outdated(each, 9)] == valid
+    assert rules.is_outdated(now_ns, 8)
+
+
+def test_an_event_needs_the_capability_and_its_type():
+    types = 'with subscribe_event_types = ["kv*", "x"]'
+    rules = compiled(f"subscribe on a {types}; read on b {types}; subscribe on c")
+
+    assert [each for each in "abcd" if rules.may_subscribe(each, "kv/write")] == rules.subscribed_paths == ["a"]
+    assert not rules.may_subscribe("a", "xy")
+
+
+@pytest.mark.parametrize(("granted", "denied", "is_shown"), [("a", "b", True), ("A", "b", False), ("a", "A", False)])
+def test_another_spelling_hides_an_event_but_grants_none(granted, denied, is_shown):
+    rules = compiled(f'deny on {denied}; subscribe on {granted} with subscribe_event_types = ["*"]')
+
+    assert rules.may_subscribe(Target("a", {0: Fold(str.lower)}), "kv") is is_shown
+
+
+def test_a_rule_for_a_folder_gives_its_name_no_capability():
+    assert compiled("read on a; scan on a/").capabilities("a") == ["read"]
+
+
+@pytest.mark.parametrize("zero", ["", "; read on z with expiration = 0"])
+def test_a_namespace_is_described_by_the_rules_that_reach_into_it(zero):
+    rules = compiled(
+        "read on t/a; list on t/b*; patch on t*; delete on *; read on u/c; read on u/d*; "
+        "read on +/+/e; update on t/+/e; deny on +/f; read on u/+" + zero
+    ).below("t/")
+
+    assert rules.described() == ({"a": ["read"]}, {"b": ["list"], "": ["patch"]})
+    assert list(rules.described_wildcards().items()) == [("+/e", ["update"]), ("f", ["deny"])]
+
+
+def test_a_rule_is_described_by_its_own_capabilities():
+    assert compiled("read on a/*; list on a/+").described() == ({}, {"a/": ["read"]})
+
+
+def test_the_rules_of_a_namespace_do_not_repeat_in_its_children():
+    rules = compiled("read on a/x; read on t/b/y; deny on t/b/z").below("t/")
+
+    assert [outcome(rules, "read", it) for it in ("a/x", Target("a/x"), "b/y")] == ["denied", "denied", "permitted"]
+    assert (rules.reaches("a/"), rules.reaches("b/")) == (False, True)
+    assert [each.granted for each in (*rules.branches("a/"), *rules.branches("b/"))] == [{"y"}]
+
+
+def test_a_zero_expiration_reaches_no_folder():
+    rules = compiled("read on a/x with expiration = 0")
+
+    assert not rules.reaches("a/")
+    assert rules.capabilities("a/x") == rules.capabilities("b") == rules.described()[0]["a/x"] == ["deny"]

@@ -5,10 +5,10 @@ import json
 import pytest
 
 from conclave.core.policy.acl import Acl
-from conclave.core.policy.control_groups import TTL_SECONDS_DEFAULT, ControlGroup, Factor
+from conclave.core.policy.control_groups import TTL_SECONDS_DEFAULT, ControlGroup, Factor, combined
 from conclave.core.policy.language import InvalidPolicy, parse_policy, read_document
 from conclave.core.policy.store import StoredPolicy
-from conclave.sdk.engine import Operation
+from conclave.sdk.engine import Feature, Operation
 from conclave.system.importing.policies import enforceable
 
 FACTOR = 'factor "f" { controlled_capabilities = ["read"], identity { group_names = ["g"], approvals = 2 } }'
@@ -138,3 +138,101 @@ def test_an_import_keeps_a_control_group_even_if_it_rewrites_the_policy() -> Non
 
     assert enforceable(rule()) == (rule(), [])
     assert parse_policy("p", rewritten).control_groups == [PARSED]
+
+
+def group_of(text):
+    return parse_policy("p", rule(text)).control_groups[0]
+
+
+@pytest.mark.parametrize(
+    ("text", "seconds"),
+    [("", 86_400), ("ttl = 0", 86_400), ("ttl = 1", 1), ('ttl = "48h"', 172_800), ("ttl = 9, ttl = 5, ttl = 7", 5)],
+)
+def test_the_shortest_positive_lifetime_applies(text, seconds):
+    group = group_of(f"{FACTOR} {text}")
+
+    assert group.ttl_seconds == seconds
+    assert "negative" not in "".join(group.warnings())
+
+
+def test_several_blocks_of_a_rule_all_apply():
+    group = group_of(
+        f"{FACTOR}, ttl = 9 }} control_group {{ ttl = 5, require_reason = true, {FACTOR.replace('2', '3')}"
+    )
+
+    assert ([each.approvals for each in group.factors], group.ttl_seconds, group.requires_reason) == ([2, 3], 5, True)
+
+
+@pytest.mark.parametrize("order", [1, -1])
+def test_no_further_rule_removes_the_need_for_a_reason(order):
+    groups = [group_of(f"{FACTOR}, require_reason = {each}") for each in ("true", "false")]
+
+    assert combined(*groups[::order]) == groups[0] != groups[1]
+
+
+def test_factors_with_one_name_in_two_policies_both_count():
+    assert [each.approvals for each in combined(PARSED, group_of(FACTOR.replace("2", "1"))).factors] == [2, 1]
+
+
+@pytest.mark.parametrize(("more", "controlled"), [('["list"]', ("read", "list")), ("[]", ()), ("{}", ())])
+def test_repeated_controlled_capabilities_add_up(more, controlled):
+    group = group_of(FACTOR.replace("identity", f"controlled_capabilities = {more}, identity"))
+
+    assert group.factors[0].capabilities == controlled
+
+
+@pytest.mark.parametrize(
+    ("text", "number"), [('"010"', 10), ('"+1_0"', 10), ('"0b11"', 3), ('"2.0"', 2), (f'"{2**64}"', 2**63 - 1)]
+)
+def test_approvals_may_be_a_text(text, number):
+    assert group_of(FACTOR.replace("2", text)).factors[0].approvals == number
+
+
+def test_null_is_no_value():
+    text = json.dumps({"path": {"a": {"control_group": {**IN_JSON, "ttl": None}}}})
+
+    assert parse_policy("p", text).control_groups == [PARSED]
+
+
+@pytest.mark.parametrize(
+    ("text", "problem"),
+    [
+        (f"ttl = true, {FACTOR}", "a duration"),
+        (FACTOR.replace(", approvals = 2", ""), "missing required approvals"),
+        (FACTOR.replace('["read"]', "{ a = 1 }"), "list of strings"),
+        (FACTOR.replace('["g"]', '["g", []]'), "list of strings"),
+    ],
+)
+def test_a_value_of_the_wrong_kind_is_rejected(text, problem):
+    with pytest.raises(InvalidPolicy, match=problem):
+        group_of(text)
+
+
+@pytest.mark.parametrize(
+    ("text", "warning"),
+    [
+        (f"self_auth_allowed = true, {FACTOR}", "nobody can approve their own request"),
+        (FACTOR + FACTOR.replace("read", "subscribe"), "grants no events"),
+        (FACTOR.replace("read", "sudo"), "guards every operation"),
+        (FACTOR.replace("2", "101"), "can never be satisfied"),
+    ],
+)
+def test_a_surprising_effect_gets_a_warning(text, warning):
+    assert [warning in each for each in group_of(text).warnings()] == [True]
+
+
+def test_an_ordinary_control_group_gets_no_warning():
+    assert not list(group_of("self_auth_allowed = 0, " + FACTOR.replace("2", "100")).warnings())
+
+
+@pytest.mark.parametrize(
+    ("more", "feature"),
+    [
+        ("", Feature.CONTROL_GROUPS),
+        (FACTOR.replace('"read"', ""), Feature.CONTROL_GROUP_DEFAULTS),
+        (FACTOR.replace("group_names", "group_ids"), Feature.CONTROL_GROUP_DEFAULTS),
+        ("require_reason = true", Feature.APPROVAL_REVIEWS),
+    ],
+)
+def test_a_control_group_names_what_members_need_to_enforce_it(more, feature):
+    assert group_of(f"{FACTOR} {more}").feature is feature

@@ -1,0 +1,50 @@
+"""Policies in the notation of the ACL's examples: "read, list on kv/*; update on kv/a with approval of update"."""
+
+import json
+import re
+
+from msgspec import structs
+
+from conclave.core.policy.acl import Acl
+from conclave.core.policy.language import parse_policy
+from conclave.core.policy.targets import Target
+from conclave.sdk.engine import Operation
+
+
+def policy_of(rules, name="p"):
+    """Parse rules. Their capabilities may be "nothing", and any HCL may follow "with"."""
+    text = ""
+    for rule in rules.split("; "):
+        granted, path, conditions = re.fullmatch(r"(.+?) on (\S+)(?: with (.+))?", rule).groups("")
+        capabilities = json.dumps([] if granted == "nothing" else granted.split(", "))
+        conditions = re.sub(r"approval(?: of (\w+))?", _control_group, conditions)
+        text += f'path "{path}" {{ capabilities = {capabilities}\n{conditions} }}\n'
+    return parse_policy(name, text)
+
+
+def _control_group(found):
+    controlled = f'controlled_capabilities = ["{found[1]}"],' if found[1] else ""
+    return f'control_group {{ factor "f" {{ {controlled} identity {{ group_names = ["g"], approvals = 1 }} }} }}'
+
+
+def compiled(policies, **more):
+    """Compile policies that are separated by " | "."""
+    return Acl.compile([policy_of(each, f"p{at}") for at, each in enumerate(policies.split(" | "))], **more)
+
+
+def route(path, *others, **more):
+    """Return the target of a path whose last segment is a name."""
+    at = path.count("/")
+    target = Target(
+        path, names={at: path.split("/")[at]}, starts={"name": at}, others=list(others).copy if others else None
+    )
+    return structs.replace(target, **more)
+
+
+def outcome(acl, operation, target, fields=(), **more):
+    """Return "permitted", "needs approval" or "denied"."""
+    if acl.check(target, Operation(operation), parameters=dict(fields).copy, **more):
+        return "permitted"
+    if acl.check(target, Operation(operation), parameters=dict(fields).copy, is_approved=True, **more):
+        return "needs approval"
+    return "denied"

@@ -119,7 +119,7 @@ def _for_folder(with_slash: list[Covering], without: list[Covering], listing: Op
     found = sorted(rules, key=lambda each: is_pattern(each.path))
     for rule in without:
         found = _restricted(found, rule)
-        if not rule.permissions.grants or listing in rule.permissions.capabilities:
+        if listing in rule.permissions.capabilities:
             break
     return found
 
@@ -148,9 +148,9 @@ def _for_optional_slash(without: list[Covering], with_slash: list[Covering], sla
 
 
 def _restricted(found: list[Covering], guard: Covering) -> list[Covering]:
-    """Give the first rule the denial, approvals and wrapping of `guard`, if the first is a less specific pattern."""
+    """Give the first rule the denial, approvals and wrapping of `guard`, if the first is less specific."""
     first = found[0]
-    if not is_pattern(first.path) or precedence(guard.path) <= precedence(first.path):
+    if precedence(guard.path) <= precedence(first.path):
         return found
     permissions = first.permissions.restricted_by(guard.permissions)
     if permissions is first.permissions:

@@ -236,3 +236,9 @@ def test_an_ordinary_control_group_gets_no_warning():
 )
 def test_a_control_group_names_what_members_need_to_enforce_it(more, feature):
     assert group_of(f"{FACTOR} {more}").feature is feature
+
+
+def test_a_second_label_is_a_key_within_the_factor():
+    group = group_of('factor "f" "identity" { group_names = ["g"], approvals = 2 }')
+
+    assert group.factors == (Factor("f", (), ("g",), 2),)

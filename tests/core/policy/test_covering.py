@@ -2,7 +2,9 @@
 
 import pytest
 
+from conclave.core.policy import covering
 from conclave.core.policy.covering import SCANNED_MAX
+from conclave.core.policy.rule_index import RuleIndex
 from conclave.core.policy.targets import Fold, Slash, Target
 from tests.core.policy.notation import compiled, outcome
 
@@ -102,3 +104,17 @@ def test_each_covering_rule_is_named_once_and_as_it_is_written(rules, path, expe
     found = compiled(rules).covering(Target(path, slash=Slash.TRIMMED))
 
     assert [(each.path, *each.written) for each in found] == expected
+
+
+@pytest.mark.parametrize("more", [0, 1])
+def test_only_many_patterns_need_an_index(more, monkeypatch):
+    indexed = []
+    monkeypatch.setattr(covering, "RuleIndex", lambda paths: indexed.append(paths) or RuleIndex(paths))
+    acl = compiled("; ".join(f"read on {each}/*" for each in range(SCANNED_MAX + more)))
+
+    assert acl.capabilities("1/a") == ["read"]
+    assert len(indexed) == more
+
+
+def test_a_plain_path_with_a_slash_is_a_folder():
+    assert compiled("list on *; deny on a").capabilities("a/") == ["deny"]

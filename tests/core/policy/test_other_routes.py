@@ -110,9 +110,9 @@ def test_a_listing_is_a_listing_at_the_other_route(policies, expected):
     assert outcome(compiled(policies), "list", by_id()) == expected
 
 
-@pytest.mark.parametrize("rules", ["read on b", "read on *", "read on *; read on +/x/* with approval"])
+@pytest.mark.parametrize("rules", ["read on b", "read on *", "read on *; read on m/+/x/* with approval"])
 def test_the_rules_of_the_own_route_are_no_guards(rules):
-    target = route("a/x", route("b/x", slash=Slash.OMITTED), slash=Slash.OMITTED)
+    target = route("m/a/x", route("m/b/x", slash=Slash.OMITTED), slash=Slash.OMITTED)
 
     assert compiled(rules).guards(target, Operation.READ) == []
 

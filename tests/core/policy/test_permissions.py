@@ -105,3 +105,12 @@ def test_different_allowed_parameters_leave_only_operations_without_parameters(o
     rules = [rule("list, create, read, update, patch", f"allowed_parameters = {{ {each} }}") for each in (one, other)]
 
     assert len(common(*rules).capabilities) == count
+
+
+def test_paths_with_the_same_plain_rules_share_their_permissions():
+    assert rule() is rule()
+    assert merged(rule(), rule("list")) is merged(rule("list"), rule())
+
+
+def test_a_plain_rule_adds_no_limit_of_wrapping():
+    assert lifetimes(merged(rule(policy="not yet cached"), wrapping(2, 4))) == [2, 3, 4]

@@ -116,3 +116,7 @@ def test_a_rule_is_cut_to_its_part_within_a_folder():
     rests = {"a/bc/d": "d", "+/+/d/*": "d/*", "a/b*": "*", "*": "*", "a/x*": None, "a/bc": None, "x/bc/d": None}
 
     assert {rule: rule_below(rule, "a/bc/") for rule in rests} == rests
+
+
+def test_the_first_segment_may_be_empty():
+    assert RuleIndex(["/ab", "/c", "d"]).matches("/ab") == ["/ab"]

@@ -150,12 +150,10 @@ def _for_optional_slash(without: list[Covering], with_slash: list[Covering], sla
 def _restricted(found: list[Covering], guard: Covering) -> list[Covering]:
     """Give the first rule the denial, approvals and wrapping of `guard`, if the first is less specific."""
     first = found[0]
-    if precedence(guard.path) <= precedence(first.path):
+    if guard.permissions.only_grants or precedence(guard.path) <= precedence(first.path):
         return found
-    permissions = first.permissions.restricted_by(guard.permissions)
-    if permissions is first.permissions:
-        return found
-    if permissions is guard.permissions:
+    if not guard.permissions.grants:
         return [guard, *(each for each in found if each.path != guard.path)]
+    permissions = first.permissions.restricted_by(guard.permissions)
     both = Covering(first.path, [*first.written, *guard.written], permissions, guard)
     return [both, *(each for each in found[1:] if each.path != guard.path)]

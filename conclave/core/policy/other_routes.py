@@ -53,13 +53,14 @@ class _Routes(Struct):
         """
         for passed in range(len(there)):
             rule, is_about = there[0], self._is_about_request(there)
+            is_overridden = passed and rule.permissions.is_denied  # by a narrower rule
             if self._grants_something_else(rule):
                 if is_about and (self._is_in_granting_policy(rule) or self._protects_object(rule)):
                     return rule
-            elif is_about:
+            elif is_about or (self._decides_included_write(rule) and not is_overridden):
                 return rule
-            elif not (passed and rule.permissions.is_denied):  # see `_decides_included_write`
-                return rule if self._decides_included_write(rule) else None
+            elif rule.permissions.grants:  # A denial without a say hides no other guard.
+                return None
             there = ranked(there[1:])
         return None
 

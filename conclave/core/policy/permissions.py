@@ -70,11 +70,7 @@ class Permissions(Struct, frozen=True):
         return wrap_ttl_seconds >= shortest and (not longest or wrap_ttl_seconds <= longest)
 
     def restricted_by(self, guard: "Permissions") -> "Permissions":
-        """Return these capabilities with the denial, the approvals and the wrapping that another rule demands."""
-        if not guard.grants:
-            return guard
-        if guard.is_plain:
-            return self
+        """Return these capabilities with the approvals and the wrapping that another rule demands."""
         return structs.replace(
             self,
             is_plain=False,

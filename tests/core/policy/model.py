@@ -153,14 +153,15 @@ def guard_at(other, there, route, own, operation):
     same, deciding = set(twins(other, operation)), there[:1]
     while there:
         rule, applies = there[0], is_about(other, there, route, own, same)
+        decides_write = rule in deciding if "deny" in rule.capabilities else same & rule.capabilities or not rule.grants
         if not rule.is_guard and not same & rule.capabilities:  # Policies add up, with two exceptions.
             granting = {each.policy for each in own.rules if operation in each.capabilities}
             if applies and (any(each.policy in granting for each in rule.rules) or protects(rule, other, operation)):
                 return rule
-        elif applies:
+        elif applies or ("included write" in other.traits and decides_write):
             return rule
-        elif rule in deciding or "deny" not in rule.capabilities:  # An overridden `deny` is passed over.
-            return rule if "included write" in other.traits and (same & rule.capabilities or not rule.grants) else None
+        elif rule.grants:
+            return None
         there = ranked(there[1:])
     return None
 

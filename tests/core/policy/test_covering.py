@@ -95,6 +95,7 @@ def test_elsewhere_a_rule_with_a_slash_is_about_another_path():
         ("read on *; read on a/b; read on a/b/", "a/b", [("a/b", "a/b", "a/b/"), ("*", "*")]),
         ("read on a/*; read on +/b/; read on a/b/*", "a/b", [("a/b/*", "a/b/*"), ("a/*", "a/*"), ("+/b", "+/b/")]),
         ("list on *; list on a/+", "a/b/", [("*", "*"), ("a/+", "a/+")]),
+        ("deny on *; deny on a/+", "a/b/", [("a/+", "a/+"), ("*", "*")]),
         ("list on *; deny on a/+", "a/b/", [("a/+", "a/+"), ("*", "*")]),
         ("list on * with approval", "a/b/", [("*", "*")]),
         ("list on a*; list on *; list on a/+ with approval", "a/b/", [("a*", "a*", "a/+"), ("*", "*")]),

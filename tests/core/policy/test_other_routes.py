@@ -28,7 +28,8 @@ def by_id(**more):
         ("update on g/id/*; update on g/name/l* with approval", "needs approval"),
         ("update on g/id/*; read on g/name/leads", "permitted"),
         ("update on g/id/*; read on g/name/leads; update on g/name/*", "denied"),
-        ("update on g/id/*; deny on g/name/*; deny on +/name/leads", "permitted"),
+        ("update on g/id/*; deny on g/name/*; deny on +/name/leads", "denied"),
+        ("update on g/id/*; nothing on g/name/*; deny on +/name/leads", "denied"),
     ],
 )
 def test_a_guard_holds_if_it_is_an_exception_or_more_exact(policies, expected):
@@ -157,6 +158,7 @@ def test_a_request_counts_as_its_twin_if_the_rule_grants_only_that(rules, expect
         ("update on data/*; deny on *", "permitted", "permitted"),
         ("deny on *", "denied", "denied"),
         ("nothing on *", "denied", "denied"),
+        ("read on data/*; nothing on *", "denied", "denied"),
         ("read on data/*; deny on *", "permitted", "denied"),
         ("read on * with approval", "permitted", "denied"),
         ("update on * with approval of update", "needs approval", "needs approval"),
@@ -182,3 +184,12 @@ def test_the_granting_policy_is_that_of_the_request_which_includes_another():
 @pytest.mark.parametrize("rules", ["deny on g/name/*; update on g/name/leads", "read on g/name/leads"])
 def test_a_zero_expiration_sets_a_guard_but_lifts_none(rules):
     assert outcome(compiled(f"update on *; {rules} with expiration = 0"), "update", by_id()) == "denied"
+
+
+@pytest.mark.parametrize("separator", ["; ", " | "])
+@pytest.mark.parametrize(("operation", "narrow"), [("list", "g/+/leads"), ("read", "g/name/leads/*")])
+def test_a_wider_denial_does_not_hide_a_more_exact_one(separator, operation, narrow):
+    acl = compiled(f"{operation} on g/id/7/; deny on {narrow}{separator}deny on g/*")
+    target = route("g/id/7", route("g/name/leads", slash=Slash.OMITTED), slash=Slash.OMITTED)
+
+    assert outcome(acl, operation, target) == "denied"

@@ -279,7 +279,10 @@ class Pipeline:
         token = self.authorize(plan, request, view, audit)
         context = RequestContext(plan, request, view, token, runtime)
         call = call_handler if self.observer is None else self.observer.call_handler
-        result = call(plan.engine, plan.declaration, plan.arguments, request, context)
+        try:
+            result = call(plan.engine, plan.declaration, plan.arguments, request, context)
+        except SystemExit:
+            raise NeedsLeader from None
         if not isinstance(result, Response):
             result.close()
             raise NeedsLeader
@@ -300,6 +303,8 @@ class Pipeline:
         except InvalidCredentials as error:
             await self.lockouts.count_failure_later(context, error)
             raise
+        except SystemExit as error:
+            raise RuntimeError(EXIT_CALLED) from error
         finally:
             if context.attempt is not None:
                 context.attempt.store_lockout = None  # Only ordinary functions use it, and it refers to the attempt.
@@ -314,8 +319,6 @@ class Pipeline:
                     response = await work
         except TimeoutError:
             raise Unavailable(NO_RESPONSE) from None
-        except SystemExit as error:
-            raise RuntimeError(EXIT_CALLED) from error
         except OSError as error:
             if context.plan.engine is None or not context.plan.engine.calls_outside:
                 raise
@@ -369,11 +372,9 @@ class Pipeline:
         context = NodeContext(request, now_ns, self.ahead_ns, self.runtime)
         call = call_handler if self.observer is None else self.observer.call_handler
         result = call(self.engines[SYSTEM_ENGINE], match.declaration, match.arguments, request, context)
-        return (
-            _warned(result, context.warnings)
-            if isinstance(result, Response)
-            else _response_of(result, context.warnings)
-        )
+        if isinstance(result, Response):
+            return _warned(result, context.warnings)
+        return _response_of(result, context.warnings)
 
     def login_role(self, plan: Plan, request: Request, view: StateView) -> str:
         """Return the role that a login names; empty for other requests."""

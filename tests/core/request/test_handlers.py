@@ -279,11 +279,18 @@ def test_a_limit_of_the_storage_is_the_clients_error(vault, engine, kind):
     assert rejection(vault.write(f"s/{kind}")) == "TooLarge: too deep"
 
 
-@pytest.mark.parametrize("kind", ["now", "later"])
+@pytest.mark.parametrize("kind", KINDS)
 def test_an_engine_cannot_stop_the_node_with_sys_exit(vault, engine, kind):
     engine.script = raising(SystemExit())
 
     assert isinstance(vault.write(f"s/{kind}"), InternalError)
+
+
+def test_a_prepared_write_cannot_stop_its_process_with_sys_exit(vault, pipeline, engine):
+    engine.script = raising(SystemExit())
+
+    with pytest.raises(NeedsLeader):
+        prepare(pipeline, routed(vault, UPDATE, "s/now"))
 
 
 @pytest.mark.parametrize(("calls_outside", "error"), [(True, Unavailable), (False, InternalError)])

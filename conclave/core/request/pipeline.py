@@ -271,7 +271,7 @@ class Pipeline:
             the response; and for a login that can be locked, the mount's accessor and the user's name.
 
         Raises:
-            NeedsLeader: the handler has to wait, or the login may be locked, rate limited, or need a second factor.
+            NeedsLeader: the handler has to wait, or the login has failed, or may be locked, limited, or need a second factor.
             RequestError: the request was rejected.
         """
         assert plan.engine is not None, "a preparable plan has an engine"
@@ -288,7 +288,7 @@ class Pipeline:
             raise NeedsLeader
         note_write(context)
         if (login := result.login) is not None:
-            if is_enforced(view) or self._has_uncounted_limit(login, context):
+            if result.status >= HTTPStatus.BAD_REQUEST or is_enforced(view) or self._has_uncounted_limit(login, context):
                 raise NeedsLeader
             result.login = _with_entity_checked(login, context)
         names = names_of(context, login)

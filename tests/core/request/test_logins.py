@@ -8,7 +8,7 @@ from conclave.sdk.engine import Login, Operation, Response, TokenParameters
 from conclave.sdk.errors import InvalidCredentials, InvalidRequest, PermissionDenied, TooManyRequests
 from tests.clients import auth_of, rejection
 from tests.support.entities import DENIED, accessor_of, disable, new_entity, require_code
-from tests.support.fakes import data_of
+from tests.support.fakes import data_of, on_loop, started_standby, started_vault
 from tests.support.scripted import Scripted, raising, routed, scripted_client
 
 KINDS = ["open", "open-later", "open-step"]
@@ -224,3 +224,15 @@ def test_a_login_with_a_guard_is_left_to_the_leader(vault, method, arrange):
 
     with pytest.raises(NeedsLeader):
         prepare(vault)
+
+
+@on_loop
+async def test_a_standby_gives_no_token_with_the_status_of_a_failure(method):
+    method.preparable, method.script = frozenset({"now"}), admitting(status=400)
+    async with started_vault() as leader, started_standby(leader) as standby:
+        leader.pipeline.methods["scripted"] = standby.pipeline.methods["scripted"] = method
+        await leader.mount("auth/s/", "scripted")
+
+        response = await standby.write("auth/s/open", token="")
+
+    assert (response.status, response.auth) == (400, None)

@@ -288,7 +288,11 @@ class Pipeline:
             raise NeedsLeader
         note_write(context)
         if (login := result.login) is not None:
-            if result.status >= HTTPStatus.BAD_REQUEST or is_enforced(view) or self._has_uncounted_limit(login, context):
+            if (
+                result.status >= HTTPStatus.BAD_REQUEST
+                or is_enforced(view)
+                or self._has_uncounted_limit(login, context)
+            ):
                 raise NeedsLeader
             result.login = _with_entity_checked(login, context)
         names = names_of(context, login)
@@ -320,7 +324,7 @@ class Pipeline:
         except TimeoutError:
             raise Unavailable(NO_RESPONSE) from None
         except OSError as error:
-            if context.plan.engine is None or not context.plan.engine.calls_outside:
+            if not context.engine.calls_outside:
                 raise
             raise Unavailable(f"the external system cannot be reached: {error}") from None
         if not isinstance(response, Response):

@@ -98,7 +98,7 @@ def auth_in_cubbyhole(response: Response, path: str) -> Auth | None:
 def wrap(view: StateView, response: Response, request: Request) -> WrapInfo:
     """Store the response of a request for the requested lifetime, and return its location."""
     lease = response.lease or Lease("", 0, renewable=False)
-    data = b"null" if response.data is None else json_text(response.data)
+    data = json_text(response.data)
     reject_long_value(data)
     wrapped = _Wrapped(
         request_id=request.id,

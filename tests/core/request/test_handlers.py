@@ -21,6 +21,8 @@ from conclave.sdk.fields.bodies import FIELDS_BYTES_MAX
 from conclave.storage.barrier.cipher import Barrier
 from conclave.storage.barrier.keyring import Keyring
 from conclave.storage.errors import LimitExceeded
+from conclave.storage.state.memory import MemoryState
+from conclave.storage.state.overlay import Overlay
 from conclave.testing.events import Recorder
 from tests.clients import rejection
 from tests.support.fakes import data_of, on_loop, request_for, started_vault
@@ -65,6 +67,13 @@ def test_lifetimes_are_32_days_unless_they_are_configured():
     assert own.max_lease_ttl_seconds == 2
 
 
+def test_a_pipeline_without_a_node_begins_without_lockouts_and_rate_limits():
+    pipeline = Pipeline({}, {}, None)
+
+    assert pipeline.lockouts.is_empty
+    assert not pipeline.rate_limiter.has_limits
+
+
 def test_a_view_has_the_systems_randomness_and_the_offset_of_the_clock():
     pipeline = Pipeline({}, {}, None)
     assert pipeline.view(None, None, 100).wall_ns == 100
@@ -85,17 +94,14 @@ def test_committed_views_share_their_reads_only_under_one_barrier(vault, pipelin
     assert (second.now_ns, second.transaction.revision.number) == (1, overlay.revision.number)
 
 
-def test_a_committed_view_follows_a_replaced_state(vault):
-    vault.write("cubbyhole/a", {"v": 1})
-    vault.read("cubbyhole/a")
+def test_a_committed_view_follows_a_restored_state():
+    pipeline, overlay, barrier = Pipeline({}, {}, None), Overlay(MemoryState()), Barrier(Keyring.generate(0))
+    before = pipeline.committed(overlay, barrier, 0)
 
-    async def replace():
-        await vault.fake.store.flush()
-        vault.fake.store.state_replaced()
+    overlay.swapped_at += 1
 
-    vault.run(replace())
-
-    assert vault.data("cubbyhole/a") == {"v": 1}
+    assert before.transaction.is_outdated
+    assert not pipeline.committed(overlay, barrier, 0).transaction.is_outdated
 
 
 @on_loop
@@ -170,6 +176,13 @@ def test_a_body_may_reach_the_limit_of_its_route(vault):
     assert isinstance(fitting, Response)
     assert rejection(longer) == "TooLarge: a request to this path has at most 10 bytes"
     assert "value being too large" in rejection(huge)
+
+
+def test_one_byte_is_a_limit_too(engine):
+    declared = structs.replace(engine.match("small", UPDATE).declaration, body_bytes_max=1)
+
+    with pytest.raises(TooLarge):
+        pipeline_module.call_handler(engine, declared, {}, request_for(UPDATE, "s/small", {}), None)
 
 
 @pytest.mark.parametrize("path", ["s/small", "s/fields/a"])

@@ -114,7 +114,7 @@ class Process(Reader):
     def _record(self, batch):
         self.steps.append(("record", ""))
         self.lines.append(batch.lines)
-        return with_errors(batch.audited, self.unrecorded)
+        return with_errors(list(batch.audited), self.unrecorded)
 
     def _finish_alone(self, read, result):
         self.note("alone", read.request)
@@ -152,6 +152,7 @@ async def test_reads_take_each_step_together_and_are_recorded_before_their_respo
     await turns(3)
 
     steps = [step for step, _ in process.steps if not step.startswith("format")]
+    assert process.steps.index(("perform", "b")) < process.steps.index(("format one", "a"))
     assert steps == ["plan", "authorize", "plan", "authorize", "perform", "perform", "record", "respond", "respond"]
     assert process.lines == [dict.fromkeys(process.styles, ["a 70", "a 70", "b 70", "b 70"])]  # noqa: RUF024  # only compared
     assert (process.batch_count, process.read_count, process.barriers, process.slow) == (1, 2, [], [])
@@ -262,12 +263,12 @@ async def test_the_plan_decides_whether_a_read_returns_to_the_dispatcher(process
     assert process.steps[1] == (step, "a")
 
 
-@pytest.mark.parametrize(("has_limits", "dispatched", "served"), [(True, "l", "al"), (False, "", "all")])
+@pytest.mark.parametrize(("has_limits", "dispatched", "served"), [(True, "l", "al"), (False, "", "lal")])
 @on_loop
 async def test_a_limited_read_is_served_only_after_it_is_counted(process, has_limits, dispatched, served):
     process.rate_limiter.has_limits = has_limits
 
-    process.send("al")
+    process.send("la")
     process.send("l", is_counted=True)
     await turns()
 

@@ -288,11 +288,8 @@ class Pipeline:
             raise NeedsLeader
         note_write(context)
         if (login := result.login) is not None:
-            if (
-                result.status >= HTTPStatus.BAD_REQUEST
-                or is_enforced(view)
-                or self._has_uncounted_limit(login, context)
-            ):
+            has_failed = result.status >= HTTPStatus.BAD_REQUEST
+            if has_failed or is_enforced(view) or self._has_uncounted_limit(login, context):
                 raise NeedsLeader
             result.login = _with_entity_checked(login, context)
         names = names_of(context, login)

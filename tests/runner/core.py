@@ -43,7 +43,9 @@ PARTS = {
     "pipeline": Part(
         _in("conclave/core/request", "namespace_routing pipeline reading remembered wrapping")
         + _in("conclave/core/request/approvals", "approvers holding"),
-        _in("tests/core/request", "test_approvals test_bursts test_pipeline test_reading test_wrapping"),
+        _in("tests/core/request", "test_approvals test_approvers test_handlers test_holding test_logins test_pipeline")
+        + _in("tests/core/request", "test_namespace_routing test_read_batches test_reading test_remembered")
+        + _in("tests/core/request", "test_wrapping"),
     ),
 }
 FILES = [file for part in PARTS.values() for file in part.files]

@@ -38,7 +38,7 @@ class Covering(Struct, frozen=True):
     path: str  # in its normal spelling
     written: list[str]  # the paths as the policies have them
     permissions: Permissions
-    restriction: "Covering | None" = None  # see `_restricted`
+    restrictions: tuple["Covering", ...] = ()  # see `_restricted`
 
 
 class RuleSet:
@@ -155,5 +155,5 @@ def _restricted(found: list[Covering], guard: Covering) -> list[Covering]:
     if not guard.permissions.grants:
         return [guard, *(each for each in found if each.path != guard.path)]
     permissions = first.permissions.restricted_by(guard.permissions)
-    both = Covering(first.path, [*first.written, *guard.written], permissions, guard)
+    both = Covering(first.path, [*first.written, *guard.written], permissions, (*first.restrictions, guard))
     return [both, *(each for each in found[1:] if each.path != guard.path)]

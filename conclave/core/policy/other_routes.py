@@ -52,7 +52,8 @@ class _Routes(Struct):
             update identity/group/id/ID: denied
         """
         for passed in range(len(there)):
-            rule, is_about = there[0], self._is_about_request(there)
+            rule = there[0]
+            is_about = any(self._is_about_request(each, there) for each in rule.restrictions or [rule])
             is_overridden = passed and rule.permissions.is_denied  # by a narrower rule
             if self._grants_something_else(rule):
                 if is_about and (self._is_in_granting_policy(rule) or self._protects_object(rule)):
@@ -64,8 +65,8 @@ class _Routes(Struct):
             there = ranked(there[1:])
         return None
 
-    def _is_about_request(self, there: list[Covering]) -> bool:
-        """Tell whether the first rule concerns this request, and not only its own route. It does in two cases.
+    def _is_about_request(self, rule: Covering, there: list[Covering]) -> bool:
+        """Tell whether a rule concerns this request, and not only its own route. It does in two cases.
 
         **An exception holds at every route**: the granting rule covers the other route too, and is overridden there.
         But `sys/mounts/*` is about secrets engines, and only a rule that spells out `sys/mounts/auth/` means an auth method.
@@ -82,8 +83,8 @@ class _Routes(Struct):
             policy b: deny on identity/group/name/le*
             update identity/group/id/ID: denied
         """
-        own, route, rule = self.own, self.route, there[0].restriction or there[0]
-        if rule.path in (own.path, (own.restriction or own).path) or not route.is_meant_by(rule.path):
+        own, route = self.own, self.route
+        if rule.path in [each.path for each in (own, *own.restrictions)] or not route.is_meant_by(rule.path):
             return False
         is_exception = any(each.path == own.path for each in there)
         spelled = self.target.spelled_by(own.path)

@@ -152,7 +152,8 @@ def guard_at(other, there, route, own, operation):
     """Return the rule at another route that has a say in a request, which the rule `own` grants at `route`."""
     same, deciding = set(twins(other, operation)), there[:1]
     while there:
-        rule, applies = there[0], is_about(other, there, route, own, same)
+        rule = there[0]
+        applies = any(is_about(each, other, there, route, own, same) for each in rule.restrictions or [rule])
         decides_write = rule in deciding if "deny" in rule.capabilities else same & rule.capabilities or not rule.grants
         if not rule.is_guard and not same & rule.capabilities:  # Policies add up, with two exceptions.
             granting = {each.policy for each in own.rules if operation in each.capabilities}
@@ -166,10 +167,9 @@ def guard_at(other, there, route, own, operation):
     return None
 
 
-def is_about(other, there, route, own, operations):
-    """Tell whether the first rule at another route is an exception to `own`, or names the object more exactly."""
-    rule = [there[0], *there[0].restrictions][-1]
-    if rule.path in [each.path for each in (own, *own.restrictions[-1:])]:
+def is_about(rule, other, there, route, own, operations):
+    """Tell whether a rule at another route is an exception to `own`, or names the object more exactly."""
+    if rule.path in [each.path for each in (own, *own.restrictions)]:
         return False
     if "part of mounts" in other.traits and not spelled(rule, Route(other.start.removesuffix("auth/"), "auth")):
         return False

@@ -193,3 +193,10 @@ def test_a_wider_denial_does_not_hide_a_more_exact_one(separator, operation, nar
     target = route("g/id/7", route("g/name/leads", slash=Slash.OMITTED), slash=Slash.OMITTED)
 
     assert outcome(acl, operation, target) == "denied"
+
+
+@pytest.mark.parametrize("wider", ["", "; list on g/+/+ with approval of read"])
+def test_a_wider_approval_for_a_folder_does_not_hide_a_more_exact_one(wider):
+    acl = compiled(f"list on g/id/*; list on g/*; read on g/+/leads with approval{wider}")
+
+    assert outcome(acl, "list", by_id()) == "needs approval"

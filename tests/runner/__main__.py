@@ -93,7 +93,7 @@ def _run(step, variables, output):
 def _prepare(names):
     """Get the programs before any test's time runs, and return a PATH. A missing default one skips only its tests."""
     found = [name for name in names if name != "default" and not name.startswith("-")]
-    for name in (each for each in FOR_MAKE_TEST if "default" in names and f"-{each}" not in names):
+    for name in (each for each in FOR_MAKE_TEST if "default" in names and not f"-{each}".startswith(tuple(names))):
         with suppress(Missing):
             program(name)
             found.append(name)

@@ -1,33 +1,61 @@
 """The tests of which `make test` runs only a sample. The suite `slow` runs them completely.
 
-Of each file below such a path in `tests/`, the sample has every Nth test, starting with the first. With 0, the file is not
-imported. The longest path counts. The core's tests are never sampled.
+The sample has a few cases of each parametrized test. Of a file whose path starts like one below, it has only every Nth of
+these. With 0, the file is not even imported. The longest path counts.
 """
 
 from tests.runner.core import TESTS
 
+WHOLE = (*TESTS, "tests/cli/test_no_ignored_flags.py")
+"""Never sampled: the core, and a run of each command."""
+CASES_MAX = 3
+
 _EVERY = [
-    # Real processes. A cluster of three, the tutorial and both external stores stay.
-    (0, "e2e/ advisories/test_processes agent/test_page agent/test_with_openbao compat/test_bao"),
-    (1, "e2e/processes/test_cluster.py e2e/processes/test_quickstart e2e/external_keys/test_one_node"),
-    (3, "e2e/stores/test_each_storage"),
-    (12, "e2e/processes/test_server.py e2e/acme/test_certificates e2e/importing/test_command"),
-    (6, "advisories/ agent/auth/test_auto_auth agent/proxy/test_own_login agent/test_process client/test_origin"),
-    (6, "cli/backup/ cli/run/ engines/database/test_mysql engines/database/test_postgresql workers/"),
+    # Real processes. A cluster of three and the tutorial stay.
+    (0, "advisories/test_processes agent/test_page agent/proxy/test_own_login agent/test_with_openbao"),
+    (0, "api/ui/engines/test_database bench/suite/test_commits cli/backup/test_restoring compat/test_bao e2e/"),
+    (0, "engines/database/test_mysql engines/database/test_shared_accounts engines/ldap/test_slapd"),
+    (0, "kubernetes/test_operators storage/archive/test_providers telemetry/test_memory workers/test_three_nodes"),
+    (1, "e2e/processes/test_cluster.py e2e/processes/test_quickstart"),
+    (12, "client/test_origin e2e/acme/test_certificates e2e/importing/test_command e2e/processes/test_server.py"),
+    (12, "engines/database/test_postgresql"),
+    (6, "advisories/ agent/auth/test_auto_auth agent/test_process cli/test_approvals cli/backup/ cli/test_pki"),
+    (6, "cli/run/ cli/test_snapshot_files compat/ kubernetes/plugins/test_kms kubernetes/plugins/test_signer"),
+    (6, "workers/"),
+    # Engines and auth methods with a server, or the mock of one.
+    (4, "engines/aws/test_users engines/test_azure engines/gcp/ engines/ldap/test_accounts methods/test_cert"),
+    (4, "methods/test_gcp methods/jwt/ methods/test_kubernetes methods/test_ldap methods/test_okta"),
     # Whole clusters in one process, often with a bucket.
     (0, "cluster/membership/test_authority_over_tls core/context/test_cache_agreement"),
-    (0, "core/node/test_leadership_at_random simulator/test_determinism"),
+    (0, "core/node/test_leadership_at_random simulator/test_determinism simulator/test_nodes"),
+    (0, "simulator/test_standbys simulator/test_stores system/replication/test_rewinds system/test_transitions"),
     (12, "cli/test_kv_trees cli/test_replication simulator/ system/backup/ system/keys/ system/replication/"),
-    (6, "cluster/external/ cluster/membership/test_renewal cluster/node/ cluster/test_replica storage/archive/"),
+    (6, "cluster/external/ cluster/membership/test_renewal cluster/node/ cluster/test_replica.py"),
+    (6, "core/background/test_comparison storage/archive/ system/test_clock_steps system/importing/"),
+    (6, "system/test_timekeeper"),
     (4, "core/node/"),
-    # Every page, route or field.
-    (0, "contract/test_growth round_trip/test_decisions"),
+    # Every page, route or field; large inputs, and many random ones.
+    (0, "contract/test_growth engines/test_overlapping_rotations engines/pki/store/test_inventory"),
+    (0, "repo/test_no_ignored_fields round_trip/test_decisions round_trip/test_recovery testing/test_growth"),
     (12, "api/ui/ round_trip/"),
-    (6, "core/test_all_routes repo/test_docs"),
+    (6, "test_caching core/quotas/test_table core/request/test_approved engines/kv/test_sizes engines/pki/test_tidy"),
+    (6, "formats/test_durations formats/test_text vectors/test_engines_published"),
 ]
-EVERY = {f"tests/{path}": step for step, paths in _EVERY for path in paths.split()} | dict.fromkeys(TESTS, 1)
+EVERY = {f"tests/{path}": step for step, paths in _EVERY for path in paths.split()} | dict.fromkeys(WHOLE, 1)
 
 
 def step_in(file):
     """Return N for the path of a file, from the repository's root."""
     return EVERY.get(max(filter(file.startswith, EVERY), key=len, default=""), 1)
+
+
+def sample_of(names):
+    """Return the sample among pytest's ids."""
+    files, found = {}, set()
+    for name in names:
+        files.setdefault(name.partition("::")[0], {}).setdefault(name.partition("[")[0], []).append(name)
+    for file, tests in files.items():
+        few = (cases if file.startswith(WHOLE) else cases[:: -(-len(cases) // CASES_MAX)] for cases in tests.values())
+        if step := step_in(file):
+            found.update([name for cases in few for name in cases][::step])
+    return found

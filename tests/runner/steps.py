@@ -14,7 +14,7 @@ class Step:
 
     Attributes:
         programs: those of tests/support/programs that it needs; "default" stands for those of the quick tests,
-            and "-NAME" omits one of them.
+            and "-NAME" omits those that start with NAME.
         is_isolated: whether it runs in a network namespace that has only loopback.
         short: variables for its run in `make test-all`.
     """
@@ -50,10 +50,12 @@ SUITES = {
     "core": Step("the core alone", _pytest(QUICK, " ".join(TESTS), 0)),
     "core-branches": Step("each branch of the core is covered or excused", "python -m tests.runner.core_branches"),
     "quick": Step("the quick tests, also with servers", _pytest(QUICK), "default"),
-    "sample": Step("those, but only a sample of the costly ones", _pytest(QUICK, "--sample"), "default -chromium"),
+    "sample": Step(
+        "those, but only a sample of the costly ones", _pytest(QUICK, "--sample"), "default -chromium -mariadb"
+    ),
     "slow": Step(
-        "the tests that take several seconds, and all sampled ones",
-        _pytest("(slow or sampled) and not long and not ui"),
+        "all quick tests, and those that take several seconds",
+        _pytest("not long and not ui"),
         "default",
     ),
     "long": Step("the tests that take half a minute or more", _pytest("long", processes=CORES), "default"),
@@ -222,7 +224,7 @@ FAULTS = {
     ),
 }
 
-INCLUDED = ("lint", "unit", "core", "quick")
+INCLUDED = ("lint", "unit", "core", "quick", "sample")
 """Other suites have all tests of these, so `make test-all` leaves them out."""
 TIMED = ("steady", "failover")
 """These judge times, so `make test-all` runs nothing beside them. The tighter bounds come last, on a quiet disk."""

@@ -1,12 +1,11 @@
 """A plugin of pytest that selects tests by their markers, and reports those that cannot run."""
 
 import os
-from collections import Counter, defaultdict
-from itertools import count
+from collections import Counter
 
 import pytest
 
-from tests.runner.sample import step_in
+from tests.runner.sample import sample_of, step_in
 from tests.support import unit_level
 from tests.support.programs import path_with
 
@@ -47,28 +46,21 @@ def pytest_ignore_collect(collection_path, config):
 @pytest.hookimpl(wrapper=True)  # around `-m`, which reads the markers
 def pytest_collection_modifyitems(config, items):
     """Leave out the suites that were not named, since some must run in a network namespace. Then take the sample."""
-    steps, numbers = {}, defaultdict(count)
 
     def keep(is_kept):
-        kept, others = [], []
-        for item in items:
-            (kept if is_kept(item) else others).append(item)
-        config.hook.pytest_deselected(items=others)
-        items[:] = kept
+        config.hook.pytest_deselected(items=[each for each in items if not is_kept(each)])
+        items[:] = filter(is_kept, items)
 
     for item in items:
         if item.nodeid.startswith("tests/e2e/") or item.get_closest_marker("programs"):
             item.add_marker("servers")
         if item.nodeid.startswith(INTEGRATION):
             item.add_marker("integration")
-        if item.path not in steps:
-            steps[item.path] = step_in(item.nodeid)
-        if steps[item.path] != 1:
-            item.add_marker("sampled")
     keep(lambda item: (suite := item.get_closest_marker("suite")) is None or suite.args[0] in config.option.suite)
     result = yield
     if config.option.sample:
-        keep(lambda item: steps[item.path] and next(numbers[item.path]) % steps[item.path] == 0)
+        sample = sample_of(item.nodeid for item in items)
+        keep(lambda item: item.nodeid in sample)
     return result
 
 

@@ -260,6 +260,7 @@ nav:
           - Event delivery: reference/event-delivery.md
   - Internals:
       - Architecture: internals/architecture.md
+      - The core, for an auditor: internals/core.md
       - Consensus: internals/consensus.md
       - External stores: internals/external-stores.md
       - Storage: internals/storage.md

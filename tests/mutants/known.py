@@ -1,4 +1,4 @@
-"""Faults that tests have missed before. Each run plants them, and all must be noticed."""
+"""Faults that were written by hand. Each run plants them, and all must be noticed."""
 
 KNOWN = [
     # One share reveals the key in 256 guesses.
@@ -16,5 +16,111 @@ KNOWN = [
         "conclave/core/request/authorization.py",
         "self._require(plan, request, view, record, grant, is_approved=is_approved)",
         "pass",
+    ),
+    # A guard at another route is missed in a child namespace.
+    ("conclave/core/policy/targets.py", "None if others is None else lambda", "None if prefix else lambda"),
+    # The others attack the guarantees of docs/internals/core.md, in about their order.
+    ("cluster/raft/follower.py", "raft.vote == message.source", "raft.vote == message.source or message.forced"),
+    (
+        "cluster/raft/core.py",
+        "(hard_state.term, hard_state.vote) != (handed.term, handed.vote)",
+        "hard_state.term != handed.term",
+    ),
+    ("cluster/raft/core.py", "apply_unstable=config.synchronous_storage", "apply_unstable=True"),
+    ("cluster/raft/tracker.py", "for voter in self._incoming]", "for voter in self.members]"),
+    ("cluster/raft/leader.py", "raft.log.matches(index, raft.term)", "raft.log.term(index) <= raft.term"),
+    (
+        "cluster/raft/leader.py",
+        "raft.reads.acknowledge(peer, message.sequence)",
+        "raft.reads.acknowledge(peer, raft.heartbeat_sequence)",
+    ),
+    ("storage/barrier/shamir.py", "drawn[degree :: threshold - 1]", "drawn[0 :: threshold - 1]"),
+    (
+        "storage/barrier/cipher.py",
+        "cipher.encrypt(nonce, plaintext, location)",
+        "cipher.encrypt(nonce, plaintext, location[:32])",
+    ),
+    ("storage/barrier/cipher.py", "key=self._name_key, person=_PERSON_CLIENT", "person=_PERSON_CLIENT"),
+    ("storage/barrier/nonces.py", "_unused[:] = block[1:]", "_unused[:] = block[:-1]"),
+    ("storage/barrier/keyring.py", "Epoch(os.urandom(KEY_BYTES),", "Epoch(self.name_key,"),
+    ("storage/barrier/keyring.py", "live.oldest_term, live.full_term)", "live.oldest_term)"),
+    ("conclave/core/seal/join_proofs.py", "hmac.digest(root_key,", "hmac.digest(join_key,"),
+    (
+        "conclave/core/seal/member_secrets.py",
+        "root_key, _ = keys.stored_in(view.transaction)",
+        "root_key = keys.barrier.keyring.name_key",
+    ),
+    ("conclave/core/seal/keys.py", "if root_key in self._ended:", "if self.root_key in self._ended:"),
+    ("conclave/core/seal/batch_keys.py", "get(_id_of(key), 0)", "get(_id_of(key), UNBOUNDED_NS)"),
+    (
+        "conclave/core/seal/namespace_seals.py",
+        "wrap(new_key, _PUBLIC_KEY_PURPOSE",
+        "wrap(keys[:KEY_BYTES], _PUBLIC_KEY_PURPOSE",
+    ),
+    ("conclave/core/seal/rekey_results.py", "nonce.encode() + ", ""),
+    (
+        "conclave/core/tokens/store.py",
+        "new_base62(self._random, TEXT_CHARACTERS - 2)",
+        "new_base62(self._random, 11) * 2",
+    ),
+    ("conclave/core/tokens/store.py", "revoked = storage.recall(REVOKED_PREFIXES, RevokedPrefixes)", "revoked = None"),
+    ("conclave/core/tokens/store.py", "record, steps_of(self._view))", "record, ())"),
+    (
+        "conclave/core/tokens/store.py",
+        "record.namespace_id == namespace_id",
+        "record.namespace_id.startswith(namespace_id)",
+    ),
+    (
+        "conclave/core/tokens/store.py",
+        "record.accessor or record.is_root",
+        "record.accessor or record.policies == [ROOT]",
+    ),
+    ("conclave/core/tokens/roles.py", "for policy in found:", "for policy in wanted:"),
+    ("conclave/core/policy/store.py", "self._find(name) if name == _clean(name) else None", "self.read(name)"),
+    (
+        "conclave/core/policy/rule_index.py",
+        "return first, not is_open, -segments,",
+        "return -first, not is_open, -segments,",
+    ),
+    ("conclave/core/policy/acl.py", 'if "deny" in granted or', 'if granted == {"deny"} or'),
+    ("conclave/core/policy/covering.py", 'target.path + "/", target.folds', 'target.path + "/", {}'),
+    ("conclave/core/policy/targets.py", "[each.below(prefix) for each in others()]", "list(others())"),
+    ("conclave/core/policy/control_groups.py", "one.factors + other.factors", "other.factors"),
+    ("conclave/core/policy/parameter_rules.py", "(field.decode, field.loose_decode)", "(field.decode,)"),
+    ("conclave/core/context/equivalents.py", "exists=exists,", "exists=None,"),
+    ("conclave/core/context/targets.py", "Target(location.path, folds, slash)", "Target(location.path, {}, slash)"),
+    (
+        "conclave/core/context/targets.py",
+        "{**placeholder_values(ctx.request, declared), **values}",
+        "{**values, **placeholder_values(ctx.request, declared)}",
+    ),
+    (
+        "conclave/core/context/permissions.py",
+        "not namespace.is_within(owner.id)",
+        "not namespace.path.startswith(owner.path[:-1])",
+    ),
+    (
+        "conclave/core/context/permissions.py",
+        'blake2s(text.encode("utf-8", "surrogatepass"))',
+        'blake2s(text[:32].encode("utf-8", "surrogatepass"))',
+    ),
+    ("conclave/core/request/authorization.py", "bool(request.approval) or request.path.startswith(ROUTES)", "True"),
+    (
+        "conclave/core/request/pipeline.py",
+        "self.authorizer.reauthorize(plan, request, view, context.token_record)",
+        "context.token_record",
+    ),
+    ("conclave/core/request/reading.py", "is_confirmed=read.is_confirmed", "is_confirmed=True"),
+    ("conclave/core/request/remembered.py", "next(self._nonces).to_bytes(_NONCE_BYTES)", "bytes(_NONCE_BYTES)"),
+    (
+        "conclave/core/request/namespace_routing.py",
+        "or target.is_within(namespace.id)",
+        "or target.path.startswith(namespace.path[:-1])",
+    ),
+    ("conclave/core/request/wrapping.py", "revoke_token(view, record)", "pass"),
+    (
+        "conclave/core/request/approvals/approvers.py",
+        "self._approver_ids - self._excluded_ids",
+        "self._approver_ids - self._requester_ids",
     ),
 ]

@@ -90,7 +90,7 @@ def real_rule(rule):
 
 
 def real_decision(rules, request, real):
-    context, target, fields, needs_sudo = real
+    context, target, fields, _ = real
     policies = [Policy(name, tuple(real_rule(each) for each in rules if each.policy == name)) for name in "ab"]
     acl = Acl.compile(policies, lambda path: path.removeprefix(TEMPLATE)).below(context)
     at_once, if_approved = (
@@ -98,7 +98,7 @@ def real_decision(rules, request, real):
             target,
             Operation(request.operation.replace("create", "update")),
             parameters=fields.copy,
-            sudo_needed=needs_sudo,
+            sudo_needed=target.needs_sudo,
             exists=lambda: request.operation != "create",
             wrap_ttl_seconds=request.wrapping or None,
             is_approved=is_approved,

@@ -13,6 +13,7 @@ from conclave.core.state.view import AREA_TOKENS, StateView
 from conclave.sdk.engine import Operation
 
 _WATCHES: Final = "watch/"  # in the root namespace, because the watched one may be sealed
+_CACHED_BYTES: Final = 500
 _ADDING_NOTHING: Final = (Operation.READ, Operation.LIST, Operation.SCAN, Operation.DELETE)
 
 
@@ -29,26 +30,33 @@ def watch(ctx: RequestContext, watched_id: str) -> bytes | None:
 
 def note_write(ctx: RequestContext) -> None:
     """End the watches of a request's mount and namespace, if its handler or step has stored content there."""
-    view = ctx.view
-    if view.transaction.has_changes and ctx.plan.is_authenticated and ctx.plan.info:
-        for path in _watches(view, ctx.mount.uuid):
-            if ctx.request.operation not in _ADDING_NOTHING and not _is_use(ctx):
+    view, plan = ctx.view, ctx.plan
+    if view.transaction.is_writable and plan.is_authenticated and plan.info:
+        for path, key in _watches(view, plan.info.uuid):
+            if view.transaction.get(key) and view.transaction.has_changes and not _is_use(ctx):
                 view.root.area(AREA_TOKENS).delete(path)
 
 
 def note_arrival(view: StateView) -> None:
     """End the watches of a namespace into which a mount has moved."""
-    for path in _watches(view):
+    for path, _ in _watches(view, ""):
         view.root.area(AREA_TOKENS).delete(path)
 
 
-def _watches(view: StateView, *ids: str) -> list[str]:
-    if view.namespace.id:  # Only a sealed namespace can be deleted with its descendants.
-        ids = (*ids, view.namespace.id, *view.namespace.seal_ids)
-    return [_WATCHES + each for each in ids if view.root.area(AREA_TOKENS).recall(_WATCHES + each, bytes)]
+def _watches(view: StateView, mount_uuid: str) -> list[tuple[str, bytes]]:
+    """Return the paths and storage keys of the possible watches. They are cached, because each write needs them."""
+    cache, namespace = view.barrier.caches[_watches], view.namespace
+    found: list[tuple[str, bytes]] | None = cache.get((namespace.uuid, mount_uuid))
+    if found is None:  # Only a sealed namespace can be deleted with its descendants.
+        paths = [_WATCHES + each for each in (mount_uuid, namespace.id, *namespace.seal_ids) if each]
+        found = [(path, view.root.area(AREA_TOKENS).directory.key_of(path)) for path in paths]
+        cache.put((namespace.uuid, mount_uuid), found, _CACHED_BYTES * len(found))
+    return found
 
 
 def _is_use(ctx: RequestContext) -> bool:
+    if ctx.request.operation in _ADDING_NOTHING:
+        return True
     engine, declared = ctx.engine, ctx.plan.declaration
     patterns = (*engine.transient_writes, *(each.pattern for each in engine.subjects if each.role))
     return declared is not None and any(fnmatchcase(declared.pattern, each) for each in patterns)

@@ -9,8 +9,8 @@ from math import inf
 class Rule:
     policy: str
     path: str
-    capabilities: set
-    conditions: dict  # "approval": operations; "allowed", "denied", "required": fields; "wrapping": the least seconds
+    capabilities: set[str]
+    conditions: dict[str, list[str | int]]  # approval: operations; allowed, denied, required: fields; wrapping: seconds
     is_templated: bool = False
 
 
@@ -52,9 +52,9 @@ def same_routes(group_id):
 class Request:
     operation: str
     namespace: str  # as seen from the token's
-    routes: list  # its own comes first
+    routes: list[Route]  # its own comes first
     has_slash: bool
-    fields: set
+    fields: set[str]
     wrapping: int = 0
 
 

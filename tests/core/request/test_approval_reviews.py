@@ -13,7 +13,7 @@ from conclave.sdk.messages import REASON_CHARACTERS_MAX
 from conclave.system.background.approval_history import trim
 from conclave.system.routes.mount_lists import APPROVALS_COUNTED_MAX
 from conclave.testing.server import Server
-from tests.core.request.test_approvals import SECRET, Team, ask, child, held
+from tests.support.approval_team import SECRET, Team, ask, child, held
 from tests.support.approvals import guarded_rule
 
 HISTORY = "sys/control-group/history"

@@ -16,7 +16,8 @@ from conclave.engines.identity import subjects
 from conclave.sdk.engine import Operation
 from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied
 from conclave.testing.server import Server
-from tests.core.request.test_approvals import INBOX, SECRET, Outside, Team, ask, held
+from tests.core.request.test_approvals import Outside
+from tests.support.approval_team import INBOX, SECRET, Team, ask, held
 
 METADATA, POLICY, USER = "secret/metadata/a", "sys/policies/acl/p", "auth/userpass/users/u"
 ROLE, GROUP, TUNE = "auth/token/roles/r", "identity/group/name/g", "sys/mounts/kv/tune"

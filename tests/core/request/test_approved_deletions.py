@@ -5,8 +5,8 @@ import pytest
 from conclave.sdk.engine import Operation
 from conclave.sdk.errors import InvalidRequest
 from tests.core.prepared.test_standbys import PREPARED, REDONE, pair
-from tests.core.request.test_approvals import SECRET, ask
 from tests.core.request.test_approved_changes import CA, PATCH, TRANSIT, USER, WRITE, call, prepare, stops, team, write
+from tests.support.approval_team import SECRET, ask
 from tests.support.database_servers import running
 from tests.support.fakes import data_of, on_loop
 from tests.support.servers import PostgresServer

@@ -295,7 +295,7 @@ async def test_a_large_body_is_recorded_outside_of_the_batch(process):
     assert (process.seen("format one"), process.seen("own record")) == ("a", "b")
 
 
-@pytest.mark.parametrize("result", [Response(download=object()), Response(Raw(bytes(LARGE_BODY_BYTES + 1))), "later"])
+@pytest.mark.parametrize("result", [Response(download=object()), Response(Raw(bytes(LARGE_BODY_BYTES + 1))), "later"])  # type: ignore[arg-type]  # any value will do
 @on_loop
 async def test_a_large_or_unfinished_result_leaves_the_batch(process, result):
     process.result = result

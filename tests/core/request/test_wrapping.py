@@ -203,10 +203,10 @@ def test_another_token_cannot_forge_a_wrapping_in_its_cubbyhole():
     ("response", "is_wrappable"),
     [
         (Response({}), True),
-        (Response(auth="any"), True),
+        (Response(auth="any"), True),  # type: ignore[arg-type]  # any value will do
         (Response(warnings=["w"]), False),
         (Response({}, is_bare=True), False),
-        (Response({}, wrap_info="any"), False),
+        (Response({}, wrap_info="any"), False),  # type: ignore[arg-type]  # as above
     ],
 )
 def test_only_an_envelope_with_content_is_wrapped(response, is_wrappable):

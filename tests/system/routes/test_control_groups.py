@@ -4,7 +4,7 @@ import pytest
 
 from conclave.sdk.errors import InvalidRequest, RequestError, Unavailable
 from conclave.testing.server import Server
-from tests.core.request.test_approvals import SECRET, Team, ask, held
+from tests.support.approval_team import SECRET, Team, ask, held
 
 CONFIG = "sys/config/control-group"
 

@@ -7,6 +7,8 @@ A request arrives as a `Target`: its path in the normal spelling, and the other 
 3. `other_routes.py` finds the rules at other routes that have a say.
 4. Each of these rules must permit the request: see `_Request`.
 
+The policy `root` skips all steps. A few routes, such as search, need no rule (`is_granted`).
+
 The names of the principles are in bold. In their examples, one token has all policies that are named so far, and
 `tests/core/policy/test_examples.py` sends its requests. "With approval" is a control group for all operations.
 """
@@ -42,7 +44,7 @@ class Acl(Struct, frozen=True, eq=False, weakref=True):
     """The permissions of a token. All tokens with the same policies and entity share them."""
 
     rules: RuleSet
-    ordinary_rules: RuleSet | None  # Without those with `ZERO_TIME_NS`, if any. Both sets must permit a request.
+    ordinary_rules: RuleSet | None  # those without a zero expiration; None if no rule has one
     is_root: bool
     since_ns: int  # the last expiry of a rule or policy
     expires_ns: int  # the next one; 0: none
@@ -173,6 +175,13 @@ class Acl(Struct, frozen=True, eq=False, weakref=True):
         return [each for rules in sets for each in guards_in(rules, self._whole(target), operation)]
 
     def _deciding(self, path: str | Target) -> Permissions | None:
+        """**A zero expiration only restricts**: a request must be permitted both with and without such rules.
+
+        Example:
+            policy a: delete on kv/*; read on kv/data/* with expiration = 0
+            read kv/data/app/x: denied
+            delete kv/data/app/x: denied
+        """
         whole = path if not self.prefix else self.prefix + path if isinstance(path, str) else self._whole(path)
         found = self.rules.deciding(whole)
         if found is None or self.ordinary_rules is None:

@@ -1,6 +1,9 @@
 """Step 1 of a decision: the rules of a token's policies that count now, merged by their paths. Pure.
 
-An expired rule or policy is omitted, and so is a rule whose template the token's entity cannot fill in.
+**An expired rule is omitted**, even a `deny`. So is a rule whose template the token's entity cannot fill in.
+
+    policy a: read on kv/*; deny on kv/data/* with expiration = 1; deny on kv/data/{{identity.entity.name}}*
+    read kv/data/app/x: permitted
 
 **Rules for one path merge.** Their capabilities add up, and a `deny` overrides them (`permissions.py`).
 

@@ -38,7 +38,7 @@ class Covering(Struct, frozen=True):
     path: str  # in its normal spelling
     written: list[str]  # the paths as the policies have them
     permissions: Permissions
-    restrictions: tuple["Covering", ...] = ()  # see `_restricted`
+    parts: tuple["Covering", ...] = ()  # after `_restricted`: each rule whose denial or conditions it has
 
 
 class RuleSet:
@@ -108,8 +108,8 @@ def ranked(rules: Iterable[Covering]) -> list[Covering]:
 def _for_folder(with_slash: list[Covering], without: list[Covering], listing: Operation) -> list[Covering]:
     """Order the rules for a folder such as "a/": exact ones for "a/" and for "a", then patterns that match "a/", then "a".
 
-    **A rule for a folder's name restricts its listing.** An exact one decides alone, even if it lacks `list`. A pattern
-    adds its denial, approvals and wrapping to a less specific one, unless a narrower pattern grants that listing.
+    **A rule for a folder's name restricts its listing.** An exact one decides alone, even if it lacks `list`. A pattern for
+    "a" adds its denial, approvals and wrapping to a less specific one for "a/", unless a narrower one grants the listing.
 
         policy a: list on kv/*; deny on kv/metadata/+/+; list on kv/metadata/app/+; read on kv/metadata/pay/+
         list kv/metadata/app/x: permitted
@@ -155,5 +155,6 @@ def _restricted(found: list[Covering], guard: Covering) -> list[Covering]:
     if not guard.permissions.grants:
         return [guard, *(each for each in found if each.path != guard.path)]
     permissions = first.permissions.restricted_by(guard.permissions)
-    both = Covering(first.path, [*first.written, *guard.written], permissions, (*first.restrictions, guard))
+    parts = first.parts or (() if first.permissions.only_grants else (first,))
+    both = Covering(first.path, [*first.written, *guard.written], permissions, (*parts, guard))
     return [both, *(each for each in found[1:] if each.path != guard.path)]

@@ -18,13 +18,19 @@ READING: Final = frozenset({Operation.READ, Operation.LIST, Operation.SCAN})
 
 
 def guards_in(rules: RuleSet, target: Target, operation: Operation) -> list[tuple[Target, Covering]]:
-    """Return each other route that has a say in a request, with its rule."""
+    """Return each other route that has a say in a request, with its rule.
+
+    **A write that a request schedules needs its own grant.** Setting `generate` makes the server write the secret's data.
+
+        policy a: update on kv/metadata/*
+        update kv/metadata/app/generated {"generate":{"other":""}}: denied
+    """
     if target.others is None or not (own := rules.covering(target)):
         return []
     found = []
     for route in target.others():
         there = rules.covering(route.of(operation))
-        if route.needs_grant:  # This included write is judged like a request of its own.
+        if route.needs_grant:
             found.append((route, there[0] if there else Covering("", [], NOTHING)))
         elif rule := (pair := _Routes(target, own[0], route, operation)).rule_with_say(there):
             found.append((pair.judged_by(rule), rule))
@@ -40,7 +46,7 @@ class _Routes(Struct):
     operation: Operation
 
     def rule_with_say(self, there: list[Covering]) -> Covering | None:
-        """Go through the rules at the other route, from the deciding one to the widest.
+        """Go through the rules at the other route, from the deciding one on, until one has a say or grants the request.
 
         **Policies add up.** A rule that merely grants something else is skipped, and the next wider one is asked.
         The two exceptions, `_is_in_granting_policy` and `_protects_object`, need a rule that `_is_about_request`.
@@ -53,7 +59,7 @@ class _Routes(Struct):
         """
         for passed in range(len(there)):
             rule = there[0]
-            is_about = any(self._is_about_request(each, there) for each in rule.restrictions or [rule])
+            is_about = any(self._is_about_request(each, there) for each in rule.parts or [rule])
             is_overridden = passed and rule.permissions.is_denied  # by a narrower rule
             if self._grants_something_else(rule):
                 if is_about and (self._is_in_granting_policy(rule) or self._protects_object(rule)):
@@ -84,7 +90,7 @@ class _Routes(Struct):
             update identity/group/id/ID: denied
         """
         own, route = self.own, self.route
-        if rule.path in [each.path for each in (own, *own.restrictions)] or not route.is_meant_by(rule.path):
+        if rule.path in [each.path for each in (own, *own.parts)] or not route.is_meant_by(rule.path):
             return False
         is_exception = any(each.path == own.path for each in there)
         spelled = self.target.spelled_by(own.path)

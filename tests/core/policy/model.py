@@ -153,7 +153,8 @@ def guard_at(other, there, route, own, operation):
     same, deciding = set(twins(other, operation)), there[:1]
     while there:
         rule = there[0]
-        applies = any(is_about(each, other, there, route, own, same) for each in rule.restrictions or [rule])
+        guards = [each for each in (Merged(rule.path, rule.rules), *rule.restrictions) if each.is_guard]
+        applies = any(is_about(each, other, there, route, own, same) for each in guards or [rule])
         decides_write = rule in deciding if "deny" in rule.capabilities else same & rule.capabilities or not rule.grants
         if not rule.is_guard and not same & rule.capabilities:  # Policies add up, with two exceptions.
             granting = {each.policy for each in own.rules if operation in each.capabilities}

@@ -1,5 +1,6 @@
 """The examples in the source of the ACL are true on a server."""
 
+import json
 import re
 from itertools import count
 
@@ -31,9 +32,9 @@ def vault():
 def stored(vault, rules):
     name, text = f"p{next(NUMBERS)}", ""
     for rule in rules.split("; "):
-        granted, path, approval = re.fullmatch(r"(.+) on (\S+)( with approval)?", rule).groups()
+        granted, path, conditions = re.fullmatch(r"(.+) on (\S+)(?: with (.+))?", rule).groups("")
         capabilities = granted.replace(", ", '", "')
-        text += f'path "{path}" {{ capabilities = ["{capabilities}"]\n{APPROVAL if approval else ""} }}\n'
+        text += f'path "{path}" {{ capabilities = ["{capabilities}"]\n{conditions.replace("approval", APPROVAL)} }}\n'
     vault.write(f"sys/policy/{name}", {"policy": text})
     return name
 
@@ -41,11 +42,10 @@ def stored(vault, rules):
 def outcome(vault, policies, operation, path):
     client = vault.with_token(vault.write("auth/token/create", {"policies": policies}).auth.client_token)
     send = {"read": client.read, "list": client.read, "update": client.write, "delete": client.delete}[operation]
-    path = path.replace("ID", vault.read("identity/group/name/leads").data["id"])
+    path, _, body = path.replace("ID", vault.read("identity/group/name/leads").data["id"]).partition(" ")
+    fields = {"list": True} if operation == "list" else json.loads(body or "null")
     try:
-        return (
-            "needs approval" if send(path, {"list": True} if operation == "list" else None).wrap_info else "permitted"
-        )
+        return "needs approval" if send(path, fields).wrap_info else "permitted"
     except PermissionDenied:
         return "denied"
     except (NotFound, InvalidRequest):
@@ -60,7 +60,7 @@ def test_each_principle_has_an_example():
 def test_the_example_is_true(vault, example):
     policies = []
     for line in example.splitlines():
-        first, second, rest = re.fullmatch(r" +(\w+) (\S+): (.+?)(?:  \(.*)?", line).groups()
+        first, second, rest = re.fullmatch(r" +(\w+) (.+?): (.+?)(?:  \(.*)?", line).groups()
         if first == "policy":
             policies.append(stored(vault, rest))
         else:

@@ -200,3 +200,12 @@ def test_a_wider_approval_for_a_folder_does_not_hide_a_more_exact_one(wider):
     acl = compiled(f"list on g/id/*; list on g/*; read on g/+/leads with approval{wider}")
 
     assert outcome(acl, "list", by_id()) == "needs approval"
+
+
+@pytest.mark.parametrize(
+    ("rule", "expected"), [("list on g/+/leads* with approval", "needs approval"), ("read on g/+/leads*", "permitted")]
+)
+def test_a_guard_on_the_name_of_a_folder_neither_hides_nor_creates_another(rule, expected):
+    acl = compiled(f"list on g/id/*; list on * | {rule} | read on g/name/+ with approval of read")
+
+    assert outcome(acl, "list", by_id()) == expected

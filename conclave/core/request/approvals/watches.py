@@ -45,12 +45,11 @@ def note_arrival(view: StateView) -> None:
 
 def _watches(view: StateView, mount_uuid: str) -> list[tuple[str, bytes]]:
     """Return the paths and storage keys of the possible watches. They are cached, because each write needs them."""
-    cache, namespace = view.barrier.caches[_watches], view.namespace
-    found: list[tuple[str, bytes]] | None = cache.get((namespace.uuid, mount_uuid))
-    if found is None:  # Only a sealed namespace can be deleted with its descendants.
-        paths = [_WATCHES + each for each in (mount_uuid, namespace.id, *namespace.seal_ids) if each]
-        found = [(path, view.root.area(AREA_TOKENS).directory.key_of(path)) for path in paths]
-        cache.put((namespace.uuid, mount_uuid), found, _CACHED_BYTES * len(found))
+    ids = (mount_uuid, view.namespace.id, *view.namespace.seal_ids)  # Only a sealed one is deleted with its children.
+    found: list[tuple[str, bytes]] | None = view.barrier.caches[_watches].get(ids)
+    if found is None:
+        found = [(_WATCHES + it, view.root.area(AREA_TOKENS).directory.key_of(_WATCHES + it)) for it in ids if it]
+        view.barrier.caches[_watches].put(ids, found, _CACHED_BYTES * len(found))
     return found
 
 

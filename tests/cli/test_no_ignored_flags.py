@@ -43,6 +43,11 @@ WORDS = {
     "operator rotate-keys": [["-init"], ["x"]],
     "plugin info": [["auth", "x"]],
     "patch": [["p/x"], ["p/x", "a=b"]],
+    "policy fmt": [["policy.hcl"]],
+    "policy test": [["policy.hcl", "p/x"]],
+    "policy write": [["a", "policy.hcl"]],
+    "transit import": [["p/keys/x", "YQ=="]],
+    "transit import-version": [["p/keys/x", "YQ=="]],
     "recover": [["-snapshot-id=x", "p/x"]],
     "servers add": [["a", "http://a"], ["a", "http://a"]],
     "write": [["p/x"], ["p/x", "a=b"]],
@@ -57,7 +62,7 @@ NOT_HERE = {
     "debug": "takes its time: tests/cli/test_debug.py",
     "run": "becomes another program: tests/cli/run/",
     "kv edit": "runs an editor: tests/cli/test_kv_edit.py",
-    "server": "starts one: tests/cli/test_server.py",
+    "server": "starts one: tests/e2e/processes/test_server.py",
     "ssh": "looks up a host and runs ssh: tests/cli/test_ssh.py",
     "operator raft recover": "works on a node's data: tests/server/test_recover.py",
 }
@@ -107,3 +112,17 @@ def test_a_flag_that_is_given_is_looked_at(
         shell(*name.split(), f"-{flag.name}={value}", *words, stdin="x\n")
 
     assert flag.name in asked
+
+
+@pytest.mark.parametrize("name", [name for name in REGISTRY if name not in NOT_HERE and not load(name).flags])
+def test_a_command_without_flags_asks_the_server_or_answers_itself(shell, server, monkeypatch, name):
+    monkeypatch.chdir(shell.home)
+    server.responses = AnyResponse()
+    (shell.home / "policy.hcl").write_text('path "p/x" { capabilities = ["read"] }')
+    if name.startswith("servers"):
+        shell("servers", "add", "a", "http://a")
+    words = WORDS.get(name, [["a", "b", "c"][: load(name).arguments[0]]])[0]
+
+    result = shell(*name.split(), *words)
+
+    assert result.code == 0 or server.seen

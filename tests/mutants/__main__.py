@@ -82,7 +82,7 @@ class Run:
         noticed = len(drawn) - len(missed)
         _say(f"known faults: {len(known) - len(missed_known)} of {len(known)} noticed")
         _say(f"seed {self._options.seed}: {noticed} of {len(drawn)} noticed")
-        session.testsfailed = int(bool(missed_known) or noticed < SHARE_MIN * len(drawn))
+        session.testsfailed = int(bool(missed_known) or not drawn or noticed < SHARE_MIN * len(drawn))
         return True
 
     def _draw(self, tests):

@@ -46,7 +46,7 @@ def source_of(file):
 
 
 def replacement(file, old, new):
-    """Return a mutant that was written by hand."""
+    """Return a mutant that replaces a text."""
     before, found, after = source_of(file).partition(old.encode())
     assert found, f"{file} lacks {old!r}"
     assert found not in after, f"{file} has {old!r} twice"

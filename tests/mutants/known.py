@@ -1,4 +1,4 @@
-"""Faults that were written by hand. Each run plants them, and all must be noticed."""
+"""Faults that were chosen, not generated. Each run plants them, and all must be noticed."""
 
 KNOWN = [
     # One share reveals the key in 256 guesses.

@@ -17,7 +17,7 @@ _EVERY = [
     (0, "engines/database/test_mysql engines/database/test_shared_accounts engines/ldap/test_slapd"),
     (0, "kubernetes/test_operators storage/archive/test_providers telemetry/test_memory workers/test_three_nodes"),
     (1, "e2e/processes/test_cluster.py e2e/processes/test_quickstart"),
-    (12, "client/test_origin e2e/acme/test_certificates e2e/importing/test_command e2e/processes/test_server.py"),
+    (12, "client/test_origin e2e/acme/test_certificates e2e/processes/test_server.py"),
     (12, "engines/database/test_postgresql"),
     (6, "advisories/ agent/auth/test_auto_auth agent/test_process cli/test_approvals cli/backup/ cli/test_pki"),
     (6, "cli/run/ cli/test_snapshot_files compat/ kubernetes/plugins/test_kms kubernetes/plugins/test_signer"),
@@ -25,6 +25,7 @@ _EVERY = [
     # Engines and auth methods with a server, or the mock of one.
     (4, "engines/aws/test_users engines/test_azure engines/gcp/ engines/ldap/test_accounts methods/test_cert"),
     (4, "methods/test_gcp methods/jwt/ methods/test_kubernetes methods/test_ldap methods/test_okta"),
+    (0, "api/ui/engines/test_external_keys providers/test_s3_faults cli/run/test_sources"),
     # Whole clusters in one process, often with a bucket.
     (0, "cluster/membership/test_authority_over_tls core/context/test_cache_agreement"),
     (0, "core/node/test_leadership_at_random simulator/test_determinism simulator/test_nodes"),
@@ -40,6 +41,8 @@ _EVERY = [
     (12, "api/ui/ round_trip/"),
     (6, "test_caching core/quotas/test_table core/request/test_approved engines/kv/test_sizes engines/pki/test_tidy"),
     (6, "formats/test_durations formats/test_text vectors/test_engines_published"),
+    (4, "api/protocol/test_head core/audit/chain/test_verdict storage/snapshot/test_archive testing/"),
+    (4, "core/request/test_policies_add_up engines/identity/test_listings system/webhooks/"),
 ]
 EVERY = {f"tests/{path}": step for step, paths in _EVERY for path in paths.split()} | dict.fromkeys(WHOLE, 1)
 

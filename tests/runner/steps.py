@@ -44,9 +44,7 @@ _RESTORES = "pytest -qs --timeout=600 --suite=restores tests/e2e/backup/test_cha
 SUITES = {
     "lint": Step("format, lint and imports", "scripts/check --no-types"),
     "checks": Step("format, lint, types, imports and the manual", "scripts/check --manual"),
-    "unit": Step(
-        "the unit tests", _pytest(f"{QUICK} and not servers and not integration", "--ignore tests/e2e --sample")
-    ),
+    "unit": Step("the unit tests", _pytest(f"{QUICK} and not servers and not integration", "--ignore tests/e2e")),
     "core": Step("the core alone", _pytest(QUICK, " ".join(TESTS), 0)),
     "core-branches": Step("each branch of the core is covered or excused", "python -m tests.runner.core_branches"),
     "quick": Step("the quick tests, also with servers", _pytest(QUICK), "default"),

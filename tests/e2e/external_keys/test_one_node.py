@@ -1,4 +1,4 @@
-"""The short case for `make test`."""
+"""The short case among the quick tests."""
 
 from tests.e2e.external_keys.holders import link
 from tests.e2e.external_keys.judge import Judge

@@ -44,7 +44,7 @@ WORDS = {
     "plugin info": [["auth", "x"]],
     "patch": [["p/x"], ["p/x", "a=b"]],
     "policy fmt": [["policy.hcl"]],
-    "policy test": [["policy.hcl", "p/x"]],
+    "policy test": [["policy.test"]],
     "policy write": [["a", "policy.hcl"]],
     "transit import": [["p/keys/x", "YQ=="]],
     "transit import-version": [["p/keys/x", "YQ=="]],
@@ -119,6 +119,7 @@ def test_a_command_without_flags_asks_the_server_or_answers_itself(shell, server
     monkeypatch.chdir(shell.home)
     server.responses = AnyResponse()
     (shell.home / "policy.hcl").write_text('path "p/x" { capabilities = ["read"] }')
+    (shell.home / "policy.test").write_text("file policy.hcl\nallow read p/x\n")
     if name.startswith("servers"):
         shell("servers", "add", "a", "http://a")
     words = WORDS.get(name, [["a", "b", "c"][: load(name).arguments[0]]])[0]

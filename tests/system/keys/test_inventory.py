@@ -99,6 +99,7 @@ SOURCES = {
         barrier/seal:wrap_for diagnose/seals:_results importing/spool:__init__
     """,
     "an id": """
+        approvals/watches:watch
         api/handler:new_request_id cluster/announcing:describe node/components:__init__ node/node:_load_identity
         replication/snapshot_transfer:_renewed external/compaction:_write_chunks node/uploads:send
         background/namespace_lifecycle:create leases/secret_leases:new_lease tokens/store:create tokens/store:_new_ids

@@ -140,7 +140,8 @@ def match_of(engine: Engine, relative_path: str, operation: Operation | None) ->
 def with_other_routes(plan: Plan, view: StateView, new_context: Callable[[], MountContext]) -> str | Target:
     """Return the target of a request with its other routes. They are only worked out if a rule covers the request."""
     engine, declared, location = plan.engine, plan.declaration, plan.location
-    assert engine is not None and declared is not None, "the plan has a route"  # noqa: PT018
+    assert engine is not None, "only engines have routes"
+    assert declared is not None, "the plan has a route"
     path = location.relative_path.rstrip("/") if declared.operation.is_listing else location.relative_path
     if (found := engine.same_routes_of(path)) is None:
         return plan.target or location.path

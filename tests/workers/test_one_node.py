@@ -270,7 +270,10 @@ def test_no_secret_is_in_files_arguments_environments_or_shared_memory(cluster, 
     maps = "".join(Path(f"/proc/{pid}/maps").read_text() for pid in pids)
     shared = {Path(name).name for name in re.findall(r" rw-s \S+ \S+ \S+ +(/.*)", maps)}
 
-    contents = [place.read_bytes() for place in (*places, *opened.values())]
+    contents = [place.read_bytes() for place in places]
+    for link in opened.values():
+        with contextlib.suppress(FileNotFoundError):  # The snapshot's file is closed after its response.
+            contents.append(link.read_bytes())
     node.end(signal.SIGTERM)
 
     unseal_key = base64.b64decode(cluster.key)

@@ -48,28 +48,32 @@ class _Routes(Struct):
     def rule_with_say(self, there: list[Covering]) -> Covering | None:
         """Go through the rules at the other route, from the deciding one on, until one has a say or grants the request.
 
-        **Policies add up.** A rule that merely grants something else is skipped, and the next wider one is asked.
-        The two exceptions, `_is_in_granting_policy` and `_protects_object`, need a rule that `_is_about_request`.
+        **No other rule hides a wider guard**, whatever it grants or demands.
 
-            policy a: update on identity/*
-            policy b: read on identity/group/name/l*
-            update identity/group/id/ID: permitted
-            policy c: deny on identity/group/name/*
+            policy a: update on identity/group/id/*; deny on identity/group/name/l*
+            policy b: read on identity/group/name/le* with approval
             update identity/group/id/ID: denied
         """
         for passed in range(len(there)):
-            rule = there[0]
-            is_about = any(self._is_about_request(each, there) for each in rule.parts or [rule])
-            is_overridden = passed and rule.permissions.is_denied  # by a narrower rule
-            if self._grants_something_else(rule):
-                if is_about and (self._is_in_granting_policy(rule) or self._protects_object(rule)):
-                    return rule
-            elif is_about or (self._decides_included_write(rule) and not is_overridden):
-                return rule
-            elif rule.permissions.grants:  # A denial without a say hides no other guard.
-                return None
+            if self._has_say(there[0], there, is_overridden=passed > 0):
+                return there[0]
+            if self._grants_request(there[0]):
+                break
             there = ranked(there[1:])
         return None
+
+    def _has_say(self, rule: Covering, there: list[Covering], *, is_overridden: bool) -> bool:
+        """**Policies add up.** A rule that merely grants something else has a say only in two named cases.
+
+        Example:
+            policy a: update on identity/*
+            policy b: read on identity/group/name/l*
+            update identity/group/id/ID: permitted
+        """
+        is_about = any(self._is_about_request(each, there) for each in rule.parts or [rule])
+        if rule.permissions.only_grants and not self._grants_request(rule):
+            return is_about and (self._is_in_granting_policy(rule) or self._protects_object(rule))
+        return is_about or (self._decides_included_write(rule) and not (is_overridden and rule.permissions.is_denied))
 
     def _is_about_request(self, rule: Covering, there: list[Covering]) -> bool:
         """Tell whether a rule concerns this request, and not only its own route. It does in two cases.
@@ -98,11 +102,10 @@ class _Routes(Struct):
         has_operation = any(each.permissions.capabilities & {self.operation, route.twin} for each in (rule, *there))
         return is_exception or (is_more_exact and (has_operation or not rule.permissions.grants))
 
-    def _grants_something_else(self, rule: Covering) -> bool:
-        """Tell whether a rule is no guard, but lacks a capability that the request needs."""
+    def _grants_request(self, rule: Covering) -> bool:
         sudo = ["sudo"] if self.target.needs_sudo and self.route.needs_sudo else []
         needed = {self.judged_by(rule).operation or self.operation, *sudo}
-        return rule.permissions.only_grants and not needed <= rule.permissions.capabilities
+        return rule.permissions.grants and needed <= rule.permissions.capabilities
 
     def _is_in_granting_policy(self, rule: Covering) -> bool:
         """**Within one policy, a narrower grant is a restriction**, even if another policy has the granting rule, too.

@@ -162,7 +162,7 @@ def guard_at(other, there, route, own, operation):
                 return rule
         elif applies or ("included write" in other.traits and decides_write):
             return rule
-        elif rule.grants:
+        elif rule.grants and same & rule.capabilities:
             return None
         there = ranked(there[1:])
     return None

@@ -19,6 +19,7 @@ class Cubbyhole(SecretStore):
     type = "cubbyhole"
     importer = "conclave.engines.cubbyhole.importing:CubbyholeImporter"
     preparable = frozenset({"write"})
+    transient_writes = ("*",)
 
     @override
     def exists(self, ctx: Context, path: str) -> bool | None:

@@ -177,7 +177,7 @@ class AppRole(Engine):
     """Logins of machines, with a role id and a secret id."""
 
     type = "approle"
-    transient_writes = ("*/secret-id", "*/destroy")
+    transient_writes = ("*secret-id", "*/destroy")
     recoverable = (Recoverable("role/{role_name}", role_id=StoredRoleId(ROLES.path, Role)),)
     snapshot_reads = ("role/{role_name}/role-id",)
     leased = ("accessor/", "orphaned/", "secret/")

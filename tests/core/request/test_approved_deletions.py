@@ -37,6 +37,7 @@ UNMOUNT = ("delete", "sys/mounts/kv")
         ("mounts/ssh", [OTP], write("ssh/creds/r", ip="127.0.0.1"), OTP),
         ("auth/userpass", USERS, write("auth/userpass/login/u", password="a"), write(f"{USER}2", password="b")),
         ("namespaces/app", [APP, APP_KV], KV, write("app/kv/a", a="1")),
+        ("namespaces/app", [APP], write("app/cubbyhole/a", a="1"), APP_KV),
         ("namespaces/app/", [APP], KV, APP_KV),
         ("namespaces/app", [APP], write("app/auth/token/create", policies=["a"]), write("app/identity/entity")),
         ("namespaces/app", [APP], write("sys/namespaces/api-lock/lock/app"), write("app/sys/policy/p", policy="# a")),

@@ -9,6 +9,7 @@ from conclave.sdk import Operation
 from tests.clients import auth_of, is_done, rejection
 from tests.support.accounts import forgotten
 from tests.support.fakes import request_for
+from tests.support.shop import rule, token_with
 
 ABSENCES = pytest.mark.parametrize("absence", [None, "raise ValueError"], ids=["missing", "broken"])
 
@@ -176,3 +177,11 @@ def test_sys_exit_in_an_engine_does_not_stop_the_node(site, vault, kind):
     site.restart(vault)
     catch_up(vault)
     assert vault.data("t/left/7")["left"] == []
+
+
+def test_sys_exit_in_a_hook_does_not_stop_the_node(site, vault):
+    issue(vault)
+    token = token_with(vault, rule("t/*", "update"))
+    site.restart(vault, "def leave(*_): raise SystemExit\nTickets.exists = leave")
+
+    assert rejection(vault.write("t/issue/7", token=token)) == "InternalError: internal error"

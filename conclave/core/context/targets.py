@@ -21,7 +21,7 @@ from typing import Final
 from msgspec import Struct, structs
 
 from conclave.core.context.plans import Plan
-from conclave.core.policy.targets import Fold, Slash, Target, as_target
+from conclave.core.policy.targets import GUESSED, Fold, Slash, Target, as_target
 from conclave.core.routing.locations import Location
 from conclave.core.routing.mounts import Mount, is_system_path
 from conclave.core.routing.router import Router
@@ -82,12 +82,16 @@ def _normal_name(view: StateView, mount: Mount, spelling: Spelling, typed: str) 
     return value, {**folds, **inner}
 
 
-def target_at(view: StateView, path: str, operation: Operation | None = None) -> str | Target:
-    """Return the target of a path in a namespace or below it, without other routes."""
-    route = route_at(view, path, operation, is_lenient=True)
-    if route is None or not route[3].declaration.spellings:
+def target_at(view: StateView, path: str) -> str | Target:
+    """Return the target of a path in a namespace or below it, without other routes. It waits for no plugin."""
+    below, location = located(view, path)
+    if location.mount is None:
         return path
-    below, location, _, match = route
+    if (engine := below.engine_of(location.mount)) is None:
+        first = path.removesuffix(location.relative_path).count("/")
+        return Target(path, dict.fromkeys(range(first, path.count("/") + 1), GUESSED))
+    if (match := match_of(engine, location.relative_path, None)) is None or not match.declaration.spellings:
+        return path
     return normal_of(below, location, match).target.below(path.removesuffix(location.path))
 
 
@@ -97,25 +101,12 @@ def normal_scope(view: StateView, path: str) -> str:
     return as_target(target_at(view, start)).path + path.removeprefix(start)
 
 
-def route_at(
-    view: StateView, path: str, operation: Operation | None, *, is_lenient: bool = False
-) -> tuple[StateView, Location, Engine, Match] | None:
-    """Return the route of a path in a namespace or below it; None also if it is sealed, or this node lacks its engine.
-
-    Only the engine knows which rules apply. So a built-in one is imported now, and a plugin that is still loading raises
-    `NotLoaded`. With `is_lenient`, that plugin gives None instead.
-    """
+def located(view: StateView, path: str) -> tuple[StateView, Location]:
+    """Return the namespace and the place of a path in a namespace or below it. A sealed one shows no mounts."""
     check_path_length(path)
     namespace, within = view.namespaces.descend(view.namespace, path)
     below = view if namespace.id == view.namespace.id else view.within(namespace)
-    location = Location(within) if below.is_sealed else router_at(below, within).locate(within, namespace)
-    if (mount := location.mount) is None:
-        return None
-    is_required = not is_lenient and below.is_loading(mount)
-    engine = below.engines_of(mount).require(mount.engine_key) if is_required else below.engine_of(mount)
-    if engine is None or (match := match_of(engine, location.relative_path, operation)) is None:
-        return None
-    return below, location, engine, match
+    return below, Location(within) if below.is_sealed else router_at(below, within).locate(within, namespace)
 
 
 def check_path_length(path: str) -> None:

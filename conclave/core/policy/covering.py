@@ -25,7 +25,7 @@ from conclave.core.policy.compiling import Merged
 from conclave.core.policy.permissions import Permissions, merged
 from conclave.core.policy.rule_index import RuleIndex, is_pattern, precedence
 from conclave.core.policy.rule_tree import Branch, rule_tree
-from conclave.core.policy.targets import Fold, Slash, Target, as_target
+from conclave.core.policy.targets import GUESSED, Fold, Slash, Target, as_target
 from conclave.sdk.engine import Operation
 
 SCANNED_MAX: Final = 16
@@ -74,10 +74,15 @@ class RuleSet:
 
     def _matches(self, path: str, folds: Mapping[int, Fold]) -> list[Covering]:
         """Return the rules that match exactly this path, the most specific one first."""
+        if GUESSED in folds.values():  # A rule in a guessed spelling can deny, but grants nothing.
+            guess = "/".join(GUESSED(each) if at in folds else each for at, each in enumerate(path.split("/")))
+            first = self._merged(self.index.spelled_matches(guess, folds))[:1]
+            return [each for each in first if not each.permissions.grants] + self._matches(path, {})
         if folds:
-            found = self.index.spelled_matches(path, folds)
-        else:
-            found = {each: [each] for each in self._pattern_index.matches(path) + [path] * (path in self.by_path)}
+            return self._merged(self.index.spelled_matches(path, folds))
+        return self._merged({it: [it] for it in self._pattern_index.matches(path) + [path] * (path in self.by_path)})
+
+    def _merged(self, found: Mapping[str, list[str]]) -> list[Covering]:
         return ranked(
             Covering(normal, written, reduce(merged, map(self.by_path.__getitem__, written)))
             for normal, written in found.items()

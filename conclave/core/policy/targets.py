@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Iterable, Mapping
 from enum import Enum, auto
-from typing import Any
+from typing import Any, Final
 
 from msgspec import Struct, structs
 
@@ -29,6 +29,10 @@ class Fold(Struct, frozen=True):
         before, after = "" if self.is_first else "x/", "" if self.is_last else "/x"
         name = self.normalize(before + segment + after)
         return name[len(before) : len(name) - len(after)]
+
+
+GUESSED: Final = Fold(lambda name: "".join(filter(str.isalnum, name.casefold())))
+"""Stands in for the normalisation of a plugin that this node has not loaded."""
 
 
 class Target(Struct, frozen=True):

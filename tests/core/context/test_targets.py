@@ -2,26 +2,27 @@
 
 import pytest
 
+from conclave.core.context.equivalents import judged
 from conclave.core.context.targets import (
     PATH_CHARACTERS_MAX,
     check_path_length,
     is_singleton,
+    located,
     match_of,
     normal_of,
     normal_scope,
-    route_at,
     target_at,
     with_other_routes,
 )
-from conclave.core.policy.targets import Slash, Target, as_target
+from conclave.core.policy.targets import GUESSED, Slash, Target, as_target
 from conclave.core.routing.engines import Engines
 from conclave.sdk.engine import Operation
-from conclave.sdk.errors import InvalidRequest, TooLarge
+from conclave.sdk.errors import InvalidRequest, PermissionDenied, TooLarge
 from conclave.sdk.fields.bodies import FIELDS_BYTES_MAX
 from conclave.sdk.registry import NotLoaded
 from tests.clients import client, rejection
 from tests.support.fakes import data_of
-from tests.support.shop import Shop, context, reading, started_shop
+from tests.support.shop import Shop, context, reading, rule, started_shop, token_with
 
 READ, UPDATE, LIST = Operation.READ, Operation.UPDATE, Operation.LIST
 
@@ -64,7 +65,8 @@ def test_a_path_may_reach_its_limit_but_not_exceed_it(longest):
 
 
 def normal(vault, path, operation=READ, typed=""):
-    view, location, _, match = route_at(reading(vault), path, operation)
+    view, location = located(reading(vault), path)
+    match = match_of(view.engine_of(location.mount), location.relative_path, operation)
     return normal_of(view, location, match, typed)
 
 
@@ -115,7 +117,7 @@ def test_a_handler_gets_the_normal_name_unless_it_wants_the_typed_one(vault, are
 
 def test_the_settings_of_each_mount_choose_its_spelling(vault):
     view = vault.fake.view()
-    team, location, _, _ = route_at(view, "team/shop/user/Ann", READ)
+    team, location = located(view, "team/shop/user/Ann")
     team.mount_storage(location.mount.uuid).put("upper", b"")
 
     assert target_at(view, "team/shop/user/Ann").path == "team/shop/user/ANN"
@@ -132,40 +134,67 @@ def test_the_path_of_a_quota_is_normalised_before_its_star(vault, end):
 
 @pytest.mark.parametrize("path", ["nowhere/A", "shop/unknown/A", "team/nowhere/A", "shop/data/A"])
 def test_a_path_without_a_route_or_a_spelling_stays_plain(vault, path):
-    assert target_at(reading(vault), path, READ) == path
+    assert target_at(reading(vault), path) == path
 
 
 def test_a_route_keeps_the_given_view_because_that_of_a_snapshot_has_its_own_key(vault):
-    team = route_at(reading(vault), "team/shop/ca", READ)[0]
+    team = located(reading(vault), "team/shop/ca")[0]
 
-    assert route_at(team, "shop/ca", READ)[0] is team
+    assert located(team, "shop/ca")[0] is team
 
 
 def test_a_sealed_namespace_has_no_routes(vault):
     data_of(vault.write("sys/namespaces/safe", {"seal": 'seal "shamir" { shares = 1 threshold = 1 }'}))
 
-    assert route_at(reading(vault), "safe/sys/policy/a", READ) is None
+    assert located(reading(vault), "safe/sys/policy/a")[1].mount is None
 
 
 def test_an_engine_that_the_node_lacks_has_no_routes(vault):
     vault.run(vault.fake.mount("lacking/", "unknown"))
 
-    assert route_at(reading(vault), "lacking/a", READ) is None
+    assert judged(context(vault, vault.fake.root), "lacking/a", READ, {}) == (
+        Target("lacking/a", {1: GUESSED}),
+        {},
+        None,
+    )
 
 
 def test_a_plugin_that_is_still_loading_does_not_count_as_one_without_routes(vault, monkeypatch):
     vault.run(vault.fake.mount("slow/", "unknown"))
+    ctx = context(vault, vault.fake.root)
     monkeypatch.setattr(Engines, "is_loading", lambda *_: True)
 
     with pytest.raises(NotLoaded):
-        route_at(reading(vault), "slow/a", READ)
+        judged(ctx, "slow/a", READ, {})
 
 
 def test_a_spelling_alone_waits_for_no_plugin(vault, monkeypatch):
     vault.run(vault.fake.mount("slower/", "unknown"))
     monkeypatch.setattr(Engines, "is_loading", lambda *_: True)
 
-    assert target_at(reading(vault), "slower/label/A") == "slower/label/A"
+    assert target_at(reading(vault), "slower/label/A") == Target("slower/label/A", {1: GUESSED, 2: GUESSED})
+
+
+@pytest.mark.parametrize(
+    ("rules", "is_permitted"),
+    [
+        ({"*": "update sudo"}, True),
+        ({"*": "update sudo", "creds/PROD_1": "deny"}, False),
+        ({"*": "update sudo", "creds/PRO*": "deny"}, False),
+        ({"*": "update sudo", "creds/PROD_2": "deny"}, True),
+        ({"*": "deny", "creds/prod-1": "update sudo"}, True),
+        ({"creds/PROD-1": "update sudo"}, False),
+    ],
+)
+def test_without_its_plugin_a_similar_name_denies_but_grants_nothing(rules, is_permitted):
+    with client() as vault:
+        vault.run(vault.fake.mount("No-Plugin/", "unknown"))
+        leases = "sys/leases/revoke-prefix/No-Plugin/"
+        token = token_with(vault, "".join(rule(leases + path, capability) for path, capability in rules.items()))
+
+        outcome = vault.write(leases + "creds/prod-1", token=token)
+
+    assert isinstance(outcome, PermissionDenied) is not is_permitted
 
 
 @pytest.mark.parametrize(("asked", "found"), [(UPDATE, UPDATE), (None, READ), (Operation.DELETE, READ)])

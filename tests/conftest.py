@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 from hypothesis import settings
 
+from conclave.caching import BUDGET
 from conclave.crypto import primitives
 from conclave.sdk.connectors import deadlines
 
@@ -136,3 +137,10 @@ def _with_advice():
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("CONCLAVE_ADVICE", "true")
         yield
+
+
+@pytest.fixture(autouse=True)
+def _room_in_the_caches():
+    """Count the free memory again if earlier tests seem to have used it up. A full cache admits entries at random."""
+    if BUDGET.free_bytes < BUDGET.limit_bytes // 2:
+        BUDGET.evict()

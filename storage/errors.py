@@ -19,7 +19,7 @@ class UnsupportedFormat(Corrupt):
     """The data is intact, but this program cannot read it; for example, a newer version wrote it."""
 
 
-def is_corruption(error: Exception) -> TypeGuard[Corrupt]:
+def is_corruption(error: BaseException) -> TypeGuard[Corrupt]:
     """Tell whether an error means that data on this node's disk is corrupt."""
     return isinstance(error, Corrupt) and not isinstance(error, UnsupportedFormat)
 

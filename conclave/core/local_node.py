@@ -99,7 +99,7 @@ class LocalNode(Protocol):
     def unavailable(self, reason: str) -> Unavailable:
         """Return the error for a request that the cluster could not serve; it names the fault of an external store."""
 
-    def failure(self, error: Exception, request_id: str = "") -> RequestError:
+    def failure(self, error: BaseException, request_id: str = "") -> RequestError:
         """Report an unexpected exception, and return the client's error for it, without the exception's message."""
 
     def subscribe(self, scope: Scope, event: Event, subscriber: Callable[[], object]) -> None:

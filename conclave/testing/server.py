@@ -131,7 +131,7 @@ class Server(Client):
 
         class Watched(Vault):
             @override
-            def failure(self, error: Exception, request_id: str = "") -> RequestError:
+            def failure(self, error: BaseException, request_id: str = "") -> RequestError:
                 failures.append(shown := super().failure(error, request_id))
                 shown.__cause__ = error
                 return shown

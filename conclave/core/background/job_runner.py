@@ -37,9 +37,8 @@ from conclave.core.leases.secret_leases import AREA_PENDING_LEASES
 from conclave.core.leases.store import LeaseRecord, leases_of
 from conclave.core.local_node import LocalNode
 from conclave.core.request.pacing import Throttle
-from conclave.core.request.pipeline import NO_RESPONSE
+from conclave.core.request.pipeline import EXIT_CALLED, NO_RESPONSE
 from conclave.core.request.slow_log import name_job
-from conclave.core.routing.engines import EXIT_CALLED
 from conclave.core.routing.locations import Location
 from conclave.core.routing.mounts import Mount
 from conclave.core.routing.namespaces import namespace_id_in

@@ -128,7 +128,7 @@ class Execution(Executor, Runtime):
         result: Outcome | Later
         try:
             result = pipeline.serve(plan, request, view, audit, attempt)
-        except Exception as error:  # noqa: BLE001  # Any failure drops the changes, but counts as a use of the token.
+        except (Exception, SystemExit) as error:  # noqa: BLE001  # Any failure drops the changes, but counts as a use of the token.
             if isinstance(error, NotRecordedYet) and request_id:
                 done(Reply.NOT_HAPPENED)  # The standby sends it again, soon to the next leader.
                 return

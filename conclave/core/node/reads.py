@@ -64,7 +64,7 @@ class Reads(Reader):
     def _record(self, batch: Batch) -> list[tuple[Read, Outcome]]:
         try:
             return with_errors(batch.audited, self._runner.broker.write_batch(batch.lines, len(batch.audited)))
-        except Exception as error:  # noqa: BLE001  # the edge of these requests
+        except (Exception, SystemExit) as error:  # noqa: BLE001  # the edge of these requests
             return [(read, self._runner.error_of(error, read.request.id)) for read, _ in batch.audited]
 
     @override
@@ -79,7 +79,7 @@ class Reads(Reader):
                 audit.authorized(read.describe, None if subject is None else subject.token)
             elif read.denial is not None and subject is not None:
                 audit.denied(lambda: subject, read.denial)
-        except Exception as error:  # noqa: BLE001  # the edge of a request
+        except (Exception, SystemExit) as error:  # noqa: BLE001  # the edge of a request
             done = partial(_replace, runner.error_of(error, read.request.id), read.done)
         runner.respond(read.request, result, done)
 
@@ -91,7 +91,7 @@ class Reads(Reader):
             self._confirm([Read(read.request, read.done)])
 
     @override
-    def _fail(self, read: Read, error: Exception) -> None:
+    def _fail(self, read: Read, error: BaseException) -> None:
         if not isinstance(error, NeedsLeader):
             outcome = self._runner.error_of(error, read.request.id)
             if self._node.leads or read.plan is None or not is_corruption(error):  # Otherwise the leader has the data.

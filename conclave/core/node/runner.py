@@ -56,7 +56,7 @@ class Runner:
         began = self.slow_log.now()
         try:
             step(request, done)
-        except Exception as error:  # noqa: BLE001  # the edge of a request: its client gets a response and the server goes on
+        except (Exception, SystemExit) as error:  # noqa: BLE001  # the edge of a request: its client gets a response and the server goes on
             done(self.error_of(error, request.id))
         self.slow_log.ended(request, began)
 
@@ -86,7 +86,7 @@ class Runner:
         else:
             self._node.spawn(resume())
 
-    def error_of(self, error: Exception, request_id: str) -> RequestError:
+    def error_of(self, error: BaseException, request_id: str) -> RequestError:
         """Return the client's error for an exception."""
         return error if isinstance(error, RequestError) else self._node.failure(error, request_id)
 

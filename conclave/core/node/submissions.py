@@ -103,7 +103,7 @@ class Submissions:
     def _commit_here(self, batch: _Batch) -> None:
         try:
             self._validation.commit(batch.writes, b"", lambda outcome: self._settled(batch, outcome))
-        except Exception as error:  # noqa: BLE001  # the edge of the batch's requests
+        except (Exception, SystemExit) as error:  # noqa: BLE001  # the edge of the batch's requests
             self._settled(batch, self._node.failure(error))
 
     async def _forward(self, batch: _Batch) -> None:
@@ -111,7 +111,7 @@ class Submissions:
         outcome: Outcome | None
         try:
             outcome = await self._forwarder.forward_batch(_encode(batch.writes), retry_here=lambda: node.leads)
-        except Exception as error:  # noqa: BLE001  # as above
+        except (Exception, SystemExit) as error:  # noqa: BLE001  # as above
             outcome = error if isinstance(error, RequestError) else node.failure(error)
         except asyncio.CancelledError:
             self._settled(batch, Unavailable(STOPPING))

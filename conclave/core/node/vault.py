@@ -497,7 +497,7 @@ class Vault(CoreNode, Owner):
         return unavailable(reason, self.membership.store_fault)
 
     @override
-    def failure(self, error: Exception, request_id: str = "") -> RequestError:
+    def failure(self, error: BaseException, request_id: str = "") -> RequestError:
         fields = {"request_id": request_id} if request_id else {}
         if is_corruption(error):  # Clients should try again, because other nodes have the same data.
             self.store.note_corruption(error)

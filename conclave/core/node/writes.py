@@ -107,7 +107,7 @@ class Writes:
             return need
         except (NeedsLeader, RequestError, LimitExceeded):  # This state may be outdated, so only the leader rejects.
             return None
-        except Exception as error:  # noqa: BLE001  # The leader may still succeed, e.g. if a record is corrupt here.
+        except (Exception, SystemExit) as error:  # noqa: BLE001  # The leader may still succeed, e.g. if a record is corrupt here.
             node.failure(error, request.id)
             return None
 
@@ -151,7 +151,7 @@ class Writes:
             if plan.declaration is not None and plan.declaration.applies_locally and isinstance(outcome, Response):
                 with suppress(NoQuorum, NotLeader):
                     await node.replica.read_barrier()
-        except Exception as error:  # noqa: BLE001  # the edge of a request
+        except (Exception, SystemExit) as error:  # noqa: BLE001  # the edge of a request
             outcome = self._runner.error_of(error, request.id)
         except asyncio.CancelledError:
             done(Unavailable(STOPPING))

@@ -45,7 +45,7 @@ from conclave.core.request.planning import Planner
 from conclave.core.request.remembered import RememberedResponses
 from conclave.core.request.request_audit import Audit
 from conclave.core.request.strangers import check_step
-from conclave.core.routing.engines import EXIT_CALLED, Engines
+from conclave.core.routing.engines import Engines
 from conclave.core.state.view import Limits, StateView
 from conclave.core.tokens.store import TokenRecord
 from conclave.sdk.connectors.deadlines import time_limit
@@ -64,6 +64,8 @@ SYSTEM_ENGINE: Final = "system"
 DEFAULT_LEASE_TTL_SECONDS: Final = 2_764_800
 """32 days: Vault's default for both lifetimes."""
 NO_RESPONSE: Final = "the external system did not respond in time"
+EXIT_CALLED: Final = "an engine has called sys.exit"
+"""That would stop the event loop, so it becomes an ordinary failure."""
 
 
 class Pipeline:
@@ -279,21 +281,21 @@ class Pipeline:
         call = call_handler if self.observer is None else self.observer.call_handler
         try:
             result = call(plan.engine, plan.declaration, plan.arguments, request, context)
-            if not isinstance(result, Response):
-                result.close()
-                raise NeedsLeader
-            note_write(context)
-            if (login := result.login) is not None:
-                has_failed = result.status >= HTTPStatus.BAD_REQUEST
-                if has_failed or is_enforced(view) or self._has_uncounted_limit(login, context):
-                    raise NeedsLeader
-                result.login = _with_entity_checked(login, context)
-            names = names_of(context, login)
-            if len(names) > 1 or (names and is_stored(names[0], context)):  # The leader's memory checks one name.
-                raise NeedsLeader
-            response = completion.complete(_warned(result, context.warnings), plan, request, view)
         except SystemExit:
             raise NeedsLeader from None
+        if not isinstance(result, Response):
+            result.close()
+            raise NeedsLeader
+        note_write(context)
+        if (login := result.login) is not None:
+            has_failed = result.status >= HTTPStatus.BAD_REQUEST
+            if has_failed or is_enforced(view) or self._has_uncounted_limit(login, context):
+                raise NeedsLeader
+            result.login = _with_entity_checked(login, context)
+        names = names_of(context, login)
+        if len(names) > 1 or (names and is_stored(names[0], context)):  # The leader checks its memory for one name.
+            raise NeedsLeader
+        response = completion.complete(_warned(result, context.warnings), plan, request, view)
         return response, (context.mount.accessor, names[0]) if names else None
 
     async def _perform_later(self, work: Coroutine[Any, Any, Response | Step], context: RequestContext) -> Response:

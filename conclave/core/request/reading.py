@@ -192,7 +192,7 @@ class Reader(ABC):
         for _ in range(min(len(reads), self._reads_max)):
             try:
                 step(read := reads.popleft(), batch)
-            except Exception as error:  # noqa: BLE001  # the edge of a request: the others go on
+            except (Exception, SystemExit) as error:  # noqa: BLE001  # the edge of a request: the others go on
                 batch.leave(self._fail, read, error)
             if (ended := now()) - began > BLOCKING_SECONDS_MAX:  # The log takes a view, which may outdate this one.
                 batch.leave(lambda it, took: self._slow_log.ended(it.request, now() - took), read, ended - began)
@@ -205,7 +205,7 @@ class Reader(ABC):
         def serve(*_: object) -> None:
             try:
                 self._authorize(read, batch)
-            except Exception as error:  # noqa: BLE001  # as in `_step`, but within its trace
+            except (Exception, SystemExit) as error:  # noqa: BLE001  # as in `_step`, but within its trace
                 batch.leave(self._fail, read, error)
 
         self._pipeline.observer.run(serve, read.request, read.done)
@@ -290,7 +290,7 @@ class Reader(ABC):
         """Record and pass on a result that does not fit a batch."""
 
     @abstractmethod
-    def _fail(self, read: Read, error: Exception) -> None:
+    def _fail(self, read: Read, error: BaseException) -> None:
         """Take over a read that needs the leader, or has failed unexpectedly."""
 
 

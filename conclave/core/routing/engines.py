@@ -5,8 +5,6 @@ A mount whose engine is missing or broken on this node keeps its data, leases an
 """
 
 from collections.abc import Iterator, Mapping, MutableMapping
-from contextlib import contextmanager
-from inspect import iscoroutinefunction, isfunction
 from typing import Final
 
 from typing_extensions import override
@@ -17,16 +15,6 @@ from conclave.sdk.registry import EntryPoint, NotLoaded, Registry
 
 ON_DEMAND: Final = "identity"
 """Always mounted, but only its own paths need this engine: logins and policies use `core.identity`."""
-EXIT_CALLED: Final = "an engine has called sys.exit"
-
-
-@contextmanager
-def without_exit() -> Iterator[None]:
-    """Turn a plugin's `sys.exit`, which would stop the event loop, into an ordinary failure."""
-    try:
-        yield
-    except SystemExit as error:
-        raise RuntimeError(EXIT_CALLED) from error
 
 
 class Engines(MutableMapping[str, Engine]):
@@ -92,10 +80,7 @@ class Engines(MutableMapping[str, Engine]):
     @override
     def __getitem__(self, name: str) -> Engine:
         if name not in self.loaded:
-            engine = self.loaded[name] = self._registry[name]()
-            for hook, default in vars(Engine).items():
-                if name in self.plugins and isfunction(default) and not iscoroutinefunction(getattr(engine, hook)):
-                    setattr(engine, hook, without_exit()(getattr(engine, hook)))
+            self.loaded[name] = self._registry[name]()
         return self.loaded[name]
 
     @override

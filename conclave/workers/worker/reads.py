@@ -35,7 +35,7 @@ class Worker(Protocol):
 
     def dispatch(self, request: Request, done: Done) -> None: ...
     def relay(self, request: Request, done: Done) -> None: ...
-    def give_up(self, request: Request, done: Done, error: Exception) -> None: ...
+    def give_up(self, request: Request, done: Done, error: BaseException) -> None: ...
     def spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]: ...
 
 
@@ -130,12 +130,12 @@ class WorkerReads(Reader):
                 self._worker.relay(read.request, read.done)
                 return
             batch.add(read, outcome, batch.view.wall_ns)
-        except Exception as error:  # noqa: BLE001  # the edge of a request
+        except (Exception, SystemExit) as error:  # noqa: BLE001  # the edge of a request
             is_same_state = version == (self._local.generation, self._local.mirror.resets)
             self._fail(read, error if is_same_state else NeedsLeader())
         else:
             self._end(batch)
 
     @override
-    def _fail(self, read: Read, error: Exception) -> None:
+    def _fail(self, read: Read, error: BaseException) -> None:
         self._worker.give_up(read.request, read.done, error)

@@ -101,7 +101,7 @@ class Serving:
         began = self.slow_log.now()
         try:
             step(request, done)
-        except Exception as error:  # noqa: BLE001  # the edge of a request
+        except (Exception, SystemExit) as error:  # noqa: BLE001  # the edge of a request
             self.give_up(request, done, error)
         self.slow_log.ended(request, began)
 
@@ -121,7 +121,7 @@ class Serving:
         except NeedsLeader:
             return self._pipeline.planner.place_of(request, None)
 
-    def give_up(self, request: Request, done: Done, error: Exception) -> None:
+    def give_up(self, request: Request, done: Done, error: BaseException) -> None:
         """Relay a request that has failed here."""
         if isinstance(error, StorageError) and not isinstance(error, LimitExceeded):
             self._local.mirror.close()

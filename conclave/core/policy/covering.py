@@ -74,10 +74,10 @@ class RuleSet:
 
     def _matches(self, path: str, folds: Mapping[int, Fold]) -> list[Covering]:
         """Return the rules that match exactly this path, the most specific one first."""
-        if GUESSED in folds.values():  # A rule in a guessed spelling can deny, but grants nothing.
+        if GUESSED in folds.values():  # Nothing is granted if a rule for a similar name might decide.
             guess = "/".join(GUESSED(each) if at in folds else each for at, each in enumerate(path.split("/")))
-            first = self._merged(self.index.spelled_matches(guess, folds))[:1]
-            return [each for each in first if not each.permissions.grants] + self._matches(path, {})
+            plain, similar = self._matches(path, {}), self._merged(self.index.spelled_matches(guess, folds))
+            return plain if similar and {*similar[0].written} <= {each.path for each in plain} else []
         if folds:
             return self._merged(self.index.spelled_matches(path, folds))
         return self._merged({it: [it] for it in self._pattern_index.matches(path) + [path] * (path in self.by_path)})

@@ -183,6 +183,8 @@ def test_a_spelling_alone_waits_for_no_plugin(vault, monkeypatch):
         ({"*": "update sudo", "creds/PRO*": "deny"}, False),
         ({"*": "update sudo", "creds/PROD_2": "deny"}, True),
         ({"*": "deny", "creds/prod-1": "update sudo"}, True),
+        ({"*": "update sudo", "creds/PROD*": "deny", "creds/prod_1": "update sudo"}, False),
+        ({"*": "update sudo", "creds/PROD-1": "list"}, False),
         ({"creds/PROD-1": "update sudo"}, False),
     ],
 )

@@ -19,10 +19,10 @@ from collections.abc import Iterable, Mapping
 from functools import cached_property, reduce
 from typing import Final
 
-from msgspec import Struct
+from msgspec import Struct, structs
 
 from conclave.core.policy.compiling import Merged
-from conclave.core.policy.permissions import Permissions, merged
+from conclave.core.policy.permissions import NOTHING, Permissions, merged
 from conclave.core.policy.rule_index import RuleIndex, is_pattern, precedence
 from conclave.core.policy.rule_tree import Branch, rule_tree
 from conclave.core.policy.targets import GUESSED, Fold, Slash, Target, as_target
@@ -30,6 +30,7 @@ from conclave.sdk.engine import Operation
 
 SCANNED_MAX: Final = 16
 """So few patterns are first tried in order of precedence, which mostly spares the time and memory of an index."""
+_DENIED: Final = structs.replace(NOTHING, capabilities=frozenset({"deny"}), is_plain=False)
 
 
 class Covering(Struct, frozen=True):
@@ -77,7 +78,9 @@ class RuleSet:
         if GUESSED in folds.values():  # Nothing is granted if a rule for a similar name might decide.
             guess = "/".join(GUESSED(each) if at in folds else each for at, each in enumerate(path.split("/")))
             plain, similar = self._matches(path, {}), self._merged(self.index.spelled_matches(guess, folds))
-            return plain if similar and {*similar[0].written} <= {each.path for each in plain} else []
+            if similar and {*similar[0].written} <= {each.path for each in plain}:
+                return plain
+            return [Covering(each.path, each.written, _DENIED) for each in similar[:1]]
         if folds:
             return self._merged(self.index.spelled_matches(path, folds))
         return self._merged({it: [it] for it in self._pattern_index.matches(path) + [path] * (path in self.by_path)})

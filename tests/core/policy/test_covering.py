@@ -5,7 +5,7 @@ import pytest
 from conclave.core.policy import covering
 from conclave.core.policy.covering import SCANNED_MAX
 from conclave.core.policy.rule_index import RuleIndex
-from conclave.core.policy.targets import Fold, Slash, Target
+from conclave.core.policy.targets import GUESSED, Fold, Slash, Target
 from tests.core.policy.notation import compiled, outcome
 
 
@@ -119,3 +119,12 @@ def test_only_many_patterns_need_an_index(more, monkeypatch):
 
 def test_a_plain_path_with_a_slash_is_a_folder():
     assert compiled("list on *; deny on a").capabilities("a/") == ["deny"]
+
+
+@pytest.mark.parametrize(
+    ("path", "capability"), [("a/pay", "deny"), ("a/pay/", "deny"), ("a/app/", "list"), ("b/pay", "deny")]
+)
+def test_without_its_plugin_a_similar_name_also_closes_its_folder(path, capability):
+    acl = compiled("list on a/*; deny on a/PAY")
+
+    assert acl.capabilities(Target(path, {1: GUESSED}))[0] == capability

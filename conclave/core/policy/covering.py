@@ -22,7 +22,7 @@ from typing import Final
 from msgspec import Struct, structs
 
 from conclave.core.policy.compiling import Merged
-from conclave.core.policy.permissions import NOTHING, Permissions, merged
+from conclave.core.policy.permissions import Permissions, merged
 from conclave.core.policy.rule_index import RuleIndex, is_pattern, precedence
 from conclave.core.policy.rule_tree import Branch, rule_tree
 from conclave.core.policy.targets import GUESSED, Fold, Slash, Target, as_target
@@ -30,7 +30,6 @@ from conclave.sdk.engine import Operation
 
 SCANNED_MAX: Final = 16
 """So few patterns are first tried in order of precedence, which mostly spares the time and memory of an index."""
-_DENIED: Final = structs.replace(NOTHING, capabilities=frozenset({"deny"}), is_plain=False)
 
 
 class Covering(Struct, frozen=True):
@@ -51,6 +50,8 @@ class RuleSet:
 
     def covering(self, target: Target) -> list[Covering]:
         """Return the rules that cover a target. The first one decides."""
+        if GUESSED in target.folds.values():
+            return self._without_plugin(target)
         found = self._matches(target.path, target.folds)
         if target.path.endswith("/"):
             return _for_folder(found, self._matches(target.path[:-1], target.folds), target.listing)
@@ -73,19 +74,23 @@ class RuleSet:
         patterns = self._pattern_index.matches(path)
         return self.by_path[max(patterns, key=self.patterns.__getitem__)] if patterns else None
 
+    def _without_plugin(self, target: Target) -> list[Covering]:
+        """Return the rules for the path as it is spelled; none if any rule for a similar name says something else."""
+        found, bare = self.covering(structs.replace(target, folds={})), target.path.removesuffix("/")
+        for path in (bare, bare + "/") if found else ():
+            guess = "/".join(GUESSED(each) if at in target.folds else each for at, each in enumerate(path.split("/")))
+            similar = {each for rule in self._matches(guess, target.folds) for each in rule.written}
+            for each in similar.difference(self.index.matches(path)):
+                if structs.replace(self.by_path[each], sources=found[0].permissions.sources) != found[0].permissions:
+                    return []
+        return found
+
     def _matches(self, path: str, folds: Mapping[int, Fold]) -> list[Covering]:
         """Return the rules that match exactly this path, the most specific one first."""
-        if GUESSED in folds.values():  # Nothing is granted if a rule for a similar name might decide.
-            guess = "/".join(GUESSED(each) if at in folds else each for at, each in enumerate(path.split("/")))
-            plain, similar = self._matches(path, {}), self._merged(self.index.spelled_matches(guess, folds))
-            if similar and {*similar[0].written} <= {each.path for each in plain}:
-                return plain
-            return [Covering(each.path, each.written, _DENIED) for each in similar[:1]]
         if folds:
-            return self._merged(self.index.spelled_matches(path, folds))
-        return self._merged({it: [it] for it in self._pattern_index.matches(path) + [path] * (path in self.by_path)})
-
-    def _merged(self, found: Mapping[str, list[str]]) -> list[Covering]:
+            found = self.index.spelled_matches(path, folds)
+        else:
+            found = {each: [each] for each in self._pattern_index.matches(path) + [path] * (path in self.by_path)}
         return ranked(
             Covering(normal, written, reduce(merged, map(self.by_path.__getitem__, written)))
             for normal, written in found.items()

@@ -31,7 +31,7 @@ class Fold(Struct, frozen=True):
         return name[len(before) : len(name) - len(after)]
 
 
-GUESSED: Final = Fold(lambda name: "".join(filter(str.isalnum, name.casefold())))
+GUESSED: Final = Fold(lambda name: "".join(each if each.isalnum() else "-" for each in name.strip().casefold()))
 """Stands in for the normalisation of a plugin that this node has not loaded."""
 
 

@@ -185,6 +185,8 @@ def test_a_spelling_alone_waits_for_no_plugin(vault, monkeypatch):
         ({"*": "deny", "creds/prod-1": "update sudo"}, True),
         ({"*": "update sudo", "creds/PROD*": "deny", "creds/prod_1": "update sudo"}, False),
         ({"*": "update sudo", "creds/PROD-1": "list"}, False),
+        ({"creds/prod-1": "update sudo", "creds/prod_1": "update sudo"}, True),
+        ({"*": "update sudo", "creds/PROD-1": "update sudo"}, True),
         ({"creds/PROD-1": "update sudo"}, False),
     ],
 )

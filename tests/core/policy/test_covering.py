@@ -128,3 +128,22 @@ def test_without_its_plugin_a_similar_name_also_closes_its_folder(path, capabili
     acl = compiled("list on a/*; deny on a/PAY")
 
     assert acl.capabilities(Target(path, {1: GUESSED}))[0] == capability
+
+
+@pytest.mark.parametrize(
+    ("rules", "path", "capability"),
+    [
+        ("list on m/a-b/; deny on m/A-B", "m/a-b", "deny"),
+        ("deny on m/*; list on m/a-b/*; deny on m/A-B", "m/a-b/", "deny"),
+        ("deny on m/*; deny on m/A-B/*; list on m/+", "m/a-b", "deny"),
+        ("deny on m/+/A-B-C/+; list on m/+/+/long", "m/x/a-b-c/long", "deny"),
+        ("list on m/*; deny on m/db-*; deny on m/_*", "m/dba", "list"),
+        ("deny on m/a*; list on m/a-*", "m/a-b", "list"),
+        ("list on m/A*; list on m/+", "m/a-b", "list"),
+    ],
+)
+def test_without_its_plugin_a_path_is_judged_as_if_names_ignored_case(rules, path, capability):
+    for fold in (GUESSED, Fold(str.lower)):
+        target = Target(path, dict.fromkeys((1, 2, 3), fold), Slash.OMITTED)
+
+        assert compiled(rules).capabilities(target)[0] == capability

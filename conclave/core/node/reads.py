@@ -64,7 +64,7 @@ class Reads(Reader):
     def _record(self, batch: Batch) -> list[tuple[Read, Outcome]]:
         try:
             return with_errors(batch.audited, self._runner.broker.write_batch(batch.lines, len(batch.audited)))
-        except (Exception, SystemExit) as error:  # noqa: BLE001  # the edge of these requests
+        except Exception as error:  # noqa: BLE001  # the edge of these requests
             return [(read, self._runner.error_of(error, read.request.id)) for read, _ in batch.audited]
 
     @override

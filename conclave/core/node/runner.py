@@ -56,7 +56,7 @@ class Runner:
         began = self.slow_log.now()
         try:
             step(request, done)
-        except (Exception, SystemExit) as error:  # noqa: BLE001  # the edge of a request: its client gets a response and the server goes on
+        except (Exception, SystemExit) as error:  # noqa: BLE001  # The server goes on, even after a plugin's sys.exit.
             done(self.error_of(error, request.id))
         self.slow_log.ended(request, began)
 
@@ -126,7 +126,7 @@ class Runner:
             outcome = self._node.unavailable(NO_LEADER)
         except ClusterError as error:
             outcome = Unavailable(str(error))
-        except Exception as error:  # noqa: BLE001  # as in run()
+        except (Exception, SystemExit) as error:  # noqa: BLE001  # as in run()
             outcome = self.error_of(error, request_id)
         except asyncio.CancelledError:
             done(Unavailable(STOPPING))

@@ -111,7 +111,7 @@ class Submissions:
         outcome: Outcome | None
         try:
             outcome = await self._forwarder.forward_batch(_encode(batch.writes), retry_here=lambda: node.leads)
-        except (Exception, SystemExit) as error:  # noqa: BLE001  # as above
+        except Exception as error:  # noqa: BLE001  # as above
             outcome = error if isinstance(error, RequestError) else node.failure(error)
         except asyncio.CancelledError:
             self._settled(batch, Unavailable(STOPPING))

@@ -85,7 +85,7 @@ class _MountCalls(PreparingRuntime):
         try:
             async with time_limit(min(CALL_SECONDS_MAX, request.seconds_max)):
                 request.prefetched = receipt_of(context, need.inputs, await need.call(context))
-        except Exception as error:  # the edge of a call; the leader repeats it
+        except (Exception, SystemExit) as error:  # the edge of a call; the leader repeats it
             self.paused_periods = PAUSE_PERIODS
             if not isinstance(error, (RequestError, OSError, NeedsLeader)):
                 log.exception("a call to an external system failed", extra={"request_id": request.id})

@@ -225,8 +225,6 @@ class Pipeline:
             raise
         except LimitExceeded as error:
             raise TooLarge(str(error)) from error
-        except SystemExit as error:
-            raise RuntimeError(EXIT_CALLED) from error
         finally:
             if times is not None:
                 times.observe((time.perf_counter() - began_seconds) * 1e3)

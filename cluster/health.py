@@ -26,31 +26,42 @@ class Severity(IntEnum):
 
 @unique
 class Check(Enum):
-    """A check, with its name in responses and metrics, and the severity of its failure. The worst come first."""
+    """The table of conditions. The worst come first.
 
-    STORE = "store", Severity.FAILED
-    LOG = "log", Severity.FAILED
-    STATE = "state", Severity.FAILED
-    STATE_AGREEMENT = "state_agreement", Severity.FAILED
-    CLOCK = "clock", Severity.FAILED
-    AUDIT = "audit", Severity.UNAVAILABLE
-    AUTHORITY = "authority", Severity.DEGRADED
-    CLUSTER_PORT = "cluster_port", Severity.DEGRADED
-    DATA_DISK = "data_disk", Severity.DEGRADED
-    FILE_DESCRIPTORS = "file_descriptors", Severity.DEGRADED
-    LEADER_CONNECTION = "leader_connection", Severity.DEGRADED
-    ARCHIVE = "archive", Severity.WARNING
-    AUDIT_DEVICE = "audit_device", Severity.WARNING
-    CLUSTER_TIME = "cluster_time", Severity.WARNING
-    CONNECTIONS = "connections", Severity.WARNING
-    OWNERSHIP = "ownership", Severity.WARNING
-    REPLICATION = "replication", Severity.WARNING
-    SNAPSHOTS = "snapshots", Severity.WARNING
-    STORE_COMPACTION = "store_compaction", Severity.WARNING
+    Attributes:
+        label: its name in responses and metrics.
+        severity: the effect of its failure on a node.
+        page: its remedy in the manual.
+    """
 
-    def __init__(self, label: str, severity: Severity) -> None:
+    STORE = "store", Severity.FAILED, "store-unavailable"
+    LOG = "log", Severity.FAILED, "node-unhealthy"
+    STATE = "state", Severity.FAILED, "state-corrupt"
+    STATE_AGREEMENT = "state_agreement", Severity.FAILED, "state-corrupt"
+    CLOCK = "clock", Severity.FAILED, "clock-wrong"
+    AUDIT = "audit", Severity.UNAVAILABLE, "audit-fails"
+    AUTHORITY = "authority", Severity.DEGRADED, "node-unhealthy"
+    CLUSTER_PORT = "cluster_port", Severity.DEGRADED, "node-unhealthy"
+    DATA_DISK = "data_disk", Severity.DEGRADED, "node-unhealthy"
+    FILE_DESCRIPTORS = "file_descriptors", Severity.DEGRADED, "node-unhealthy"
+    LEADER_CONNECTION = "leader_connection", Severity.DEGRADED, "no-leader"
+    ARCHIVE = "archive", Severity.WARNING, "backup-fails"
+    AUDIT_DEVICE = "audit_device", Severity.WARNING, "audit-fails"
+    CERTIFICATE = "certificate", Severity.WARNING, "node-unhealthy"
+    CLUSTER_TIME = "cluster_time", Severity.WARNING, "clock-wrong"
+    CONNECTIONS = "connections", Severity.WARNING, "slow"
+    DISK_SPACE = "disk_space", Severity.WARNING, "node-unhealthy"
+    JOIN = "join", Severity.WARNING, "cannot-join"
+    LOST_WRITES = "lost_writes", Severity.WARNING, "restore"
+    OWNERSHIP = "ownership", Severity.WARNING, "replication-fails"
+    REPLICATION = "replication", Severity.WARNING, "replication-fails"
+    SNAPSHOTS = "snapshots", Severity.WARNING, "backup-fails"
+    STORE_COMPACTION = "store_compaction", Severity.WARNING, "store-unavailable"
+
+    def __init__(self, label: str, severity: Severity, page: str) -> None:
         self.label = label
         self.severity = severity
+        self.page = f"docs/guides/emergencies/{page}.md"
 
     def failing(self, message: str) -> "Condition":
         """Return the condition for a failure of this check."""

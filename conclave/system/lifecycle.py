@@ -59,7 +59,7 @@ from conclave.storage.barrier.seal import (
     SealConfig,
     wrap_root_key_for,
 )
-from conclave.storage.errors import InvalidSealConfig, StorageError
+from conclave.storage.errors import Corrupt, InvalidSealConfig, StorageError
 from conclave.system.join.discovery import PeerDiscovery
 from conclave.system.join.joiner import Joiner
 from conclave.system.join.requests import JoinTarget
@@ -288,6 +288,14 @@ class Lifecycle:
         view = self.vault.reading_if_unsealed()
         return None if view is None else cluster_info_of(view)
 
+    def cluster_info_if_intact(self) -> ClusterInfo | None:
+        """Return `cluster_info` for the routes that must report corruption, not fail by it."""
+        try:
+            return self.cluster_info()
+        except Corrupt as error:
+            self.vault.store.note_corruption(error)
+            return None
+
     def _is_own_cluster(self, cluster_id: str) -> bool:
         info = self.cluster_info()
         return info is not None and info.id == cluster_id
@@ -312,7 +320,7 @@ class Lifecycle:
             "commit_date": self.node.commit_date,
             "migration": is_migrating,
         }
-        info = self.cluster_info()
+        info = self.cluster_info_if_intact()
         if info is not None:
             status |= {"cluster_name": info.name, "cluster_id": info.id}
         warning = NOT_FOUNDED if self._is_half_founded else self._unsealer.warning
@@ -324,6 +332,8 @@ class Lifecycle:
         if self.vault.jobs.is_paused:
             status["pause_jobs"] = True
             warnings.append(PAUSED)
+        if conditions := self.vault.health.conditions:
+            status["conditions"] = [each.document() for each in conditions]
         return status | ({"warnings": warnings} if warnings else {})
 
     def announce(self) -> None:

@@ -42,6 +42,18 @@ class Counter:
         self.value += amount
 
 
+class WatchedCounter(Counter):
+    """A counter of rare events, which calls its `watcher` when it grows."""
+
+    watcher: Callable[[], None] | None = None
+
+    @override
+    def add(self, amount: int = 1) -> None:
+        self.value += amount
+        if amount and self.watcher is not None:
+            self.watcher()
+
+
 class LabelledCounter:
     """A counter for each combination of label values that has occurred.
 
@@ -296,7 +308,7 @@ class Metrics:
         self.handle_request = Summary("core.handle_request", "Time from a request's last byte to its response.")
         self.handle_login_request = Summary("core.handle_login_request", "Duration of a login.")
         self.routes = Routes(self.handle_login_request)
-        self.requests_shed = Counter(
+        self.requests_shed = WatchedCounter(
             "core.requests_shed", "Requests rejected because of overload or too many connections."
         )
         self.in_flight = Gauge("core.in_flight_requests", "Requests in progress.")
@@ -422,7 +434,7 @@ class Metrics:
         self.num_tasks = Gauge("runtime.num_goroutines", "Tasks of the event loop, and threads.")
         self.workers = Gauge("runtime.workers", "Processes that take connections of clients.")
         self.workers.set(1)
-        self.worker_restarts = Counter(
+        self.worker_restarts = WatchedCounter(
             "runtime.worker_restarts", "Worker processes that have exited and were replaced."
         )
         self.cache_used_bytes = Gauge("cache.used_bytes", "Estimated memory of the caches of all processes.")

@@ -3,20 +3,30 @@
 from typing import Any
 
 from conclave.cli.command import FORMAT, OUTPUT_FLAGS, Call, command
+from conclave.cli.flags import Flag, Kind
 from conclave.cli.output import record, show_document, show_field, show_rows, show_warnings
 from conclave.cli.table import table
 from conclave.client.errors import EXIT_OK, EXIT_SERVER, CommandError, Rejected, ServerError, UsageError
 from conclave.formats.documents import Fields, cell, scalar
 
 
-@command("status [options]", *OUTPUT_FLAGS)
+@command("status [options]", *OUTPUT_FLAGS, Flag("cluster", "Check the whole cluster.", Kind.BOOLEAN, default=False))
 def status(call: Call) -> int:
-    """Print the seal and leadership state of a node.
+    """Print the seal and leadership state of a node, and its conditions.
 
     The exit code is 0 if the node is unsealed, 1 if it cannot be reached, and 2 if it is sealed.
 
         $ conclave status
+
+    With -cluster, print the members, backups and replication, and each fault with the next command and its page of the
+    manual. The exit code is 2 if there is a fault. Without a valid token, only this node is checked.
+
+        $ conclave status -cluster
     """
+    if call.flags.boolean("cluster"):
+        from conclave.cli.cluster_status import show_cluster
+
+        return show_cluster(call)
     try:
         seal = call.client.fetch("GET", "sys/seal-status")
     except ServerError as error:
@@ -37,7 +47,12 @@ def show_seal_status(call: Call, seal: dict[str, Any]) -> None:
         show_field(call, shown.get(field), missing=f'Field "{field}" not present in secret', names=shown)
     elif not show_document(call, shown):
         show_rows(call, status_rows(shown))
-        show_warnings(call, seal.get("warnings"))
+        show_warnings(call, _warnings(seal))
+
+
+def _warnings(seal: dict[str, Any]) -> list[str]:
+    messages = [each["message"] for each in seal.get("conditions", ())]
+    return list(dict.fromkeys([*messages, *(seal.get("warnings") or ())]))
 
 
 def _leadership(call: Call) -> dict[str, Any]:
@@ -70,8 +85,9 @@ def seal_document(seal: dict[str, Any], leadership: dict[str, Any]) -> Fields:
         shown["recovery_seal_type"] = seal["recovery_seal_type"]
     shown["storage_type"] = seal.get("storage_type", "")
     shown["build_date"] = seal.get("build_date", "")
-    if seal.get("warnings"):
-        shown["warnings"] = seal["warnings"]
+    for name in ("warnings", "conditions"):
+        if seal.get(name):
+            shown[name] = seal[name]
     shown["ha_enabled"] = bool(leadership.get("ha_enabled"))
     no_time = leadership.get("active_time", "").startswith("0001-")
     for name in ("is_self", "active_time", "leader_address", "leader_cluster_address"):
@@ -103,6 +119,9 @@ def status_rows(shown: dict[str, Any]) -> list[list[str]]:
     rows.append(["Storage Type", shown["storage_type"]])
     if "cluster_name" in shown:
         rows += [["Cluster Name", shown["cluster_name"]], ["Cluster ID", shown.get("cluster_id", "")]]
+    if conditions := shown.get("conditions"):
+        rows.append(["Healthy", scalar(all(each["severity"] == "warning" for each in conditions), none="")])
+        rows.append(["Conditions", ", ".join(each["name"] for each in conditions) + " (run: conclave status -cluster)"])
     rows.append(["HA Enabled", scalar(shown["ha_enabled"], none="")])
     return rows if is_sealed or not shown["ha_enabled"] else rows + _leader_rows(shown)
 

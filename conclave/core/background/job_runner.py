@@ -91,6 +91,8 @@ READ_AHEAD: Final = 96
 """Jobs of a queue that are read together."""
 QUEUES_MAX: Final = 256
 """How many queues are looked up between two requests."""
+FAILED_TASKS_MAX: Final = 256
+"""How many failed tasks are remembered for the status of the cluster."""
 TASK_PAUSE_NS: Final = NANOSECONDS
 """The least time from a task to the next that it schedules, so that one that is overdue does not spin."""
 NOT_WRITTEN: Final = "leadership was lost, or too much is in flight; it is tried again by itself"
@@ -177,6 +179,7 @@ class JobRunner:
         self, node: LocalNode, flush_archives: Callable[[], Awaitable[None]], reason_to_wait: Callable[[bool], str]
     ) -> None:
         self.is_paused = False  # the key `pause_jobs`
+        self.failed_tasks: deque[str] = deque(maxlen=FAILED_TASKS_MAX)  # their paths; some have succeeded since
         self._reason_to_wait = reason_to_wait
         self.flush_archives = flush_archives
         self.confirm = node.confirm
@@ -623,6 +626,8 @@ class JobRunner:
         retry_seconds = None if unreachable is None else unreachable.unreachable(self._node.store.now_ns())
         fields = {"kind": job.kind.value, "target": job.target, "attempts": job.attempts + 1, "reason": error}
         log.info("a job failed and will be retried", extra=fields)
+        if job.kind is JobKind.TASK and job.path not in self.failed_tasks:
+            self.failed_tasks.append(job.path)
         try:
             view = self._node.writing(scope)
             jobs = Jobs(view)

@@ -9,7 +9,7 @@ import asyncio
 from collections.abc import Callable
 from typing import Final
 
-from conclave.cluster.health import Check
+from conclave.cluster.health import NODE_CHECKS
 from conclave.cluster.replica import Peer, SnapshotStatus, failure_tolerance
 from conclave.core.background.comparison import Comparison
 from conclave.core.background.job_runner import JobRunner
@@ -21,6 +21,7 @@ from conclave.core.state.view import TABLE_EXPIRY, area_id
 from conclave.sdk.auth.provider_health import ProviderHealth
 from conclave.storage.errors import StorageError
 from conclave.storage.timings import Timings
+from conclave.system.background.overload import OverloadWatch
 
 POLL_SECONDS: Final = 1.0
 BATCH_LEASES: Final = 500
@@ -44,6 +45,8 @@ class Gauges:
         self._node = node
         self._has_votes = has_votes
         self._metrics = node.pipeline.metrics
+        self._overload = OverloadWatch(node)
+        self._unhealthy_since: dict[str, float] = {}
         self._follow_consensus(scrubber, comparison)
         self._follow_health()
         self._follow_records()
@@ -76,7 +79,7 @@ class Gauges:
     def _follow_health(self) -> None:
         metrics, health, peers = self._metrics, self._node.health, self._node.membership.peers
         metrics.healthy.follow(lambda: not health.fault)
-        metrics.conditions.follow(lambda: {check.label: bool(health.message(check)) for check in Check})
+        metrics.conditions.follow(lambda: {check.label: bool(health.message(check)) for check in NODE_CHECKS})
         metrics.clock_offset.follow(lambda: self._node.replica.clocks.compare().offset_ns / 1e9)
         metrics.sealed_members.follow(lambda: sum(peer.keeps_up and peer.is_sealed is True for peer in peers()))
         metrics.snapshot_interval.follow(lambda: self._snapshots().interval_seconds)
@@ -119,17 +122,28 @@ class Gauges:
         """Update the metrics of the active node."""
         scope.defer(lambda: self._metrics.num_leases.set(0))
         scope.defer(lambda: self._metrics.num_irrevocable_leases.set(0))
+        scope.defer(self._unhealthy_since.clear)
         scope.spawn(self._run())
+
+    def unhealthy_seconds(self, node_id: str) -> float:
+        """Return for how long this active node has seen another member unhealthy."""
+        now_seconds = self._node.store.monotonic_seconds()
+        return now_seconds - self._unhealthy_since.get(node_id, now_seconds)
 
     async def _run(self) -> None:
         count_again_seconds, counted_index = 0.0, -1
         while True:
+            began_seconds, index = self._node.store.monotonic_seconds(), self._node.store.overlay.applied_index
+            earlier = self._unhealthy_since.copy()
+            self._unhealthy_since.clear()
             for peer in self._others():
                 if peer.last_contact_seconds:
                     self._metrics.raft_last_contact.observe(peer.last_contact_seconds * 1e3)
-            began_seconds, index = self._node.store.monotonic_seconds(), self._node.store.overlay.applied_index
+                if not peer.is_healthy:
+                    self._unhealthy_since[peer.node_id] = earlier.get(peer.node_id, began_seconds)
             if index != counted_index:
                 self._count_irrevocable()
+                self._overload.check_commits()
             if index != counted_index and began_seconds >= count_again_seconds:
                 counted_index = index
                 try:

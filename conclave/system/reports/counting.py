@@ -7,7 +7,7 @@ from typing import Final
 
 from conclave.core.local_node import LocalNode
 from conclave.sdk.errors import RequestError
-from conclave.system.reports.findings import Criteria
+from conclave.system.reports.findings import Criteria, Finding
 from conclave.system.reports.settings import Kind, ReportSettings
 from conclave.system.reports.survey import survey_all
 
@@ -17,12 +17,12 @@ PAUSE_FACTOR: Final = 20
 """The shortest pause, as a multiple of the time that the count took."""
 
 
-async def keep_counting(node: LocalNode, settings: ReportSettings) -> None:
-    """Update the metrics until cancelled."""
+async def keep_counting(node: LocalNode, settings: ReportSettings, overdue: Counter[str]) -> None:
+    """Update the metrics and `overdue` until cancelled."""
     while True:
         began_seconds = node.store.monotonic_seconds()
         try:
-            node.pipeline.metrics.findings.follow((await count(node, settings)).copy)
+            node.pipeline.metrics.findings.follow((await count(node, settings, overdue)).copy)
         except RequestError as error:
             log.warning("cannot count the findings of reports", extra={"reason": str(error)})
         except Exception as error:  # noqa: BLE001  # the edge of the loop: a plugin or a record may be at fault
@@ -32,13 +32,22 @@ async def keep_counting(node: LocalNode, settings: ReportSettings) -> None:
         )
 
 
-async def count(node: LocalNode, settings: ReportSettings) -> dict[str, int]:
-    """Return the number of findings of each kind that can be known."""
+async def count(node: LocalNode, settings: ReportSettings, overdue: Counter[str]) -> dict[str, int]:
+    """Return the number of findings of each kind that can be known; set that of overdue secrets by namespace."""
     root = node.reading()
     kinds = settings.knowable(frozenset(Kind))
     criteria = Criteria(
         kinds, root.wall_ns, settings.recording_since_ns, settings.unused_for_seconds, settings.expires_within_seconds
     )
     counts: Counter[Kind] = Counter()
-    await survey_all(node, criteria, lambda _, finding: counts.update([finding.kind]))
+    by_namespace: Counter[str] = Counter()
+
+    def note(namespace: str, finding: Finding) -> None:
+        counts[finding.kind] += 1
+        if finding.kind in (Kind.EXPIRED_SECRET, Kind.OVERDUE_SECRET):
+            by_namespace[namespace] += 1
+
+    await survey_all(node, criteria, note)
+    overdue.clear()
+    overdue.update(by_namespace)
     return {kind.value: counts[kind] for kind in Kind if kind in kinds}

@@ -1,5 +1,6 @@
 """Starts and stops the background work of reports as the settings and the node's role change. By default there is none."""
 
+from collections import Counter
 from typing import TYPE_CHECKING
 
 from conclave.cluster.features import PROTOCOL
@@ -19,6 +20,7 @@ class Reporting:
     """The background work of one node."""
 
     def __init__(self, node: LocalNode, forwarder: Forwarder, http_rules: HttpRules) -> None:
+        self.overdue: Counter[str] = Counter()  # secrets by namespace, at the last count
         self._node = node
         self._forwarder = forwarder
         self._http_rules = http_rules
@@ -98,4 +100,5 @@ class Reporting:
 
             self._counting = self._active.child()
             self._counting.defer(lambda: self._node.pipeline.metrics.findings.follow(dict))
-            self._counting.spawn(keep_counting(self._node, self._settings))
+            self._counting.defer(self.overdue.clear)
+            self._counting.spawn(keep_counting(self._node, self._settings, self.overdue))

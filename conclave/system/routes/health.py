@@ -20,7 +20,6 @@ from conclave.sdk.auth.provider_health import ProviderHealth
 from conclave.sdk.engine import Context, Response, Works, operation
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.hints import hints
-from conclave.storage.errors import Corrupt
 from conclave.system.lifecycle import Lifecycle
 from conclave.system.routes.provided import Provided
 from conclave.system.routes.redaction import redacted
@@ -89,11 +88,7 @@ class HealthOperations:
         """Show the health of this node."""
         del body
         lifecycle = self.lifecycle
-        try:
-            info = lifecycle.cluster_info()
-        except Corrupt as error:  # this path must report corruption, not fail by it
-            lifecycle.vault.store.note_corruption(error)
-            info = None
+        info = lifecycle.cluster_info_if_intact()
         condition, role = lifecycle.condition, lifecycle.vault.role
         is_serving = condition in ("active", "standby")
         status = status_of(self._judged(condition, ctx.request.query), ctx.request.query)

@@ -19,6 +19,7 @@ from conclave.cluster.replica import NewMember, Peer, failure_tolerance
 from conclave.core.context.request_context import RequestContext
 from conclave.core.node.forwarding import NO_LEADER
 from conclave.core.state.autopilot_rules import change_rules, read_rules
+from conclave.core.state.view import StateView
 from conclave.formats.duration_fields import Seconds
 from conclave.formats.durations import NANOSECONDS, format_duration
 from conclave.formats.pem import certificates, private_key
@@ -341,12 +342,16 @@ class RaftOperations:
     )
     def members(self, ctx: RequestContext) -> Response:
         """List the members as this node sees them, with their seal state, conditions, lag, version and backups."""
+        return Response(self.describe_members(ctx.view))
+
+    def describe_members(self, view: StateView) -> dict[str, Any]:
+        """Return the data of `members`."""
         members = [self._member(peer) for peer in self.lifecycle.vault.membership.peers()]
         archives = [
             {"name": each.name, "state": each.state, "newest_time": _time(each.newest_seconds)}
-            for each in summaries(self.lifecycle.vault, ctx.view)
+            for each in summaries(self.lifecycle.vault, view)
         ]
-        return Response({"node_id": self.lifecycle.node.node_id, "members": members, "archives": archives})
+        return {"node_id": self.lifecycle.node.node_id, "members": members, "archives": archives}
 
     def _member(self, peer: Peer) -> dict[str, Any]:
         contact, saved = peer.last_contact_seconds, peer.snapshots

@@ -38,7 +38,7 @@ def test_a_token_without_rights_sees_what_is_public_and_no_buttons(site, person,
     somebody = person(site.token(**fields))
 
     shown = somebody.get(PAGE)
-    claimed = somebody.get(PAGE, params={"view": "live", "may": "members metrics audit"})
+    claimed = somebody.get(PAGE, params={"view": "live", "may": "status members metrics audit"})
 
     assert "Unsealed, leader" in text_of(shown)
     assert actions_of(shown) == set()
@@ -103,7 +103,7 @@ def test_with_workers_a_snapshot_is_streamed_and_a_refresh_makes_two_audited_cal
         assert "problem-no-" not in refreshed.text.replace("problem-no-tolerance", "")
         records = [json.loads(line) for line in log.read_text().splitlines()[before:]]
         paths = sorted(record["request"]["path"] for record in records if record["type"] == "request")
-        assert paths == ["sys/metrics", "sys/storage/raft/members"]
+        assert paths == ["sys/cluster-status", "sys/metrics"]
 
 
 @pytest.mark.ui

@@ -5,8 +5,8 @@ import datetime as dt
 import pytest
 from msgspec import structs
 
-from conclave.api.ui.pages.cluster.problems import problems_of
-from conclave.api.ui.pages.cluster.status import Archive, Condition, Member, Replication, SavedSnapshots, Status
+from conclave.status.facts import Archive, Condition, Member, Replication, SavedSnapshots, Status
+from conclave.status.judging import problems_of
 
 NOW = dt.datetime(2027, 1, 1, tzinfo=dt.UTC)
 HOUR, DAY = dt.timedelta(hours=1), dt.timedelta(days=1)
@@ -37,7 +37,7 @@ def kinds(status):
         (Status(), []),
         (Status(replication=Replication("secondary", lag_seconds=61)), []),
         (Status(replication=Replication("secondary", lag_seconds=121)), ["behind"]),
-        (Status(replication=Replication("secondary", reason="x", lag_seconds=121)), ["not-following"]),
+        (Status(replication=Replication("secondary", reason="x", lag_seconds=121)), ["replication"]),
         (Status(replication=Replication("primary", reason="x", lag_seconds=121)), []),
         (cluster(changes={"b": {"is_sealed": True}}), ["sealed b", "no-tolerance"]),
         (cluster(changes={"b": {"is_sealed": None, "version": ""}}), []),

@@ -1,1 +1,1 @@
-"""The cluster page. Start with `overview.py`: it reads a `status.py`, and shows its `problems.py` and its `picture.py`."""
+"""The cluster page. Start with `overview.py`: it reads a status, and shows its problems and its `picture.py`."""

@@ -3,7 +3,7 @@
 It also works without a quorum and on a secondary, where no session can be checked or begun. There it shows only what the API
 tells every client. So it is declared without authentication, and resumes the session itself.
 
-A refresh makes two audited calls at most: the members and the metrics. The page passes the token's rights on in the query's
+A refresh makes two audited calls at most: the status and the metrics. The page passes the token's rights on in the query's
 `may`, so that they are not queried again; they only select what is tried and offered. A refresh does not extend the
 session.
 """
@@ -19,11 +19,11 @@ from conclave.api.ui.addresses import address_of
 from conclave.api.ui.context import PageContext
 from conclave.api.ui.failures import SignedOut
 from conclave.api.ui.pages.cluster.picture import picture_of
-from conclave.api.ui.pages.cluster.problems import problems_of
 from conclave.api.ui.pages.cluster.reading import RIGHTS, public_status, rights_of, with_details
-from conclave.api.ui.pages.cluster.status import Status
 from conclave.api.ui.routing import page
 from conclave.sdk.errors import PermissionDenied, Sealed, Unavailable
+from conclave.status.facts import Status
+from conclave.status.judging import problems_of
 
 CLUSTER_PATH: Final = "sys/cluster"
 UNCHECKED: Final = "unchecked"

@@ -4,7 +4,7 @@ import math
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
-from conclave.api.ui.pages.cluster.status import Member
+from conclave.status.facts import Member
 
 RING_RADIUS: Final = 88
 """For up to five members; the ring grows with each further one."""

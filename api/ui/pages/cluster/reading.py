@@ -9,12 +9,12 @@ from msgspec import structs
 
 from conclave.api.ui import navigation, session
 from conclave.api.ui.client import ApiClient, encode_json
-from conclave.api.ui.pages.cluster.status import Archive, Condition, Member, Replication, Requests, Status
-from conclave.config.schema import JOINING_STORAGES
 from conclave.sdk.errors import NotFound, PermissionDenied, TooManyRequests, Unavailable
+from conclave.status.facts import Replication, Requests, Status, status_of
 
 MEMBERS_PATH: Final = "sys/storage/raft/members"
 RIGHTS: Final = {
+    "status": ("sys/cluster-status", ("read",)),
     "members": (MEMBERS_PATH, ("read",)),
     "metrics": ("sys/metrics", ("read",)),
     "audit": ("sys/audit", ("read", "sudo")),
@@ -39,28 +39,11 @@ async def rights_of(api: ApiClient) -> set[str]:
 async def public_status(api: ApiClient) -> Status:
     """Return what every client may know. These calls need no quorum, and are not audited."""
     seal, health = await api.read("sys/seal-status"), await api.read("sys/health")
-    leader = await _try_read(api, "sys/leader") or {}
-    is_leader = leader.get("is_self", not health["standby"])
-    # The listener may hide the leader's address.
-    has_leader = is_leader or bool(leader.get("leader_address") or health.get("ha_connection_healthy"))
-    replication = {"mode": health["replication_dr_mode"]}
-    if has_leader and replication["mode"] in ("primary", "secondary"):
-        replication = await _try_read(api, "sys/replication/dr/status") or replication
-    return Status(
-        has_leader=has_leader,
-        is_leader=is_leader,
-        leader_address=leader.get("leader_address", ""),
-        applied_index=leader.get("raft_applied_index", 0),
-        name=seal.get("cluster_name", ""),
-        version=seal["version"],
-        is_in_memory=seal["storage_type"] == "inmem",
-        has_votes=seal["storage_type"] in JOINING_STORAGES,
-        is_ha=leader.get("ha_enabled", True),
-        is_removed=seal["removed_from_cluster"],
-        conditions=msgspec.convert(health.get("conditions", ()), tuple[Condition, ...]),
-        seal_warnings=tuple(warning for warning in seal.get("warnings", ()) if warning != health.get("fault")),
-        replication=msgspec.json.decode(encode_json(replication), type=Replication),
-    )
+    status = status_of(seal, health, await _try_read(api, "sys/leader") or {})
+    is_replicated = status.has_leader and status.replication.mode in ("primary", "secondary")
+    if is_replicated and (found := await _try_read(api, "sys/replication/dr/status")):
+        return structs.replace(status, replication=msgspec.json.decode(encode_json(found), type=Replication))
+    return status
 
 
 async def with_details(api: ApiClient, status: Status, rights: Collection[str]) -> Status:
@@ -73,12 +56,14 @@ async def with_details(api: ApiClient, status: Status, rights: Collection[str]) 
     async def read(name: str) -> dict[str, Any] | None:
         return await _try_read(api, RIGHTS[name][0]) if name in rights and status.has_leader else None
 
-    listed, metrics, devices = await asyncio.gather(read("members"), read("metrics"), read("audit"))
+    async def details() -> dict[str, Any]:
+        return await read("status") or await read("members") or {}
+
+    listed, metrics, devices = await asyncio.gather(details(), read("metrics"), read("audit"))
     return structs.replace(
-        status,
-        node_id=listed["node_id"] if listed else "",
-        members=msgspec.json.decode(encode_json(listed["members"]), type=tuple[Member, ...]) if listed else (),
-        archives=msgspec.convert(listed["archives"], tuple[Archive, ...]) if listed else (),
+        status.with_details(msgspec.json.decode(encode_json(listed))),
+        address=status.leader_address,
+        replication=status.replication,  # with the lag of a primary
         requests=_requests(metrics) if metrics else None,
         has_audit_device=None if devices is None else bool(devices),
     )

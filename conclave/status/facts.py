@@ -1,9 +1,13 @@
-"""What this node knows about its cluster, as far as the API tells it to a token. Pure."""
+"""What is known about a cluster, as far as the API tells it to a token."""
 
 import datetime as dt
-from typing import NamedTuple
+from collections.abc import Mapping
+from typing import Any, NamedTuple
 
-from msgspec import Struct, field
+from msgspec import Struct, convert, field, structs
+
+from conclave.config.schema import JOINING_STORAGES
+from conclave.status.problems import Problem
 
 
 class SavedSnapshots(Struct, frozen=True):
@@ -41,6 +45,7 @@ class Member(Struct, frozen=True):
     version: str = ""
     snapshots: SavedSnapshots = SavedSnapshots()
     conditions: tuple[Condition, ...] = ()
+    unhealthy_seconds: float | None = None  # only the active node knows it
 
     @property
     def state(self) -> str:
@@ -66,6 +71,7 @@ class Archive(Struct, frozen=True):
     name: str
     state: str
     newest_time: dt.datetime | None = None
+    reason: str = ""
 
 
 class Replication(Struct, frozen=True):
@@ -104,6 +110,9 @@ class Status(Struct, frozen=True):
         conditions: of this node.
         has_votes: False on storages other than Raft, where one unsealed node is enough.
         seal_warnings: problems of an automatic seal.
+        address: of this node, for commands.
+        reported: problems that need no judging: those of the active node's work, and of the client's own requests.
+        unchecked: what could not be checked, and why.
     """
 
     has_leader: bool = True
@@ -124,6 +133,19 @@ class Status(Struct, frozen=True):
     has_audit_device: bool | None = None
     requests: Requests | None = None
     replication: Replication = Replication()
+    address: str = ""
+    is_initialized: bool = True
+    is_sealed: bool = False
+    has_paused_jobs: bool = False
+    reported: tuple[Problem, ...] = ()
+    unchecked: str = ""
+
+    def with_details(self, data: Mapping[str, Any]) -> "Status":
+        """Add the response of `sys/cluster-status`, or that of `sys/storage/raft/members`, which is a part of it."""
+        details = convert(data, Status)
+        return structs.replace(
+            self, **{name: getattr(details, name) for name in data if name in self.__struct_fields__}
+        )
 
     @property
     def accepts_sessions(self) -> bool:
@@ -168,6 +190,32 @@ class Status(Struct, frozen=True):
     def snapshot_interval_seconds(self) -> float:
         """The shortest interval of any member's schedule; 0 without one."""
         return min(filter(None, (member.snapshots.interval_seconds for member in self.members)), default=0.0)
+
+
+def status_of(seal: Mapping[str, Any], health: Mapping[str, Any], leader: Mapping[str, Any]) -> Status:
+    """Combine the responses that need no token: `sys/seal-status`, `sys/health` and `sys/leader`."""
+    is_leader = leader.get("is_self", not health.get("standby"))
+    conditions = convert(health.get("conditions", ()), tuple[Condition, ...])
+    repeated = ("pause_jobs ", *(each.message for each in conditions))
+    return Status(
+        # The listener may hide the leader's address.
+        has_leader=is_leader or bool(leader.get("leader_address") or health.get("ha_connection_healthy")),
+        is_leader=is_leader,
+        leader_address=leader.get("leader_address", ""),
+        applied_index=leader.get("raft_applied_index", 0),
+        name=seal.get("cluster_name", ""),
+        version=seal.get("version", ""),
+        is_in_memory=seal.get("storage_type") == "inmem",
+        has_votes=seal.get("storage_type") in JOINING_STORAGES,
+        is_ha=leader.get("ha_enabled", True),
+        is_removed=bool(seal.get("removed_from_cluster")),
+        is_initialized=bool(seal.get("initialized")),
+        is_sealed=bool(seal.get("sealed")),
+        has_paused_jobs=bool(seal.get("pause_jobs")),
+        conditions=conditions,
+        seal_warnings=tuple(each for each in seal.get("warnings") or () if not each.startswith(repeated)),
+        replication=Replication(health.get("replication_dr_mode", "unknown")),
+    )
 
 
 def release_of(version: str) -> str:

@@ -1,0 +1,130 @@
+"""`status -cluster`: reads as much as the node and the token allow, and prints the verdict."""
+
+import datetime as dt
+import json
+import shlex
+import time
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import Any, Final
+
+from msgspec import convert, structs
+
+from conclave.cli.command import Call
+from conclave.cli.output import show_document, show_field
+from conclave.cli.table import table
+from conclave.client.api import Client
+from conclave.client.errors import EXIT_OK, EXIT_SERVER, Rejected, ServerError
+from conclave.cluster.health import Check
+from conclave.status.facts import Replication, Status, status_of
+from conclave.status.judging import problems_of, verdict_of
+from conclave.status.problems import Problem
+
+RESPONSE_SECONDS_MAX: Final = 10.0
+"""A frozen node must not hold up its diagnosis."""
+_STATES: Final = ("standby", "performancestandby", "drsecondary", "sealed", "uninit", "removed", "haunhealthy")
+_WORK: Final = "leases, rotations and other background work"
+_CLUSTER: Final = f"other members, backups, {_WORK}"
+
+
+def show_cluster(call: Call) -> int:
+    """Print the status of the cluster, and return the exit code."""
+    settings = call.client.settings
+    seconds = min(settings.timeout_seconds or RESPONSE_SECONDS_MAX, RESPONSE_SECONDS_MAX)
+    client = Client(settings._replace(namespace="", wrap_ttl="", retries_max=0, timeout_seconds=seconds))
+    if settings.show:  # Only this request needs a policy.
+        client.fetch("GET", "sys/cluster-status")
+    status, now_seconds = _read(client.without_approvals())
+    status = structs.replace(status, address=settings.address)
+    verdict = json.loads(json.dumps(verdict_of(status, now_seconds)))  # with lists instead of tuples
+    if field := call.flags.text("field"):
+        show_field(call, verdict.get(field), missing=f'Field "{field}" not present in the status', names=verdict)
+    elif not show_document(call, verdict):
+        call.out("\n".join(_summary(status, verdict["state"])))
+        for problem in problems_of(status, now_seconds):
+            call.out("\n".join(_lines(problem)))
+    return EXIT_SERVER if verdict["faults"] else EXIT_OK
+
+
+def _read(client: Client) -> tuple[Status, float]:
+    """Return the status, and the server's time."""
+    try:
+        seal = client.fetch("GET", "sys/seal-status")
+        health = client.fetch("GET", "sys/health", params={f"{state}code": "200" for state in _STATES})
+    except ServerError as error:
+        check = Check.CERTIFICATE if "certificate has expired" in str(error) else Check.NO_RESPONSE
+        problem = Problem(check.label, f"There is no usable response from {client.settings.address}", _cause(error))
+        unchecked = "everything: ask another node with -address"
+        return Status(reported=(problem,), unchecked=unchecked, replication=Replication("unknown")), time.time()
+    leader = {}
+    with suppress(ServerError):  # A sealed node does not tell.
+        leader = client.fetch("GET", "sys/leader")
+    status = _with_details(client, status_of(seal, health, leader))
+    if status.has_leader and status.replication.is_secondary and not status.replication.state:
+        with suppress(ServerError):  # This needs no token.
+            replication = convert(_data(client, "sys/replication/dr/status"), Replication)
+            status = structs.replace(status, replication=replication)
+    return status, health.get("server_time_utc") or time.time()
+
+
+def _with_details(client: Client, status: Status) -> Status:
+    if status.is_sealed or status.is_removed or not status.has_leader:
+        return structs.replace(status, unchecked=f"{_CLUSTER}: this node cannot check tokens now")
+    if not client.settings.token:
+        problem = Problem(Check.TOKEN.label, "No token", "Log in to check the whole cluster.", can_wait=True)
+        return structs.replace(status, reported=(problem,), unchecked=f"{_CLUSTER}: that needs a token")
+    try:
+        return status.with_details(_data(client, "sys/cluster-status"))
+    except ServerError as error:
+        cause, code = _cause(error), error.status if isinstance(error, Rejected) else 0
+    reason = "this server has no sys/cluster-status" if code == 404 else f"sys/cluster-status: {cause}"
+    if code in (400, 403, 404):  # An older server or policy may allow this much.
+        with suppress(ServerError):
+            return status.with_details(_data(client, "sys/storage/raft/members") | {"unchecked": f"{_WORK}: {reason}"})
+    if code == 403:
+        can_wait = "invalid token" not in cause or status.replication.is_secondary  # Nobody can log in there.
+        problem = Problem(Check.TOKEN.label, "Your token was rejected", cause, can_wait=can_wait)
+        status = structs.replace(status, reported=(problem,))
+    return structs.replace(status, unchecked=f"{_CLUSTER}: {reason}")
+
+
+def _data(client: Client, path: str) -> dict[str, Any]:
+    return dict(json.loads(client.request("GET", path).body)["data"])  # `fetch` would keep numbers as text.
+
+
+def _cause(error: ServerError) -> str:
+    return error.cause if isinstance(error, Rejected) else str(error)
+
+
+def _summary(status: Status, state: str) -> Iterator[str]:
+    yield f"Cluster:      {state}" + (f" ({status.name})" if status.name else "")
+    if status.unchecked:
+        yield f"Not checked:  {status.unchecked}"
+    replication = status.replication
+    if status.members:
+        backups = [f"{each.name} is {each.state}" + _until(each.newest_time) for each in status.archives]
+        backups += ["snapshots" + _until(last.saved)] if (last := status.last_snapshot) else []
+        yield f"Backups:      {'; '.join(backups) or 'none'}"
+    lag = f", {replication.lag_seconds:.0f}s behind" if replication.lag_seconds else ""
+    others = ", ".join(replication.known_secondaries)
+    yield f"Replication:  {replication.mode}{lag}" + (f"; check each secondary itself: {others}" if others else "")
+    if rows := [[each.node_id, each.state, each.release, each.api_address] for each in status.members]:
+        yield "\n" + table(["Node", "State", "Version", "Address"], rows, gap="  ")
+
+
+def _until(moment: dt.datetime | None) -> str:
+    return f", up to {moment:%Y-%m-%d %H:%M:%S %Z}" if moment else ""
+
+
+def _lines(problem: Problem) -> Iterator[str]:
+    if problem.is_fault:
+        yield f"\nFAULT: {problem.title}\n  Cause: {problem.cause}"
+    else:
+        yield f"\nNotice: {problem.title}. {problem.cause}"
+    if command := problem.command:
+        place = "" if command.startswith("conclave ") else f"    # on {shlex.join(problem.nodes) or 'that node'}"
+        yield f"  Next:  {command}{place}"
+    if problem.is_fault or problem.can_wait or command:
+        yield f"  Page:  {problem.check.page}"
+    for other in problem.alternatives:
+        yield f"  If {other['if']}: {other['page']}"

@@ -1,0 +1,4 @@
+"""What is wrong with a cluster, for `sys/cluster-status`, `status -cluster` and the Cluster page. Pure.
+
+Start with `judging.py`: it turns `facts.py` into `problems.py`, by the table in `cluster/health.py`.
+"""

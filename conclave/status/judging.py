@@ -1,0 +1,214 @@
+"""Decides which faults and notices a cluster has. Unknown facts cause none, and one cause gives one fault."""
+
+from collections.abc import Iterable, Iterator
+from typing import Any, Final
+
+from msgspec import structs, to_builtins
+
+from conclave.cluster.health import Check, Kind
+from conclave.formats.durations import format_duration
+from conclave.status.facts import Condition, Member, Replication, Status
+from conclave.status.problems import Problem
+
+GRACE_SECONDS: Final = 30
+"""A restart may keep a member unreachable, sealed or lagging for this long."""
+ARCHIVE_AGE_SECONDS_MAX: Final = 25 * 3600
+"""As in the alert rule."""
+SNAPSHOT_AGE_SECONDS_MAX: Final = 7 * 86_400
+"""Without a schedule, an older snapshot is reported."""
+SNAPSHOT_DELAY_SECONDS_MAX: Final = 3600
+"""With a schedule, a snapshot is reported when its successor is this late."""
+LAG_SECONDS_MAX: Final = 120
+"""An idle primary writes a segment each minute."""
+TOLERANT_VOTERS: Final = 3
+
+_EFFECTS: Final = {
+    Check.STORE: (Check.NO_LEADER, Check.LEADER_CONNECTION, Check.UNINITIALIZED, Check.STORE_COMPACTION),
+    Check.LOG: (Check.DATA_DISK, Check.DISK_SPACE, Check.LEADER_CONNECTION, Check.NO_LEADER, Check.OVERLOAD),
+    Check.STATE: (Check.STATE_AGREEMENT,),
+    Check.CLOCK: (Check.CLUSTER_TIME,),
+    Check.NO_LEADER: (Check.LEADER_CONNECTION,),
+    Check.AUTHORITY: (Check.NO_LEADER, Check.LEADER_CONNECTION),
+    Check.DATA_DISK: (Check.DISK_SPACE,),
+    Check.FILE_DESCRIPTORS: (Check.CONNECTIONS, Check.OVERLOAD),
+    Check.CONNECTIONS: (Check.OVERLOAD,),
+    Check.JOIN: (Check.UNINITIALIZED, Check.SEALED, Check.NO_LEADER, Check.LEADER_CONNECTION),
+    Check.LOST_WRITES: (Check.ARCHIVE, Check.OWNERSHIP, Check.ROTATION),
+    Check.OWNERSHIP: (Check.ROTATION,),
+    Check.SNAPSHOTS: (Check.OLD_SNAPSHOT,),
+}
+"""A fault hides these problems of the same node, and of the cluster."""
+_WHILE_STARTING: Final = (Check.STORE.label, Check.LEADER_CONNECTION.label, Check.JOIN.label)
+
+
+def problems_of(status: Status, now_seconds: float) -> list[Problem]:
+    """Return the faults, and then the notices, each in the order of the table."""
+    found = [*_of_node(status), *_of_members(status), *_of_archives(status, now_seconds)]
+    found += [*_of_replication(status.replication), *_of_setup(status, now_seconds), *status.reported]
+    explained = {each.name for each in found}  # with more details than a condition has
+    found += [each for each in _of_conditions(status) if each.name not in explained]
+    causes = _merged(each for each in found if not any(_explains(other, each) for other in found))
+    causes.sort(key=lambda each: (not each.is_fault, list(Check).index(each.check)))
+    return [each if each.address else structs.replace(each, address=status.address) for each in causes]
+
+
+def verdict_of(status: Status, now_seconds: float) -> dict[str, Any]:
+    """Return what the route and the command show."""
+    problems = problems_of(status, now_seconds)
+    faults = [each.document() for each in problems if each.is_fault]
+    is_whole = all(each.state in ("leader", "standby") for each in status.members)
+    return {
+        "state": "faulty" if faults else "unknown" if status.unchecked else "healthy" if is_whole else "settling",
+        "faults": faults,
+        "notices": [each.document() for each in problems if not each.is_fault],
+        "unchecked": status.unchecked,
+        "members": [to_builtins(each) | {"state": each.state} for each in status.members],
+        "archives": to_builtins(list(status.archives)),
+        "replication": to_builtins(status.replication),
+    }
+
+
+def _explains(cause: Problem, effect: Problem) -> bool:
+    return cause.is_fault and effect.check in _EFFECTS.get(cause.check, ()) and effect.nodes in ((), cause.nodes)
+
+
+def _merged(problems: Iterable[Problem]) -> list[Problem]:
+    """Combine a condition that several members have for the same reason."""
+    merged: dict[object, Problem] = {}
+    for each in problems:
+        key = (each.name, each.cause, each.can_wait) if each.nodes and each.check.kind is Kind.NODE else each
+        if (first := merged.setdefault(key, each)) != each:
+            nodes = first.nodes + each.nodes
+            merged[key] = structs.replace(first, nodes=nodes, title=f"Nodes {', '.join(nodes)} report {each.name}")
+    return list(merged.values())
+
+
+def _of_node(status: Status) -> Iterator[Problem]:
+    warnings = "; ".join(status.seal_warnings)
+    if status.is_removed:
+        remedy = "Use another node. To add this one again, wipe its data directory, and let it join."
+        yield Problem(Check.REMOVED.label, "This node was removed from the cluster", remedy)
+        return
+    if not status.is_initialized:
+        remedy = "It has not joined a cluster. Initialise it only if it is the first node of a new one."
+        yield Problem(Check.UNINITIALIZED.label, "This node is not initialised", warnings or remedy)
+    elif status.is_sealed:
+        yield Problem(Check.SEALED.label, "This node is sealed", warnings or "It was restarted, or somebody sealed it.")
+    elif warnings:
+        yield Problem(Check.SEAL.label, "The automatic seal has a problem", warnings)
+    is_lasting = any(each.name == Check.LEADER_CONNECTION.label for each in status.conditions)
+    if not status.has_leader and (is_lasting or not status.is_sealed):
+        remedy = (
+            "This node serves no requests until it reaches a majority of the voters. An election takes a moment; if this "
+            "lasts, start the stopped nodes, and check the network between them."
+            if status.has_votes
+            else "This node serves no requests until an unsealed node can write to the storage."
+        )
+        yield Problem(Check.NO_LEADER.label, "The cluster has no leader", remedy, can_wait=not is_lasting)
+
+
+def _of_conditions(status: Status) -> Iterator[Problem]:
+    announced = set()
+    for member in status.members:
+        for each in member.conditions if member.is_reachable else ():
+            announced.add(each.name)
+            can_wait = each.name in _WHILE_STARTING and _may_be_restarting(member, status)
+            yield _about(member, _of_condition(each, f"Node {member.node_id}"), can_wait=can_wait)
+    if not status.is_removed:
+        yield from (_of_condition(each, "This node") for each in status.conditions if each.name not in announced)
+
+
+def _of_condition(condition: Condition, node: str) -> Problem:
+    title = f"{node} {'is unhealthy' if condition.is_fault else 'has a warning'} ({condition.name})"
+    return Problem(condition.name, title, condition.message)
+
+
+def _about(member: Member, problem: Problem, *, can_wait: bool) -> Problem:
+    return structs.replace(problem, nodes=(member.node_id,), address=member.api_address, can_wait=can_wait)
+
+
+def _may_be_restarting(member: Member, status: Status) -> bool:
+    is_unknown = member.unhealthy_seconds is None and member.last_contact_ms is None
+    is_served = any(voter.state in ("leader", "standby") for voter in status.voters)
+    seconds = max(member.unhealthy_seconds or 0, (member.last_contact_ms or 0) / 1000)
+    return is_served and not is_unknown and seconds < GRACE_SECONDS
+
+
+def _of_members(status: Status) -> Iterator[Problem]:
+    lost = "remove it, and let a new node join" if status.has_votes else "it leaves this list by itself"
+    remedies = {
+        Check.UNREACHABLE.label: f"Start it, or check its network. If it is lost for good, {lost}.",
+        Check.SEALED.label: "It replicates data, but serves no requests and cannot take over.",
+        Check.LAGGING.label: "A restarted node catches up by itself. If the lag grows, check its disk and its network.",
+    }
+    for member in status.members:
+        if remedy := remedies.get(member.state):
+            state = f"{member.lag:,} entries behind" if member.state == "lagging" else member.state
+            can_wait = _may_be_restarting(member, status)
+            cause = "That is normal during a restart, but not if it lasts." if can_wait else remedy
+            yield _about(member, Problem(member.state, f"Node {member.node_id} is {state}", cause), can_wait=can_wait)
+    releases = sorted({member.release for member in status.members if member.version})
+    if len(releases) > 1:
+        remedy = "Finish the upgrade, one node at a time and the leader last. New features wait for all nodes."
+        yield Problem(Check.VERSIONS.label, f"The nodes run different versions: {', '.join(releases)}", remedy)
+
+
+def _of_setup(status: Status, now_seconds: float) -> Iterator[Problem]:
+    if status.is_in_memory:  # nothing else about durability matters then
+        remedy = "All data is lost when this process stops. For real secrets, run a server with `raft` storage."
+        yield Problem(Check.IN_MEMORY.label, "Development mode: the data is in memory", remedy)
+    elif status.members:
+        yield from _of_tolerance(status)
+        yield from _of_snapshots(status, now_seconds)
+    if status.has_audit_device is False:
+        remedy = "Nothing records who reads a secret. Add an `audit` block to the configuration of the nodes."
+        yield Problem(Check.NO_AUDIT.label, "No audit device", remedy)
+    if status.has_paused_jobs:
+        effect = "This node changes nothing in external systems, and sends no webhooks."
+        yield Problem(Check.PAUSED_JOBS.label, "pause_jobs is set", effect)
+
+
+def _of_tolerance(status: Status) -> Iterator[Problem]:
+    if status.failure_tolerance:
+        return
+    if not status.has_votes:
+        more = "More nodes need `raft` storage, or a store with `ha_enabled`."
+        remedy = "Start and unseal a second node." if status.is_ha else more
+    elif len(status.voters) < TOLERANT_VOTERS:
+        remedy = "Let more nodes join: three voters tolerate one failure."
+    else:
+        remedy = "Stop none until all voters are healthy."
+    yield Problem(Check.NO_TOLERANCE.label, "No failure tolerance", f"The loss of one node stops the service. {remedy}")
+
+
+def _of_archives(status: Status, now_seconds: float) -> Iterator[Problem]:
+    for archive in status.archives:
+        name, risk = archive.name, archive.reason or "A disaster could lose new writes."
+        if archive.state in ("failing", "paused"):
+            yield Problem(Check.ARCHIVE.label, f"The archive {name} is {archive.state}", risk, subject=name)
+        elif archive.newest_time and now_seconds - archive.newest_time.timestamp() > ARCHIVE_AGE_SECONDS_MAX:
+            yield Problem(Check.OLD_ARCHIVE.label, f"The archive {name} has nothing recent", risk, subject=name)
+
+
+def _of_replication(replication: Replication) -> Iterator[Problem]:
+    if not replication.is_secondary:  # a primary's problems are those of its archive
+        return
+    if replication.reason:
+        yield Problem(Check.REPLICATION.label, "This secondary is not following", replication.reason)
+    elif (lag_seconds := int(replication.lag_seconds or 0)) > LAG_SECONDS_MAX:
+        cause = "The primary may be down, or unable to write its archive."
+        yield Problem(Check.BEHIND.label, f"This secondary is {format_duration(lag_seconds)} behind", cause)
+
+
+def _of_snapshots(status: Status, now_seconds: float) -> Iterator[Problem]:
+    last, interval_seconds = status.last_snapshot, status.snapshot_interval_seconds
+    if (status.archives or status.replication.is_secondary) and not interval_seconds:  # these are judged above
+        return
+    schedule = "check the nodes with a schedule" if interval_seconds else "set up an archive"
+    remedy = f"Only a backup restores a lost cluster. Download a snapshot now, and {schedule}."
+    age_seconds_max = interval_seconds + SNAPSHOT_DELAY_SECONDS_MAX if interval_seconds else SNAPSHOT_AGE_SECONDS_MAX
+    if last is None:
+        yield Problem(Check.NO_SNAPSHOT.label, "No snapshot is known", remedy)
+    elif (age_seconds := now_seconds - last.saved.timestamp()) > age_seconds_max:
+        title = f"The last snapshot is {format_duration(int(age_seconds))} old"
+        yield Problem(Check.OLD_SNAPSHOT.label, title, remedy, can_wait=not interval_seconds)

@@ -1,0 +1,112 @@
+"""sys/cluster-status: gathers the facts that the package `status` judges.
+
+Only the active node knows all of them, so a standby asks it. If that fails, the standby shows what it knows itself.
+"""
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Any, Final
+
+from msgspec import json, structs, to_builtins
+
+from conclave.cluster.health import Check
+from conclave.core.levels import Level
+from conclave.core.seal.reencryption import percent_reencrypted
+from conclave.sdk.engine import Context, Response, Works, operation
+from conclave.sdk.errors import RequestError
+from conclave.status.facts import status_of
+from conclave.status.judging import verdict_of
+from conclave.status.problems import Problem
+from conclave.system.background.failures import counted_failures, failing_jobs, overdue_secrets
+from conclave.system.background.gauges import Gauges
+from conclave.system.backup.archive_settings import read_pairings
+from conclave.system.keys.authority import authority_status
+from conclave.system.keys.namespaces import key_statuses
+from conclave.system.lifecycle import Lifecycle
+from conclave.system.replication.service import Replication
+from conclave.system.reports.service import Reporting
+from conclave.system.routes.raft import RaftOperations
+
+LEADER_SECONDS_MAX: Final = 3.0
+"""How long a standby waits for the active node's status."""
+NO_REPORT: Final = (
+    "leases, rotations and other background work: the leader is changing, unhealthy or of an older version"
+)
+
+
+@dataclass
+class ClusterStatusOperations:
+    """The part of `sys/` that says what is wrong."""
+
+    lifecycle: Lifecycle
+    replication: Replication
+    reporting: Reporting
+    gauges: Gauges
+    unlisted = ("cluster-status",)
+
+    @operation(
+        "cluster-status",
+        read=True,
+        is_local=True,
+        works=Works.ON_SECONDARY
+        | Works.ON_UNCHECKED_STATE
+        | Works.WITH_FAILED_AUDIT
+        | Works.BY_REDIRECT
+        | Works.REJECTING_HEADER,
+    )
+    async def cluster_status(self, ctx: Context) -> Response:
+        """Show the members, backups and replication, and each fault with its cause, next command and page."""
+        node, info = self.lifecycle.vault, self.lifecycle.node
+        if not node.leads:
+            request = structs.replace(ctx.request, wrap_ttl_seconds=0)
+            with suppress(TimeoutError, RequestError):
+                async with asyncio.timeout(LEADER_SECONDS_MAX):
+                    outcome = await node.forwarder.forward(request, retry_here=lambda: node.leads)
+                if isinstance(outcome, Response) and outcome.data:
+                    data = json.decode(json.encode(outcome.data))  # It arrives as raw JSON.
+                    return Response(data | {"node_id": node.node_id})
+        facts, seal = await self._facts(), self.lifecycle.seal_status()
+        health = {"conditions": seal.get("conditions", ()), "replication_dr_mode": node.role.mode.value}
+        status = structs.replace(status_of(seal, health, {"ha_enabled": info.is_ha}), address=info.api_address)
+        return Response(facts | verdict_of(status.with_details(facts), node.store.wall_ns() / 1e9))
+
+    async def _facts(self) -> dict[str, Any]:
+        node, archiver = self.lifecycle.vault, self.replication.archives.archiver
+        facts = RaftOperations(self.lifecycle).describe_members(node.reading())
+        facts["has_audit_device"] = node.audit_broker.has_devices
+        if node.level < Level.ACTIVE or node.health.message(Check.STATE):
+            return facts | {"unchecked": NO_REPORT}
+        for member in facts["members"]:
+            member["unhealthy_seconds"] = int(self.gauges.unhealthy_seconds(member["node_id"]))
+        for archive in facts["archives"]:
+            if archiver and (writer := archiver.writers.get(archive["name"])):
+                archive |= {"state": writer.status.state, "reason": writer.status.pause or writer.status.fault}
+        if node.role.is_secondary:
+            facts["replication"] = await self.replication.status()
+        elif node.role.is_primary:  # Its whole status would wait for the bucket.
+            facts["replication"] = {"mode": "primary", "known_secondaries": sorted(read_pairings(node.reading()))}
+        return facts | {"reported": to_builtins(await self._reported())}
+
+    async def _reported(self) -> list[Problem]:
+        """Return the faults and notices that only the active node can find."""
+        node = self.lifecycle.vault
+        found = list(counted_failures(node.pipeline.metrics))
+        if not node.role.is_secondary:  # Only its primary can repair these.
+            found += [*failing_jobs(node.reading(), node.jobs), *overdue_secrets(self.reporting.overdue)]
+        if left := [each async for each in self._left_of_full_rotation()]:
+            found.append(Problem(Check.NEW_KEYS.label, "The rotation of all keys is unfinished", "; ".join(left)))
+        return found
+
+    async def _left_of_full_rotation(self) -> AsyncIterator[str]:
+        node = self.lifecycle.vault
+        if not node.reading().barrier.keyring.full_term:
+            return
+        if (percent := percent_reencrypted(node.reading())) < 100:
+            yield f"{percent} % of the records have the new key"
+        authority = authority_status(node)
+        if names := authority.awaited or authority.left_behind:
+            yield f"members that lack the cluster's new authority: {', '.join(names)}"
+        if count := sum([each.is_pending async for each in key_statuses(node.reading())]):
+            yield f"namespaces that still have an old key: {count}"

@@ -1,0 +1,72 @@
+"""Which facts are faults."""
+
+import shlex
+
+import pytest
+
+from conclave.status.facts import Archive, Condition, Member, Status
+from conclave.status.judging import GRACE_SECONDS, verdict_of
+from conclave.status.problems import Problem
+
+ABSENCES = [{"is_sealed": True}, {"is_reachable": False}, {"is_lagging": True}]
+
+
+def conditions(*names):
+    return tuple(Condition(name, "degraded", "a cause") for name in names)
+
+
+def trio(**third):
+    return Status(members=(Member("a", is_leader=True), Member("b"), Member("c", "https://c:8200", **third)))
+
+
+def faults(status, field="name"):
+    return [each[field] for each in verdict_of(status, 0)["faults"]]
+
+
+@pytest.mark.parametrize("state", [*ABSENCES, {"conditions": conditions("leader_connection")}])
+def test_a_restarting_member_is_a_fault_only_after_the_grace(state):
+    assert verdict_of(trio(unhealthy_seconds=GRACE_SECONDS - 1, **state), 0)["state"] == "settling"
+    assert faults(trio(unhealthy_seconds=GRACE_SECONDS, **state), "nodes") == [["c"]]
+
+
+def test_a_new_leader_gives_no_new_grace_to_a_silent_member():
+    assert faults(trio(is_reachable=False, unhealthy_seconds=0, last_contact_ms=60_000)) == ["unreachable"]
+
+
+def test_a_sealed_member_is_unsealed_at_its_own_address():
+    status = trio(is_sealed=True, unhealthy_seconds=60)
+
+    assert faults(status, "command") == ["conclave operator unseal -address=https://c:8200"]
+
+
+def test_an_election_is_no_fault():
+    assert faults(Status(has_leader=False)) == []
+
+
+@pytest.mark.parametrize(
+    ("status", "name"),
+    [
+        (Status(has_leader=False, conditions=conditions("leader_connection")), "no_leader"),
+        (Status(has_leader=False, conditions=conditions("store", "leader_connection")), "store"),
+        (Status(has_leader=False, is_sealed=True, is_initialized=False, conditions=conditions("store")), "store"),
+        (Status(has_leader=False, is_sealed=True, conditions=conditions("join", "leader_connection")), "join"),
+        (Status(conditions=conditions("lost_writes", "archive"), archives=(Archive("x", "paused"),)), "lost_writes"),
+        (trio(is_lagging=True, conditions=conditions("log", "data_disk", "disk_space")), "log"),
+        (Status(members=tuple(Member(name, conditions=conditions("audit")) for name in "abc")), "audit"),
+        (trio(conditions=conditions("of_a_newer_version")), "of_a_newer_version"),
+    ],
+)
+def test_one_cause_gives_one_fault(status, name):
+    assert faults(status) == [name]
+
+
+def test_a_fault_hides_nothing_of_another_member():
+    members = Member("a", conditions=conditions("log")), Member("b", conditions=conditions("disk_space"))
+
+    assert faults(Status(members=members)) == ["log", "disk_space"]
+
+
+def test_names_in_a_command_are_quoted():
+    problem = Problem("webhook", "", "", namespace="a b", subject="it's {at} $HOME=")
+
+    assert shlex.split(problem.command) == ["conclave", "read", "-namespace=a b", "it's {at} $HOME="]

@@ -176,7 +176,7 @@ class VaultNode(Services):
         services = self.snapshots, self.archives, self.replication, self.recovery, self.webhooks, self.reporting
         key_services = self.lifecycle, self.namespace_shares, self.external_keys, vault.namespace_keys
         core = vault.pipeline, vault.jobs, vault.audit_broker, vault.http_rules, vault.event_demand
-        self.system = System(vault, self.provided, vault.search_indexes, *services, *key_services, *core)
+        self.system = System(vault, self.provided, self.gauges, vault.search_indexes, *services, *key_services, *core)
         vault.pipeline.install_system(self.system)
         self.replica.serve_members(self._serve_member)
         self.replica.set_authority_key(self.lifecycle.authority_key)

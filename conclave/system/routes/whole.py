@@ -13,6 +13,7 @@ from conclave.system.routes.audit import AuditOperations
 from conclave.system.routes.billing import BillingOperations
 from conclave.system.routes.ceremonies import CeremonyOperations
 from conclave.system.routes.clock import ClockOperations
+from conclave.system.routes.cluster_status import ClusterStatusOperations
 from conclave.system.routes.configuration import ConfigurationOperations
 from conclave.system.routes.control_groups import ControlGroupOperations
 from conclave.system.routes.explanations import ExplainOperations
@@ -62,6 +63,7 @@ TOPICS: Final = (
     CapabilityOperations,
     CeremonyOperations,
     ClockOperations,
+    ClusterStatusOperations,
     ConfigurationOperations,
     ControlGroupOperations,
     EventOperations,

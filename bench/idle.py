@@ -45,9 +45,9 @@ def _measure(arguments: argparse.Namespace) -> dict[str, Any]:
     programs = [with_workers(WORKERS), *running.earlier(arguments, WORKERS)]
     with temporary_clusters(programs, size=1) as clusters:
         rows = list(_starts(clusters, arguments.rounds))
-        rows += _idling("alone", _watch(clusters, arguments.seconds))
+        rows += _idling("alone", watch(clusters, arguments.seconds))
     with temporary_clusters(programs) as clusters:
-        builds = _watch(clusters, arguments.seconds)
+        builds = watch(clusters, arguments.seconds)
     rows += _idling("leader of three", [nodes[:1] for nodes in builds])
     rows += _idling("standby", [nodes[1:] for nodes in builds])
     return {"tables": [Table(("figure", "Conclave", *(each.name for each in programs[1:])), rows)]}
@@ -89,7 +89,7 @@ def _when(holds: Callable[[], bool]) -> float:
 # -- idle nodes --
 
 
-def _watch(clusters: Sequence[Cluster], seconds: int) -> list[list[_Idle]]:
+def watch(clusters: Sequence[Cluster], seconds: int) -> list[list[_Idle]]:
     """Return the figures of each cluster's nodes, the leader first."""
     nodes = [[cluster.leader(), *cluster.standbys()] for cluster in clusters]
     time.sleep(SETTLE_SECONDS)

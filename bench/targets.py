@@ -77,6 +77,7 @@ BENCHMARKS: Final = {
     "stores": Benchmark("PostgreSQL and etcd, beside Vault; the start of new nodes", ["bench.stores"], _PEERS),
     "standby": Benchmark("each node's CPU for writes through a standby", ["bench.comparisons.standby"], flags=_SOME),
     "idle": Benchmark("a node's start, idle memory and idle CPU", ["bench.idle"], ()),
+    "status": Benchmark("`status -cluster` with many leases, and idle CPU", ["bench.status"], ()),
     "failover": Benchmark("each way to lose the leader", ["bench.failover"], (), {"ROUNDS": "--rounds"}),
     "engines": Benchmark("logins, certificates, signatures and database credentials", _ENGINES),
     "confirming": Benchmark("reads with and without `confirm_reads`", ["bench.confirming"], is_recorded=False),

@@ -379,6 +379,11 @@ class Overlay:
             records, is_cut = first_records(current, after, count_max, bytes_max)
         return KeyRange(after, records[-1][0] if is_cut else last), records
 
+    def unflushed(self) -> dict[bytes, bytes | None]:
+        """Return the committed changes that a reader may lack; None for a deleted key."""
+        assert not self.is_swapping, "a reader would see the other table"
+        return self._changes_in(b"", _BEHIND_ALL)
+
     def _changes_in(self, after: bytes, last: bytes) -> dict[bytes, bytes | None]:
         first_prefix = after[:PREFIX_BYTES]
         return {

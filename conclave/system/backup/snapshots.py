@@ -112,7 +112,8 @@ OTHER_PAUSE: Final = (
 NOT_ALONE: Final = (
     "the snapshot was taken from a cluster with other keys, which the other members of this cluster could not open; "
     "remove them first (operator raft remove-peer), restore, and let them join again with wiped data directories; "
-    "on an external store, stop them instead"
+    "on an external store, stop them instead. Or restore it on a new node that is not initialized "
+    '(see "Restore a lost cluster" in the manual)'
 )
 UNABLE: Final = "{}. These members lack its automatic seal, are unreachable, or run an older version: {}"
 JOINING: Final = "a node is joining the cluster; nothing has changed, try again"
@@ -185,13 +186,13 @@ class Snapshots:
             raise Unavailable(CORRUPT_HERE)
         index = await vault.replica.read_barrier()
         try:
-            await vault.store.flush_up_to(index)
+            await vault.store.flush_up_to(vault.store.overlay.swapped_at if is_salvage else index)
         except StorageError as error:
             raise Unavailable(f"this node cannot write its state: {error}") from error
         keys = vault.serving_keys()  # again: a state with other keys may have replaced the old one in the meantime
         reader = vault.store.overlay.open_reader()
         try:
-            barrier = _barrier_of(reader, keys)
+            barrier = _barrier_of(reader, keys, vault.store.overlay.unflushed() if is_salvage else {})
         except StorageError as error:
             reader.close()
             raise vault.failure(error) from error
@@ -200,7 +201,7 @@ class Snapshots:
             for peer in vault.membership.peers()
         ]
         log.info("saving a snapshot", extra={"index": reader.applied.index, "records": reader.count})
-        salvage = SalvageReader(reader, barrier) if is_salvage else None
+        salvage = SalvageReader(reader, barrier, vault.store.overlay) if is_salvage else None
         content = write_file(
             salvage or reader,
             os.urandom(SNAPSHOT_ID_BYTES),
@@ -437,13 +438,13 @@ def _temporary_directory() -> Path:
     return Path(tempfile.gettempdir())
 
 
-def _barrier_of(reader: StateReader, keys: Keys) -> Barrier:
+def _barrier_of(reader: StateReader, keys: Keys, unflushed: dict[bytes, bytes | None]) -> Barrier:
     """Return a barrier with the keyring of a state, because this node's own one may be newer than the file.
 
     Raises:
         StorageError: its records for unsealing are damaged, or its keyring does not open.
     """
-    clear = {key: reader.get(key) or b"" for key in CLEAR_KEYS}
+    clear = {key: unflushed.get(key) or reader.get(key) or b"" for key in CLEAR_KEYS}
     check_clear_records(clear)
     return Barrier(keys.open_keyring(clear[KEYRING_KEY])[1])
 

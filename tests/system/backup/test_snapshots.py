@@ -1,8 +1,10 @@
 """Saving the state to a file and restoring it, on one node: what is rejected, and what a broken-off restoring leaves."""
 
 import asyncio
+import contextlib
 from collections.abc import AsyncIterator, Callable
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -12,15 +14,16 @@ from conclave.cluster.replica import NodeState
 from conclave.core.node.forwarding import UNKNOWN_OUTCOME
 from conclave.core.state.gate import StateGate
 from conclave.core.state.state_machine import RESTORING, SETTLE_SECONDS_MAX
-from conclave.sdk.engine import Response
-from conclave.sdk.errors import InvalidRequest, PermissionDenied, RequestError, TooLarge, Unavailable
+from conclave.sdk.engine import Operation, Response
+from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied, RequestError, TooLarge, Unavailable
+from conclave.storage.errors import Corrupt
 from conclave.storage.state.writeset import Stage
 from conclave.system.backup import opening, snapshots
 from conclave.system.backup.opening import FOREIGN
-from conclave.system.backup.snapshots import DOWNLOADS_MAX
+from conclave.system.backup.snapshots import DOWNLOADS_MAX, Snapshots
 from conclave.system.backup.staging import BROKEN_OFF, replacing_state
 from tests.clients import auth_of, rejection
-from tests.support.fakes import data_of, on_loop, started_vault, until
+from tests.support.fakes import data_of, on_loop, request_for, started_vault, until
 from tests.system.snapshot_files import (
     FORCE,
     PATH,
@@ -456,3 +459,21 @@ async def test_a_file_that_is_saved_while_the_keys_are_rotated_can_be_restored(
 
         assert await restore(fake, content) == Response()
         assert await value(fake) == "before"
+
+
+@on_loop
+async def test_a_salvage_needs_no_write_and_has_the_unflushed_changes(monkeypatch):
+    async with started_vault() as fake:
+        await written(fake, "flushed")
+        await fake.write("secret/data/deleted", {"data": {}})
+        await fake.store.flush()
+        with monkeypatch.context() as patched:
+            patched.setattr(type(fake.store), "flush", AsyncMock(side_effect=Corrupt("MDB_BAD_TXN")))
+            await written(fake, "only in memory")
+            await fake.start(request_for(Operation.DELETE, "secret/metadata/deleted", token=fake.root))
+            with contextlib.closing(await Snapshots(fake.vault).download(is_salvage=True)) as file:
+                content = b"".join([piece async for piece in file])
+
+        assert await restore(fake, content) == Response()
+        assert await value(fake) == "only in memory"
+        assert isinstance(await fake.read("secret/data/deleted"), NotFound)

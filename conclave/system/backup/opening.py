@@ -63,9 +63,10 @@ ROUTERS_MAX: Final = 64
 """Namespaces of a copy whose routers are cached."""
 
 FOREIGN: Final = (
-    "the snapshot was taken from a cluster with other keys, so it cannot be read here; restore it into a node of its "
-    "own cluster, or with -force (snapshot-force) into a new one: that replaces everything, including keys and shares, and "
-    "afterwards the shares of the snapshot's cluster unseal the node"
+    "the snapshot was taken from a cluster with other keys, or after a rekey or root key rotation that this cluster lacks; "
+    "stop this cluster, repeat the restore on a new node that is not initialized, and unseal that with the shares of the "
+    'snapshot\'s time (see "Restore a lost cluster" in the manual). A cluster of one node also takes a file with '
+    "`conclave operator raft snapshot restore -force` (snapshot-force), which replaces everything, including keys and shares"
 )
 NEWER: Final = "a newer version wrote this snapshot; upgrade every node of this cluster, then restore it"
 NO_SPACE: Final = "there is no space on this node's disk for the snapshot"

@@ -76,6 +76,30 @@ def test_old_shares_open_the_backup_of_their_time_and_none_of_later(cluster: Clu
         thief.stop()
 
 
+@pytest.mark.slow
+def test_a_cluster_from_before_a_rekey_names_a_restore_that_works(cluster, tmp_path):
+    old_key, first = cluster.key, save(tmp_path, cluster, "first.snap")
+    new_share(cluster, cluster.leader())
+    cluster.write(cluster.leader(), "x", kind="after")
+    second, restore = save(tmp_path, cluster, "second.snap"), ("operator", "raft", "snapshot", "restore")
+    with Cluster(tmp_path, "ab") as copies:
+        (behind, new), copies.key, copies.token = copies.nodes, old_key, cluster.token
+        behind.start()
+        assert run(tmp_path, copies, behind, *restore, str(first)).returncode == 0
+        copies.unseal(behind)
+        wait_until(lambda: behind.health() == 200, "it leads")
+
+        assert "on a new node that is not initialized" in run(tmp_path, copies, behind, *restore, str(second)).stderr
+
+        behind.end()
+        new.start()
+        assert run(tmp_path, copies, new, *restore, str(second)).returncode == 0
+        copies.key = cluster.key
+        copies.unseal(new)
+        wait_until(lambda: new.health() == 200, "it leads")
+        assert copies.read(new, "x") == {"kind": "after"}
+
+
 def test_a_member_that_was_frozen_when_the_shares_changed_serves_again_by_itself(cluster: Cluster) -> None:
     frozen, other = cluster.standbys()
     frozen.send(signal.SIGSTOP)

@@ -11,6 +11,8 @@ from tests.repo.stored_types.rules import Change, Harmless, NotStored
 CHANGES: Final[dict[str, Change]] = {
     "engines.database.records:StaticRole.doubt": Harmless("older members try no login, and give no warning"),
     "engines.ldap.accounts:Account.doubt": Harmless("older members try no login, and give no warning"),
+    "engines.aws.static_roles:StaticRole.rotated_ns": Harmless("without it, a restore goes by the due time"),
+    "sdk.root_credentials.schedule:RootSchedule.rotated_ns": Harmless("without it, a restore goes by since_ns"),
     "sdk.root_credentials.schedule:RootSchedule.moved_ns": Harmless("without it, logins are tried as by older members"),
     "system.external_keys.calls:Result": NotStored("it goes only from a node's child process to that node"),
     "system.external_keys.records:Config.is_rejection_certain": Harmless(

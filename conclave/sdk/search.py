@@ -4,7 +4,7 @@ The core keeps the index and applies the policies. The engine says where its sec
 disclose what about them, and how to summarize a record (`Engine.summarize`). A summary never contains a secret's values.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from enum import IntEnum
 
 import msgspec
@@ -50,11 +50,14 @@ class Searchable(Struct, frozen=True):
             them, and may move to a later one.
         disclosures: all operations that show names, metadata or keys. A search shows a token no more than they do.
         version: of the engine's API, so that clients know how to read a result.
+        succeeds: gets a directory and two records of a secret. It tells a restore whether the first is a later state of the
+            second; None if that is unknown.
     """
 
     directories: tuple[str, ...]
     disclosures: tuple[Disclosure, ...]
     version: int
+    succeeds: Callable[[str, bytes, bytes], bool | None] = lambda *_: None
 
 
 class Summary(Struct, frozen=True):

@@ -2,10 +2,13 @@
 
 import asyncio
 from collections.abc import AsyncIterator
+from unittest.mock import AsyncMock, patch
 
 from conclave.core.request.outcomes import Outcome
 from conclave.sdk.engine import Operation, Request, Response
 from conclave.storage.state.writeset import Stage, WriteSet
+from conclave.system.backup.setbacks.report import Setbacks
+from conclave.system.backup.snapshots import Snapshots
 from tests.support.fakes import FakeVault, data_of, request_for, until
 
 PATH = "sys/storage/raft/snapshot"
@@ -35,6 +38,12 @@ def restoring(content: bytes, fake: FakeVault, path: str = PATH) -> Request:
 
 async def restore(fake: FakeVault, content: bytes, path: str = PATH) -> Outcome:
     return await fake.start(restoring(content, fake, path))
+
+
+async def revert_to(fake, content):
+    """Go back like a copy of the disks, which keeps no credential and revokes no lease."""
+    with patch.object(Snapshots, "_compare", AsyncMock(return_value=Setbacks({}))):
+        assert await restore(fake, content) == Response()
 
 
 async def saved_before(fake: FakeVault) -> bytes:

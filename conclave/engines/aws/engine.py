@@ -14,7 +14,8 @@ from conclave.sdk import Feature, HeldLease, InvalidRequest, Lease, MountContext
 from conclave.sdk.engine.previews import Subject
 from conclave.sdk.engine.recoverable import OWNS_ACCOUNT, Recoverable
 from conclave.sdk.engine.reports import roles_in
-from conclave.sdk.engine.restores import Compared, Loss
+from conclave.sdk.engine.restores import Compared, Loss, Rotated, taking
+from conclave.sdk.formats import NANOSECONDS
 
 REPORTED_ROLES: Final = roles_in("role/", area="roles/")
 
@@ -38,13 +39,19 @@ class Aws(ConfigOperations, RoleOperations, static_roles.StaticRoleOperations):
     feature = Feature.PROVIDERS
     calls_outside = True
     compared = (
-        Compared(Loss.ROOT_CREDENTIALS, "config/root", Config, lambda config: [config.secret_key]),
+        ROOT_KEY.compared(Config, lambda it: (it.iam_endpoint, it.sts_endpoint, *it.sts_fallback_endpoints)),
         Compared(
             Loss.STATIC_CREDENTIALS,
             "static-role/",
             static_roles.StaticRole,
             lambda role: [role.key],
             lambda name, _: f"static-roles/{name}",
+            rotated=Rotated(
+                lambda _, role: [] if role.is_deleting else [role.user_id],  # The mount sends this key nowhere.
+                taking("key", "previous_id", "due_ns", "rotated_ns"),
+                lambda _, role: [role.attempt_path],
+                rotated_ns=lambda role: role.rotated_ns or role.due_ns - role.rotation_period * NANOSECONDS,
+            ),
         ),
     )
     unlisted = ("sts/",)

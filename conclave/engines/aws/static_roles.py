@@ -60,6 +60,7 @@ class StaticRole(Struct, frozen=True, array_like=True):
         user_id: IAM's id of the user; another user with the same name has another id.
         previous_id: of the role's key before `key`.
         is_deleting: whether its key may have been deleted. The key is not served, and the task finishes the deletion.
+        rotated_ns: when `key` was created; 0 if it was imported, or an older version has written the record.
     """
 
     username: str = ""
@@ -72,6 +73,7 @@ class StaticRole(Struct, frozen=True, array_like=True):
     previous_id: str = ""
     due_ns: int = 0
     is_deleting: bool = False
+    rotated_ns: int = 0
 
     @property
     def owner_path(self) -> str:
@@ -284,7 +286,7 @@ async def _rotate(ctx: MountContext, name: str, role: StaticRole) -> None:
             _forget(step, path)
             _rotation(name).emit(step)
             due_ns = step.now_ns + role.rotation_period * NANOSECONDS
-            save(step, name, replace(role, key=key, previous_id=current_id, due_ns=due_ns))
+            save(step, name, replace(role, key=key, previous_id=current_id, due_ns=due_ns, rotated_ns=step.now_ns))
 
         await ctx.atomically(commit)
 

@@ -1,7 +1,6 @@
 """The operations of the database engine."""
 
 from functools import partial
-from operator import attrgetter
 from typing import Final
 
 from msgspec import structs
@@ -30,11 +29,11 @@ from conclave.engines.database.records import (
     ROLES,
     STATIC_ROLES,
     Account,
-    Connection,
     PreexistingAccount,
     Role,
     StaticRole,
 )
+from conclave.engines.database.restores import COMPARED
 from conclave.engines.database.rotation import ROOT_TASK, STATIC_TASK, RootPassword, StaticPassword
 from conclave.engines.database.unfilled import check_statements, plugin_of, renewal_statements
 from conclave.engines.database.upgrades import CHECKED
@@ -63,7 +62,6 @@ from conclave.sdk.databases.statements import has_statements
 from conclave.sdk.engine.previews import Subject
 from conclave.sdk.engine.recoverable import OWNS_ACCOUNT, Recoverable
 from conclave.sdk.engine.reports import roles_in
-from conclave.sdk.engine.restores import Compared, Loss
 from conclave.sdk.fields.cron import is_new_form
 from conclave.sdk.listing import VISITED_AT_ONCE, names_in
 from conclave.sdk.root_credentials.schedule import ROOT_SCHEDULES, RootSchedule
@@ -97,16 +95,7 @@ class Database(Engine):
     )
     importer = "conclave.engines.database.importing:DatabaseImporter"
     calls_outside = True
-    compared = (
-        Compared(Loss.ROOT_CREDENTIALS, "config/", Connection, attrgetter("password", "next_password")),
-        Compared(
-            Loss.STATIC_CREDENTIALS,
-            "static-role/",
-            StaticRole,
-            attrgetter("password", "next_password"),
-            lambda name, _: f"static-roles/{name}",
-        ),
-    )
+    compared = COMPARED
     swept = "spared/"
     plugins = DATABASES
 

@@ -104,7 +104,7 @@ class RootPassword(_SharedPassword, RootPasswordRotation):
     async def check_unmanaged(self, ctx: Context, connection: Connection) -> None:
         """Reject a write that gives the connection the account of its static role; warn of another connection's."""
         before = CONNECTIONS.get(ctx, self._name)
-        if before is None or _account(before) != _account(connection):
+        if before is None or account_of(before) != account_of(connection):
             async for name in names_in(ctx.storage, "static-role"):
                 role = STATIC_ROLES.get(ctx, name)
                 if role and role.db_name == self._name:
@@ -352,7 +352,7 @@ class StaticPassword(_SharedPassword):
         step.storage.put(STATIC_ROLES.path(self._name), structs.replace(self._role(step), **changes))
 
 
-def _account(connection: Connection) -> tuple[str, set[object]]:
+def account_of(connection: Connection) -> tuple[str, set[object]]:
     """Return the user and the servers of a connection; no servers if this node cannot read its address."""
     settings = Settings(connection.plugin, connection.details, connection.username, ("password",))
     try:
@@ -362,8 +362,8 @@ def _account(connection: Connection) -> tuple[str, set[object]]:
 
 
 def _has_servers_of(known: Connection | None, connection: Connection) -> bool:
-    servers = _account(connection)[1]
-    return bool(known and servers and servers <= _account(known)[1])
+    servers = account_of(connection)[1]
+    return bool(known and servers and servers <= account_of(known)[1])
 
 
 async def check_not_own(ctx: Context, role: StaticRole, used: Connection | None, connection: Connection | None) -> None:
@@ -383,8 +383,8 @@ def has_same_user(role: StaticRole, used: Connection | None, connection: Connect
     name, url = role.username.rstrip(), str(connection.details.get("connection_url"))  # MySQL ignores trailing spaces.
     may_be_named = name == connection.username or name in unquote(url)  # This spares most addresses their parsing.
     if used and may_be_named and (connection.password or has_password_in_address(connection)):
-        user, servers = _account(connection)
-        return user == name and bool(servers & _account(used)[1])
+        user, servers = account_of(connection)
+        return user == name and bool(servers & account_of(used)[1])
     return False
 
 

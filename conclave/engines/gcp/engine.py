@@ -1,5 +1,7 @@
 """The gcp engine, assembled from its groups of operations."""
 
+from typing import Final
+
 from typing_extensions import override
 
 from conclave.engines.gcp.cleanups import CLEANUP_TASK, clean_up
@@ -9,10 +11,19 @@ from conclave.engines.gcp.records import REPORTED, ROLESETS, STATIC_ACCOUNTS, Ac
 from conclave.engines.gcp.rolesets import RolesetOperations
 from conclave.engines.gcp.settings import ConfigOperations
 from conclave.engines.gcp.static_accounts import StaticAccountOperations
+from conclave.providers.google.api import Access
+from conclave.providers.google.mounts import ACCESS, logins_of
 from conclave.sdk import MountContext, exists_in
 from conclave.sdk.engine.previews import Subject
 from conclave.sdk.engine.recoverable import OWNS_ACCOUNT, Recoverable
-from conclave.sdk.engine.restores import Compared, Loss
+from conclave.sdk.engine.restores import Compared, Loss, Rotated, taking
+
+_ROTATED_KEY: Final = Rotated(
+    lambda storage, it: logins_of(storage.get(ACCESS, Access) or Access(), it.token_key and it.token_key.credentials),
+    taking("token_key"),
+    lambda _, account: [account.token_key.key.task],
+    rotated_ns=lambda account: account.token_key.key.created_ns,
+)
 
 
 class Gcp(IssuingOperations, ImpersonatedOperations, StaticAccountOperations, RolesetOperations, ConfigOperations):
@@ -37,7 +48,13 @@ class Gcp(IssuingOperations, ImpersonatedOperations, StaticAccountOperations, Ro
     compared = (
         *ConfigOperations.compared,
         *(
-            Compared(Loss.STATIC_CREDENTIALS, f"{kind}/", Account, lambda account: (account.email, account.token_key))
+            Compared(
+                Loss.STATIC_CREDENTIALS,
+                f"{kind}/",
+                Account,
+                lambda account: (account.email, account.token_key),
+                rotated=_ROTATED_KEY,
+            )
             for kind in REPORTED
         ),
     )

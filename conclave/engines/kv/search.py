@@ -8,6 +8,22 @@ from conclave.engines.kv.records import UNVERSIONED, Secret, data_of
 from conclave.sdk import Operation, Storage
 from conclave.sdk.search import Detail, Disclosure, Searchable, Summary, keys_of
 
+
+def _succeeds(directory: str, record: bytes, other: bytes) -> bool | None:
+    if directory == UNVERSIONED:
+        return None
+    later, earlier = _decode_secret(record), _decode_secret(other)
+    if later.created_ns != earlier.created_ns or later.updated_ns <= earlier.updated_ns:
+        return False
+    # After a step back, one number can mean two versions.
+    shared, newest = later.versions.get(earlier.current_version), earlier.versions.get(earlier.current_version)
+    return (
+        shared.created_ns == newest.created_ns
+        if shared and newest
+        else later.current_version >= earlier.current_version
+    )
+
+
 UNVERSIONED_ONLY: Final = Searchable(
     directories=(UNVERSIONED,),
     disclosures=(
@@ -29,6 +45,7 @@ VERSIONED: Final = Searchable(
         Disclosure(Operation.READ, "subkeys/", Detail.KEYS, needs_data=True),
     ),
     version=2,
+    succeeds=_succeeds,
 )
 
 _decode_secret = msgspec.msgpack.Decoder(Secret).decode

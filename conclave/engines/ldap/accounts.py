@@ -3,7 +3,7 @@
 `sdk/rotation.py` has the steps of a change. Each account belongs to one static role or one library.
 """
 
-from collections.abc import Iterable
+from collections.abc import Hashable, Iterable
 from contextlib import AbstractAsyncContextManager
 from typing import Final
 
@@ -18,8 +18,10 @@ from conclave.sdk import Context, InvalidRequest, MountContext, Storage
 from conclave.sdk.connectors.ldap_client import DirectorySettings, EntryChange
 from conclave.sdk.connectors.locks import locked
 from conclave.sdk.crypto import hash_text
+from conclave.sdk.engine.restores import Rotated
 from conclave.sdk.formats import NANOSECONDS
 from conclave.sdk.root_credentials.credential import OWN_ACCOUNT
+from conclave.sdk.root_credentials.schedule import schedule_in
 from conclave.sdk.rotation import Doubt, Passwords
 
 TASK: Final = "password/"
@@ -249,3 +251,29 @@ class AccountRotation(EntryRotation):
         if account is None:
             raise InvalidRequest("the account was removed by another request meanwhile")
         return account
+
+
+def _logins(storage: Storage, account: Account) -> list[Hashable]:
+    config = storage.get("config", Config) or Config()
+    entry, moved_ns = account.dn or (config.userdn, config.userattr), schedule_in(storage, "config").moved_ns
+    return [(url, moved_ns, entry, account.owner) for url in config.servers]
+
+
+def _merged(live: Account, restored: Account) -> Account:
+    """A loan that the snapshot lacks loses its lease, so the account is checked in."""
+    is_requested = live.is_requested or live.loan not in (None, restored.loan)
+    return replace(
+        live,
+        is_requested=is_requested,
+        period_seconds=restored.period_seconds,
+        password_policy=restored.password_policy,
+    )
+
+
+ROTATED_ACCOUNT: Final = Rotated(
+    _logins,
+    _merged,
+    lambda key, _: [TASK + key],
+    unfinished=lambda account: (account.next_password, account.loan),
+    rotated_ns=lambda account: account.counted_ns if account.password else 0,
+)

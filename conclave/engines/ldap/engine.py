@@ -3,7 +3,7 @@
 import msgspec
 from typing_extensions import override
 
-from conclave.engines.ldap.accounts import Account, check_not_own, find, run_password_task
+from conclave.engines.ldap.accounts import ROTATED_ACCOUNT, Account, check_not_own, find, run_password_task
 from conclave.engines.ldap.config import ROOT_ROTATION, Config, ConfigOperations
 from conclave.engines.ldap.dynamic_roles import (
     REPORTED_ROLES,
@@ -16,7 +16,7 @@ from conclave.engines.ldap.library import REPORTED_LIBRARIES, LibraryLease, Libr
 from conclave.engines.ldap.ownership import CLAIM_SECONDS, CLAIMS, Claim
 from conclave.engines.ldap.static_roles import REPORTED_STATIC_ROLES, StaticRoleOperations
 from conclave.engines.ldap.upgrades import CHECKED
-from conclave.providers.ldap.rotation import ERASE_TASK
+from conclave.providers.ldap.rotation import ERASE_TASK, compared_bind
 from conclave.sdk import Context, HeldLease, Lease, MountContext, Spelling, Step, Storage
 from conclave.sdk.engine.previews import Subject
 from conclave.sdk.engine.recoverable import OWNS_ACCOUNT, Recoverable
@@ -43,7 +43,7 @@ class Ldap(ConfigOperations, StaticRoleOperations, DynamicRoleOperations, Librar
     importer = "conclave.engines.ldap.importing:LdapImporter"
     calls_outside = True
     compared = (
-        Compared(Loss.ROOT_CREDENTIALS, "config", Config, lambda config: (config.bindpass, config.next_password)),
+        compared_bind(Config, "upndomain"),
         Compared(
             Loss.STATIC_CREDENTIALS,
             "account/",
@@ -51,6 +51,7 @@ class Ldap(ConfigOperations, StaticRoleOperations, DynamicRoleOperations, Librar
             # The revocation of a dropped loan changes the password, too.
             lambda account: (account.password, account.next_password, account.loan),
             lambda _, account: f"{account.owner} ({account.username})",
+            rotated=ROTATED_ACCOUNT,
         ),
     )
     swept = CLAIMS

@@ -9,7 +9,7 @@ from conclave.methods.aws.callers import caller_of
 from conclave.methods.aws.directory import is_bound, unique_ids
 from conclave.methods.aws.principals import Caller, principal_of
 from conclave.methods.aws.roles import Role, WriteRole, changed, described, warnings
-from conclave.methods.aws.settings import ACCOUNT_ROLES, CLIENT, Config, SettingsOperations, stored_config
+from conclave.methods.aws.settings import ACCOUNT_ROLES, CLIENT, ROOT_KEY, Config, SettingsOperations, stored_config
 from conclave.methods.aws.signed_requests import LOGIN_BYTES_MAX, NO_EC2, IamLogin, checked_request
 from conclave.sdk import (
     Context,
@@ -29,7 +29,6 @@ from conclave.sdk.auth.checks import check_current, check_origin, check_unchange
 from conclave.sdk.auth.named_roles import ROLES, RoleMethod, role_path
 from conclave.sdk.crypto import new_uuid
 from conclave.sdk.engine.recoverable import Recoverable, RoleId
-from conclave.sdk.engine.restores import Compared, Loss
 from conclave.sdk.fields.bodies import decode_fields
 
 
@@ -54,7 +53,7 @@ class Aws(SettingsOperations, AliasOperations, RoleMethod):
     importer = "conclave.methods.aws.importing:AwsImporter"
     feature = Feature.PROVIDERS
     calls_outside = True
-    compared = (Compared(Loss.ROOT_CREDENTIALS, CLIENT, Config, lambda config: [config.secret_key]),)
+    compared = (ROOT_KEY.compared(Config, lambda config: (config.iam_endpoint, config.sts_endpoint)),)
     role_type = Role
     role_fields = staticmethod(described)
     unlisted = ("roles", "role/{name}/tag", "config/certificate", "config/tidy", "roletag-", "tidy")

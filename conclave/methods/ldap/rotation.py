@@ -6,13 +6,12 @@ from msgspec.structs import replace
 from typing_extensions import override
 
 from conclave.methods.ldap.settings import Config
-from conclave.providers.ldap.rotation import BindRotation
+from conclave.providers.ldap.rotation import BindRotation, compared_bind
 from conclave.providers.ldap.sessions import LoginRejected, Session
 from conclave.providers.ldap.settings import PASSWORD_CHARACTERS
 from conclave.sdk import Context, Engine, Feature, InvalidRequest, MountContext, Response, hints, operation
 from conclave.sdk.connectors.ldap_client import DirectorySettings, EntryChange, check_urls, password_changes
 from conclave.sdk.crypto import new_base62
-from conclave.sdk.engine.restores import Compared, Loss
 
 RACF_PASSWORD_CHARACTERS: Final = 8
 
@@ -20,9 +19,7 @@ RACF_PASSWORD_CHARACTERS: Final = 8
 class RotationOperations(Engine):
     """The path `config/rotate-root`."""
 
-    compared = (
-        Compared(Loss.ROOT_CREDENTIALS, "config", Config, lambda config: (config.bindpass, config.next_password)),
-    )
+    compared = (compared_bind(Config),)
 
     @operation("config/rotate-root", update=True)
     @hints(

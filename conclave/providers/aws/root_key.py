@@ -8,7 +8,7 @@ A task is scheduled as long as the record exists. Without the right to list keys
 """
 
 import logging
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from contextlib import aclosing
 from typing import Any, Final
 
@@ -34,6 +34,7 @@ from conclave.sdk.connectors.http_client import NotSent
 from conclave.sdk.connectors.locks import is_postponed, latest
 from conclave.sdk.connectors.retries import Backoff
 from conclave.sdk.engine import Context, Later, MountContext, Response
+from conclave.sdk.engine.restores import Compared, Loss, Rotated, taking
 from conclave.sdk.errors import InvalidRequest, RequestError, Unavailable
 from conclave.sdk.formats import clean_value
 from conclave.sdk.root_credentials.credential import RootCredential
@@ -80,6 +81,18 @@ class RootKey(RootCredential):
     ) -> None:
         super().__init__(ROOT_TASK, "aws/root-rotate", path, target=TARGET, subject="the access key")
         self.load, self._secret, self.store = load, secret, store
+
+    def compared(self, config_type: type[Struct], endpoints: Callable[[Any], Iterable[str]]) -> Compared:
+        """Declare the key for restores. `endpoints` returns the addresses in a configuration; empty ones for AWS's own."""
+        rotated = Rotated(
+            lambda _, config: endpoints(config),
+            taking(*self.secret_fields),
+            lambda *_: [ROOT_TASK],
+            descends=lambda live, restored, config: self.descends(live, restored, config.secret_key),
+        )
+        return Compared(
+            Loss.ROOT_CREDENTIALS, self.path, config_type, lambda config: [config.secret_key], rotated=rotated
+        )
 
     @override
     def login(self, ctx: Context, sent: Any = None) -> tuple[str, str]:

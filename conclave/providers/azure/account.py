@@ -18,13 +18,15 @@ from conclave.providers.azure.resource_ids import check_guid
 from conclave.sdk import one_of
 from conclave.sdk.connectors.http_client import check_address
 from conclave.sdk.engine import Context
-from conclave.sdk.engine.restores import Compared, Loss
+from conclave.sdk.engine.restores import Compared, Loss, Rotated, taking
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.marks import HIDDEN, NOT_SECRET, confidential
 from conclave.sdk.fields.root_rotation import ScheduleFields, described_rotation
 from conclave.sdk.formats import Seconds, clean_value, rfc3339
 
 ACCOUNT_PATH: Final = "account"
+ROTATIONS: Final = "rotations/"
+"""The directory of unfinished rotations. The path of each is also the name of its task."""
 PASSWORD_SECONDS: Final = 4380 * 3600
 """Default lifetime of a rotated password: six months."""
 PASSWORD_SECONDS_MAX: Final = 100 * 365 * 86_400
@@ -214,5 +216,14 @@ def completed(ctx: Context, account: Account) -> Account:
 
 
 COMPARED_ACCOUNT: Final = Compared(
-    Loss.ROOT_CREDENTIALS, ACCOUNT_PATH, Account, lambda account: [account.client_secret], lambda *_: "config"
+    Loss.ROOT_CREDENTIALS,
+    ACCOUNT_PATH,
+    Account,
+    lambda account: [account.client_secret],
+    lambda *_: "config",
+    rotated=Rotated(
+        lambda _, it: [(it.cloud, it.tenant_id.lower(), it.client_id.lower())] if it.client_secret else [],
+        taking("client_secret", "expires_ns"),
+        lambda *_: [ROTATIONS],
+    ),
 )

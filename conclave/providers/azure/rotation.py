@@ -16,7 +16,7 @@ from typing import Final
 from msgspec import Struct, structs
 from typing_extensions import override
 
-from conclave.providers.azure.account import ACCOUNT_PATH, PASSWORD_SECONDS, Account, account_of, completed
+from conclave.providers.azure.account import ACCOUNT_PATH, PASSWORD_SECONDS, ROTATIONS, Account, account_of, completed
 from conclave.providers.azure.passwords import (
     ListedPassword,
     Registration,
@@ -45,8 +45,6 @@ from conclave.sdk.rotation import await_backup
 
 log = logging.getLogger(__name__)
 
-ROTATIONS: Final = "rotations/"
-"""The directory of unfinished rotations. The path of each is also the name of its task."""
 DELAY_NS: Final = 60 * NANOSECONDS
 """The time that Azure gets to replicate a new password before its first use."""
 _OLD_STAYS: Final = (

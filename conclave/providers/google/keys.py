@@ -28,6 +28,7 @@ from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import rsa
+from cryptography.hazmat.primitives.asymmetric.types import PrivateKeyTypes
 from cryptography.hazmat.primitives.serialization import (
     Encoding,
     NoEncryption,
@@ -227,6 +228,12 @@ def retire(step: MountContext, key: Key, due_ns: int = 0) -> Response:
     return Response()
 
 
+def removals_of(credentials: Credentials) -> list[str]:
+    """Return the names that the removal of a key can have: before its adoption, and after its retirement."""
+    private_key = load_pem_private_key(credentials.private_key.encode(), None, unsafe_skip_rsa_key_validation=True)
+    return [KEY_TASK + _fingerprint(private_key), KEY_TASK + credentials.private_key_id]
+
+
 async def remove_key(ctx: MountContext, google: Google, key: Key, *, is_account_deleted: bool = False) -> Step:
     """Delete a key, and return the step that records the result.
 
@@ -302,8 +309,8 @@ def _generate(bits: int) -> rsa.RSAPrivateKey:
     return rsa.generate_private_key(65537, bits)
 
 
-def _fingerprint(certificate: x509.Certificate) -> str:
-    public = certificate.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
+def _fingerprint(holder: x509.Certificate | PrivateKeyTypes) -> str:
+    public = holder.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
     return hashlib.sha256(public).hexdigest()
 
 

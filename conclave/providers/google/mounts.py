@@ -5,7 +5,7 @@ key deleted, by the request or else by a task. So the mount has a working key, w
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Collection, Sequence
+from collections.abc import Awaitable, Callable, Collection, Hashable, Sequence
 from typing import Annotated, Any, ClassVar, Final
 
 from msgspec import Meta, json, structs
@@ -13,12 +13,12 @@ from typing_extensions import override
 
 from conclave.providers.google.api import Access, Google, Rejected, ServiceAccount
 from conclave.providers.google.credentials import CLOUD_SCOPE, Credentials, read_credentials
-from conclave.providers.google.keys import Key, adopt, create_key, remove_key, retire
+from conclave.providers.google.keys import Key, adopt, create_key, removals_of, remove_key, retire
 from conclave.sdk.connectors.deadlines import seconds_left, within
 from conclave.sdk.connectors.http_client import check_address
 from conclave.sdk.connectors.locks import locked
 from conclave.sdk.engine import Context, Engine, Feature, MountContext, Response, Step, operation
-from conclave.sdk.engine.restores import Compared, Loss
+from conclave.sdk.engine.restores import Compared, Loss, Rotated, taking
 from conclave.sdk.errors import InvalidRequest, RequestError, Unavailable
 from conclave.sdk.fields.marks import HIDDEN, MULTILINE, confidential
 from conclave.sdk.fields.root_rotation import ScheduleFields, described_rotation
@@ -55,6 +55,11 @@ class AccessFields(ScheduleFields):
 def access_of(ctx: Context) -> Access:
     """Return how a mount reaches Google."""
     return ctx.storage.recall(ACCESS, Access) or Access()
+
+
+def logins_of(access: Access, key: Credentials | None) -> list[Hashable]:
+    """Return the account of a key with the addresses that it is used at, for `Rotated`."""
+    return [(key.client_email, frozenset(access.endpoints.items()))] if key else []
 
 
 def google_of(ctx: MountContext) -> Google:
@@ -131,7 +136,18 @@ class GoogleMount(Engine):
 
     calls_outside = True
     compared: ClassVar[tuple[Compared, ...]] = (
-        Compared(Loss.ROOT_CREDENTIALS, ACCESS, Access, lambda access: [access.credentials], lambda *_: "config"),
+        Compared(
+            Loss.ROOT_CREDENTIALS,
+            ACCESS,
+            Access,
+            lambda access: [access.credentials],
+            lambda *_: "config",
+            rotated=Rotated(
+                lambda _, access: logins_of(access, access.credentials),
+                taking("credentials", "previous", "is_generated"),
+                lambda _, it: [task for key in (it.credentials, it.previous) if key for task in removals_of(key)],
+            ),
+        ),
     )
     feature = Feature.PROVIDERS
 

@@ -1,6 +1,7 @@
 """Passwords of entries for `sdk/rotation.py`: a modify request sets one, and a bind tests it."""
 
 from abc import abstractmethod
+from operator import attrgetter
 from typing import Any, ClassVar, Final
 
 from msgspec import Struct
@@ -13,6 +14,7 @@ from conclave.sdk import Context, Feature, MountContext, Unavailable
 from conclave.sdk.auth.checks import overwritten
 from conclave.sdk.connectors.http_client import NotSent
 from conclave.sdk.connectors.ldap_client import DirectoryRejection, DirectorySettings, EntryChange, hidden
+from conclave.sdk.engine.restores import Compared, Loss, Rotated, taking
 from conclave.sdk.formats import NANOSECONDS
 from conclave.sdk.root_credentials.credential import RootPasswordRotation
 from conclave.sdk.root_credentials.schedule import ROOT_SCHEDULES
@@ -20,6 +22,7 @@ from conclave.sdk.rotation import PasswordRotation, Passwords
 
 _OTHER: Final = 80
 """The result code of OpenLDAP's load balancer for a lost response. RACF uses it for rejections."""
+_TASK: Final = "root"
 ERASE_TASK: Final = f"{ROOT_SCHEDULES}last-password"
 """Erases the former password once no replica needs it; for `run_task`."""
 
@@ -66,7 +69,7 @@ class BindRotation(RootPasswordRotation, EntryRotation):
     config_type: ClassVar[type[DirectoryConfig]]
 
     def __init__(self) -> None:
-        super().__init__("root", "ldap/root-rotate", "config", target=TARGET)
+        super().__init__(_TASK, "ldap/root-rotate", "config", target=TARGET)
 
     @abstractmethod
     def settings_of(self, ctx: Context, config: Any) -> DirectorySettings:
@@ -141,6 +144,20 @@ class BindRotation(RootPasswordRotation, EntryRotation):
 
     def _stored(self, ctx: Context) -> DirectoryConfig:
         return ctx.storage.get("config", self.config_type) or self.config_type()
+
+
+def compared_bind(config_type: type[DirectoryConfig], *user_fields: str) -> Compared:
+    """Declare `bindpass` for restores. `user_fields` complete the name that `binddn` logs in with."""
+    user_of = attrgetter("account", *user_fields)
+    rotated = Rotated(
+        lambda _, config: [(url, user_of(config)) for url in config.servers if config.bindpass],
+        taking("bindpass", "next_password", "last_password", "rotated_ns"),
+        lambda *_: [_TASK],
+        unfinished=lambda config: [config.next_password],
+    )
+    return Compared(
+        Loss.ROOT_CREDENTIALS, "config", config_type, attrgetter("bindpass", "next_password"), rotated=rotated
+    )
 
 
 async def _binds(ctx: MountContext, settings: DirectorySettings) -> bool:

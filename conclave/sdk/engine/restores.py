@@ -13,7 +13,7 @@ from collections.abc import Callable, Hashable, Iterable
 from enum import StrEnum
 from typing import Any, Final
 
-from msgspec import Struct
+from msgspec import Struct, structs
 
 from conclave.sdk.engine.storage import Storage
 
@@ -42,6 +42,34 @@ _WORKING_AGAIN: Final = frozenset(
 )
 
 
+class Rotated(Struct, frozen=True):
+    """How a restore keeps a credential that the mount rotates.
+
+    Attributes:
+        logins: gets the storage and the record; returns each pair of a user and an address that the secret is for.
+            It is kept only if the snapshot has some, and the live state has them all.
+        merge: gets the live record and the snapshot's; returns the snapshot's with the live secret. See `taking`.
+        tasks: gets the record's path below the directory, and the record; returns the tasks that finish its rotation, or
+            their directory. They run after the restore, and records with their names are kept.
+        unfinished: returns those of the record's values that mean a change in progress.
+        rotated_ns: returns the time of the record's last rotation. None for a `RootCredential`, whose schedule has it.
+        descends: for a record that names no user. It gets the live storage, the snapshot's, and the snapshot's record,
+            and tells whether only rotations have replaced that secret.
+    """
+
+    logins: Callable[[Storage, Any], Iterable[Hashable]]
+    merge: Callable[[Any, Any], Struct]
+    tasks: Callable[[str, Any], Iterable[str]]
+    unfinished: Callable[[Any], Iterable[Hashable]] = lambda _: ()
+    rotated_ns: Callable[[Any], int] | None = None
+    descends: Callable[[Storage, Storage, Any], bool] = lambda *_: True
+
+
+def taking(*fields: str) -> Callable[[Any, Any], Any]:
+    """Return a `Rotated.merge` that takes these fields from the live record."""
+    return lambda live, restored: structs.replace(restored, **{name: getattr(live, name) for name in fields})
+
+
 class Compared(Struct, frozen=True):
     """Records that clients or external systems depend on.
 
@@ -52,6 +80,7 @@ class Compared(Struct, frozen=True):
         expires_ns: returns the time from which a record does not count; 0: never.
         owners: yields the name of each subdirectory with that of its owner, such as a role. `name` then gets the owner's
             name instead of the path, and records without an owner do not count.
+        rotated: lets a restore keep the newer credential.
     """
 
     loss: Loss
@@ -61,6 +90,7 @@ class Compared(Struct, frozen=True):
     name: Callable[[str, Any], str] | None = None
     expires_ns: Callable[[Any], int] | None = None
     owners: Callable[[Storage], Iterable[tuple[str, str]]] | None = None
+    rotated: Rotated | None = None
 
     def covers(self, path: str) -> bool:
         """Tell whether this declares the record at a storage path."""

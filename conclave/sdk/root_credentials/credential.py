@@ -27,10 +27,11 @@ from typing_extensions import override
 from conclave.sdk.connectors.deadlines import seconds_left, within
 from conclave.sdk.crypto import equal, hash_password, hmac_sha256, password_fits
 from conclave.sdk.engine import Context, Feature, Later, MountContext, Response
+from conclave.sdk.engine.storage import Storage
 from conclave.sdk.errors import InternalError, InvalidRequest, RequestError, Unavailable
 from conclave.sdk.fields.root_rotation import schedule_fields
 from conclave.sdk.formats import NANOSECONDS
-from conclave.sdk.root_credentials.schedule import ROOT_SCHEDULES, SWITCH_SECONDS, RootSchedule
+from conclave.sdk.root_credentials.schedule import ROOT_SCHEDULES, SWITCH_SECONDS, RootSchedule, schedule_in
 from conclave.sdk.rotation import CALL_SHARE, PasswordRotation, Rotation
 
 S = TypeVar("S", bound=Struct)
@@ -125,6 +126,15 @@ class RootCredential(Rotation, ABC):
     def may_be_rotated(self, ctx: Context) -> bool:
         """Tell whether a stored secret may be the only copy."""
         return self._state(ctx) is not State.WRITTEN
+
+    def descends(self, live: Storage, restored: Storage, secret: str) -> bool:
+        """Tell whether only rotations have replaced a snapshot's secret; for a `login` without an account."""
+        now, then = schedule_in(live, self.path), schedule_in(restored, self.path)
+        if not (now.is_generated and now.replaced):
+            return False
+        return (
+            now.replaced == then.replaced if then.is_generated else password_fits(_digest("", secret), now.replaced[-1])
+        )
 
     def _kind(self, ctx: Context, sent: Struct) -> _Sent:
         account, secret = self.login(ctx)
@@ -300,7 +310,7 @@ class RootCredential(Rotation, ABC):
             step.storage.put(self.schedule_task, replace(record, has_failed=has_failed))
 
     def _load(self, ctx: Context) -> RootSchedule:
-        return ctx.storage.get(self.schedule_task, RootSchedule) or RootSchedule()
+        return schedule_in(ctx.storage, self.path)
 
     def _store_schedule(self, step: MountContext, record: RootSchedule) -> None:
         if not step.supports(Feature.ROOT_SCHEDULES):  # An older leader would not keep the record up to date.

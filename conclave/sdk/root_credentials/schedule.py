@@ -2,8 +2,9 @@
 
 from typing import Any, Final
 
-from msgspec import Struct
+from msgspec import Struct, structs
 
+from conclave.sdk.engine.storage import Storage
 from conclave.sdk.engine.times import Times
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.root_rotation import schedule_fields
@@ -31,6 +32,7 @@ class RootSchedule(Struct, frozen=True, array_like=True):
         replaced: the hashes of earlier ones.
         is_written: whether a client wrote the current secret, or a second one is displaced; see `credential.py`.
         moved_ns: when a write last named a new address together with a secret.
+        rotated_ns: the last rotation; 0 if there was none, or if an older version has written the record.
     """
 
     timing: Timing = Timing()
@@ -42,6 +44,12 @@ class RootSchedule(Struct, frozen=True, array_like=True):
     replaced: tuple[str, ...] = ()
     is_written: bool = False
     moved_ns: int = 0
+    rotated_ns: int = 0
+
+    @property
+    def last_rotation_ns(self) -> int:
+        """When a rotation last replaced the secret; 0: never."""
+        return self.rotated_ns or (self.since_ns if self.is_generated or self.replaced else 0)
 
     @property
     def is_active(self) -> bool:
@@ -67,8 +75,18 @@ class RootSchedule(Struct, frozen=True, array_like=True):
         old = tuple(filter(None, (*self.replaced, self.outgoing)))
         kept = old[:1] + old[1:][1 - REPLACED_MAX :]
         return RootSchedule(
-            self.timing, self.is_disabled, now_ns, is_generated=True, replaced=kept, moved_ns=self.moved_ns
+            self.timing,
+            self.is_disabled,
+            now_ns,
+            is_generated=True,
+            replaced=kept,
+            moved_ns=self.moved_ns,
+            rotated_ns=now_ns,
         )
+
+    def with_settings_of(self, other: "RootSchedule") -> "RootSchedule":
+        """Return the record for this secret in the configuration of `other`."""
+        return structs.replace(self, timing=other.timing, is_disabled=other.is_disabled, moved_ns=other.moved_ns)
 
     def described(self, times: Times) -> dict[str, Any]:
         """Return the fields that a read shows."""
@@ -80,3 +98,8 @@ class RootSchedule(Struct, frozen=True, array_like=True):
         if self.is_active:
             shown["next_vault_rotation"] = rfc3339(times.to_wall(self.timing.next_ns(times, self.since_ns)))
         return shown
+
+
+def schedule_in(storage: Storage, path: str) -> RootSchedule:
+    """Return the record of the configuration at an API path."""
+    return storage.get(ROOT_SCHEDULES + path, RootSchedule) or RootSchedule()

@@ -3,13 +3,14 @@
 The snapshot may lack a lease's mount, connection or password. So the mount's live records are copied into a disabled mount
 with a new id (`core/leases/disabled_mounts.py`), and each lease becomes a rollback job of that mount. The swap commits them:
 a failed restore revokes nothing, and after a successful one, every leader retries until the account is gone. Then the copy is
-deleted. Earlier releases run these jobs, too.
+deleted. Earlier releases run these jobs, too. A mount whose records the snapshot has needs no copy, and so its
+revocations follow later rotations.
 
 The copy of a namespace's mount never lies in the root namespace, whose mounts may use the node's own credentials. It keeps
 the key of a sealable namespace.
 """
 
-from collections.abc import Iterator
+from collections.abc import Generator, Iterable, Iterator
 from typing import Final
 
 from msgspec import structs
@@ -48,10 +49,14 @@ class DroppedLeases:
 
     def _copy(self, live: StateView, mount: Mount) -> Iterator[None]:
         view = with_key(self._restored, self._namespace_for(live))
+        source, restored = live.mount_storage(mount.uuid), view.mount_storage(mount.uuid)
+        if mount.uuid in view.router.by_uuid and (yield from _has_all(restored, source)):
+            self._copies[mount.uuid] = view.namespace, mount.uuid
+            return
         copy = structs.replace(mount, uuid=new_uuid(view.random), passthrough_request_headers=[])
         keep_disabled(view, copy)
         index_mount(view, copy)
-        source, target = live.mount_storage(mount.uuid), view.mount_storage(copy.uuid)
+        target = view.mount_storage(copy.uuid)
         for path in paths_below(source):
             if (value := source.get(path)) is not None:
                 target.put(path, value)
@@ -78,6 +83,14 @@ class DroppedLeases:
         return namespace
 
 
+def _has_all(storage: Records, wanted: Records) -> Generator[None, None, bool]:
+    for path in paths_below(wanted):
+        if storage.get(path) != wanted.get(path):
+            return False
+        yield None
+    return True
+
+
 def with_key(root: StateView, namespace: Namespace) -> StateView:
     """Return a namespace of a snapshot, with the key that this node holds today, even if it was sealed at that time."""
     if not namespace.seal_ids:
@@ -85,6 +98,11 @@ def with_key(root: StateView, namespace: Namespace) -> StateView:
     seal_id = namespace.seal_ids[-1]
     owner = root.namespaces.get(seal_id) or namespace
     return NamespaceView(root, namespace, keys_of(owner.seal, root.namespace_keys.get(seal_id, b"")))
+
+
+def paths_at(storage: Records, path: str) -> Iterable[str]:
+    """Return the paths below a directory, or the path itself if it has no slash at its end."""
+    return paths_below(storage, path) if path.endswith("/") else [path]
 
 
 def paths_below(storage: Records, directory: str = "", *, skipped: str | tuple[()] = ()) -> Iterator[str]:

@@ -78,10 +78,12 @@ def test_dropped_accounts_are_removed_despite_a_newer_password_an_outage_and_a_d
 
         names = {each["kind"]: each["names"] for each in done["data"]["setbacks"]}
         assert [each for each in tried["warnings"] if not each.startswith("Records that differ")] == done["warnings"]
-        assert names["root_credentials"] == ["db/config/pg", "later/config/pg"]
-        assert (names["static_credentials"], len(names["dropped_leases"])) == (["db/static-roles/s"], 2)
+        assert names["root_credentials"] == ["later/config/pg"]
+        assert (names["kept_credentials"], len(names["dropped_leases"])) == (["db/config/pg", "db/static-roles/s"], 2)
         accounts = "SELECT rolname FROM pg_roles WHERE rolname LIKE 'v-%'"
         wait_until(lambda: database.ask(accounts) == kept[0], "only the snapshot's account is left")
+        for path in ("db/creds/r", "db/static-creds/s"):
+            assert database.ask("SELECT 1", login_at(cluster, path)) == "1"
 
 
 @pytest.mark.slow

@@ -240,9 +240,39 @@ def test_new_changed_and_deleted_secrets_are_counted_but_a_plain_restore_has_no_
 
     report, done = dry_run(vault, content), vault.run(reported(vault.fake, content))
 
-    assert names_in(report)["secrets"][:3] == ["secret/a/b/gone", "secret/destroyed", "secret/new/0"]
+    assert names_in(report)["secrets"][:2] == ["secret/destroyed", "secret/new/0"]
+    assert names_in(report)["returning_secrets"] == ["secret/a/b/gone"]
     assert f"{setbacks.DIFFERING}: secret/ (72)" in report.warnings
     assert (done.data, done.warnings) == (report.data, [])
+
+
+def test_a_newer_snapshot_tells_lost_secrets_from_those_that_return(vault):
+    def change(*names):
+        vault.pass_time(1)
+        write_all(vault, "secret/data/", {name: {"data": {}} for name in names})
+        vault.write("plain/a", {"v": names[0]})
+        return save(vault)
+
+    vault.write("sys/mounts/plain", {"type": "kv"})
+    past, present = change("changed", "both"), change("created", "changed", "both")
+    vault.pass_time(1)
+    assert "plain/a" in names_in(vault.run(reported(vault.fake, past)))["secrets"]
+    other = change("meanwhile", "both")
+
+    assert names_in(vault.run(reported(vault.fake, present))) == {
+        "secrets": ["secret/both", "secret/meanwhile"],
+        "undated_secrets": ["plain/a"],
+        "returning_secrets": ["secret/changed", "secret/created"],
+    }
+    assert names_in(dry_run(vault, other))["returning_secrets"] == ["secret/meanwhile"]
+
+
+def test_a_report_says_if_a_token_may_be_newer_instead_of_revoked(vault):
+    past, _, present = save(vault), vault.new_token(), save(vault)
+    vault.pass_time(1)
+    vault.run(restore(vault.fake, past))
+
+    assert setbacks.MAY_BE_NEWER in dry_run(vault, present).warnings
 
 
 def test_a_scripted_restore_is_not_silent_about_rights_that_return(vault):

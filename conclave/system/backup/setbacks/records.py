@@ -21,6 +21,7 @@ from conclave.sdk.engine import Engine
 from conclave.sdk.engine.reports import Stored
 from conclave.sdk.engine.restores import Compared, Loss
 from conclave.sdk.records import Records
+from conclave.sdk.search import Searchable
 from conclave.system.backup.dropped_leases import with_key
 from conclave.system.backup.setbacks.differences import Differences
 from conclave.system.backup.setbacks.report import Kind, Setbacks
@@ -146,7 +147,7 @@ class RecordSurvey:
                 if engine is None:
                     yield mount
                     engine = self._live.engines_of(mount).require(mount.engine_key)
-                namer.compare_secret(engine.searchable.directories if engine.searchable else (), path)
+                namer.compare_secret(engine.searchable, path)
                 if covering := [each for each in _compared_in(engine) if each.covers(path)]:
                     yield from namer.compare(covering, path)
                 else:  # Each rotation changes a static role, so only its credentials are compared.
@@ -165,10 +166,18 @@ class _Namer:
         self._now_ns = now_ns
         self._owners: dict[Compared, dict[str, str]] = {}
 
-    def compare_secret(self, directories: Sequence[str], path: str) -> None:
-        for directory in filter(path.startswith, directories):
-            if self._now and self._then and self._now.get(path) != self._then.get(path):
-                self._setbacks.add(Kind.SECRETS, self._prefix + path.removeprefix(directory))
+    def compare_secret(self, searchable: Searchable | None, path: str) -> None:
+        """Name a secret whose changes are lost, or that comes back."""
+        if not (searchable and self._now and self._then):
+            return
+        for directory in filter(path.startswith, searchable.directories):
+            now, then = self._now.get(path), self._then.get(path)
+            if now != then:
+                returns = searchable.succeeds(directory, then, now) if now and then else now is None
+                kind = Kind.RETURNING_SECRETS if returns else Kind.SECRETS
+                if returns is None and self._setbacks.may_be_newer:
+                    kind = Kind.UNDATED_SECRETS
+                self._setbacks.add(kind, self._prefix + path.removeprefix(directory))
 
     def compare_role(self, engine: Engine, path: str) -> None:
         """Name a deleted or changed role."""
@@ -199,7 +208,8 @@ class _Namer:
             if owner is None:
                 return
             path = compared.path + owner
-        self._setbacks.add(compared.loss, self._prefix + compared.name_of(path, record))
+        if (name := self._prefix + compared.name_of(path, record)) not in self._setbacks.superseded:
+            self._setbacks.add(compared.loss, name)
 
 
 def _compared_in(engine: Engine) -> Sequence[Compared]:

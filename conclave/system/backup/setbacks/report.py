@@ -25,6 +25,10 @@ class Kind(StrEnum):
 
     OWN_TOKEN = "own_token"  # noqa: S105  (a kind)
     SECRETS = "secrets"
+    UNDATED_SECRETS = "undated_secrets"
+    RETURNING_SECRETS = "returning_secrets"
+    KEPT_CREDENTIALS = "kept_credentials"
+    RETURNING_CREDENTIALS = "returning_credentials"
     POLICIES = "policies"
     REVOKED_TOKENS = "revoked_tokens"
     BATCH_TOKENS = "batch_tokens"
@@ -42,6 +46,7 @@ class Kind(StrEnum):
     DROPPED_LEASES = "dropped_leases"
     UNREVOKED_LEASES = "unrevoked_leases"
     RENEWED_LEASES = "renewed_leases"
+    RETURNING_LEASES = "returning_leases"
     AUDIT_DEVICES = "audit_devices"
     DISABLED_AUDIT_DEVICES = "disabled_audit_devices"
     ARCHIVES = "archives"
@@ -52,6 +57,8 @@ class Kind(StrEnum):
 CERTAIN: Final[Mapping[Kind | Loss, str]] = {
     Kind.OWN_TOKEN: "Your token stops working, so you need a token or a login of the snapshot's time; its name",
     Kind.SECRETS: "Changes of these secrets are lost",
+    Kind.UNDATED_SECRETS: "These secrets get the snapshot's value; they have no dates, so it may be older or newer",
+    Kind.RETURNING_SECRETS: "These secrets, or newer versions of them, come back",
     Kind.REVOKED_TOKENS: "Revoked tokens become valid again; revoke them by these accessors",
     Kind.BATCH_TOKENS: "Revoked batch tokens work again, and their keys can forge more; repeat these requests",
     Kind.KEYS: "Replaced keys or key shares work again; repeat these commands on the primary",
@@ -69,6 +76,8 @@ CERTAIN: Final[Mapping[Kind | Loss, str]] = {
     Kind.POLICIES: "Changes of these policies are lost",
     Loss.ROOT_CREDENTIALS: "Root credentials that were rotated or set after the snapshot are lost; configure valid ones",
     Loss.STATIC_CREDENTIALS: "Static credentials that were rotated after the snapshot are lost; rotate them again",
+    Kind.KEPT_CREDENTIALS: "These accounts keep their present passwords or keys, which are newer than the snapshot's",
+    Kind.RETURNING_CREDENTIALS: "These accounts get the snapshot's passwords or keys, which were rotated later",
     Loss.KEY_VERSIONS: "Newer key versions are lost; what they encrypted or signed cannot be decrypted or verified",
     Kind.MOUNTS: "Newer mounts are removed with their data",
     Kind.DISABLED_MOUNTS: "Disabled mounts come back with their data and credentials",
@@ -77,10 +86,14 @@ CERTAIN: Final[Mapping[Kind | Loss, str]] = {
     Kind.DROPPED_LEASES: "Newer leases are dropped, and revoked in their external systems",
     Kind.UNREVOKED_LEASES: "Newer leases are dropped without a revocation; their secrets may stay valid",
     Kind.RENEWED_LEASES: "Renewed leases get their earlier expiry back, and are revoked then",
+    Kind.RETURNING_LEASES: "These leases come back, but accounts that were revoked meanwhile do not",
     Kind.AUDIT_DEVICES: "Newer audit devices stop recording; enable them again",
     Kind.DISABLED_AUDIT_DEVICES: "Disabled audit devices come back; check their files or collectors on each node",
     Kind.ARCHIVES: "The settings of archives become the snapshot's, so backups may stop; configure them again",
-    Kind.NOT_COMPARED: "These parts cannot be compared with the snapshot, and their newer leases may not be revoked",
+    Kind.NOT_COMPARED: (
+        "These parts cannot be compared with the snapshot, and their newer leases may not be revoked, "
+        "nor their rotated credentials kept"
+    ),
 }
 POSSIBLE: Final[Mapping[Kind | Loss, str]] = {
     Loss.ROOT_CREDENTIALS: "Root credentials that were rotated since then no longer work; test these",
@@ -92,6 +105,12 @@ POSSIBLE: Final[Mapping[Kind | Loss, str]] = {
     Kind.SEALED_NAMESPACES: "These namespaces are sealed; unseal them with their own key shares",
     Kind.NOT_COMPARED: "These parts could not be examined",
 }
+_SECRETS: Final = (Kind.SECRETS, Kind.UNDATED_SECRETS, Kind.RETURNING_SECRETS)
+_EITHER_WAY: Final = {*_SECRETS, Kind.KEPT_CREDENTIALS, Kind.RETURNING_CREDENTIALS, Kind.RETURNING_LEASES}
+MAY_BE_NEWER: Final = (
+    "The snapshot may have writes that this cluster lacks. So a token, policy, role or mount that is listed as "
+    "revoked, deleted or changed may just be newer in the snapshot; check before you repeat a change."
+)
 _ACCESS_PATH: Final = re.compile(r"(^|/)(auth/(?!token/$)|identity/$)")
 DIFFERING: Final = "Records that differ, and are set back"
 
@@ -105,11 +124,17 @@ class Setbacks:
 
     Attributes:
         record_count: of all differing records; None if they could not be counted.
+        may_be_newer: whether the snapshot may have writes that the live state has never had, or has given up.
+        kept_keys: the storage keys of records that the restore takes from the live state.
+        superseded: the names of live credentials that are no loss, because the snapshot has newer ones.
     """
 
     def __init__(self, sentences: Mapping[Kind | Loss, str], advice: Sequence[str] = ()) -> None:
         self.counts: Counter[str] = Counter()
         self.record_count: int | None = None
+        self.may_be_newer = False
+        self.kept_keys: set[bytes] = set()
+        self.superseded: set[str] = set()
         self._sentences = sentences
         self._advice = advice
         self._names: defaultdict[str, list[str]] = defaultdict(list)
@@ -148,13 +173,15 @@ class Setbacks:
         """
         sentences = []
         for kind, names in self._found():
-            if has_differences or kind is not Kind.SECRETS:
+            if has_differences or kind not in _SECRETS:
                 shown = names[:WARNED_NAMES_MAX]
                 more = f" and {self.counts[kind] - len(shown)} more" if self.counts[kind] > len(shown) else ""
                 sentences.append(f"{self._sentences[kind]}: {', '.join(shown)}{more}")
         has_counts = has_differences or any(map(_ACCESS_PATH.search, self._records))
         if has_counts and (differences := self._differences(WARNED_NAMES_MAX)):
             sentences.append(f"{DIFFERING}: {', '.join(f'{path} ({count})' for path, count in differences)}")
+        if self.may_be_newer and self.counts.keys() - _EITHER_WAY:
+            sentences.append(MAY_BE_NEWER)
         return sentences and [*sentences, *self._advice]
 
     def _found(self) -> list[tuple[Kind | Loss, list[str]]]:

@@ -9,7 +9,7 @@ from conclave.core.routing.mounts import Mount
 from conclave.core.state.view import StateView
 from conclave.sdk.errors import RequestError
 from conclave.storage.errors import StorageError
-from conclave.system.backup.dropped_leases import paths_below
+from conclave.system.backup.dropped_leases import paths_at
 from conclave.system.backup.setbacks.report import POSSIBLE, Kind, Setbacks
 from conclave.system.backup.setbacks.walks import Steps, all_namespaces, tolerating, walk
 
@@ -46,7 +46,7 @@ def _mount(risks: Setbacks, view: StateView, mount: Mount) -> Steps:
     yield mount
     for compared in view.engines_of(mount).require(mount.engine_key).compared:
         if compared.loss in POSSIBLE:
-            for path in paths_below(storage, compared.path) if compared.path.endswith("/") else [compared.path]:
+            for path in paths_at(storage, compared.path):
                 if compared.values_of(record := storage.get(path, compared.record_type), view.now_ns):
                     risks.add(compared.loss, view.namespace.path + mount.path + compared.name_of(path, record))
                 yield None

@@ -14,6 +14,7 @@ from typing import Final
 
 from msgspec import structs
 
+from conclave.cluster.health import Check
 from conclave.core.leases.disabled_mounts import mount_of
 from conclave.core.leases.jobs import AREA_JOBS, FAILING, JobKind, Jobs
 from conclave.core.leases.secret_leases import AREA_PENDING_LEASES, opened, pending_in
@@ -23,7 +24,7 @@ from conclave.core.seal.batch_keys import BATCH_TERM_MIN, BOUNDS, keep_in_restor
 from conclave.core.seal.namespace_seals import succeeds
 from conclave.core.seal.reencryption import REENCRYPTION_KEY
 from conclave.core.seal.rotation import ENCRYPTION_COUNT
-from conclave.core.state.clock import NOTIFIED, RESTORED
+from conclave.core.state.clock import NOTIFIED, RESTORED, last_restore
 from conclave.core.state.local_records import AUTOPILOT_RULES, LocalKeys
 from conclave.core.state.mount_index import view_of_mount
 from conclave.core.state.role import ROLE_KEY
@@ -38,6 +39,7 @@ from conclave.system.backup.dropped_leases import DroppedLeases, paths_below, wi
 from conclave.system.backup.opening import StateCopy
 from conclave.system.backup.setbacks.audit import compare_devices
 from conclave.system.backup.setbacks.differences import Differences
+from conclave.system.backup.setbacks.kept_credentials import keep_credentials, update_copies
 from conclave.system.backup.setbacks.records import RecordSurvey
 from conclave.system.backup.setbacks.report import CERTAIN, Kind, Setbacks
 from conclave.system.backup.setbacks.walks import Steps, all_namespaces, tolerating, walk
@@ -49,7 +51,7 @@ ADVICE: Final = "To get back a secret or a mount without setting back anything e
 async def find_setbacks(
     node: LocalNode, copy: StateCopy | None, *, is_failback: bool = False, token: str = ""
 ) -> Setbacks:
-    """Compare the committed state with a snapshot, and revoke dropped leases and ended batch tokens in the copy.
+    """Compare the committed state with a snapshot. The copy gets newer credentials, and the pending revocations.
 
     Args:
         copy: None if the snapshot has other keys, so that nothing of the live state stays.
@@ -75,6 +77,13 @@ async def find_setbacks(
             setbacks.add(Kind.BATCH_TOKENS, "operator rotate -revoke-batch-tokens")
     if _fully_rotated_ns(live) > (_fully_rotated_ns(restored) if restored else 0) and (is_failback or not restored):
         setbacks.add(Kind.KEYS, "operator rotate -all")
+    if copy is not None and not is_failback:
+        with no_space():
+            keeping = keep_credentials(live, copy.view(), setbacks)
+            await walk(node, tolerating(setbacks, "rotated credentials", keeping), copy.scratch.settle)
+        is_behind = copy.index > node.store.overlay.applied_index or bool(node.health.message(Check.LOST_WRITES))
+        with contextlib.suppress(Corrupt):
+            setbacks.may_be_newer = is_behind or copy.time_ns < last_restore(live).time_ns
     if node.store.gate.fault:
         setbacks.add(Kind.NOT_COMPARED, "the whole state (corrupt)")
         return setbacks
@@ -102,7 +111,7 @@ async def _compare_records(node: LocalNode, live: StateView, copy: StateCopy | N
     store, part = node.store, "the records"
     try:
         await store.flush_up_to(store.overlay.applied_index)
-        is_ignored, reader = _ignored(live), store.overlay.open_reader()
+        is_ignored, reader = _ignored(live, setbacks.kept_keys), store.overlay.open_reader()
     except StorageError:
         setbacks.add(Kind.NOT_COMPARED, part)
         return
@@ -112,10 +121,10 @@ async def _compare_records(node: LocalNode, live: StateView, copy: StateCopy | N
         await walk(node, tolerating(setbacks, part, survey.steps()))
 
 
-def _ignored(live: StateView) -> Callable[[bytes], bool]:
+def _ignored(live: StateView, kept_keys: set[bytes]) -> Callable[[bytes], bool]:
     """Return a test for the records that do not go back, and for those that each step back changes itself."""
     local, key_of = LocalKeys(live.barrier), live.area(AREA_CLUSTER).directory.key_of
-    changed = set(map(key_of, (RESTORED, NOTIFIED, ENCRYPTION_COUNT, BOUNDS))) | {REENCRYPTION_KEY}
+    changed = set(map(key_of, (RESTORED, NOTIFIED, ENCRYPTION_COUNT, BOUNDS))) | {REENCRYPTION_KEY} | kept_keys
     restored = None if live.transaction.get(ROLE_KEY) else key_of(AUTOPILOT_RULES)  # see `own_records`
     return lambda key: (key in local and key != restored) or key in changed or key.startswith(EVENT_TABLE)
 
@@ -147,6 +156,10 @@ class _Survey:
                 continue
             yield from self._tolerating(f"{namespace.path}sys/leases/", self._leases(view))
         yield from self._tolerating("pending leases", self._pending_leases())
+        if restored is not None and not self._is_failback:
+            for view in (with_key(restored, each) for each in all_namespaces(restored)):
+                steps = chain(update_copies(view), self._returning_leases(view))
+                yield from self._tolerating(f"{view.namespace.path}sys/leases/", steps)
 
     def _tokens(self, restored: StateView) -> Iterator[None]:
         live, then = self._live.within(restored.namespace), restored.area(AREA_TOKENS)
@@ -183,6 +196,16 @@ class _Survey:
                     yield from self._drop(structs.replace(lease, settles_ns=0))  # Its creation has ended.
                 elif old.expires_ns < lease.expires_ns:
                     self._setbacks.add(Kind.RENEWED_LEASES, view.namespace.path + lease.id)
+            yield None
+
+    def _returning_leases(self, restored: StateView) -> Steps:
+        now, then = self._live.within(restored.namespace).area(AREA_LEASES), leases_of(restored)
+        for lease_id in () if restored.is_sealed else paths_below(restored.area(AREA_LEASES), skipped="auth/"):
+            lease = None if now.exists(lease_id) else then.lookup(lease_id)
+            if lease and restored.now_ns < lease.expires_ns and (mount := mount_of(restored, lease.mount_uuid)):
+                yield mount
+                if (engine := restored.engine_of(mount)) is None or engine.calls_outside:
+                    self._setbacks.add(Kind.RETURNING_LEASES, restored.namespace.path + lease.id)
             yield None
 
     def _pending_leases(self) -> Steps:

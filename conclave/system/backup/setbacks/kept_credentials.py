@@ -1,0 +1,150 @@
+"""A restore keeps the newer credential of an unchanged account, because the external system has not gone back.
+
+Engines declare them (`Compared.rotated`). They go into the copy of the snapshot, so the swap commits them.
+
+* The later rotation wins, in whichever state. After the same rotation, an unfinished one of the live state is kept.
+* A write by a client is no rotation: the client knows that secret, and the write may be the mistake to undo.
+* The snapshot must have no user or address for the credential that the live state lacks.
+"""
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Any
+
+import msgspec
+from msgspec import structs
+
+from conclave.core.leases.disabled_mounts import disabled_mounts
+from conclave.core.leases.jobs import Job, JobKind, Jobs
+from conclave.core.routing.mounts import Mount
+from conclave.core.state.mount_index import view_of_mount
+from conclave.core.state.view import StateView
+from conclave.sdk.engine.restores import Compared, Loss, Rotated
+from conclave.sdk.records import Records
+from conclave.sdk.root_credentials.schedule import ROOT_SCHEDULES, schedule_in
+from conclave.system.backup.dropped_leases import paths_at, with_key
+from conclave.system.backup.setbacks.report import Kind, Setbacks
+from conclave.system.backup.setbacks.walks import Steps, all_namespaces, tolerating
+
+
+def keep_credentials(live: StateView, restored: StateView, setbacks: Setbacks) -> Steps:
+    """Write the newer credentials of the live state into the copy of a snapshot."""
+    for namespace in all_namespaces(restored):
+        then = with_key(restored, namespace)
+        for mount in () if then.is_sealed else then.router.mounts:
+            yield from tolerating(setbacks, namespace.path + mount.path, _keep_in_mount(live, then, mount, setbacks))
+
+
+def _keep_in_mount(live: StateView, then: StateView, mount: Mount, setbacks: Setbacks) -> Steps:
+    now = view_of_mount(live, mount.uuid)
+    source, target = now.mount_storage(mount.uuid), then.mount_storage(mount.uuid)
+    if now.is_sealed or not source.directory.count(limit=1):
+        return
+    yield mount
+    for pair in _pairs(now, mount, source, target):
+        if pair and pair.has_same_account():
+            name = now.namespace.path + now.router.by_uuid.get(mount.uuid, mount).path + pair.name
+            if pair.is_source_newer():
+                tasks = pair.tasks()
+                setbacks.kept_keys.update(pair.copy(tasks))
+                for task in tasks:
+                    _resume(now, then, Job(JobKind.TASK, task, mount.uuid, then.now_ns))
+                setbacks.add(Kind.KEPT_CREDENTIALS, name)
+            elif pair.lead_ns() < 0:
+                setbacks.superseded.add(name)
+                setbacks.add(Kind.RETURNING_CREDENTIALS, name)
+        yield None
+
+
+def _resume(live: StateView, restored: StateView, job: Job) -> None:
+    """Plan a task for the earlier of its two times. Each task finds out itself whether it has work."""
+    now, then = Jobs(live).at(job.path) or job, Jobs(restored).at(job.path)
+    Jobs(restored).plan(structs.replace(now, due_ns=min(now.due_ns, (then or now).due_ns)))
+
+
+def update_copies(restored: StateView) -> Steps:
+    """Give the copies that revoke dropped leases their mount's newer login, and leave its static accounts to the mount."""
+    for copy in () if restored.is_sealed else disabled_mounts(restored):
+        for mount in (each for each in restored.router.mounts if each.accessor == copy.accessor):
+            yield mount
+            for pair in _pairs(restored, mount, restored.mount_storage(mount.uuid), restored.mount_storage(copy.uuid)):
+                if pair and pair.has_same_account():
+                    if pair.compared.loss is Loss.STATIC_CREDENTIALS:
+                        pair.target.delete(pair.path)
+                    elif pair.is_source_newer():
+                        pair.copy(set())
+                yield None
+
+
+def _pairs(view: StateView, mount: Mount, source: Records, target: Records) -> Iterator["_Pair | None"]:
+    """Yield each credential of `source`; None if `target` lacks it."""
+    engine = view.engine_of(mount)
+    for compared in engine.compared if engine else ():
+        if rotated := compared.rotated:
+            for path in paths_at(source, compared.path):
+                offered, held = source.get(path, compared.record_type), target.get(path, compared.record_type)
+                yield _Pair(compared, rotated, path, source, target, offered, held) if offered and held else None
+
+
+@dataclass(repr=False)
+class _Pair:
+    """The record of one credential in two storages: `offered` in `source`, and `held` in `target`."""
+
+    compared: Compared
+    rotated: Rotated
+    path: str
+    source: Records
+    target: Records
+    offered: Any
+    held: Any
+
+    @property
+    def name(self) -> str:
+        return self.compared.name_of(self.path, self.offered)
+
+    def has_same_account(self) -> bool:
+        logins = set(self.rotated.logins(self.target, self.held))
+        return bool(logins) and logins <= set(self.rotated.logins(self.source, self.offered))
+
+    def lead_ns(self) -> int:
+        """Return how much later the source's last rotation was."""
+        if rotated_ns := self.rotated.rotated_ns:
+            return rotated_ns(self.offered) - rotated_ns(self.held)
+        return (
+            schedule_in(self.source, self.name).last_rotation_ns - schedule_in(self.target, self.name).last_rotation_ns
+        )
+
+    def is_source_newer(self) -> bool:
+        offered, held = self.compared.values_of(self.offered, 0), self.compared.values_of(self.held, 0)
+        if offered == held:  # A rotation may have begun in a record of its own.
+            has_begun = any(self.source.get(task) not in (None, self.target.get(task)) for task in self.tasks())
+            return has_begun and self.lead_ns() >= 0
+        if lead_ns := self.lead_ns():
+            return lead_ns > 0 and self.rotated.descends(self.source, self.target, self.held)
+        return not set(filter(None, self.rotated.unfinished(self.offered))) <= held
+
+    def tasks(self) -> set[str]:
+        name, sides = (
+            self.path.removeprefix(self.compared.path),
+            ((self.source, self.offered), (self.target, self.held)),
+        )
+        return {
+            path
+            for storage, record in sides
+            for task in self.rotated.tasks(name, record)
+            for path in paths_at(storage, task)
+        }
+
+    def copy(self, tasks: set[str]) -> list[bytes]:
+        """Copy the credential with the records of these tasks. Return the storage keys of the records that are now equal."""
+        records = {task: self.source.get(task) for task in tasks}
+        records[self.path] = msgspec.msgpack.encode(self.rotated.merge(self.offered, self.held))
+        if self.rotated.rotated_ns is None:
+            schedule = schedule_in(self.source, self.name).with_settings_of(schedule_in(self.target, self.name))
+            records[ROOT_SCHEDULES + self.name] = msgspec.msgpack.encode(schedule)
+        for path, value in records.items():
+            if value is None:
+                self.target.delete(path)
+            else:
+                self.target.put(path, value)
+        return [self.target.directory.key_of(path) for path, value in records.items() if value == self.source.get(path)]

@@ -75,8 +75,10 @@ async def test_discarded_secrets_are_named_and_the_new_primary_can_read_them(tmp
 
         (file,) = saved_files(east)
         assert report["snapshot"] == file.as_uri()
-        assert (await warnings_of(east))[1].endswith(": secret/changed, secret/deleted, secret/team/new")
-        assert (await warnings_of(east))[2].endswith(f": secret/ ({report['discarded_writes']})")
+        lost, returning = (await warnings_of(east))[1:3]
+        assert lost.endswith("are lost: secret/changed, secret/team/new")
+        assert returning.endswith("come back: secret/deleted")
+        assert (await warnings_of(east))[3].endswith(f": secret/ ({report['discarded_writes']})")
         past = await loaded(west.fake, file.read_bytes())
         assert data_of(await past.read("secret/data/changed"))["data"] == {"v": "lost"}
         assert await east.follow(west) == NOTHING

@@ -19,10 +19,11 @@ from typing import Final, NamedTuple
 
 from typing_extensions import override
 
+from conclave.formats.timestamps import rfc3339
 from conclave.storage.archive.objects import ObjectStore, Stamp, one_piece
 from conclave.storage.archive.segment import BASE_NAME, FILE_PREFIX, Base, Header, Segment
 from conclave.storage.archive.survey import READS_AT_ONCE, Objects, Survey, base_number, precedes_bases
-from conclave.storage.archive.times import Period, Times
+from conclave.storage.archive.times import JUMP_NS_MIN, Period, Times, goes_back, is_ahead
 from conclave.storage.errors import Corrupt, InColdStorage, NotArchived, ObjectStoreError, ReadDenied
 
 _SEGMENT_NAME: Final = re.compile(r"[^/]+/([0-9]{12})\.seg")
@@ -246,7 +247,7 @@ class Archive(Objects):
         """Plan the replay to a date, or to the end. If the wall clock has passed a date twice, the later state counts.
 
         Raises:
-            NotArchived: the date is outside the archive, or in a gap.
+            NotArchived: the date is outside the archive, in a gap, or from a clock that was corrected.
             Corrupt: an object that it needs is missing or damaged.
         """
         number = await self.last_number()
@@ -265,10 +266,8 @@ class Archive(Objects):
             fault = error
         survey = await self.survey(last, tries_bases=isinstance(fault, ReadDenied))
         periods = survey.restorable(survey.periods)
-        for period in reversed(periods):
-            if date_ns is not None and period.covers(date_ns):
-                last = await self._bisect(period.last, lambda header: header.until_ns >= date_ns)
-                return Plan(last, date_ns, last.last.index)
+        if date_ns is not None and (chosen := await self._choose(date_ns, periods, survey.ends)):
+            return Plan(chosen, date_ns, chosen.last.index)
         times = Times(periods)
         advice = "; ".join([times.explain(date_ns), *survey.warnings])
         if fault is None or (date_ns is not None and date_ns < times.oldest_ns and last is None):
@@ -282,16 +281,51 @@ class Archive(Objects):
         last = await self._bisect(period.last, lambda header: header.last.index >= index)
         return Plan(last, last.until_ns, index)
 
+    async def _choose(self, date_ns: int, periods: list[Period], ends: list[Header]) -> Header | None:
+        """Return the segment with a date, also if the clock has jumped. The last segment's clock counts as right.
+
+        A jump from 10:00 to 12:00 makes a period cover 11:00 with the state of 10:00. That is right after a pause. It is
+        wrong if the clock was set back afterwards, or if an earlier period has seen 11:00.
+        """
+        skipping, correction = None, None
+        setbacks = [(earlier, later.base) for earlier, later in pairwise(ends) if goes_back(earlier, later)]
+        for period in (it for it in reversed(periods) if it.covers(date_ns)):
+            found = await self._bisect(period.last, lambda header: header.until_ns >= date_ns)
+            if await self._skips(found, date_ns):
+                skipping = skipping or found
+                doubts = [base for end, base in setbacks if date_ns <= end.until_ns]
+            else:
+                doubts = [base for end, base in setbacks if end.number >= found.number and base.since_ns <= date_ns]
+                if not (doubts and is_ahead(found, ends[-1])):
+                    return found
+            correction = next(iter(doubts), correction)
+        if correction:
+            raise NotArchived(
+                f"the state at {rfc3339(date_ns)} is unknown, because the clock was set back to "
+                f"{rfc3339(correction.since_ns)}; {Times(periods).explain(None)}"
+            )
+        return skipping
+
+    async def _skips(self, header: Header, date_ns: int) -> bool:
+        """Tell whether the wall clock has jumped over a date of a segment."""
+        if header.until_ns - header.since_ns <= JUMP_NS_MIN or not (previous := await self._header(header.number - 1)):
+            return False
+        dates = [header.since_ns, *(it.date_ns for it in (await self.require(header.number)).entries), header.until_ns]
+        return is_ahead(header, previous) and any(a < date_ns < b and b - a > JUMP_NS_MIN for a, b in pairwise(dates))
+
     async def _search(self, date_ns: int, last_number: int) -> Header | None:
         """Return the segment with a date, or None to leave it to a survey; raise `Corrupt` at a bad segment."""
         earlier: Header | None = None
+        newest: Header | None = None
         async with contextlib.aclosing(self._period_ends(last_number)) as ends:
             async for end in ends:
                 # The first date of a regular base also ends the period before it, and either may be lost.
                 if date_ns == end.base.since_ns and not end.base.is_reset:
                     return None
                 if Period(end.base, end).covers(date_ns):
-                    return await self._bisect(end, lambda header: header.until_ns >= date_ns)
+                    found = await self._bisect(end, lambda header: header.until_ns >= date_ns)
+                    return None if (newest and is_ahead(found, newest)) or await self._skips(found, date_ns) else found
+                newest = newest or end
                 if earlier is None and end.until_ns < date_ns:
                     earlier = end
         if earlier and earlier.number < last_number:

@@ -1,11 +1,25 @@
 """The dates that an archive can restore. Pure."""
 
-from collections.abc import Iterable
+from collections.abc import Sequence
 from itertools import pairwise
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from conclave.formats.timestamps import rfc3339
 from conclave.storage.archive.segment import Base, Header
+
+JUMP_NS_MIN: Final = 45 * 10**9
+"""More than an idle leader's pause between entries, and less than the step back at which a writer starts a period."""
+
+
+def is_ahead(one: Header, other: Header) -> bool:
+    """Tell whether the wall clock of a segment was ahead of another's, measured by the cluster's time."""
+    lead_ns = (one.until_ns - one.last.time_ns) - (other.until_ns - other.last.time_ns)
+    return bool(one.last.time_ns and other.last.time_ns) and lead_ns > JUMP_NS_MIN
+
+
+def goes_back(earlier: Header, later: Header) -> bool:
+    """Tell whether a later period repeats the dates of an earlier one, because the clock was set back."""
+    return later.base.since_ns < earlier.until_ns - JUMP_NS_MIN and 0 < earlier.last.time_ns <= later.last.time_ns
 
 
 class Period(NamedTuple):
@@ -25,9 +39,13 @@ class Times:
         ranges: the first and the last date of each, oldest first.
     """
 
-    def __init__(self, periods: Iterable[Period]) -> None:
+    def __init__(self, periods: Sequence[Period]) -> None:
         self.ranges: list[tuple[int, int]] = []
-        for since_ns, until_ns in sorted((base.since_ns, last.until_ns) for base, last in periods):
+        spans = []
+        for base, last in periods:
+            end = periods[-1].last
+            spans.append((base.since_ns, min(last.until_ns, end.until_ns) if goes_back(last, end) else last.until_ns))
+        for since_ns, until_ns in sorted(it for it in spans if it[0] <= it[1]):
             if self.ranges and since_ns <= self.newest_ns + 1:
                 self.ranges[-1] = self.ranges[-1][0], max(self.newest_ns, until_ns)
             else:

@@ -36,6 +36,7 @@ from conclave.core.state.clock import (
     undecided_ns,
     unrecorded_ns,
 )
+from conclave.core.state.dates import is_offset_new, note_offset
 from conclave.core.state.state_machine import ProposalResult, result_of
 from conclave.formats.durations import NANOSECONDS
 from conclave.sdk.errors import Unavailable
@@ -146,6 +147,7 @@ class Timekeeper:
         if abs(ahead_ns - node.store.ahead_ns) > AHEAD_STEP_NS + error_ns:
             node.store.ahead_ns = node.pipeline.ahead_ns = ahead_ns
         self._note_gap()
+        self._note_offset()
         self._follow_step(found, is_agreed=found.has_majority and cautious_ns is None, was_set=was_set)
         node.background.clock_steered()
         node.publish(Event.CLOCK_STEERED)
@@ -196,6 +198,15 @@ class Timekeeper:
                 scope = node.scope(Level.ACTIVE)
                 note_gap(view := node.writing(scope), store.overlay.now_ns)
                 node.propose(scope, view, lambda _: None)
+
+    def _note_offset(self) -> None:
+        node = self._node
+        with contextlib.suppress(ClusterError, StorageError, Unavailable):  # The next check or leader repeats it.
+            if node.level >= Level.JOBS and is_offset_new(node.reading()):
+                scope = node.scope(Level.JOBS)
+                if is_offset_new(view := node.writing(scope)):  # It may be proposed already.
+                    note_offset(view)
+                    node.propose(scope, view, lambda _: None)
 
     def _accept(self, accepted_ns: int) -> None:
         # A reset stores the present offset. Another cluster's snapshot brings one that is larger by its age.

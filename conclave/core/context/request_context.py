@@ -349,6 +349,10 @@ class RequestContext(FeatureGates, MountContext):
         return cautious_wall_ns(self.view)
 
     @override
+    def ahead_at(self, time_ns: int) -> int:
+        return self.view.ahead_at(time_ns)
+
+    @override
     def missed_ns(self, since_ns: int) -> int:
         return self.ahead_ns and missed_ns(self.view, since_ns)
 

@@ -176,7 +176,9 @@ def _emit(view: StateView, event_type: str, record: LeaseRecord) -> None:
         names = {"lease_id_sha256": sha256(record.id.encode()).hexdigest()}
         if event_type in ("lease/revoked", "lease/expired"):
             names["lease_id"] = record.id
-        emit(view, event_type, record.path, **names, expire_time=rfc3339(view.to_wall(record.end_ns(view))))
+        emit(
+            view, event_type, record.path, **names, expire_time=rfc3339(view.to_wall(record.end_ns(view), view.now_ns))
+        )
 
 
 def add_imported(view: StateView, record: LeaseRecord) -> None:

@@ -193,7 +193,14 @@ def has_ended(view: StateView, expires_ns: int, granted_ns: int) -> bool:
 
 def ahead_then_ns(view: StateView, time_ns: int) -> int:
     """Return the cluster's time minus the wall clock at an earlier cluster's time."""
-    return view.ahead_ns + missed_ns(view, time_ns)
+    return view.ahead_at(time_ns) if view.offsets else view.ahead_ns + missed_ns(view, time_ns)
+
+
+def stepped_offsets(view: StateView) -> list[tuple[int, int]]:
+    """Return `StateView.offsets` as far as the records of release 0.4.0 tell them."""
+    own = _accepted(view)
+    last_ns = own.recorded_ahead_ns if own.steps else stored_offset_ns(view, NOTIFIED)
+    return [(at_ns, last_ns + length_since_ns(own.steps, at_ns)) for at_ns, _ in ((0, 0), *own.steps)]
 
 
 def unconfirmed_ns(view: StateView) -> int:

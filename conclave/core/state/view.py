@@ -13,8 +13,10 @@ from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import Final
 
+from msgspec import Struct
 from typing_extensions import override
 
+from conclave.cluster.clock_steps import STEP_NS_MIN
 from conclave.core.routing.engines import Engines
 from conclave.core.routing.mounts import Mount
 from conclave.core.routing.namespaces import ROOT_NAMESPACE, Namespace, NamespaceTable, namespace_id_in
@@ -51,6 +53,7 @@ AREA_NAMESPACES: Final = "namespaces"
 AREA_BUSY: Final = "busy-namespaces"
 AREA_UNSEALED: Final = "unsealed-namespaces"
 AREA_EVENTS: Final = "events"
+OFFSETS: Final = "clock-offsets"
 
 _BUCKETINGS: Final = {AREA_TOKENS: BUCKETED_NAME, AREA_LEASES: BUCKETED_LEASE}
 SEALABLE_AREAS: Final = frozenset({AREA_HELD, AREA_IDENTITY, AREA_LEASES, AREA_POLICIES, AREA_TOKENS})
@@ -71,6 +74,12 @@ class Limits:
     def __init__(self, default_lease_ttl_seconds: int, max_lease_ttl_seconds: int) -> None:
         self.default_lease_ttl_seconds = default_lease_ttl_seconds
         self.max_lease_ttl_seconds = max_lease_ttl_seconds
+
+
+class Offsets(Struct, array_like=True, frozen=True):
+    """The record `OFFSETS`, which `dates.py` writes. New fields go last, with defaults."""
+
+    changes: list[tuple[int, int]] = []
 
 
 class StateView(Times):
@@ -129,6 +138,19 @@ class StateView(Times):
         self.namespace_keys = namespace_keys
         self.router_of = router_of
         self.directories: dict[str, Records] = {}  # by the area's name, or the mount's id
+
+    @property
+    def offsets(self) -> list[tuple[int, int]]:
+        """Each cluster's time at which `ahead_ns` has changed, with the new value; oldest first."""
+        return (self.root.area(AREA_CLUSTER).recall(OFFSETS, Offsets) or Offsets()).changes
+
+    @override
+    def ahead_at(self, time_ns: int) -> int:
+        if not self.ahead_ns or time_ns >= self.now_ns or not (changes := self.offsets):
+            return self.ahead_ns
+        if time_ns >= changes[-1][0] and abs(self.ahead_ns - changes[-1][1]) >= STEP_NS_MIN:
+            return self.ahead_ns  # A leader of an older release records no changes.
+        return next((ahead_ns for since_ns, ahead_ns in reversed(changes) if since_ns <= time_ns), changes[0][1])
 
     def engines_of(self, mount: Mount) -> Engines:
         """Return the table in which a mount's `engine_key` is looked up."""

@@ -109,7 +109,7 @@ class Context(Times, Protocol):
 
     def date_of(self, time_ns: int, set_ns: int) -> int:
         """Return the date that a cluster's time meant when it was set, whatever pauses followed. 0 stays 0."""
-        return time_ns and self.to_wall(time_ns - self.missed_ns(set_ns))
+        return time_ns and self.to_wall(time_ns - self.missed_ns(set_ns), self.now_ns)
 
     def supports(self, feature: Feature) -> bool:
         """Tell whether every member of the cluster has a feature."""

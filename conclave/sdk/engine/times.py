@@ -24,9 +24,14 @@ class Times(Protocol):
         """The wall clock, for everything that other systems check or people read; may jump."""
         return self.now_ns - self.ahead_ns
 
-    def to_wall(self, time_ns: int) -> int:
-        """Convert a cluster's time to a date. 0 means never, and stays 0."""
-        return time_ns and max(1, time_ns - self.ahead_ns)
+    def ahead_at(self, time_ns: int) -> int:
+        """Return `ahead_ns` as it was at a cluster's time; the present one for a time to come."""
+        del time_ns
+        return self.ahead_ns
+
+    def to_wall(self, time_ns: int, as_of_ns: int = 0) -> int:
+        """Convert a cluster's time to a date, by the clocks of that time or of a later `as_of_ns`. 0 stays 0: never."""
+        return time_ns and max(1, time_ns - (self.ahead_ns and self.ahead_at(max(time_ns, as_of_ns))))
 
     def from_wall(self, date_ns: int) -> int:
         """Convert a date to a cluster's time. 0 means never, and stays 0."""

@@ -50,7 +50,7 @@ class Timing(Struct, frozen=True, array_like=True):
     def due_ns(self, times: Times, since_ns: int) -> int:
         """Return when the rotation after the one at `since_ns` is due."""
         if self.schedule:
-            return times.from_wall(cron.next_ns(self.schedule, times.to_wall(since_ns)))
+            return times.from_wall(cron.next_ns(self.schedule, times.to_wall(since_ns, times.now_ns)))
         return since_ns + self.period_seconds * NANOSECONDS
 
     def next_ns(self, times: Times, since_ns: int) -> int:

@@ -372,7 +372,7 @@ class Hub(Owner):
                 waiting = (each for each in self._subscribers if is_served(each) and each.cursor < cursor)
                 self._end((each for each in waiting if each.follows(namespace)), Unavailable(LACKS_KEY))
             return None
-        return None if found is None else Notice(cursor, found[0], found[1], self._source, self._node.store.ahead_ns)
+        return None if found is None else Notice(cursor, found[0], found[1], self._source)
 
     def _check_access(self) -> Iterator[None]:
         now_ns = self._node.store.now_ns()

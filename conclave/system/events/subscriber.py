@@ -30,14 +30,14 @@ WAITING_MAX: Final = 1024
 class Notice:
     """A decoded event. Each form is encoded once for all subscribers."""
 
-    def __init__(self, cursor: Cursor, view: StateView, event: Event, source: str, ahead_ns: int = 0) -> None:
+    def __init__(self, cursor: Cursor, view: StateView, event: Event, source: str) -> None:
         self.cursor = cursor
         self.namespace = view.namespace
         self.event = event
         self.target = target_of(view, event)
         self.full_path = view.namespace.path + event.path
         self._source = source
-        self._ahead_ns = ahead_ns
+        self._ahead_ns = view.ahead_at(cursor.time_ns)
 
     @cached_property
     def frame(self) -> bytes:

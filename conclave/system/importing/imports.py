@@ -30,6 +30,7 @@ from conclave.core.importing.context import AuditRules, Import
 from conclave.core.levels import Level
 from conclave.core.node.vault import Vault
 from conclave.core.state.clock import SLEWED_NS_MAX, shift_ns
+from conclave.core.state.dates import note_import
 from conclave.core.state.router_cache import new_router
 from conclave.core.state.view import StateView
 from conclave.formats import import_stream
@@ -193,6 +194,7 @@ class ImportJob:
             router_of=new_router,
             namespace_keys={namespace_id: own.key for namespace_id, own in header.namespace_keys.items()},
         )
+        note_import(view)
         run = Import(header, Source(spool), scratch, view, pipeline.runtime)
         run.audit_rules = self._audit_rules
         try:

@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 from msgspec import Struct
 
+from conclave.core.state.view import StateView
 from conclave.core.tokens.store import TokenRecord
 from conclave.core.uses.times import UseTimes
 from conclave.formats.durations import NANOSECONDS
@@ -109,10 +110,10 @@ def of_certificate(criteria: Criteria, place: Place, certificate: Expiring) -> F
     return Finding(Kind.EXPIRING_CERTIFICATE, *place, certificate.common_name, due_time=due, detail=detail)
 
 
-def of_root_token(place: Place, token: TokenRecord, times: Times) -> Finding:
+def of_root_token(place: Place, token: TokenRecord, view: StateView) -> Finding:
     """Return the finding about a valid root token."""
-    due = shown(times.to_wall(token.expires_ns))
-    detail = f"created at {shown(times.to_wall(token.created_ns))}; " + (
+    due = shown(view.to_wall(token.by_wall_clock(view).expires_ns))
+    detail = f"created at {shown(view.to_wall(token.created_ns, token.arrived_ns))}; " + (
         f"expires at {due}" if due else "never expires"
     )
     return Finding(Kind.ROOT_TOKEN, *place, token.display_name, due_time=due, detail=detail)

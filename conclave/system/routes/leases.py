@@ -314,10 +314,10 @@ def _irrevocable(ctx: RequestContext, body: Count) -> list[Job]:
 def _describe(ctx: RequestContext, lease: LeaseRecord) -> dict[str, Any]:
     end_ns = lease.end_ns(ctx.view)
     described = {
-        "expire_time": rfc3339(ctx.to_wall(end_ns)) if end_ns else None,
+        "expire_time": rfc3339(ctx.to_wall(end_ns, ctx.now_ns)) if end_ns else None,
         "id": lease.id,
-        "issue_time": rfc3339(ctx.date_of(lease.issued_ns, lease.arrived_ns)),
-        "last_renewal": rfc3339(ctx.date_of(lease.renewed_ns, lease.granted_ns)) if lease.renewed_ns else None,
+        "issue_time": rfc3339(ctx.to_wall(lease.issued_ns, lease.arrived_ns)),
+        "last_renewal": rfc3339(ctx.to_wall(lease.renewed_ns, lease.arrived_ns)) if lease.renewed_ns else None,
         "path": lease.path,
         "renewable": lease.is_renewable and not lease.is_revoking,
         "ttl": max(0, end_ns - ctx.now_ns) // NANOSECONDS,

@@ -43,9 +43,8 @@ class Message(Struct, frozen=True):
 
 def event_message(view: StateView, cursor: Cursor, event: Event, id_prefix: str = "") -> Message:
     """Return the message for an event in the namespace of `view`."""
-    return Message(
-        f"{id_prefix}{cursor}", to_json(cursor, view.namespace.path, event, source_of(view.root), view.ahead_ns)
-    )
+    body = to_json(cursor, view.namespace.path, event, source_of(view.root), view.ahead_at(cursor.time_ns))
+    return Message(f"{id_prefix}{cursor}", body)
 
 
 def gap_message(view: StateView, name: str, gap: Gap) -> Message:

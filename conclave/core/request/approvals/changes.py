@@ -87,7 +87,7 @@ def has_changed(preview: Preview | None, held: HeldRequest) -> bool:
     if preview is None or revision == preview.revision:
         return False
     # Release 0.4.0 stored no revision, or for a patch or a deletion only a hash of names. Then the time decides.
-    is_newer = preview.updated_ns > held.view.to_wall(held.token.created_ns)
+    is_newer = preview.updated_ns > min(held.view.to_wall(held.token.created_ns, at) for at in (0, held.view.now_ns))
     if revision is None:
         return is_newer
     names = msgspec.json.encode(changed_keys(preview, compares_values=False)).decode()

@@ -119,7 +119,7 @@ class Review:
             or f"{approval.requester.display_name} (no entity)",
             "reason": approval.reason,
             "creation_time": rfc3339(view.to_wall(token.created_ns)),
-            "expire_time": rfc3339(view.to_wall(token.by_wall_clock(view).expires_ns)),
+            "expire_time": rfc3339(view.to_wall(token.by_wall_clock(view).expires_ns, view.now_ns)),
             "end_time": rfc3339(view.to_wall(self.held.ended_ns)) if self.held.ended_ns else None,
             "factors": [
                 {

@@ -114,7 +114,7 @@ def _grant(ctx: RequestContext, provider: Provider, body: Authorize) -> Grant:
         nonce=body.nonce,
         code_challenge=body.code_challenge,
         code_challenge_method=body.code_challenge_method,
-        auth_time_seconds=0 if body.max_age is None else ctx.to_wall(logged_in_ns) // NANOSECONDS,
+        auth_time_seconds=0 if body.max_age is None else ctx.to_wall(logged_in_ns, ctx.now_ns) // NANOSECONDS,
     )
 
 

@@ -147,7 +147,7 @@ class Timekeeper:
         if abs(ahead_ns - node.store.ahead_ns) > AHEAD_STEP_NS + error_ns:
             node.store.ahead_ns = node.pipeline.ahead_ns = ahead_ns
         self._note_gap()
-        self._note_offset()
+        self.note_offset()
         self._follow_step(found, is_agreed=found.has_majority and cautious_ns is None, was_set=was_set)
         node.background.clock_steered()
         node.publish(Event.CLOCK_STEERED)
@@ -199,7 +199,8 @@ class Timekeeper:
                 note_gap(view := node.writing(scope), store.overlay.now_ns)
                 node.propose(scope, view, lambda _: None)
 
-    def _note_offset(self) -> None:
+    def note_offset(self) -> None:
+        """Propose the record of a changed offset, which keeps past dates."""
         node = self._node
         with contextlib.suppress(ClusterError, StorageError, Unavailable):  # The next check or leader repeats it.
             if node.level >= Level.JOBS and is_offset_new(node.reading()):

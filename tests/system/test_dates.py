@@ -101,7 +101,7 @@ async def test_the_pauses_under_an_older_release_move_no_date(recorded):
         await jump(node, recorded)
         requests = await made(node)
         before = await past_dates(node, requests)
-        with mock.patch.object(Timekeeper, "_note_offset"):
+        with mock.patch.object(Timekeeper, "note_offset"):
             await jump(node, HOUR)
             later = await node.token(9 * HOUR)
             await node.wait(4)

@@ -231,6 +231,7 @@ class VaultNode(Services):
             Work(Level.ACTIVE, "ended key terms", lambda scope: follow_ended_terms(vault, self.archives, scope)),
             Work(Level.ACTIVE, "findings", reporting.count_findings),
             Work(Level.ACTIVE, "gauges", self.gauges.start, survives_restore=True),
+            Work(Level.JOBS, "past dates", lambda _: self.timekeeper.note_offset() if self.timekeeper else None),
             Work(Level.JOBS, "failed logins", vault.forget_failed_logins),
             Work(Level.JOBS, "bounds of batch tokens", lambda scope: bound_unknown_terms(vault, scope)),
             Work(Level.JOBS, "audit blocks", self.declared_audit.start),

@@ -69,7 +69,7 @@ class Node(Machine):
         fake.replica.clocks, fake.store._wall_clock_ns = self.clocks, clock.now_ns
         self.timekeeper = fake.node.timekeeper = Timekeeper(fake.vault, clock, directory)
         fake.vault.subscribe(fake.vault.scope(Level.CREATED), Event.STATE_REPLACED, self.timekeeper.steer)
-        for name in ("time of an unsealed node", "time of a leader", "gap in time"):
+        for name in ("time of an unsealed node", "time of a leader", "gap in time", "past dates"):
             fake.restart_work(name)
 
     async def wait(self, seconds: float, *peers: Machine) -> None:

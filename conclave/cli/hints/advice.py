@@ -35,6 +35,10 @@ _KV_ROUTES: Final = (
 )
 _LOGIN: Final = re.compile(r"(auth/.+?/)(login|oidc/auth_url)(/.*)?")
 _UNKNOWN_TYPE: Final = re.compile(r"plugin not found in the catalog: (\S+)$")
+_EXPIRED: Final = (
+    "\nIf this machine's clock is right, the certificate of the server or of its CA has expired. "
+    "An operator must renew it (tls_cert_file), and reload the server (SIGHUP)."
+)
 _EXPLAIN: Final = "An administrator can find the rule with `conclave policy explain`."
 _PLAIN_DENIAL: Final = re.compile(r"(permission denied|invalid token|missing client token)$|preflight capability")
 
@@ -89,12 +93,14 @@ def _after_no_response(error: NoResponse, settings: Settings) -> str:
     if "failed to verify certificate" in error.reason:
         if "mismatch" in error.reason:
             return "\nUse an address that the server's certificate names, or give such a name with -tls-server-name."
-        if "expired" in error.reason or "not yet valid" in error.reason:
+        if "expired" in error.reason:
+            return _EXPIRED
+        if "not yet valid" in error.reason:
             return "\nCheck this machine's clock, and the dates of the server's certificate."
         lasting = "`conclave servers add`" if settings.server else "VAULT_CACERT"
         return f"\nGive the certificate of the server's CA with -ca-cert, or with {lasting}."
     if not error.reason.startswith("dial "):
-        return ""
+        return "\nRenew your client certificate, or that of its CA." if "expired certificate" in error.reason else ""
     if settings.address == Settings().address and not settings.server:
         return "\nThis is the default address. Set VAULT_ADDR, or name your server with `conclave servers add`."
     return f"\nCheck that {settings.destination} is the right server, and that it runs."

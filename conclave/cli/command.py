@@ -58,6 +58,7 @@ HTTP_FLAGS: Final = (
 FORMAT: Final = Flag("format", "table, json or yaml; for `read` also raw.", default="table", variable="FORMAT")
 FIELD: Final = Flag("field", "Print only this field; without a newline if the output is a pipe.")
 OUTPUT_FLAGS: Final = (FIELD, FORMAT)
+YES: Final = Flag("yes", "Do not ask for a confirmation.", Kind.BOOLEAN)
 DR_TOKEN: Final = Flag("dr-token", "Operation token for a secondary cluster; it replaces the usual token.")
 
 
@@ -209,17 +210,24 @@ class Call:
     def can_prompt(self) -> bool:
         return self.stdin.isatty() and not self.flags.boolean("non-interactive")
 
-    def confirm(self, effects: Sequence[str], flag: str) -> None:
-        """Print effects, if there are any, and raise `CommandError` unless the user agrees. Scripts use `flag` instead."""
+    def confirm(self, effects: Sequence[str], flag: str = "-yes") -> None:
+        """Print effects, if there are any, and raise `CommandError` unless the user agrees, or has given `YES`."""
         if not effects:
             return
         self.warn("\n".join(map(printable, [f"Server: {self.client.settings.destination}", *effects])))
+        if not self.agrees("Continue?"):
+            advice = "" if self.can_prompt else f" Confirm this with {flag}, or at a terminal."
+            raise CommandError(f"Nothing is changed.{advice}")
+
+    def agrees(self, question: str, *, by_default: bool = False) -> bool:
+        """Ask a question, unless `YES` answers it. Without a terminal, the answer is no."""
+        if self.flags.boolean(YES.name):
+            return True
         if not self.can_prompt:
-            raise CommandError(f"Nothing is changed. Confirm this with {flag}, or at a terminal.")
-        self.stderr.write("Continue? [y/N] ")
-        self.stderr.flush()
-        if self.stdin.readline().strip().lower() not in ("y", "yes"):
-            raise CommandError("Nothing is changed.")
+            return False
+        print(question, "[Y/n] " if by_default else "[y/N] ", end="", file=self.stderr, flush=True)
+        answer = (self.stdin.readline() or "no").strip().lower()
+        return answer in ("y", "yes") if answer else by_default
 
     def prompt_hidden(self, prompt: str) -> str:
         """Prompt at the terminal, without echoing the input.

@@ -51,7 +51,7 @@ def rotate(server, shell, monkeypatch):
 def test_it_starts_only_after_a_yes_at_a_terminal(rotate, answer, is_terminal, code, count):
     run, starts = rotate([NEVER, DONE], stdin=answer, is_terminal=is_terminal)
 
-    assert (run.code, starts, "-force" in run.err) == (code, count, not is_terminal)
+    assert (run.code, starts, "-yes" in run.err) == (code, count, not is_terminal)
     assert "Sessions end." in run.err
 
 

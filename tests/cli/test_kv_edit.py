@@ -38,13 +38,13 @@ def script(kv, shell, drafts):
 def edit(script, monkeypatch):
     """Edit with functions from the old text to the new one, one for each start of the editor."""
 
-    def run(path, *changes, answers=None, encoding="utf-8"):
+    def run(path, *changes, answers=None, encoding="utf-8", flags=()):
         def editor(_call, _line, file):
             file.write_text(left.pop(0)(file.read_text("utf-8")), encoding)
 
         left = list(changes)
         monkeypatch.setattr(kv_edit, "_run_editor", editor)
-        return script(path, "", answers=answers)
+        return script(path, "", *flags, answers=answers)
 
     return run
 
@@ -233,3 +233,17 @@ def test_a_path_that_is_spelt_as_in_a_policy_starts_no_editor(script, kv):
     done = script(stored(kv, {"a": "b"}).replace("two/", "two/data/"), "exit 9")
 
     assert (done.code, "spelt as in a policy" in done.err) == (1, True)
+
+
+def test_yes_merges_a_conflict_without_a_question(kv, edit):
+    path = stored(kv, {"both": 0})
+
+    run = edit(path, lambda _: (kv.put(path, {"both": 2, "theirs": 2}), '{"both": 1}')[1], str, flags=["-yes"])
+
+    assert (run.code, kv.get(path), "?" in run.err) == (0, {"both": 1, "theirs": 2}, False)
+
+
+def test_yes_does_not_repeat_an_editor_that_writes_no_json(kv, edit, drafts):
+    run = edit(stored(kv, {"k": 0}), lambda _: "{", flags=["-yes"])
+
+    assert (run.code, kept(drafts)) == (1, ["{"])

@@ -17,7 +17,7 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any, Final, NamedTuple, NoReturn
 
-from conclave.cli.command import OUTPUT_FLAGS, Call, command, doing
+from conclave.cli.command import OUTPUT_FLAGS, YES, Call, command, doing
 from conclave.cli.commands.kv import show_version
 from conclave.cli.kv_paths import MOUNT, KvPath, kv_path
 from conclave.cli.run.program import ENDING_SIGNALS, KEYBOARD_SIGNALS, handling
@@ -44,12 +44,13 @@ class _Conflict(ServerError):
         super().__init__("The check-and-set failed: the secret was changed while you edited it. Nothing was written.")
 
 
-@command("kv edit [options] KEY", *OUTPUT_FLAGS, MOUNT, arguments=(1, 1))
+@command("kv edit [options] KEY", *OUTPUT_FLAGS, MOUNT, YES, arguments=(1, 1))
 def edit(call: Call) -> int:
     """Change or create a secret in your editor.
 
     The editor is $EDITOR, else $VISUAL, else vi, or notepad on Windows. It gets the secret as JSON. An unchanged or empty
     file writes nothing, and somebody else's change is not overwritten. After an error, edit again, or the file is kept.
+    With -yes, the editor opens again after the first conflict, with your values on top; other errors end the command.
 
     The file is in a private directory below $TMPDIR, $XDG_RUNTIME_DIR or /dev/shm, and is removed at the end. On macOS
     ($TMPDIR) and Windows (%TEMP%), that directory is on the disk.
@@ -68,6 +69,7 @@ def edit(call: Call) -> int:
         handling(_ENDING_SIGNALS, lambda number: sys.exit(128 + number)),
         _draft(call, place, base) as file,
     ):
+        is_first = True
         while True:
             _run_editor(call, editor, file)
             try:
@@ -78,6 +80,9 @@ def edit(call: Call) -> int:
                 written = _write(call, place, base, data)
                 break
             except CommandError as error:
+                if call.flags.boolean("yes") and not (is_first and isinstance(error, _Conflict)):
+                    raise  # A script as the editor would repeat its mistake for ever.
+                is_first = False
                 _ask_to_edit_again(call, error)
                 if isinstance(error, _Conflict):
                     base = _merge(call, file, base, _read(call, place))
@@ -118,7 +123,7 @@ def _merge(call: Call, file: Path, base: _Version, newest: _Version) -> _Version
     mine, theirs = _changed(base.data, typed), _changed(base.data, newest.data)
     if both := mine & theirs & _changed(typed, newest.data):
         keys = printable(", ".join(sorted(both)))
-        if _answer(call, f"Both of you changed: {keys}. Continue with your values? [y/N] ") not in ("y", "yes"):
+        if not call.agrees(f"Both of you changed: {keys}. Continue with your values?"):
             raise _Conflict
     kept = {key: value for key, value in newest.data.items() if key not in mine}
     file.write_bytes(_document(kept | {key: value for key, value in typed.items() if key in mine}))
@@ -132,15 +137,8 @@ def _changed(old: dict[str, Any], new: dict[str, Any]) -> set[str]:
 def _ask_to_edit_again(call: Call, error: CommandError) -> None:
     """Raise the error, unless a person wants to try again."""
     how = ", with the other changes merged in" if isinstance(error, _Conflict) else ""
-    if isinstance(error, Held) or _answer(call, f"{error}\nEdit again{how}? [Y/n] ") not in ("", "y", "yes"):
+    if isinstance(error, Held) or not call.agrees(f"{error}\nEdit again{how}?", by_default=True):
         raise error
-
-
-def _answer(call: Call, question: str) -> str:
-    if call.flags.boolean("non-interactive") or not call.stdin.isatty():
-        return "no"
-    print(question, end="", file=call.stderr, flush=True)
-    return (call.stdin.readline() or "no").strip().lower()
 
 
 # --- the file ---

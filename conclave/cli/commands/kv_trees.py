@@ -7,7 +7,7 @@ from functools import partial
 from itertools import chain
 from typing import TYPE_CHECKING, Final, TypeVar
 
-from conclave.cli.command import FORMAT, Call, command, doing
+from conclave.cli.command import FORMAT, YES, Call, command, doing
 from conclave.cli.flags import Flag, Kind
 from conclave.cli.kv_paths import MOUNT, KvPath, kv_folder, nothing_at, require_versions
 from conclave.cli.output import show_document
@@ -28,7 +28,7 @@ NAMED_MAX: Final = 10
 RECURSIVE: Final = Flag("recursive", "Include all secrets below the path.", Kind.BOOLEAN, aliases=("r",))
 TREE_FLAGS: Final = (
     Flag("dry-run", "Change nothing; list what would be done.", Kind.BOOLEAN),
-    Flag("force", "Do not ask for a confirmation.", Kind.BOOLEAN, aliases=("f",)),
+    YES._replace(aliases=("force", "f")),
     RECURSIVE,
 )
 _EARLIER: Final = 'For earlier deletions, use a flag such as -since="2 days ago".'
@@ -70,13 +70,13 @@ def move(call: Call) -> int:
 def _transfer(call: Call, remote: "Remote", report: "Report", *, is_move: bool) -> int:
     from conclave.migration.kv.copying import Transfer
 
-    is_recursive, is_dry_run, is_forced = map(call.flags.boolean, ("recursive", "dry-run", "force"))
+    is_recursive, is_dry_run, is_confirmed = map(call.flags.boolean, ("recursive", "dry-run", "yes"))
     source, target = _exact_folder(call, 0, is_change=is_move), _exact_folder(call, 1)
     if not is_recursive and (call.argument(1).endswith("/") or not target.key):
         target = target._replace(key=f"{target.key}/{source.key.rpartition('/')[2]}".strip("/"))
     options = {"is_move": is_move, "is_recursive": is_recursive, "is_current_only": call.flags.boolean("current-only")}
     transfer = partial(Transfer, remote, source, target, **options)
-    first = transfer(overwrites=is_forced or is_dry_run, is_dry_run=is_dry_run)
+    first = transfer(overwrites=is_confirmed or is_dry_run, is_dry_run=is_dry_run)
     paths = _paths(call, remote, source, report)
     if not (paths or report.skipped):
         error = nothing_at(source.shown(""))
@@ -85,11 +85,10 @@ def _transfer(call: Call, remote: "Remote", report: "Report", *, is_move: bool) 
             error.args = (f"{error}, but {printable(target.shown(''))} exists. {advice}",)
         raise error
     confirmed = []
-    if not (is_forced or is_dry_run):
+    if not (is_confirmed or is_dry_run):
         conflicts = with_progress(call, "Checking", transfer(is_dry_run=True).conflicts(paths), len(paths))
         confirmed = [path for path, is_conflict in zip(paths, conflicts, strict=True) if is_conflict]
-        _confirm(
-            call,
+        call.confirm(
             _effect("moves", source, paths if is_move and is_recursive else [])
             + _effect(
                 "overwrites the current data and the metadata of" if target.is_versioned else "permanently overwrites",
@@ -132,9 +131,9 @@ def delete_tree(call: Call, *, is_permanent: bool) -> int:
         paths = _paths(call, remote, folder, report, is_deletion=True)
         if not (paths or report.skipped):
             raise nothing_at(folder.shown(""))
-        if not (is_dry_run or call.flags.boolean("force")):
+        if not (is_dry_run or call.flags.boolean("yes")):
             verb = "permanently deletes" if is_permanent else "deletes the newest version of"
-            _confirm(call, _effect(verb, folder, paths))
+            call.confirm(_effect(verb, folder, paths))
         outcomes = delete(remote, folder, paths, is_permanent=is_permanent, is_dry_run=is_dry_run)
         done = list(with_progress(call, "Deleting", outcomes, len(paths)))
     if paths and not is_permanent:
@@ -150,7 +149,7 @@ def undelete_tree(call: Call) -> int:
 
     if call.flags.is_given("versions"):
         raise UsageError("-versions cannot be used with -recursive, -since or -dry-run")
-    since_seconds, is_asked = _since_seconds(call), call.flags.boolean("recursive") and not call.flags.boolean("force")
+    since_seconds, is_asked = _since_seconds(call), call.flags.boolean("recursive") and not call.flags.boolean("yes")
     with connected(call, "Error undeleting") as (remote, report):
         folder, is_dry_run = _exact_folder(call, 0), call.flags.boolean("dry-run")
         require_versions(folder)
@@ -163,7 +162,7 @@ def undelete_tree(call: Call) -> int:
             list_findings(call, report)
             raise ServerError(f"Nothing matched. No secret there was deleted recently. {_EARLIER}")
         if is_asked and not is_dry_run:
-            _confirm(call, _effect("undeletes the newest version of", folder, [each.path for each in found]))
+            call.confirm(_effect("undeletes the newest version of", folder, [each.path for each in found]))
         done = list(
             with_progress(call, "Undeleting", undelete(remote, folder, found, is_dry_run=is_dry_run), len(found))
         )
@@ -288,10 +287,6 @@ def _effect(verb: str, folder: "Folder", paths: list[str]) -> list[str]:
     more = [f"  and {len(paths) - NAMED_MAX} more; -dry-run lists all"] if len(paths) > NAMED_MAX else []
     named = [f"  {folder.shown(path)}" for path in paths[:NAMED_MAX]]
     return [f"This {verb} {_secrets(len(paths))}:", *named, *more] if paths else []
-
-
-def _confirm(call: Call, effects: list[str]) -> None:
-    call.confirm(effects, "-force")
 
 
 def _show(call: Call, verb: str, outcomes: "list[Outcome]", report: "Report", targets: list[str] | None = None) -> int:

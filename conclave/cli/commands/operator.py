@@ -3,7 +3,7 @@
 import time
 from typing import Any, Final
 
-from conclave.cli.command import FORMAT, Call, command, doing
+from conclave.cli.command import FORMAT, YES, Call, command, doing
 from conclave.cli.commands.status import show_seal_status
 from conclave.cli.flags import Flag, Kind
 from conclave.cli.keys import batch_keys
@@ -234,7 +234,7 @@ def _short_time(stamp: str) -> str:
     Flag(
         "all", "Replace all keys, and encrypt all records again. Batch tokens and browser sessions end.", Kind.BOOLEAN
     ),
-    Flag("force", "With -all: do not ask for confirmation.", Kind.BOOLEAN),
+    YES._replace(aliases=("force",)),
 )
 def rotate(call: Call) -> int:
     """Create a new encryption key for new data; existing data stays readable.
@@ -249,8 +249,8 @@ def rotate(call: Call) -> int:
         from conclave.cli.keys.full_rotation import rotate_all
 
         return rotate_all(call)
-    if call.flags.boolean("force"):
-        raise UsageError("-force needs -all")
+    if call.flags.boolean("yes"):
+        raise UsageError("-yes or -force needs -all")
     with doing("Error rotating key"):
         call.client.request("POST", "sys/rotate", body=batch_keys.revocation(call) or None)
     with doing("The key was rotated. Error reading key status"):  # The client's own batch token may have ended.

@@ -70,10 +70,7 @@ def _confirm(call: Call, status: dict[str, Any]) -> None:
         )
         lines.append(f"It starts a new rotation. The one of {status['start_time']} {why}.")
     lines += [line for effect in status["effects"] for line in wrapped(f"* {effect}", "  ").splitlines()]
-    if call.flags.boolean("force"):
-        call.warn("\n".join(lines))
-    else:
-        call.confirm(lines, "-force")
+    call.confirm(lines)
 
 
 def _start(call: Call, last_term: int) -> None:

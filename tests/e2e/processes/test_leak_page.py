@@ -69,7 +69,7 @@ def test_the_commands_on_the_page_work_through_a_standby(tmp_path):
 def test_the_command_waits_while_its_server_restarts(tmp_path):
     with started(tmp_path, "a") as cluster:
         [node] = cluster.nodes
-        words = conclave("operator", "rotate", "-all", "-force", "-format=json")
+        words = conclave("operator", "rotate", "-all", "-yes", "-format=json")
         variables = as_operator(tmp_path, cluster, node)
         with subprocess.Popen(
             words, env=variables, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True

@@ -449,6 +449,10 @@ class Metrics:
         self.healthy = Gauge("core.healthy", "0 while this node has a condition that is more than a warning.")
         self.conditions = LabelledGauge("core.condition", "1 while this node has the condition.", "condition")
         self.clock_offset = Gauge("core.clock_offset_seconds", "This node's wall clock minus that of most members.")
+        self.certificate_expiry = LabelledGauge(
+            "core.certificate_expiry_time_seconds", "Unix time of the first expiry in a loaded TLS file.", "file"
+        )
+        self.disk_free = LabelledGauge("core.disk_free_bytes", "Free space for data, audit logs and snapshots.", "path")
         self.sealed_members = Gauge("autopilot.sealed", "Running members that are sealed.")
         self.snapshot_age = Gauge(
             "autosnapshots.age_seconds", "Age of this node's newest scheduled snapshot; 0 without one."

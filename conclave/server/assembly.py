@@ -31,6 +31,7 @@ from conclave.formats.network.address_rules import AddressRules
 from conclave.methods import REGISTRY as METHODS
 from conclave.sdk.seals import SealFailed
 from conclave.server import traces
+from conclave.server.early_warnings import EarlyWarnings, written_paths
 from conclave.server.options import StartFailed
 from conclave.server.recover import recover_stores
 from conclave.server.reloading import in_use
@@ -136,6 +137,9 @@ class Server:
         self.listeners = Listeners(
             self.vault, listener_settings(config, node_id), self.metrics, self.vault.http_rules, self.vault.health
         )
+        self._warnings = EarlyWarnings(self.vault.health, self.listeners.states, self._written_paths)
+        self.metrics.certificate_expiry.follow(lambda: self._warnings.expiries)
+        self.metrics.disk_free.follow(lambda: self._warnings.free_bytes)
         self._stop_traces: Callable[[], Awaitable[None]] | None = None
         self._pool: Pool | None = None
         if fork_server is not None:
@@ -145,6 +149,9 @@ class Server:
             self._pool = supervisor.Pool(config, fork_server, self.vault, self.listeners, self._storage.state)
             self._pool.traces = None if config.traces is None else (config.traces, node_id)
         self._size_caches(config)
+
+    def _written_paths(self) -> dict[str, str]:
+        return written_paths(self.config, self._storage.directory, self.vault.audit_broker.devices or ())
 
     def _connect(self, pool: "Pool") -> None:
         """Keep the workers up to date, until the node has stopped."""
@@ -179,6 +186,7 @@ class Server:
                 self._connect(self._pool)
                 await self._pool.start()
             await self.node.start(lambda: require_complete(self.config, self.lifecycle))
+            self.vault.spawn(self._warnings.run())
             await self.listeners.start()
             if self._pool is not None:
                 self._pool.share_sockets()
@@ -238,6 +246,7 @@ class Server:
 
         async def listener(config: ServerConfig) -> None:
             await self.listeners.reload(listener_settings(config, self._node_id))
+            self._warnings.check_certificates()
 
         async def audit(config: ServerConfig) -> None:
             try:

@@ -3,7 +3,7 @@
 import contextlib
 import stat
 from collections.abc import Iterator, Sequence
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, datetime
 from ipaddress import ip_address
 from itertools import pairwise
 from pathlib import Path
@@ -18,10 +18,10 @@ from conclave.api.sockets.tls import TlsSettings, new_context, read_files
 from conclave.config.addresses import join, split
 from conclave.config.schema import ServerConfig
 from conclave.server.diagnose.results import Result, Status
+from conclave.server.early_warnings import EXPIRY_NOTICE, validity_problem
 from conclave.server.options import StartFailed
 from conclave.server.sockets import listener_settings, node_addresses
 
-EXPIRY_NOTICE: Final = timedelta(days=30)
 _IF_RUNNING: Final = "If the server is running, use -skip=listener."
 
 
@@ -109,12 +109,8 @@ def _of_authorities(findings: Sequence[tuple[Status, str]]) -> Iterator[tuple[St
 def _validity(certificate: x509.Certificate, file: str) -> tuple[Status, str]:
     now, start, end = datetime.now(UTC), certificate.not_valid_before_utc, certificate.not_valid_after_utc
     named = f"the certificate {certificate.subject.rfc4514_string()!r} in {file}"
-    if end < now:
-        return Status.FAIL, f"{named} has expired on {end:%Y-%m-%d %H:%M} UTC"
-    if now < start:
-        return Status.FAIL, f"{named} is not valid before {start:%Y-%m-%d %H:%M} UTC; check the clock"
-    if end < now + EXPIRY_NOTICE:
-        return Status.WARN, f"{named} expires soon, on {end:%Y-%m-%d %H:%M} UTC"
+    if problem := validity_problem(certificate, now, EXPIRY_NOTICE):
+        return Status.WARN if start <= now <= end else Status.FAIL, f"{named} {problem}"
     return Status.OK, f"{named} is valid until {end:%Y-%m-%d}"
 
 

@@ -12,6 +12,7 @@ from conclave.config.schema import ExternalStorage, ServerConfig
 from conclave.core.audit.file_device import DISCARD, STANDARD_STREAMS
 from conclave.server.diagnose.results import Result, Status
 from conclave.server.directories import cache_parent
+from conclave.server.early_warnings import low_bytes, nearest_existing, written_paths
 from conclave.server.process import open_files_limit
 from conclave.server.settings import declared_devices
 from conclave.system.background.declared_audit import check
@@ -35,13 +36,13 @@ def open_files(_config: ServerConfig, name: str) -> Iterator[Result]:
 
 
 def disk_usage(config: ServerConfig, name: str) -> Iterator[Result]:
-    """Check the free space for the data and the snapshots."""
+    """Check the free space for the data, the audit logs and the snapshots."""
     storage = config.storage
     data = cache_parent(storage.cache_path) if isinstance(storage, ExternalStorage) else storage.data_directory
-    for directory in filter(None, (str(data or ""), config.snapshots.path)):
+    for directory in written_paths(config, data):
         total, _, free = shutil.disk_usage(nearest_existing(Path(directory)))
         message = f"{directory} has {free >> 20:,} MiB free, of {total >> 20:,} MiB"
-        if free >= FREE_BYTES_MIN and free * 100 >= total * FREE_PERCENT_MIN:
+        if not total or free >= max(low_bytes(total), FREE_BYTES_MIN, total * FREE_PERCENT_MIN / 100):
             yield Result(name, Status.OK, message)
         else:
             status = Status.FAIL if free < FULL_BYTES else Status.WARN
@@ -80,9 +81,3 @@ def write_problem(path: Path, *, creates_directories: bool) -> str:
             return f"the directory {path.parent} does not exist"
     is_allowed = os.access(existing, os.W_OK | os.X_OK if existing.is_dir() else os.W_OK)
     return "" if is_allowed else f"this user cannot write to {existing}"
-
-
-def nearest_existing(path: Path) -> Path:
-    """Return a path, or the deepest part of it that this user can see."""
-    whole = path.absolute()
-    return next(each for each in (whole, *whole.parents) if os.access(each, os.F_OK))

@@ -1,0 +1,154 @@
+"""The conditions `certificate` and `disk_space`, which come before an outage. `operator diagnose` uses the same rules.
+
+The certificates are those in use, not those on disk. Workers get theirs from this process. Clients without a token can read
+conditions, so only the log and the metrics name files.
+"""
+
+import asyncio
+import logging
+import os
+from collections.abc import Callable, Iterator, Sequence
+from datetime import UTC, datetime, timedelta
+from functools import lru_cache
+from pathlib import Path
+from typing import Final
+
+from cryptography import x509
+
+from conclave.api.listener import ListenerState
+from conclave.cluster.health import Check, Health
+from conclave.config.schema import ServerConfig
+from conclave.core.audit.broker import AuditDevice
+from conclave.core.audit.file_device import DISCARD, STANDARD_STREAMS
+from conclave.core.audit.options import destination
+from conclave.sdk.connectors.resources import BlockingCalls
+
+log = logging.getLogger(__name__)
+
+CHECK_SECONDS: Final = 10.0
+EXPIRY_NOTICE: Final = timedelta(days=30)
+LAST_PART: Final = 0.15
+"""The part of a lifetime, or of a disk, that gets a warning. cert-manager renews when a third is left."""
+LOW_BYTES_MIN: Final = 32 << 20
+LOW_BYTES_MAX: Final = 4 << 30
+"""The bounds of that part of a disk: the log grows in steps, and large disks are often nearly full without harm."""
+RECOVERY_FACTOR: Final = 1.1
+"""A warning ends only this far above the limit, so that it does not flap."""
+
+
+class EarlyWarnings:
+    """Watches the certificates and the disks of one server, sealed or not.
+
+    Attributes:
+        expiries: the first expiry in each TLS file, in Unix seconds.
+        free_bytes: for each of the `written_paths`.
+    """
+
+    def __init__(
+        self, health: Health, listeners: Callable[[], Sequence[ListenerState]], paths: Callable[[], dict[str, str]]
+    ) -> None:
+        self.expiries: dict[str, float] = {}
+        self.free_bytes: dict[str, float] = {}
+        self._health = health
+        self._listeners = listeners
+        self._paths = paths
+        self._low: set[str] = set()
+        self._measuring: set[str] = set()
+        self._threads = BlockingCalls()
+
+    async def run(self) -> None:
+        """Check until cancelled. A hung disk holds one thread for each of its paths, and delays nothing else."""
+        async with asyncio.TaskGroup() as tasks:
+            while True:
+                self.check_certificates()
+                self._report_disks()
+                for path in self._paths().keys() - self._measuring:
+                    self._measuring.add(path)
+                    tasks.create_task(self._measure(path))
+                await asyncio.sleep(CHECK_SECONDS)
+
+    def check_certificates(self) -> None:
+        """Report the certificate with a problem that expires first."""
+        now, problems = datetime.now(UTC), []
+        self.expiries = {}
+        for setting, file, each in sorted(self._in_use(), key=lambda found: found[2].not_valid_after_utc):
+            self.expiries.setdefault(file, each.not_valid_after_utc.timestamp())
+            notice = min(EXPIRY_NOTICE, (each.not_valid_after_utc - each.not_valid_before_utc) * LAST_PART)
+            if problem := validity_problem(each, now, notice):
+                named = f"the certificate {each.subject.rfc4514_string()!r} in {setting}"
+                problems.append((f"{named} {problem}; replace it, and reload the server (SIGHUP)", file))
+        self._report(Check.CERTIFICATE, *next(iter(problems), ("", "")))
+
+    def _in_use(self) -> Iterator[tuple[str, str, x509.Certificate]]:
+        for settings, files in self._listeners():
+            if (tls := settings.tls) and files:
+                yield from (("tls_cert_file", tls.cert_file, each) for each in _parsed(files.certificates))
+                for each in _parsed(files.client_authorities, skips_renewed=True):
+                    yield "tls_client_ca_file", tls.client_ca_file, each
+
+    async def _measure(self, path: str) -> None:
+        try:
+            disk = await self._threads.run(path, lambda: os.statvfs(nearest_existing(Path(path))))
+        except (OSError, ValueError):  # The part that writes there reports such a fault.
+            return
+        finally:
+            self._measuring.remove(path)
+        if disk.f_blocks:  # Pipes and some network file systems have no size.
+            free = self.free_bytes[path] = disk.f_bavail * disk.f_frsize
+            limit = low_bytes(disk.f_blocks * disk.f_frsize) * (RECOVERY_FACTOR if path in self._low else 1)
+            self._low = self._low | {path} if free < limit else self._low - {path}
+            self._report_disks()
+
+    def _report_disks(self) -> None:
+        paths = self._paths()
+        self.free_bytes = {path: free for path, free in self.free_bytes.items() if path in paths}
+        self._low &= paths.keys()
+        uses = " and ".join(sorted({paths[path] for path in self._low}))
+        message = uses and f"the disk for {uses} is almost full; free some space, or enlarge it"
+        self._report(Check.DISK_SPACE, message, ", ".join(sorted(self._low)))
+
+    def _report(self, check: Check, message: str, path: str) -> None:
+        if message not in ("", self._health.message(check)):
+            log.warning("this node needs attention", extra={"reason": message, "path": path})
+        self._health.report(check, message)
+
+
+def validity_problem(certificate: x509.Certificate, now: datetime, notice: timedelta) -> str:
+    """Return why a certificate is invalid now, or will be within `notice`; otherwise ""."""
+    start, end = certificate.not_valid_before_utc, certificate.not_valid_after_utc
+    if end < now:
+        return f"has expired on {end:%Y-%m-%d %H:%M} UTC"
+    if now < start:
+        return f"is not valid before {start:%Y-%m-%d %H:%M} UTC; check the clock"
+    return f"expires soon, on {end:%Y-%m-%d %H:%M} UTC" if end < now + notice else ""
+
+
+@lru_cache(maxsize=32)
+def _parsed(pem: str, *, skips_renewed: bool = False) -> Sequence[x509.Certificate]:
+    """Return the certificates of a file; with `skips_renewed`, without those whose renewal is there, too."""
+    try:
+        found = sorted(x509.load_pem_x509_certificates(pem.encode()), key=lambda each: each.not_valid_after_utc)
+        newest = {each.subject: each for each in found}
+    except (ValueError, x509.InvalidVersion):  # There are none, or only OpenSSL accepts them.
+        return []
+    return list(newest.values()) if skips_renewed else found
+
+
+def low_bytes(total_bytes: int) -> float:
+    """Return the free space below which a disk is almost full."""
+    return min(max(total_bytes * LAST_PART, LOW_BYTES_MIN), LOW_BYTES_MAX)
+
+
+def written_paths(config: ServerConfig, data: Path | None, devices: Sequence[AuditDevice] = ()) -> dict[str, str]:
+    """Return the paths where a node's files grow, each with its use. Without `devices`, those of the configuration count."""
+    files = [destination(each.type, each.options) for each in devices or config.audit if each.type == "file"]
+    paths = {file: "the audit log" for file in files if file not in (*STANDARD_STREAMS, DISCARD, os.devnull)}
+    paths |= dict.fromkeys((config.snapshots.path, *config.snapshots.allowed_paths), "the snapshots")
+    paths[str(data or "")] = "the data directory"
+    return {path: use for path, use in paths.items() if path}
+
+
+def nearest_existing(path: Path) -> Path:
+    """Return a path, or the deepest part of it that this user can see."""
+    whole = path.absolute()
+    return next(each for each in (whole, *whole.parents) if os.access(each, os.F_OK))

@@ -277,8 +277,10 @@ def test_alerts_are_those_of_the_package_for_the_pods_of_the_release() -> None:
 
     pods = f'namespace="{NAMESPACE}",pod=~"vault-[0-9]+"'
     packed = {rule["alert"]: rule["expr"] for rule in yaml.safe_load(ALERTS.read_text())["groups"][0]["rules"]}
+    packed["ConclaveNoActiveNode"] = "max by (job, namespace) (vault_core_active) == 0 or absent(vault_core_active)"
     queries = {rule["alert"]: rule["expr"] for rule in group["rules"]}
 
+    assert {rule["labels"]["conclave_release"] for rule in group["rules"]} == {f"{NAMESPACE}/vault"}
     assert queries.pop("ConclaveMemberDown").startswith(f"(sum(up{{{pods}}}) or vector(0)) < ")
     assert all(query.count(pods) == query.count("vault_") for query in queries.values())
     assert {name: query.replace(f"{{{pods}}}", "").replace(f"{pods},", "") for name, query in queries.items()} == {

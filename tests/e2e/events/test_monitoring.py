@@ -153,6 +153,11 @@ HEALTHY = {
     'vault_autopilot_node_healthy{node_id="b"}': "1x99",
     'vault_core_healthy{instance="b"}': "1x99",
     'vault_core_healthy{instance="c"}': "0x99",
+    'vault_core_certificate_expiry_time_seconds{instance="short-lived"}': "86400x99",
+    'vault_core_certificate_expiry_time_seconds{instance="d"}': "864000x99",
+    'vault_core_condition{instance="d",condition="certificate"}': "1x99",
+    'vault_core_disk_free_bytes{instance="d"}': "1000000000x99",
+    'vault_core_condition{instance="d",condition="disk_space"}': "1x99",
     "vault_autosnapshots_age_seconds": "0+60x60 0+60x38",
     "vault_autosnapshots_interval_seconds": "3600x99",
     'vault_autosnapshots_archive_failing{name="s3"}': "0x40 1 0x57",
@@ -185,6 +190,8 @@ FAULTS = {
     "ConclaveMemberUnhealthy": ('vault_autopilot_node_healthy{node_id="b"}', "0x99"),
     "ConclaveNodeUnhealthy": ('vault_core_condition{instance="c",condition="clock"}', "1x99"),
     "ConclaveNodeWarning": ('vault_core_condition{instance="b",condition="snapshots"}', "1x99"),
+    "ConclaveCertificateExpires": ('vault_core_certificate_expiry_time_seconds{instance="d"}', "86400x99"),
+    "ConclaveDiskFills": ('vault_core_disk_free_bytes{instance="d"}', "1000000000-5000000x99"),
     "ConclaveSnapshotOverdue": ("vault_autosnapshots_age_seconds", "7200+60x99"),
     "ConclaveArchiveFailing": ('vault_autosnapshots_archive_failing{name="s3"}', "1x99"),
     "ConclaveArchivePaused": ('vault_autosnapshots_archive_paused{name="s3"}', "1x99"),
@@ -215,9 +222,39 @@ def test_a_fault_fires_its_alert_and_no_other(tmp_path, alert):
         "eval_time": "90m",
         "exp_samples": [{"labels": f'{{alertname="{alert}"}}', "value": 1}] if alert else [],
     }
+
+    check_rules(tmp_path, series, fired)
+
+
+LIVE = {'up{job="live"}': "1x900", 'vault_core_active{job="live"}': "1x900", 'up{job="printer"}': "0x900"}
+UP, ACTIVE = 'up{job="dr"}', 'vault_core_active{job="dr"}'
+DOWN = ["ConclaveNoActiveNode", "ConclaveMemberDown"]
+
+
+@pytest.mark.parametrize(
+    ("series", "alerts"),
+    [
+        pytest.param({UP: "1 1 0x900", ACTIVE: "1 1 stale"}, DOWN, id="dead"),
+        pytest.param({UP: "1x900", ACTIVE: "1 1 0x900"}, ["ConclaveNoActiveNode"], id="sealed, with open metrics"),
+        pytest.param({'up{job="dr",conclave="server"}': "0x900"}, DOWN, id="never reached"),
+        pytest.param({UP: "1 0x800 1x99", ACTIVE: "1 stale _x800 1x99"}, [], id="back"),
+        pytest.param({UP: "1 0x800 stale", ACTIVE: "1 stale"}, [], id="removed"),
+    ],
+)
+def test_a_cluster_beside_a_live_one_alerts_for_as_long_as_it_is_down(tmp_path, series, alerts):
+    fired = {
+        "expr": 'group by (alertname, job) (ALERTS{alertstate="firing"})',
+        "eval_time": "3d",
+        "exp_samples": [{"labels": f'{{alertname="{alert}",job="dr"}}', "value": 1} for alert in alerts],
+    }
+
+    check_rules(tmp_path, LIVE | series, fired, interval="5m")
+
+
+def check_rules(directory, series, expected, interval="1m"):
     given = [{"series": name, "values": values} for name, values in series.items()]
-    file, case = tmp_path / "test.yaml", {"interval": "1m", "input_series": given, "promql_expr_test": [fired]}
-    file.write_text(yaml.safe_dump({"rule_files": [str(ALERTS)], "tests": [case]}))
+    file, case = directory / "test.yaml", {"interval": interval, "input_series": given, "promql_expr_test": [expected]}
+    file.write_text(yaml.safe_dump({"rule_files": [str(ALERTS)], "evaluation_interval": interval, "tests": [case]}))
 
     done = subprocess.run(["promtool", "test", "rules", file], capture_output=True, text=True, check=False)
 

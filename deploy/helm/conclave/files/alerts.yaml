@@ -2,8 +2,21 @@
 groups:
   - name: conclave
     rules:
+      # A target is a node if it has the label, or if its job had Conclave's metrics or this alert within a day.
+      # So the alert lasts for as long as the target is down. The next rule reads it.
+      - alert: ConclaveMemberDown
+        expr: >-
+          up{conclave="server"} == 0 or up == 0 and on (job, namespace)
+          (last_over_time(vault_core_active[1d]) or last_over_time(ALERTS{alertname="ConclaveMemberDown"}[1d]))
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A node is missing, or gives no metrics."
+          runbook: docs/guides/emergencies/node-lost.md
       - alert: ConclaveNoActiveNode
-        expr: max by (job, namespace) (vault_core_active) == 0 or absent(vault_core_active)
+        expr: >-
+          max by (job, namespace) (vault_core_active or 0 * ALERTS{alertname="ConclaveMemberDown"}) == 0
+          or on () absent(vault_core_active)
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -16,13 +29,6 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is sealed."
           runbook: docs/guides/emergencies/sealed.md
-      - alert: ConclaveMemberDown
-        expr: up == 0 and on (job, namespace) last_over_time(vault_core_active[1d])
-        for: 5m
-        labels: {severity: warning}
-        annotations:
-          summary: "A node is missing, or gives no metrics."
-          runbook: docs/guides/emergencies/node-lost.md
       - alert: ConclaveMemberUnhealthy
         expr: vault_autopilot_node_healthy == 0 and on (job, namespace, instance) vault_core_active == 1
         for: 5m
@@ -43,6 +49,24 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has a warning: {{ $labels.condition }}."
+          runbook: docs/guides/emergencies/node-unhealthy.md
+      - alert: ConclaveCertificateExpires
+        expr: >-
+          vault_core_certificate_expiry_time_seconds - time() < 3 * 86400
+          and on (job, namespace, instance) vault_core_condition{condition="certificate"} == 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "A certificate in {{ $labels.file }} of {{ $labels.instance }} has less than three days left."
+          runbook: docs/guides/emergencies/node-unhealthy.md
+      - alert: ConclaveDiskFills
+        expr: >-
+          predict_linear(vault_core_disk_free_bytes[1h], 4 * 3600) < 32 * 1024 * 1024
+          and on (job, namespace, instance) vault_core_condition{condition="disk_space"} == 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "The disk for {{ $labels.path }} of {{ $labels.instance }} will be full within four hours."
           runbook: docs/guides/emergencies/node-unhealthy.md
       - alert: ConclaveSnapshotOverdue
         expr: vault_autosnapshots_age_seconds > 2 * vault_autosnapshots_interval_seconds

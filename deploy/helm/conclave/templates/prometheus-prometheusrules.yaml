@@ -8,7 +8,11 @@
     {{- $query := regexReplaceAll `(vault_\w+)(?:\{([^}]*)\})?` .expr (print "${1}{" $pods ",${2}}") | replace ",}" "}" }}
     {{- if eq .alert "ConclaveMemberDown" }}
       {{- $query = printf "(sum(up{%s}) or vector(0)) < %s" $pods (include "conclave.replicas" $) }}
+    {{- else if eq .alert "ConclaveNoActiveNode" }}
+      {{- $query = printf "max by (job, namespace) (vault_core_active{%s}) == 0 or absent(vault_core_active{%s})" $pods $pods }}
     {{- end }}
+    {{- /* Without series, the alerts of two releases would have the same labels, and resolve each other. */}}
+    {{- $_ := set .labels "conclave_release" (printf "%s/%s" (include "conclave.namespace" $) (include "conclave.fullname" $)) }}
     {{- $rules = append $rules (set . "expr" $query) }}
   {{- end }}
 {{- end }}

@@ -78,6 +78,10 @@ class Discovery(replica.Discovery):
     def is_needed(self) -> bool:
         return self._takes_part() and self._links.lacks_voters()
 
+    @override
+    def reaches_leader(self) -> bool:
+        return self._links.reaches_leader()
+
     # -- the responder --
 
     @override

@@ -5,19 +5,25 @@ entered, it fetches a new challenge (the first may have expired) and opens it wi
 this node a member. With several nodes in `retry_join`, the first one that responds is used. With an automatic seal, the
 challenge comes with the encrypted unseal key, and the node's key service replaces the shares.
 
+The node has joined when its state arrives and it reaches the leader, which needs the cluster ports in both directions. Until
+then, each failure is the condition `join`.
+
 `system/join/requests.py` has the HTTP requests; `core/seal/join_proofs.py` verifies the proof.
 """
 
 import asyncio
 import contextlib
 import logging
-from collections.abc import Callable, Coroutine, Sequence
-from typing import Any, Final
+from collections.abc import Callable, Sequence
+from typing import Final
 
 from msgspec import Struct
 
-from conclave.cluster.replica import JoinTicket, Membership
+from conclave.cluster.health import Check
+from conclave.cluster.replica import JoinTicket, NodeState
+from conclave.core.local_node import LocalNode
 from conclave.core.seal import join_proofs
+from conclave.formats.redaction import redacted
 from conclave.sdk.errors import InternalError, InvalidRequest
 from conclave.storage.barrier.seal import SealConfig
 from conclave.system.join import requests
@@ -27,6 +33,9 @@ log = logging.getLogger(__name__)
 
 CONTACT_AGAIN_SECONDS_MAX: Final = 3.0
 """How long entering a share waits for the cluster's current number of shares."""
+CONNECT_SECONDS: Final = 2.0
+"""How long an admitted node waits for the leader before it reports that. The response to the last share waits longer."""
+POLL_SECONDS: Final = 0.1
 RETRY_SECONDS: Final = 2.0
 """Pause before the nodes of `retry_join` are contacted again."""
 WRONG_KEY: Final = (
@@ -35,6 +44,14 @@ WRONG_KEY: Final = (
 )
 OTHER_SEAL: Final = "mismatching seal types between raft leader ({leader}) and follower ({own})"
 NO_CHALLENGE: Final = "failed to join raft cluster: failed to get raft challenge"
+NOT_REACHED: Final = (
+    "this node is admitted, but no leader has reached it; check its cluster_addr, "
+    "and open the cluster ports (usually 8201) between all nodes, in both directions"
+)
+NOT_CONNECTED: Final = (
+    "this node is admitted, but cannot reach the leader, or still waits for its state; "
+    "if that lasts, open the leader's cluster port (usually 8201) for this node"
+)
 
 
 class ContactedCluster(Struct, frozen=True):
@@ -50,31 +67,22 @@ class Joiner:
 
     Args:
         node_id: its name in the cluster.
-        membership: makes it a member.
         may_join: whether this node neither belongs to a cluster nor is founding one.
-        spawn: runs a task that the caller owns.
         seal_type: of this node's configuration; the cluster must have the same.
 
     Attributes:
         on_contacted: called when a cluster has responded and this node should keep trying to join it.
     """
 
-    def __init__(
-        self,
-        node_id: str,
-        membership: Membership,
-        may_join: Callable[[], bool],
-        spawn: Callable[[Coroutine[Any, Any, None]], asyncio.Task[None]],
-        seal_type: str,
-    ) -> None:
+    def __init__(self, node_id: str, node: LocalNode, may_join: Callable[[], bool], seal_type: str) -> None:
         self.contacted: ContactedCluster | None = None
         self.on_contacted: Callable[[], None] = lambda: None
         self._seal_type = seal_type
         self._retried: tuple[Sequence[JoinTarget], bool] | None = None
         self._node_id = node_id
-        self._membership = membership
+        self._node = node
         self._may_join = may_join
-        self._spawn = spawn
+        self._completing: asyncio.Task[None] | None = None
         self._retrying: asyncio.Task[None] | None = None
 
     @property
@@ -87,7 +95,7 @@ class Joiner:
         try:
             await self._contact([target], is_voter=is_voter)
         except JoinFailed as error:
-            log.warning("cannot join yet", extra={"reason": str(error)})
+            self._failed(str(error))
             if not keep_trying:
                 raise InternalError(f"{NO_CHALLENGE}: {str(error)[:REASON_CHARACTERS_MAX]}") from error
             self.retry([target], is_voter=is_voter)
@@ -106,14 +114,14 @@ class Joiner:
         if self._retrying is not None:
             self._retrying.cancel()
         self._retried = targets, is_voter
-        self._retrying = self._spawn(self._keep_contacting(targets, is_voter=is_voter))
+        self._retrying = self._node.spawn(self._keep_contacting(targets, is_voter=is_voter))
 
     async def _keep_contacting(self, targets: Sequence[JoinTarget], *, is_voter: bool) -> None:
         while self.contacted is None and self._may_join():
             try:
                 await self._contact(targets, is_voter=is_voter)
             except JoinFailed as error:
-                log.info("cannot join yet", extra={"reason": str(error)})
+                self._failed(str(error))
                 await asyncio.sleep(RETRY_SECONDS)
         self.on_contacted()
 
@@ -136,6 +144,7 @@ class Joiner:
                 continue
             if self._may_join():
                 if self.contacted is None:
+                    self.clear_fault()
                     log.info(
                         "will join a cluster when unsealed", extra={"leader_api_address": target.leader_api_address}
                     )
@@ -170,9 +179,12 @@ class Joiner:
                 if error.is_rejection:
                     break
                 continue
-            await self._membership.join(ticket, private_key_pem)
-            log.info("joined", extra={"cluster_id": ticket.cluster_id})
+            await self._node.membership.join(ticket, private_key_pem)
+            log.info("admitted; waiting for the leader", extra={"cluster_id": ticket.cluster_id})
+            self.clear_fault()
+            self._completing = self._node.spawn(self._complete())
             return
+        self._failed(str(failed))
         rejected = InvalidRequest if failed.is_rejection else InternalError
         raise rejected(f"failed to join raft cluster: {failed}") from failed
 
@@ -182,8 +194,48 @@ class Joiner:
         challenge = await requests.fetch_challenge(target, self._node_id)
         response = join_proofs.open_challenge(unseal_key, self._node_id, challenge.challenge)
         if response is None:
+            self._failed("the unseal key is not that of the cluster")
             raise InvalidRequest(WRONG_KEY)
-        request = self._membership.join_request()
+        request = self._node.membership.join_request()
         claims = join_proofs.JoinClaims(request.cluster_address, request.request_pem, request.incarnation, is_voter)
         proof = join_proofs.prove(response, claims)
         return request.private_key_pem, await requests.send_proof(target, request, proof, is_voter=is_voter)
+
+    # -- the condition --
+
+    async def resume(self) -> None:
+        """Keep reporting a missing state, if this node was admitted before its start."""
+        store = self._node.store
+        if not (store.applied[0] or store.is_corrupt) and len(self._node.membership.peers()) > 1:
+            await self._complete()
+
+    async def await_outcome(self) -> None:
+        """Wait until this admitted node has joined, or has the condition."""
+        if self._completing is not None and not self._node.health.message(Check.JOIN):
+            await asyncio.wait([self._completing], timeout=CONNECT_SECONDS + 2 * POLL_SECONDS)
+
+    def clear_fault(self) -> None:
+        """End the condition: a step has succeeded, or this node has got a state in any way."""
+        self._report("")
+
+    async def _complete(self) -> None:
+        replica, clock = self._node.replica, asyncio.get_running_loop().time
+        deadline = clock() + CONNECT_SECONDS
+        while replica.node_state is not NodeState.REMOVED:
+            discovery = self._node.membership.discovery
+            if self._node.store.applied[0] and (discovery is None or discovery.reaches_leader()):
+                log.info("joined", extra={"cluster_id": self._node.membership.cluster_id})
+                break
+            if clock() >= deadline:
+                self._report(NOT_REACHED if replica.leader is None else NOT_CONNECTED)
+            await asyncio.sleep(POLL_SECONDS)
+        self.clear_fault()
+
+    def _failed(self, reason: str) -> None:
+        if self._may_join():  # It may have been initialized during the request.
+            self._report(f"failed to join raft cluster: {redacted(reason)[:REASON_CHARACTERS_MAX]}")
+
+    def _report(self, message: str) -> None:
+        if message not in ("", self._node.health.message(Check.JOIN)):
+            log.warning("cannot join yet", extra={"reason": message})
+        self._node.health.report(Check.JOIN, message)

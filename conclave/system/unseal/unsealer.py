@@ -230,6 +230,7 @@ class Unsealer:
         if self._vault.replica.node_state is NodeState.DETACHED:
             await self._joiner.prove(unseal_key)
             await self._opening.open_when_there(unseal_key)
+            await self._joiner.await_outcome()
         elif self._vault.is_sealed and self._vault.replica.node_state is not NodeState.REMOVED:
             await self._open_own_state(unseal_key)
 

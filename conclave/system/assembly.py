@@ -194,6 +194,7 @@ class VaultNode(Services):
             Work(Level.CREATED, "seal records", lifecycle.follow_seal_records, survives_restore=True),
             Work(Level.CREATED, "archive settings", self.archives.follow_settings),
             Work(Level.RUNNING, "clocks", keep_time, survives_restore=True),
+            Work(Level.RUNNING, "join", lifecycle.resume_join, survives_restore=True),
             Work(Level.RUNNING, "automatic unsealing", lifecycle.unseal_automatically, survives_restore=True),
             Work(Level.RUNNING, "comparison", vault.comparison.start),
             Work(Level.RUNNING, "scheduled snapshots", save_snapshots, survives_restore=True),

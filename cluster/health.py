@@ -79,10 +79,10 @@ class Check(Enum):
     LAGGING = "lagging", Severity.DEGRADED, Kind.CLUSTER, "node-unhealthy", _STATUS, "MemberUnhealthy"
     ARCHIVE = "archive", Severity.WARNING, Kind.NODE, "backup-fails", _ARCHIVE, "ArchiveFailing ArchivePaused"
     AUDIT_DEVICE = "audit_device", Severity.WARNING, Kind.NODE, "audit-fails", _LOG, "AuditCheckpointsFail"
-    CERTIFICATE = "certificate", Severity.WARNING, Kind.NODE, "node-unhealthy", _LOG
+    CERTIFICATE = "certificate", Severity.WARNING, Kind.NODE, "node-unhealthy", _LOG, "CertificateExpires"
     CLUSTER_TIME = "cluster_time", Severity.WARNING, Kind.NODE, "clock-wrong", _CLOCK
     CONNECTIONS = "connections", Severity.WARNING, Kind.NODE, "slow", _LOG
-    DISK_SPACE = "disk_space", Severity.WARNING, Kind.NODE, "node-unhealthy", "df -h"
+    DISK_SPACE = "disk_space", Severity.WARNING, Kind.NODE, "node-unhealthy", "df -h", "DiskFills"
     JOIN = "join", Severity.WARNING, Kind.NODE, "cannot-join", _LOG
     LOST_WRITES = "lost_writes", Severity.WARNING, Kind.NODE, "restore", "conclave read {at} sys/take-over"
     OVERLOAD = "overload", Severity.WARNING, Kind.NODE, "slow", _LOG, "FrequentElections SlowCommits WorkerRestarts"

@@ -305,6 +305,9 @@ class Discovery(Protocol):
     def is_needed(self) -> bool:
         """Whether this node cannot reach some voter."""
 
+    def reaches_leader(self) -> bool:
+        """Tell whether this node leads, or has its own connection to the leader."""
+
     def challenge(self) -> bytes:
         """Return a challenge that another node must sign with its address; nothing is stored for it."""
 

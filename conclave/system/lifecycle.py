@@ -181,7 +181,7 @@ class Lifecycle:
         self.rekey = Rekey()
         self.recovery_rekey = Rekey()
         self.root_generation = RootGeneration()
-        self._joiner = Joiner(node.node_id, vault.membership, self._may_join, vault.spawn, self.seals.type)
+        self._joiner = Joiner(node.node_id, vault, self._may_join, self.seals.type)
         self._discovery = PeerDiscovery(vault.membership, vault.spawn)
         self.root_key_rotation = RootKeyRotation(vault, node.node_id, self._await_opening)
         self._opening = Opening(vault, self.root_key_rotation.stop_following, compares=node.takes_joins)
@@ -199,6 +199,11 @@ class Lifecycle:
         """Handle the arrival of a state, and of new keys for it."""
         scope.defer(self.vault.store.overlay.subscribe(CLEAR_DIRECTORY, self._clear_record_changed))
         self.vault.subscribe(scope, Event.STATE_REPLACED, self._state_replaced)
+
+    def resume_join(self, scope: Scope) -> None:
+        """Report a join that a restart has interrupted."""
+        if self.node.takes_joins:
+            scope.spawn(self._joiner.resume())
 
     def unseal_automatically(self, scope: Scope) -> None:
         """Keep this node unsealed with the key service of its seal, if it has one."""
@@ -477,12 +482,14 @@ class Lifecycle:
         self._opening.state_changed()
         self._unsealer.automatic.wake()
         if key == SEAL_CONFIG_KEY:
+            self._joiner.clear_fault()
             self._unsealer.seal_config_changed()
         keys = self.vault.keys
         if key == KEYRING_KEY and keys is not None and not keys.refresh(self.vault.store):
             self.root_key_rotation.follow()
 
     def _state_replaced(self) -> None:
+        self._joiner.clear_fault()
         self._seal_changed()
         self._opening.state_changed()
 

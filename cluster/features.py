@@ -1,6 +1,6 @@
 """The cluster version, and the features that wait for it. Pure.
 
-Each program has a protocol version. The leader records the lowest one among the members as the cluster version. A feature
+Each program has a protocol version. When an upgrade is finished, the leader records it as the cluster version. A feature
 whose data or messages an older program would misread is in the table with the first protocol that has it, and waits until the
 cluster version reaches that. So a rolling upgrade delays the new features only. Source: etcd's cluster version and its
 capabilities.
@@ -18,6 +18,8 @@ PROTOCOL: Final = 8
 6   commit 955d98d3 (0.3.0)
 7   commit afa8ed49 (0.4.0)
 """
+ONCE_UPGRADED: Final = "once every node of the cluster is upgraded, and `conclave operator upgrade finish` has run"
+"""The end of a message about a feature that waits."""
 
 
 @unique
@@ -87,6 +89,8 @@ class Feature(Enum):
     ML_DSA_CERTIFICATES = 7, "ML-DSA in pki"
     ROOT_SCHEDULES = 7, "a schedule for a mount's own credentials"
     GENERATED_VALUES = 7, "generated values in kv"
+    UPGRADE_TRIALS = 7, "a trial period for the next upgrade"
+    PREPARED_WRITES = 7, "writes that a standby or a worker prepares"
 
     DISPLACED_PASSWORDS = 8, "keeping a former password beside a written one"
     LONG_PASSWORDS = 8, "a password policy of this length"

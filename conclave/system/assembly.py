@@ -63,6 +63,7 @@ from conclave.system.routes.whole import System
 from conclave.system.seals.choice import Seals
 from conclave.system.timekeeper import Timekeeper, commit_time, mark_last_time
 from conclave.system.unseal.foreign_seal import SEAL_PREFIX, confirm_seal
+from conclave.system.upgrade import run_trial
 from conclave.system.webhooks.service import Webhooks
 
 log = logging.getLogger(__name__)
@@ -216,6 +217,7 @@ class VaultNode(Services):
             Work(Level.LEADING, "time of a leader", steer, survives_restore=True),
             Work(Level.LEADING, "proposed keyring", rotation.drop_proposed_keyring, survives_restore=True),
             Work(Level.ACTIVE, "active time", vault.note_activity, survives_restore=True),
+            Work(Level.ACTIVE, "upgrade", lambda scope: run_trial(vault, scope), survives_restore=True),
             Work(Level.ACTIVE, "ceremonies", lifecycle.hold_ceremonies),
             Work(Level.ACTIVE, "ceremonies of namespaces", self.namespace_shares.hold_ceremonies),
             Work(Level.ACTIVE, "lost writes", lambda it: notice_lost_writes(vault, it, wake), survives_restore=True),

@@ -51,6 +51,7 @@ from conclave.system.routes.subjects import SUBJECTS
 from conclave.system.routes.telemetry import TelemetryOperations
 from conclave.system.routes.tools import ToolOperations
 from conclave.system.routes.topics import Topics
+from conclave.system.routes.upgrade import UpgradeOperations
 from conclave.system.routes.usage import UsageOperations
 from conclave.system.webhooks.operations import WebhookOperations
 
@@ -102,6 +103,7 @@ TOPICS: Final = (
     SpecOperations,
     TelemetryOperations,
     ToolOperations,
+    UpgradeOperations,
     UsageOperations,
     WebhookOperations,
 )

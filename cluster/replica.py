@@ -327,6 +327,13 @@ class Membership(Protocol):
     def cluster_version(self) -> int:
         """Return the protocol version that is recorded for all members, at most this program's. Every login calls this."""
 
+    async def finish_upgrade(self) -> None:
+        """Raise the cluster version to the protocol that all members run; do nothing if one may have been stopped.
+
+        Raises:
+            NotLeader, NoQuorum: it is not confirmed, but may still happen.
+        """
+
     def peers(self) -> Sequence[Peer]:
         """Return every member, this node included, in order of node id."""
 

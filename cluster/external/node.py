@@ -247,9 +247,6 @@ class ExternalNode(ClusterNode):
             self._announcement(), is_listening=self._identity is not None, removes_expired=leads, is_heard=is_heard
         )
         self._links.dial()
-        version = min(peer.protocol or 0 for peer in self.peers())
-        if leads and head is not None and version > head.version:
-            await self._replica.amend(version=version)
 
     async def _follow_authority(self) -> None:
         """Use the authority in the state, unless the head shows that it is an older one, or another cluster's."""
@@ -418,6 +415,13 @@ class ExternalNode(ClusterNode):
     @override
     def cluster_version(self) -> int:
         return PROTOCOL if self._replica.head is None else self._replica.head.version
+
+    @override
+    async def finish_upgrade(self) -> None:
+        await self._roster.read()  # An older node may have just started.
+        version = min(peer.protocol or 0 for peer in self.peers())
+        if version > self.cluster_version():
+            await self._replica.amend(version=version)
 
     @override
     def peers(self) -> Sequence[Peer]:

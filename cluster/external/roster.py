@@ -152,6 +152,10 @@ class Roster:
 
     # -- the store; these raise `StoreError` --
 
+    async def read(self) -> None:
+        """Read the registrations."""
+        self._take(await self._stored.registrations())
+
     async def refresh(
         self, announce: Announce, *, is_listening: bool, removes_expired: bool, is_heard: bool = False
     ) -> None:

@@ -12,7 +12,7 @@ A member's `raft_id` is random, generated at its admission, and never reused; it
 directory. So a node with a wiped or replaced disk is a new member, whatever its node id. A node that lost acknowledged
 data never returns under its old id.
 
-Once every member has a newer protocol (`features.PROTOCOL`), an entry raises the version of the membership record to it.
+When an upgrade is finished, an entry raises the version of the membership record to `features.PROTOCOL`.
 Older programs reject such a record, so they cannot serve data that they would misread. The state is flushed later than
 the log, so a node raises the version of its identity's `seed` before it writes that entry. Every release checks the seed
 before it takes part, and names the cause; it would report another `Identity.version` as a bug.

@@ -10,7 +10,7 @@ from typing import Final
 from conclave.cluster.announcing import conditions_of
 from conclave.cluster.features import PROTOCOL
 from conclave.cluster.membership.autopilot import Observation, is_healthy
-from conclave.cluster.membership.records import Member, MembershipRecord
+from conclave.cluster.membership.records import RECORD_VERSION, Member, MembershipRecord
 from conclave.cluster.replica import AutopilotRules, Peer, SnapshotStatus
 from conclave.cluster.succession import Rank, rank_of
 from conclave.cluster.transport.frames import Announce
@@ -151,7 +151,7 @@ class Roster:
 
     def is_settled(self, now: float, *, commit: int) -> bool:
         """Tell whether every member is in contact, up to date, recorded as it runs, and votes if it may."""
-        if self.changed_member() is not None or self.unrecorded_version(now):
+        if self.changed_member() is not None:
             return False
         return all(
             each.match >= commit
@@ -224,7 +224,7 @@ class Roster:
             for raft_id, known in self._known.items()
             if raft_id != self.raft_id
             and self.record.is_voter(raft_id)
-            and not known.is_older_copy
+            and not (known.is_older_copy or self.is_outdated(raft_id))
             and known.announce is not None
             and known.heard_at is not None
             and now - known.heard_at <= contact_seconds_max
@@ -255,12 +255,14 @@ class Roster:
         return None
 
     def cluster_version(self) -> int:
-        """Return the recorded version, or the protocol of a member that was rolled back before it got the record."""
-        version = min(self.record.version, PROTOCOL)
-        for known in self._known.values():
-            if known.announce is not None and known.announce.protocol < version:
-                version = known.announce.protocol
-        return version
+        """Return the recorded version. No member can lower it."""
+        return self.record.version
+
+    def is_outdated(self, raft_id: int) -> bool:
+        """Tell whether a member has announced a program that would misread the cluster's data."""
+        known = self._known.get(raft_id)
+        said = None if known is None else known.announce
+        return said is not None and max(said.protocol, RECORD_VERSION) < self.record.version
 
     def unrecorded_version(self, now: float) -> int:
         """Return the version that all members run, if the record has an earlier one; otherwise 0."""

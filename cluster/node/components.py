@@ -35,7 +35,7 @@ from conclave.cluster.membership.records import (
 from conclave.cluster.membership.renewal import Renewal
 from conclave.cluster.membership.roster import Roster
 from conclave.cluster.node.discovery import Discovery
-from conclave.cluster.node.dispatch import Handler, Links
+from conclave.cluster.node.dispatch import OUTDATED_TEXT, Handler, Links
 from conclave.cluster.node.housekeeping import Housekeeping
 from conclave.cluster.node.member_changes import Members
 from conclave.cluster.node.repair import Repair, is_in_doubt
@@ -51,6 +51,7 @@ from conclave.cluster.transport.certificates import new_authority, new_private_k
 from conclave.cluster.transport.frames import Announce, Channel, ChunkRequest, Service
 from conclave.cluster.transport.rpc import Rpcs
 from conclave.cluster.transport.tls import Transport
+from conclave.storage.errors import UnsupportedFormat
 from conclave.storage.state.store import StateStore
 from conclave.storage.wal.store import LogStore
 
@@ -281,8 +282,14 @@ class Components(Observer):
 
     @override
     def change_received(self, change: ConfChangeV2) -> None:
-        """Make older programs reject this directory before its log has entries that they would misread."""
-        if (version := version_of(change)) > self._seed.version:
+        """Make older programs reject this directory before its log has entries that they would misread.
+
+        Raises:
+            UnsupportedFormat: this program is such an older one. The driver halts, and stores nothing.
+        """
+        if (version := version_of(change)) > PROTOCOL:
+            raise UnsupportedFormat(OUTDATED_TEXT)
+        if version > self._seed.version:
             self._seed = structs.replace(self._seed, version=version)
             self.identity = structs.replace(self.identity, seed=encode_record(self._seed))
             self._writer.submit(SaveIdentity(encode_identity(self.identity)), lambda: None)
@@ -363,6 +370,7 @@ class Components(Observer):
                 writer=self._writer,
                 close_readers=self.sender.close,
             )
+            self.driver.snapshot_installed()  # It rejects the state of a newer version.
         except TransferFailed as error:
             log.warning("cannot fetch a snapshot", extra={"peer": source, "reason": str(error)})
             self.driver.abandon_snapshot()
@@ -371,7 +379,6 @@ class Components(Observer):
             self.driver.halt(f"a snapshot could not be installed: {error}")
         else:
             log.info("installed a snapshot", extra={"index": snapshot.meta.index})
-            self.driver.snapshot_installed()
         finally:
             self._replacing.release()
 

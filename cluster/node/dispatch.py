@@ -55,6 +55,7 @@ OLDER_COPY_TEXT: Final = (
     "this node runs on an older copy of its data directory, and has lost what it acknowledged after that copy; "
     "remove it from the cluster, wipe the directory, and let it join again"
 )
+OUTDATED_TEXT: Final = "this node runs an older version than the cluster, whose upgrade is finished; upgrade this node"
 LEFT_BEHIND_TEXT: Final = (
     "the cluster has replaced its authority while this node was sealed or unreachable. Unseal this node. If the key shares "
     "are rejected or this message stays, it must join again: stop it, run `conclave operator raft remove-peer` for it at the "
@@ -226,6 +227,8 @@ class Links(Receiver):
     def frame_received(self, peer: int, frame: Frame, reply: Reply) -> None:
         if self._roster.is_older_copy(peer):
             return  # it may not vote here: it has forgotten its votes and acknowledged entries
+        if self._roster.is_outdated(peer) and not isinstance(frame, Announce):
+            return
         if isinstance(frame, Announce) and self._driver.applied.has_lost_state:
             self._assume_member(peer, frame)
         is_member = self._roster.heard(peer, self._clock())
@@ -270,7 +273,7 @@ class Links(Receiver):
     def _announced(self, peer: int, announce: Announce) -> None:
         member = self._roster.record.member(peer)
         assert member is not None, "only members get this far"
-        before = self._roster.address_of(member)
+        before, was_outdated = self._roster.address_of(member), self._roster.is_outdated(peer)
         self._roster.announced(peer, announce)
         if self._clocks.heard(member.node_id, announce.clock):
             self._transport.send(peer, Channel.CONTROL, self._announcement())
@@ -278,6 +281,10 @@ class Links(Receiver):
             log.critical("a member runs on an older copy of its data directory", extra={"node_id": member.node_id})
             self._back.pop(peer, None)
             self._transport.reject(peer, Rejection.OLDER_COPY, OLDER_COPY_TEXT)
+        elif self._roster.is_outdated(peer):
+            if not was_outdated:
+                log.error("refusing a member with an older version than the cluster", extra={"node_id": member.node_id})
+            self._transport.reject(peer, Rejection.OLDER_COPY, OUTDATED_TEXT)  # Older programs halt on this rejection.
         elif self._roster.address_of(member) != before:
             self._dial_members()
 

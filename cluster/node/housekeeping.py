@@ -1,7 +1,7 @@
 """The periodic work of a node, outside of any request.
 
 Every node announces itself, compacts its log, closes unused snapshots and renews its certificate. A leader also judges its
-members, promotes learners, removes dead members (if enabled), records new addresses and the end of an upgrade, and offers a
+members, promotes learners, removes dead members (if enabled), records new addresses, and offers a
 snapshot again if its receiver went silent. While it is sealed or unhealthy, it hands leadership to a fitter node.
 
 The members are checked several times a second, but only once a second while the cluster is at rest.
@@ -170,7 +170,6 @@ class Housekeeping:
 
     async def _check_members(self) -> None:
         if self._driver.node_state is NodeState.LEADER:
-            await self._members.record_upgrade()
             await self._members.promote_chosen(self._clock())
             await self._members.remove_dead(self._clock())
             await self._members.correct_addresses()

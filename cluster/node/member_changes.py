@@ -250,15 +250,14 @@ class Members:
                     "recorded the addresses of a node", extra={"node_id": member.node_id, "cluster_address": address}
                 )
 
-    async def record_upgrade(self) -> None:
-        """Raise the version of the membership record, once every member runs a later protocol."""
+    async def finish_upgrade(self) -> None:
+        """Raise the version of the membership record, if every member runs a later protocol."""
         async with self._lock:
             self._check_leads()
             own = self._driver.record.member(self._identity().raft_id)
             version = self._roster.unrecorded_version(self._clock())
             if own is not None and version:
                 await self._change(ConfChangeKind.UPDATE, own, version=version)
-                log.info("every member is upgraded; older versions cannot run any more", extra={"protocol": version})
 
     # -- transfer of leadership --
 

@@ -371,6 +371,10 @@ class Node(ClusterNode):
         return PROTOCOL if self._part is None else self._part.roster.cluster_version()
 
     @override
+    async def finish_upgrade(self) -> None:
+        await self._joined().members.finish_upgrade()
+
+    @override
     def peers(self) -> Sequence[Peer]:
         part = self._part
         peers = part.roster.peers(part.driver.leader, self._runtime.clock()) if part is not None else ()

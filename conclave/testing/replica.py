@@ -63,6 +63,7 @@ class FakeReplica:
         self.snapshots = SnapshotStatus()
         self.unsealing = 0
         self.protocol: int | None = PROTOCOL
+        self.recorded_version = 0  # 0: the cluster version follows the members' protocols at once
         self.is_reachable = True  # for `call_member`
         self.barriers = 0
         self.admitted: list[str] = []
@@ -229,7 +230,12 @@ class FakeReplica:
     # -- Membership --
 
     def cluster_version(self) -> int:
-        return min((peer.protocol or 0 for peer in self.peers() if not peer.is_leader), default=PROTOCOL)
+        running = (peer.protocol or 0 for peer in self.peers() if not peer.is_leader)
+        return self.recorded_version or min(running, default=PROTOCOL)
+
+    async def finish_upgrade(self) -> None:
+        for replica in self.network.values():
+            replica.recorded_version = 0
 
     def peers(self) -> Sequence[Peer]:
         return [

@@ -7,6 +7,8 @@ import pytest
 
 from conclave.cluster.errors import NoQuorum, NotLeader, Overloaded, Unreachable
 from conclave.cluster.features import PROTOCOL
+from conclave.cluster.membership.records import change_for
+from conclave.cluster.raft import ConfChangeKind
 from conclave.cluster.replica import NodeState, Peer
 from conclave.cluster.transport.frames import Announce
 from tests.cluster.cluster_of_nodes import Cluster, commit, commit_somewhere
@@ -299,7 +301,7 @@ async def test_any_member_answers_another_whether_it_leads_or_not() -> None:
 
 
 @on_loop
-async def test_a_cluster_with_a_member_of_an_earlier_protocol_has_that_version() -> None:
+async def test_a_member_of_an_earlier_protocol_does_not_lower_the_cluster_version() -> None:
     cluster = await Cluster().found("a", "b")
     leader, other = cluster.leader, cluster.followers[0]
     part = leader.node._part
@@ -309,7 +311,21 @@ async def test_a_cluster_with_a_member_of_an_earlier_protocol_has_that_version()
     said = Announce(other.name, other.address, "", "", "", False, 0, 0, 0, protocol=PROTOCOL - 1)
     part.roster.announced(other.raft_id, said)
 
-    assert leader.node.cluster_version() == PROTOCOL - 1
+    assert leader.node.cluster_version() == PROTOCOL
+    await cluster.stop()
+
+
+@on_loop
+async def test_a_node_halts_before_it_applies_the_entry_of_a_newer_version():
+    cluster = await Cluster().found("a")
+    node = cluster.leader.node
+    driver = node._part.driver
+    await until(lambda: driver.may_change)
+
+    driver.propose_change(change_for(ConfChangeKind.UPDATE, driver.record.members[0], version=PROTOCOL + 1))
+
+    await until(lambda: driver.is_halted)
+    assert ("upgrade this node" in node.health.fault, node.cluster_version()) == (True, PROTOCOL)
     await cluster.stop()
 
 

@@ -43,7 +43,10 @@ def test_a_marked_field_waits_for_its_cluster_version(vault):
     outcome = vault.write("m/config", {"ranges": ["10.0.0.0/8"]})
 
     assert isinstance(outcome, Unavailable)
-    assert str(outcome) == "'ranges' can be used once every node of the cluster is upgraded"
+    assert str(outcome) == (
+        "'ranges' can be used once every node of the cluster is upgraded, "
+        "and `conclave operator upgrade finish` has run"
+    )
 
 
 @pytest.mark.parametrize("fields", [{"name": "a"}, {"ranges": []}, {"size": 100}])

@@ -172,7 +172,10 @@ def _check_switchover(run: Run, old: Cluster, new: Cluster, source: Status, targ
         problems += [it for it in _problems(run, new, new.readiness(tries_archive=True)) if it not in problems]
     problems += [f"the token lacks the capabilities for {path}" for path in old.forbidden(*_SWITCHOVER_ROUTES)]
     if own["cluster_version"] < ready["cluster_version"]:
-        problems.append(f"{old.address} could not follow the newer version of {new.address}; upgrade it first")
+        problems.append(
+            f"{old.address} could not follow the newer version of {new.address}; upgrade it first, "
+            "and run `conclave operator upgrade finish` there"
+        )
     if new.status().early_expiry_seconds:
         raise ServerError(f"{new.address} would end tokens and leases early; its replication status says what to do")
     _say_differences(run, new)

@@ -11,7 +11,7 @@ from typing import Final, TypeAlias
 import msgspec
 
 from conclave.cluster.errors import ClusterError
-from conclave.cluster.features import PROTOCOL
+from conclave.cluster.features import PROTOCOL, Feature
 from conclave.core.audit.broker import NOT_RECORDED
 from conclave.core.core_node import CoreNode
 from conclave.core.node.forwarding import UNKNOWN_OUTCOME, Forwarder, Reply, RpcKind
@@ -64,9 +64,14 @@ class Submissions:
 
     @property
     def is_possible(self) -> bool:
-        """Whether a leader may accept prepared writes: this node serves, and no member is older."""
+        """Whether a leader may accept prepared writes: this node serves, and the leader is not older."""
         node = self._node
-        return node.keys is not None and not node.is_stopping and node.membership.cluster_version() == PROTOCOL
+        if node.keys is None or node.is_stopping:
+            return False
+        if (version := node.membership.cluster_version()) == PROTOCOL:
+            return True
+        leader = node.replica.leader
+        return version >= Feature.PREPARED_WRITES.version and leader is not None and leader.protocol == PROTOCOL
 
     def submit(self, write: PreparedWrite, done: Submitted) -> None:
         """Have the leader commit a write."""

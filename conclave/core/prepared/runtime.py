@@ -37,7 +37,7 @@ class PreparingRuntime:
 
     Attributes:
         borrowed: the copies that the current write has used.
-        cluster_version: this program's, because the leader commits prepared writes only at that version.
+        cluster_version: this program's. No built-in prepared write checks a later feature than `PREPARED_WRITES`.
     """
 
     cluster_version = PROTOCOL

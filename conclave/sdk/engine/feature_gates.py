@@ -2,7 +2,7 @@
 
 from abc import ABC, abstractmethod
 
-from conclave.cluster.features import PROTOCOL, Feature
+from conclave.cluster.features import ONCE_UPGRADED, PROTOCOL, Feature
 from conclave.sdk.errors import Unavailable
 
 
@@ -14,11 +14,11 @@ class FeatureGates(ABC):
     @property
     @abstractmethod
     def cluster_version(self) -> int:
-        """The lowest protocol version among the members."""
+        """The protocol version of the last finished upgrade."""
 
     @property
     def is_upgraded(self) -> bool:
-        """Whether every member has this program's protocol."""
+        """Whether every member has this program's protocol, and no older one can come back."""
         return self.cluster_version >= PROTOCOL
 
     def supports(self, feature: Feature) -> bool:
@@ -28,4 +28,4 @@ class FeatureGates(ABC):
     def require(self, feature: Feature, subject: str = "") -> None:
         """Raise `Unavailable` unless every member has a feature; `subject` replaces its name in the message."""
         if not self.supports(feature):
-            raise Unavailable(f"{subject or feature.subject} can be used once every node of the cluster is upgraded")
+            raise Unavailable(f"{subject or feature.subject} can be used {ONCE_UPGRADED}")

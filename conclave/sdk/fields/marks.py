@@ -25,6 +25,7 @@ from typing import Annotated, Any, Final, TypeVar, get_args, get_origin
 
 from msgspec import NODEFAULT, Meta, Struct, structs
 
+from conclave.cluster.features import ONCE_UPGRADED
 from conclave.formats.durations import parse_seconds
 from conclave.formats.text import clean_value
 from conclave.sdk.engine import Context, Feature
@@ -254,7 +255,7 @@ def check_marks(ctx: Context, fields: Struct) -> None:
         if value and value != field.default and not ctx.supports(feature):
             default = field.default if field.default_factory is NODEFAULT else field.default_factory()
             structs.force_setattr(fields, field.name, default)
-            ctx.warn(f"'{field.encode_name}' was ignored; set it again once every node of the cluster is upgraded")
+            ctx.warn(f"'{field.encode_name}' was ignored; set it again {ONCE_UPGRADED}")
     for field, mark in marked_fields(type(fields), NEEDS, IGNORED):
         value = getattr(fields, field.name)
         if value and isinstance(mark, str):

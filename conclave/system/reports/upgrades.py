@@ -17,13 +17,14 @@ log = logging.getLogger(__name__)
 
 PAUSE_SECONDS_MIN: Final = 30
 """The check is repeated, because an older leader goes on storing objects, and namespaces are unsealed."""
+TRIAL_PAUSE_SECONDS_MIN: Final = 3600
 LOGGED_MAX: Final = 1000
 """`conclave report` has the rest."""
 _CRITERIA: Final = Criteria(frozenset({Kind.INCOMPATIBLE}), 0, 0, 0, 0)
 
 
 async def keep_checking(node: LocalNode) -> None:
-    """Log each incompatible object once, and their number when it changes, until every member is upgraded."""
+    """Log each incompatible object once, and their number when it changes, until the upgrade is finished."""
     logged: set[tuple[str, Finding]] = set()
     last_count = None
     while node.membership.cluster_version() < PROTOCOL:
@@ -36,7 +37,9 @@ async def keep_checking(node: LocalNode) -> None:
             log.warning("cannot check the stored objects", extra={"reason": str(error)})
         except Exception as error:  # noqa: BLE001  # the edge of the loop: a plugin or a record may be at fault
             node.failure(error)
-        await asyncio.sleep(max(PAUSE_SECONDS_MIN, PAUSE_FACTOR * (node.store.monotonic_seconds() - began_seconds)))
+        is_mixed = any((peer.protocol or 0) < PROTOCOL for peer in node.membership.peers())
+        seconds_min = PAUSE_SECONDS_MIN if is_mixed or last_count is None else TRIAL_PAUSE_SECONDS_MIN
+        await asyncio.sleep(max(seconds_min, PAUSE_FACTOR * (node.store.monotonic_seconds() - began_seconds)))
 
 
 async def _check(node: LocalNode, logged: set[tuple[str, Finding]]) -> int:

@@ -36,6 +36,7 @@ from conclave.system.routes.provided import Provided
 
 PLUGINS_MAX: Final = 1024
 POLL_SECONDS: Final = 0.05
+FINISH: Final = "upgrade all nodes, then run `conclave operator upgrade finish`"
 
 
 class Requirements(Struct):
@@ -107,7 +108,7 @@ class ReadinessOperations:
 
     def _node_problems(self, needed: Requirements) -> Iterator[str]:
         if (version := self.node.membership.cluster_version()) < needed.cluster_version:
-            yield f"the cluster version is {version}, but the data needs {needed.cluster_version}; upgrade all nodes"
+            yield f"the cluster version is {version}, but the data needs {needed.cluster_version}; {FINISH}"
         if self.jobs.is_paused:
             yield "the active node has pause_jobs, so it would neither revoke leases nor write the archive"
 

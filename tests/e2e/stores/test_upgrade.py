@@ -11,7 +11,7 @@ import pytest
 from conclave.cluster.features import PROTOCOL
 from tests.e2e.processes.stores.findings import stops_of, stored
 from tests.e2e.upgrade.alarms import no_alarm
-from tests.e2e.upgrade.released import older_packs, packs, program_of, unpacked
+from tests.e2e.upgrade.released import finish_upgrade, older_packs, packs, program_of, unpacked
 from tests.e2e.upgrade.test_upgrade import let_lead
 from tests.support.harness import started, wait_until
 from tests.support.stores.etcd import etcd_cluster
@@ -115,6 +115,7 @@ def test_the_last_release_is_upgraded_node_by_node(cluster, block, packed):
         assert (stored(cluster)[0].version < PROTOCOL) == (packed in older_packs())
 
         restart(cluster, last)
+        finish_upgrade(cluster)
         wait_until(lambda: stored(cluster)[0].version == PROTOCOL, "the upgrade is final")
         wait_until(lambda: stored(cluster)[0].is_renewable == ('"etcd"' in block), "the leader renews, only on etcd")
         lock_out(cluster, "after")

@@ -12,7 +12,7 @@ from msgspec import Struct
 from conclave.cluster.features import PROTOCOL
 from tests.e2e.upgrade.contents import LIFE, Question
 from tests.e2e.upgrade.contents_6 import NOWHERE
-from tests.support.harness import Cluster, Node
+from tests.support.harness import Cluster, Node, wait_until
 from tests.support.harness.clients import exchange
 
 HERE: Final = Path(__file__).parent
@@ -92,6 +92,16 @@ def ask(node: Node, method: str, path: str, fields: Any = None, token: str = "",
     response = exchange(node.connection(), method, quote(path, "/?=&"), fields, token, **named)
     is_json = response.headers.get("content-type", "").startswith("application/json")
     return response.status, response.json() if is_json else response.body or None
+
+
+def finish_upgrade(cluster: Cluster) -> None:
+    """End the trial period, if there is one, and wait until every node knows that."""
+    wait_until(lambda: ask(cluster.leader(), "POST", "sys/upgrade/finish", {}, cluster.token)[0] == 204, "it finishes")
+    wait_finished(cluster, *cluster.alive())
+
+
+def wait_finished(cluster: Cluster, *nodes: Node) -> None:
+    wait_until(lambda: all(cluster.get(it, "sys/upgrade")["state"] == "finished" for it in nodes), "it is final")
 
 
 def differences(question: Question, status: int, response: Any) -> list[str]:

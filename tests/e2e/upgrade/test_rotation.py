@@ -7,7 +7,7 @@ import pytest
 
 from tests.e2e.events.test_audit_chain import DEVICE, verify
 from tests.e2e.processes.test_new_shares import new_share
-from tests.e2e.upgrade.released import HERE, SNAPSHOT, ask, cluster_in, packs, program_of, unpacked
+from tests.e2e.upgrade.released import HERE, SNAPSHOT, ask, cluster_in, packs, program_of, unpacked, wait_finished
 from tests.e2e.upgrade.test_upgrade import differing, let_lead, restore
 from tests.support.harness import Cluster, wait_until
 from tests.support.ui import Person
@@ -181,6 +181,7 @@ def test_the_release_rejects_the_snapshot_and_the_directory_of_an_upgraded_singl
         state = node.data / "state"
         shutil.copytree(state, tmp_path / "flushed")
         restart(cluster, node, **UPGRADED)  # This alone wraps the member secrets.
+        wait_finished(cluster, node)
         snapshot = ask(node, "GET", "sys/storage/raft/snapshot", token=cluster.token)[1]
         node.end()
         shutil.rmtree(state)

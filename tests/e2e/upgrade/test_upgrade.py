@@ -18,6 +18,7 @@ from tests.e2e.upgrade.released import (
     ask,
     cluster_in,
     differences,
+    finish_upgrade,
     older_packs,
     packs,
     program_of,
@@ -113,7 +114,9 @@ def test_a_released_cluster_is_upgraded_node_by_node_under_load(
                     run.cluster.wait_whole()
                 let_lead(cluster, node)  # by turns an old node follows a new one, and a new one an old one
                 assert [differing(pack, each) for each in cluster.nodes] == [[], [], []]
-                token = use_a_new_token(cluster)
+                use_a_new_token(cluster)
+            finish_upgrade(cluster)
+            token = use_a_new_token(cluster)
             assert token.startswith("hvs.B")  # a bucketed token; the old nodes would have rejected one
             with run.fault("first namespace", cluster.leader()):
                 use_a_namespace(cluster)

@@ -1,0 +1,67 @@
+"""The trial period of an upgrade: `operator upgrade status, hold, finish`."""
+
+from http import HTTPStatus
+from typing import Any, Final
+
+from conclave.cli.command import DR_TOKEN, FORMAT, Call, command, doing
+from conclave.cli.flags import Flag, Kind
+from conclave.cli.output import show_document, show_rows, show_warnings
+from conclave.client.errors import EXIT_OK, Rejected, ServerError
+from conclave.formats.documents import cell
+
+_YES: Final = Flag("yes", "Do not ask for a confirmation.", Kind.BOOLEAN)
+_FINAL: Final = "The old release cannot come back afterwards, except with an earlier backup, which loses later writes."
+_OLDER: Final = (
+    "This node or the active one runs a release without this command. Use an upgraded node, and run "
+    "`conclave operator step-down` until an upgraded node is active."
+)
+
+
+@command("operator upgrade status [options]", DR_TOKEN, FORMAT)
+def status(call: Call) -> int:
+    """Show whether the old release can still come back, and until when."""
+    with doing("Error reading the state of the upgrade"):
+        found = _send(call, "GET", "sys/upgrade")
+    if show_document(call, found):
+        return EXIT_OK
+    rows = [["State", found["state"]], ["Cluster Version", cell(found["cluster_version"])]]
+    if found["held"]:
+        rows.append(["Held", "until `conclave operator upgrade finish`"])
+    if found["state"] == "trial":
+        rows.append(["Finishes", found["finish_time"] or "with the primary"])
+    rows += [["Waiting For", f"{name}, which {reason}"] for name, reason in found["waiting_for"].items()]
+    rows += [["Refused", f"{name}, which runs an older version; upgrade it"] for name in found["refused"]]
+    return show_rows(call, rows)
+
+
+@command("operator upgrade hold [options]", DR_TOKEN)
+def hold(call: Call) -> int:
+    """Keep the way back to the old release open, until `operator upgrade finish`."""
+    with doing("Error holding the upgrade"):
+        _send(call, "POST", "sys/upgrade/hold")
+    call.out("Success! The upgrade is held until `conclave operator upgrade finish`.")
+    return EXIT_OK
+
+
+@command("operator upgrade finish [options]", DR_TOKEN, _YES)
+def finish(call: Call) -> int:
+    """End the trial period: new features become available, and the old release cannot come back."""
+    with doing("Error finishing the upgrade"):
+        if not call.flags.boolean("yes") and (found := _send(call, "GET", "sys/upgrade"))["state"] != "finished":
+            if found["waiting_for"]:
+                raise ServerError("; ".join(map(" ".join, found["waiting_for"].items())))
+            call.confirm([_FINAL], "-yes")
+        _send(call, "POST", "sys/upgrade/finish")
+    call.out("Success! The upgrade is finished.")
+    return EXIT_OK
+
+
+def _send(call: Call, method: str, path: str) -> dict[str, Any]:
+    try:
+        response = call.client.request(method, path).json()
+    except Rejected as error:
+        if error.status == HTTPStatus.NOT_FOUND and "unsupported path" in error.cause:
+            raise ServerError(f"{error}\n{_OLDER}") from error
+        raise
+    show_warnings(call, response.get("warnings"))
+    return response.get("data") or {}

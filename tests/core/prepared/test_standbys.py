@@ -8,6 +8,7 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 
+from conclave.cluster.features import PROTOCOL
 from conclave.core.audit.devices import DeviceFailed
 from conclave.core.node.forwarding import RpcKind, RpcRequest
 from conclave.core.node.submissions import BATCH_WRITES_MAX
@@ -301,6 +302,16 @@ async def test_an_older_member_wrapping_and_a_wish_for_a_redirect_prevent_it():
 
         nodes.standby.replica.protocol = 4
         assert (data_of(await nodes.start())["version"], nodes.sent) == (2, FORWARDED)
+
+
+@pytest.mark.parametrize(("protocol", "sent"), [(PROTOCOL, PREPARED), (PROTOCOL - 1, FORWARDED)])
+@on_loop
+async def test_writes_are_prepared_for_an_upgraded_leader_before_the_upgrade_is_finished(protocol, sent):
+    async with pair() as nodes:
+        nodes.leader.replica.recorded_version = nodes.standby.replica.recorded_version = PROTOCOL - 1
+        nodes.leader.replica.protocol = protocol
+
+        assert (data_of(await nodes.start())["version"], nodes.sent) == (1, sent)
 
 
 @on_loop

@@ -13,6 +13,7 @@ from tests.e2e.processes.stores.findings import stops_of, stored
 from tests.e2e.upgrade.alarms import no_alarm
 from tests.e2e.upgrade.released import finish_upgrade, older_packs, packs, program_of, unpacked
 from tests.e2e.upgrade.test_upgrade import let_lead
+from tests.e2e.upgrade.trials import check_the_way_back
 from tests.support.harness import started, wait_until
 from tests.support.stores.etcd import etcd_cluster
 from tests.support.stores.postgresql import PostgresStore, storage_block
@@ -98,6 +99,10 @@ def lock_out(cluster, user):
     nodes = itertools.cycle(cluster.nodes)
     wait_until(lambda: log_in(next(nodes), user, "wrong") == 403, f"{user} is locked")
     assert is_locked(cluster, user)
+
+
+def test_an_upgraded_cluster_goes_back_under_load_and_its_archive_restores(tmp_path, block):
+    check_the_way_back(tmp_path, "abc", storage=block)
 
 
 def test_the_last_release_is_upgraded_node_by_node(cluster, block, packed):

@@ -42,6 +42,7 @@ _STATUS: Final = "conclave status {at}"
 _CLOCK: Final = "conclave read {at} sys/clock"
 _READ: Final = "conclave read {at} {within} {subject}"
 _REPLICATION: Final = "conclave operator replication status {at}"
+_UPGRADE: Final = "conclave operator upgrade status {at}"
 _ARCHIVE: Final = "conclave backup status {at} -name={subject}"
 _LEASES: Final = "conclave read {at} {within} sys/leases type=irrevocable"
 _OVERDUE: Final = "conclave report {at} {within} -kind=expired-secret -kind=overdue-secret"
@@ -69,6 +70,7 @@ class Check(Enum):
     NO_LEADER = "no_leader", Severity.UNAVAILABLE, Kind.CLUSTER, "no-leader", _LOG, "NoActiveNode"
     REMOVED = "removed", Severity.UNAVAILABLE, Kind.CLUSTER, "node-lost", _LOG
     UNINITIALIZED = "uninitialized", Severity.UNAVAILABLE, Kind.CLUSTER, "cannot-join", _LOG
+    OLD_VERSION = "old_version", Severity.UNAVAILABLE, Kind.CLUSTER, "operate/upgrades", _UPGRADE
     UNREACHABLE = "unreachable", Severity.UNAVAILABLE, Kind.CLUSTER, "node-lost", _STATUS, "MemberDown"
     SEALED = "sealed", Severity.UNAVAILABLE, Kind.CLUSTER, "sealed", "conclave operator unseal {at}", "Sealed"
     AUTHORITY = "authority", Severity.DEGRADED, Kind.NODE, "node-unhealthy", _LOG
@@ -109,7 +111,7 @@ class Check(Enum):
     WEBHOOK = "webhook", Severity.WARNING, Kind.CLUSTER, "webhook-fails", _READ, "WebhookBehind WebhookMissedEvents"
     OTHER = "other", Severity.WARNING, Kind.CLUSTER, "node-unhealthy", _STATUS, "NodeWarning"
     NEW_KEYS = "new_keys", Severity.WARNING, Kind.NOTICE, "operate/leak", "conclave read {at} sys/rotate/all"
-    UPGRADE = "upgrade", Severity.WARNING, Kind.NOTICE, "operate/upgrades", "conclave operator upgrade status {at}"
+    UPGRADE = "upgrade", Severity.WARNING, Kind.NOTICE, "operate/upgrades", _UPGRADE
     VERSIONS = "versions", Severity.WARNING, Kind.NOTICE, "operate/upgrades", ""
     PAUSED_JOBS = "paused_jobs", Severity.WARNING, Kind.NOTICE, "operate/snapshots", ""
     IN_MEMORY = "in_memory", Severity.WARNING, Kind.NOTICE, "operate/health", ""

@@ -157,3 +157,13 @@ def test_no_prepared_write_checks_a_feature_that_may_be_on_trial():
     only_on_the_leader = {Feature.DISPLACED_PASSWORDS, Feature.LONG_PASSWORDS}
 
     assert {each for each in Feature if each.version > Feature.PREPARED_WRITES.version} <= only_on_the_leader
+
+
+@pytest.mark.parametrize(
+    ("version", "protocol", "kind", "name"),
+    [(OLD, PROTOCOL, "notices", "upgrade"), (PROTOCOL, OLD, "faults", "old_version")],
+)
+@on_loop
+async def test_the_status_shows_a_pending_upgrade_and_a_refused_member(version, protocol, kind, name):
+    async with upgraded(version, protocol) as (leader, _):
+        assert name in [each["name"] for each in data_of(await leader.read("sys/cluster-status"))[kind]]

@@ -60,7 +60,7 @@ class Enabling:
         if before:
             effects = _losses(name, before, before | fields)
             if not self._is_confirmed:
-                self._call.confirm(effects, "-yes")
+                self._call.confirm(effects)
             elif effects:
                 self._call.warn("\n".join(effects))
         else:

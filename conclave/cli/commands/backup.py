@@ -6,14 +6,13 @@ from typing import Any, Final
 from conclave.cli.backup import archives, restoring
 from conclave.cli.backup.enabling import NAME, Enabling
 from conclave.cli.backup.fetching import SOURCE_FLAGS, Fetched, fetched
-from conclave.cli.command import FORMAT, Call, command, doing
+from conclave.cli.command import FORMAT, YES, Call, command, doing
 from conclave.cli.flags import Flag, Kind
 from conclave.cli.output import show_document, show_warnings
 from conclave.cli.table import columns, table
 from conclave.client.errors import EXIT_OK, EXIT_SERVER, CommandError, ServerError, UsageError
 from conclave.formats.retention import format_days
 
-_YES: Final = Flag("yes", "Do not ask for a confirmation.", Kind.BOOLEAN)
 _NO_COUNTS: Final = "WARNING! This server is too old to count the changes that are lost, so its report is incomplete."
 _API_DEVICES: Final = (
     "These audit devices were enabled through the API, and were not tested: {}\n"
@@ -32,7 +31,7 @@ _API_DEVICES: Final = (
     Flag("append-only", "Never delete or overwrite an object; the bucket's lifecycle must expire them.", Kind.BOOLEAN),
     Flag("interval", "The time between two base snapshots; 1h, or more for a -keep beyond a month."),
     Flag("set", "Another setting of snapshot-auto, such as aws_s3_enable_kms=true. Can be repeated.", Kind.PAIRS),
-    _YES,
+    YES,
     arguments=(1, 1),
     has_trailing_flags=True,
 )
@@ -154,7 +153,7 @@ def _show_drill(call: Call, report: dict[str, Any]) -> None:
     "backup restore [options] [URL]",
     *SOURCE_FLAGS,
     Flag("dry-run", "Only print what the restore would set back.", Kind.BOOLEAN),
-    _YES,
+    YES,
     arguments=(0, 1),
     has_trailing_flags=True,
 )
@@ -183,7 +182,7 @@ def restore(call: Call) -> int:
             return EXIT_OK
         if not is_confirmed:
             target = "initializes the node" if is_new else "replaces all data of the cluster"
-            call.confirm([f"This {target} with the state of {backup.time}."], "-yes")
+            call.confirm([f"This {target} with the state of {backup.time}."])
         _replace_state(call, backup, shown)
     call.out(f"Success! Restored the state of {backup.time}.")
     if is_new:

@@ -3,13 +3,11 @@
 from http import HTTPStatus
 from typing import Any, Final
 
-from conclave.cli.command import DR_TOKEN, FORMAT, Call, command, doing
-from conclave.cli.flags import Flag, Kind
+from conclave.cli.command import DR_TOKEN, FORMAT, YES, Call, command, doing
 from conclave.cli.output import show_document, show_rows, show_warnings
 from conclave.client.errors import EXIT_OK, Rejected, ServerError
 from conclave.formats.documents import cell
 
-_YES: Final = Flag("yes", "Do not ask for a confirmation.", Kind.BOOLEAN)
 _FINAL: Final = "The old release cannot come back afterwards, except with an earlier backup, which loses later writes."
 _OLDER: Final = (
     "This node or the active one runs a release without this command. Use an upgraded node, and run "
@@ -43,14 +41,14 @@ def hold(call: Call) -> int:
     return EXIT_OK
 
 
-@command("operator upgrade finish [options]", DR_TOKEN, _YES)
+@command("operator upgrade finish [options]", DR_TOKEN, YES)
 def finish(call: Call) -> int:
     """End the trial period: new features become available, and the old release cannot come back."""
     with doing("Error finishing the upgrade"):
         if not call.flags.boolean("yes") and (found := _send(call, "GET", "sys/upgrade"))["state"] != "finished":
             if found["waiting_for"]:
                 raise ServerError("; ".join(map(" ".join, found["waiting_for"].items())))
-            call.confirm([_FINAL], "-yes")
+            call.confirm([_FINAL])
         _send(call, "POST", "sys/upgrade/finish")
     call.out("Success! The upgrade is finished.")
     return EXIT_OK

@@ -108,7 +108,7 @@ class Runtime(Protocol):
 
     @property
     def cluster_version(self) -> int:
-        """The lowest protocol version among the members."""
+        """The protocol version of the last finished upgrade."""
 
     def prefetched(
         self, context: "RequestContext", inputs: object, call: Callable[[MountContext], Awaitable[S]], as_type: type[S]

@@ -11,7 +11,7 @@ from typing import Final
 import msgspec
 from typing_extensions import override
 
-from conclave.cluster.features import PROTOCOL
+from conclave.cluster.features import PROTOCOL, Feature
 from conclave.core.audit.broker import AuditBroker
 from conclave.core.background.job_runner import JobRunner
 from conclave.core.context.attempts import Attempt
@@ -71,9 +71,10 @@ class Validation(Validator):
         is_able = (
             node.level is Level.JOBS
             and node.store.gate.is_open
+            and node.membership.cluster_version() >= Feature.PREPARED_WRITES.version
             and not (node.store.is_frozen or node.store.gate.holds_writes or is_clock_in_doubt)
         )
-        rules = self.rules_id() if is_able and node.membership.cluster_version() == PROTOCOL else b""
+        rules = self.rules_id() if is_able else b""
         verdicts = Verdicts(now_ns, [self._verdict_on(each, batch, rules, now_ns) for each in writes])
         response = _response_with(verdicts)
         settled = partial(self._settled, writes, verdicts, done, "standby" if request_id else "worker")
@@ -88,6 +89,8 @@ class Validation(Validator):
         """Add a valid write to the batch, after the audit record of its request."""
         try:
             if not (rules and write.rules_id == rules and 0 <= now_ns - write.time_ns <= AGE_NS_MAX):
+                return Verdict.REDO
+            if write.plugin and self._node.membership.cluster_version() < PROTOCOL:  # It may have read `is_upgraded`.
                 return Verdict.REDO
             barrier = self._node.serving_keys().barrier
             if barrier.encryption_count + write.encryptions >= RECORDS_PER_KEY_MAX:

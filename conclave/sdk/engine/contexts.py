@@ -89,11 +89,11 @@ class Context(Times, Protocol):
 
     @property
     def cluster_version(self) -> int:
-        """The lowest protocol version among the members of the cluster."""
+        """The protocol version of the last finished upgrade."""
 
     @property
     def is_upgraded(self) -> bool:
-        """Whether every member runs this program's protocol. It is false during each upgrade; prefer `supports`."""
+        """Whether no older program can run. It is false during each upgrade and its trial; prefer `supports`."""
 
     def missed_ns(self, since_ns: int) -> int:
         """Return the time that `now_ns` has missed since an earlier `now_ns`, as in a paused machine.

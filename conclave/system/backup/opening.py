@@ -68,7 +68,10 @@ FOREIGN: Final = (
     'snapshot\'s time (see "Restore a lost cluster" in the manual). A cluster of one node also takes a file with '
     "`conclave operator raft snapshot restore -force` (snapshot-force), which replaces everything, including keys and shares"
 )
-NEWER: Final = "a newer version wrote this snapshot; upgrade every node of this cluster, then restore it"
+NEWER: Final = (
+    "a newer version wrote this snapshot; upgrade every node of this cluster, "
+    "run `conclave operator upgrade finish`, then restore it"
+)
 NO_SPACE: Final = "there is no space on this node's disk for the snapshot"
 
 

@@ -48,6 +48,7 @@ from conclave.system.replication.records import (
 )
 from conclave.system.replication.service import NOT_A_SECONDARY, Replication
 from conclave.system.replication.settings import ADOPTED_KEY, different_fields
+from conclave.system.upgrade import TRIAL_KEY
 
 NEW_PRIVATE_KEY: Final = replication_key("new private key")
 """For the next token. The present pairing keeps its own copy."""
@@ -162,6 +163,7 @@ def _store_pairing(view: StateView, token: PairingToken, wrapped_key: bytes) -> 
         DISCARDED_KEY,
         ENDED_KEY,
         OPERATION_TOKENS_KEY,
+        TRIAL_KEY,
     }:
         view.transaction.delete(key)
     store_fixed(view, ADOPTED_KEY, token.settings)

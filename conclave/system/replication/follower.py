@@ -71,6 +71,7 @@ from conclave.system.replication.settings import (
     settings_after_promotion,
 )
 from conclave.system.unseal.root_key_rotation import retire_earlier_root_keys
+from conclave.system.upgrade import finish_unless_held
 
 log = logging.getLogger(__name__)
 
@@ -309,7 +310,7 @@ class Follower:
             if not await self._skip_ahead(is_linked=True):
                 raise Corrupt(f"the archive ends with an older base snapshot than segment {header.number} names")
         else:
-            self._require_version(segment)
+            await self._require_version(segment)
             if await self.replayer.replay(segment, sent or self.keyring):
                 self._idle_polls = 0
             self._is_comparison_due |= header.base.segment == header.number
@@ -346,10 +347,13 @@ class Follower:
         """Judge by the epoch at this cluster's position. Its keyring can be further."""
         return is_authentic_since(segment, keyring, epoch_of(self.keyring, self.replayer.progress.next_key_term))
 
-    def _require_version(self, segment: Segment) -> None:
+    async def _require_version(self, segment: Segment) -> None:
+        if segment.header.version > self.vault.membership.cluster_version():
+            await finish_unless_held(self.vault)  # The primary has finished, so the old release could not follow it.
         if segment.header.version > self.vault.membership.cluster_version():
             raise UnsupportedFormat(
-                f"a newer version wrote segment {segment.header.number}; upgrade every node of this cluster"
+                f"a newer version wrote segment {segment.header.number}; upgrade every node of this cluster, "
+                "and run `conclave operator upgrade finish`"
             )
 
     async def _stop(self, **cause: bool) -> None:
@@ -427,7 +431,7 @@ class Follower:
         is_later_reset = base.is_reset and (base.segment > progress.number or base.since_ns > progress.until_ns)
         is_later = is_later_reset or base.first_segment > progress.number + 1
         if is_later and keyring and first.is_authentic(keyring):
-            self._require_version(first)
+            await self._require_version(first)
             if not is_linked and lacks(first.header, progress.time_ns):
                 raise Ahead(AHEAD)
             if not self._is_authentic(first, keyring):

@@ -50,7 +50,10 @@ log = logging.getLogger(__name__)
 
 RELOADING: Final = "this cluster is loading its primary's state; try again"
 BROKEN_OFF: Final = "leadership was lost while the primary's state was being loaded; nothing has changed, try again"
-NEWER: Final = "the primary runs a newer version; upgrade every node of this cluster first"
+NEWER: Final = (
+    "the primary runs a newer version; upgrade every node of this cluster first, "
+    "and run `conclave operator upgrade finish`"
+)
 NOT_ALONE: Final = "only a cluster of one node can become a DR secondary; let the other nodes join afterwards"
 
 

@@ -4,7 +4,7 @@ Only the active node knows all of them, so a standby asks it. If that fails, the
 """
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, Final
@@ -28,6 +28,7 @@ from conclave.system.lifecycle import Lifecycle
 from conclave.system.replication.service import Replication
 from conclave.system.reports.service import Reporting
 from conclave.system.routes.raft import RaftOperations
+from conclave.system.upgrade import upgrade_status
 
 LEADER_SECONDS_MAX: Final = 3.0
 """How long a standby waits for the active node's status."""
@@ -92,7 +93,7 @@ class ClusterStatusOperations:
     async def _reported(self) -> list[Problem]:
         """Return the faults and notices that only the active node can find."""
         node = self.lifecycle.vault
-        found = list(counted_failures(node.pipeline.metrics))
+        found = [*counted_failures(node.pipeline.metrics), *_of_upgrade(upgrade_status(node))]
         if not node.role.is_secondary:  # Only its primary can repair these.
             found += [*failing_jobs(node.reading(), node.jobs), *overdue_secrets(self.reporting.overdue)]
         if left := [each async for each in self._left_of_full_rotation()]:
@@ -110,3 +111,13 @@ class ClusterStatusOperations:
             yield f"members that lack the cluster's new authority: {', '.join(names)}"
         if count := sum([each.is_pending async for each in key_statuses(node.reading())]):
             yield f"namespaces that still have an old key: {count}"
+
+
+def _of_upgrade(upgrade: dict[str, Any]) -> Iterator[Problem]:
+    for name in upgrade["refused"]:
+        cause = "It runs an older version than the cluster, whose upgrade is finished. Upgrade and unseal it."
+        yield Problem(Check.OLD_VERSION.label, f"Node {name} is refused", cause, nodes=(name,))
+    if upgrade["state"] in ("trial", "held"):
+        end = "you finish the upgrade" if upgrade["held"] else upgrade["finish_time"] or "the primary has finished"
+        cause = f"Until {end}, the old release can come back, and some features and fixes wait."
+        yield Problem(Check.UPGRADE.label, "An upgrade is pending", cause)

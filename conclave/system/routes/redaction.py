@@ -5,6 +5,7 @@ Source: Vault's page "TCP listener"; responses measured on a real server.
 
 from typing import Any, Final
 
+from conclave.cluster.health import Check
 from conclave.core.context.permissions import find_token
 from conclave.core.local_node import LocalNode
 from conclave.sdk.engine import Request
@@ -13,6 +14,7 @@ from conclave.storage.errors import StorageError
 ADDRESSES: Final = ("leader_address", "leader_cluster_address")
 CLUSTER_NAME: Final = ("cluster_name",)
 VERSION: Final = ("version", "build_date", "commit_date")
+_WITHOUT_ADDRESSES: Final = {Check.JOIN.label: {"message": "this node cannot join; its log has the reason"}}
 
 
 def redacted(data: dict[str, Any], request: Request, node: LocalNode) -> dict[str, Any]:
@@ -20,6 +22,8 @@ def redacted(data: dict[str, Any], request: Request, node: LocalNode) -> dict[st
     hidden = request.redacted
     if not hidden or _has_valid_token(request, node):
         return data
+    if ADDRESSES[0] in hidden and "conditions" in data:
+        data = data | {"conditions": [each | _WITHOUT_ADDRESSES.get(each["name"], {}) for each in data["conditions"]]}
     return {
         name: "" if name in hidden else value
         for name, value in data.items()

@@ -25,6 +25,9 @@ class FakeFinding:
         self.is_needed = True
         self.responses: list[tuple[bytes, bytes]] = []
 
+    def reaches_leader(self):
+        return True
+
     def challenge(self) -> bytes:
         return b"challenge"
 

@@ -87,7 +87,7 @@ class Check(Enum):
     DISK_SPACE = "disk_space", Severity.WARNING, Kind.NODE, "node-unhealthy", "df -h", "DiskFills"
     JOIN = "join", Severity.WARNING, Kind.NODE, "cannot-join", _LOG
     LOST_WRITES = "lost_writes", Severity.WARNING, Kind.NODE, "restore", "conclave read {at} sys/take-over"
-    OVERLOAD = "overload", Severity.WARNING, Kind.NODE, "slow", _LOG, "FrequentElections SlowCommits WorkerRestarts"
+    OVERLOAD = "overload", Severity.WARNING, Kind.NODE, "slow", _LOG, "SlowCommits WorkerRestarts"
     OWNERSHIP = "ownership", Severity.WARNING, Kind.NODE, "replication-fails", _REPLICATION
     REPLICATION = (
         "replication",
@@ -100,6 +100,7 @@ class Check(Enum):
     SNAPSHOTS = "snapshots", Severity.WARNING, Kind.NODE, "backup-fails", _LOG
     STORE_COMPACTION = "store_compaction", Severity.WARNING, Kind.NODE, "store-unavailable", _LOG
     BEHIND = "behind", Severity.WARNING, Kind.CLUSTER, "replication-fails", _REPLICATION, "ReplicationLag"
+    ELECTIONS = "elections", Severity.WARNING, Kind.CLUSTER, "slow", _LOG, "FrequentElections"
     LEASES = "leases", Severity.WARNING, Kind.CLUSTER, "external-system-fails", _LEASES, "IrrevocableLeases"
     OLD_ARCHIVE = "old_archive", Severity.WARNING, Kind.CLUSTER, "backup-fails", _ARCHIVE, "ArchiveStale"
     OLD_SNAPSHOT = "old_snapshot", Severity.WARNING, Kind.CLUSTER, "backup-fails", _LOG, "SnapshotOverdue"

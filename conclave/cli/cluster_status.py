@@ -118,7 +118,8 @@ def _until(moment: dt.datetime | None) -> str:
 
 def _lines(problem: Problem) -> Iterator[str]:
     if problem.is_fault:
-        yield f"\nFAULT: {problem.title}\n  Cause: {problem.cause}"
+        name = "" if problem.name in problem.title else f" ({problem.name})"  # The pages use it.
+        yield f"\nFAULT: {problem.title}{name}\n  Cause: {problem.cause}"
     else:
         yield f"\nNotice: {problem.title}. {problem.cause}"
     if command := problem.command:

@@ -137,6 +137,7 @@ class Status(Struct, frozen=True):
     is_initialized: bool = True
     is_sealed: bool = False
     has_paused_jobs: bool = False
+    failed_devices: dict[str, list[str]] = {}  # the audit devices of this node, or else of the leader, by node id
     reported: tuple[Problem, ...] = ()
     unchecked: str = ""
 

@@ -34,7 +34,7 @@ _EFFECTS: Final = {
     Check.FILE_DESCRIPTORS: (Check.CONNECTIONS, Check.OVERLOAD),
     Check.CONNECTIONS: (Check.OVERLOAD,),
     Check.JOIN: (Check.UNINITIALIZED, Check.SEALED, Check.NO_LEADER, Check.LEADER_CONNECTION),
-    Check.LOST_WRITES: (Check.ARCHIVE, Check.OWNERSHIP, Check.ROTATION),
+    Check.LOST_WRITES: (Check.ARCHIVE, Check.OWNERSHIP, Check.ROTATION, Check.TOKEN),
     Check.OWNERSHIP: (Check.ROTATION,),
     Check.SNAPSHOTS: (Check.OLD_SNAPSHOT,),
 }
@@ -50,7 +50,7 @@ def problems_of(status: Status, now_seconds: float) -> list[Problem]:
     found += [each for each in _of_conditions(status) if each.name not in explained]
     causes = _merged(each for each in found if not any(_explains(other, each) for other in found))
     causes.sort(key=lambda each: (not each.is_fault, list(Check).index(each.check)))
-    return [each if each.address else structs.replace(each, address=status.address) for each in causes]
+    return [_completed(each, status) for each in causes]
 
 
 def verdict_of(status: Status, now_seconds: float) -> dict[str, Any]:
@@ -67,6 +67,12 @@ def verdict_of(status: Status, now_seconds: float) -> dict[str, Any]:
         "archives": to_builtins(list(status.archives)),
         "replication": to_builtins(status.replication),
     }
+
+
+def _completed(problem: Problem, status: Status) -> Problem:
+    failed = status.failed_devices if problem.check in (Check.AUDIT, Check.AUDIT_DEVICE) else {}
+    devices = "".join(f". Failing on {node}: {', '.join(failed[node])}" for node in problem.nodes if node in failed)
+    return structs.replace(problem, cause=problem.cause + devices, address=problem.address or status.address)
 
 
 def _explains(cause: Problem, effect: Problem) -> bool:
@@ -136,7 +142,7 @@ def _may_be_restarting(member: Member, status: Status) -> bool:
 
 
 def _of_members(status: Status) -> Iterator[Problem]:
-    lost = "remove it, and let a new node join" if status.has_votes else "it leaves this list by itself"
+    lost = "remove it, and let a new node join" if status.has_votes else "start another node"
     remedies = {
         Check.UNREACHABLE.label: f"Start it, or check its network. If it is lost for good, {lost}.",
         Check.SEALED.label: "It replicates data, but serves no requests and cannot take over.",

@@ -404,7 +404,7 @@ class Metrics:
         self.barrier_put = FollowedSummary("barrier.put", "Writes of encrypted records; one in 64 is timed.")
         self.barrier_delete = FollowedSummary("barrier.delete", "Deletions of encrypted records; one in 64 is timed.")
         self.barrier_list = FollowedSummary("barrier.list", "Listings of encrypted records; one in 64 is timed.")
-        self.raft_leader = Counter("raft.state.leader", "Times that this node has become the leader.")
+        self.raft_leader = WatchedCounter("raft.state.leader", "Times that this node has become the leader.")
         self.raft_follower = Counter("raft.state.follower", "Times that this node has begun to follow a leader.")
         self.follower_silence = LabelledGauge(
             "raft_storage.follower.last_heartbeat_ms",

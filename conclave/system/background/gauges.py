@@ -22,6 +22,7 @@ from conclave.sdk.auth.provider_health import ProviderHealth
 from conclave.storage.errors import StorageError
 from conclave.storage.timings import Timings
 from conclave.system.background.overload import OverloadWatch
+from conclave.system.background.turnover import Turnover
 
 POLL_SECONDS: Final = 1.0
 BATCH_LEASES: Final = 500
@@ -46,6 +47,8 @@ class Gauges:
         self._has_votes = has_votes
         self._metrics = node.pipeline.metrics
         self._overload = OverloadWatch(node)
+        self.turnover = Turnover()
+        self._metrics.raft_leader.watcher = lambda: self.turnover.elected.append(node.store.monotonic_seconds())
         self._unhealthy_since: dict[str, float] = {}
         self._follow_consensus(scrubber, comparison)
         self._follow_health()
@@ -123,6 +126,7 @@ class Gauges:
         scope.defer(lambda: self._metrics.num_leases.set(0))
         scope.defer(lambda: self._metrics.num_irrevocable_leases.set(0))
         scope.defer(self._unhealthy_since.clear)
+        self.turnover.seen.clear()
         scope.spawn(self._run())
 
     def unhealthy_seconds(self, node_id: str) -> float:
@@ -141,6 +145,8 @@ class Gauges:
                     self._metrics.raft_last_contact.observe(peer.last_contact_seconds * 1e3)
                 if not peer.is_healthy:
                     self._unhealthy_since[peer.node_id] = earlier.get(peer.node_id, began_seconds)
+            if not self._has_votes:
+                self.turnover.observe(self._node.membership.peers(), began_seconds)
             if index != counted_index:
                 self._count_irrevocable()
                 self._overload.check_commits()

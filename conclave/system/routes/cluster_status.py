@@ -60,15 +60,19 @@ class ClusterStatusOperations:
     async def cluster_status(self, ctx: Context) -> Response:
         """Show the members, backups and replication, and each fault with its cause, next command and page."""
         node, info = self.lifecycle.vault, self.lifecycle.node
+        facts: dict[str, Any] = {}
         if not node.leads:
             request = structs.replace(ctx.request, wrap_ttl_seconds=0)
             with suppress(TimeoutError, RequestError):
                 async with asyncio.timeout(LEADER_SECONDS_MAX):
                     outcome = await node.forwarder.forward(request, retry_here=lambda: node.leads)
                 if isinstance(outcome, Response) and outcome.data:
-                    data = json.decode(json.encode(outcome.data))  # It arrives as raw JSON.
-                    return Response(data | {"node_id": node.node_id})
-        facts, seal = await self._facts(), self.lifecycle.seal_status()
+                    facts = json.decode(json.encode(outcome.data)) | {
+                        "node_id": node.node_id
+                    }  # It arrives as raw JSON.
+        facts, seal = facts or await self._facts(), self.lifecycle.seal_status()
+        if failing := node.audit_broker.failing:  # A condition is public, so it names none.
+            facts["failed_devices"] = {node.node_id: [each.path for each in failing]}
         health = {"conditions": seal.get("conditions", ()), "replication_dr_mode": node.role.mode.value}
         status = structs.replace(status_of(seal, health, {"ha_enabled": info.is_ha}), address=info.api_address)
         return Response(facts | verdict_of(status.with_details(facts), node.store.wall_ns() / 1e9))
@@ -94,6 +98,7 @@ class ClusterStatusOperations:
         """Return the faults and notices that only the active node can find."""
         node = self.lifecycle.vault
         found = [*counted_failures(node.pipeline.metrics), *_of_upgrade(upgrade_status(node))]
+        found += self.gauges.turnover.problems(node.store.monotonic_seconds())
         if not node.role.is_secondary:  # Only its primary can repair these.
             found += [*failing_jobs(node.reading(), node.jobs), *overdue_secrets(self.reporting.overdue)]
         if left := [each async for each in self._left_of_full_rotation()]:

@@ -1,0 +1,45 @@
+"""Faults that no single moment shows: frequent elections, and members that an external store has forgotten. Pure."""
+
+from collections import deque
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from conclave.cluster.health import Check
+from conclave.cluster.replica import Peer
+from conclave.status.judging import GRACE_SECONDS
+from conclave.status.problems import Problem
+
+ELECTIONS_MIN: Final = 3
+"""Won by one process. A rolling restart stays below this, because each restart resets the count."""
+ELECTIONS_SECONDS: Final = 900
+MISSING_SECONDS_MAX: Final = 3600
+"""A store has no command that removes a member, so a crashed one is reported only for this long."""
+
+
+class Turnover:
+    """The memory of one node. Times are seconds of the monotone clock."""
+
+    def __init__(self) -> None:
+        self.elected = deque[float](maxlen=ELECTIONS_MIN)
+        self.seen: dict[str, tuple[Peer, float]] = {}  # with the time of the last contact
+        self._listed: set[str] = set()
+        self._arrival = 0.0
+
+    def observe(self, peers: Sequence[Peer], now: float) -> None:
+        """Note a store's members. One that leaves while it responds has shut down; a new one replaces the silent ones."""
+        self._listed = {peer.node_id for peer in peers}
+        if self.seen and self._listed - self.seen.keys():
+            self._arrival = now
+        since = max(self._arrival, now - MISSING_SECONDS_MAX)
+        self.seen = {name: (peer, at) for name, (peer, at) in self.seen.items() if not peer.keeps_up and at >= since}
+        self.seen |= {peer.node_id: (peer, now - (peer.last_contact_seconds or 0)) for peer in peers}
+
+    def problems(self, now: float) -> Iterator[Problem]:
+        if len(self.elected) == ELECTIONS_MIN and now - self.elected[0] < ELECTIONS_SECONDS:
+            cause = f"The leader was elected {ELECTIONS_MIN} times within {ELECTIONS_SECONDS // 60} minutes."
+            yield Problem(Check.ELECTIONS.label, "The cluster keeps changing leaders", cause)
+        for name in sorted(self.seen.keys() - self._listed):
+            (peer, at), title = self.seen[name], f"Node {name} is unreachable"
+            cause = "It has vanished without shutting down. Start it, or another node. This report ends after an hour."
+            can_wait = now - at < GRACE_SECONDS
+            yield Problem(Check.UNREACHABLE.label, title, cause, (name,), peer.api_address, can_wait=can_wait)

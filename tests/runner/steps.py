@@ -68,6 +68,11 @@ SUITES = {
         "default",
     ),
     "stores": Step("nodes on PostgreSQL and etcd", _suite("stores", processes=CORES + 1), "default"),
+    "emergencies": Step(
+        "each emergency, repaired with the status and its page",
+        _suite("emergencies", "--dist worksteal", CORES + 1, seconds_max=400),
+        "default",
+    ),
     "new-etcd": Step("what only a current etcd shows", _pytest("suite", "--suite=new-etcd tests/e2e/stores", 0)),
     "seaweedfs": Step(
         "the tests with a bucket, on a real SeaweedFS",

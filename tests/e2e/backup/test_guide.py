@@ -5,10 +5,10 @@ import re
 import pytest
 
 from tests.e2e.backup.archives import fetched, restored, status, wait_archived, write
-from tests.e2e.processes.test_setup_page import converse
 from tests.support.harness import Cluster, environment
 from tests.support.manual import administrator, shell_for
 from tests.support.sections import Sections
+from tests.support.terminal import converse
 
 pytestmark = pytest.mark.slow
 SECTIONS = Sections(

@@ -9,7 +9,8 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tests.e2e.processes.test_setup_page import Typed, converse, follow
+from tests.e2e.processes.test_setup_page import follow
+from tests.support.terminal import Typed, converse
 
 SHARE = "/var/backups/conclave"
 SCP = """\

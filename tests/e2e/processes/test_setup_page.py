@@ -21,25 +21,23 @@ import shutil
 import signal
 import socket
 import ssl
-import subprocess
 import sys
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
-from typing import Protocol, TypeAlias
+from typing import Protocol
 
 import pytest
 
 from tests.support.buckets import Bucket
 from tests.support.harness import environment, free_ports, wait_until
 from tests.support.manual import blocks_of
+from tests.support.terminal import Typed, converse
 
 pytestmark = pytest.mark.programs("curl", "openssl")
 
 ROOT = Path(__file__).resolve().parents[3]
 PAGE = "tutorials/setup.md"
-TERMINAL = "import os, pty, sys; sys.exit(os.waitstatus_to_exitcode(pty.spawn(sys.argv[1:])))"
 PASSWORD = "correct horse"
-Typed: TypeAlias = Mapping[str, Sequence[str]]
 SYSTEMCTL = """\
 [ "$1" = enable ] || exit 0
 trap '' HUP  # the terminal may be gone before the server has a session of its own
@@ -51,32 +49,6 @@ SCP = """\
 number=$(expr "$2" : 'root@127.0.0.\\([123]\\):')
 cp "$1" "$(echo "${{2#*:}}" | sed "s#{root}#{directory}/$number#")"
 """
-
-
-def converse(
-    command: Sequence[str], typed: Typed, *, env: Mapping[str, str] | None = None, cwd: Path | None = None
-) -> tuple[int, str]:
-    """Run a command at a terminal, answer what it asks for, and return its exit code and what it showed.
-
-    Args:
-        typed: answers by the beginning of their question; each is given once, the last one again and again.
-    """
-    responses = {question: list(each) for question, each in typed.items()}
-    shown, answered = "", 0
-    terminal = subprocess.Popen(
-        [sys.executable, "-c", TERMINAL, *command], stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=env, cwd=cwd
-    )
-    assert terminal.stdin is not None
-    assert terminal.stdout is not None
-    with terminal:
-        while part := os.read(terminal.stdout.fileno(), 65536):
-            shown += part.decode()
-            for question, left in responses.items():
-                if re.search(rf"{question}[^\n]*[:\]] $", shown[answered:]):
-                    answered = len(shown)
-                    terminal.stdin.write((left.pop(0) if len(left) > 1 else left[0]).encode() + b"\n")
-                    terminal.stdin.flush()
-    return terminal.returncode, shown
 
 
 class Reader(Protocol):

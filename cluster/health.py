@@ -70,7 +70,7 @@ class Check(Enum):
     NO_LEADER = "no_leader", Severity.UNAVAILABLE, Kind.CLUSTER, "no-leader", _LOG, "NoActiveNode"
     REMOVED = "removed", Severity.UNAVAILABLE, Kind.CLUSTER, "node-lost", _LOG
     UNINITIALIZED = "uninitialized", Severity.UNAVAILABLE, Kind.CLUSTER, "cannot-join", _LOG
-    OLD_VERSION = "old_version", Severity.UNAVAILABLE, Kind.CLUSTER, "operate/upgrades", _UPGRADE
+    OLD_VERSION = "old_version", Severity.UNAVAILABLE, Kind.CLUSTER, "node-lost", _UPGRADE
     UNREACHABLE = "unreachable", Severity.UNAVAILABLE, Kind.CLUSTER, "node-lost", _STATUS, "MemberDown"
     SEALED = "sealed", Severity.UNAVAILABLE, Kind.CLUSTER, "sealed", "conclave operator unseal {at}", "Sealed"
     AUTHORITY = "authority", Severity.DEGRADED, Kind.NODE, "node-unhealthy", _LOG

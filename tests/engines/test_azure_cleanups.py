@@ -2,7 +2,7 @@
 
 import pytest
 
-from conclave.core.node.role_gate import CUT_OFF
+from conclave.core.state.standing import CUT_OFF
 from tests.engines import test_azure
 from tests.engines.test_azure import lose_leadership_after
 from tests.support.providers.azure import CLIENT, SECRET, pass_time, pass_time_until
@@ -25,7 +25,7 @@ def test_the_lost_password_of_a_rotation_is_removed(vault, azure):
 def test_a_primary_that_is_cut_off_removes_an_application_and_says_that_a_rotation_waits(vault, azure):
     vault.write("azure/roles/app", test_azure.ROLE | {"persist_app": True})
     issued = vault.read("azure/creds/app")
-    vault.fake.vault.role_gate.is_cut_off = True
+    vault.fake.vault.role_gate.standing.is_cut_off = True
 
     response = vault.write("azure/rotate-root")
     vault.write("azure/roles/app", {"persist_app": False})

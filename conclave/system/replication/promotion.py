@@ -14,7 +14,7 @@ from conclave.core.state.clock import SLEWED_NS_MAX
 from conclave.sdk.errors import InvalidRequest, Unavailable
 from conclave.storage.archive.segment import claim_after
 from conclave.storage.errors import ObjectStoreError, StorageError
-from conclave.system.backup.archiving.ownership import MAY_BE_A_COPY
+from conclave.system.backup.archiving.claims import MAY_BE_A_COPY
 from conclave.system.replication.follower import Follower, Unpaired, UnverifiedClaim
 from conclave.system.replication.primary_time import expiry_warnings
 from conclave.system.replication.records import DEMOTING, REVOKED, SUPERSEDED

@@ -12,6 +12,7 @@ from conclave.core.context.request_context import RequestContext, core_context
 from conclave.core.node.forwarding import NO_LEADER
 from conclave.core.node.vault import Vault
 from conclave.core.state.role import read_role
+from conclave.core.state.standing import EMPTIED
 from conclave.formats.duration_fields import Seconds
 from conclave.formats.durations import NANOSECONDS, parse_duration_ns
 from conclave.formats.retention import format_days, kept_seconds
@@ -153,7 +154,7 @@ class ArchiveOperations:
     async def write_archive(self, ctx: RequestContext, name: str, body: ArchiveWrite) -> Response:
         """Create or change an archive. Each member first tries its directory or bucket."""
         from conclave.system.backup.archiving.locations import checked, open_archive  # noqa: PLC0415  (on demand)
-        from conclave.system.backup.archiving.ownership import EMPTIED, revoked_pairings  # noqa: PLC0415  (on demand)
+        from conclave.system.backup.archiving.ownership import revoked_pairings  # noqa: PLC0415  (on demand)
         from conclave.system.backup.archiving.trial import Trial  # noqa: PLC0415  (on demand)
 
         ctx.require(Feature.APPEND_ONLY_ARCHIVES if body.append_only else Feature.ARCHIVES)
@@ -198,7 +199,7 @@ class ArchiveOperations:
 
         response = await ctx.conclude(lambda step: store(core_context(step)))
         if body.take_over and name == vault.role.archive and vault.role_gate.doubt == EMPTIED:
-            vault.role_gate.confirm(vault.role_gate.check_count)
+            vault.role_gate.confirm(vault.role_gate.standing.check_count)
         if self.archives.archiver is not None:
             await self.archives.archiver.status(name)  # So a small state is archived when the client continues.
         return response

@@ -17,6 +17,7 @@ from conclave.core.seal.authority import request_new_authority
 from conclave.core.seal.member_secrets import was_exposed
 from conclave.core.state.local_records import AUTHORITY_KEY
 from conclave.core.state.role import Mode, Role, read_role, store_role
+from conclave.core.state.standing import BEHIND
 from conclave.core.state.view import StateView
 from conclave.crypto.primitives import new_uuid
 from conclave.sdk.engine import Feature, Response, Works, operation
@@ -209,14 +210,14 @@ class PrimaryOperations:
     @operation("replication/dr/primary/resume", update=True, sudo=True, works=Works.ON_SECONDARY)
     def resume_primary(self, ctx: RequestContext) -> Response:
         """Call external systems although the archive cannot be read or is empty. Only if no other cluster was promoted."""
-        from conclave.system.backup.archiving.chain import BEHIND  # noqa: PLC0415  (on demand)
-
         gate = self.vault.role_gate
         if read_archives(ctx.view)[_primary_role(ctx).archive].is_behind or gate.doubt == BEHIND:
             raise InvalidRequest(BEHIND)
         if not gate.reason_to_wait(is_requested=False):
             ctx.warn("nothing was waiting; if the archive cannot be read now, this outage will hold no job")
-        asyncio.get_running_loop().call_soon(gate.resume, gate.check_count)  # Jobs must not start within this step.
+        asyncio.get_running_loop().call_soon(
+            gate.resume, gate.standing.check_count
+        )  # Jobs must not start within this step.
         return Response()
 
     @operation(

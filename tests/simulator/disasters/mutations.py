@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from typing import Final
 
-from conclave.core.node import role_gate
+from conclave.core.state.standing import State, Waits
 from conclave.storage.archive.segment import Header
 from conclave.storage.archive.survey import Survey
 from conclave.system.backup.archive_settings import ArchiveSettings
@@ -44,7 +44,7 @@ def older_claim_obeyed() -> AbstractContextManager[None]:
 
 def failed_read_counts() -> AbstractContextManager[None]:
     """A primary that starts without its bucket calls external systems."""
-    return replaced(role_gate, "UNREAD", "")
+    return replaced(State.UNREAD, "waits", Waits.NOTHING)
 
 
 def emptied_archive_counts() -> AbstractContextManager[None]:

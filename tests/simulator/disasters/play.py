@@ -5,9 +5,9 @@ from typing import Any, Final
 
 from conclave.cluster.node import housekeeping
 from conclave.core.request.outcomes import Outcome as Reply
+from conclave.core.state.standing import EMPTIED
 from conclave.sdk.engine import Operation
 from conclave.system.backup.archiving.archiver import INHERITED
-from conclave.system.backup.archiving.ownership import EMPTIED
 from conclave.system.backup.archiving.upkeep import OLDER_LOST
 from tests.simulator.clusters.checkers import ErrorWatch
 from tests.simulator.clusters.commands import ARCHIVE, CONFIG, make_primary, mount_engines, try_to_pair

@@ -7,14 +7,14 @@ import shutil
 import pytest
 
 from conclave.cluster.health import Check
-from conclave.core.node.role_gate import CLAIM_SECONDS_MAX, CUT_OFF, GRACE_SECONDS
+from conclave.core.node.role_gate import CLAIM_SECONDS_MAX
+from conclave.core.state.standing import BEHIND, CUT_OFF, EMPTIED, GRACE_SECONDS
 from conclave.sdk.errors import InvalidRequest, RequestError, Unavailable
 from conclave.storage.archive.directory import DirectoryStore
 from conclave.storage.archive.segment import Position, next_segment
 from conclave.storage.errors import ObjectStoreError
-from conclave.system.backup.archiving.chain import BEHIND
 from conclave.system.backup.archiving.demotion import Demoter
-from conclave.system.backup.archiving.ownership import EMPTIED, PRIMARY_HEARTBEAT_SECONDS
+from conclave.system.backup.archiving.ownership import PRIMARY_HEARTBEAT_SECONDS
 from tests.simulator.accounts import Accounts
 from tests.support.approvals import guarded_rule
 from tests.support.fakes import on_loop, started_vault, until
@@ -31,7 +31,7 @@ CUT_OFF_SECONDS = 10
 def _usual_pauses(monkeypatch):
     """These tests let many seconds pass, which short pauses would fill with polling."""
     monkeypatch.setattr("tests.support.replication.PAUSES", [])
-    monkeypatch.setattr("conclave.core.node.role_gate.CUT_OFF_SECONDS", CUT_OFF_SECONDS)
+    monkeypatch.setattr("conclave.core.state.standing.CUT_OFF_SECONDS", CUT_OFF_SECONDS)
 
 
 class Database(set[str]):

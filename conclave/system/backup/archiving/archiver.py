@@ -19,6 +19,7 @@ from conclave.core.levels import Level
 from conclave.core.node.vault import Vault
 from conclave.core.scope import ENDED
 from conclave.core.state.role import Role, read_role
+from conclave.core.state.standing import BEHIND
 from conclave.core.state.view import StateView
 from conclave.formats.durations import NANOSECONDS
 from conclave.sdk.errors import Unavailable
@@ -34,7 +35,7 @@ from conclave.system.backup.archive_settings import (
     store_archives,
 )
 from conclave.system.backup.archiving.buffer import Buffer
-from conclave.system.backup.archiving.chain import BEHIND, Chain
+from conclave.system.backup.archiving.chain import Chain
 from conclave.system.backup.archiving.demotion import Demoter
 from conclave.system.backup.archiving.history import store_breaks
 from conclave.system.backup.archiving.locations import open_archive
@@ -105,7 +106,7 @@ class Archiver:
             writer.committed_keyring, writer.root_keys = keyring, root_keys
             writer.keyrings = keyrings if name == role.archive else {}
             writer.is_replicated = name == role.archive
-        vault.role_gate.has_secondaries = keyring is not None and has_been_paired(vault.store.reading())
+        vault.role_gate.standing.has_secondaries = keyring is not None and has_been_paired(vault.store.reading())
         self._watch(self.writers.get(role.archive))
         asyncio.get_running_loop().call_soon(self._report)  # Consensus may be calling, and reacts to a node's health.
 
@@ -275,7 +276,10 @@ class Archiver:
         index = min(needed, default=self.buffer.last_index) if leads else 0
         gate = self._vault.role_gate
         self._snapshots.report(
-            archives=archives, archived_index=index, is_confirmed_primary=gate.is_confirmed, is_cut_off=gate.is_cut_off
+            archives=archives,
+            archived_index=index,
+            is_confirmed_primary=gate.standing.is_confirmed,
+            is_cut_off=gate.standing.is_cut_off,
         )
         state = min((each.state for each in archives if each.state != "running"), default="")
         self._vault.health.report(

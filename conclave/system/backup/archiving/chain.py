@@ -9,21 +9,17 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final
 
+from conclave.core.state.standing import BEHIND
 from conclave.storage.archive.catalog import Archive
 from conclave.storage.archive.segment import Header, Segment
 from conclave.storage.errors import Corrupt, ObjectStoreError
 from conclave.system.backup.archive_settings import ArchiveSettings
-from conclave.system.backup.archiving.ownership import is_superseded
+from conclave.system.backup.archiving.claims import is_superseded
 
 WRITTEN_MAX: Final = 128
 """More than the segments between two inspections, at the usual `sync_interval`."""
 TAKEN_OVER: Final = (
     "another cluster has taken the archive over; unless it is a promoted secondary, stop it, then write take_over=true"
-)
-BEHIND: Final = (
-    "the archive has writes that this cluster lacks. If its state has gone back, promote a secondary, or restore "
-    "the archive's newest time and then write take_over=true. If a copy of its disk wrote them, stop the copy; "
-    "take_over=true then gives them up, also on the secondaries"
 )
 
 

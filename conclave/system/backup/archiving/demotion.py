@@ -14,12 +14,13 @@ from msgspec import structs
 
 from conclave.core.node.vault import Vault
 from conclave.core.state.role import Mode, read_role, store_role
+from conclave.core.state.standing import State
 from conclave.core.state.view import StateView
 from conclave.storage.archive.catalog import Archive
 from conclave.storage.archive.segment import Header
 from conclave.system.backup.archive_settings import store_pairings
-from conclave.system.backup.archiving.chain import BEHIND, TAKEN_OVER
-from conclave.system.backup.archiving.ownership import EMPTIED, is_superseded
+from conclave.system.backup.archiving.chain import TAKEN_OVER
+from conclave.system.backup.archiving.claims import is_superseded
 from conclave.system.backup.archiving.writer import CHECK_SECONDS, Writer
 from conclave.system.backup.schedule import failure_of
 
@@ -82,9 +83,9 @@ class Demoter:
     async def _is_superseded(self) -> bool:
         """Read the end of the archive. Without a claim there, tell the role gate whether this cluster is the owner."""
         gate, writer, settings = self._vault.role_gate, self.writer, self.writer.status.settings
-        check_count = gate.check_count
+        check_count = gate.standing.check_count
         if settings.is_behind:  # also if the archive cannot be read
-            gate.raise_doubt(BEHIND)
+            gate.raise_doubt(State.DISPUTED)
         # Without an owner, it was promoted without the right to claim, and has left the archive.
         last = await self._last_header() if settings.owner else None
         if last is not None and is_superseded(settings, last):
@@ -96,9 +97,9 @@ class Demoter:
         ):
             return True
         if settings.is_behind or (last is not None and writer.is_ahead(last)):
-            gate.raise_doubt(BEHIND)
+            gate.raise_doubt(State.DISPUTED)
         elif writer.must_await_operator(last):
-            gate.raise_doubt(EMPTIED)
+            gate.raise_doubt(State.EMPTIED)
         else:
             gate.confirm(check_count)
         return False

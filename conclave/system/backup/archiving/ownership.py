@@ -1,15 +1,8 @@
-"""Decides which cluster may write to an archive. See docs/internals/adr/0046-generations.md.
-
-* Each claim has a higher *generation* than the one that it replaces. Segments carry it, and so do their owner's settings.
-* A cluster replaces only a lower generation. So the order of the owners outlives the objects of the archive.
-* Of two claims with one generation, the one in the archive wins.
-"""
+"""Reads an archive for the decisions of `claims.py`."""
 
 import asyncio
 import contextlib
 from typing import Final
-
-from msgspec import structs
 
 from conclave.cluster.features import Feature
 from conclave.core.node.vault import Vault
@@ -20,6 +13,7 @@ from conclave.storage.archive.keyrings import has_keyring
 from conclave.storage.archive.segment import Header
 from conclave.storage.errors import Corrupt
 from conclave.system.backup.archive_settings import ArchiveSettings, Pairing
+from conclave.system.backup.archiving.claims import Claim
 
 HEARTBEAT_SECONDS: Final = 60.0
 """The time between the segments of an idle cluster."""
@@ -32,25 +26,10 @@ CLOCK_ERROR_SECONDS_MAX: Final = 300.0
 RECENT_SEGMENTS: Final = 16
 """Segments of release 0.3.0 show a primary only by their keyrings. So many are searched for those."""
 
-OTHER_OWNER: Final = (
-    "the archive belongs to another cluster; choose another path_prefix, or claim it with take_over=true"
-)
-EMPTIED: Final = (
-    "the archive lost this primary's segments while it was away, so a secondary may have been promoted; "
-    "if none was, write to sys/replication/dr/primary/resume; otherwise to primary/demote, with force=true"
-)
-MAY_BE_A_COPY: Final = "this node has pause_jobs, so it may be a copy, which must not claim the archive"
 WORKING_PRIMARY: Final = (
     "a DR primary seems to be writing to this archive. A take-over demotes it or ends its backups, and stops its "
     "secondaries or replaces their data. If you want that, stop the primary first, or add force=true"
 )
-
-
-def is_superseded(settings: ArchiveSettings, header: Header) -> bool:
-    """Tell whether a segment belongs to another cluster's claim, which these settings may not replace."""
-    if header.owner == settings.owner or header.generation < settings.generation:
-        return False
-    return bool(header.stored_generation) or settings.replaced_claim not in header.claims[-1:]
 
 
 def has_generations(vault: Vault) -> bool:
@@ -66,35 +45,23 @@ async def owned(
     Raises:
         InvalidRequest: it must not use this place, or must not take it over.
     """
-    cluster_id, is_paused = vault.membership.cluster_id, vault.jobs.is_paused
     head = segment.header if (segment := await archive.head()) else None
-    is_known = archive.store.url() == settings.url
-    # A copy of the owner's disk has the same id, and an archive that was emptied still has its owner.
-    may_be_a_copy = is_paused and not settings.ignores_pause and (is_known or head is not None)
-    is_own = settings.owner == cluster_id if is_known else head is None
-    if head is not None:
-        is_own = head.owner == cluster_id or (is_own and not is_superseded(settings, head))
-    if takes_over and (may_be_a_copy or (is_paused and not is_own)):
-        raise InvalidRequest(MAY_BE_A_COPY)
-    if may_be_a_copy or not (is_own or takes_over):
-        if not (is_known or (vault.role.is_secondary and head and head.owner == settings.owner)):  # by another endpoint
-            raise InvalidRequest(OTHER_OWNER)
+    claim = Claim(
+        settings=settings,
+        cluster_id=vault.membership.cluster_id,
+        head=head,
+        is_known=archive.store.url() == settings.url,
+        is_paused=vault.jobs.is_paused,
+        is_secondary=vault.role.is_secondary,
+        takes_over=takes_over,
+    )
+    if not claim.may_write():
         return None
     newest = await archive.newest(head) if head and takes_over else head
-    is_own = is_own and not (newest and is_superseded(settings, newest) and newest.owner != cluster_id)
-    generation = max(settings.generation, newest.generation if newest else 0)
-    needs_consent = takes_over and (settings.is_behind or not is_own) and not is_forced
+    needs_consent = newest and claim.displaces(newest) and not is_forced
     if newest and needs_consent and await _has_working_primary(vault, archive, settings, newest):
         raise InvalidRequest(WORKING_PRIMARY)
-    if not is_own:
-        replaced_claim = head.claims[-1] if head and not has_generations(vault) else 0
-        settings = structs.replace(settings, generation=max(generation, 1) + 1, replaced_claim=replaced_claim)
-    elif has_generations(vault) and not settings.replaced_claim:
-        settings = structs.replace(settings, generation=max(generation, 1))
-    if settings.is_behind and (takes_over or not is_known):
-        abandoned_ns = newest.last.time_ns if newest and takes_over and newest.owner == cluster_id else 0
-        settings = structs.replace(settings, is_behind=False, abandoned_ns=abandoned_ns)
-    return structs.replace(settings, owner=cluster_id, ignores_pause=is_paused)
+    return claim.granted(newest, has_generations=has_generations(vault))
 
 
 async def revoked_pairings(archive: Archive, pairings: dict[str, Pairing]) -> set[str]:

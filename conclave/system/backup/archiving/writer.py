@@ -23,6 +23,7 @@ from msgspec import Struct, structs
 from conclave.core.background.comparison import Match
 from conclave.core.node.vault import Vault
 from conclave.core.scope import Scope
+from conclave.core.state.standing import EMPTIED
 from conclave.formats.durations import NANOSECONDS
 from conclave.storage.archive.catalog import Archive
 from conclave.storage.archive.epochs import epoch_of, is_authentic_since
@@ -36,7 +37,7 @@ from conclave.system.backup.archiving.bases import Bases
 from conclave.system.backup.archiving.buffer import Buffer, position_of
 from conclave.system.backup.archiving.chain import Chain, TakenOver
 from conclave.system.backup.archiving.history import is_ahead, stored_breaks
-from conclave.system.backup.archiving.ownership import EMPTIED, HEARTBEAT_SECONDS, PRIMARY_HEARTBEAT_SECONDS
+from conclave.system.backup.archiving.ownership import HEARTBEAT_SECONDS, PRIMARY_HEARTBEAT_SECONDS
 from conclave.system.backup.archiving.retention import announced_retention
 from conclave.system.backup.archiving.status import Status
 from conclave.system.backup.archiving.upkeep import Upkeep
@@ -148,7 +149,7 @@ class Writer:
         """Tell whether a primary that has had secondaries has returned to an archive without its segments, or any claim."""
         if not (self.is_replicated and self._vault.role_gate.doubt) or (last and last.owner == self._settings.owner):
             return False
-        return self._vault.role_gate.has_secondaries
+        return self._vault.role_gate.standing.has_secondaries
 
     def start(self) -> None:
         """Start, unless the archive is paused or complete."""

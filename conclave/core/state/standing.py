@@ -1,0 +1,174 @@
+"""Whether this cluster is the newest one, and what waits while it may not be. Pure; `core/node/role_gate.py` drives it.
+
+A primary is *in doubt* from a start or a long stall until it has read its archive. An ordinary election raises no doubt, and
+hardly waits for the check. After any stall, new writes wait for another check. After a long one, jobs wait, too.
+A primary with secondaries is *cut off* if it then cannot read the archive for a while.
+After an outage, the first reads end neither state: a cluster that was promoted meanwhile has yet to store its claim.
+A primary that starts cannot know of an outage. It serves all requests at once, but expiry and rotations wait for as long.
+"""
+
+import math
+from enum import Enum, Flag, auto
+from typing import Final
+
+CONFIRMED_SECONDS_MAX: Final = 15.0
+"""An election is ordinary if the cluster had a leader without doubt at most this long ago, and no stall since."""
+CUT_OFF_SECONDS: Final = 30.0
+"""Longer than a hiccup of a bucket, and shorter than people need to decide on a promotion."""
+GRACE_SECONDS: Final = 20.0
+"""For a forced promotion to store its claim once the bucket is back: a call that hangs, a pause, and another call."""
+LONG_STALL_SECONDS: Final = 10.0
+"""Then jobs wait, too. That cancels running requests and resets lockouts, which an overload must not cause."""
+UNREAD: Final = (
+    "this primary has not read its archive since it started or stood still, so another cluster may have been promoted; "
+    "if none was, write to sys/replication/dr/primary/resume"
+)
+CUT_OFF: Final = (
+    "expiry and scheduled rotations in external systems wait: this primary cannot read its archive, so another "
+    "cluster may have been promoted; if none was, write to sys/replication/dr/primary/resume"
+)
+JUST_STARTED: Final = (
+    f"scheduled changes in external systems wait for {GRACE_SECONDS:.0f} seconds after a primary's start"
+)
+EMPTIED: Final = (
+    "the archive lost this primary's segments while it was away, so a secondary may have been promoted; "
+    "if none was, write to sys/replication/dr/primary/resume; otherwise to primary/demote, with force=true"
+)
+BEHIND: Final = (
+    "the archive has writes that this cluster lacks. If its state has gone back, promote a secondary, or restore "
+    "the archive's newest time and then write take_over=true. If a copy of its disk wrote them, stop the copy; "
+    "take_over=true then gives them up, also on the secondaries"
+)
+
+
+class Waits(Flag):
+    NOTHING = 0
+    SCHEDULED = auto()  # expiry and rotations in external systems
+    CALLS = auto()  # the calls to external systems that clients cause
+
+
+class State(Enum):
+    """The table: what waits in each state, and why. Clients without a token can read the reason."""
+
+    NEWEST = Waits.NOTHING, ""
+    JUST_STARTED = Waits.SCHEDULED, JUST_STARTED
+    CUT_OFF = Waits.SCHEDULED, CUT_OFF
+    UNREAD = Waits.SCHEDULED | Waits.CALLS, UNREAD
+    EMPTIED = Waits.SCHEDULED | Waits.CALLS, EMPTIED
+    DISPUTED = Waits.SCHEDULED | Waits.CALLS, BEHIND
+
+    def __init__(self, waits: Waits, reason: str) -> None:
+        self.waits = waits
+        self.reason = reason
+        self.message = f"calls to external systems wait: {reason}" if Waits.CALLS in waits else reason
+
+
+class Standing:
+    """The state machine of one node. Each event has its time, in seconds of a steady clock.
+
+    Attributes:
+        doubt: `UNREAD`, `EMPTIED` or `DISPUTED`, on a primary's active node.
+        has_secondaries: whether another cluster could be promoted; the archiver sets it.
+        is_cut_off: whether it has secondaries, and has not read its archive for a while.
+        check_count: rises whenever earlier reads of the archive become outdated.
+        holds_jobs: whether a check is running, after an election or a long stall.
+    """
+
+    def __init__(self) -> None:
+        self.doubt: State | None = None
+        self.is_primary = self.is_active = self.has_secondaries = self.is_cut_off = self.holds_jobs = False
+        self.check_count = 0
+        self._read_seconds = -math.inf  # the last read of the archive that counted; infinite after `resumed`
+        self._reachable_since_seconds = self._reached_seconds = -math.inf
+        self._confirmed_seconds = self._stalled_seconds = self._long_stalled_seconds = -math.inf
+        self._grace_until_seconds = -math.inf  # after a start; only a read from then on ends the grace
+
+    @property
+    def state(self) -> State:
+        if self.doubt:
+            return self.doubt
+        if self.is_cut_off:
+            return State.CUT_OFF
+        is_in_grace = self.has_secondaries and self._read_seconds < self._grace_until_seconds
+        return State.JUST_STARTED if is_in_grace else State.NEWEST
+
+    @property
+    def is_confirmed(self) -> bool:
+        """Whether this is the active node of a primary, without doubt."""
+        return self.is_active and self.is_primary and not self.doubt
+
+    @property
+    def may_have_successor(self) -> bool:
+        return self.is_cut_off or (self.has_secondaries and self.state is not State.NEWEST)
+
+    def role_changed(self, now: float, *, is_primary: bool) -> None:
+        self.is_primary, self._read_seconds = is_primary, now
+        if not is_primary:
+            self.doubt, self._confirmed_seconds = None, -math.inf
+
+    def stepped_down(self) -> None:
+        self.is_active, self.doubt = False, None
+
+    def check_began(self, now: float, *, holds_jobs: bool) -> bool:
+        """Begin a primary's check for a claim; return whether it follows an ordinary election."""
+        self.holds_jobs, self.check_count = holds_jobs, self.check_count + 1
+        recent_seconds = now - CONFIRMED_SECONDS_MAX
+        if self._confirmed_seconds < recent_seconds:
+            self.doubt = self.doubt or State.UNREAD
+        return not self.doubt and self._stalled_seconds < recent_seconds
+
+    def ticked(self, now: float) -> None:
+        if self.is_confirmed:
+            self._confirmed_seconds = now
+        self.consider_cut_off(now)
+
+    def consider_cut_off(self, now: float) -> None:
+        self.is_cut_off = now - self._read_seconds > CUT_OFF_SECONDS and self.is_confirmed and self.has_secondaries
+
+    def leader_heard(self, now: float, age_seconds: float, *, is_cut_off: bool) -> None:
+        """Learn from a leader without doubt. Messages from before a long stall do not count."""
+        if now - self._long_stalled_seconds <= CONFIRMED_SECONDS_MAX:
+            return
+        if now - self._confirmed_seconds > CONFIRMED_SECONDS_MAX:  # It may have just started.
+            self._grace_until_seconds = now + GRACE_SECONDS
+        self._confirmed_seconds = now - age_seconds
+        self._read_seconds = -math.inf if is_cut_off else self._confirmed_seconds
+
+    def stalled(self, now: float, seconds: float) -> bool:
+        """Note the end of a stall; return whether it was a long one."""
+        self._stalled_seconds = now
+        if is_long := seconds > LONG_STALL_SECONDS:
+            self._long_stalled_seconds, self._confirmed_seconds = now, -math.inf
+        return is_long
+
+    def archive_read(self, now: float, check_count: int) -> None:
+        """End the doubt, after a read that began at this `check_count`; not just after an outage."""
+        if now - self._reached_seconds > CUT_OFF_SECONDS:
+            self._reachable_since_seconds = now
+        self._reached_seconds = now
+        had_outage = self.is_cut_off or (self.has_secondaries and self.doubt is State.UNREAD and not self.holds_jobs)
+        if self.doubt and self.has_secondaries and not had_outage:
+            self._grace_until_seconds = now + GRACE_SECONDS
+        elif self.may_have_successor and self._reachable_since_seconds > self._read_seconds:
+            had_outage = True  # within the grace after a start
+        if not had_outage or now - self._reachable_since_seconds >= GRACE_SECONDS:
+            self._end_doubt(now, check_count)
+
+    def read_failed(self) -> None:
+        """Let `GRACE_SECONDS` start again: a successor may not have reached the bucket either."""
+        self._reached_seconds = -math.inf
+
+    def doubted(self, doubt: State) -> None:
+        if self.is_primary:
+            self.doubt, self._confirmed_seconds = doubt, -math.inf
+
+    def resumed(self, now: float, check_count: int) -> None:
+        """Like `archive_read`, on an operator's word. It is not cut off before it has read the archive again."""
+        self._end_doubt(now, check_count)
+        self._read_seconds, self._grace_until_seconds = math.inf, -math.inf
+        self.consider_cut_off(now)
+
+    def _end_doubt(self, now: float, check_count: int) -> None:
+        if check_count == self.check_count:
+            self.doubt, self._read_seconds = None, now
+            self.ticked(now)

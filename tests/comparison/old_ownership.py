@@ -1,0 +1,138 @@
+"""Decides which cluster may write to an archive. See docs/internals/adr/0046-generations.md.
+
+* Each claim has a higher *generation* than the one that it replaces. Segments carry it, and so do their owner's settings.
+* A cluster replaces only a lower generation. So the order of the owners outlives the objects of the archive.
+* Of two claims with one generation, the one in the archive wins.
+"""
+
+import asyncio
+import contextlib
+from typing import Final
+
+from msgspec import structs
+
+from conclave.cluster.features import Feature
+from conclave.core.node.vault import Vault
+from conclave.sdk.errors import InvalidRequest
+from conclave.storage.archive.bundle import download
+from conclave.storage.archive.catalog import Archive
+from conclave.storage.archive.keyrings import has_keyring
+from conclave.storage.archive.segment import Header
+from conclave.storage.errors import Corrupt
+from conclave.system.backup.archive_settings import ArchiveSettings, Pairing
+
+HEARTBEAT_SECONDS: Final = 60.0
+"""The time between the segments of an idle cluster."""
+PRIMARY_HEARTBEAT_SECONDS: Final = 20.0
+"""The same for a DR primary. A take-over waits for one, within the time limit of a request."""
+LATE_SECONDS_MAX: Final = 5.0
+"""How much later a heartbeat may arrive."""
+CLOCK_ERROR_SECONDS_MAX: Final = 300.0
+"""Between two clusters. A segment that is older by more than this shows that its writer has stopped."""
+RECENT_SEGMENTS: Final = 16
+"""Segments of release 0.3.0 show a primary only by their keyrings. So many are searched for those."""
+
+OTHER_OWNER: Final = (
+    "the archive belongs to another cluster; choose another path_prefix, or claim it with take_over=true"
+)
+EMPTIED: Final = (
+    "the archive lost this primary's segments while it was away, so a secondary may have been promoted; "
+    "if none was, write to sys/replication/dr/primary/resume; otherwise to primary/demote, with force=true"
+)
+MAY_BE_A_COPY: Final = "this node has pause_jobs, so it may be a copy, which must not claim the archive"
+WORKING_PRIMARY: Final = (
+    "a DR primary seems to be writing to this archive. A take-over demotes it or ends its backups, and stops its "
+    "secondaries or replaces their data. If you want that, stop the primary first, or add force=true"
+)
+
+
+def is_superseded(settings: ArchiveSettings, header: Header) -> bool:
+    """Tell whether a segment belongs to another cluster's claim, which these settings may not replace."""
+    if header.owner == settings.owner or header.generation < settings.generation:
+        return False
+    return bool(header.stored_generation) or settings.replaced_claim not in header.claims[-1:]
+
+
+def has_generations(vault: Vault) -> bool:
+    """Tell whether all members know generations. Until then, `replaced_claim` is stored, too."""
+    return vault.membership.cluster_version() >= Feature.ARCHIVE_GENERATIONS.version
+
+
+async def owned(
+    vault: Vault, archive: Archive, settings: ArchiveSettings, *, takes_over: bool, is_forced: bool
+) -> ArchiveSettings | None:
+    """Return changed settings with this cluster as the owner; None if it may only read the archive.
+
+    Raises:
+        InvalidRequest: it must not use this place, or must not take it over.
+    """
+    cluster_id, is_paused = vault.membership.cluster_id, vault.jobs.is_paused
+    head = segment.header if (segment := await archive.head()) else None
+    is_known = archive.store.url() == settings.url
+    # A copy of the owner's disk has the same id, and an archive that was emptied still has its owner.
+    may_be_a_copy = is_paused and not settings.ignores_pause and (is_known or head is not None)
+    is_own = settings.owner == cluster_id if is_known else head is None
+    if head is not None:
+        is_own = head.owner == cluster_id or (is_own and not is_superseded(settings, head))
+    if takes_over and (may_be_a_copy or (is_paused and not is_own)):
+        raise InvalidRequest(MAY_BE_A_COPY)
+    if may_be_a_copy or not (is_own or takes_over):
+        if not (is_known or (vault.role.is_secondary and head and head.owner == settings.owner)):  # by another endpoint
+            raise InvalidRequest(OTHER_OWNER)
+        return None
+    newest = await archive.newest(head) if head and takes_over else head
+    is_own = is_own and not (newest and is_superseded(settings, newest) and newest.owner != cluster_id)
+    generation = max(settings.generation, newest.generation if newest else 0)
+    needs_consent = takes_over and (settings.is_behind or not is_own) and not is_forced
+    if newest and needs_consent and await _has_working_primary(vault, archive, settings, newest):
+        raise InvalidRequest(WORKING_PRIMARY)
+    if not is_own:
+        replaced_claim = head.claims[-1] if head and not has_generations(vault) else 0
+        settings = structs.replace(settings, generation=max(generation, 1) + 1, replaced_claim=replaced_claim)
+    elif has_generations(vault) and not settings.replaced_claim:
+        settings = structs.replace(settings, generation=max(generation, 1))
+    if settings.is_behind and (takes_over or not is_known):
+        abandoned_ns = newest.last.time_ns if newest and takes_over and newest.owner == cluster_id else 0
+        settings = structs.replace(settings, is_behind=False, abandoned_ns=abandoned_ns)
+    return structs.replace(settings, owner=cluster_id, ignores_pause=is_paused)
+
+
+async def revoked_pairings(archive: Archive, pairings: dict[str, Pairing]) -> set[str]:
+    """Return the ids that the archive's newest keyrings lack. A cluster that is behind may have lost their revocation."""
+    with contextlib.suppress(Corrupt):
+        if head := await archive.head():
+            newest = await archive.newest(head.header)
+            numbers = range(newest.number, newest.base.segment - 1, -1)
+            async with contextlib.aclosing(download(archive, numbers)) as segments:
+                async for segment in segments:
+                    if segment.header.keyrings is not None:
+                        return {name for name, it in pairings.items() if not has_keyring(segment.header, it.secret)}
+    return set(pairings)
+
+
+async def _has_working_primary(vault: Vault, archive: Archive, settings: ArchiveSettings, head: Header) -> bool:
+    """Wait for a primary's next segment. If that would take too long, judge by the age of its last one."""
+    heartbeat_seconds = PRIMARY_HEARTBEAT_SECONDS if head.stored_generation else HEARTBEAT_SECONDS
+    due_seconds = max(heartbeat_seconds, settings.sync_interval_seconds) + LATE_SECONDS_MAX
+    age_seconds = (vault.store.wall_ns() - head.until_ns) / 1e9
+    if head.is_claim and not head.is_reset:  # A promoted cluster is uploading its first base.
+        return True
+    if age_seconds > due_seconds + CLOCK_ERROR_SECONDS_MAX or not await _is_of_a_primary(archive, head):
+        return False
+    if due_seconds > PRIMARY_HEARTBEAT_SECONDS + LATE_SECONDS_MAX:
+        return age_seconds < due_seconds
+    later = await archive.numbers(after=head.number)  # such as old objects that were copied back
+    for _ in range(round(due_seconds)):
+        await asyncio.sleep(1)
+        if await archive.numbers(after=head.number) != later:
+            return True
+    return False
+
+
+async def _is_of_a_primary(archive: Archive, head: Header) -> bool:
+    if head.stored_generation:
+        return head.is_primary
+    for number in (*range(head.number, head.base.segment, -1)[:RECENT_SEGMENTS], head.base.segment):
+        if (segment := await archive.segment(number)) and segment.header.keyrings is not None:
+            return bool(segment.header.keyrings)
+    return False

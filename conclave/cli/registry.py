@@ -148,6 +148,7 @@ REGISTRY: Final = {
     "operator rotate-keys": _AT + "rekey:rotate_keys",
     "operator seal": _AT + "operator:seal",
     "operator step-down": _AT + "operator:step_down",
+    "operator take-over": _AT + "take_over:take_over",
     "operator unseal": _AT + "operator:unseal",
     "operator upgrade finish": _AT + "upgrade:finish",
     "operator upgrade hold": _AT + "upgrade:hold",

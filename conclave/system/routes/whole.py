@@ -48,6 +48,7 @@ from conclave.system.routes.snapshots import SnapshotOperations
 from conclave.system.routes.specs import SpecOperations
 from conclave.system.routes.spellings import SAME_ROUTES, SPELLINGS
 from conclave.system.routes.subjects import SUBJECTS
+from conclave.system.routes.take_over import TakeOverOperations
 from conclave.system.routes.telemetry import TelemetryOperations
 from conclave.system.routes.tools import ToolOperations
 from conclave.system.routes.topics import Topics
@@ -101,6 +102,7 @@ TOPICS: Final = (
     SecondaryOperations,
     SnapshotOperations,
     SpecOperations,
+    TakeOverOperations,
     TelemetryOperations,
     ToolOperations,
     UpgradeOperations,
